@@ -67,7 +67,8 @@ pub struct LayeredDisk {
     is_stopped: bool,
 }
 
-fn failed(file: &FileName, action: &'static str, error: &io::Error) -> DiskError {
+/// The error of a disk for one that the system has reported.
+pub fn failed(file: &FileName, action: &'static str, error: &io::Error) -> DiskError {
     match error.kind() {
         io::ErrorKind::NotFound => DiskError::NotFound { file: file.clone() },
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
@@ -343,19 +344,7 @@ impl LayeredDisk {
     }
 }
 
-impl DiskRead for LayeredDisk {
-    fn list(&self, dir: &FileName) -> Result<Vec<String>, DiskError> {
-        self.files.list(dir)
-    }
-
-    fn len(&self, file: &FileName) -> Result<Option<u64>, DiskError> {
-        self.files.len(file)
-    }
-
-    fn read_at(&self, file: &FileName, offset: u64, len: usize) -> Result<Bytes, DiskError> {
-        self.files.read_at(file, offset, len)
-    }
-}
+norn_storage::reads_through! { LayeredDisk, files }
 
 impl Disk for LayeredDisk {
     fn execute(&mut self, op: &DiskOp) -> Result<(), DiskError> {

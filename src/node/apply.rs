@@ -48,6 +48,7 @@ pub(crate) fn put<R: Reader>(
     let mut txn = state.store.write();
     let result = request.apply(&mut txn, &state.backend)?;
     let changes = txn.finish();
+    assert_eq!(changes.len(), 1, "changes by one put");
     turn.counters.add(&Work::put(&request));
     changed(state, watchers, &changes)?;
     fits?;
@@ -66,6 +67,11 @@ pub(crate) fn delete<R: Reader>(
     let mut txn = state.store.write();
     let result = request.apply(&mut txn, &state.backend)?;
     let changes = txn.finish();
+    assert_eq!(
+        changes.len() as i64,
+        result.deleted,
+        "deleted keys, and those that the client hears of"
+    );
     changed(state, watchers, &changes)?;
     Ok(convert::delete_reply(&state.header_at(result.revision), &result))
 }

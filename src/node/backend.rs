@@ -84,6 +84,8 @@ impl<R: Reader> Backend<R> {
     pub(crate) fn commit(&mut self, index: u64, term: u64, ops: &mut Vec<DiskOp>) -> AppendId {
         let before = self.log.applied_index();
         assert!(index >= before, "entry {index} is recorded as applied after entry {before}");
+        let (bytes, count) = (self.bytes, self.revisions.len());
+        assert!(bytes == 0 || count > 0, "{bytes} bytes of no revision");
         if planted!(AppliedAhead) {
             self.log
                 .append(&Batch { applied_index: index, term, revisions: &[], tables: &[] }, ops);

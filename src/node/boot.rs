@@ -95,6 +95,8 @@ impl<R: Reader> Node<R> {
         identity: Identity,
         now: Time,
     ) -> Result<Node<R>, BootError> {
+        assert!(config.tick_ms > 0, "time goes on in ticks of {} ms", config.tick_ms);
+        assert!(config.compact_records > 0, "long work is done in pieces of no record");
         let Newest { log, recovered, notes } = newest;
         let applied = Index(log.applied_index());
         let restored = Restored::read(&log, recovered, &config)?;

@@ -210,6 +210,7 @@ impl Command {
 
     fn put_body(&self, field: u32, len: usize, out: &mut Vec<u8>) {
         put_field(field, len, out);
+        let before = out.len();
         match self {
             Command::Range(m) => m.encode_raw(out),
             Command::Put(m) => m.encode_raw(out),
@@ -226,6 +227,7 @@ impl Command {
             Command::Auth(m) => m.encode_raw(out),
             Command::DowngradeVersionTest => {}
         }
+        debug_assert_eq!(out.len() - before, len, "the length of a request");
     }
 }
 

@@ -84,6 +84,7 @@ impl Contact {
         if self.next_tick.since(turn.now) > tick_ms {
             self.next_tick = turn.now + tick_ms;
         }
+        assert!(self.next_tick > turn.now, "the next tick is now, and so is the one after it");
         true
     }
 

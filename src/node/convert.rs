@@ -220,6 +220,7 @@ pub(crate) fn range_chunk(kvs: &[Bytes]) -> Bytes {
     for kv in kvs {
         w.message(2, kv);
     }
+    debug_assert_eq!(w.len() as u64, field_bytes(bytes), "the length of a chunk");
     w.finish()
 }
 

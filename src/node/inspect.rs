@@ -1,7 +1,9 @@
 //! Inspection of a node, for status pages and tests.
 
+use std::ops::ControlFlow;
+
 use bytes::Bytes;
-use norn_mvcc::{KvHash, Store};
+use norn_mvcc::{KeyRange, KvHash, Store};
 use norn_raft::{NodeId, RawNode};
 
 use crate::calls::state_hash;
@@ -180,6 +182,16 @@ impl<R: Reader> Node<R> {
     /// Bytes on disk, and how many of them are in use.
     pub fn db_bytes(&self) -> (u64, u64) {
         self.state.db_bytes()
+    }
+
+    /// Number of revisions in the index, and of those that the disk has to keep. They differ only during a compaction.
+    pub fn revisions(&self) -> (u64, u64) {
+        let mut known = 0;
+        self.state.store.index().visit_histories(&KeyRange::all(), |_, history| {
+            known += history.revisions().count() as u64;
+            ControlFlow::Continue(())
+        });
+        (known, self.state.backend.log.live_revisions())
     }
 
     /// Number of exports that are under way or wait.

@@ -87,10 +87,10 @@ fn schedule(all: &mut BTreeSet<(Time, i64)>, at: &mut Option<Time>, id: i64, nex
     if let Some(old) = std::mem::replace(at, next)
         && (next.is_some() || !planted!(DueOutlivesLease))
     {
-        all.remove(&(old, id));
+        assert!(all.remove(&(old, id)), "lease {id} is not listed at {old:?}");
     }
     if let Some(next) = next {
-        all.insert((next, id));
+        assert!(all.insert((next, id)), "lease {id} is listed twice at {next:?}");
     }
 }
 
@@ -175,7 +175,8 @@ impl Lessor {
             && let Some(entry) = self.leases.get_mut(&lease)
         {
             entry.keys.insert(key.clone());
-            self.keys.insert(key.clone(), lease);
+            let other = self.keys.insert(key.clone(), lease);
+            assert!(other.is_none(), "{} has two leases: {other:?}, {lease}", key.escape_ascii());
         }
     }
 
@@ -229,6 +230,8 @@ impl Lessor {
                 self.set_expiry(id, expires, now);
             }
         }
+        let (clocks, leases) = (self.due.len(), self.leases.len());
+        assert!(clocks == leases, "{clocks} clocks of {leases} leases run on the leader");
     }
 
     pub fn demote(&mut self) {
@@ -308,6 +311,11 @@ impl Lessor {
     /// Leases whose checkpoint is due, with the seconds that they have left, at most
     /// `CHECKPOINTS_MAX`.
     pub fn take_checkpoints(&mut self, now: Time) -> Vec<(i64, i64)> {
+        let count = self.checkpoints_due.len();
+        assert!(
+            self.is_primary || count == 0,
+            "{count} checkpoints on a member that does not lead"
+        );
         let due = self.checkpoints_due.iter().take_while(|(time, _)| *time <= now);
         let due: Vec<i64> = due.take(CHECKPOINTS_MAX).map(|(_, id)| *id).collect();
         let mut taken = Vec::new();
@@ -338,6 +346,7 @@ impl Lessor {
         assert!(self.is_primary, "lease {id} gets a clock on a member that does not lead");
         let Some(lease) = self.leases.get(&id) else { return };
         let expires = now + lease.left_ms();
+        assert!(expires > now, "lease {id} has run out before it can be renewed: {lease:?}");
         self.set_expiry(id, expires, now);
     }
 

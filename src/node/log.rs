@@ -2,7 +2,7 @@
 
 pub(crate) mod writes;
 
-use norn_raft::{Index, Message, RawNode, StepError};
+use norn_raft::{Index, Message, MessageKind, RawNode, StepError};
 use norn_storage::wal::{Wal, WalSnapshot};
 
 use crate::log::writes::DiskWork;
@@ -28,8 +28,16 @@ impl Log {
         }
     }
 
-    /// Gives raft a message of another member.
+    /// Gives raft a message of another member. It is dropped if it claims to come from this one, or
+    /// from its storage threads: raft would believe that. Only a request that other members have
+    /// passed on may come back to where it began.
     pub(crate) fn step_peer(&mut self, turn: &mut Turn, message: Message) {
+        use MessageKind::{Prop, ReadIndex, TransferLeader};
+        let is_passed_on = matches!(message.kind, Prop | ReadIndex | TransferLeader);
+        let is_own = message.from == self.raft.id() && !is_passed_on;
+        if is_own || message.from.is_local_thread() {
+            return;
+        }
         // Other errors mean a message from outside the membership, or a proposal without a leader.
         // Both are dropped.
         if let Err(StepError::Broken(breach)) = self.raft.step(message) {
@@ -44,6 +52,8 @@ impl Log {
 
     /// Frees the segments before a checkpoint, because the log has recorded it.
     pub(crate) fn recorded(&mut self, turn: &mut Turn, checkpoint: &WalSnapshot) {
+        let committed = self.raft.committed().0;
+        assert!(checkpoint.index <= committed, "{checkpoint:?}, and {committed} is committed");
         turn.info("saved snapshot to disk", vec![("snapshot-index", checkpoint.index.to_string())]);
         self.wal.release_to(checkpoint.index);
     }

@@ -21,6 +21,7 @@ use crate::input::{Input, NodeEvent, Ready};
 use crate::leases::calls::Leases;
 use crate::log::Log;
 use crate::log::writes::{BulkPart, Done};
+use crate::members::Member;
 use crate::membership::Membership;
 use crate::outbox::Mail;
 use crate::reads::Reads;
@@ -180,6 +181,7 @@ impl<R: Reader> Node<R> {
             self.part_done(part);
         }
         self.assert_order();
+        self.assert_agreement();
     }
 
     /// Does what has to be done once in a tick.
@@ -191,7 +193,7 @@ impl<R: Reader> Node<R> {
         }
         proposals.expire(turn, &log.raft, contact, state);
         self.reads.expire(turn);
-        self.leases.expire(turn, &log.raft, state, proposals);
+        self.leases.expire(turn, &log.raft, state, contact, proposals);
         state.auth.tick(turn.now);
         membership.check_versions(turn, &log.raft, state, contact, proposals);
         membership.check_downgrade(turn, &log.raft, state, contact, proposals);
@@ -369,6 +371,7 @@ impl<R: Reader> Node<R> {
                 upkeep.checkpoints.written(snapshot);
             }
             BulkPart::Prepared => {
+                assert!(log.work.is_preparing_spare, "a spare segment that is not wanted is ready");
                 log.work.is_preparing_spare = false;
                 log.wal.prepared(true);
             }
@@ -482,5 +485,23 @@ impl<R: Reader> Node<R> {
         assert!(known <= applied, "raft takes {known} for applied, and {applied} is");
         assert!(committed <= last, "committed entry {committed} of {last}");
         assert!(durable <= committed, "recorded {durable} of {committed} committed entries");
+    }
+
+    /// Checks that the parts of the state agree between two turns, when other threads read it.
+    fn assert_agreement(&self) {
+        let State { applied, backend, store, lessor, members, .. } = &self.state;
+        let (saved, last) = (backend.log.applied_index(), backend.log.last_main());
+        assert!(saved == applied.0, "the revision log has entry {saved}, and {applied} is applied");
+        let current = store.current();
+        assert!(last <= current, "the revision log has revision {last}, the index {current}");
+        let raft = &self.log.raft;
+        let leads = raft.is_leader() || planted!(RevokeByExLeader);
+        assert!(leads || !lessor.is_primary(), "leases end by the clock of a former leader");
+        // raft knows the members of a snapshot, and of the founding, before they are applied.
+        if *applied == raft.committed() {
+            let (voters, known) = (&raft.membership().voters.incoming, members.voters());
+            let are_equal = known.map(Member::node_id).eq(voters.iter().copied());
+            assert!(are_equal, "{voters:?} vote in raft, and not in {members:?}");
+        }
     }
 }

@@ -86,6 +86,8 @@ impl Queue {
 
     /// Time when this queue is to be sent. `None`: nothing waits.
     fn due(&self, turn: &Turn, is_learner: bool) -> Option<Time> {
+        let count = self.messages.len();
+        assert!(self.since.is_some() || count == 0, "{count} messages wait, and are never due");
         let since = self.since?;
         if !is_learner {
             return Some(since);
@@ -204,7 +206,9 @@ impl Mail {
                 queue.send(bytes, turn.now, &mut turn.out.messages);
                 continue;
             }
-            let growth = self.grown - queue.grown_before;
+            let (grown, before) = (self.grown, queue.grown_before);
+            assert!(before <= grown, "the log grew by {before} bytes, and then by {grown}");
+            let growth = grown - before;
             let allowed = (growth + MORE_BYTES_MIN.max(growth)).min(LEARNER_BYTES_MAX);
             let bytes = allowed.saturating_sub(queue.ahead);
             let sent = queue.send(bytes, turn.now, &mut turn.out.messages);

@@ -82,6 +82,7 @@ impl RangePieces {
         piece_records: usize,
         held: Arc<()>,
     ) -> RangePieces {
+        assert!(piece_records > 0, "an answer in pieces of nothing has no end");
         RangePieces {
             txn,
             parts,
@@ -149,8 +150,10 @@ impl RangePieces {
                     (self.at, self.stage) = (self.at + 1, Stage::Reading(false));
                 }
                 self.sent += w.len() as u64;
+                let (sent, length) = (self.sent, self.length());
                 let is_whole = self.at == self.parts.len();
-                debug_assert!(!is_whole || self.sent == self.length(), "not the promised length");
+                debug_assert!(sent <= length, "{sent} bytes are sent, and {length} were promised");
+                debug_assert!(!is_whole || sent == length, "{sent} bytes are all, not {length}");
                 Ok(Piece::Bytes(w.finish()))
             }
         }

@@ -66,6 +66,8 @@ impl Upkeep {
     /// Begins anew with `log`, the revision log of a received snapshot. `scanned`: bytes that were
     /// read to make the state.
     pub(crate) fn replaced<R: Reader>(&mut self, log: &RevisionLog<R>, scanned: u64) {
+        assert!(!self.checkpoints.is_writing, "a checkpoint of the old state is on its way");
+        assert!(!self.collector.is_writing, "a step of the old state's collector is on its way");
         let (applied, appended) = (Index(log.applied_index()), log.appended_bytes());
         self.checkpoints.replaced(applied, appended);
         self.log_memory.replaced(applied);
@@ -151,6 +153,7 @@ impl Upkeep {
         work: &mut DiskWork,
         state: &mut State<R>,
     ) {
+        assert!(!self.images.is_busy(), "a checkpoint without the image that was begun for it");
         if self.checkpoints.take(turn, work, state) {
             self.reclaim.checkpoint_taken();
         }

@@ -14,8 +14,7 @@ pub struct Header {
 
 /// Length of a field that is a message of this many bytes. The field's number must be at most 15.
 pub(crate) fn field_bytes(message: u64) -> u64 {
-    let length_bytes = (u64::BITS - (message | 1).leading_zeros()).div_ceil(7);
-    1 + u64::from(length_bytes) + message
+    1 + varint_len(message) as u64 + message
 }
 
 /// Bytes reserved for a header, which has at most 43, and for the few numbers that follow it in
@@ -105,12 +104,15 @@ impl Writer {
 
     pub fn header(&mut self, header: &Header) {
         self.out.reserve(HEADER_ROOM);
+        let before = self.len();
         self.nested(1, |w| {
             w.uint(1, header.cluster_id);
             w.uint(2, header.member_id);
             w.int(3, header.revision);
             w.uint(4, header.raft_term);
         });
+        let bytes = self.len() - before;
+        debug_assert!(bytes <= HEADER_ROOM, "a header of {bytes} bytes");
     }
 
     fn tag(&mut self, field: u32, kind: u8) {

@@ -78,6 +78,7 @@ impl<T> Blocks<T> {
                 self.len = len;
             }
         }
+        self.assert_shape();
     }
 
     /// Drops the first `count` elements.
@@ -97,6 +98,15 @@ impl<T> Blocks<T> {
             left -= dropped;
         }
         self.len -= count;
+        self.assert_shape();
+    }
+
+    /// Checks that the blocks are as drawn above, because places are computed from that.
+    fn assert_shape(&self) {
+        let lens = self.blocks.iter().map(VecDeque::len);
+        debug_assert_eq!(lens.clone().sum::<usize>(), self.len, "elements in all blocks");
+        let between = lens.skip(1).take(self.blocks.len().saturating_sub(2));
+        debug_assert!(between.clone().all(|len| len == BLOCK), "a short block between others");
     }
 
     pub(crate) fn clear(&mut self) {
@@ -131,6 +141,7 @@ impl<T> Extend<T> for Blocks<T> {
             last.extend(elements.by_ref().take(BLOCK - before));
             self.len += last.len() - before;
         }
+        self.assert_shape();
     }
 }
 

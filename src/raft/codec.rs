@@ -82,9 +82,14 @@ fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     out.push(value as u8);
 }
 
-/// Fields have numbers up to 14, so every tag is one byte.
+/// Writes the tag of a field. Fields have numbers up to 14, so every tag is one byte.
+fn put_tag(out: &mut Vec<u8>, field: u8, wire_type: u8) {
+    debug_assert!(field < 16, "the tag of field {field} takes two bytes");
+    out.push(field << 3 | wire_type);
+}
+
 fn put_u64(out: &mut Vec<u8>, field: u8, value: u64) {
-    out.push(field << 3);
+    put_tag(out, field, 0);
     put_varint(out, value);
 }
 
@@ -96,7 +101,7 @@ fn put_bytes(out: &mut Vec<u8>, field: u8, bytes: &[u8]) {
 }
 
 fn put_header(out: &mut Vec<u8>, field: u8, len: usize) {
-    out.push(field << 3 | 2);
+    put_tag(out, field, 2);
     put_varint(out, len as u64);
 }
 

@@ -134,8 +134,11 @@ impl Raft {
             // is ahead of ours.
             self.send(Message { term: message.term, ..Message::new(response, message.from) });
             if !is_pre_vote {
+                let (from, term, before) = (message.from, self.term, self.vote);
+                let is_only = before.is_none() || before == from;
+                assert!(is_only, "a vote for {from} in term {term} after one for {before}");
                 self.election_elapsed = 0;
-                self.vote = message.from;
+                self.vote = from;
             }
         } else {
             self.note_vote(message, format_args!("rejected {} from", message.kind.name()), None);

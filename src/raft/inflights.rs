@@ -38,6 +38,8 @@ impl Inflights {
     /// If the window is full: the sender must ask first.
     pub(crate) fn add(&mut self, last: Index, bytes: u64) {
         assert!(!self.is_full(), "append up to {last} exceeds a full window of {}", self.count());
+        let before = self.window.back().map(|(before, _)| *before);
+        assert!(before < Some(last), "an append up to {last} follows one up to {before:?}");
         self.window.push_back((last, bytes));
         self.bytes += bytes;
     }
@@ -51,6 +53,8 @@ impl Inflights {
             self.bytes -= bytes;
             self.window.pop_front();
         }
+        let bytes = self.bytes;
+        assert!(bytes == 0 || !self.window.is_empty(), "{bytes} bytes of no append");
     }
 
     /// Forgets everything, the byte count included.

@@ -111,7 +111,7 @@ impl Log {
             Ok(_) => {}
         }
         // Terms never fall along the log, so a binary search works: the term at `high` is greater
-        // than `term`, the one at `low` is not.
+        // than `term`, the one at `low` is not. So `low` is the lower index.
         let mut low = self.first_index().prev();
         let mut high = index;
         match self.term(low) {
@@ -119,6 +119,7 @@ impl Log {
             // All known terms are too new: the answer lies in the compacted part.
             _ => return (low.prev(), Term(0)),
         }
+        assert!(low < high, "a search for term {term} from {low} to {high}");
         while low.next() < high {
             let middle = Index(low.0 + (high.0 - low.0) / 2);
             if self.term_or_zero(middle) <= term {
@@ -273,6 +274,7 @@ impl Log {
                 // Campaigning must wait.
                 return true;
             };
+            assert!(!piece.is_empty(), "no entry at {low}, and {} is committed", self.committed);
             if piece.iter().any(|entry| entry.kind != EntryKind::Normal) {
                 return true;
             }
@@ -343,7 +345,10 @@ impl Log {
 
     /// Notes that entries up to `last` have been handed to the application.
     pub(crate) fn accept_applying(&mut self, last: Index, bytes: u64, applies_unstable: bool) {
+        assert!(last > self.applying, "{last} is handed out after {}", self.applying);
         assert!(last <= self.committed, "applying {last} beyond committed {}", self.committed);
+        let max = self.max_appliable(applies_unstable);
+        assert!(last <= max, "{last} is handed out, and only {max} may be");
         self.applying = last;
         self.applying_bytes += bytes;
         if planted!(CommitPaged) && last < self.max_appliable(applies_unstable) {
@@ -362,9 +367,11 @@ impl Log {
             self.applied,
             self.committed
         );
+        let handed_out = self.applying_bytes;
+        assert!(bytes <= handed_out, "{bytes} bytes are applied, and {handed_out} were handed out");
         self.applied = index;
         self.applying = self.applying.max(index);
-        self.applying_bytes = self.applying_bytes.saturating_sub(bytes);
+        self.applying_bytes -= bytes;
         self.applying_paused = self.applying_bytes >= self.applying_bytes_max;
     }
 
@@ -401,7 +408,9 @@ impl Log {
             snapshot.index,
             snapshot.term
         );
-        self.committed = snapshot.index;
+        let (index, committed) = (snapshot.index, self.committed);
+        assert!(index > committed, "a snapshot of {index} replaces a log committed to {committed}");
+        self.committed = index;
         self.unstable.restore(snapshot);
     }
 }

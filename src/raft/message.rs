@@ -79,6 +79,15 @@ impl MessageKind {
         MessageKind::ForgetLeader,
     ];
 
+    /// Whether each kind stands in [`MessageKind::ALL`] at the place of its number.
+    const fn are_in_order() -> bool {
+        let mut at = 0;
+        while at < MessageKind::ALL.len() && MessageKind::ALL[at] as usize == at {
+            at += 1;
+        }
+        at == MessageKind::ALL.len()
+    }
+
     /// The kind with this wire number, if there is one.
     pub fn from_number(number: u64) -> Option<MessageKind> {
         MessageKind::ALL.get(usize::try_from(number).ok()?).copied()
@@ -148,6 +157,8 @@ impl MessageKind {
         )
     }
 }
+
+const _: () = assert!(MessageKind::are_in_order(), "a number would be read as another kind");
 
 /// One message. Cloning shares payloads.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

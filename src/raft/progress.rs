@@ -88,14 +88,18 @@ impl Progress {
             self.next = self.next.max(behind_snapshot);
         }
         self.sent_commit = self.sent_commit.min(self.next.prev());
+        self.assert_order();
     }
 
     pub(crate) fn become_replicate(&mut self) {
         self.reset_state(ProgressState::Replicate);
         self.next = self.matched.next();
+        self.assert_order();
     }
 
     pub(crate) fn become_snapshot(&mut self, index: Index) {
+        let matched = self.matched;
+        assert!(index > matched, "a snapshot of {index} for a log that matches to {matched}");
         self.reset_state(ProgressState::Snapshot);
         self.pending_snapshot = index;
         self.next = index.next();
@@ -104,6 +108,7 @@ impl Progress {
 
     /// Notes that an append of `count` entries with `bytes` of payload is on its way.
     pub(crate) fn on_sent(&mut self, count: usize, bytes: u64) {
+        assert!(!self.flow_paused, "an append is sent, and the last one is not answered: {self}");
         match self.state {
             ProgressState::Replicate => {
                 if count > 0 {
@@ -130,6 +135,7 @@ impl Progress {
         self.matched = index;
         self.next = self.next.max(index.next());
         self.flow_paused = false;
+        self.assert_order();
         true
     }
 
@@ -151,7 +157,17 @@ impl Progress {
         self.next = rejected.min(probe.next()).max(self.matched.next());
         self.sent_commit = self.sent_commit.min(self.next.prev());
         self.flow_paused = false;
+        self.assert_order();
         true
+    }
+
+    /// Checks that nothing is sent again that the member has, and that only a snapshot under way
+    /// has an index.
+    fn assert_order(&self) {
+        assert!(self.matched < self.next, "{} is sent, and {} matches", self.next, self.matched);
+        let is_snapshot = self.state == ProgressState::Snapshot;
+        let pending = self.pending_snapshot;
+        assert!(is_snapshot || pending == Index::ZERO, "a snapshot of {pending}: {self}");
     }
 }
 
@@ -268,7 +284,14 @@ impl Tracker {
     }
 
     /// Takes over the result of a membership change.
+    ///
+    /// # Panics
+    /// If `progress` has other members than `membership`, or is not in the order of their ids.
     pub fn replace(&mut self, membership: Membership, progress: Vec<(NodeId, Progress)>) {
+        let is_sorted = progress.is_sorted_by(|(a, _), (b, _)| a < b);
+        assert!(is_sorted, "a search would miss members of {membership}");
+        let count = membership.voters.ids().len() + membership.learners.len();
+        assert_eq!(progress.len(), count, "members with a progress in {membership}");
         self.membership = membership;
         self.progress = progress;
     }

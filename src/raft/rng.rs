@@ -22,6 +22,7 @@ impl Rng {
 
     /// Uniform in `0..bound`, by multiplication instead of a biased remainder.
     pub(crate) fn below(&mut self, bound: u32) -> u32 {
+        assert!(bound > 0, "no number is below {bound}");
         let high = self.next() >> 32;
         ((high * u64::from(bound)) >> 32) as u32
     }

@@ -56,6 +56,7 @@ impl LogSink {
 
     #[cold]
     pub(crate) fn push(&mut self, level: LogLevel, text: String) {
+        assert!(self.accepts(level), "a line that is not wanted: {text}");
         self.lines.push(LogLine { level, text });
     }
 

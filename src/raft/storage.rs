@@ -65,7 +65,13 @@ impl MemStorage {
         self.hard_state
     }
 
+    /// Notes the durable state.
+    ///
+    /// # Panics
+    /// If the term falls: the application writes in another order than it was asked to.
     pub fn set_hard_state(&mut self, hard_state: HardState) {
+        let before = self.hard_state;
+        assert!(before.term <= hard_state.term, "{hard_state:?} is written after {before:?}");
         self.hard_state = hard_state;
     }
 
@@ -165,6 +171,7 @@ impl MemStorage {
             end
         }));
         self.entries.extend(entries);
+        assert_eq!(self.ends.len(), self.entries.len(), "each entry has an end");
     }
 
     /// Replaces everything by `snapshot`.
@@ -237,7 +244,10 @@ impl MemStorage {
             return self.base_index;
         }
         let last_dropped = self.ends.partition_point(|kept| *kept + bytes < end);
-        Index(self.base_index.0 + last_dropped as u64 + 1).min(to)
+        let index = Index(self.base_index.0 + last_dropped as u64 + 1).min(to);
+        let kept = self.payload_bytes(index, to);
+        assert!(kept <= bytes, "{kept} bytes lie between {index} and {to}, not {bytes}");
+        index
     }
 
     /// The snapshot to send to a follower that is too far behind.

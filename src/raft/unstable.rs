@@ -103,6 +103,7 @@ impl Unstable {
     pub(crate) fn accept_in_progress(&mut self) {
         self.offset_in_progress = self.end();
         self.snapshot_in_progress = self.snapshot.is_some();
+        self.assert_order();
     }
 
     /// Notes that storage holds everything up to the entry (`index`, `term`). Ignored unless that
@@ -129,6 +130,7 @@ impl Unstable {
         self.entries.drop_first(index.next().distance_from(self.offset));
         self.offset = index.next();
         self.offset_in_progress = self.offset_in_progress.max(self.offset);
+        self.assert_order();
     }
 
     /// Notes that storage holds the snapshot at `index`.
@@ -170,6 +172,18 @@ impl Unstable {
         }
         assert!(from == self.end(), "append at {from} to a log that ends before {}", self.end());
         self.entries.extend(entries);
+        self.assert_order();
+    }
+
+    /// Checks that the parts follow each other as in the drawing above.
+    fn assert_order(&self) {
+        let (offset, given, end) = (self.offset, self.offset_in_progress, self.end());
+        assert!(offset <= given, "storage was given entries to {given}, and has them to {offset}");
+        assert!(given <= end, "storage was given entries to {given}, and the log ends at {end}");
+        let snapshot = self.snapshot.as_ref().map(|snapshot| snapshot.index);
+        assert!(snapshot < Some(offset), "a snapshot of {snapshot:?} covers entry {offset}");
+        let last = self.entries.last().map(|entry| entry.index.next());
+        assert!(last.is_none_or(|last| last == end), "{last:?} follows the last entry, not {end}");
     }
 }
 

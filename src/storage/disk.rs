@@ -13,7 +13,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use bytes::Bytes;
+#[doc(hidden)]
+pub use bytes::Bytes;
 
 /// A path relative to the root of the disk (the data directory), with `/` as separator and no `.`
 /// or `..` parts.
@@ -185,6 +186,31 @@ pub trait DiskRead {
     fn len(&self, file: &FileName) -> Result<Option<u64>, DiskError>;
     /// Up to `len` bytes from `offset`; fewer only at the end of the file.
     fn read_at(&self, file: &FileName, offset: u64, len: usize) -> Result<Bytes, DiskError>;
+}
+
+/// Makes a disk read through another disk, which is in one of its fields.
+#[macro_export]
+macro_rules! reads_through {
+    ($disk:ty, $field:ident) => {
+        impl $crate::DiskRead for $disk {
+            fn list(&self, dir: &$crate::FileName) -> Result<Vec<String>, $crate::DiskError> {
+                $crate::DiskRead::list(&self.$field, dir)
+            }
+
+            fn len(&self, file: &$crate::FileName) -> Result<Option<u64>, $crate::DiskError> {
+                $crate::DiskRead::len(&self.$field, file)
+            }
+
+            fn read_at(
+                &self,
+                file: &$crate::FileName,
+                offset: u64,
+                len: usize,
+            ) -> Result<$crate::disk::Bytes, $crate::DiskError> {
+                $crate::DiskRead::read_at(&self.$field, file, offset, len)
+            }
+        }
+    };
 }
 
 /// Writing. [`Disk::execute`] is for opening and closing, when there is nothing else to do

@@ -27,6 +27,7 @@ impl Auth {
         now: Time,
         ttl_ms: u64,
     ) -> Result<Bytes, Error> {
+        self.assert_stored();
         if !OPEN.contains(&request.call()) {
             self.check_root(caller)?;
         }

@@ -79,6 +79,12 @@ impl Auth {
         self.revision
     }
 
+    /// Checks that the last request has left no row to be stored. A refused request changes none.
+    pub(super) fn assert_stored(&self) {
+        let count = self.rows.len();
+        assert!(count == 0, "{count} rows of the last request are not stored");
+    }
+
     /// Rows that changed since the last call.
     pub(crate) fn take_rows(&mut self) -> Vec<Row> {
         std::mem::take(&mut self.rows)

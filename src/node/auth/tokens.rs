@@ -29,7 +29,8 @@ impl Tokens {
         if self.all.len() >= TOKENS_MAX {
             return false;
         }
-        self.all.insert(token, Token { user: user.to_owned(), ends_at: now + ttl_ms });
+        let other = self.all.insert(token, Token { user: user.to_owned(), ends_at: now + ttl_ms });
+        assert!(other.is_none(), "two entries of the log give the same token: {user}, {other:?}");
         true
     }
 

@@ -39,6 +39,8 @@ impl Forwarded {
     /// Removes and returns the proposals that have waited. Proposals older than two election
     /// timeouts are dropped: their callers may have given up.
     pub(crate) fn take(&mut self, turn: &Turn) -> Vec<Message> {
+        let (bytes, count) = (self.bytes, self.waiting.len());
+        assert!(bytes == 0 || count > 0, "{bytes} bytes of no proposal");
         let patience = 2 * turn.config.election_ms();
         let waiting = std::mem::take(self).waiting.into_iter();
         let fresh = waiting.filter(|(since, _)| turn.now.since(*since) <= patience);

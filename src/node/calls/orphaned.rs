@@ -20,11 +20,14 @@ impl Orphaned {
     /// Records that raft took proposals up to this id.
     pub(super) fn given(&mut self, term: u64, id: u64) {
         self.enter(term);
+        let (_, last_id) = self.last_given;
+        debug_assert!(last_id < id, "request {id:x} is given after {last_id:x}");
         self.last_given = (term, id);
     }
 
     fn enter(&mut self, term: u64) {
         let (last_term, last_id) = self.last_given;
+        assert!(last_term <= term, "term {term} follows term {last_term}");
         if last_term < term {
             self.until = last_id;
             self.since = None;

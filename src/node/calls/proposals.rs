@@ -164,11 +164,16 @@ impl Proposals {
         assert!(last <= Some(deadline), "deadline {deadline:?} after {last:?}");
         self.deadlines.push_back((deadline, id));
         self.held.push((id, data));
+        let (held, pending, deadlines) = (self.held(), self.len(), self.deadlines.len());
+        assert!(held <= pending, "{held} of {pending} proposals wait for a leader");
+        assert!(pending <= deadlines, "{deadlines} of {pending} proposals have a deadline");
     }
 
     /// Hands the turn's proposals to raft, which takes proposals now.
     pub(crate) fn hand_over(&mut self, turn: &mut Turn, raft: &mut RawNode) {
         let all = std::mem::take(&mut self.held);
+        let has_leader = !raft.leader().is_none();
+        assert!(has_leader, "{} proposals are given to raft, which would drop them", all.len());
         let mut rest = all.into_iter().peekable();
         while rest.peek().is_some() {
             let (mut ids, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);
@@ -179,6 +184,7 @@ impl Proposals {
                 ids.push(id);
                 batch.push(data);
             }
+            assert!(bytes <= PROPOSAL_BYTES || ids.len() == 1, "{bytes} bytes in one message");
             if let Some(last) = ids.last() {
                 self.orphaned.given(raft.term().0, *last);
             }

@@ -73,6 +73,7 @@ impl StateHash {
             })
             .map_err(|error| Error::Storage(error.to_string()))?;
         if let Some(next) = next {
+            assert!(next > self.next, "a step from {} ends at {next}", self.next);
             self.next = next;
             return Ok(None);
         }
@@ -87,6 +88,8 @@ impl StateHash {
             self.crc = crc32c::crc32c_append(crc32c::crc32c_append(self.crc, &key), &value);
         }
         if let Some((key, _)) = rows.next() {
+            let from = &self.next_lease;
+            assert!(Some(&key) > from.as_ref(), "a step from lease {from:?} ends at {key:?}");
             self.next_lease = Some(key);
             return None;
         }

@@ -54,16 +54,19 @@ impl Leases {
     }
 
     /// Proposes to revoke leases that ran out, and to record how much time long leases have left.
-    /// Only the leader does this.
+    /// Only the leader does this, and not while its proposals would have to wait: hundreds of
+    /// leases may run out at once.
     pub(crate) fn expire<R: Reader>(
         &mut self,
         turn: &mut Turn,
         raft: &RawNode,
         state: &mut State<R>,
+        contact: &Contact,
         proposals: &mut Proposals,
     ) {
         let leads = raft.is_leader() || planted!(RevokeByExLeader);
-        if !state.lessor.is_primary() || !leads || turn.now < self.next_scan {
+        let is_due = turn.now >= self.next_scan && contact.takes_proposals(raft);
+        if !state.lessor.is_primary() || !leads || !is_due {
             return;
         }
         self.next_scan = turn.now + LEASE_SCAN_MS;
@@ -97,6 +100,8 @@ impl Leases {
             matches!(command, Command::LeaseRevoke(_) | Command::LeaseCheckpoint(_))
         });
         if !state.lessor.is_primary() || planted!(RevokeByExLeader) {
+            let (count, leads) = (self.waiting(), state.lessor.is_primary());
+            assert!(leads || count == 0, "{count} renewals wait for a member that does not lead");
             return;
         }
         state.lessor.demote();

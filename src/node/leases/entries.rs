@@ -63,11 +63,13 @@ impl Leases {
         // The leader counts, as in etcd: each lease once, however often its revocation was proposed.
         turn.counters.leases_expired += u64::from(state.lessor.has_run_out(id.0, turn.now));
         turn.counters.add(&Work::deletes(keys.len()));
+        let count = keys.len();
         let mut txn = state.store.write();
         for key in keys {
             txn.delete_range(&norn_mvcc::KeyRange::Key(key));
         }
         let changes = txn.finish();
+        assert_eq!(changes.len(), count, "keys that end with {id:?}");
         changed(state, watchers, &changes)?;
         state.lessor.remove(id.0);
         if !planted!(RevokedLeaseStored) {

@@ -20,7 +20,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use norn_planted::planted;
-use norn_raft::{HardState, Index, Message, Snapshot, codec};
+use norn_raft::{HardState, Index, Message, MessageKind, Snapshot, codec};
 use norn_storage::revlog::{AppendId, CheckpointTicket, CollectTicket};
 use norn_storage::snap_file::{self, SnapName};
 use norn_storage::wal::{Save, WalEntry, WalSnapshot, WalState};
@@ -113,15 +113,20 @@ impl NextBulk {
     pub(crate) fn add_applied(&mut self, append: impl FnOnce(&mut Vec<DiskOp>) -> AppendId) {
         let before = self.ops.len();
         let id = append(&mut self.ops);
+        assert!(self.ops.len() > before, "{id:?} writes nothing, and would be forgotten at once");
         self.bytes += self.ops[before..].iter().map(DiskOp::data_len).sum::<usize>();
         self.end_part(BulkPart::Appended(id));
     }
 
-    /// Drops the batch, and returns its parts.
+    /// Drops the batch, and returns its parts. None may be one that upkeep waits for.
     pub(crate) fn forget(&mut self) -> Vec<BulkPart> {
+        use BulkPart::{Checkpoint, Collected, Prepared};
         self.ops.clear();
         self.bytes = 0;
-        std::mem::take(&mut self.parts)
+        let parts = std::mem::take(&mut self.parts);
+        let is_awaited = |part| matches!(part, &Checkpoint { .. } | Collected(_) | Prepared);
+        assert!(!parts.iter().any(is_awaited), "upkeep would wait for ever: {parts:?}");
+        parts
     }
 
     /// Whether to write the batch now: a tick has passed, or there are enough bytes of applied
@@ -249,6 +254,8 @@ impl Log {
         }
         let Gathered { appends, entries, state, snapshot, mut ops } =
             self.work.gather(&turn.config.snap_dir);
+        let is_second = snapshot.is_some() && is_installing;
+        assert!(!is_second, "{snapshot:?} comes while another one becomes the state");
         let saved = self.work.saved;
         let voted = state.is_some_and(|s| (s.term, s.vote) != (saved.term, saved.vote));
         // A received snapshot outdates a checkpoint that is still to be recorded: a record of it
@@ -275,6 +282,11 @@ impl Log {
             let falls = state.term < saved.term || state.commit < saved.commit;
             assert!(!falls, "{state:?} is written after {saved:?}");
         }
+        if let Some(record) = &record {
+            // The next start does not believe a snapshot beyond the commit index.
+            let commit = state.unwrap_or(saved).commit;
+            assert!(record.index <= commit, "{record:?} is recorded, and {commit} is committed");
+        }
         let sync = !planted!(SyncIgnored);
         let save = Save { entries: &entries, state, snapshot: record, sync };
         self.wal.append(&save, &mut ops);
@@ -294,9 +306,11 @@ impl Log {
             return;
         }
         let Some(state) = self.work.unsaved.take() else { return };
-        if state == self.work.saved {
+        let saved = self.work.saved;
+        if state == saved {
             return;
         }
+        assert!(saved.commit < state.commit, "{state:?} is written after {saved:?}");
         let mut ops = Vec::new();
         let save = Save { entries: &[], state: Some(state), snapshot: None, sync: false };
         self.wal.append(&save, &mut ops);
@@ -317,8 +331,10 @@ impl Log {
     pub(crate) fn done(&mut self, turn: &mut Turn, completion: Completion) -> Option<Done> {
         let Completion { id, ran, result } = completion;
         if let Some(write) = self.work.log.take_if(|write| write.batch.id == id) {
+            assert!(write.retry_at.is_none(), "{id:?} is done twice");
             self.log_done(turn, write, ran, result)
         } else if let Some(write) = self.work.bulk.take_if(|write| write.batch.id == id) {
+            assert!(write.retry_at.is_none(), "{id:?} is done twice");
             self.bulk_done(turn, write, ran, result)
         } else {
             panic!("completion of {id:?}, which is not on its way");
@@ -365,6 +381,7 @@ impl Log {
 
     /// Completes an append message of raft, which is durable or needed no write.
     pub(crate) fn appended(&mut self, turn: &mut Turn, append: Message) {
+        assert!(append.kind == MessageKind::StorageAppend, "not for the disk: {append:?}");
         let storage = self.raft.storage_mut();
         if !append.entries.is_empty() {
             storage.append(append.entries);
@@ -565,6 +582,8 @@ impl DiskWork {
             return Vec::new();
         }
         if self.next_bulk.ops.is_empty() {
+            let bytes = self.next_bulk.bytes;
+            assert!(bytes == 0, "{bytes} bytes without an operation that writes them");
             return std::mem::take(&mut self.next_bulk.parts);
         }
         if self.next_bulk.is_due(turn.config.limits.unwritten_bytes) {

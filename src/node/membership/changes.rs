@@ -186,10 +186,12 @@ impl Changes {
     pub(crate) fn hand_over(&mut self, turn: &mut Turn, raft: &mut RawNode) {
         for (token, started, change) in std::mem::take(&mut self.held) {
             let id = change.id;
-            match raft.propose_conf_change(change) {
-                Ok(()) => drop(self.proposed.insert(id, (token, started))),
-                Err(_) => turn.reply(token, Err(Error::ProposalDropped)),
+            if raft.propose_conf_change(change).is_err() {
+                turn.reply(token, Err(Error::ProposalDropped));
+                continue;
             }
+            let other = self.proposed.insert(id, (token, started));
+            assert!(other.is_none(), "request id {id:x} is taken by {other:?}");
         }
     }
 

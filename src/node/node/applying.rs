@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use norn_planted::planted;
-use norn_raft::{Entry, EntryKind};
+use norn_raft::{Entry, EntryKind, MessageKind};
 
 use super::Node;
 use crate::auth::{self, Access, Caller};
@@ -22,6 +22,7 @@ impl<R: Reader> Node<R> {
     /// up.
     pub(super) fn apply_held(&mut self) {
         while let Some(message) = self.log.work.applies.pop_front() {
+            assert!(message.kind == MessageKind::StorageApply, "not to be applied: {message:?}");
             for entry in &message.entries {
                 if self.turn.is_failed {
                     return;
@@ -35,6 +36,9 @@ impl<R: Reader> Node<R> {
                 }
                 self.apply_entry(entry);
             }
+            let (last, applied) = (message.entries.last(), self.state.applied);
+            let is_applied = last.is_none_or(|last| last.index <= applied);
+            assert!(is_applied, "raft is told of {last:?}, and {applied} is applied");
             for response in message.responses {
                 self.log.step_self(&mut self.turn, response);
             }
@@ -44,6 +48,8 @@ impl<R: Reader> Node<R> {
     fn apply_entry(&mut self, entry: &Entry) {
         let Node { turn, log, state, contact, .. } = self;
         assert_eq!(entry.index, state.applied.next(), "entries are applied without gaps");
+        let committed = log.raft.committed();
+        assert!(entry.index <= committed, "applied {}, and committed {committed}", entry.index);
         // The term may also fall: a database that was taken over can have a higher one than the log.
         let was_first_of_term = entry.term > state.applied_term;
         state.applied = entry.index;

@@ -131,7 +131,10 @@ impl<R: Reader> Node<R> {
             Ok(Answer::CatchUp(kind)) => {
                 reads.wait_applied(log.raft.committed(), Read::new(turn, token, kind));
             }
-            Ok(Answer::Revoke(lease)) => self.leases.wait(lease, token),
+            Ok(Answer::Revoke(lease)) => {
+                assert!(state.lessor.contains(lease.0), "{lease:?} is gone, and cannot be revoked");
+                self.leases.wait(lease, token);
+            }
             Ok(Answer::Later) => {}
             Err(error) => turn.refuse(token, error),
         }

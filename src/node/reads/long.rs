@@ -79,6 +79,8 @@ impl LongRanges {
     }
 
     fn hold(&mut self, of: Token, main: i64, since: Time) -> Arc<()> {
+        let is_read = self.held.iter().any(|held| held.of == of);
+        debug_assert!(!is_read, "{of:?} has two answers");
         let held = Arc::new(());
         self.held.push(Held { of, by: Arc::downgrade(&held), main, since });
         held
@@ -162,6 +164,7 @@ impl LongRanges {
 
     fn hand_out(&mut self, turn: &mut Turn, token: Token, txn: Option<Bytes>, parts: Vec<Part>) {
         assert!(!parts.is_empty(), "a long answer to {token:?} without ranges");
+        assert!(self.are_handed_out, "the host would not read the answer to {token:?}");
         let oldest = parts.iter().map(|part| part.scan.main()).min().unwrap_or_default();
         let held = self.hold(token, oldest, turn.now);
         let records = turn.config.compact_records.min(PIECE_RECORDS);

@@ -96,8 +96,11 @@ impl RangeStream {
         if scan.main() < view.store.compacted() {
             return Err(Error::Compacted);
         }
-        let before = self.chunk.len();
-        let records = PIECE_RECORDS.min(self.chunk_keys_max - before);
+        let bytes = self.chunk.iter().map(Bytes::len).sum::<usize>();
+        debug_assert_eq!(self.chunk_bytes, bytes, "bytes counted, and bytes of the chunk");
+        let (before, max) = (self.chunk.len(), self.chunk_keys_max);
+        assert!(before < max, "a chunk of at most {max} keys has {before}, and was not sent");
+        let records = PIECE_RECORDS.min(max - before);
         let is_last = scan.read(view.store, view.values, records, &mut self.chunk)?;
         self.chunk_bytes += self.chunk[before..].iter().map(Bytes::len).sum::<usize>();
         if is_last {

@@ -110,7 +110,10 @@ impl Job {
             return Err(format!("export: {error:?}"));
         }
         match next {
-            Some(next) => self.next = next,
+            Some(next) => {
+                assert!(next > self.next, "a step from {} ends at {next}", self.next);
+                self.next = next;
+            }
             None => {
                 let writer = self.writer.take().ok_or("an export ends once")?;
                 writer.finish().map_err(|error| format!("export: {error:?}"))?;
@@ -143,7 +146,10 @@ impl Job {
         let next = rows.next();
         drop(rows);
         match next {
-            Some((key, _)) => (self.leases, self.next_lease) = (Some(leases), key),
+            Some((key, _)) => {
+                assert!(key > self.next_lease, "a step from lease {key:?} ends there");
+                (self.leases, self.next_lease) = (Some(leases), key);
+            }
             None => writer.bucket(KEY_BUCKET.as_bytes())?,
         }
         Ok(())
@@ -261,6 +267,8 @@ impl Exports {
             remove(work, &job.file);
             self.queue.push_front(job.purpose);
         }
+        let count = self.len();
+        assert!(count <= QUEUE_MAX + 1, "{count} exports wait");
     }
 
     fn begin<R: Reader>(

@@ -75,6 +75,8 @@ impl<R: Reader> Import<R> {
         file: &FileName,
         recorded: &Recorded,
     ) -> Result<(Import<R>, Vec<Note>), BootError> {
+        let (main, applied) = (log.last_main(), log.applied_index());
+        assert!((main, applied) == (0, 0), "{file} is added to revision {main}, entry {applied}");
         let db = BoltReader::open(FileSource { disk: &reader, file: file.clone() })?;
         let mut tables = Vec::new();
         let (mut index, mut term) = (0, 0);

@@ -27,9 +27,11 @@ pub(crate) struct Received {
 
 impl Received {
     pub(crate) fn removed(&mut self, file: &FileName) {
+        let before = self.removing.len();
         if let Some(at) = self.removing.iter().position(|other| other == file) {
             self.removing.swap_remove(at);
         }
+        assert!(self.removing.len() < before, "{file} is gone, and was not to be removed");
     }
 
     /// Forgets the removals of a bulk batch that was dropped.

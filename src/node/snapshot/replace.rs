@@ -150,6 +150,8 @@ impl<R: Reader> Snapshots<R> {
 
     /// Notes that a piece is on the disk.
     pub(crate) fn replacement_written(&mut self, work: &mut DiskWork) {
+        let is_made = self.replacement.is_some() && work.install.is_some();
+        assert!(is_made, "a piece of a state that nobody makes is durable: {:?}", work.install);
         let is_complete = self.replacement.as_mut().is_some_and(Replacement::written);
         if let Some(install) = &mut work.install {
             install.is_ready |= is_complete;

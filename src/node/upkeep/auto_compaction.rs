@@ -66,6 +66,8 @@ impl Compactor {
                 let sample_ms = (interval_ms / SAMPLES_PER_INTERVAL).max(1);
                 self.next_check = now + sample_ms;
                 let window = retention_ms / sample_ms + 1;
+                let last = self.samples.back().copied();
+                assert!(last <= Some(current), "revision {current} follows {last:?}");
                 let oldest = self.samples.front().copied();
                 self.samples.push_back(current);
                 if self.samples.len() as u64 > window {
@@ -98,6 +100,7 @@ impl Compactor {
     ) {
         let (current, is_leader) = (state.store.current(), raft.is_leader());
         let Some(target) = self.target(turn.now, current, is_leader) else { return };
+        assert!(target <= current, "compaction at {target}, and {current} is current");
         self.proposed(target, turn.now);
         turn.info("starting auto compaction", vec![("revision", target.to_string())]);
         let request = pb::CompactionRequest { revision: target, physical: false };

@@ -99,6 +99,7 @@ impl Checkpoints {
         work: &mut DiskWork,
         backend: &mut Backend<R>,
     ) -> bool {
+        assert!(!self.is_writing, "the checkpoint of {} is not durable yet", self.index);
         self.is_saving = backend.log.has_unsaved();
         if self.is_saving && self.saver.due(turn, turn.config.work_pause_ms) <= turn.now {
             self.saver.stepped(turn.now);
@@ -126,12 +127,15 @@ impl Checkpoints {
         work: &mut DiskWork,
         state: &mut State<R>,
     ) -> bool {
+        assert!(!self.is_writing, "two checkpoints, and that of {} is not durable", self.index);
         state.commit(turn, work);
         let mut ops = Vec::new();
         let Some(ticket) = state.backend.log.checkpoint(&mut ops) else { return false };
         let conf_state = state.members.conf_state();
         let (index, term) = (state.applied, state.applied_term);
         assert!(index >= self.index, "checkpoint of {index} after that of {}", self.index);
+        let saved = state.backend.log.applied_index();
+        assert!(saved == index.0, "a checkpoint of {index} has the entries up to {saved}");
         let body = codec::encode_snapshot(&state.snapshot(conf_state.clone()));
         let name = SnapName { term: term.0, index: index.0 };
         snap_file::save(&turn.config.snap_dir, name, &body, &mut ops);
@@ -152,6 +156,7 @@ impl Checkpoints {
     /// Notes that a checkpoint is durable. The log records it with its next write.
     pub(crate) fn written(&mut self, snapshot: WalSnapshot) {
         assert!(self.is_writing, "{snapshot:?} is durable, and was not on its way");
+        assert!(snapshot.index == self.index.0, "{snapshot:?} is durable, not {}", self.index);
         self.is_writing = false;
         self.to_record = Some(snapshot);
     }

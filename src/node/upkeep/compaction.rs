@@ -67,6 +67,8 @@ impl Compaction {
     /// Ends a compaction whose removals are all done, and answers the callers that have waited for
     /// it.
     fn finished<R: Reader>(&mut self, turn: &mut Turn, state: &mut State<R>, main: i64) {
+        let compacted = state.store.compacted();
+        assert!(main <= compacted, "removed what is before {main}, and {compacted} can be read");
         let (key, len) = norn_mvcc::Revision::new(main, 0).to_bytes(false);
         let finished = Bytes::from_static(b"finishedCompactRev");
         state.backend.set(Table::Meta, finished, key[..len].to_vec());

@@ -119,6 +119,7 @@ impl Images {
             bytes += record.len();
             ControlFlow::Continue(())
         });
+        assert!(next.is_none_or(|next| next > from), "a step from {from} ends at {next:?}");
         match result {
             Ok(()) => self.unverified = next.map(|next| (next, to_main)),
             Err(error) => turn.fail(&format!("revision log: {error}")),
@@ -133,6 +134,7 @@ impl Images {
         work: &mut DiskWork,
         state: &mut State<R>,
     ) {
+        assert!(self.job.is_none(), "a second image begins: {:?}", self.job);
         state.commit(turn, work);
         let log = &state.backend.log;
         let ops = work.next_bulk.ops();
@@ -200,6 +202,7 @@ impl Images {
     pub(super) fn finish<R: Reader>(&mut self, work: &mut DiskWork, backend: &mut Backend<R>) {
         let Some(job) = self.job.take() else { return };
         assert!(matches!(job.part, Part::Whole), "an image ends in {:?}", job.part);
+        assert!(!job.is_writing, "an image counts before its last piece is on the disk");
         backend.log.finish_index(job.writer, work.next_bulk.ops());
         self.scanned_bytes = 0;
         self.appended_at = job.appended_at;

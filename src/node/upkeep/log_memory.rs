@@ -43,6 +43,8 @@ impl LogMemory {
     /// Forgets entries that no member in reach will ask for.
     pub(super) fn forget_some<R: Reader>(&mut self, turn: &Turn, log: &mut Log, state: &State<R>) {
         self.choose_what_to_forget(turn, log, state);
+        let (to, applied) = (self.forget_to, state.applied);
+        assert!(to <= applied, "entries up to {to} are to be forgotten, and {applied} is applied");
         // At least twice as many entries are forgotten as came, or the log in memory would grow.
         let forgot_at = std::mem::replace(&mut self.forgot_at, state.applied);
         let came = state.applied.since(forgot_at);
@@ -61,7 +63,8 @@ impl LogMemory {
     }
 
     fn choose_what_to_forget<R: Reader>(&mut self, turn: &Turn, log: &mut Log, state: &State<R>) {
-        let applied = state.applied;
+        let (applied, before) = (state.applied, self.decided_at);
+        assert!(before <= applied, "entry {applied} is the last applied one after {before}");
         let is_kept = applied.since(self.decided_at) <= turn.config.memory_entries
             || self.sending > 0
             || turn.now < self.keep_until;

@@ -157,6 +157,7 @@ fn turn<W>(
         *tree = Some(old);
         return;
     };
+    debug_assert!(new.priority > old.priority, "{} goes above {}", new.priority, old.priority);
     *side(&mut old) = other(&mut new).take();
     old.measure();
     *other(&mut new) = Some(old);
@@ -186,6 +187,8 @@ fn join<W>(left: Tree<W>, right: Tree<W>) -> Tree<W> {
         (Some(left), Some(right)) => (left, right),
         (left, right) => return left.or(right),
     };
+    let (before, after) = (&left.range, &right.range);
+    debug_assert!(order(before, after) == Ordering::Less, "{before:?} comes before {after:?}");
     let mut root = if left.priority > right.priority {
         left.right = join(left.right.take(), Some(right));
         left

@@ -91,6 +91,10 @@ where
             ControlFlow::Continue(())
         })
         .map_err(|error| Error::Storage(error.to_string()))?;
+    let oldest = told.first().map_or(from, |told| told.event.revision.main);
+    assert!(oldest >= from, "an event of {oldest}, and all before {from} were told");
+    let newest = told.last().map_or(0, |told| told.event.revision.main);
+    assert!(newest <= upto, "an event of {newest}, and only what is up to {upto} is complete");
     match damaged {
         Some(error) => Err(Error::Storage(error.to_string())),
         None => Ok((told, upto)),

@@ -250,7 +250,8 @@ impl Watchers {
             had_events: false,
         };
         let is_synced = watcher.is_synced;
-        state.watchers.insert(id, watcher);
+        let other = state.watchers.insert(id, watcher);
+        assert!(other.is_none(), "watcher {id} of {stream:?} is replaced: {other:?}");
         if is_synced {
             self.watched.insert(range, (stream, id));
         } else {
@@ -323,9 +324,11 @@ impl Watchers {
         V::Error: std::fmt::Display,
     {
         let Some(main) = events.first().map(|event| event.revision.main) else { return Ok(()) };
+        assert!(main == header.revision, "events of {main} with a header of {}", header.revision);
         if self.watched.is_empty() {
             return Ok(());
         }
+        debug_assert!(events.iter().all(|event| event.revision.main == main), "{events:?}");
         let mut told: Vec<Told> = events.into_iter().map(Told::new).collect();
         // Pairs of a watcher and an event that it wants, by watcher, and then in order. A watcher
         // has only one range, so no pair comes twice.
@@ -347,6 +350,8 @@ impl Watchers {
                 if main < watcher.next {
                     continue;
                 }
+                let start = watcher.start;
+                debug_assert!(start <= main, "{id:?} wants nothing before {start}, such as {main}");
                 if !has_room {
                     watcher.is_synced = false;
                     watcher.next = main;
@@ -423,6 +428,7 @@ impl Watchers {
         let responses = EventResponses::new(header, self.fragment_bytes);
         let (mut told, upto) = history(values, from, current, &self.limits)?;
         assert!(upto <= current, "history up to {upto}, and {current} is current");
+        assert!(upto >= from.min(current), "history from {from} up to {upto}: no progress");
         let mut encoded = Vec::new();
         for id in batch {
             let state = self.streams.get_mut(&id.0).expect("checked above");
@@ -454,6 +460,8 @@ impl Watchers {
             if upto >= current {
                 let state = self.streams.get_mut(&id.0).expect("checked above");
                 let watcher = state.watchers.get_mut(&id.1).expect("checked above");
+                let next = watcher.next;
+                assert!(next > current, "{id:?} was told all before {next}, not up to {current}");
                 watcher.is_synced = true;
                 let range = watcher.range.clone();
                 self.catching_up.remove(&id);

@@ -4,8 +4,8 @@ mod sim;
 
 use bytes::Bytes;
 use norn_raft::{
-    Breach, ConfChange, ConfChangeKind, ConfState, Config, Entry, Index, Message, MessageKind,
-    NodeId, ProgressState, Snapshot, StepError, Term,
+    Breach, ConfChange, ConfChangeKind, ConfState, Config, Entry, EntryKind, Index, Message,
+    MessageKind, NodeId, ProgressState, Snapshot, StepError, Term, codec,
 };
 use sim::{Sim, id, plain};
 
@@ -150,6 +150,8 @@ fn nonsense_from_the_network_is_refused_or_ignored() {
     let append = message(MessageKind::App, 1, 2, term);
     let (index, log_term) = (Index(2), Term(term));
     sim.raw(2).step(Message { index, log_term, entries: vec![entry], ..append }).unwrap();
+    // A term after which there is no other.
+    sim.raw(2).step(message(MessageKind::Heartbeat, 1, 2, u64::MAX)).unwrap();
     assert!(!sim.raw(2).has_ready());
     assert_eq!(sim.raw(2).status(), before);
     // An acknowledgement of what we do not have.
@@ -157,6 +159,19 @@ fn nonsense_from_the_network_is_refused_or_ignored() {
     sim.raw(1).step(Message { index: Index(99), ..ack }).unwrap();
     assert_eq!(sim.raw(1).committed(), Index(2));
     assert_eq!(sim.raw(1).leader(), NodeId(1));
+}
+
+#[test]
+fn a_refused_proposal_leaves_no_change_pending() {
+    let mut sim = Sim::of(1, plain());
+    assert!(sim.elect(1, &[1]));
+    let before = sim.raw(1).pending_conf_index();
+    let add = ConfChange { node_id: id(2), ..ConfChange::default() };
+    let entry = |data| Entry { kind: EntryKind::ConfChange, data, ..Entry::default() };
+    let entries = vec![entry(codec::encode_conf_change(&add)), entry(Bytes::from_static(b"?"))];
+    let proposal = message(MessageKind::Prop, 1, 1, 0);
+    assert!(sim.raw(1).step(Message { entries, ..proposal }).is_err());
+    assert_eq!(sim.raw(1).pending_conf_index(), before);
 }
 
 #[test]

@@ -15,9 +15,9 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::thread::JoinHandle;
 
 use bytes::Bytes;
-use norn_files::Place;
 pub use norn_files::lock;
 use norn_files::lock::{DirectoryLock, LockError};
+use norn_files::{Place, failed};
 use norn_storage::{Completion, Disk, DiskBatch, DiskError, DiskOp, DiskQueue, DiskRead, FileName};
 
 pub use self::metrics::DiskMetrics;
@@ -178,16 +178,6 @@ fn not_ours(error: LockError) -> DiskError {
         LockError::Io(path, error) => {
             failed(&FileName::new(path.to_string_lossy()), "lock", &error)
         }
-    }
-}
-
-fn failed(file: &FileName, action: &'static str, error: &io::Error) -> DiskError {
-    match error.kind() {
-        io::ErrorKind::NotFound => DiskError::NotFound { file: file.clone() },
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
-            DiskError::NoSpace { file: file.clone() }
-        }
-        _ => DiskError::Io { file: file.clone(), action, reason: error.to_string() },
     }
 }
 

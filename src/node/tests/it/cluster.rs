@@ -2,7 +2,7 @@
 
 use norn_node::{Config, Error, Host, Input, Method, Node, NodeEvent, Start};
 use norn_proto::etcdserverpb as pb;
-use norn_raft::ProgressState;
+use norn_raft::{Entry, Index, Message, MessageKind, NodeId, ProgressState};
 use norn_storage::{DiskQueue, DiskRead, FileName, MemDisk};
 
 use crate::world::{Seen, World, bytes, put};
@@ -34,6 +34,28 @@ fn until_equal(world: &mut World) {
     }
     hashes.dedup();
     assert_eq!(hashes.len(), 1, "{hashes:?}");
+}
+
+#[test]
+fn nobody_else_speaks_for_a_member_or_its_disk() {
+    let (mut world, leader) = three();
+    let before = world.node(leader).raft().status();
+    for (from, kind) in [
+        (NodeId::LOCAL_APPLY_THREAD, MessageKind::StorageApplyResp),
+        (NodeId::LOCAL_APPEND_THREAD, MessageKind::StorageAppendResp),
+        (NodeId(leader), MessageKind::AppResp),
+    ] {
+        let entry = Entry { index: Index(9_999), ..Entry::default() };
+        let (term, entries) = (before.hard_state.term, vec![entry]);
+        let message = Message::new(kind, NodeId(leader));
+        world.input(leader, Input::Peer(Message { from, term, entries, ..message }));
+    }
+    assert_eq!(world.node(leader).raft().status(), before);
+    // A proposal that this member gave to an earlier leader comes back when it leads itself.
+    let (from, entries) = (NodeId(leader), vec![Entry::default()]);
+    let message = Message::new(MessageKind::Prop, NodeId(leader));
+    world.input(leader, Input::Peer(Message { from, entries, ..message }));
+    assert_eq!(world.node(leader).raft().last_index(), before.last_index.next());
 }
 
 #[test]

@@ -176,19 +176,7 @@ struct Dying {
     left: usize,
 }
 
-impl DiskRead for Dying {
-    fn list(&self, dir: &FileName) -> Result<Vec<String>, DiskError> {
-        self.disk.list(dir)
-    }
-
-    fn len(&self, file: &FileName) -> Result<Option<u64>, DiskError> {
-        self.disk.len(file)
-    }
-
-    fn read_at(&self, file: &FileName, offset: u64, len: usize) -> Result<Bytes, DiskError> {
-        self.disk.read_at(file, offset, len)
-    }
-}
+norn_storage::reads_through! { Dying, disk }
 
 impl Disk for Dying {
     fn execute(&mut self, op: &DiskOp) -> Result<(), DiskError> {
