@@ -18,9 +18,12 @@ impl Cluster {
     }
 
     pub fn start_with(count: usize, setup: &Setup) -> Self {
-        let mut servers: Vec<Server> = (1..=count)
-            .map(|i| Server::prepare(Setup { name: format!("n{i}"), ..setup.clone() }))
-            .collect();
+        let names = (1..=count).map(|i| format!("n{i}"));
+        Self::found(names.map(|name| Server::prepare(Setup { name, ..setup.clone() })).collect())
+    }
+
+    /// Starts these servers as one new cluster, and waits until they are ready.
+    pub fn found(mut servers: Vec<Server>) -> Self {
         let members = initial_cluster(&servers);
         for server in &mut servers {
             server.setup.initial_cluster = Some(members.clone());

@@ -240,10 +240,12 @@ impl Server {
         self.log.lock().expect("no holder of the log panics")
     }
 
-    /// Last lines of the log, for error messages.
+    /// Last lines of the log, for error messages. The places of a backtrace are left out: they would hide what happened.
     pub fn tail(&self) -> String {
         let log = self.lock_log();
-        log[log.len().saturating_sub(40)..].join("\n")
+        let lines: Vec<&str> =
+            log.iter().map(String::as_str).filter(|line| !line.starts_with("  ")).collect();
+        lines[lines.len().saturating_sub(40)..].join("\n")
     }
 
     /// Writes the log of all processes of this server to a file.

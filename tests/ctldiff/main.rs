@@ -41,69 +41,58 @@ struct Scenario {
     nodes: usize,
     flags: &'static [&'static str],
     vary: Vary,
-    scripts: &'static [(&'static str, &'static str)],
+    scripts: &'static [Scripts],
 }
+
+/// Scripts by the names of their files.
+type Scripts = &'static [(&'static str, &'static str)];
 
 macro_rules! scripts {
     ($($name:literal),*) => { &[$(($name, include_str!($name))),*] };
 }
 
+const COMMON: Scripts = scripts![
+    "maintenance.txt",
+    "keys.txt",
+    "txn.txt",
+    "watch.txt",
+    "lease.txt",
+    // `auth.txt` lists all leases. So it runs before `concurrency.txt`, whose sessions leave leases
+    // that live for a minute.
+    "auth.txt",
+    "concurrency.txt",
+    "refusals.txt"
+];
+
 const SCENARIOS: &[Scenario] = &[
-    Scenario {
-        name: "one node",
-        nodes: 1,
-        flags: &[],
-        vary: Vary::Nothing,
-        scripts: scripts![
-            "maintenance.txt",
-            "keys.txt",
-            "txn.txt",
-            "watch.txt",
-            "lease.txt",
-            // `auth.txt` lists all leases. So it runs before `concurrency.txt`, whose sessions
-            // leave leases that live for a minute.
-            "auth.txt",
-            "concurrency.txt",
-            "refusals.txt"
-        ],
-    },
+    Scenario { name: "one node", nodes: 1, flags: &[], vary: Vary::Nothing, scripts: &[COMMON] },
     Scenario {
         name: "three nodes",
         nodes: 3,
         flags: &[],
         vary: Vary::Nothing,
-        scripts: scripts![
-            "maintenance.txt",
-            "keys.txt",
-            "txn.txt",
-            "watch.txt",
-            "lease.txt",
-            "auth.txt",
-            "concurrency.txt",
-            "refusals.txt",
-            "cluster.txt"
-        ],
+        scripts: &[COMMON, scripts!["cluster.txt"]],
     },
     Scenario {
         name: "members",
         nodes: 1,
         flags: &[],
         vary: Vary::Members,
-        scripts: scripts!["members.txt"],
+        scripts: &[scripts!["members.txt"]],
     },
     Scenario {
         name: "data",
         nodes: 1,
         flags: &[],
         vary: Vary::Nothing,
-        scripts: scripts!["data.txt"],
+        scripts: &[scripts!["data.txt"]],
     },
     Scenario {
         name: "quota",
         nodes: 1,
         flags: &["--quota-backend-bytes=8388608"],
         vary: Vary::Revisions,
-        scripts: scripts!["quota.txt"],
+        scripts: &[scripts!["quota.txt"]],
     },
 ];
 
@@ -159,8 +148,13 @@ fn compare(options: &Options, tools: &Tools, scenario: &Scenario) -> (usize, usi
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let _entered = runtime.enter();
-    let lines: Vec<Line> =
-        scenario.scripts.iter().flat_map(|(file, text)| script::parse(file, text)).collect();
+    let lines: Vec<Line> = scenario
+        .scripts
+        .iter()
+        .copied()
+        .flatten()
+        .flat_map(|(file, text)| script::parse(file, text))
+        .collect();
     let place = Place::new();
     let run = |binary: &PathBuf| {
         Side::start(&place, tools, &runtime, binary, scenario.nodes, scenario.flags).run(&lines)

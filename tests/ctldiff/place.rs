@@ -4,7 +4,6 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use norn_tests::cluster::initial_cluster;
 use norn_tests::poll::until_async;
 use norn_tests::port::Port;
 use norn_tests::{Client, Server, Setup};
@@ -40,19 +39,11 @@ impl Place {
         let mut setup = if nodes == 1 { Setup::quick() } else { Setup::default() };
         setup.binary.clone_from(binary);
         setup.flags.extend(flags.iter().map(|f| (*f).to_owned()));
-        let mut servers: Vec<Server> = (0..nodes).map(|i| self.prepare(&setup, i)).collect();
-        let members = initial_cluster(&servers);
-        for server in &mut servers {
-            server.setup.initial_cluster = Some(members.clone());
-            server.launch();
-        }
-        for server in &mut servers {
-            server.wait_ready();
-        }
-        for server in &servers {
+        let servers = (0..nodes).map(|i| self.prepare(&setup, i)).collect();
+        let mut cluster = norn_tests::Cluster::found(servers);
+        for server in &cluster.servers {
             upgraded(server).await;
         }
-        let mut cluster = norn_tests::Cluster { servers };
         let leader = cluster.leader().await;
         if leader != 0 {
             let clients = cluster.clients();

@@ -32,7 +32,9 @@ fn a_certificate_for_other_addresses_is_named_by_both_sides() {
     let line = cluster.servers[0].wait_log("certificate is valid for 10.9.9.9, not 127.0.0.1");
     assert_eq!(field(&line, "msg"), "cannot connect to a member", "{line}");
     assert_eq!(field(&line, "url"), other, "{line}");
-    let line = cluster.servers[1].wait_log("rejected connection on peer endpoint");
+    // (Connections are rejected for other reasons, too, while members start.)
+    let line = cluster.servers[1].wait_log("and was reached at 127.0.0.1");
+    assert_eq!(field(&line, "msg"), "rejected connection on peer endpoint", "{line}");
     let reason = field(&line, "reason");
     let expected = "valid for else.example, 10.9.9.9, and was reached at 127.0.0.1";
     assert!(reason.contains(&pair.cert) && reason.ends_with(expected), "{line}");

@@ -158,10 +158,8 @@ async fn lag_and_return(cluster: &mut Cluster, behind: usize, leader: usize, by_
     );
 }
 
-#[tokio::test]
-async fn a_norn_member_joins_two_of_etcd() {
-    let Some(etcd) = etcd() else { return };
-    let mut cluster = grow(etcd, server_path().to_owned()).await;
+/// Checks that each member leads, falls behind and catches up.
+async fn works_together(mut cluster: Cluster) {
     cluster.leader().await;
     cluster.assert_same_hash().await;
     leadership_goes_round(&mut cluster).await;
@@ -171,13 +169,13 @@ async fn a_norn_member_joins_two_of_etcd() {
 }
 
 #[tokio::test]
+async fn a_norn_member_joins_two_of_etcd() {
+    let Some(etcd) = etcd() else { return };
+    works_together(grow(etcd, server_path().to_owned()).await).await;
+}
+
+#[tokio::test]
 async fn an_etcd_member_joins_two_of_norn() {
     let Some(etcd) = etcd() else { return };
-    let mut cluster = grow(server_path().to_owned(), etcd).await;
-    cluster.leader().await;
-    cluster.assert_same_hash().await;
-    leadership_goes_round(&mut cluster).await;
-    lag_and_return(&mut cluster, 2, 0, false).await;
-    lag_and_return(&mut cluster, 1, 2, true).await;
-    cluster.servers.iter_mut().for_each(Server::assert_alive);
+    works_together(grow(server_path().to_owned(), etcd).await).await;
 }
