@@ -15,4 +15,5 @@ pub mod revision;
 pub mod state;
 pub mod stories;
 pub mod told;
+pub mod versions;
 pub mod watch;

@@ -6,6 +6,11 @@ use super::state::State;
 use super::users;
 use crate::rng::Rng;
 
+/// Number of entries that members keep of their log in runs where one of them is to miss more.
+const SHORT_LOG: u64 = 20;
+/// Milliseconds between two heartbeats when a long time is to pass: so there is less to simulate.
+const UNHURRIED_TICK_MS: u64 = 500;
+
 /// The command line of a member.
 pub fn of(state: &State, host: usize) -> Vec<String> {
     let options = &state.options;
@@ -15,6 +20,7 @@ pub fn of(state: &State, host: usize) -> Vec<String> {
     let members = (0..options.machines()).filter(belongs);
     let members = members.map(|n| format!("n{}={}", n + 1, peer_url(n)));
     let own = Own::of(state, host);
+    let tick_ms = if state.is_unhurried.get() { UNHURRIED_TICK_MS } else { options.tick_ms };
     let flags = [
         ("name", format!("n{}", host + 1)),
         ("data-dir", format!("n{}.norn", host + 1)),
@@ -25,8 +31,8 @@ pub fn of(state: &State, host: usize) -> Vec<String> {
         ("initial-cluster", members.collect::<Vec<_>>().join(",")),
         ("initial-cluster-token", "sim".to_owned()),
         ("initial-cluster-state", if is_founder { "new" } else { "existing" }.to_owned()),
-        ("heartbeat-interval", options.tick_ms.to_string()),
-        ("election-timeout", (options.tick_ms * u64::from(options.election_ticks)).to_string()),
+        ("heartbeat-interval", tick_ms.to_string()),
+        ("election-timeout", (tick_ms * u64::from(options.election_ticks)).to_string()),
         ("pre-vote", own.pre_vote.to_string()),
         ("snapshot-count", own.snapshot_count.to_string()),
         ("snapshot-catchup-entries", own.catch_up_entries.to_string()),
@@ -74,6 +80,15 @@ impl Own {
     }
 
     fn of(state: &State, host: usize) -> Own {
+        let mut own = Own::drawn(state, host);
+        if state.options.misses_much() {
+            own.snapshot_count = own.snapshot_count.min(SHORT_LOG);
+            own.catch_up_entries = own.catch_up_entries.min(SHORT_LOG);
+        }
+        own
+    }
+
+    fn drawn(state: &State, host: usize) -> Own {
         let options = &state.options;
         if !options.hardships.has_mixed_flags {
             return Own {

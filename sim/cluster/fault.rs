@@ -6,6 +6,11 @@ use crate::planning::options::Options;
 use crate::planning::profile::Profile;
 use crate::rng::Rng;
 
+/// Bytes that a narrow link carries in a second: from a bad mobile connection to a busy one between two data centres.
+const RATES: [u64; 3] = [20_000, 200_000, 2_000_000];
+/// Wall clocks are set back by seconds, now and then by minutes.
+const SET_BACK_US: u64 = 5_000_000;
+
 #[derive(Clone, Copy, Debug)]
 pub enum Strike {
     Shared(Fault),
@@ -50,6 +55,23 @@ pub enum Strike {
         by_us: u64,
         for_us: u64,
     },
+    /// The same links, which carry so many bytes in a second.
+    NarrowLinks {
+        draw: u64,
+        rate: u64,
+        for_us: u64,
+    },
+    /// A wall clock is set back.
+    SetBack {
+        node: usize,
+        by_us: u64,
+    },
+    /// Each turn of a member takes this long.
+    SlowTurns {
+        node: usize,
+        turn_us: u64,
+        for_us: u64,
+    },
 }
 
 impl Strike {
@@ -64,6 +86,9 @@ impl Strike {
             Strike::Rolling { .. } => Kind::Rolling,
             Strike::LongPause { .. } => Kind::LongPause,
             Strike::SlowLinks { .. } => Kind::SlowLinks,
+            Strike::NarrowLinks { .. } => Kind::NarrowLinks,
+            Strike::SetBack { .. } => Kind::SetBack,
+            Strike::SlowTurns { .. } => Kind::SlowTurns,
         }
     }
 
@@ -72,10 +97,15 @@ impl Strike {
         match *self {
             Strike::Shared(fault) => fault.node(),
             Strike::Sever { a, .. } => Some(a),
-            Strike::Deaf { .. } | Strike::Rolling { .. } | Strike::SlowLinks { .. } => None,
+            Strike::Deaf { .. }
+            | Strike::Rolling { .. }
+            | Strike::SlowLinks { .. }
+            | Strike::NarrowLinks { .. } => None,
             Strike::Nonsense { from, .. } => Some(from),
             Strike::Jump { node, .. }
             | Strike::Drift { node, .. }
+            | Strike::SetBack { node, .. }
+            | Strike::SlowTurns { node, .. }
             | Strike::LongPause { node, .. } => Some(node),
         }
     }
@@ -166,6 +196,20 @@ fn hardships(options: &Options, every: Every<'_>) {
     every(hardships.slow_links_every_us, &mut rng, &mut |rng| Strike::SlowLinks {
         draw: rng.next(),
         by_us: rng.between(20_000, 600_000),
+        for_us: rng.heavy(1_500_000),
+    });
+    every(hardships.narrow_links_every_us, &mut rng, &mut |rng| Strike::NarrowLinks {
+        draw: rng.next(),
+        rate: *rng.pick(&RATES),
+        for_us: rng.heavy(1_500_000),
+    });
+    every(hardships.set_back_every_us, &mut rng, &mut |rng| Strike::SetBack {
+        node: rng.below(nodes) as usize,
+        by_us: rng.heavy(SET_BACK_US),
+    });
+    every(hardships.slow_turns_every_us, &mut rng, &mut |rng| Strike::SlowTurns {
+        node: rng.below(nodes) as usize,
+        turn_us: rng.between(500, 30_000),
         for_us: rng.heavy(1_500_000),
     });
 }

@@ -229,6 +229,7 @@ impl Channel {
                 Method::LeaseKeepAlive => self.keep_alive(body).await,
                 Method::Alarm => ask!(MaintenanceClient, alarm),
                 Method::Defragment => ask!(MaintenanceClient, defragment),
+                Method::Downgrade => ask!(MaintenanceClient, downgrade),
                 Method::HashKv => ask!(MaintenanceClient, hash_kv),
                 Method::MemberAdd => ask!(ClusterClient, member_add),
                 Method::MemberUpdate => ask!(ClusterClient, member_update),

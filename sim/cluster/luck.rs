@@ -12,7 +12,7 @@ use norn_server::runtime::simulated::{Fate, Host};
 
 use super::operator;
 use super::state::{Event, State};
-use crate::planning::options::rest_between_checkpoints;
+use crate::planning::options::{rest_between_checkpoints, watch_limits};
 use crate::rng::Rng;
 use crate::running::member::CrashPoint;
 use crate::tracing::history::Failure;
@@ -80,6 +80,11 @@ impl Fate for Norns {
         Duration::from_micros(10 + delay + tail + self.slowness(from, to))
     }
 
+    fn link_rate(&mut self, from: Host, to: Host) -> Option<u64> {
+        let (rate, until) = self.state.narrow_links.borrow().get(&(from, to)).copied()?;
+        (State::now_us() < until && !self.state.is_healed.get()).then_some(rate)
+    }
+
     fn resend_delay(&mut self) -> Duration {
         Duration::from_micros(self.link.heavy(100_000))
     }
@@ -125,6 +130,9 @@ impl Fate for Norns {
             work_pause_ms: options.work_pause_ms,
             cache_bytes: options.cache_bytes,
             limits: options.limits,
+            memory_entries: options.memory_entries,
+            message_bytes_max: options.message_bytes,
+            watch_limits: watch_limits(options.watch_responses, options.watch_revisions),
             checkpoint_interval_ms: rest_between_checkpoints(config.snapshot_count),
             ..config
         }
@@ -140,6 +148,16 @@ impl Fate for Norns {
         state.trace.borrow_mut().place(State::now_us(), host, Place::of(node));
         let mut members = state.members.borrow_mut();
         (members[host].place, members[host].was_open) = (Some(place), true);
+        if state.options.goes_back {
+            members[host].cluster_version = node.cluster_version().map(str::to_owned);
+            members[host].goes_back = node.downgrade_target().is_some();
+        }
+        if let Some((for_us, until)) = members[host].slow_turns
+            && State::now_us() < until
+        {
+            state.in_turns.borrow_mut().push((host, for_us));
+            state.turn_bell.notify_one();
+        }
         drop(members);
         operator::observe(state, node);
         let mut raft = state.raft.borrow_mut();

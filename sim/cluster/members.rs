@@ -172,12 +172,63 @@ pub fn strike(state: &Rc<State>, rng: &mut Rng, strike: Strike) {
         }
         Strike::LongPause { node, for_us } => shared(state, rng, Fault::Pause { node, for_us }),
         Strike::SlowLinks { draw, by_us, for_us } => {
-            let links = Network::draw_partition(&mut Rng::new(draw), nodes, state.leader());
+            state.slow_links.borrow_mut().extend(some_links(state, draw, (by_us, for_us)));
+        }
+        Strike::NarrowLinks { draw, rate, for_us } => {
+            state.narrow_links.borrow_mut().extend(some_links(state, draw, (rate, for_us)));
+        }
+        Strike::SetBack { node, by_us } => {
+            world::set_back(state.member(node), Duration::from_micros(by_us));
+        }
+        Strike::SlowTurns { node, turn_us, for_us } => {
+            let node = state.member(node);
             let until = State::now_us() + for_us;
-            let links = links.into_iter().map(|link| (link, (by_us, until)));
-            state.slow_links.borrow_mut().extend(links);
+            state.members.borrow_mut()[node].slow_turns = Some((turn_us, until));
         }
     }
+}
+
+/// The links that a partition would cut, each with a number and the time until which that holds.
+fn some_links(
+    state: &State,
+    draw: u64,
+    (number, for_us): (u64, u64),
+) -> impl Iterator<Item = ((usize, usize), (u64, u64))> {
+    let nodes = state.options.machines();
+    let links = Network::draw_partition(&mut Rng::new(draw), nodes, state.leader());
+    let until = State::now_us() + for_us;
+    links.into_iter().map(move |link| (link, (number, until)))
+}
+
+/// Lets members stand still while their turns take time.
+pub async fn take_turns(state: Rc<State>) {
+    loop {
+        state.turn_bell.notified().await;
+        for (host, for_us) in std::mem::take(&mut *state.in_turns.borrow_mut()) {
+            pause(&state, host, for_us);
+        }
+    }
+}
+
+/// A member stands still. It goes on when the last of its pauses is over.
+fn pause(state: &Rc<State>, host: usize, for_us: u64) {
+    let until = State::now_us() + for_us;
+    let mut members = state.members.borrow_mut();
+    if members[host].still_until_us >= until {
+        return;
+    }
+    members[host].still_until_us = until;
+    drop(members);
+    world::pause(host);
+    let state = Rc::clone(state);
+    spawn_local(async move {
+        madsim::time::sleep(Duration::from_micros(for_us)).await;
+        // (Another pause may have begun, or all of them were ended.)
+        let is_last = state.members.borrow()[host].still_until_us == until;
+        if is_last {
+            world::resume(host);
+        }
+    });
 }
 
 fn death(power: bool) -> Death {
@@ -215,11 +266,7 @@ fn shared(state: &Rc<State>, rng: &mut Rng, fault: Fault) {
         Fault::Pause { node, for_us } => {
             let node = state.member(node);
             state.note(What::Pause { node, for_us });
-            world::pause(node);
-            spawn_local(async move {
-                madsim::time::sleep(Duration::from_micros(for_us)).await;
-                world::resume(node);
-            });
+            pause(state, node, for_us);
         }
         Fault::FailSync { node, nth } => {
             let node = state.member(node);
@@ -268,10 +315,13 @@ fn shared(state: &Rc<State>, rng: &mut Rng, fault: Fault) {
     }
 }
 
-/// A database is on its way from one member to another: one in three does not get there in one piece.
+/// A database is on its way from one member to another: one in three does not get there in one piece, and none as long as they are to get lost.
 pub fn interrupt(state: &Rc<State>, from: usize, to: usize) {
     let mut rng = Rng::new(state.options.seed ^ State::now_us());
-    if state.is_healed.get() || !rng.permille(300) {
+    let lost = state.loses_databases.get();
+    if lost > 0 {
+        state.loses_databases.set(lost - 1);
+    } else if state.is_healed.get() || !rng.permille(300) {
         return;
     }
     let after = Duration::from_micros(rng.heavy(8 * state.options.latency_us));
@@ -353,7 +403,10 @@ pub fn heal(state: &Rc<State>, rng: &mut Rng) {
     for host in 0..state.options.machines() {
         world::disk_of(host).limit_bytes(None);
         world::disk_of(host).mend();
-        state.members.borrow_mut()[host].crash_in = None;
+        let mut members = state.members.borrow_mut();
+        members[host].crash_in = None;
+        (members[host].slow_turns, members[host].still_until_us) = (None, 0);
+        drop(members);
         world::resume(host);
         for other in 0..state.options.machines() {
             world::spoil(host, other, None);

@@ -16,6 +16,7 @@ mod certificates;
 mod clients;
 mod command_line;
 mod credentials;
+mod events;
 mod fault;
 pub(crate) mod grpc;
 mod holders;
@@ -34,6 +35,7 @@ mod rot;
 mod run;
 mod state;
 mod users;
+mod versions;
 mod watchers;
 
 pub use program::main;

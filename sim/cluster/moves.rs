@@ -39,9 +39,17 @@ pub async fn run(mut rng: Rng) {
     }
 }
 
-/// Asks until an answer says that the cluster knows the new URL. Only then the member moves: nobody
-/// would find it before.
+/// Once the cluster knows the new URL, the member moves: nobody would find it before.
 async fn move_one(host: usize, rng: &mut Rng) {
+    let state = state();
+    if tell_new_address(host).await && world::is_running(host) {
+        members::crash(&state, rng, host, Death::Process, DOWN_US);
+    }
+}
+
+/// Asks for another peer URL of a member until an answer says that the cluster knows it. Returns whether it does: from its next start on, the
+/// member is there.
+pub async fn tell_new_address(host: usize) -> bool {
     let state = state();
     let port = match state.members.borrow()[host].peer_port {
         PEER_PORT => OTHER_PORT,
@@ -49,7 +57,9 @@ async fn move_one(host: usize, rng: &mut Rng) {
     };
     let mut turn = 0;
     while !state.has_failed() && !state.is_over.get() {
-        let Some(id) = state.membership.borrow().on(host).map(|member| member.id) else { return };
+        let Some(id) = state.membership.borrow().on(host).map(|member| member.id) else {
+            return false;
+        };
         let body = pb::MemberUpdateRequest { id, peer_ur_ls: vec![url(host, port)] };
         turn += 1;
         let node = state.member(host + turn);
@@ -59,11 +69,9 @@ async fn move_one(host: usize, rng: &mut Rng) {
             && channel.call(Method::MemberUpdate, body, PATIENCE, false).await.is_ok()
         {
             state.members.borrow_mut()[host].peer_port = port;
-            if world::is_running(host) {
-                members::crash(&state, rng, host, Death::Process, DOWN_US);
-            }
-            return;
+            return true;
         }
         madsim::time::sleep(ASK_EVERY).await;
     }
+    false
 }

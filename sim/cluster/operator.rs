@@ -90,7 +90,7 @@ pub async fn tidy_up() {
     let state = state();
     let has_limits = state.options.full_every_us > 0 || state.options.quota_bytes > 0;
     let mut turn = 0;
-    while has_limits && !state.has_failed() {
+    while has_limits && !state.has_failed() && !state.is_unhurried.get() {
         madsim::time::sleep(TIDY_EVERY).await;
         turn += 1;
         if let Ok(channel) = Channel::open(state.member(turn), PATIENCE).await {

@@ -11,8 +11,7 @@ use prost::Message;
 
 use super::grpc::{Broken, Channel};
 use super::state::{State, state};
-use super::users;
-use super::{backups, moves, operator, renewal};
+use super::{backups, moves, operator, renewal, users, versions};
 use crate::checking::promises::hash::HashCheck;
 use crate::rng::Rng;
 use crate::tracing::history::{Ask, Failure};
@@ -22,6 +21,7 @@ use crate::workload;
 const PATIENCE: Duration = Duration::from_secs(2);
 /// Between two looks.
 const LOOK_EVERY: Duration = Duration::from_millis(700);
+const LOOK_RARELY: Duration = Duration::from_secs(30);
 
 pub fn start(host: usize, rng: Rng) {
     world::start(host, "prober", || async {
@@ -30,6 +30,7 @@ pub fn start(host: usize, rng: Rng) {
         spawn_local(backups::save(Rng::new(state.options.seed ^ 0x4261_636b_7570)));
         spawn_local(renewal::run(Rng::new(state.options.seed ^ 0x0052_656e_6577)));
         spawn_local(moves::run(Rng::new(state.options.seed ^ 0x004d_6f76_6573)));
+        spawn_local(versions::run(Rng::new(state.options.seed ^ 0x0042_6163_6b77)));
         spawn_local(operator::run(rng));
         spawn_local(operator::tidy_up());
         for node in 0..state.options.machines() {
@@ -55,7 +56,8 @@ async fn look(node: usize) {
             if compare(&state, &channel, node).await.is_err() || state.has_failed() {
                 break;
             }
-            madsim::time::sleep(LOOK_EVERY).await;
+            let is_unhurried = state.is_unhurried.get();
+            madsim::time::sleep(if is_unhurried { LOOK_RARELY } else { LOOK_EVERY }).await;
         }
     }
 }

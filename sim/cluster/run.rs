@@ -4,11 +4,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::time::Duration;
 
+use madsim::task::spawn_local;
 use norn_server::runtime::simulated::{self as world, Clock};
 
+use super::events::pass;
 use super::fault::{self, Strike};
 use super::luck::Norns;
-use super::state::{Event, State};
+use super::state::State;
 use super::{afterwards, clients, library, members, prober, proxy, watchers};
 use crate::checking::promises::convergence::{self, Standing};
 use crate::checking::promises::linearizable::Effort;
@@ -96,6 +98,7 @@ async fn live(state: &Rc<State>) {
         let ppm = if host < options.machines() { ppm } else { 0 };
         world::add_machine(Clock::new(shown, ppm, wall));
     }
+    spawn_local(members::take_turns(Rc::clone(state)));
     for host in 0..options.nodes {
         members::start(state, host);
     }
@@ -131,8 +134,7 @@ async fn live(state: &Rc<State>) {
         recover(state, &mut crashes, visitor).await;
     }
     if !state.has_failed() && state.options.profile != Profile::Ruin {
-        afterwards::replace_in_place(state, visitor).await;
-        afterwards::restore_backup(state, visitor).await;
+        afterwards::in_new_clusters(state, visitor).await;
     }
 }
 
@@ -146,41 +148,6 @@ async fn safety(state: &Rc<State>, rng: &mut Rng, strikes: Vec<(u64, Strike)>) {
         members::strike(state, rng, strike);
     }
     pass(state, rng, state.options.safety_us).await;
-}
-
-/// Lets time pass until a moment or a failure, and does what the machines ask for meanwhile.
-async fn pass(state: &Rc<State>, rng: &mut Rng, until_us: u64) {
-    loop {
-        let events = std::mem::take(&mut *state.events.borrow_mut());
-        for event in events {
-            match event {
-                Event::Ended { host, incarnation, how } => {
-                    if state.members.borrow()[host].incarnation == incarnation
-                        && world::is_running(host)
-                    {
-                        members::ended(state, rng, host, how);
-                    }
-                }
-                Event::CrashPoint { host, point } => members::crash_point(state, rng, host, point),
-                Event::Elected { host } => members::elected(state, host),
-                Event::Joined { host } => members::start_later(host, 100_000),
-                Event::SendsDatabase { from, to } => members::interrupt(state, from, to),
-                Event::Moment { fault } => members::moment(state, rng, fault),
-            }
-        }
-        // (It forgets the tasks that are over, too.)
-        let _ = madsim::runtime::Handle::current().metrics().num_tasks();
-        let now = State::now_us();
-        if state.has_failed() || now >= until_us {
-            return;
-        }
-        let left = Duration::from_micros((until_us - now).min(1_000_000));
-        tokio::select! {
-            biased;
-            () = state.bell.notified() => {}
-            () = madsim::time::sleep(left) => {}
-        }
-    }
 }
 
 async fn recover(state: &Rc<State>, rng: &mut Rng, visitor: usize) {
@@ -209,9 +176,7 @@ async fn recover(state: &Rc<State>, rng: &mut Rng, visitor: usize) {
             return state.fail(failure);
         }
     }
-    afterwards::wait_in_a_paused_member(state, visitor).await;
-    afterwards::lock_in_turn(state, visitor).await;
-    afterwards::speak_json(state, visitor).await;
+    afterwards::in_the_same_cluster(state, rng, visitor).await;
     leases_end(state, rng).await;
     state.quiet_revision.set(state.raft.borrow().model.revision);
     // Watchers get what is left of the bound; the verdict says what one of them still misses then. (One whose machine went without a

@@ -54,6 +54,14 @@ pub struct Member {
     pub is_rotten: bool,
     /// It is not started again.
     pub is_replaced: bool,
+    /// Time until which the member stands still.
+    pub still_until_us: u64,
+    /// The cluster's version, as it knows it.
+    pub cluster_version: Option<String>,
+    /// Whether the member knows of a downgrade.
+    pub goes_back: bool,
+    /// How long each of its turns takes, and until when.
+    pub slow_turns: Option<(u64, u64)>,
     /// Disk batches until it crashes, and how.
     pub crash_in: Option<CrashPoint>,
     /// The next start is to be cut short after this many syncs.
@@ -128,6 +136,8 @@ pub struct State {
     /// There is an event, or a failure.
     pub bell: Notify,
     pub is_healed: Cell<bool>,
+    /// A long time is to pass, in which everybody does little.
+    pub is_unhurried: Cell<bool>,
     /// A client makes one of the tries that come after all faults.
     pub is_visited: Cell<bool>,
     /// The members that run are no longer those that are judged.
@@ -136,6 +146,13 @@ pub struct State {
     pub at_election: RefCell<Option<(Act, u64, u64)>>,
     /// By how much links are slower, and until when.
     pub slow_links: RefCell<BTreeMap<(usize, usize), (u64, u64)>>,
+    /// Members whose turn takes time, and how long.
+    pub in_turns: RefCell<Vec<(usize, u64)>>,
+    pub turn_bell: Notify,
+    /// How many bytes links carry in a second, and until when.
+    pub narrow_links: RefCell<BTreeMap<(usize, usize), (u64, u64)>>,
+    /// So many databases that members send each other get lost.
+    pub loses_databases: Cell<u32>,
     pub holders: RefCell<Holders>,
     /// The machine of the `grpc-proxy`.
     pub proxy: Cell<Option<usize>>,
@@ -208,10 +225,15 @@ impl State {
             events: RefCell::default(),
             bell: Notify::new(),
             is_healed: Cell::new(false),
+            is_unhurried: Cell::new(false),
             is_visited: Cell::new(false),
             is_over: Cell::new(false),
             at_election: RefCell::default(),
             slow_links: RefCell::default(),
+            in_turns: RefCell::default(),
+            turn_bell: Notify::new(),
+            narrow_links: RefCell::default(),
+            loses_databases: Cell::new(0),
             holders: RefCell::default(),
             proxy: Cell::new(None),
             quiet_revision: Cell::new(0),

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use norn_files::{LayeredDisk, LayeredReader};
-use norn_storage::{BatchId, Completion, Disk, DiskBatch, DiskError, DiskOp, DiskRead, FileName};
+use norn_storage::{BatchId, Completion, Disk, DiskBatch, DiskError, DiskOp};
 
 pub struct RecordedDisk {
     files: LayeredDisk,
@@ -52,19 +51,7 @@ impl RecordedDisk {
     }
 }
 
-impl DiskRead for RecordedDisk {
-    fn list(&self, dir: &FileName) -> Result<Vec<String>, DiskError> {
-        self.files.list(dir)
-    }
-
-    fn len(&self, file: &FileName) -> Result<Option<u64>, DiskError> {
-        self.files.len(file)
-    }
-
-    fn read_at(&self, file: &FileName, offset: u64, len: usize) -> Result<Bytes, DiskError> {
-        self.files.read_at(file, offset, len)
-    }
-}
+norn_storage::reads_through! { RecordedDisk, files }
 
 impl Disk for RecordedDisk {
     fn execute(&mut self, op: &DiskOp) -> Result<(), DiskError> {

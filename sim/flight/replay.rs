@@ -405,17 +405,7 @@ impl Replay {
         let id = self.next_message;
         self.messages.entry(key(message)).or_default().push_back((id, at));
         let Some(&to) = self.by_id.get(&message.to.0) else { return };
-        let what = What::Send {
-            id,
-            from,
-            to,
-            kind: message.kind as u8,
-            term: message.term.0,
-            index: message.index.0,
-            entries: message.entries.len(),
-            copies: 1,
-        };
-        self.trace.note(at, what);
+        self.trace.note(at, What::sent(id, from, to, message, 1));
     }
 
     fn arrives(&mut self, at: u64, to: usize, message: &Message) {

@@ -172,10 +172,13 @@ pub enum Kind {
     LongPause,
     SlowLinks,
     Quota,
+    NarrowLinks,
+    SetBack,
+    SlowTurns,
 }
 
 impl Kind {
-    pub const ALL: [Kind; 27] = [
+    pub const ALL: [Kind; 30] = [
         Kind::Kill,
         Kind::PowerLoss,
         Kind::KillInBatch,
@@ -203,6 +206,9 @@ impl Kind {
         Kind::LongPause,
         Kind::SlowLinks,
         Kind::Quota,
+        Kind::NarrowLinks,
+        Kind::SetBack,
+        Kind::SlowTurns,
     ];
 
     pub fn name(self) -> &'static str {
@@ -234,6 +240,9 @@ impl Kind {
             Kind::LongPause => "long pause",
             Kind::SlowLinks => "slow links",
             Kind::Quota => "quota used up",
+            Kind::NarrowLinks => "narrow links",
+            Kind::SetBack => "wall clock set back",
+            Kind::SlowTurns => "slow turns",
         }
     }
 

@@ -15,6 +15,12 @@ pub struct Hardships {
     pub long_pause_every_us: u64,
     /// Some links become slow for a while.
     pub slow_links_every_us: u64,
+    /// Some links carry little in a second for a while.
+    pub narrow_links_every_us: u64,
+    /// A wall clock is set back.
+    pub set_back_every_us: u64,
+    /// For a while, each turn of a member takes time. (Otherwise it takes none.)
+    pub slow_turns_every_us: u64,
     /// Whether members have different values for flags that may differ, and other ones after every
     /// start.
     pub has_mixed_flags: bool,
@@ -27,12 +33,24 @@ impl Hardships {
             if !profile.is_calm() && (on || profile.is_stormy()) { value } else { 0 }
         };
         let seconds = 1_000_000;
-        Hardships {
+        let drawn = Hardships {
             nonsense_every_us: fault(seconds / 4, 6 * seconds, 300),
             rolling_every_us: fault(3 * seconds, 12 * seconds, 250),
             long_pause_every_us: fault(3 * seconds, 15 * seconds, 200),
             slow_links_every_us: fault(seconds, 8 * seconds, 300),
-            has_mixed_flags: rng.permille(300) && !profile.is_calm(),
+            ..Hardships::default()
+        };
+        let has_mixed_flags = rng.permille(300) && !profile.is_calm();
+        let mut fault = |low: u64, high: u64, permille: u64| {
+            let (value, on) = (rng.between(low, high), rng.permille(permille));
+            if !profile.is_calm() && (on || profile.is_stormy()) { value } else { 0 }
+        };
+        Hardships {
+            has_mixed_flags,
+            narrow_links_every_us: fault(2 * seconds, 9 * seconds, 250),
+            set_back_every_us: fault(2 * seconds, 9 * seconds, 200),
+            slow_turns_every_us: fault(2 * seconds, 9 * seconds, 250),
+            ..drawn
         }
     }
 }

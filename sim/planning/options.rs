@@ -1,6 +1,6 @@
 //! What a seed stands for: topology, sizes, workload and fault mix. Everything is drawn here and printed.
 
-use norn_node::Limits;
+use norn_node::{Limits, WatchLimits};
 
 use crate::planning::hardships::Hardships;
 use crate::planning::less::Less;
@@ -35,7 +35,7 @@ pub const BUGS: [(&str, Bug); 6] = [
 ];
 
 /// So that many watch through one member, and their ranges overlap.
-const MANY_WATCHERS: usize = 16;
+pub(crate) const MANY_WATCHERS: usize = 16;
 const SPARE_MACHINES: usize = 4;
 /// The worst clocks that holders of locks are safe from: bad ones are wrong by a thousandth.
 const CLIENT_DRIFT_PPM: u64 = 20_000;
@@ -76,7 +76,7 @@ pub struct Options {
     pub slow_watcher_permille: u64,
     /// Of the core tier: users with few rights; 0: there are no users at all.
     pub guests: usize,
-    /// Of the core tier: an operator wants the version before, and changes his mind.
+    /// An operator wants the version before, and changes his mind.
     pub goes_back: bool,
     /// Of the core tier: somebody asks for what clients do not, and for hundreds of keys at once.
     pub has_inspector: bool,
@@ -157,9 +157,29 @@ pub struct Options {
     pub less: Less,
 }
 
-/// Milliseconds. Those that are to take checkpoints often do not rest between them; so there are members that do and members that do not.
+/// Milliseconds. Those that are to take checkpoints very often do not rest between them. For others a checkpoint may come due at a moment when
+/// nothing happens.
 pub(crate) fn rest_between_checkpoints(snapshot_count: u64) -> u64 {
-    if snapshot_count < 200 { 0 } else { 1_000 }
+    match snapshot_count {
+        ..60 => 0,
+        60..200 => 300,
+        _ => 1_000,
+    }
+}
+
+/// Limits for watchers. The limits in bytes are small only where the others are of middle size.
+/// With the smallest values of the others, the limits in bytes would never be reached.
+pub(crate) fn watch_limits(responses: usize, revisions: usize) -> WatchLimits {
+    let limits = WatchLimits {
+        responses_in_flight: responses,
+        catch_up_revisions: revisions,
+        ..WatchLimits::default()
+    };
+    WatchLimits {
+        bytes_in_flight: if responses == 4 { 300 } else { limits.bytes_in_flight },
+        catch_up_bytes: if revisions == 10 { 300 } else { limits.catch_up_bytes },
+        ..limits
+    }
 }
 
 impl Options {
@@ -319,6 +339,11 @@ impl Options {
             options.saturate();
         }
         options
+    }
+
+    /// Whether a run of the cluster tier ends with a member that was away for long.
+    pub fn misses_much(&self) -> bool {
+        self.seed % 8 == 6
     }
 
     /// For somebody who watches: no faults, default sizes, and everything slow enough to be followed.

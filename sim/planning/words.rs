@@ -97,6 +97,9 @@ fn faults(o: &Options, tier: Tier) -> Vec<String> {
         ("all members are restarted, one after the other", hard.rolling_every_us),
         ("a process stands still for long", hard.long_pause_every_us),
         ("some links become slow", hard.slow_links_every_us),
+        ("some links carry little", hard.narrow_links_every_us),
+        ("a wall clock is set back", hard.set_back_every_us),
+        ("the turns of a member take time", hard.slow_turns_every_us),
     ];
     let often = [
         ("a member crashes", o.crash_every_us),

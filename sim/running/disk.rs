@@ -58,19 +58,7 @@ impl SimDisk {
     }
 }
 
-impl DiskRead for SimDisk {
-    fn list(&self, dir: &FileName) -> Result<Vec<String>, DiskError> {
-        self.inner.list(dir)
-    }
-
-    fn len(&self, file: &FileName) -> Result<Option<u64>, DiskError> {
-        self.inner.len(file)
-    }
-
-    fn read_at(&self, file: &FileName, offset: u64, len: usize) -> Result<Bytes, DiskError> {
-        self.inner.read_at(file, offset, len)
-    }
-}
+norn_storage::reads_through! { SimDisk, inner }
 
 impl Disk for SimDisk {
     fn execute(&mut self, op: &DiskOp) -> Result<(), DiskError> {

@@ -4,7 +4,7 @@ use std::fmt;
 
 use bincode::{Decode, Encode};
 use norn_node::{Node, Reader};
-use norn_raft::{MessageKind, Role};
+use norn_raft::{Message, MessageKind, Role};
 
 use crate::planning::fault::Kind;
 
@@ -199,6 +199,20 @@ pub struct Record {
 }
 
 impl What {
+    /// The record of a message that is sent. A snapshot has its own index.
+    pub fn sent(id: u64, from: usize, to: usize, message: &Message, copies: u8) -> What {
+        What::Send {
+            id,
+            from,
+            to,
+            kind: message.kind as u8,
+            term: message.term.0,
+            index: message.snapshot.as_ref().map_or(message.index, |snapshot| snapshot.index).0,
+            entries: message.entries.len(),
+            copies,
+        }
+    }
+
     /// The event as numbers for the hash: its kind, and up to three of its fields.
     pub fn words(&self) -> [u64; 4] {
         let n = |n: usize| n as u64;

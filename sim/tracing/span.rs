@@ -5,7 +5,7 @@ use norn_proto::etcdserverpb::WatchResponse;
 use norn_proto::mvccpb::KeyValue;
 
 /// A watch, from its creation to the end of its stream.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Span {
     pub node: usize,
     /// Incarnation of the member in which the watch was opened.

@@ -32,8 +32,7 @@ fn key(number: u64) -> Bytes {
     format!("guarded/{number}").into()
 }
 
-/// End of a permission's range. It depends only on the first key, because etcd has special rules
-/// for permissions with the same first key. One of the ranges lies within another.
+/// End of a range that begins with this key. One of the ranges lies within another.
 fn end(number: u64) -> Bytes {
     match number {
         1 => key(KEYS),
@@ -113,7 +112,9 @@ pub fn change(rng: &mut Rng, roles: &BTreeMap<String, Vec<Permission>>, guests: 
             let kinds =
                 [permission::Type::Read, permission::Type::Write, permission::Type::Readwrite];
             let perm_type = (*rng.pick(&kinds)).into();
-            let perm = Permission { perm_type, key: key(number), range_end: end(number) };
+            // (So that some begin with the same key, and end elsewhere.)
+            let range_end = if rng.permille(300) { Bytes::new() } else { end(number) };
+            let perm = Permission { perm_type, key: key(number), range_end };
             let r = pb::AuthRoleGrantPermissionRequest { name: role, perm: Some(perm) };
             (AuthCall::RoleGrantPermission, r.encode_to_vec().into())
         }

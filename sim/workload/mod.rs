@@ -14,7 +14,7 @@ mod queue;
 pub mod rare;
 mod register;
 mod txns;
-mod wire;
+pub mod wire;
 
 use bytes::Bytes;
 use norn_proto::mvccpb::KeyValue;

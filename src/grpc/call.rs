@@ -1,4 +1,4 @@
-//! What gRPC adds to HTTP/2: messages and their compression, deadlines, and the status with which a call ends.
+//! The layer of gRPC above HTTP/2: messages and their compression, deadlines, and the status with which a call ends.
 
 pub mod compression;
 pub mod message;

@@ -395,6 +395,8 @@ catalogue! {
     // Connections on other threads.
     /// An answer goes to the oldest call of its connection, whichever call it is for.
     AnswerAstray: "constructed", Cluster("storm");
+    /// The window of a connection does not grow again when the server has taken data.
+    WindowKept: "constructed", Cluster("storm");
     /// A thread that reads by itself does not ask the node from when on it may.
     ReadBesideUnasked: "constructed", Cluster("storm");
     /// A thread is not woken for the letters of another one. They lie until it wakes for another reason.

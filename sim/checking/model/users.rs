@@ -131,8 +131,7 @@ impl Users {
             }
             AuthRequest::RoleGrantPermission(r) => match (self.roles.get_mut(&r.name), &r.perm) {
                 (Some(all), Some(new)) => {
-                    all.retain(|p| (&p.key, &p.range_end) != (&new.key, &new.range_end));
-                    all.push(new.clone());
+                    grant(all, new);
                     true
                 }
                 _ => false,
@@ -163,6 +162,17 @@ impl Users {
         };
         self.revision += u64::from(is_changed);
         is_changed
+    }
+}
+
+/// Adds a permission, or changes it if it is the first of those with its key: etcd looks at no other.
+fn grant(all: &mut Vec<Permission>, new: &Permission) {
+    match all.iter_mut().find(|old| old.key == new.key) {
+        Some(first) if first.range_end == new.range_end => first.perm_type = new.perm_type,
+        _ => {
+            all.push(new.clone());
+            all.sort_by(|a, b| a.key.cmp(&b.key));
+        }
     }
 }
 

@@ -18,6 +18,11 @@ pub fn check<R: norn_node::Reader>(host: usize, node: &Node<R>, model: &Model) -
     if node.applied() != model.applied {
         return Ok(());
     }
+    let (known, kept) = node.revisions();
+    if known != kept && !node.store().is_compacting() {
+        let detail = format!("n{}: {known} revisions in the index, {kept} on the disk", host + 1);
+        return Err(Failure::new("The disk keeps what the index knows, and no more.", detail));
+    }
     let own_leases: BTreeMap<i64, BTreeSet<Bytes>> = { node.lessor().ids().into_iter() }
         .map(|id| (id, node.lessor().keys_of(id).into_iter().flatten().cloned().collect()))
         .collect();

@@ -3,10 +3,12 @@
 
 use bytes::Bytes;
 use norn_node::{Input, Method, Token};
+use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
 
 use super::{CallFor, Waiting, World};
-use crate::tracing::history::{Ask, Failure};
+use crate::rng::mix;
+use crate::tracing::history::{Ask, Failure, Outcome};
 use crate::workload;
 use crate::workload::inspection::{Question, encode};
 
@@ -19,6 +21,14 @@ const LOOK_EVERY_US: u64 = 200_000;
 /// Writes while a member is down. With the settings that this drill requires, the leader's log does
 /// not reach back that far.
 const MISSED: u64 = 200;
+/// Compactions during a collection, writes of a key before each, and the number of the first of them.
+const ROUNDS: u64 = 8;
+const OVERWRITTEN: u64 = 6;
+const FIRST_OVERWRITTEN: u64 = 1_000_000;
+/// How long a collection takes, in delays of the disk.
+const COLLECTS_FOR: u64 = 40;
+/// Limit for a write through a leader that nobody disturbs.
+const WRITES_WITHIN_US: u64 = 3_000_000;
 /// Id of the lease in these drills. `LONG_S`: its time to live when it is granted for the second
 /// time, in seconds.
 const TWICE: i64 = 77;
@@ -29,12 +39,15 @@ impl World {
         if !self.options.has_drills {
             return;
         }
+        if mix(self.options.seed ^ 0x4c61_7465).is_multiple_of(SEEDS_PER_DRILL) {
+            self.compact_while_collecting();
+        }
         match self.options.seed % SEEDS_PER_DRILL {
             1 => self.move_to_a_sleeper(),
             2 if self.options.snapshot_count <= 60 && self.options.catch_up_entries <= 20 => {
                 self.leave_behind();
             }
-            2 => {}
+            2 => self.shrink(),
             3 => self.grant_again(),
             _ => self.renew_late(),
         }
@@ -86,6 +99,61 @@ impl World {
         }
         self.members[other].paused_until = self.now;
         self.resume(other);
+    }
+
+    /// Compactions come while what earlier ones left is collected. What they remove must be gone, too.
+    fn compact_while_collecting(&mut self) {
+        let Some(leader) = self.leader() else { return };
+        for round in 0..ROUNDS {
+            for number in 0..OVERWRITTEN {
+                self.write(leader, FIRST_OVERWRITTEN + round * OVERWRITTEN + number);
+            }
+            self.run_until(self.now + LOOK_EVERY_US);
+            self.call(leader, CallFor::Change, Method::Defragment, Bytes::new());
+            let pause = self.rng.below(COLLECTS_FOR * self.options.disk_us);
+            self.run_until(self.now + pause);
+            let revision = self.raft.model.revision;
+            let compact = pb::CompactionRequest { revision, physical: false }.encode_to_vec();
+            self.call(leader, CallFor::Change, Method::Compact, compact.into());
+            self.run_until(self.now + LOOK_EVERY_US);
+        }
+        self.compare();
+    }
+
+    /// All members but the leader leave, one after the other. The last write comes while the last of them is on its way out, and nothing comes
+    /// after it. The majority that it needs has become smaller meanwhile.
+    fn shrink(&mut self) {
+        let Some(leader) = self.leader() else { return };
+        let others = |world: &World| -> Vec<usize> {
+            world.counted().map(|(node, _)| node).filter(|node| *node != leader).collect()
+        };
+        while others(self).len() > 1 {
+            let before = others(self);
+            self.remove(leader, before[0]);
+            self.run_until(self.now + 2 * self.options.election_us());
+            // (Removals are refused if a member has just come back.)
+            if others(self).len() == before.len() || self.leader() != Some(leader) {
+                return;
+            }
+        }
+        let Some(last) = others(self).first().copied() else { return };
+        self.remove(leader, last);
+        let pause = self.rng.below(2 * self.options.latency_us);
+        self.run_until(self.now + pause);
+        let value = Bytes::from_static(b"the last one");
+        let op = self.ask(leader, &Ask::Put { key: Bytes::from_static(b"probe"), value, lease: 0 });
+        self.run_until(self.now + WRITES_WITHIN_US);
+        let is_alone = others(self).is_empty() && self.leader() == Some(leader);
+        let is_done = matches!(self.ops[op].outcome, Outcome::Ok { .. });
+        if is_alone && !is_done && self.failure.is_none() {
+            let detail = format!("n{}: {:?}", leader + 1, self.ops[op]);
+            self.fail(Failure::new("A write is done although a member leaves.", detail));
+        }
+    }
+
+    fn remove(&mut self, leader: usize, node: usize) {
+        let body = pb::MemberRemoveRequest { id: self.members[node].id }.encode_to_vec();
+        self.call(leader, CallFor::Change, Method::MemberRemove, body.into());
     }
 
     fn ask(&mut self, node: usize, ask: &Ask) -> usize {

@@ -4,7 +4,8 @@ use norn_node::{Input, Method};
 use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
 
-use super::{CallFor, Event, World, members};
+use super::{CallFor, Event, World};
+use crate::checking::promises::versions::NEWEST;
 use crate::planning::fault::{Act, Fault};
 use crate::rng::Rng;
 use crate::running::member::CrashPoint;
@@ -59,7 +60,7 @@ impl World {
             }
             Fault::Stray { node, nth, draw } => self.stray(self.victim(node), nth, draw),
             Fault::Upgrade { node, down_us } => {
-                self.members[node].version = members::NEWEST;
+                self.members[node].version = NEWEST;
                 if self.members[node].host.is_some() {
                     self.crash(node, false, down_us);
                 }

@@ -2,14 +2,15 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use norn_node::{Config, Host, Input, Node, NodeEvent, Start, WatchLimits};
+use norn_node::{Config, Host, Input, Node, NodeEvent, Start};
 use norn_storage::{DiskRead, FileName};
 
 use super::long_ranges::LongRange;
 use super::{Event, QUEUES, Waiting, World};
 use crate::checking::promises::bounds;
+use crate::checking::promises::versions::NEWEST;
 use crate::planning::fault::{Act, Fault};
-use crate::planning::options::{Bug, Options, rest_between_checkpoints};
+use crate::planning::options::{Bug, Options, rest_between_checkpoints, watch_limits};
 use crate::rng::{Rng, mix};
 use crate::running::disk::SimDisk;
 use crate::running::member::{Clock, CrashPoint, Member, Seen};
@@ -379,10 +380,6 @@ impl World {
     }
 }
 
-/// Version of all members in the end. `OLDER`: version of some members before.
-pub(super) const NEWEST: (u64, u64) = (3, 7);
-pub(super) const OLDER: (u64, u64) = (3, 6);
-
 /// Draws settings that may differ between the members of a cluster.
 fn differ(config: &mut Config, rng: &mut Rng) {
     config.pre_vote = rng.permille(500);
@@ -400,21 +397,6 @@ fn differ(config: &mut Config, rng: &mut Rng) {
     let (responses, revisions) = (*rng.pick(&[128, 4, 1]), *rng.pick(&[1000, 10, 1]));
     config.watch_limits = watch_limits(responses as usize, revisions as usize);
     config.watch_progress_interval_ms = *rng.pick(&[200, 2_000, 600_000]);
-}
-
-/// Limits for watchers. The limits in bytes are small only where the others are of middle size.
-/// With the smallest values of the others, the limits in bytes would never be reached.
-fn watch_limits(responses: usize, revisions: usize) -> WatchLimits {
-    let limits = WatchLimits {
-        responses_in_flight: responses,
-        catch_up_revisions: revisions,
-        ..WatchLimits::default()
-    };
-    WatchLimits {
-        bytes_in_flight: if responses == 4 { 300 } else { limits.bytes_in_flight },
-        catch_up_bytes: if revisions == 10 { 300 } else { limits.catch_up_bytes },
-        ..limits
-    }
 }
 
 /// Peer URL of a machine. `number` counts from 0.
@@ -447,8 +429,7 @@ pub(super) fn machine(options: &Options, number: usize, rng: &mut Rng) -> Member
     config.pre_vote = options.pre_vote;
     config.strict_reconfig_check = options.strict_reconfig;
     config.snapshot_count = options.snapshot_count;
-    config.checkpoint_interval_ms =
-        crate::planning::options::rest_between_checkpoints(options.snapshot_count);
+    config.checkpoint_interval_ms = rest_between_checkpoints(options.snapshot_count);
     config.catch_up_entries = options.catch_up_entries;
     config.wal_segment_bytes = options.wal_segment_bytes;
     config.wal_spare_pieces = options.wal_spare_pieces;

@@ -34,6 +34,7 @@ use self::operator::Membership;
 use crate::checking::promises::hash::HashCheck;
 use crate::checking::promises::lease::Times;
 use crate::checking::promises::raft::RaftCheck;
+use crate::checking::promises::versions::OLDER;
 use crate::planning::fault;
 use crate::planning::fault::{Act, Fault};
 use crate::planning::less::Less;
@@ -201,8 +202,9 @@ struct Watcher {
     /// Member and incarnation of the open stream. `None`: there is none.
     on: Option<(usize, u64)>,
     span: Option<usize>,
-    /// Events of a fragmented response that is not complete yet.
+    /// Events of a fragmented response that is not complete yet, and the revision that all of its pieces have.
     pieces: Vec<mvccpb::Event>,
+    pieces_of: i64,
 }
 
 /// Ids of the watches on a stream.
@@ -299,6 +301,7 @@ impl World {
                 on: None,
                 span: None,
                 pieces: Vec::new(),
+                pieces_of: 0,
             })
             .collect();
         let mut world = World {
@@ -358,7 +361,7 @@ impl World {
         world.counts.faults = faults.len();
         for (at, fault) in Less::kept(&world.options, faults, Fault::node) {
             if let Fault::Upgrade { node, .. } = fault {
-                world.members[node].version = members::OLDER;
+                world.members[node].version = OLDER;
             }
             world.after(at, Event::Fault { fault });
         }

@@ -22,16 +22,8 @@ impl World {
         if !delays.is_empty() && self.garbles(from, &message) {
             delays.clear();
         }
-        let what = What::Send {
-            id,
-            from,
-            to,
-            kind: message.kind as u8,
-            term: message.term.0,
-            index: message.index.0,
-            entries: message.entries.len(),
-            copies: if is_blocked { 1 } else { delays.len() as u8 },
-        };
+        let copies = if is_blocked { 1 } else { delays.len() as u8 };
+        let what = What::sent(id, from, to, &message, copies);
         self.trace.tell(
             self.now,
             what,
@@ -81,17 +73,7 @@ impl World {
         let ok = ok && !std::mem::take(&mut self.loses_next_snapshot);
         self.counts.messages += 1;
         let id = self.counts.messages;
-        let what = What::Send {
-            id,
-            from,
-            to,
-            kind: message.kind as u8,
-            term: message.term.0,
-            index: message.snapshot.as_ref().map_or(0, |snapshot| snapshot.index.0),
-            entries: 0,
-            copies: ok.into(),
-        };
-        self.trace.note(self.now, what);
+        self.trace.note(self.now, What::sent(id, from, to, &message, ok.into()));
         let transfer = Transfer { id, from: (from, incarnation), to, message, file };
         self.transfers.insert(number, transfer);
         let body = if ok { whole } else { Bytes::new() };

@@ -1,14 +1,13 @@
 //! Downgrades: an operator enables a downgrade to the version before, and cancels it again.
 
 use bytes::Bytes;
-use norn_node::{Input, Method, parse_version};
+use norn_node::{Input, Method};
 use norn_proto::etcdserverpb as pb;
 use pb::downgrade_request::DowngradeAction;
 use prost::Message as _;
 
-use super::members::{NEWEST, OLDER};
 use super::{CallFor, Event, World};
-use crate::tracing::history::Failure;
+use crate::checking::promises::versions::{self, OLDER};
 
 const DECIDES_EVERY_US: u64 = 1_500_000;
 /// Time in which the cluster gets the new version. The leader checks the members' versions every
@@ -52,8 +51,8 @@ impl World {
                 running.filter_map(|(at, member)| Some((at, member.host.as_ref()?.node())));
             let (mut behind, mut leader) = (None, None);
             for (at, node) in running {
-                if node.cluster_version().and_then(parse_version) != Some(NEWEST) {
-                    behind = Some(format!("n{}: {:?}", at + 1, node.cluster_version()));
+                if !versions::is_newest(node.cluster_version()) {
+                    behind = Some(versions::stays_behind(at, node.cluster_version()));
                 }
                 if node.is_leader() && node.downgrade_target().is_some() {
                     leader = Some(at);
@@ -61,8 +60,7 @@ impl World {
             }
             let Some(behind) = behind else { return };
             if self.now > from + RETURNS_WITHIN_US {
-                let promise = "A cluster that does not go back has the version of its members.";
-                return self.fail(Failure::new(promise, behind));
+                return self.fail(behind);
             }
             if let Some(leader) = leader {
                 let body = wish(DowngradeAction::Cancel);

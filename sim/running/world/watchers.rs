@@ -6,7 +6,7 @@ use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
 
 use super::{Event, Watcher, World};
-use crate::planning::options::Bug;
+use crate::planning::options::{Bug, MANY_WATCHERS};
 use crate::rng::mix;
 use crate::tracing::history::Failure;
 use crate::tracing::record::What;
@@ -26,7 +26,11 @@ impl World {
         if self.watchers[watcher].on.is_some() {
             return;
         }
-        let node = self.rng.below(self.members.len() as u64) as usize;
+        let mut node = self.rng.below(self.members.len() as u64) as usize;
+        // (Only among many at one member the ranges of some enclose those of others.)
+        if self.is_crowded() && !watcher.is_multiple_of(4) {
+            node = self.options.seed as usize / 16 % self.members.len();
+        }
         if self.members[node].host.is_none() {
             let delay = self.rng.heavy(100_000);
             return self.after(delay, Event::Watch { watcher });
@@ -34,7 +38,9 @@ impl World {
         // This number is not drawn from the world's source, so that later draws from it stay the
         // same.
         let spice = mix(self.options.seed ^ self.spans.len() as u64);
-        let before = self.watchers[watcher].span.map(|span| &self.spans[span]);
+        // (Some begin anew, with another range. The others go on where they were.)
+        let begins = self.is_crowded() && spice & 0x8000 == 0;
+        let before = self.watchers[watcher].span.filter(|_| !begins).map(|span| &self.spans[span]);
         let (mut key, mut end) = (None, Bytes::new());
         let (mut no_put, mut no_delete) = (false, false);
         let mut start;
@@ -82,7 +88,8 @@ impl World {
         let body = workload::watch(&wish, self.rng.permille(500), id, may_split);
         self.spans.push(wish);
         self.trace.note(self.now, What::Watch { watcher, node, start });
-        self.watchers[watcher] = Watcher { stream, id, on, span: Some(span), pieces: Vec::new() };
+        let (pieces, pieces_of) = (Vec::new(), 0);
+        self.watchers[watcher] = Watcher { stream, id, on, span: Some(span), pieces, pieces_of };
         let mut inputs = Vec::new();
         if shared.is_none() {
             inputs.push(Input::WatchOpen { stream, by: self.regular() });
@@ -168,6 +175,10 @@ impl World {
         }
     }
 
+    fn is_crowded(&self) -> bool {
+        self.watchers.len() > MANY_WATCHERS
+    }
+
     fn is_created(&self, watcher: usize) -> bool {
         let span = self.watchers[watcher].span.map(|span| &self.spans[span]);
         span.is_some_and(|span| span.responses.iter().any(|response| response.created))
@@ -176,7 +187,13 @@ impl World {
     fn tell_watcher(&mut self, node: usize, watcher: usize, mut response: pb::WatchResponse) {
         let w = &mut self.watchers[watcher];
         let (stream, id, Some(span)) = (w.stream, w.id, w.span) else { return };
+        let revision = response.header.as_ref().map_or(0, |header| header.revision);
+        if !w.pieces.is_empty() && w.pieces_of != revision {
+            let detail = format!("a piece of revision {}, then {response:?}", w.pieces_of);
+            return self.fail(Failure::new("The pieces of a response are complete.", detail));
+        }
         if response.fragment {
+            w.pieces_of = revision;
             return w.pieces.append(&mut response.events);
         }
         if !w.pieces.is_empty() {
@@ -184,9 +201,9 @@ impl World {
             let rest = std::mem::replace(&mut response.events, std::mem::take(&mut w.pieces));
             response.events.extend(rest);
         }
-        let revision = response.header.as_ref().map_or(0, |header| header.revision);
         let told = What::Told { watcher, node, revision, events: response.events.len() };
         self.trace.tell(self.now, told, || format!("{response:?}"));
+        let one_in = if self.is_crowded() { CANCELLED_ONE_IN / 5 } else { CANCELLED_ONE_IN };
         let (is_over, has_events) = (response.canceled, !response.events.is_empty());
         self.number += 1;
         self.spans[span].tell((self.now, self.number), response);
@@ -195,8 +212,7 @@ impl World {
             self.watchers[watcher].on = None;
             self.by_stream.remove(&(stream, id));
             self.after(10_000, Event::Watch { watcher });
-        } else if has_events && !self.is_healed && mix(self.number).is_multiple_of(CANCELLED_ONE_IN)
-        {
+        } else if has_events && !self.is_healed && mix(self.number).is_multiple_of(one_in) {
             let incarnation = self.members[node].incarnation;
             let input = Input::WatchRequest { stream, body: workload::watch_cancel(id) };
             self.after(100, Event::Input { node, incarnation, input });

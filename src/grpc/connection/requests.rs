@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use norn_planted::planted;
 
 use super::{Change, Connection, Leaving, window_update};
 use crate::frame::{self, FrameHead};
@@ -63,7 +64,9 @@ impl Connection {
         {
             window_update(&mut self.output, id, bytes);
         }
-        self.give_back(len);
+        if !planted!(WindowKept) {
+            self.give_back(len);
+        }
         Inbound::Data(data)
     }
 

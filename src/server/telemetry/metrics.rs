@@ -1,4 +1,5 @@
-//! Metrics in Prometheus' text format, with etcd's names, help texts and buckets.
+//! Metrics in Prometheus' text format, with etcd's names, help texts and buckets. There are no
+//! others: a test allows the names in `tests/it/metrics.txt` only.
 //!
 //! Some of etcd's metrics are missing here, or never change:
 //! - `go_*` is missing, because there is no Go runtime.

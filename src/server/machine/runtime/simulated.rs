@@ -61,6 +61,10 @@ pub type Host = usize;
 pub trait Fate {
     /// Time that a piece of data takes over a link.
     fn link_delay(&mut self, from: Host, to: Host) -> Duration;
+    /// Bytes that one connection carries over a link in a second. `None`: as many as are sent.
+    fn link_rate(&mut self, _from: Host, _to: Host) -> Option<u64> {
+        None
+    }
     /// Time from the repair of a link until data that was held up is sent again.
     fn resend_delay(&mut self) -> Duration;
     /// Time that a batch takes on the disk.
@@ -255,6 +259,11 @@ pub fn replace_disk(host: Host) {
 pub fn jump(host: Host, by: Duration) {
     let at = now();
     with(|world| world.machines[host].clock.jump(at, by));
+}
+
+/// Sets a machine's wall clock back. Its monotonic clock goes on as before.
+pub fn set_back(host: Host, by: Duration) {
+    with(|world| world.machines[host].clock.set_back(by));
 }
 
 /// Changes the rate of a machine's clock. `ppm` is how much it is too fast, in parts per million.

@@ -46,6 +46,10 @@ impl Clock {
         self.ppm = ppm;
     }
 
+    pub fn set_back(&mut self, by: Duration) {
+        self.wall = self.wall.saturating_sub(by);
+    }
+
     pub fn jump(&mut self, now: Duration, by: Duration) {
         self.set_rate(now, self.ppm);
         self.shown += by;

@@ -123,12 +123,16 @@ impl Direction {
     fn push(&mut self, is_cut: bool, fate: &mut dyn Fate, piece: Piece) {
         let is_held = is_cut || self.pieces.back().is_some_and(|(arrival, _)| arrival.is_none());
         let arrival = (!is_held).then(|| now() + fate.link_delay(self.from, self.to));
+        let mut carrying = Duration::ZERO;
         if let Piece::Data(data) = &piece {
             self.bytes += data.len();
             self.sent += 1;
             fate.carried(self.from, self.to, data);
+            if let Some(rate) = fate.link_rate(self.from, self.to) {
+                carrying = Duration::from_micros(data.len() as u64 * 1_000_000 / rate.max(1));
+            }
         }
-        let arrival = arrival.map(|arrival| arrival.max(self.last_arrival));
+        let arrival = arrival.map(|arrival| arrival.max(self.last_arrival) + carrying);
         self.last_arrival = arrival.unwrap_or(self.last_arrival);
         self.pieces.push_back((arrival, piece));
         wake(&mut self.reader);

@@ -7,9 +7,8 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use norn_storage::{
-    BatchId, Completion, DiskBatch, DiskError, DiskOp, DiskQueue, DiskRead, FileName, MemDisk,
+    BatchId, Completion, DiskBatch, DiskError, DiskOp, DiskQueue, FileName, MemDisk,
 };
 use tokio::sync::oneshot;
 
@@ -103,19 +102,7 @@ impl Disk {
     }
 }
 
-impl DiskRead for Disk {
-    fn list(&self, dir: &FileName) -> Result<Vec<String>, DiskError> {
-        self.inner.list(dir)
-    }
-
-    fn len(&self, file: &FileName) -> Result<Option<u64>, DiskError> {
-        self.inner.len(file)
-    }
-
-    fn read_at(&self, file: &FileName, offset: u64, len: usize) -> Result<Bytes, DiskError> {
-        self.inner.read_at(file, offset, len)
-    }
-}
+norn_storage::reads_through! { Disk, inner }
 
 impl norn_storage::Disk for Disk {
     fn execute(&mut self, op: &DiskOp) -> Result<(), DiskError> {

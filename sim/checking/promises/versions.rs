@@ -1,0 +1,20 @@
+//! Versions: a cluster has the version of its members, unless an operator wants it to go back.
+
+use norn_node::parse_version;
+
+use crate::tracing::history::Failure;
+
+/// Version of all members in the end. `OLDER`: the one that operators go back to.
+pub const NEWEST: (u64, u64) = (3, 7);
+pub const OLDER: (u64, u64) = (3, 6);
+
+/// Whether a member knows that the cluster has the newest version.
+pub fn is_newest(cluster_version: Option<&str>) -> bool {
+    cluster_version.and_then(parse_version) == Some(NEWEST)
+}
+
+/// A member knows another version for too long.
+pub fn stays_behind(node: usize, cluster_version: Option<&str>) -> Failure {
+    let promise = "A cluster that does not go back has the version of its members.";
+    Failure::new(promise, format!("n{}: {cluster_version:?}", node + 1))
+}

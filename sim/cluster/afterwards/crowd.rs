@@ -1,0 +1,188 @@
+//! Many clients share one connection, as the goroutines of a Go program do. Some of them give up.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
+use madsim::task::spawn_local;
+use norn_node::{Error, Method};
+use norn_proto::etcdserverpb as pb;
+use norn_server::runtime::time::timeout;
+use pb::compare::TargetUnion;
+use pb::request_op::Request;
+use pb::response_op::Response;
+use prost::Message;
+use serde_json::json;
+
+use super::{PATIENCE, fail, fail_if_all_run, is_due, is_patient, visit, voters};
+use crate::cluster::grpc::{Broken, Channel, Watch};
+use crate::cluster::json::post;
+use crate::cluster::state::{State, state};
+use crate::rng::Rng;
+use crate::tracing::span::Span;
+use crate::workload;
+use crate::workload::wire::{equals, txn};
+
+/// Clients on the connection, and how often each of them changes its key.
+const CLIENTS: usize = 12;
+const CHANGES: i64 = 8;
+/// Watches of all their keys, on one stream.
+const WATCHES: usize = 16;
+/// Time in which all watches are told of the last change, and trips over the network in it. Members that may have few responses on their way take
+/// longer.
+const TOLD_WITHIN_US: u64 = 500_000;
+const TRIPS: u64 = 100;
+const USUAL_RESPONSES: usize = 128;
+/// Length of a key that is only asked for. All questions together are more than a server takes on a connection before it must say that there is
+/// room for more.
+const LONG_KEY_BYTES: usize = 64 << 10;
+/// A key whose writers give up before they are answered.
+const GIVEN_UP: &[u8] = b"given up";
+/// Their keys begin with this, and come before that.
+const PREFIX: &str = "crowd/";
+const BEHIND: &str = "crowd0";
+
+enum Trouble {
+    Broken(Broken),
+    /// An answer that does not belong to its question.
+    Astray(String),
+    /// Watchers still wait for what was written long ago.
+    Late,
+}
+
+impl From<Broken> for Trouble {
+    fn from(broken: Broken) -> Trouble {
+        Trouble::Broken(broken)
+    }
+}
+
+/// Each answer belongs to its question, and the connection never gets stuck.
+pub async fn share_one_connection(state: &Rc<State>, visitor: usize) {
+    if !is_due(&state.options, 4, 1) || !is_patient(&state.options) {
+        return;
+    }
+    let members = voters(state);
+    let Some(member) = members.get(state.options.seed as usize / 4 % members.len().max(1)) else {
+        return;
+    };
+    let (member, seed) = (*member, state.options.seed);
+    visit(visitor, move || async move {
+        let asked = timeout(2 * PATIENCE, crowd(member, seed)).await;
+        let trouble = match asked {
+            Ok(Ok(())) => return,
+            Ok(Err(Trouble::Astray(detail))) => {
+                return fail("An answer belongs to its question.", detail);
+            }
+            Ok(Err(Trouble::Late)) => {
+                return fail("Who watches hears of a change soon.", format!("n{}", member + 1));
+            }
+            // (Some members may hold little.)
+            Ok(Err(Trouble::Broken(broken))) if broken.error() == Error::TooManyRequests => return,
+            Ok(Err(Trouble::Broken(broken))) => format!("{broken:?}"),
+            Err(_) => "no end after a long time".to_owned(),
+        };
+        let detail = format!("n{}: {trouble}", member + 1);
+        fail_if_all_run("Whoever shares a connection is answered.", detail);
+    })
+    .await;
+}
+
+async fn crowd(member: usize, seed: u64) -> Result<(), Trouble> {
+    let channel = Channel::open(member, PATIENCE).await?;
+    let mut stream = channel.watch();
+    let all = Span { key: Some(Bytes::from(PREFIX)), end: Bytes::from(BEHIND), ..Span::default() };
+    for _ in 0..WATCHES {
+        stream.say(&workload::watch(&all, false, 0, false))?;
+        // (What comes after the first response is told.)
+        stream.hear().await?;
+    }
+    let watcher = spawn_local(hear_all(stream));
+    let clients = (0..CLIENTS).map(|number| {
+        let rng = Rng::new(seed ^ ((number as u64) << 32));
+        spawn_local(change_and_look((channel.clone(), member), number, rng))
+    });
+    for client in clients.collect::<Vec<_>>() {
+        client.await.map_err(|_| Broken::Silence)??;
+    }
+    let options = &state().options;
+    let soon = match options.watch_responses {
+        ..USUAL_RESPONSES => PATIENCE,
+        _ => Duration::from_micros(TOLD_WITHIN_US + TRIPS * options.latency_us),
+    };
+    let told = timeout(soon, watcher).await;
+    told.map_err(|_| Trouble::Late)?.map_err(|_| Broken::Silence)??;
+    // (Whoever compares members needs to read less then.)
+    let (key, range_end) = (Bytes::from(PREFIX), Bytes::from(BEHIND));
+    let delete = pb::DeleteRangeRequest { key, range_end, prev_kv: false }.encode_to_vec();
+    channel.call(Method::DeleteRange, delete.into(), PATIENCE, false).await?;
+    Ok(())
+}
+
+async fn change_and_look(
+    (channel, member): (Channel, usize),
+    number: usize,
+    mut rng: Rng,
+) -> Result<(), Trouble> {
+    let key = Bytes::from(format!("{PREFIX}{number}"));
+    let own = pb::RangeRequest { key: key.clone(), ..Default::default() };
+    // (Its answer is that of the second branch.)
+    let long_key = Bytes::from(vec![b'~'; LONG_KEY_BYTES]);
+    let nobody = equals(&long_key, TargetUnion::Version(1));
+    let look = txn(vec![nobody], vec![], vec![Request::RequestRange(own)]).encode_to_vec();
+    let look = Bytes::from(look);
+    let options = &state().options;
+    let answered_us = 4 * (options.latency_us + options.disk_us);
+    for change in 1..=CHANGES {
+        let value = Bytes::from(format!("{number} for the {change}. time"));
+        let put = workload::put(&key, &value, 0).encode_to_vec();
+        channel.call(Method::Put, put.into(), PATIENCE, false).await?;
+        if rng.permille(700) {
+            let patience = Duration::from_micros(rng.below(answered_us));
+            let value = format!("{number} gave up the {change}. time");
+            let _ = timeout(patience, write_and_forget(&channel, member, value)).await;
+        }
+        let seen = channel.call(Method::Txn, look.clone(), PATIENCE, false).await?;
+        let seen = pb::TxnResponse::decode(seen);
+        let is_own = |response: &pb::ResponseOp| match &response.response {
+            Some(Response::ResponseRange(own)) => {
+                matches!(&own.kvs[..], [kv] if kv.key == key && kv.value == value)
+            }
+            _ => false,
+        };
+        if !seen.as_ref().is_ok_and(|seen| seen.responses.iter().any(is_own)) {
+            return Err(Trouble::Astray(format!("{key:?} is {value:?}: {seen:?}")));
+        }
+    }
+    Ok(())
+}
+
+/// Writes by gRPC or, where that goes without TLS, as a script does.
+async fn write_and_forget(channel: &Channel, member: usize, value: String) {
+    let _ = if state().options.setting.has_tls {
+        let put = workload::put(&Bytes::from_static(GIVEN_UP), &value.into(), 0).encode_to_vec();
+        channel.call(Method::Put, put.into(), PATIENCE, false).await.is_ok()
+    } else {
+        let (key, value) = (BASE64_STANDARD.encode(GIVEN_UP), BASE64_STANDARD.encode(value));
+        post(member, "/v3/kv/put", "", &json!({"key": key, "value": value})).await.is_ok()
+    };
+}
+
+/// Hears of every change of every client, in order.
+async fn hear_all(mut stream: Watch) -> Result<(), Trouble> {
+    let mut heard: BTreeMap<(i64, Bytes), i64> = BTreeMap::new();
+    while heard.len() < WATCHES * CLIENTS || heard.values().any(|version| *version < CHANGES) {
+        let Some(response) = stream.hear().await? else { return Err(Broken::Silence.into()) };
+        for event in response.events {
+            let kv = event.kv.unwrap_or_default();
+            let version = heard.entry((response.watch_id, kv.key.clone())).or_default();
+            *version += 1;
+            if *version != kv.version {
+                return Err(Trouble::Astray(format!("version {version} was to come: {kv:?}")));
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,50 @@
+//! A script writes and reads in JSON.
+
+use std::io;
+use std::rc::Rc;
+
+use norn_server::runtime::time::timeout;
+use serde_json::json;
+
+use super::{PATIENCE, fail_if_all_run, is_due, is_patient, visit, voters};
+use crate::cluster::credentials::{PASSWORD, ROOT};
+use crate::cluster::json::post;
+use crate::cluster::state::{State, state};
+
+/// A script writes through the JSON gateway of one member, and reads through that of another.
+pub async fn speak_json(state: &Rc<State>, visitor: usize) {
+    // (What speaks JSON here speaks no TLS.)
+    let speaks = !state.options.setting.has_tls && is_patient(&state.options);
+    if !is_due(&state.options, 4, 3) || !speaks {
+        return;
+    }
+    let members = voters(state);
+    let (Some(first), Some(last)) = (members.first().copied(), members.last().copied()) else {
+        return;
+    };
+    visit(visitor, move || async move {
+        let said = timeout(PATIENCE, write_and_read(first, last)).await;
+        if !matches!(said, Ok(Ok(true))) {
+            let detail = format!("n{} and n{}: {said:?}", first + 1, last + 1);
+            fail_if_all_run("A value written in JSON is read in JSON.", detail);
+        }
+    })
+    .await;
+}
+
+async fn write_and_read(first: usize, last: usize) -> io::Result<bool> {
+    let token = match state().shows_tokens() {
+        false => String::new(),
+        true => {
+            let who = json!({"name": ROOT, "password": PASSWORD});
+            let told = post(first, "/v3/auth/authenticate", "", &who).await?;
+            told["token"].as_str().unwrap_or_default().to_owned()
+        }
+    };
+    // (In base64: "probe", and "in JSON".)
+    let (key, value) = ("cHJvYmU=", "aW4gSlNPTg==");
+    let put = post(first, "/v3/kv/put", &token, &json!({"key": key, "value": value})).await?;
+    let got = post(last, "/v3/kv/range", &token, &json!({"key": key})).await?;
+    let read = &got["kvs"][0];
+    Ok(read["value"] == value && read["mod_revision"] == put["header"]["revision"])
+}

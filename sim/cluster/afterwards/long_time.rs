@@ -1,0 +1,120 @@
+//! A long time in which little happens: leases of minutes, watches that are quiet, connections that nobody uses.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use norn_node::Method;
+use norn_proto::etcdserverpb as pb;
+use norn_server::runtime::simulated::{self as world, Death};
+use norn_server::runtime::time::timeout;
+use prost::Message;
+
+use super::{PATIENCE, fail_if_all_run, is_due, is_patient, visit, voters};
+use crate::cluster::events::pass;
+use crate::cluster::grpc::{Broken, Channel, Watch};
+use crate::cluster::members;
+use crate::cluster::state::{State, state};
+use crate::rng::Rng;
+use crate::tracing::span::Span;
+use crate::workload;
+
+/// Seconds that a lease lasts, and after which it is renewed.
+const LEASED_S: i64 = 180;
+const RENEWED_EVERY: Duration = Duration::from_secs(75);
+const RENEWALS: usize = 4;
+/// Seconds that the other lease lasts, which nobody renews, and how much later it may end. (Members revoke leases once or twice in a second.)
+const FORGOTTEN_S: i64 = 90;
+const LATE_S: i64 = 5;
+/// Microseconds for which the members are down, to start with longer pauses between their heartbeats, and until they serve again.
+const DOWN_US: u64 = 1_000;
+const RETURNS_WITHIN_US: u64 = 20_000_000;
+
+/// Leases end when nobody renews them, and only then. Whoever watches hears of it.
+pub async fn pass_slowly(state: &Rc<State>, rng: &mut Rng, visitor: usize) {
+    if !is_due(&state.options, 16, 7) || !is_patient(&state.options) {
+        return;
+    }
+    let members = voters(state);
+    let (Some(first), Some(last)) = (members.first().copied(), members.last().copied()) else {
+        return;
+    };
+    state.is_unhurried.set(true);
+    let has_process = |host: &usize| world::is_running(*host);
+    for host in (0..state.options.machines()).filter(has_process) {
+        members::crash(state, rng, host, Death::Process, DOWN_US);
+    }
+    pass(state, rng, State::now_us() + RETURNS_WITHIN_US).await;
+    visit(visitor, move || async move {
+        let Err(why) = live(first, last).await else { return };
+        fail_if_all_run(
+            "A lease lasts as long as it is renewed.",
+            format!("n{}: {why}", first + 1),
+        );
+    })
+    .await;
+}
+
+async fn live(first: usize, last: usize) -> Result<(), String> {
+    let say = |broken: Broken| format!("{broken:?}");
+    let channel = Channel::open(first, PATIENCE).await.map_err(say)?;
+    let kept = grant(&channel, LEASED_S, "kept").await.map_err(say)?;
+    let idle = Channel::open(last, PATIENCE).await.map_err(say)?;
+    let mut stream = idle.watch();
+    let forgotten = Span { key: Some(Bytes::from_static(b"forgotten")), ..Span::default() };
+    stream.say(&workload::watch(&forgotten, false, 0, false)).map_err(say)?;
+    stream.hear().await.map_err(say)?;
+    grant(&channel, FORGOTTEN_S, "forgotten").await.map_err(say)?;
+    let from = State::now_us();
+    let gone = hear_of_end(&mut stream);
+    let late = Duration::from_secs((2 * FORGOTTEN_S).unsigned_abs());
+    timeout(late, gone).await.map_err(|_| "nobody heard of the other lease's end")??;
+    let lasted_s = (State::now_us() - from) as f64 / 1e6;
+    // (Members count by their own clocks.)
+    let wrong = FORGOTTEN_S as f64 * state().options.drift_ppm as f64 / 1e6 + 1.0;
+    let (least, most) = (FORGOTTEN_S as f64 - wrong, (FORGOTTEN_S + LATE_S) as f64 + wrong);
+    if !(least..=most).contains(&lasted_s) {
+        return Err(format!("a lease of {FORGOTTEN_S} s ended after {lasted_s} s"));
+    }
+    for _ in 0..RENEWALS {
+        madsim::time::sleep(RENEWED_EVERY).await;
+        let renew = pb::LeaseKeepAliveRequest { id: kept }.encode_to_vec();
+        let renewed = channel.call(Method::LeaseKeepAlive, renew.into(), PATIENCE, false).await;
+        let renewed = pb::LeaseKeepAliveResponse::decode(renewed.map_err(say)?).expect("a renewal");
+        if renewed.ttl != LEASED_S {
+            return Err(format!("renewed in time: {renewed:?}"));
+        }
+    }
+    let get = pb::RangeRequest { key: Bytes::from_static(b"kept"), ..Default::default() };
+    let got = idle.call(Method::Range, get.encode_to_vec().into(), PATIENCE, false).await;
+    let got = pb::RangeResponse::decode(got.map_err(say)?).expect("a range");
+    if got.kvs.len() != 1 {
+        return Err(format!("a key with a lease that was renewed: {got:?}"));
+    }
+    let revoke = pb::LeaseRevokeRequest { id: kept }.encode_to_vec().into();
+    channel.call(Method::LeaseRevoke, revoke, PATIENCE, false).await.map(drop).map_err(say)
+}
+
+/// A lease with a key.
+async fn grant(channel: &Channel, ttl: i64, key: &'static str) -> Result<i64, Broken> {
+    let lease = pb::LeaseGrantRequest { id: 0, ttl }.encode_to_vec().into();
+    let lease = channel.call(Method::LeaseGrant, lease, PATIENCE, false).await?;
+    let lease = pb::LeaseGrantResponse::decode(lease).expect("a lease").id;
+    let key = Bytes::from_static(key.as_bytes());
+    let put = workload::put(&key, &key, lease).encode_to_vec().into();
+    channel.call(Method::Put, put, PATIENCE, false).await?;
+    Ok(lease)
+}
+
+async fn hear_of_end(stream: &mut Watch) -> Result<(), String> {
+    loop {
+        let heard = stream.hear().await.map_err(|broken| format!("{broken:?}"))?;
+        let response = heard.ok_or("the watch ended")?;
+        let is_end = |event: &norn_proto::mvccpb::Event| {
+            event.r#type == i32::from(norn_proto::mvccpb::event::EventType::Delete)
+        };
+        if response.events.iter().any(is_end) {
+            return Ok(());
+        }
+    }
+}

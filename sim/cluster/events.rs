@@ -1,0 +1,45 @@
+//! The passing of time, and what machines ask for meanwhile.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use norn_server::runtime::simulated as world;
+
+use super::members;
+use super::state::{Event, State};
+use crate::rng::Rng;
+
+/// Lets time pass until a moment or a failure, and does what the machines ask for meanwhile.
+pub async fn pass(state: &Rc<State>, rng: &mut Rng, until_us: u64) {
+    loop {
+        let events = std::mem::take(&mut *state.events.borrow_mut());
+        for event in events {
+            match event {
+                Event::Ended { host, incarnation, how } => {
+                    if state.members.borrow()[host].incarnation == incarnation
+                        && world::is_running(host)
+                    {
+                        members::ended(state, rng, host, how);
+                    }
+                }
+                Event::CrashPoint { host, point } => members::crash_point(state, rng, host, point),
+                Event::Elected { host } => members::elected(state, host),
+                Event::Joined { host } => members::start_later(host, 100_000),
+                Event::SendsDatabase { from, to } => members::interrupt(state, from, to),
+                Event::Moment { fault } => members::moment(state, rng, fault),
+            }
+        }
+        // (It forgets the tasks that are over, too.)
+        let _ = madsim::runtime::Handle::current().metrics().num_tasks();
+        let now = State::now_us();
+        if state.has_failed() || now >= until_us {
+            return;
+        }
+        let left = Duration::from_micros((until_us - now).min(1_000_000));
+        tokio::select! {
+            biased;
+            () = state.bell.notified() => {}
+            () = madsim::time::sleep(left) => {}
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! An operator who wants the cluster to go back to the version before, and changes his mind. Members are started anew meanwhile.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use norn_node::Method;
+use norn_proto::etcdserverpb as pb;
+use pb::downgrade_request::DowngradeAction;
+use prost::Message;
+
+use super::events::pass;
+use super::grpc::Channel;
+use super::state::{State, state};
+use crate::checking::promises::versions::{self, OLDER};
+use crate::rng::Rng;
+use crate::tracing::record::What;
+
+const PATIENCE: Duration = Duration::from_secs(3);
+/// Typical time between two decisions, in microseconds.
+const DECIDES_EVERY_US: u64 = 1_500_000;
+/// Time in which the cluster gets the version of its members. They ask each other for their versions now and then.
+const RETURNS_WITHIN_US: u64 = 60_000_000;
+const LOOK_EVERY_US: u64 = 1_000_000;
+
+/// Changes his mind now and then, as long as there are faults. In the end nobody wants to go back: a member that joins would have to wait.
+pub async fn run(mut rng: Rng) {
+    let state = state();
+    let mut action = DowngradeAction::Enable;
+    while state.options.goes_back && !state.has_failed() {
+        if state.is_healed.get() && behind(&state).is_none() {
+            return;
+        }
+        madsim::time::sleep(Duration::from_micros(rng.heavy(DECIDES_EVERY_US))).await;
+        let decides = if state.is_healed.get() { DowngradeAction::Cancel } else { action };
+        ask(state.member(rng.below(1 << 32) as usize), decides).await;
+        action = match action {
+            DowngradeAction::Enable => DowngradeAction::Cancel,
+            _ => DowngradeAction::Enable,
+        };
+    }
+}
+
+/// A member for which the cluster has not got the newest version for good.
+fn behind(state: &State) -> Option<(usize, Option<String>)> {
+    let members = state.members.borrow();
+    let members = members.iter().enumerate().filter(|(_, member)| member.is_member);
+    let is_newest = |version: &Option<String>| versions::is_newest(version.as_deref());
+    let mut behind = members.filter(|(_, m)| m.goes_back || !is_newest(&m.cluster_version));
+    behind.next().map(|(host, member)| (host, member.cluster_version.clone()))
+}
+
+async fn ask(node: usize, action: DowngradeAction) {
+    let version = format!("{}.{}.0", OLDER.0, OLDER.1);
+    let wish = pb::DowngradeRequest { action: action.into(), version };
+    state().tell(What::Operate { node }, || format!("{wish:?}"));
+    if let Ok(channel) = Channel::open(node, PATIENCE).await {
+        // (What became of it shows in the cluster's version.)
+        let _ = channel.call(Method::Downgrade, wish.encode_to_vec().into(), PATIENCE, false).await;
+    }
+}
+
+/// Waits until the cluster has the version of its members again, now that all downgrades are cancelled.
+pub async fn return_to_newest(state: &Rc<State>, rng: &mut Rng) {
+    let from = State::now_us();
+    while state.options.goes_back && !state.has_failed() {
+        let Some((host, version)) = behind(state) else { return };
+        if State::now_us() - from > RETURNS_WITHIN_US {
+            return state.fail(versions::stays_behind(host, version.as_deref()));
+        }
+        pass(state, rng, State::now_us() + LOOK_EVERY_US).await;
+    }
+}
