@@ -36,6 +36,8 @@ impl Births {
     }
 
     pub(crate) fn note(&mut self, main: i64, key: &[u8], is_birth: bool) {
+        let newest = self.changes.back().map_or(self.since, |change| change.main);
+        assert!(main >= newest, "a change at {main} is noted after {newest}");
         self.key_bytes += key.len();
         self.changes.push_back(Change { main, key: key.to_vec(), is_birth });
         while self.changes.len() > CHANGES_MAX || self.key_bytes > KEY_BYTES_MAX {
@@ -43,6 +45,11 @@ impl Births {
             self.key_bytes -= oldest.key.len();
             self.since = oldest.main;
         }
+        assert!(
+            !self.changes.is_empty() || self.key_bytes == 0,
+            "{} bytes in no keys",
+            self.key_bytes
+        );
     }
 
     /// Number of live keys of the range now, less the number at this main revision. `None`: too

@@ -87,6 +87,8 @@ impl Block {
 
     /// Inserts at the position that [`Block::find`] gave.
     pub(crate) fn insert(&mut self, i: usize, key: &[u8], history: KeyHistory) {
+        assert!(self.len() < KEYS_MAX, "a key is added to a block of {}", self.len());
+        debug_assert_eq!(self.find(key), Err(i), "place of the new key {}", key.escape_ascii());
         let common = common_prefix(&self.prefix, key);
         if common < self.prefix.len() {
             self.shorten_prefix(common);
@@ -100,6 +102,7 @@ impl Block {
         }
         self.live_count += u32::from(history.is_live());
         self.slots.insert(i, history);
+        self.assert_lengths();
     }
 
     pub(crate) fn remove(&mut self, i: usize) {
@@ -111,6 +114,7 @@ impl Block {
         }
         let history = self.slots.remove(i);
         self.live_count -= u32::from(history.is_live());
+        self.assert_lengths();
     }
 
     /// Splits the upper half off into a block of its own.
@@ -156,6 +160,11 @@ impl Block {
             let mut suffixes = Vec::new();
             let mut ends = Vec::with_capacity(self.len());
             for i in 0..self.len() {
+                debug_assert_eq!(
+                    self.suffix(i)[..common],
+                    self.suffix(0)[..common],
+                    "prefix of key {i}"
+                );
                 suffixes.extend_from_slice(&self.suffix(i)[common..]);
                 ends.push(suffixes.len() as u32);
             }
@@ -166,6 +175,18 @@ impl Block {
         self.suffixes.shrink_to_fit();
         self.ends.shrink_to_fit();
         self.slots.shrink_to_fit();
+        self.assert_lengths();
+        debug_assert_eq!(
+            self.slots.iter().filter(|slot| slot.is_live()).count(),
+            self.live_count(),
+            "live keys of a block"
+        );
+    }
+
+    /// Checks that each slot has a suffix, and that no bytes follow the last suffix.
+    fn assert_lengths(&self) {
+        assert_eq!(self.ends.len(), self.slots.len(), "keys and histories of a block");
+        assert_eq!(self.start(self.len()), self.suffixes.len(), "end of the last suffix");
     }
 
     fn start(&self, i: usize) -> usize {
@@ -197,7 +218,7 @@ impl Live for Block {
     }
 }
 
-fn common_prefix(a: &[u8], b: &[u8]) -> usize {
+pub(crate) fn common_prefix(a: &[u8], b: &[u8]) -> usize {
     a.iter().zip(b).take_while(|(x, y)| x == y).count()
 }
 

@@ -76,27 +76,43 @@ impl<T: Clone + Live> Branch<T> {
 
     /// Inserts a child behind others. All of its keys are `fence` or greater.
     pub(crate) fn insert(&mut self, i: usize, fence: &[u8], child: T) {
+        debug_assert_eq!(self.find(fence), i - 1, "place of the fence {}", fence.escape_ascii());
         self.fences.insert(i - 1, fence);
         self.live_counts.insert(i, child.live_count() as u32);
         self.children.insert(i, Arc::new(child));
+        self.assert_lengths();
     }
 
     pub(crate) fn remove(&mut self, i: usize) -> T {
         if self.len() > 1 {
             self.fences.remove(i.saturating_sub(1));
         }
-        self.live_counts.remove(i);
-        Arc::unwrap_or_clone(self.children.remove(i))
+        let (counted, child) = (self.live_counts.remove(i), self.children.remove(i));
+        assert_eq!(counted as usize, child.live_count(), "child {i} was not recounted");
+        self.assert_lengths();
+        Arc::unwrap_or_clone(child)
     }
 
     /// Splits off the children from `i` on, and returns them with the fence before them. There must
     /// be children on both sides.
     pub(crate) fn split_off(&mut self, i: usize) -> (Vec<u8>, Branch<T>) {
+        assert!((1..self.len()).contains(&i), "{} children are split at {i}", self.len());
         let mut fences = self.fences.split_off(i - 1);
         let fence = fences.get(0).to_vec();
         fences.remove(0);
         let children = self.children.split_off(i);
-        (fence, Branch { children, live_counts: self.live_counts.split_off(i), fences })
+        let upper = Branch { children, live_counts: self.live_counts.split_off(i), fences };
+        self.assert_lengths();
+        upper.assert_lengths();
+        (fence, upper)
+    }
+
+    /// Checks that each child has a count, and that one fence stands between neighbours.
+    fn assert_lengths(&self) {
+        let (children, fences) = (self.len(), self.fences.ends.len());
+        assert_eq!(self.live_counts.len(), children, "counts and children of a branch");
+        assert_eq!(fences, children.saturating_sub(1), "fences between {children} children");
+        assert_eq!(self.fences.start(fences), self.fences.bytes.len(), "end of the last fence");
     }
 }
 

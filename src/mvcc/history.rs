@@ -122,6 +122,10 @@ impl KeyHistory {
         finished: Vec<Generation>,
         mut current: Generation,
     ) -> Option<KeyHistory> {
+        debug_assert!(
+            finished.iter().chain([&current]).all(|life| life.revisions.is_sorted_by(|a, b| a < b)),
+            "revisions do not ascend in {finished:?} or {current:?}"
+        );
         if current.version < current.revisions.len() as i64 {
             return None;
         }
@@ -209,6 +213,11 @@ impl KeyHistory {
         };
         let count = revisions.partition_point(|revision| revision.main <= main);
         let older = &revisions[..count.saturating_sub(1)];
+        debug_assert_eq!(
+            now.map(|at| at.modified),
+            revisions[..count].last().copied(),
+            "the version at {main} does not follow its older revisions"
+        );
         let finished = &finished[..next];
         (now.is_some() || !finished.is_empty()).then_some(Lives { finished, older, now })
     }
@@ -219,6 +228,7 @@ impl KeyHistory {
             let older = Arc::make_mut(self.older.get_or_insert_default());
             older.current.push(self.newest.modified);
         } else {
+            debug_assert_eq!(self.current().len(), 0, "a deleted key has a current life: {self:?}");
             self.newest.created = revision.main;
         }
         self.newest.modified = revision;
@@ -278,6 +288,10 @@ impl KeyHistory {
                 break;
             }
             drop_first(&mut generation.revisions, after - 1, dead);
+            debug_assert!(
+                !generation.revisions.is_empty(),
+                "compaction {main} leaves an empty life"
+            );
         }
         let after = older.current.partition_point(|r| r.main <= main);
         let is_newest_seen = self.newest.modified.main <= main;

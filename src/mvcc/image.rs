@@ -14,7 +14,9 @@
 
 use std::ops::ControlFlow;
 
+use crate::block::common_prefix;
 use crate::history::{Generation, KeyHistory, Lives};
+use crate::key_value::put_varint;
 use crate::{KeyIndex, KeyRange, Revision};
 
 /// Encodes an index a bounded piece at a time, as it was at one main revision: changes meanwhile
@@ -47,10 +49,11 @@ impl IndexEncoder {
                 return ControlFlow::Break(());
             }
             let Some(lives) = history.lives_at(self.main) else { return ControlFlow::Continue(()) };
+            debug_assert!(last.as_deref() < Some(key), "key {key:?} is encoded after {last:?}");
             let last = last.get_or_insert_default();
-            let shared = key.iter().zip(last.iter()).take_while(|(a, b)| a == b).count();
-            put(out, shared as u64);
-            put(out, (key.len() - shared) as u64);
+            let shared = common_prefix(key, last);
+            put_varint(out, shared as u64);
+            put_varint(out, (key.len() - shared) as u64);
             out.extend_from_slice(&key[shared..]);
             encode(&lives, out);
             last.truncate(shared);
@@ -92,14 +95,14 @@ fn encode(lives: &Lives<'_>, out: &mut Vec<u8>) {
         && lives.finished.is_empty()
         && lives.older.is_empty()
     {
-        put(out, 0);
-        put(out, at.modified.main.cast_unsigned());
-        put(out, at.modified.sub.cast_unsigned());
-        put(out, (at.modified.main - at.created).cast_unsigned());
-        put(out, at.version.cast_unsigned());
+        put_varint(out, 0);
+        put_varint(out, at.modified.main.cast_unsigned());
+        put_varint(out, at.modified.sub.cast_unsigned());
+        put_varint(out, (at.modified.main - at.created).cast_unsigned());
+        put_varint(out, at.version.cast_unsigned());
         return;
     }
-    put(out, lives.finished.len() as u64 + 1);
+    put_varint(out, lives.finished.len() as u64 + 1);
     for life in lives.finished {
         encode_life(life.created, life.version, &life.revisions, None, out);
     }
@@ -114,13 +117,13 @@ fn encode_life(
     newest: Option<Revision>,
     out: &mut Vec<u8>,
 ) {
-    put(out, created.cast_unsigned());
-    put(out, version.cast_unsigned());
-    put(out, (revisions.len() + usize::from(newest.is_some())) as u64);
+    put_varint(out, created.cast_unsigned());
+    put_varint(out, version.cast_unsigned());
+    put_varint(out, (revisions.len() + usize::from(newest.is_some())) as u64);
     let mut before = created;
     for revision in revisions.iter().copied().chain(newest) {
-        put(out, (revision.main - before).cast_unsigned());
-        put(out, revision.sub.cast_unsigned());
+        put_varint(out, (revision.main - before).cast_unsigned());
+        put_varint(out, revision.sub.cast_unsigned());
         before = revision.main;
     }
 }
@@ -161,14 +164,6 @@ fn decode_life(from: &mut &[u8]) -> Option<Generation> {
         life.revisions.push(revision);
     }
     Some(life)
-}
-
-fn put(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
 }
 
 fn take(from: &mut &[u8]) -> Option<u64> {

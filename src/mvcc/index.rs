@@ -26,7 +26,7 @@ pub struct KeyIndex {
 }
 
 /// Place at which a key is, or would be.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Place {
     group: usize,
     block: usize,
@@ -259,6 +259,7 @@ impl KeyIndex {
                 place.slot = self.block(place).len();
                 if removed > 0 {
                     place = self.tidy(place);
+                    self.assert_counts();
                 }
             } else {
                 place.slot = block_len;
@@ -268,6 +269,7 @@ impl KeyIndex {
         let next = self.normalize(place)?;
         let mut key = Vec::new();
         self.block(next).key_into(next.slot, &mut key);
+        debug_assert!(from <= Some(&key[..]), "a compaction goes from {from:?} back to {key:?}");
         Some(key)
     }
 
@@ -332,6 +334,7 @@ impl KeyIndex {
             group.recount(place.block);
             self.groups.recount(place.group);
             self.live_count = self.live_count + after - before;
+            self.assert_counts();
         }
     }
 
@@ -366,6 +369,24 @@ impl KeyIndex {
             self.groups.insert(place.group + 1, &fence, upper);
         }
         self.groups.recount(place.group);
+        self.assert_counts();
+        debug_assert!(
+            self.history(key).is_some(),
+            "the new key {} is not found",
+            key.escape_ascii()
+        );
+    }
+
+    /// Checks the numbers of keys against each other and against the groups.
+    fn assert_counts(&self) {
+        let (live, keys, groups) = (self.live_count, self.key_count, self.groups.len());
+        assert!(live <= keys, "{live} of {keys} keys are live");
+        assert_eq!(keys == 0, groups == 0, "{keys} keys are in {groups} groups");
+        debug_assert_eq!(
+            live,
+            self.groups.live_count(),
+            "live keys of the index and of its groups"
+        );
     }
 
     /// Tidies up after keys left the block at `place`: removes the block if it is empty, and joins
@@ -401,6 +422,7 @@ impl KeyIndex {
             KeyRange::Between(_, end) => self.locate(end)?.0,
             KeyRange::From(_) => Place { group: self.groups.len(), block: 0, slot: 0 },
         };
+        debug_assert!(start <= end, "{range:?} goes from {start:?} back to {end:?}");
         Some((start, end))
     }
 

@@ -109,6 +109,7 @@ impl Ord for Head {
 
 impl Merge {
     pub(crate) fn new(order: Order, runs: Vec<Vec<Found>>, limit: usize) -> Merge {
+        assert_ne!(order.target, SortTarget::Key, "keys have no rank to be merged by");
         let runs = runs.into_iter().map(Vec::into_iter).collect();
         let mut merge = Merge { runs, heads: BinaryHeap::new(), merged: Vec::new(), room: limit };
         (0..merge.runs.len()).for_each(|run| merge.refill(order, run));
@@ -131,6 +132,12 @@ impl Merge {
             && let Some(Reverse(first)) = self.heads.pop()
         {
             self.refill(order, first.run);
+            debug_assert!(
+                self.heads.peek().is_none_or(|Reverse(next)| *next >= first),
+                "run {} is not sorted behind {}",
+                first.run,
+                first.item.at.modified
+            );
             some.push(first.item);
         }
         self.room -= some.len();

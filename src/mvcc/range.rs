@@ -143,6 +143,7 @@ where
 
     pub(crate) fn fetch(&self, found: &[Found], out: &mut Vec<Bytes>) -> Result<(), Error<E>> {
         out.reserve(found.len());
+        let before = out.len();
         let result = match found {
             [one] => (self.fetch)(&[one.at.modified], out),
             _ => {
@@ -150,7 +151,9 @@ where
                 (self.fetch)(&revisions, out)
             }
         };
-        result.map_err(Error::Values)
+        result.map_err(Error::Values)?;
+        assert_eq!(out.len() - before, found.len(), "records read and revisions asked for");
+        Ok(())
     }
 
     pub(crate) fn encode(

@@ -105,6 +105,7 @@ impl Walk {
         main: i64,
         keys_max: usize,
     ) -> Vec<Found> {
+        assert!(keys_max > 0, "a walk stands still after {} keys", self.passed);
         let mut found = Vec::new();
         let Some(range) = self.left.take() else { return found };
         let next = index.visit_some(&range, main, keys_max, request.keys_only, |key, at| {
@@ -134,7 +135,9 @@ where
         }
         let mut scan = RangeScan::new(self, request)?;
         let mut kvs = Vec::new();
-        scan.read_view(self, usize::MAX, &mut kvs)?;
+        let is_done = scan.read_view(self, usize::MAX, &mut kvs)?;
+        assert!(is_done, "a read without a budget stops after {} keys", kvs.len());
+        assert_eq!(kvs.len(), scan.given, "records and keys of an answer");
         let (more, count, revision) = (scan.more(), scan.count(), scan.revision());
         Ok(RangeResult { kvs, more, count, revision })
     }
@@ -377,6 +380,7 @@ impl RangeScan {
                 }
                 let found = &runs[*run][*at..];
                 let found = &found[..found.len().min(keys_max).min(room)];
+                assert!(!found.is_empty(), "a sorted answer stands still at key {at} of run {run}");
                 *at += found.len();
                 if *at >= runs[*run].len() {
                     (*run, *at) = (*run + 1, 0);
@@ -386,6 +390,7 @@ impl RangeScan {
             Keys::Sorting(..) | Keys::Merging(..) => unreachable!("they are prepared"),
         };
         self.given += found.len();
+        assert!(self.given <= self.limit, "{} keys for a limit of {}", self.given, self.limit);
         take(&self.request, found)
     }
 

@@ -172,6 +172,8 @@ impl Store {
         if main > self.current {
             return Err(Error::Future);
         }
+        let before = self.compactions.back().map(|compaction| compaction.main);
+        assert!(before < Some(main), "compaction {main} is queued behind {before:?}");
         let hash = HashScan::new(main, self.compacted, Tombstones::Kept);
         self.compactions.push_back(Compaction { main, hash: Some(hash), next_key: None });
         self.compacted = main;
@@ -200,6 +202,10 @@ impl Store {
         };
         if let Some(scan) = &mut compaction.hash {
             if let Some(hash) = scan.step(&self.index, values, records_max)? {
+                assert_eq!(
+                    hash.hash_revision, compaction.main,
+                    "the hash is of another compaction"
+                );
                 compaction.hash = None;
                 self.hashes.push_back(hash);
                 if self.hashes.len() > COMPACTION_HASHES_MAX {
@@ -209,6 +215,11 @@ impl Store {
             return Ok(CompactProgress::More);
         }
         let main = compaction.main;
+        assert!(
+            main <= self.compacted,
+            "compaction {main} runs, and {} is readable",
+            self.compacted
+        );
         self.forgotten = self.forgotten.max(main);
         let from = compaction.next_key.take();
         let next = self.index.compact(main, from.as_deref(), records_max, dead);
@@ -367,8 +378,10 @@ impl WriteTxn<'_> {
     /// Ends the transaction, and returns its changes in order. Without changes, the revision stays
     /// as it was.
     pub fn finish(self) -> Vec<Change> {
-        if !self.changes.is_empty() {
+        if let Some(last) = self.changes.last() {
             self.store.current += 1;
+            let end = Revision::new(self.store.current, self.changes.len() as i64 - 1);
+            assert_eq!(last.revision, end, "the last change of a transaction");
         }
         self.changes
     }

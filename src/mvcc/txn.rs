@@ -337,6 +337,7 @@ impl TxnRequest {
                 Op::Bad(_) => continue,
             });
         }
+        assert_eq!(nested.len(), 0, "nested transactions were decided, and did not run");
         Ok(results)
     }
 }

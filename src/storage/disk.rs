@@ -35,6 +35,11 @@ impl FileName {
         self.0.rsplit('/').next().unwrap_or(&self.0)
     }
 
+    /// The directory that holds this file. Empty: the root.
+    pub(crate) fn parent(&self) -> FileName {
+        FileName::new(self.as_str().rsplit_once('/').map_or("", |(parent, _)| parent))
+    }
+
     /// Whether the name is that of a temporary file. The next start removes it, so its contents
     /// need never reach the disk.
     pub fn is_temporary(&self) -> bool {

@@ -18,6 +18,7 @@ pub(crate) fn write_again(
     file: &FileName,
     range: Range<u64>,
 ) -> Result<(), DiskError> {
+    assert!(range.start <= range.end, "{file}: the range {range:?} is reversed");
     let mut offset = range.start;
     while offset < range.end {
         let data = disk.read_at(file, offset, (range.end - offset).min(STEP_BYTES) as usize)?;

@@ -191,6 +191,7 @@ impl Tree {
     /// Writes the page being filled of a level and enters it in the level above.
     fn flush<K: PageSink>(&mut self, pages: &mut Pages<K>, at: usize) -> Result<(), BoltError> {
         let level = &mut self.levels[at];
+        assert!(!level.elements.is_empty(), "an empty page of level {at} gets a parent");
         let key = level.first_key();
         let child = pages.write(if at == 0 { KIND_LEAF } else { KIND_BRANCH }, level)?;
         level.elements.clear();
@@ -232,6 +233,8 @@ impl<K: PageSink> Pages<K> {
         let page_bytes = self.page_bytes;
         let count = level.page_len().div_ceil(page_bytes);
         let id = self.next;
+        let elements = level.elements.len();
+        assert!(elements <= ELEMENTS_MAX, "page {id} has {elements} elements");
         self.next += count as u64;
         let out = &mut self.buffer;
         out.clear();
@@ -250,17 +253,22 @@ impl<K: PageSink> Pages<K> {
             } else {
                 out.put_u32_le(position);
                 out.put_u32_le(element.key_bytes as u32);
-                out.put_u64_le(element.child);
+                let child = element.child;
+                assert!((2..id).contains(&child), "page {id} refers to the unwritten page {child}");
+                out.put_u64_le(child);
             }
             packed_at += element.key_bytes + element.value_bytes;
         }
         out.put_slice(&level.packed);
+        assert_eq!(out.len(), packed_at, "page {id} does not end with its last element");
+        assert!(out.len() <= count * page_bytes, "{} bytes are cut to {count} pages", out.len());
         out.resize(count * page_bytes, 0);
         self.sink.write_at(id * page_bytes as u64, out)?;
         Ok(id)
     }
 
     fn write_meta(&mut self, txid: u64, root: u64, used: u64) -> Result<(), BoltError> {
+        assert!((2..used).contains(&root), "the root is page {root} of {used}");
         let id = txid % 2;
         let out = &mut self.buffer;
         out.clear();

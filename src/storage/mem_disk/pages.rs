@@ -27,6 +27,11 @@ impl Pages {
         if len < self.len {
             self.zero(len, self.len);
         }
+        debug_assert!(
+            self.is_zero_at(len.min(self.len)),
+            "old bytes stay when the length goes from {} to {len}",
+            self.len
+        );
         self.pages.resize(len.div_ceil(PAGE), None);
         self.len = len;
     }
@@ -63,6 +68,10 @@ impl Pages {
         }
     }
 
+    fn is_zero_at(&self, at: usize) -> bool {
+        self.pages.get(at / PAGE).and_then(Option::as_ref).is_none_or(|page| page[at % PAGE] == 0)
+    }
+
     fn page(&mut self, number: usize) -> &mut Page {
         Arc::make_mut(self.pages[number].get_or_insert_with(|| Arc::new([0; PAGE])))
     }
@@ -84,6 +93,7 @@ impl Pages {
                 None => bytes.resize(bytes.len() + (end - start), 0),
             }
         }
+        assert_eq!(bytes.len(), to - from, "length of a read at {from}");
         bytes.into()
     }
 

@@ -329,8 +329,8 @@ impl Tree {
                 let id = self.file(file)?;
                 let fits = self.fitting(id, *offset, data.len() as u64, room);
                 // A full disk takes what fits: a short write.
+                let short = fits < data.len() as u64;
                 let data = data.slice(..fits as usize);
-                let short = fits < data.len() as u64 || fits < op_len(op);
                 self.change(id, DataChange::Write { offset: *offset, data });
                 if short { Err(DiskError::NoSpace { file: file.clone() }) } else { Ok(()) }
             }
@@ -416,7 +416,8 @@ impl Tree {
             None => {
                 let id = self.next_id;
                 self.next_id += 1;
-                self.files.insert(id, FileBytes::default());
+                let replaced = self.files.insert(id, FileBytes::default());
+                assert!(replaced.is_none(), "{file} gets the number {id} of another file");
                 self.rename_node(NameChange::Link { dir, name, node: Node::File(id) });
             }
         }
@@ -616,16 +617,10 @@ impl Tree {
         }
         self.files.retain(|id, _| reached.contains(id));
         for file in self.files.values_mut() {
+            assert_eq!(file.pending.len(), 0, "unsynced changes outlive a power loss");
             file.live = file.durable.clone();
         }
         self.count_used();
-    }
-}
-
-fn op_len(op: &DiskOp) -> u64 {
-    match op {
-        DiskOp::Write { data, .. } => data.len() as u64,
-        _ => 0,
     }
 }
 

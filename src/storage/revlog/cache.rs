@@ -88,6 +88,10 @@ impl BlockCache {
         start: usize,
         end: usize,
     ) -> Option<(Bytes, bool)> {
+        debug_assert!(
+            start + RECORD_HEADER_BYTES <= end && end <= BLOCK_BYTES as usize,
+            "{start}..{end} is no record within block {key:?}"
+        );
         let place = self.place(key)?;
         let frame = &mut self.frames[place];
         frame.recent = true;
@@ -103,6 +107,7 @@ impl BlockCache {
     }
 
     pub(super) fn keep(&mut self, key: BlockKey, bytes: Bytes) {
+        assert!(bytes.len() <= BLOCK_BYTES as usize, "block {key:?} has {} bytes", bytes.len());
         let frame = Frame { key, bytes, checked: Checked::default(), recent: false };
         if let Some(place) = self.place(key) {
             self.frames[place] = Frame { recent: true, ..frame };
@@ -127,6 +132,7 @@ impl BlockCache {
         for place in self.places.remove(&uid).unwrap_or_default() {
             if place > 0 {
                 let frame = &mut self.frames[place as usize - 1];
+                assert_eq!(frame.key.0, uid, "a block of another segment is freed");
                 frame.bytes = Bytes::new();
                 frame.recent = false;
             }
@@ -135,7 +141,9 @@ impl BlockCache {
 
     fn place(&self, (uid, block): BlockKey) -> Option<usize> {
         let place = *self.places.get(&uid)?.get(block as usize)?;
-        (place as usize).checked_sub(1)
+        let place = (place as usize).checked_sub(1)?;
+        debug_assert_eq!(self.frames[place].key, (uid, block), "frame {place} has another block");
+        Some(place)
     }
 
     fn set_place(&mut self, (uid, block): BlockKey, place: usize) {

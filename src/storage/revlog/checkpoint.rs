@@ -161,6 +161,11 @@ impl<R: DiskRead> RevisionLog<R> {
 
         self.tickets += 1;
         let segments = self.segments.iter().map(|segment| {
+            assert!(
+                !segment.has_unsaved(active),
+                "{}: the checkpoint has an old list",
+                segment.file
+            );
             let then = PendingSegment {
                 deaths: segment.deaths,
                 live_version: segment.live_version_emitted,
@@ -205,6 +210,14 @@ impl<R: DiskRead> RevisionLog<R> {
         let Some(mut saving) = self.saving.take() else { return false };
         let segment = self.segments.iter_mut().find(|segment| segment.uid == saving.uid);
         let segment = segment.expect("looked for above");
+        assert_eq!(saving.version, segment.next_live_version(), "{}: two lists", segment.file);
+        assert!(
+            saving.slots <= segment.slots.len(),
+            "{}: {} slots are being saved, and only {} are left",
+            segment.file,
+            saving.slots,
+            segment.slots.len()
+        );
         let to = saving.slots.min(saving.next + (bytes / SLOT_BYTES).max(1));
         saving.file.write(segment.live_slots(saving.next..to), ops);
         saving.next = to;
@@ -220,6 +233,9 @@ impl<R: DiskRead> RevisionLog<R> {
     }
 
     fn begin_saving(&mut self, ops: &mut Vec<DiskOp>) {
+        assert_eq!(self.saving.as_ref().map(|saving| saving.uid), None, "a list is left open");
+        let pending = self.pending.as_ref().map(|pending| pending.ticket);
+        assert_eq!(pending, None, "a list is begun while a checkpoint is under way");
         let active = self.active().uid;
         let Some(segment) = self.segments.iter_mut().find(|segment| segment.has_unsaved(active))
         else {
@@ -282,8 +298,8 @@ impl<R: DiskRead> RevisionLog<R> {
     fn manifest(&self) -> Vec<Bytes> {
         let active = self.active();
         let tables: usize = self.tables.iter().map(Rows::len).sum();
-        let mut body =
-            BytesMut::with_capacity(MANIFEST_BYTES + MANIFEST_SEGMENT_BYTES * self.segments.len());
+        let len = MANIFEST_BYTES + MANIFEST_SEGMENT_BYTES * self.segments.len();
+        let mut body = BytesMut::with_capacity(len);
         let forgets = planted!(CheckpointForgets);
         body.put_u64_le(if forgets { self.durable_index } else { self.applied_index });
         body.put_u64_le(self.term);
@@ -305,6 +321,7 @@ impl<R: DiskRead> RevisionLog<R> {
             body.put_i64_le(segment.low.0);
             body.put_i64_le(segment.low.1);
         }
+        assert_eq!(body.len(), len, "length of a checkpoint of {} segments", self.segments.len());
         let rows = self.tables.iter().flat_map(Rows::encoded).filter(|piece| !piece.is_empty());
         std::iter::once(body.freeze()).chain(rows.cloned()).collect()
     }
@@ -325,7 +342,19 @@ impl<R: DiskRead> RevisionLog<R> {
             let Some(then) = pending.segments.get(&segment.uid) else {
                 continue;
             };
+            assert_eq!(
+                then.live_version, segment.live_version_emitted,
+                "{}: a list was written during the checkpoint",
+                segment.file
+            );
             if ok {
+                let possible = segment.deaths_durable..=segment.deaths;
+                assert!(
+                    possible.contains(&then.deaths),
+                    "{}: {} deaths become durable, outside {possible:?}",
+                    segment.file,
+                    then.deaths
+                );
                 segment.deaths_durable = then.deaths;
                 segment.live_version = then.live_version;
                 segment.live_durable = Some(then.live_records);

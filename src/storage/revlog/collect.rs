@@ -102,7 +102,10 @@ impl<R: DiskRead> RevisionLog<R> {
         };
         if run.stage == Stage::Copying {
             match self.copy(&mut run, budget_bytes, ops) {
-                Ok(true) => run.stage = Stage::Listing,
+                Ok(true) => {
+                    self.assert_copied(&run);
+                    run.stage = Stage::Listing;
+                }
                 Ok(false) => {}
                 Err(error) => {
                     let spoilt = run.sources[run.source].0;
@@ -145,6 +148,12 @@ impl<R: DiskRead> RevisionLog<R> {
     /// remove them before the checkpoint does.
     fn give_up_if_overtaken(&mut self) {
         let Some(run) = &self.collecting else { return };
+        assert!(
+            matches!(run.stage, Stage::Copying | Stage::Listing),
+            "{}: a run goes on after {:?}",
+            run.tmp,
+            run.stage
+        );
         let overtaken = run.sources.iter().any(|(uid, deaths)| {
             !self.segments.iter().any(|segment| segment.uid == *uid && segment.deaths == *deaths)
         });
@@ -187,6 +196,12 @@ impl<R: DiskRead> RevisionLog<R> {
     }
 
     fn discard(&mut self, segment: &Segment) {
+        let (file, durable) = (&segment.file, self.durable_segment);
+        assert!(
+            segment.name.last < durable,
+            "{file} is discarded, and the checkpoint is in {durable}"
+        );
+        assert!(!self.dirty.contains(&segment.uid), "{file} is discarded, and waits for a sync");
         self.forget_blocks(segment.uid);
         self.garbage.push(segment.file.clone());
         if segment.live_version != NO_VERSION {
@@ -255,9 +270,10 @@ impl<R: DiskRead> RevisionLog<R> {
     ) -> Result<bool, RevLogError> {
         let mut copies = BytesMut::new();
         let mut chunk = Chunk::default();
-        while let Some((uid, _)) = run.sources.get(run.source) {
+        while let Some((uid, deaths)) = run.sources.get(run.source) {
             let segment = self.segments.iter().find(|segment| segment.uid == *uid);
             let segment = segment.expect("sources stay while a run is not overtaken");
+            debug_assert_eq!(segment.deaths, *deaths, "{}: deaths during the copy", segment.file);
             let Some(slot) = segment.slots.get(run.slot) else {
                 (run.source, run.slot) = (run.source + 1, 0);
                 chunk = Chunk::default();
@@ -284,6 +300,18 @@ impl<R: DiskRead> RevisionLog<R> {
         Ok(run.source == run.sources.len())
     }
 
+    /// Checks that the target has as many records and bytes as live in the sources.
+    fn assert_copied(&self, run: &Collecting) {
+        let sources = self.segments.iter().skip_while(|segment| segment.uid != run.sources[0].0);
+        let (mut records, mut bytes) = (0, SEGMENT_HEADER_BYTES);
+        for source in sources.take(run.sources.len()) {
+            records += source.live_records;
+            bytes += source.live_bytes;
+        }
+        assert_eq!(run.slots.len() as u64, records, "{}: copied and live records", run.tmp);
+        assert_eq!(run.bytes, bytes, "{}: copied and live bytes", run.tmp);
+    }
+
     /// Emits about `budget_bytes` of the list of what was copied; true when all of it is.
     fn list(&self, run: &mut Collecting, budget_bytes: u64, ops: &mut Vec<DiskOp>) -> bool {
         let (mut file, next) = run.list.take().unwrap_or_else(|| {
@@ -303,7 +331,8 @@ impl<R: DiskRead> RevisionLog<R> {
     fn finish(dir: &FileName, run: &mut Collecting, ops: &mut Vec<DiskOp>) {
         ops.push(DiskOp::Sync { file: run.tmp.clone() });
         ops.push(DiskOp::Close { file: run.tmp.clone() });
-        if let Some((list, _)) = run.list.take() {
+        if let Some((list, listed)) = run.list.take() {
+            assert_eq!(listed, run.slots.len(), "{}: listed and copied records", run.tmp);
             list.finish(LIVE_MAGIC, ops);
         }
         ops.push(DiskOp::SyncDir { dir: dir.clone() });
@@ -343,7 +372,8 @@ impl<R: DiskRead> RevisionLog<R> {
         }
         let sources: Vec<Segment> = self.segments.drain(at..at + run.sources.len()).collect();
         self.segments.insert(at, segment);
-        for source in sources {
+        for (source, (uid, _)) in sources.into_iter().zip(&run.sources) {
+            assert_eq!(source.uid, *uid, "{} is replaced, and was not copied", source.file);
             self.discard(&source);
         }
     }

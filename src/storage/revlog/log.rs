@@ -139,6 +139,7 @@ impl<R: DiskRead> RevisionLog<R> {
             batch.applied_index
         );
         let mut buffer = std::mem::take(&mut self.buffer);
+        assert!(buffer.is_empty(), "{} bytes are left of the batch before", buffer.len());
         if self.active().bytes >= self.opts.segment_bytes || std::mem::take(&mut self.is_cut) {
             let before = self.active();
             let (name, chain) = (SegmentName::appended(before.name.last + 1), before.chain);
@@ -149,6 +150,7 @@ impl<R: DiskRead> RevisionLog<R> {
         }
         let mut last = self.last;
         let active = self.segments.last_mut().expect("there is an active segment");
+        assert_eq!(active.name.generation, 0, "a batch for the collected {}", active.file);
         // The header, if the segment is new, goes out in the same write.
         let offset = active.bytes - buffer.len() as u64;
         active.chain =
@@ -172,6 +174,14 @@ impl<R: DiskRead> RevisionLog<R> {
         }
         self.dirty.insert(uid);
         self.appends += 1;
+        if let Some(before) = self.tail.back() {
+            let end = (before.uid, before.offset + before.bytes.len() as u64);
+            assert!(
+                end <= (uid, offset),
+                "a write at {:?} follows one up to {end:?}",
+                (uid, offset)
+            );
+        }
         self.tail_bytes += bytes.len();
         self.tail.push_back(Unwritten { id: self.appends, uid, offset, bytes });
         AppendId(self.appends)
@@ -184,11 +194,16 @@ impl<R: DiskRead> RevisionLog<R> {
             let (uid, end) = (first.uid, first.offset + first.bytes.len() as u64);
             if let Some(segment) = self.segments.iter_mut().rev().find(|segment| segment.uid == uid)
             {
+                let Segment { file, written, bytes, .. } = &*segment;
+                assert!(first.offset <= *written, "{file}: a gap at {written}..{}", first.offset);
+                assert!(end <= *bytes, "{file}: {end} bytes are written, and {bytes} emitted");
                 segment.written = end;
             }
             self.tail_bytes -= first.bytes.len();
             self.tail.pop_front();
         }
+        let (writes, bytes) = (self.tail.len(), self.tail_bytes);
+        assert_eq!(writes == 0, bytes == 0, "{writes} writes under way have {bytes} bytes");
     }
 
     /// Bytes appended whose write has not completed: they are in memory.
@@ -488,6 +503,7 @@ impl<R: DiskRead> RevisionLog<R> {
         let offset = block * BLOCK_BYTES;
         let end = if planted!(UnwrittenCached) { segment.bytes } else { segment.written };
         let available = (end - offset).min(BLOCK_BYTES) as usize;
+        assert!(len <= available, "{}: {len} bytes at {offset} reach beyond {end}", segment.file);
         let bytes = self.bytes(segment, offset, available)?;
         self.cache().keep(key, bytes.clone());
         Ok(bytes)
@@ -518,6 +534,7 @@ impl<R: DiskRead> RevisionLog<R> {
         let at =
             self.tail.partition_point(|write| (write.uid, write.offset) <= (segment.uid, offset));
         let write = &self.tail[at.checked_sub(1).expect("what is not written is in the tail")];
+        assert_eq!(write.uid, segment.uid, "{}: byte {offset} is not in the tail", segment.file);
         let start = (offset - write.offset) as usize;
         write.bytes.slice(start..start + len)
     }

@@ -63,12 +63,14 @@ impl Slot {
     }
 
     pub(super) fn die(&mut self) {
+        debug_assert!(!self.is_dead(), "revision {:?} dies twice", self.revision());
         self.len |= DEAD;
     }
 
     /// The same record at another place.
     pub(super) fn moved(self, offset: u64) -> Slot {
         let offset = u32::try_from(offset).expect("segments are shorter than 4 GiB");
+        debug_assert!(!self.is_dead(), "the dead revision {:?} is copied", self.revision());
         Slot { offset, ..self }
     }
 
@@ -122,11 +124,17 @@ pub(super) fn encode_batch(
         out.put_slice(value);
         let crc = crc32c::crc32c(&out[at + 4..]);
         out[at..at + 4].copy_from_slice(&crc.to_le_bytes());
+        debug_assert_eq!(
+            decode_record_header(&out[at..], base + at as u64),
+            Some(slot),
+            "the record is not read as it was written"
+        );
         place(slot);
     }
     for change in batch.tables {
         encode_table_record(change.table, &change.key, change.value.as_ref(), out);
     }
+    assert_eq!(out.len() - start, BATCH_HEADER_BYTES + body as usize, "length of a batch");
     let chain = chain_after(chain, &out[start..]);
     out[start + 4..start + 8].copy_from_slice(&chain.to_le_bytes());
     chain

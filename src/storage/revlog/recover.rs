@@ -94,8 +94,7 @@ impl<R: DiskRead> RevisionLog<R> {
         self.segments.push(segment);
         ops.push(DiskOp::Create { file: file.clone() });
         ops.push(DiskOp::Write { file, offset: 0, data: first.header(0) });
-        let parent = self.dir.as_str().rsplit_once('/').map_or("", |(parent, _)| parent);
-        ops.push(DiskOp::SyncDir { dir: FileName::new(parent) });
+        ops.push(DiskOp::SyncDir { dir: self.dir.parent() });
         self.checkpoint(ops).expect("no checkpoint is under way")
     }
 

@@ -99,7 +99,8 @@ impl Rows {
             return;
         }
         let added = value.map_or(0, |value| TABLE_HEADER_BYTES + key.len() + value.len());
-        let mut new = BytesMut::with_capacity(piece.len() + added - (place.end - place.start));
+        let new_len = piece.len() + added - (place.end - place.start);
+        let mut new = BytesMut::with_capacity(new_len);
         new.extend_from_slice(&piece[..place.start]);
         if let Some(value) = value {
             encode_table_record(self.table, key, Some(value), &mut new);
@@ -107,6 +108,13 @@ impl Rows {
             self.bytes += (key.len() + value.len()) as u64;
         }
         new.extend_from_slice(&piece[place.end..]);
+        assert_eq!(new.len(), new_len, "length of a piece of {:?}", self.table);
+        assert!(
+            self.len > 0 || self.bytes == 0,
+            "{:?}: {} bytes in no rows",
+            self.table,
+            self.bytes
+        );
         *piece = new.freeze();
         if piece.is_empty() && !fence.is_empty() {
             let fence = fence.clone();
@@ -118,7 +126,8 @@ impl Rows {
             let upper = Bytes::copy_from_slice(&piece[middle..]);
             *piece = Bytes::copy_from_slice(&piece[..middle]);
             let fence = Bytes::copy_from_slice(row(&upper, 0).0);
-            self.pieces.insert(fence, upper);
+            let replaced = self.pieces.insert(fence, upper).map(|piece| piece.len());
+            assert_eq!(replaced, None, "two pieces of {:?} have the same key", self.table);
         }
     }
 }

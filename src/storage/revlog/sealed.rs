@@ -9,7 +9,7 @@ use super::RevLogError;
 pub(super) const HEADER_BYTES: usize = 24;
 
 /// Header of a sealed file with this body.
-pub(super) fn header<'a>(magic: [u8; 8], parts: impl Iterator<Item = &'a Bytes>) -> Bytes {
+fn header<'a>(magic: [u8; 8], parts: impl Iterator<Item = &'a Bytes>) -> Bytes {
     let (mut len, mut crc) = (0, 0);
     for part in parts {
         len += part.len() as u64;
@@ -25,6 +25,7 @@ fn header_of(magic: [u8; 8], len: u64, crc: u32) -> Bytes {
     header.put_u64_le(len);
     header.put_u32_le(crc);
     header.put_u32_le(crc32c::crc32c(&header));
+    assert_eq!(header.len(), HEADER_BYTES, "length of the header of a sealed file");
     header.freeze()
 }
 

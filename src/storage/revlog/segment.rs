@@ -14,6 +14,8 @@ use super::record::{SLOT_BYTES, Slot};
 pub(super) const SEGMENT_HEADER_BYTES: u64 = 40;
 const MAGIC: [u8; 8] = *b"NORNREV1";
 pub(super) const LIVE_MAGIC: [u8; 8] = *b"NORNLIV1";
+/// Bytes of the body of a `.live` file before its slots.
+const LIVE_HEAD_BYTES: usize = 40;
 
 /// Name of a segment file: the segments whose records it holds, and how often they have been
 /// collected.
@@ -71,6 +73,7 @@ impl SegmentName {
         header.put_u32_le(chain);
         header.put_u32_le(crc32c::crc32c(&header));
         header.put_u32_le(0);
+        assert_eq!(header.len() as u64, SEGMENT_HEADER_BYTES, "length of the header of {self:?}");
         header.freeze()
     }
 }
@@ -151,6 +154,7 @@ impl Segment {
     }
 
     pub(super) fn push(&mut self, slot: Slot) {
+        debug_assert!(!slot.is_dead(), "{}: the dead {slot:?} is counted as live", self.file);
         self.live_records += 1;
         self.live_bytes += slot.record_len() as u64;
         Arc::make_mut(&mut self.slots).push(slot);
@@ -159,7 +163,7 @@ impl Segment {
     /// Sets all slots at once.
     pub(super) fn take_slots(&mut self, slots: Vec<Slot>) {
         self.live_records = slots.len() as u64;
-        self.live_bytes = slots.iter().map(|slot| slot.record_len() as u64).sum();
+        self.live_bytes = records_bytes(&slots);
         self.slots = Arc::new(slots);
     }
 
@@ -170,6 +174,7 @@ impl Segment {
             Some(slot) if slot.revision() == revision => next,
             _ => self.search(revision)?,
         };
+        debug_assert_eq!(self.slots[at].revision(), revision, "{}: slot {at} is found", self.file);
         self.found.store(at as u32, Ordering::Relaxed);
         (!self.slots[at].is_dead()).then_some(at)
     }
@@ -254,6 +259,8 @@ impl Segment {
         if slots.len() <= slots.capacity() / 2 {
             slots.shrink_to(slots.len() * 5 / 4);
         }
+        assert_eq!(self.slots.len() as u64, self.live_records, "{}: live records", self.file);
+        debug_assert_eq!(records_bytes(&self.slots), self.live_bytes, "{}: live bytes", self.file);
         live_head(self.name, version, self.bytes, self.chain, self.slots.len())
     }
 
@@ -275,7 +282,8 @@ impl Segment {
     /// version.
     pub(super) fn load_live(&mut self, version: u32, mut body: Bytes) -> Option<()> {
         use bytes::Buf;
-        if body.len() < 40 {
+        assert_eq!(self.slots.len(), 0, "{}: list {version} is added to other slots", self.file);
+        if body.len() < LIVE_HEAD_BYTES {
             return None;
         }
         let name = SegmentName {
@@ -309,6 +317,10 @@ impl Segment {
     }
 }
 
+fn records_bytes(slots: &[Slot]) -> u64 {
+    slots.iter().map(|slot| slot.record_len() as u64).sum()
+}
+
 /// The beginning of a `.live` file about so many slots in so many bytes of a segment, with the
 /// chain value there.
 pub(super) fn live_head(
@@ -318,7 +330,7 @@ pub(super) fn live_head(
     chain: u32,
     slots: usize,
 ) -> Bytes {
-    let mut head = BytesMut::with_capacity(40);
+    let mut head = BytesMut::with_capacity(LIVE_HEAD_BYTES);
     head.put_u64_le(name.first);
     head.put_u64_le(name.last);
     head.put_u32_le(name.generation);
@@ -326,6 +338,7 @@ pub(super) fn live_head(
     head.put_u64_le(bytes);
     head.put_u32_le(chain);
     head.put_u32_le(slots as u32);
+    assert_eq!(head.len(), LIVE_HEAD_BYTES, "length of the head of the list of {name:?}");
     head.freeze()
 }
 

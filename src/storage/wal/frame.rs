@@ -52,6 +52,8 @@ impl Encoder {
     }
 
     pub(super) fn crc_record(&mut self) {
+        // Readers accept this record only at the beginning of a file.
+        assert!(self.buffer.is_empty(), "a checksum record follows {} bytes", self.buffer.len());
         self.frame(RecordKind::Crc, self.crc, None);
     }
 
@@ -93,7 +95,12 @@ impl Encoder {
         if padding != 0 {
             header |= (0x80 | padding as u64) << 56;
         }
+        debug_assert!(
+            FrameHeader::parse(header).well_formed,
+            "readers refuse the header {header:#x}"
+        );
         let out = &mut self.buffer;
+        let body_at = out.len() + FRAME_HEADER_BYTES as usize;
         out.reserve(FRAME_HEADER_BYTES as usize + len + padding);
         out.put_u64_le(header);
         wire::put_varint_field(out, 1, kind as u64);
@@ -101,6 +108,7 @@ impl Encoder {
         if let Some(data) = data {
             wire::put_bytes_field(out, 3, data);
         }
+        assert_eq!(out.len() - body_at, len, "length of a record of the kind {kind:?}");
         out.put_bytes(0, padding);
     }
 }

@@ -118,7 +118,7 @@ impl Wal {
         ops.push(DiskOp::SyncDir { dir: tmp.clone() });
         ops.push(DiskOp::Close { file });
         ops.push(DiskOp::Rename { from: tmp, to: dir.clone() });
-        ops.push(DiskOp::SyncDir { dir: parent(&dir) });
+        ops.push(DiskOp::SyncDir { dir: dir.parent() });
         for op in &ops {
             disk.execute(op)?;
         }
@@ -318,6 +318,8 @@ impl Wal {
         let data = self.encoder.take();
         let file = self.tail();
         if !data.is_empty() {
+            // An aligned frame header is within one sector, so no power loss tears it.
+            assert!(self.offset.is_multiple_of(8), "{file}: a frame at byte {}", self.offset);
             let len = data.len() as u64;
             ops.push(DiskOp::Write { file: file.clone(), offset: self.offset, data });
             self.offset += len;
@@ -408,6 +410,11 @@ impl Wal {
                 return false;
             }
         };
+        assert_ne!(self.recycled.as_ref(), Some(&file), "the spare would be used twice");
+        assert!(
+            zeroed == 0 || zeroed < segment_bytes,
+            "{file} is whole at {zeroed}, and not ready"
+        );
         let piece = (segment_bytes / self.opts.spare_pieces.max(1)).max(1);
         let to = (zeroed + piece).min(segment_bytes);
         zero(&file, zeroed, to, ops);
@@ -461,6 +468,7 @@ impl Wal {
             None => held.len() - 1,
         };
         self.released += keep;
+        self.assert_tail_held();
     }
 
     /// Emits the removal of released segments beyond the newest `max_wals` (0: keep all). One of
@@ -479,6 +487,7 @@ impl Wal {
         // loss must leave segments without a gap, and may undo any of several removals that share a
         // sync.
         let purged: Vec<SegmentName> = self.segments.drain(..count).collect();
+        self.assert_tail_held();
         for segment in purged {
             let file = segment.file(&self.dir);
             if self.recycled.is_none() {
@@ -505,6 +514,11 @@ impl Wal {
     /// Number of segments that are not purged, tail included.
     pub fn segment_count(&self) -> usize {
         self.segments.len()
+    }
+
+    fn assert_tail_held(&self) {
+        let (released, all) = (self.released, self.segments.len());
+        assert!(released < all, "{released} of {all} segments are released");
     }
 
     fn tail(&self) -> FileName {
@@ -540,10 +554,6 @@ fn copy(disk: &mut impl Disk, from: &FileName, to: &FileName) -> Result<(), WalE
     disk.execute(&DiskOp::Sync { file: to.clone() })?;
     disk.execute(&DiskOp::Close { file: to.clone() })?;
     Ok(())
-}
-
-fn parent(dir: &FileName) -> FileName {
-    FileName::new(dir.as_str().rsplit_once('/').map_or("", |(parent, _)| parent))
 }
 
 norn_words::fields! { Wal {

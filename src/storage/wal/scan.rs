@@ -93,6 +93,11 @@ pub(super) fn scan(
                 Step::Torn(what) => break Some(what),
             }
         };
+        assert!(
+            torn.is_none() || at + 1 == segments.len(),
+            "{} is not the tail, and counts as torn: {torn:?}",
+            reader.file
+        );
         if !saw_metadata && at + 1 < segments.len() {
             return Err(reader.corrupt("no metadata record before the end of the file"));
         }
@@ -211,6 +216,11 @@ impl Collector {
             if self.entries.last().is_some_and(|before| before.term > term) {
                 return Err(record.corrupt("the entry before is of a later term"));
             }
+            debug_assert_eq!(
+                self.entries.last().map_or(self.start.index, |before| before.index),
+                index - 1,
+                "the replayed entries have a gap"
+            );
             self.entries.push(WalEntry { term, index, data: record.data });
         } else {
             // This entry is not after the start, and replaces everything behind it. etcd keeps the
@@ -318,6 +328,11 @@ impl<'a, D: DiskRead> Reader<'a, D> {
                 let record = Record { file: self.file.clone(), offset: self.offset, kind, data };
                 self.crc = crc;
                 self.offset = body_at + body.len() as u64;
+                debug_assert!(
+                    self.offset.is_multiple_of(8),
+                    "a frame ends at byte {}",
+                    self.offset
+                );
                 Ok(Step::Record(record))
             }
             Err(what) => {
@@ -421,6 +436,8 @@ impl<'a, D: DiskRead> Reader<'a, D> {
     /// Bytes of the file; `None` if it ends before. `len` must not exceed what the file's length
     /// justifies.
     fn bytes(&mut self, at: u64, len: u64) -> Result<Option<Bytes>, WalError> {
+        let (file, end) = (&self.file, self.file_bytes);
+        assert!(at + len <= end, "{file}: {len} bytes at {at} reach beyond {end}");
         let len = len as usize;
         let inside = |chunk: &Bytes, chunk_at: u64| {
             let from = usize::try_from(at.checked_sub(chunk_at)?).ok()?;
