@@ -227,6 +227,8 @@ impl Wire {
     pub async fn flush(&mut self) -> io::Result<()> {
         if !self.output.is_empty() {
             self.socket.write_all(&self.output).await?;
+            // TLS keeps records for which the system had no room.
+            self.socket.flush().await?;
             self.output.clear();
         }
         Ok(())

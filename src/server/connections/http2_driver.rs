@@ -109,9 +109,12 @@ fn poll_read(
 }
 
 /// Writes all that waits, as far as the client takes it.
-fn poll_write(keeper: &impl Keeper, wire: &mut Wire, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-    let has_written = keeper.with(|connection| {
-        let mut has_written = false;
+fn poll_write(
+    keeper: &impl Keeper,
+    wire: &mut (impl AsyncWrite + Unpin),
+    cx: &mut Context<'_>,
+) -> Poll<io::Result<()>> {
+    ready!(keeper.with(|connection| {
         while !connection.output().is_empty() {
             let mut pieces = [IoSlice::new(&[]); PIECES_MAX];
             let count = connection.output().pieces(&mut pieces);
@@ -119,13 +122,56 @@ fn poll_write(keeper: &impl Keeper, wire: &mut Wire, cx: &mut Context<'_>) -> Po
                 0 => return Poll::Ready(Err(ErrorKind::WriteZero.into())),
                 written => connection.wrote(written),
             }
-            has_written = true;
         }
-        Poll::Ready(io::Result::Ok(has_written))
-    });
-    match ready!(has_written)? {
-        // TLS may still have records for which the system had no room.
-        true => Pin::new(wire).poll_flush(cx),
-        false => Poll::Ready(Ok(())),
+        Poll::Ready(io::Result::Ok(()))
+    }))?;
+    // TLS keeps records for which the system had no room. They may be from an earlier call.
+    Pin::new(wire).poll_flush(cx)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use norn_grpc::keepalive::Rules;
+    use norn_grpc::{Limits, Time};
+
+    use super::*;
+    use crate::machine::runtime::io::{BufWriter, duplex};
+
+    impl Keeper for RefCell<Connection> {
+        fn with<R>(&self, change: impl FnOnce(&mut Connection) -> R) -> R {
+            change(&mut self.borrow_mut())
+        }
+
+        fn set_writer(&self, _: Option<Waker>) {}
+
+        fn hand_on(&self) -> bool {
+            false
+        }
+    }
+
+    /// The buffer stands for TLS, and the socket has room for one byte.
+    #[test]
+    fn a_slow_client_gets_the_last_bytes_that_tls_has_kept() {
+        let never = Duration::ZERO;
+        let limits = Limits {
+            streams_max: 1,
+            stream_window: 1 << 20,
+            connection_window: 1 << 20,
+            header_bytes_max: 1 << 10,
+            keepalive: Rules { ping_min: never, interval: never, timeout: never },
+        };
+        let keeper = RefCell::new(Connection::new(limits, Time::ZERO));
+        let len = keeper.borrow().output().len();
+        assert!(len > 1, "a server begins with its settings");
+        let (socket, mut client) = duplex(1);
+        let mut wire = BufWriter::new(socket);
+        let cx = &mut Context::from_waker(Waker::noop());
+        for count in 1..=len {
+            assert_eq!(poll_write(&keeper, &mut wire, cx).is_ready(), count == len);
+            let read = Pin::new(&mut client).poll_read(cx, &mut ReadBuf::new(&mut [0]));
+            assert!(read.is_ready(), "byte {count} of {len} never comes");
+        }
     }
 }
