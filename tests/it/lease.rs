@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 use norn_tests::pb::PutRequest;
 use norn_tests::poll::until_async;
 use norn_tests::req::*;
-use norn_tests::{Server, Setup};
+use norn_tests::{Cluster, Server, Setup};
+use rustix::process::Signal;
 use tonic::Code;
 
 use crate::{assert_refused, revision};
@@ -162,4 +163,29 @@ async fn leases_and_attachments_survive_a_restart() {
     assert_eq!((left.granted_ttl, left.keys), (600, vec![bytes("a")]));
     client.lease_revoke(7).await.unwrap();
     assert_eq!(client.range(get("a")).await.unwrap().count, 0);
+}
+
+/// Number of connections to a port, also those that were closed within the last minute.
+fn connections_to(address: &str) -> usize {
+    let port: u16 = address.rsplit_once(':').unwrap().1.parse().unwrap();
+    let all = std::fs::read_to_string("/proc/net/tcp").unwrap();
+    let remote = all.lines().filter_map(|line| line.split_whitespace().nth(2));
+    remote.filter(|remote| remote.ends_with(&format!(":{port:04X}"))).count()
+}
+
+#[tokio::test]
+async fn a_follower_keeps_its_connection_for_renewals_and_follows_the_next_leader() {
+    const RENEWALS: usize = 400;
+    let mut cluster = Cluster::start(3);
+    let at = cluster.leader().await;
+    let (leader, client) = (&cluster.servers[at], cluster.servers[(at + 1) % 3].client());
+    client.lease_grant(7, 600).await.unwrap();
+    let before = connections_to(&leader.peer_address());
+    for _ in 0..RENEWALS {
+        assert_eq!(client.keep_alive(7).await.unwrap().ttl, 600);
+    }
+    let after = connections_to(&leader.peer_address());
+    assert!(after < before + RENEWALS / 4, "{before} connections, then {after}");
+    leader.signal(Signal::STOP);
+    assert_eq!(client.keep_alive(7).await.unwrap().ttl, 600);
 }

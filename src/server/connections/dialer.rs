@@ -19,7 +19,7 @@ use crate::machine::runtime::{self, task, time};
 use norn_go::urls::{address, host, socket_path};
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Limit for answers. No answer that we need is as large.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
 
@@ -105,16 +105,7 @@ impl Dialer {
         url: &str,
         request: Request<Full<Bytes>>,
     ) -> Result<(u16, Bytes, u64), Failure> {
-        let asked = async {
-            let mut sender = self.connect(url).await?;
-            let response: Response<Incoming> = sender.send_request(request).await?;
-            let status = response.status().as_u16();
-            let id = response.headers().get(CLUSTER_ID).and_then(|v| v.to_str().ok());
-            let id = id.and_then(|text| u64::from_str_radix(text, 16).ok()).unwrap_or(0);
-            let body = http_body_util::Limited::new(response.into_body(), ANSWER_BYTES_MAX);
-            let body = body.collect().await.map_err(|error| error.to_string())?.to_bytes();
-            Ok::<_, Failure>((status, body, id))
-        };
+        let asked = async { exchange_on(&mut self.connect(url).await?, request).await };
         time::timeout(ANSWER_TIMEOUT, asked).await?
     }
 
@@ -130,6 +121,20 @@ impl Dialer {
     ) -> Result<(u16, Bytes, u64), Failure> {
         self.exchange(url, request("GET", url, path).body(Full::default())?).await
     }
+}
+
+/// Like [`Dialer::exchange`], on a connection that is open.
+pub(crate) async fn exchange_on(
+    sender: &mut SendRequest<Full<Bytes>>,
+    request: Request<Full<Bytes>>,
+) -> Result<(u16, Bytes, u64), Failure> {
+    let response: Response<Incoming> = sender.send_request(request).await?;
+    let status = response.status().as_u16();
+    let id = response.headers().get(CLUSTER_ID).and_then(|v| v.to_str().ok());
+    let id = id.and_then(|text| u64::from_str_radix(text, 16).ok()).unwrap_or(0);
+    let body = http_body_util::Limited::new(response.into_body(), ANSWER_BYTES_MAX);
+    let body = body.collect().await.map_err(|error| error.to_string())?.to_bytes();
+    Ok((status, body, id))
 }
 
 pub fn request(method: &str, url: &str, path: &str) -> http::request::Builder {

@@ -1,6 +1,7 @@
 //! Connections to other members, in the format of etcd's package rafthttp.
 
 pub mod codec;
+mod pool;
 mod questions;
 pub mod transport;
 

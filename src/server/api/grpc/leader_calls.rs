@@ -13,7 +13,7 @@ use prost::Message;
 use crate::api::auth::Caller;
 use crate::connections::reply::Status;
 use crate::log::Value;
-use crate::machine::runtime::time;
+use crate::machine::runtime::{self, time};
 use crate::members::core::Core;
 
 /// Pause between two attempts to reach the leader.
@@ -97,7 +97,12 @@ async fn at_leader(
             }
             for url in leader_urls(caller) {
                 let body = forwarded.clone();
-                match caller.transport.post_body(&url, path, "application/protobuf", body).await {
+                let asked = caller.transport.post_body(&url, path, "application/protobuf", body);
+                let answer = runtime::select! {
+                    answer = asked => answer,
+                    () = leader_changes(caller) => break,
+                };
+                match answer {
                     Ok((200, body)) => {
                         if let Some(reply) = from_leader(body) {
                             return Ok(reply);
@@ -115,6 +120,16 @@ async fn at_leader(
         Ok(result) => result,
         Err(_) if caller.with_node(|node| node.has_leader()) => Err(Error::Timeout.into()),
         Err(_) => Err(Error::NoLeader.into()),
+    }
+}
+
+/// Returns when the present leader has been given up. One that has lost its power never answers, and
+/// a short lease would end before the request times out.
+async fn leader_changes(core: &Core) {
+    let leader = || core.with_node(|node| node.raft().leader());
+    let asked = leader();
+    while leader() == asked {
+        time::sleep(FORWARD_RETRY).await;
     }
 }
 

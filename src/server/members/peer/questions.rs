@@ -27,6 +27,7 @@ impl Transport {
         self.ask(url, dialer::request("GET", url, path), body).await
     }
 
+    /// Sends a POST that the caller repeats if it fails. Its connection is kept for the next one.
     pub async fn post_body(
         &self,
         url: &str,
@@ -35,7 +36,8 @@ impl Transport {
         body: Bytes,
     ) -> Result<(u16, Bytes), Failure> {
         let request = dialer::request("POST", url, path).header(CONTENT_TYPE, content_type);
-        self.ask(url, request, body).await
+        let answer = self.pool.exchange(&self.dialer, url, self.named(request, body)?).await?;
+        self.of_this_cluster(url, answer)
     }
 
     /// Sends a POST in the name of the client with this token.
@@ -53,16 +55,25 @@ impl Transport {
     }
 
     async fn ask(&self, url: &str, request: Builder, body: Bytes) -> Result<(u16, Bytes), Failure> {
-        let own = self.cluster_id();
-        let is_careless = planted!(ForeignAnswerTaken);
-        let request = match is_careless {
-            true => request,
-            false => request.header(dialer::CLUSTER_ID, format!("{own:x}")),
-        };
-        let (status, body, other) =
-            self.dialer.exchange(url, request.body(Full::new(body))?).await?;
+        let answer = self.dialer.exchange(url, self.named(request, body)?).await?;
+        self.of_this_cluster(url, answer)
+    }
+
+    /// Completes a request with the id of this cluster.
+    fn named(&self, mut request: Builder, body: Bytes) -> http::Result<http::Request<Full<Bytes>>> {
+        if !planted!(ForeignAnswerTaken) {
+            request = request.header(dialer::CLUSTER_ID, format!("{:x}", self.cluster_id()));
+        }
+        request.body(Full::new(body))
+    }
+
+    fn of_this_cluster(
+        &self,
+        url: &str,
+        (status, body, other): (u16, Bytes, u64),
+    ) -> Result<(u16, Bytes), Failure> {
         // 0: the answer names no cluster. etcd names it only in some answers.
-        if other != 0 && other != own && !is_careless {
+        if other != 0 && other != self.cluster_id() && !planted!(ForeignAnswerTaken) {
             return Err(format!("{url} belongs to another cluster ({other:x})").into());
         }
         Ok((status, body))

@@ -18,6 +18,7 @@ use norn_raft::{Message, MessageKind, NodeId, codec};
 use norn_storage::{DiskRead, FileName};
 
 use super::codec::{Decoder, Encoder, Pieces, StreamKind};
+use super::pool::Pool;
 use crate::connections::dialer::{self, Dialer};
 use crate::connections::reply::{Body, Part};
 use crate::log::repeats::Repeats;
@@ -127,6 +128,7 @@ impl Drop for Peer {
 pub struct Transport {
     pub metrics: NetworkMetrics,
     pub dialer: Dialer,
+    pub(super) pool: Pool,
     id: Cell<u64>,
     cluster_id: Cell<u64>,
     /// Our own URLs. They are sent to other members, so that these can reach us.
@@ -153,6 +155,7 @@ impl Transport {
         Rc::new(Transport {
             metrics: NetworkMetrics::default(),
             dialer,
+            pool: Pool::default(),
             id: Cell::new(0),
             cluster_id: Cell::new(0),
             urls,
@@ -512,6 +515,7 @@ impl Transport {
     pub async fn keep_alive(self: Rc<Self>) {
         loop {
             time::sleep(KEEP_ALIVE_EVERY).await;
+            self.pool.close_idle();
             for peer in self.peers.borrow_mut().values_mut() {
                 peer.writers.retain(|kind, writer| {
                     writer.parts.try_send(Part::Raw(kind.keep_alive())).is_ok()
