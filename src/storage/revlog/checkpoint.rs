@@ -199,6 +199,10 @@ impl<R: DiskRead> RevisionLog<R> {
             self.give_up_saving(ops);
             return false;
         }
+        // Saving drops dead slots, among which the collector's last step must find late deaths.
+        if self.collecting.as_ref().is_some_and(|collecting| collecting.is_finishing()) {
+            return true;
+        }
         if !self
             .saving
             .as_ref()

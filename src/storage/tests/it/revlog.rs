@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use norn_storage::revlog::{
-    Batch, CollectProgress, Recovered, RevLogError, RevisionLog, RevisionRecord,
+    Batch, CollectProgress, Recovered, RevLogError, RevLogOptions, RevisionLog, RevisionRecord,
 };
 use norn_storage::{BatchId, Disk, DiskBatch, DiskOp, DiskQueue, DiskRead, MemDisk};
 use proptest::prelude::*;
@@ -469,4 +469,36 @@ fn the_same_calls_give_the_same_bytes() {
         (files, load.disk.ops(), load.disk.syncs())
     };
     assert_eq!(contents(), contents());
+}
+
+#[test]
+fn a_revision_that_dies_during_the_last_step_of_a_collection_stays_dead() {
+    let mut disk = fresh();
+    let options = RevLogOptions { segment_bytes: 2_000, cache_bytes: 1 << 20 };
+    let (mut log, _) = RevisionLog::open(&mut disk.clone(), disk.clone(), dir(), options).unwrap();
+    let mut ops = Vec::new();
+    let mut write = |ops: &mut Vec<DiskOp>| run(&mut disk, &std::mem::take(ops)).unwrap();
+    for main in 1..=20 {
+        let revisions =
+            &[RevisionRecord { main, sub: 0, tombstone: false, value: vec![7; 100].into() }];
+        let id = log.append(
+            &Batch { applied_index: main as u64, term: 1, revisions, tables: &[] },
+            &mut ops,
+        );
+        write(&mut ops);
+        log.written(id);
+    }
+    assert!((1..=9).all(|main| log.mark_dead(main, 0)));
+    let ticket = log.checkpoint(&mut ops).unwrap();
+    write(&mut ops);
+    log.checkpointed(ticket, true);
+    while let CollectProgress::Step(ticket) = log.collect(1 << 20, &mut ops).unwrap() {
+        if ops.iter().any(|op| matches!(op, DiskOp::Rename { .. })) {
+            assert!(log.mark_dead(10, 0));
+            log.save_some(1 << 20, &mut ops);
+        }
+        write(&mut ops);
+        log.collected(ticket, true);
+    }
+    assert_eq!(log.read(10, 0).unwrap(), None);
 }
