@@ -174,6 +174,9 @@ impl Lessor {
         if lease != 0
             && let Some(entry) = self.leases.get_mut(&lease)
         {
+            // The key is a slice of its request, or of all that was read with it. A clone would keep
+            // that buffer for as long as the lease lives.
+            let key = Bytes::copy_from_slice(key);
             entry.keys.insert(key.clone());
             let other = self.keys.insert(key.clone(), lease);
             assert!(other.is_none(), "{} has two leases: {other:?}, {lease}", key.escape_ascii());
@@ -370,6 +373,16 @@ mod tests {
 
     fn key(name: &'static str) -> Bytes {
         Bytes::from_static(name.as_bytes())
+    }
+
+    #[test]
+    fn a_leased_key_does_not_keep_its_request_in_memory() {
+        let mut lessor = Lessor::new(2);
+        lessor.grant(1, 10, Time::default());
+        let request = Bytes::from(vec![b'k'; 1_000]);
+        lessor.attach(&request.slice(..10), 1);
+        assert_eq!(lessor.keys_of(1).into_iter().flatten().count(), 1);
+        assert!(request.is_unique());
     }
 
     #[test]

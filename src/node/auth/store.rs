@@ -378,7 +378,9 @@ impl Auth {
         match all.get_mut(at).filter(is_same) {
             Some(other) => other.perm_type = permission.perm_type,
             None => {
-                all.push(permission);
+                // Slices would keep all entries in memory that came with this one.
+                let [key, range_end] = [key, end].map(|bytes| Bytes::copy_from_slice(bytes));
+                all.push(Permission { key, range_end, ..permission });
                 all.sort_by(|a, b| a.key.cmp(&b.key));
             }
         }

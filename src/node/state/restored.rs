@@ -184,7 +184,7 @@ impl Keys {
         } else {
             // The lease may be gone. Then the key was put again without it, or is about to be
             // deleted.
-            self.lessor.attach(&Bytes::copy_from_slice(&kv.key), kv.lease);
+            self.lessor.attach(&kv.key, kv.lease);
         }
         self.last = if planted!(RevisionOfSurvivors) && dead { self.last } else { revision.main };
         self.bytes += record.len() as u64;
