@@ -8,7 +8,7 @@ use pb::request_op::Request as OpRequest;
 use prost::Message;
 
 use crate::Error;
-use crate::wire::{Header, Writer, field_bytes};
+use crate::wire::{Header, MessageHead, Writer, field_bytes};
 
 pub(crate) fn range_request(r: &pb::RangeRequest) -> Result<mvcc::RangeRequest, Error> {
     if r.key.is_empty() {
@@ -213,20 +213,25 @@ fn put_range(w: &mut Writer, header: &Header, result: &mvcc::RangeResult) {
 
 /// A chunk of a RangeStream, except the last: only keys and values, one message deeper than in a
 /// `RangeResponse`.
-pub(crate) fn range_chunk(kvs: &[Bytes]) -> Bytes {
+pub(crate) fn range_chunk(kvs: &[Bytes], head: Option<MessageHead>) -> Bytes {
     let bytes = kvs.iter().map(|kv| field_bytes(kv.len() as u64)).sum();
-    let mut w = Writer::with_capacity(field_bytes(bytes) as usize);
+    let mut w = Writer::behind(head, field_bytes(bytes) as usize);
+    let before = w.len();
     w.begins(1, bytes);
     for kv in kvs {
         w.message(2, kv);
     }
-    debug_assert_eq!(w.len() as u64, field_bytes(bytes), "the length of a chunk");
+    debug_assert_eq!((w.len() - before) as u64, field_bytes(bytes), "the length of a chunk");
     w.finish()
 }
 
-pub(crate) fn range_last_chunk(header: &Header, result: &mvcc::RangeResult) -> Bytes {
+pub(crate) fn range_last_chunk(
+    header: &Header,
+    result: &mvcc::RangeResult,
+    head: Option<MessageHead>,
+) -> Bytes {
     let inner = range_reply(header, result);
-    let mut w = Writer::with_capacity(inner.len() + 8);
+    let mut w = Writer::behind(head, field_bytes(inner.len() as u64) as usize);
     w.message(1, &inner);
     w.finish()
 }

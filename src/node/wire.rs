@@ -21,6 +21,9 @@ pub(crate) fn field_bytes(message: u64) -> u64 {
 /// most answers.
 const HEADER_ROOM: usize = 64;
 
+/// Makes the bytes that a transport sends before a message of this length.
+pub(crate) type MessageHead = fn(usize) -> [u8; 5];
+
 /// An encoded message under construction.
 #[derive(Debug, Default)]
 pub struct Writer {
@@ -30,6 +33,14 @@ pub struct Writer {
 impl Writer {
     pub fn with_capacity(bytes: usize) -> Writer {
         Writer { out: Vec::with_capacity(bytes) }
+    }
+
+    /// Begins a message of exactly this many bytes, behind its head if it has one.
+    pub(crate) fn behind(head: Option<MessageHead>, bytes: usize) -> Writer {
+        let Some(head) = head.map(|head| head(bytes)) else { return Writer::with_capacity(bytes) };
+        let mut writer = Writer::with_capacity(head.len() + bytes);
+        writer.raw(&head);
+        writer
     }
 
     pub fn finish(self) -> Bytes {

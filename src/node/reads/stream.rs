@@ -6,7 +6,7 @@ use norn_proto::etcdserverpb as pb;
 
 use crate::reads::long::PIECE_RECORDS;
 use crate::state::View;
-use crate::wire::Header;
+use crate::wire::{Header, MessageHead};
 use crate::{Error, Reader, convert};
 
 /// Keys of the first chunk. The next one has twice as many if this one was short, and half as many
@@ -34,6 +34,7 @@ pub struct RangeStream {
     pub is_serializable: bool,
     /// Sort target of the answer if it is a single chunk. `None`: the key.
     sort_target: Option<SortTarget>,
+    head: Option<MessageHead>,
 }
 
 /// The next part of a stream.
@@ -74,8 +75,15 @@ impl RangeStream {
             is_done: false,
             is_serializable: r.serializable,
             sort_target: Some(sort_target).filter(|target| *target != SortTarget::Key),
+            head: None,
             request,
         })
+    }
+
+    /// Lets each chunk begin with the transport's head for its length. That saves a copy of it.
+    #[must_use]
+    pub fn with_heads(self, head: MessageHead) -> RangeStream {
+        RangeStream { head: Some(head), ..self }
     }
 
     /// Does a bounded piece of work. An error ends the stream. `chunk_bytes_max`: bytes that a chunk
@@ -96,8 +104,8 @@ impl RangeStream {
         if scan.main() < view.store.compacted() {
             return Err(Error::Compacted);
         }
-        let bytes = self.chunk.iter().map(Bytes::len).sum::<usize>();
-        debug_assert_eq!(self.chunk_bytes, bytes, "bytes counted, and bytes of the chunk");
+        let bytes = || self.chunk.iter().map(Bytes::len).sum::<usize>();
+        debug_assert_eq!(self.chunk_bytes, bytes(), "bytes counted, and bytes of the chunk");
         let (before, max) = (self.chunk.len(), self.chunk_keys_max);
         assert!(before < max, "a chunk of at most {max} keys has {before}, and was not sent");
         let records = PIECE_RECORDS.min(max - before);
@@ -116,7 +124,7 @@ impl RangeStream {
                     RangeRequest { sort_target, revision: scan.main(), ..self.request.clone() };
                 result = view.store.range(view.values, &sorted)?;
             }
-            return Ok(Chunk::Message(convert::range_last_chunk(header, &result)));
+            return Ok(Chunk::Message(convert::range_last_chunk(header, &result, self.head)));
         }
         // An answer with a sort target must be a single chunk if it is one in etcd, so the limit is
         // etcd's.
@@ -130,7 +138,7 @@ impl RangeStream {
         if !is_whole {
             return Ok(Chunk::Later);
         }
-        let message = convert::range_chunk(&self.chunk);
+        let message = convert::range_chunk(&self.chunk, self.head);
         if self.chunk_bytes < target / 2 {
             self.chunk_keys_max *= 2;
         } else if self.chunk_bytes > target * 2 {

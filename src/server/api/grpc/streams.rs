@@ -22,7 +22,7 @@ use super::leader_calls::{header, renew};
 use super::made_parts::made_by;
 use super::question::{Question, Source};
 use crate::api::auth::Caller;
-use crate::connections::reply::{Body, Part, Status, frame_lengths, framed};
+use crate::connections::reply::{Body, Part, Status, frame_head, frame_lengths, framed};
 use crate::connections::threads::shared_node::SharedNode;
 use crate::machine::runtime::disk::Reader;
 use crate::machine::runtime::sync::mpsc;
@@ -46,7 +46,7 @@ const LEADERLESS_MAX: u32 = 3;
 /// that never reads can leave waiting here.
 const WATCH_REQUESTS_MAX: usize = 64;
 /// Number of renewals of one stream that run at the same time. A follower passes each of them on to
-/// the leader over a connection of its own.
+/// the leader in a request of its own.
 const RENEWALS_MAX: usize = 32;
 
 pub fn watch(question: Question, needs_leader: bool) -> Body {
@@ -278,7 +278,7 @@ impl<L> Drop for KeepAlives<L> {
 pub async fn range(caller: &Caller, message: Bytes) -> Result<Body, Status> {
     let encoded = message.clone();
     let request: pb::RangeRequest = decode(message)?;
-    let mut stream = RangeStream::new(&request)?;
+    let mut stream = RangeStream::new(&request)?.with_heads(frame_head);
     if !stream.is_serializable {
         caller.call(Method::Barrier, Bytes::new()).await?;
     }
@@ -289,7 +289,7 @@ pub async fn range(caller: &Caller, message: Bytes) -> Result<Body, Status> {
         let end = match core.has_read(next_chunk(&node, &mut stream).await) {
             Ok(Some(chunk)) => {
                 bytes += chunk.len();
-                begun.push(Part::Message(framed(&chunk)));
+                begun.push(Part::Message(chunk));
                 continue;
             }
             Ok(None) => Status::OK,
@@ -317,7 +317,7 @@ async fn chunks(
     let end = loop {
         match next_chunk(&node, &mut stream).await {
             Ok(Some(chunk)) => {
-                if sender.send(Part::Message(framed(&chunk))).await.is_err() {
+                if sender.send(Part::Message(chunk)).await.is_err() {
                     return Ok(());
                 }
             }
