@@ -78,7 +78,7 @@ impl<R: Reader> Node<R> {
             bytes(
                 "applied entries in memory",
                 to_usize(self.log.applied_bytes(self.state.applied)),
-                limits.log_bytes,
+                to_usize(self.upkeep.log_memory.bytes_max(&self.turn, &self.state)),
             ),
             bytes(
                 "cached blocks",

@@ -23,11 +23,12 @@ use crate::upkeep::Upkeep;
 use crate::{Node, Reader};
 
 impl<R: Reader> Node<R> {
-    /// Whether an image can be made now. It cannot have a snapshot or a hash that is being made, or
-    /// a membership change that is waited for. All of these pass.
+    /// Whether an image can be made now. It cannot have a snapshot, a hash or a watch response that
+    /// is being made, or a membership change that is waited for. All of these pass.
     pub fn can_be_imaged(&self) -> bool {
         self.snapshots.exports.len() == 0
             && self.calls.hashes.is_idle()
+            && !self.watchers.has_backlog()
             && !self.log.work.waits_for_change()
             && self.upkeep.compaction.callers().len() == 0
             && self.calls.ended.is_empty()

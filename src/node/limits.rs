@@ -38,7 +38,8 @@ pub struct Limits {
     /// again.
     pub reads: usize,
     /// Bytes of applied entries kept in memory for members that are behind. A member that needs
-    /// older entries is sent a snapshot.
+    /// older entries is sent a snapshot. Until it has caught up from there, the limit is the size of
+    /// the database if that is more.
     pub log_bytes: usize,
     /// Size of the database from which on an export is synced as it is written. A smaller export
     /// stays in the page cache until it is sent, and the log has the disk to itself. A larger one

@@ -95,7 +95,7 @@ impl<R: Reader> Node<R> {
                 contact.peers.entry(NodeId(id)).or_default().version = version;
             }
             Input::SnapshotSent { to, ok } => {
-                self.upkeep.log_memory.snapshot_sent(turn.now, ok);
+                self.upkeep.log_memory.snapshot_sent(turn.now, ok, state.backend.log.size_in_use());
                 log.raft.report_snapshot(NodeId(to), ok);
             }
             Input::SnapshotReceived { message, file } => {
@@ -401,15 +401,8 @@ impl<R: Reader> Node<R> {
             |Node { turn, log, state, snapshots, .. }| {
                 snapshots.step_replacement(turn, &mut log.work, state.backend.reader());
             },
-            |Node {
-                 turn,
-                 log,
-                 state,
-                 snapshots: Snapshots { exports, received, .. },
-                 upkeep,
-                 ..
-             }| {
-                upkeep.step(turn, log, state, exports, received);
+            |Node { turn, log, state, contact, snapshots, upkeep, .. }| {
+                upkeep.step(turn, log, state, contact, &snapshots.exports, &mut snapshots.received);
             },
         ];
         for piece in pieces {
@@ -422,12 +415,14 @@ impl<R: Reader> Node<R> {
     /// Feeds watchers that are behind.
     fn catch_up(&mut self) {
         let Node { turn, log: Log { work, .. }, state, watchers, .. } = self;
-        if watchers.catching_up_count() == 0 {
+        if watchers.catching_up_count() == 0 && !watchers.has_backlog() {
             work.catch_up_more = false;
             return;
         }
-        match watchers.catch_up(&state.header(), &state.store, &state.backend) {
-            Ok(more) => work.catch_up_more = more,
+        let State { store, backend, .. } = &*state;
+        let stepped = watchers.step_backlogs(store, backend);
+        match stepped.and_then(|()| watchers.catch_up(&state.header(), store, backend)) {
+            Ok(more) => work.catch_up_more = more || watchers.has_backlog(),
             Err(error) => turn.fail(&error.to_string()),
         }
     }

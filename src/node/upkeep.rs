@@ -15,6 +15,7 @@ use norn_storage::revlog::RevisionLog;
 
 use crate::calls::Hashes;
 use crate::config::Config;
+use crate::contact::Contact;
 use crate::log::Log;
 use crate::log::writes::{BulkPart, DiskWork};
 use crate::reads::long::LongRanges;
@@ -81,13 +82,14 @@ impl Upkeep {
         turn: &mut Turn,
         log: &mut Log,
         state: &mut State<R>,
+        contact: &Contact,
         exports: &Exports,
         received: &mut Received,
     ) {
         if log.work.install.is_some() {
             return;
         }
-        self.log_memory.forget_some(turn, log, state);
+        self.log_memory.forget_some(turn, log, state, contact);
         if !log.work.may_do_upkeep(turn) {
             return;
         }

@@ -1,5 +1,6 @@
 //! Watches: the watchers of keys, and events on their way to them.
 
+mod backlog;
 pub(crate) mod by_key;
 pub(crate) mod events;
 pub(crate) mod limits;

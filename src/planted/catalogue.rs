@@ -118,6 +118,8 @@ catalogue! {
     LearnerRestoredAsVoter: "etcd-io/raft e515a67, bd3c759", Core("storm");
     /// What a learner has counts towards the majority that commits.
     LearnerCounts: "thesis 4.2.1", Core("storm");
+    /// A leader goes on leading while enough learners answer it.
+    LearnerKeepsLeader: "thesis 6.2", Core("storm");
     /// A snapshot replaces the log, but not who may vote.
     SnapshotKeepsVoters: "constructed", Core("storm");
     /// After a member has left, nobody looks whether a majority of the others has what is not committed yet.
@@ -158,6 +160,8 @@ catalogue! {
     OldStateRepeated: "constructed", Core("storm");
     /// When a segment of the WAL has become full, its end is not synced, only the next one.
     FullSegmentUnsynced: "constructed", Core("storm");
+    /// A write of the WAL that met a full disk is repeated, and the file is not cut back first.
+    FullWriteContinued: "constructed", Core("storm");
     /// A checkpoint syncs the segment that is appended to, and none that became full since the last one.
     SealedUnsynced: "constructed", Core("storm");
     /// Whoever reads history from the last revision of a segment on begins with the next segment.
@@ -240,6 +244,8 @@ catalogue! {
     WatchIdTaken: "constructed", Core("storm");
     /// A watch of the future is told of progress before that has come.
     FutureProgress: "constructed", Core("storm");
+    /// A response overtakes an earlier one whose previous values are still being read.
+    BacklogOvertaken: "constructed", Core("storm");
     /// The last piece of a response that was split says that another one follows.
     LastFragmentOpen: "constructed", Core("storm");
     /// When a watch ends, those of long ranges may not hear of keys at their ends any more.

@@ -345,6 +345,10 @@ impl Tracker {
     /// Whether a quorum was heard from since the last call of [`Tracker::forget_activity`].
     pub(crate) fn is_quorum_active(&self) -> bool {
         let active = |id| Some(self.progress(id).is_some_and(|progress| progress.recent_active));
+        if planted!(LearnerKeepsLeader) {
+            let heard = self.iter().filter(|(_, progress)| progress.recent_active).count();
+            return heard > self.membership.voters.incoming.len() / 2;
+        }
         self.membership.voters.vote(active) == VoteResult::Won
     }
 

@@ -225,7 +225,8 @@ impl DiskWork {
 /// loss could bring back that sector with zeros at its end, between newer ones: a record that does
 /// not look torn. So the file is first cut back, durably, to where this batch began to write it.
 fn rewind(ops: &mut Vec<DiskOp>, ran: usize) {
-    let Some(DiskOp::Write { file, .. }) = ops.get(ran) else {
+    let failed = ops.get(ran).filter(|_| !planted!(FullWriteContinued));
+    let Some(DiskOp::Write { file, .. }) = failed else {
         ops.drain(..ran);
         return;
     };

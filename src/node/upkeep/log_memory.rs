@@ -3,8 +3,9 @@
 
 use bytes::Bytes;
 use norn_planted::planted;
-use norn_raft::Index;
+use norn_raft::{Index, ProgressState};
 
+use crate::contact::Contact;
 use crate::log::Log;
 use crate::state::State;
 use crate::turn::Turn;
@@ -15,6 +16,13 @@ const FORGET_ENTRIES: u64 = 8_192;
 /// Time for which the log is kept after a member was sent a snapshot, so that the member can go on
 /// from there.
 const SNAPSHOT_GRACE_MS: u64 = 30_000;
+/// Bytes of the database for which that time is a second longer. A member reads its database ten
+/// times as fast, and must then catch up with all that was written since the export began.
+const GRACE_BYTES_PER_S: u64 = 5 << 20;
+/// Megabytes of the database for each megabyte of entries that is kept, beyond
+/// `Config::catch_up_entries`. Those are half a second of a busy cluster. A member that pauses a
+/// little longer should not need a snapshot of gigabytes.
+const DATABASE_PER_KEPT: u64 = 16;
 
 #[derive(Debug, Default)]
 pub(crate) struct LogMemory {
@@ -41,8 +49,14 @@ impl LogMemory {
     }
 
     /// Forgets entries that no member in reach will ask for.
-    pub(super) fn forget_some<R: Reader>(&mut self, turn: &Turn, log: &mut Log, state: &State<R>) {
-        self.choose_what_to_forget(turn, log, state);
+    pub(super) fn forget_some<R: Reader>(
+        &mut self,
+        turn: &Turn,
+        log: &mut Log,
+        state: &State<R>,
+        contact: &Contact,
+    ) {
+        self.choose_what_to_forget(turn, log, state, contact);
         let (to, applied) = (self.forget_to, state.applied);
         assert!(to <= applied, "entries up to {to} are to be forgotten, and {applied} is applied");
         // At least twice as many entries are forgotten as came, or the log in memory would grow.
@@ -62,43 +76,81 @@ impl LogMemory {
         self.forget_to >= log.raft.storage().first_index() && log.work.install.is_none()
     }
 
-    fn choose_what_to_forget<R: Reader>(&mut self, turn: &Turn, log: &mut Log, state: &State<R>) {
+    /// Whether a member is being sent a snapshot, or catches up after one.
+    fn is_awaited(&self, now: Time) -> bool {
+        self.sending > 0 || now < self.keep_until
+    }
+
+    /// Limit for the bytes of applied entries.
+    ///
+    /// A large database travels for minutes, and its member needs all entries of that time. Without
+    /// them it would be sent one snapshot after the other for ever. So they are kept until they are
+    /// more than the database itself.
+    pub(crate) fn bytes_max<R: Reader>(&self, turn: &Turn, state: &State<R>) -> u64 {
+        let usual = turn.config.limits.log_bytes as u64;
+        if self.is_awaited(turn.now) { usual.max(state.backend.log.size_in_use()) } else { usual }
+    }
+
+    fn choose_what_to_forget<R: Reader>(
+        &mut self,
+        turn: &Turn,
+        log: &mut Log,
+        state: &State<R>,
+        contact: &Contact,
+    ) {
         let (applied, before) = (state.applied, self.decided_at);
         assert!(before <= applied, "entry {applied} is the last applied one after {before}");
-        let is_kept = applied.since(self.decided_at) <= turn.config.memory_entries
-            || self.sending > 0
-            || turn.now < self.keep_until;
-        let bytes_max = turn.config.limits.log_bytes as u64;
-        let is_full = log.applied_bytes(applied) > bytes_max && !planted!(LogBytesUnread);
-        if is_kept && !is_full {
+        let is_kept =
+            applied.since(before) <= turn.config.memory_entries || self.is_awaited(turn.now);
+        let (bytes, usual_max) = (log.applied_bytes(applied), turn.config.limits.log_bytes as u64);
+        let is_full = bytes > usual_max && !planted!(LogBytesUnread);
+        if (is_kept && !is_full) || applied > log.raft.storage().last_index() {
             return;
         }
-        let storage = log.raft.storage_mut();
-        if applied > storage.last_index() {
-            return;
-        }
-        self.decided_at = applied;
-        // An error means only that this was done before.
-        let _ = storage.create_snapshot(applied, state.members.conf_state(), Bytes::new());
-        let mut keep_from = Index::ZERO;
-        if !is_kept {
-            keep_from = applied.minus(turn.config.catch_up_entries);
+        let mut keep_from =
+            if is_kept { Index::ZERO } else { applied.minus(turn.config.catch_up_entries) };
+        if state.members.iter().nth(1).is_some() {
+            let megabytes = (state.backend.log.size_in_use() >> 20) / DATABASE_PER_KEPT;
+            let worth = (megabytes << 20).min(usual_max / 2);
+            if worth > 0 {
+                keep_from = log.raft.storage().index_keeping(applied, worth).min(keep_from);
+            }
         }
         if is_full {
             // The log is cut to half of its limit, so that not every entry cuts it again.
-            keep_from = storage.index_keeping(applied, bytes_max / 2).max(keep_from);
+            keep_from = log.raft.storage().index_keeping(applied, usual_max / 2).max(keep_from);
+            if bytes <= self.bytes_max(turn, state) {
+                keep_from = places(log, contact).fold(keep_from, Index::min);
+            }
         }
+        self.decided_at = applied;
+        let storage = log.raft.storage_mut();
+        // An error means only that this was done before.
+        let _ = storage.create_snapshot(applied, state.members.conf_state(), Bytes::new());
         assert!(keep_from <= applied, "entries to {keep_from} go, and {applied} is applied");
         self.forget_to = keep_from.max(self.forget_to);
     }
 
     /// Notes that a snapshot is no longer on its way to a member. `ok`: it has arrived.
-    pub(crate) fn snapshot_sent(&mut self, now: Time, ok: bool) {
+    pub(crate) fn snapshot_sent(&mut self, now: Time, ok: bool, database_bytes: u64) {
         self.sending = self.sending.saturating_sub(1);
         if ok {
-            self.keep_until = now + SNAPSHOT_GRACE_MS;
+            self.keep_until = now + SNAPSHOT_GRACE_MS + database_bytes / GRACE_BYTES_PER_S * 1_000;
         }
     }
+}
+
+/// The last entry that each member has, or will have from a snapshot. Members that are not
+/// connected, or cannot go on from this leader's log, are left out.
+fn places<'a>(log: &'a Log, contact: &'a Contact) -> impl Iterator<Item = Index> + 'a {
+    let forgotten = log.raft.storage().first_index().prev();
+    let is_lost = |id| contact.peers.get(&id).is_some_and(|peer| peer.is_lost);
+    let members = log.raft.progress().filter(move |(id, _)| log.raft.is_leader() && !is_lost(*id));
+    let places = members.map(|(_, member)| match member.state {
+        ProgressState::Replicate => member.matched,
+        ProgressState::Probe | ProgressState::Snapshot => member.next.prev(),
+    });
+    places.filter(move |place| *place >= forgotten)
 }
 
 norn_words::fields! { LogMemory { decided_at, forget_to, forgot_at, sending, keep_until } }

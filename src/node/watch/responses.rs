@@ -18,6 +18,7 @@ pub(super) fn respond(header: &Header, id: i64, rest: impl FnOnce(&mut Writer)) 
 }
 
 /// Responses with events, for many watchers. Their common part is encoded once.
+#[derive(Clone, Debug)]
 pub(super) struct EventResponses {
     head: Bytes,
     /// Encoded bytes from which a response is split, if its watcher asked for that.
@@ -41,17 +42,14 @@ impl EventResponses {
         mut give: impl FnMut(Bytes),
     ) {
         let fragment_bytes = if may_split { self.fragment_bytes } else { usize::MAX };
-        let size =
-            |events: &[Bytes]| events.iter().map(|e| e.len() + 6).sum::<usize>() + BESIDE_EVENTS;
         let mut rest = events;
         while !rest.is_empty() {
-            let mut take = rest.len();
-            if rest.len() > 1 && size(rest) >= fragment_bytes {
-                take = 1;
-                while take < rest.len() && size(&rest[..=take]) < fragment_bytes {
-                    take += 1;
-                }
-            }
+            let mut bytes = BESIDE_EVENTS;
+            let fitting = rest.iter().take_while(|event| {
+                bytes += event.len() + 6;
+                bytes < fragment_bytes
+            });
+            let take = fitting.count().max(1);
             let (piece, left) = rest.split_at(take);
             let is_split = piece.len() < events.len();
             let goes_on = !left.is_empty() || (is_split && planted!(LastFragmentOpen));

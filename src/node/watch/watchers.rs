@@ -22,6 +22,7 @@ use norn_words::{Damage, Image, Word};
 
 use crate::auth::Credentials;
 use crate::names::StreamId;
+use crate::watch::backlog::{Backlog, Response, Unfinished};
 use crate::watch::by_key::Watched;
 use crate::watch::events::{Told, history};
 use crate::watch::limits::WatchLimits;
@@ -31,6 +32,9 @@ use crate::{Error, Time};
 
 /// Watchers fed in one step of catching up, at most.
 const CATCH_UP_WATCHERS: usize = 512;
+
+/// Watch id of a response that is about no single watcher.
+const WHOLE_STREAM: i64 = -1;
 
 /// Id of a watcher: its stream, and its number there.
 type WatcherId = (StreamId, i64);
@@ -60,6 +64,33 @@ struct Watcher {
     had_events: bool,
 }
 
+impl Watcher {
+    fn wants(&self, event: &Event) -> bool {
+        if event.tombstone { !self.no_delete } else { !self.no_put }
+    }
+
+    /// The response with the events at `indexes`, if a large revision among them needs more than
+    /// `reads_max` previous values. `None`: it is to be made at once.
+    fn put_off(
+        &mut self,
+        told: &[Told],
+        indexes: impl ExactSizeIterator<Item = usize> + Clone,
+        reads_max: usize,
+        responses: &EventResponses,
+    ) -> Option<Unfinished> {
+        if !self.prev_kv || indexes.len() <= reads_max {
+            return None;
+        }
+        let events = indexes.map(|i| &told[i].event).filter(|event| self.wants(event));
+        let is_beyond =
+            |event: &Event| event.revision.sub as usize >= reads_max && !event.is_create;
+        let left = events.clone().any(is_beyond).then(|| events.cloned().collect())?;
+        self.had_events = true;
+        let (responses, may_split) = (responses.clone(), self.fragment);
+        Some(Unfinished { responses, may_split, encoded: Vec::new(), left })
+    }
+}
+
 #[derive(Debug)]
 struct Stream {
     by: Credentials,
@@ -72,13 +103,24 @@ struct Stream {
     in_flight_bytes: usize,
     progress_due: Time,
     progress_every_ms: u64,
+    backlog: Backlog,
 }
 
 impl Stream {
     fn has_room(&self, limits: &WatchLimits) -> bool {
-        let fits = self.in_flight.len() < limits.responses_in_flight
-            && self.in_flight_bytes < limits.bytes_in_flight;
+        let fits = self.in_flight.len() + self.backlog.len() < limits.responses_in_flight
+            && self.backlog.has_room(limits.bytes_in_flight.saturating_sub(self.in_flight_bytes));
         fits || planted!(WatchRoomUnread)
+    }
+
+    /// Sends a response behind all events that were told before.
+    fn tell(&mut self, id: WatcherId, response: Bytes, out: &mut Vec<(StreamId, Bytes)>) {
+        if self.backlog.is_empty() || planted!(BacklogOvertaken) {
+            self.sent(response.len());
+            out.push((id.0, response));
+        } else {
+            self.backlog.push(id.1, Response::Encoded(response));
+        }
     }
 
     fn sent(&mut self, len: usize) {
@@ -101,6 +143,10 @@ pub struct Watchers {
     /// Synced watchers by the keys that they watch.
     watched: Watched<WatcherId>,
     catching_up: BTreeSet<WatcherId>,
+    /// Streams that have a backlog.
+    backlogged: BTreeSet<StreamId>,
+    /// Previous values of one revision that are read at once. More go to the backlog.
+    reads_max: usize,
     out: Vec<(StreamId, Bytes)>,
     /// Encoded bytes from which a response is split, if its watcher asked for that.
     fragment_bytes: usize,
@@ -115,12 +161,44 @@ impl Watchers {
             streams: BTreeMap::new(),
             watched: Watched::default(),
             catching_up: BTreeSet::new(),
+            backlogged: BTreeSet::new(),
+            reads_max: usize::MAX,
             out: Vec::new(),
             fragment_bytes,
             progress_interval_ms,
             limits,
             event_count: 0,
         }
+    }
+
+    /// Leaves the previous values of large revisions to [`Watchers::step_backlogs`]. By default
+    /// these are revisions of more than 125 keys, about the most that a transaction may put.
+    pub(crate) fn with_backlogs(self) -> Watchers {
+        Watchers { reads_max: self.limits.catch_up_revisions / 8, ..self }
+    }
+
+    pub(crate) fn has_backlog(&self) -> bool {
+        !self.backlogged.is_empty()
+    }
+
+    /// Reads a few previous values for each stream that waits for some.
+    pub(crate) fn step_backlogs<V: Values>(
+        &mut self,
+        store: &Store,
+        values: &V,
+    ) -> Result<(), Error>
+    where
+        V::Error: std::fmt::Display,
+    {
+        for stream in std::mem::take(&mut self.backlogged) {
+            let Some(state) = self.streams.get_mut(&stream) else { continue };
+            let done = state.backlog.step(|mut told| told.encoded(true, store, values))?;
+            if !state.backlog.is_empty() {
+                self.backlogged.insert(stream);
+            }
+            done.into_iter().for_each(|response| self.send(stream, response));
+        }
+        Ok(())
     }
 
     /// Opens a stream. `jitter` in 0..1000 spreads the progress ticks of many streams.
@@ -136,6 +214,7 @@ impl Watchers {
             in_flight_bytes: 0,
             progress_due: now + every,
             progress_every_ms: every,
+            backlog: Backlog::default(),
         };
         self.streams.insert(stream, fresh);
     }
@@ -216,7 +295,7 @@ impl Watchers {
             None
         };
         if let Some(reason) = refused {
-            let response = respond(header, -1, |w| {
+            let response = respond(header, WHOLE_STREAM, |w| {
                 w.bool(3, true);
                 w.bool(4, true);
                 w.bytes(6, reason.as_bytes());
@@ -252,6 +331,11 @@ impl Watchers {
         let is_synced = watcher.is_synced;
         let other = state.watchers.insert(id, watcher);
         assert!(other.is_none(), "watcher {id} of {stream:?} is replaced: {other:?}");
+        // Progress that still waits would not be true of the new watcher. (A client may have given
+        // the same id to a watcher, whose events must stay.)
+        if !state.watchers.contains_key(&WHOLE_STREAM) {
+            state.backlog.forget(WHOLE_STREAM);
+        }
         if is_synced {
             self.watched.insert(range, (stream, id));
         } else {
@@ -264,6 +348,7 @@ impl Watchers {
     pub fn cancel(&mut self, stream: StreamId, id: i64, header: &Header) {
         let Some(state) = self.streams.get_mut(&stream) else { return };
         let Some(watcher) = state.watchers.remove(&id) else { return };
+        state.backlog.forget(id);
         self.unlist(&watcher.range, (stream, id));
         let response = respond(header, id, |w| w.bool(4, true));
         self.send(stream, response);
@@ -277,8 +362,8 @@ impl Watchers {
         let told = |w: &Watcher| w.is_synced && !w.is_dead && w.start <= current;
         let all_told = state.watchers.values().all(told) || planted!(ProgressUnsynced);
         if !state.watchers.is_empty() && all_told && state.has_room(&self.limits) {
-            let response = respond(header, -1, |_| {});
-            self.send(stream, response);
+            let response = respond(header, WHOLE_STREAM, |_| {});
+            self.tell((stream, WHOLE_STREAM), response);
         }
     }
 
@@ -308,7 +393,7 @@ impl Watchers {
         }
         for (stream, id) in quiet {
             let response = respond(header, id, |_| {});
-            self.send(stream, response);
+            self.tell((stream, id), response);
         }
     }
 
@@ -363,13 +448,20 @@ impl Watchers {
                     watcher.next = main + 1;
                 }
                 let indexes = wanted.iter().map(|(_, i)| *i);
+                if let Some(later) =
+                    watcher.put_off(&told, indexes.clone(), self.reads_max, &responses)
+                {
+                    self.event_count += later.left.len() as u64;
+                    state.backlog.push(id.1, Response::Unfinished(later));
+                    self.backlogged.insert(id.0);
+                    continue;
+                }
                 encode(watcher, &mut told, indexes, store, values, &mut encoded)?;
                 watcher.had_events |= !encoded.is_empty();
                 self.event_count += encoded.len() as u64;
                 let may_split = watcher.fragment;
                 responses.each(id.1, may_split, &encoded, |response| {
-                    state.sent(response.len());
-                    self.out.push((stream, response));
+                    state.tell(id, response, &mut self.out);
                 });
             }
         }
@@ -420,7 +512,7 @@ impl Watchers {
                 w.bool(4, true);
                 w.int(5, compacted);
             });
-            self.send(id.0, response);
+            self.tell(id, response);
         }
         if batch.is_empty() {
             return Ok(false);
@@ -448,13 +540,21 @@ impl Watchers {
                 // progress, and fill the memory.
                 let overlaps = planted!(CatchUpOverlaps) && watcher.next < upto;
                 watcher.next = upto + i64::from(!overlaps);
-                encode(watcher, &mut told, indexes.into_iter(), store, values, &mut encoded)?;
+                let indexes = indexes.iter().copied();
+                if let Some(later) =
+                    watcher.put_off(&told, indexes.clone(), self.reads_max, &responses)
+                {
+                    self.event_count += later.left.len() as u64;
+                    state.backlog.push(id.1, Response::Unfinished(later));
+                    self.backlogged.insert(id.0);
+                    continue;
+                }
+                encode(watcher, &mut told, indexes, store, values, &mut encoded)?;
                 watcher.had_events |= !encoded.is_empty();
                 self.event_count += encoded.len() as u64;
                 let may_split = watcher.fragment;
                 responses.each(id.1, may_split, &encoded, |response| {
-                    state.sent(response.len());
-                    self.out.push((id.0, response));
+                    state.tell(id, response, &mut self.out);
                 });
             }
             if upto >= current {
@@ -485,6 +585,13 @@ impl Watchers {
         self.watched = Watched::default();
     }
 
+    fn tell(&mut self, id: WatcherId, response: Bytes) {
+        if let Some(state) = self.streams.get_mut(&id.0) {
+            state.tell(id, response, &mut self.out);
+        }
+    }
+
+    /// Sends a response at once, also before the stream's backlog.
     fn send(&mut self, stream: StreamId, response: Bytes) {
         if let Some(state) = self.streams.get_mut(&stream) {
             state.sent(response.len());
@@ -500,8 +607,9 @@ impl Watchers {
 
 /// Keys that a request wants to watch. An empty key stands for the first key that there can be.
 pub(crate) fn watched_range(r: &pb::WatchCreateRequest) -> KeyRange {
-    let key = if r.key.is_empty() { Bytes::from_static(&[0]) } else { r.key.clone() };
-    KeyRange::new(key, r.range_end.clone())
+    let key = if r.key.is_empty() { &[0] } else { &r.key[..] };
+    // Slices would keep all requests in memory that came with this one.
+    KeyRange::new(Bytes::copy_from_slice(key), Bytes::copy_from_slice(&r.range_end))
 }
 
 /// Encodes the events at `indexes` that the watcher wants. They replace the content of `encoded`.
@@ -519,8 +627,7 @@ where
     encoded.clear();
     for i in indexes {
         let told = &mut told[i];
-        let is_unwanted = if told.event.tombstone { watcher.no_delete } else { watcher.no_put };
-        if !is_unwanted {
+        if watcher.wants(&told.event) {
             encoded.push(told.encoded(watcher.prev_kv, store, values)?);
         }
     }
@@ -533,6 +640,8 @@ norn_words::fields! { Watcher {
 } }
 norn_words::fields! { Stream {
     by, watchers, next_id, in_flight, in_flight_bytes, progress_due, progress_every_ms,
+} else {
+    backlog = Backlog::default(),
 } }
 
 impl Watchers {

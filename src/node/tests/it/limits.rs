@@ -3,11 +3,12 @@
 
 use norn_node::{
     AuthCall, Chunk, Command, CommandHeader, Config, Error, Input, Limits, Method, RangeStream,
+    StreamId,
 };
 use norn_proto::{etcdserverpb as pb, membershippb};
 use norn_raft::{Entry, Message, MessageKind, NodeId};
 
-use crate::world::{World, bytes, put};
+use crate::world::{World, bytes, put, watch};
 
 fn three(tune: impl Fn(&mut Config)) -> (World, u64, [u64; 2]) {
     let mut world = World::new(3, tune);
@@ -429,4 +430,40 @@ fn a_long_stream_comes_in_chunks_of_bounded_size() {
         }
     }
     assert!(bytes > keys * value.len(), "{bytes}");
+}
+
+#[test]
+fn writes_go_on_while_the_previous_values_of_many_deleted_keys_are_read() {
+    use pb::watch_request::RequestUnion;
+    const KEYS: usize = 1_000;
+    let mut world = World::new(1, |_| {});
+    let id = world.until_serving();
+    for i in 0..KEYS {
+        world.put(id, &format!("k{i:04}"), &i.to_string());
+    }
+    let stream = StreamId(1);
+    let ask = |world: &mut World, request| {
+        let body =
+            prost::Message::encode_to_vec(&pb::WatchRequest { request_union: Some(request) });
+        world.input(id, Input::WatchRequest { stream, body: body.into() });
+    };
+    world.input(id, Input::WatchOpen { stream, by: world.by.clone() });
+    for _ in 0..2 {
+        world.input(id, Input::WatchRequest { stream, body: watch("k", "l", 0) });
+    }
+    assert_eq!(world.responses(id).len(), 2);
+    let all = pb::DeleteRangeRequest { key: bytes("k"), range_end: bytes("l"), prev_kv: false };
+    world.call::<pb::DeleteRangeResponse>(id, Method::DeleteRange, &all).unwrap();
+    let revision = world.put(id, "k", "later");
+    ask(&mut world, RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
+    assert_eq!(world.responses(id).len(), 0, "the put did not wait for the watchers");
+    assert_eq!(world.node(id).deadline(), world.now, "they are served without a pause");
+    ask(&mut world, RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id: 1 }));
+    world.run(2_000);
+    let [canceled, deleted, later, progress] = &world.responses(id)[..] else { panic!("not four") };
+    assert!(canceled.canceled && canceled.watch_id == 1);
+    let values = deleted.events.iter().map(|event| event.prev_kv.clone().unwrap().value);
+    assert!(values.eq((0..KEYS).map(|i| i.to_string())));
+    assert_eq!(later.events[0].kv.as_ref().unwrap().mod_revision, revision);
+    assert_eq!((progress.watch_id, progress.header.unwrap().revision), (-1, revision));
 }

@@ -123,3 +123,47 @@ fn without_room_for_two_states_the_old_one_goes_first() {
     assert!(written.header.unwrap().revision > 700);
     all.until_equal();
 }
+
+#[test]
+fn a_member_catches_up_although_much_is_written_while_its_database_is_made() {
+    const LOG_BYTES: usize = 20_000;
+    let mut world = World::new(3, |config| {
+        (config.limits.log_bytes, config.work_pause_ms) = (LOG_BYTES, 200);
+    });
+    let leader = world.until_serving();
+    let behind = world.nodes.keys().copied().find(|id| *id != leader).unwrap();
+    world.crash(behind, 1);
+    for i in 0..200 {
+        world.put(leader, &format!("k{i}"), &"v".repeat(10_000));
+    }
+    world.start(behind);
+    let kept = |world: &World| {
+        let mut holdings = world.node(leader).holdings().into_iter();
+        holdings.find(|held| held.what == "applied entries in memory").unwrap().count
+    };
+    let mut most = 0;
+    for _ in 0..500 {
+        world.put(leader, "busy", &"v".repeat(1_000));
+        world.run(10);
+        most = kept(&world).max(most);
+    }
+    assert_eq!(world.node(behind).applied(), world.node(leader).applied());
+    assert!(most > 2 * LOG_BYTES && kept(&world) <= LOG_BYTES, "{most}, then {}", kept(&world));
+}
+
+#[test]
+fn a_short_absence_needs_no_snapshot_of_a_large_database() {
+    let mut world = World::new(3, |config| config.catch_up_entries = 20);
+    let leader = world.until_serving();
+    for i in 0..17 {
+        world.put(leader, &format!("k{i}"), &"v".repeat(1 << 20));
+    }
+    let before = world.node(leader).raft().last_index();
+    for _ in 0..500 {
+        world.put(leader, "small", "value");
+    }
+    // Any member may be the next leader.
+    for id in world.nodes.keys() {
+        assert_eq!(world.node(*id).raft().storage().first_index(), before.next());
+    }
+}

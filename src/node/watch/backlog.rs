@@ -1,0 +1,104 @@
+//! Responses of a watch stream that wait for previous values.
+//!
+//! One revision may delete thousands of keys, for example when a lease of Kubernetes' events ends.
+//! Their values are old, and often not in the page cache. A turn that read them all would stop the
+//! member for longer than an election takes. So each turn reads a few, and later responses of the
+//! stream wait behind them. As in etcd, a value that is compacted meanwhile is left out.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use norn_mvcc::Event;
+
+use crate::Error;
+use crate::watch::events::Told;
+use crate::watch::responses::EventResponses;
+
+/// Unfinished responses of a stream, at most. Their lengths are not known, so each may pass the
+/// stream's limit of bytes.
+const UNFINISHED_MAX: usize = 8;
+/// Previous values that are read in one step, at least: a millisecond of a disk.
+const READS_MIN: usize = 8;
+/// A step reads one more value for this many that wait. So it keeps up with any rate of deletions.
+const WAITING_PER_READ: usize = 512;
+
+/// Events for one watcher. The first of them are encoded with their previous values.
+#[derive(Debug)]
+pub(super) struct Unfinished {
+    pub(super) responses: EventResponses,
+    pub(super) may_split: bool,
+    pub(super) encoded: Vec<Bytes>,
+    pub(super) left: VecDeque<Event>,
+}
+
+#[derive(Debug)]
+pub(super) enum Response {
+    Encoded(Bytes),
+    Unfinished(Unfinished),
+}
+
+/// Responses with the ids of their watchers, oldest first.
+#[derive(Debug, Default)]
+pub(super) struct Backlog(VecDeque<(i64, Response)>);
+
+impl Backlog {
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether another response may be added, if all together may have this many bytes.
+    pub(super) fn has_room(&self, bytes_max: usize) -> bool {
+        let bytes = self.0.iter().map(|(_, response)| match response {
+            Response::Encoded(response) => response.len(),
+            Response::Unfinished(_) => 0,
+        });
+        bytes.sum::<usize>() < bytes_max && self.unfinished().count() < UNFINISHED_MAX
+    }
+
+    pub(super) fn push(&mut self, id: i64, response: Response) {
+        self.0.push_back((id, response));
+    }
+
+    /// Drops the responses to one watcher.
+    pub(super) fn forget(&mut self, id: i64) {
+        self.0.retain(|(other, _)| *other != id);
+    }
+
+    /// Encodes a few more events. Returns the responses that can now be sent.
+    pub(super) fn step(
+        &mut self,
+        encode: impl Fn(Told) -> Result<Bytes, Error>,
+    ) -> Result<Vec<Bytes>, Error> {
+        let waiting: usize = self.unfinished().map(|response| response.left.len()).sum();
+        let mut reads = READS_MIN + waiting / WAITING_PER_READ;
+        let mut done = Vec::new();
+        while let Some((id, response)) = self.0.front_mut() {
+            match response {
+                Response::Encoded(response) => done.push(response.clone()),
+                Response::Unfinished(Unfinished { responses, may_split, encoded, left }) => {
+                    for event in left.drain(..reads.min(left.len())) {
+                        encoded.push(encode(Told::new(event))?);
+                        reads -= 1;
+                    }
+                    if !left.is_empty() {
+                        break;
+                    }
+                    responses.each(*id, *may_split, encoded, |response| done.push(response));
+                }
+            }
+            self.0.pop_front();
+        }
+        Ok(done)
+    }
+
+    fn unfinished(&self) -> impl Iterator<Item = &Unfinished> {
+        self.0.iter().filter_map(|(_, response)| match response {
+            Response::Unfinished(response) => Some(response),
+            Response::Encoded(_) => None,
+        })
+    }
+}
