@@ -148,6 +148,11 @@ impl Fate for Norns {
         state.trace.borrow_mut().place(State::now_us(), host, Place::of(node));
         let mut members = state.members.borrow_mut();
         (members[host].place, members[host].was_open) = (Some(place), true);
+        if state.is_visited.get() {
+            let held =
+                node.holdings().into_iter().find(|held| held.what == "responses of a watch stream");
+            members[host].held_responses = held.expect("a member lists them").count;
+        }
         if state.options.goes_back {
             members[host].cluster_version = node.cluster_version().map(str::to_owned);
             members[host].goes_back = node.downgrade_target().is_some();

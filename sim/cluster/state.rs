@@ -36,6 +36,8 @@ const CHORES_MAX: usize = 16;
 pub struct Member {
     /// Where it was after its last turn.
     pub place: Option<Place>,
+    /// Responses that its fullest watch stream has not handed to the connection.
+    pub held_responses: usize,
     /// Grows with every start.
     pub incarnation: u64,
     pub served: bool,

@@ -17,7 +17,7 @@ use pb::response_op::Response;
 use prost::Message;
 use serde_json::json;
 
-use super::{PATIENCE, fail, fail_if_all_run, is_due, is_patient, visit, voters};
+use super::{LOOK_EVERY, PATIENCE, fail, fail_if_all_run, is_due, is_patient, visit, voters};
 use crate::cluster::grpc::{Broken, Channel, Watch};
 use crate::cluster::json::post;
 use crate::cluster::state::{State, state};
@@ -51,6 +51,8 @@ enum Trouble {
     Astray(String),
     /// Watchers still wait for what was written long ago.
     Late,
+    /// The client has read everything, and the member still counts this many responses as unread.
+    Held(usize),
 }
 
 impl From<Broken> for Trouble {
@@ -78,6 +80,10 @@ pub async fn share_one_connection(state: &Rc<State>, visitor: usize) {
             }
             Ok(Err(Trouble::Late)) => {
                 return fail("Who watches hears of a change soon.", format!("n{}", member + 1));
+            }
+            Ok(Err(Trouble::Held(count))) => {
+                let detail = format!("n{}: {count} responses", member + 1);
+                return fail_if_all_run("A response that was read makes room for another.", detail);
             }
             // (Some members may hold little.)
             Ok(Err(Trouble::Broken(broken))) if broken.error() == Error::TooManyRequests => return,
@@ -113,7 +119,15 @@ async fn crowd(member: usize, seed: u64) -> Result<(), Trouble> {
         _ => Duration::from_micros(TOLD_WITHIN_US + TRIPS * options.latency_us),
     };
     let told = timeout(soon, watcher).await;
-    told.map_err(|_| Trouble::Late)?.map_err(|_| Broken::Silence)??;
+    let stream = told.map_err(|_| Trouble::Late)?.map_err(|_| Broken::Silence)??;
+    let held = || state().members.borrow()[member].held_responses;
+    let emptied = async {
+        while held() > 0 {
+            madsim::time::sleep(LOOK_EVERY).await;
+        }
+    };
+    timeout(PATIENCE / 2, emptied).await.map_err(|_| Trouble::Held(held()))?;
+    drop(stream);
     // (Whoever compares members needs to read less then.)
     let (key, range_end) = (Bytes::from(PREFIX), Bytes::from(BEHIND));
     let delete = pb::DeleteRangeRequest { key, range_end, prev_kv: false }.encode_to_vec();
@@ -170,8 +184,8 @@ async fn write_and_forget(channel: &Channel, member: usize, value: String) {
     };
 }
 
-/// Hears of every change of every client, in order.
-async fn hear_all(mut stream: Watch) -> Result<(), Trouble> {
+/// Hears of every change of every client, in order. Returns the open stream.
+async fn hear_all(mut stream: Watch) -> Result<Watch, Trouble> {
     let mut heard: BTreeMap<(i64, Bytes), i64> = BTreeMap::new();
     while heard.len() < WATCHES * CLIENTS || heard.values().any(|version| *version < CHANGES) {
         let Some(response) = stream.hear().await? else { return Err(Broken::Silence.into()) };
@@ -184,5 +198,5 @@ async fn hear_all(mut stream: Watch) -> Result<(), Trouble> {
             }
         }
     }
-    Ok(())
+    Ok(stream)
 }

@@ -23,6 +23,8 @@ use crate::workload;
 const LEASED_S: i64 = 180;
 const RENEWED_EVERY: Duration = Duration::from_secs(75);
 const RENEWALS: usize = 4;
+/// Renewals in a few runs: two and a half hours. A server pings a silent client after two.
+const RENEWALS_FOR_HOURS: usize = 120;
 /// Seconds that the other lease lasts, which nobody renews, and how much later it may end. (Members revoke leases once or twice in a second.)
 const FORGOTTEN_S: i64 = 90;
 const LATE_S: i64 = 5;
@@ -76,7 +78,8 @@ async fn live(first: usize, last: usize) -> Result<(), String> {
     if !(least..=most).contains(&lasted_s) {
         return Err(format!("a lease of {FORGOTTEN_S} s ended after {lasted_s} s"));
     }
-    for _ in 0..RENEWALS {
+    let renewals = if is_due(&state().options, 128, 71) { RENEWALS_FOR_HOURS } else { RENEWALS };
+    for _ in 0..renewals {
         madsim::time::sleep(RENEWED_EVERY).await;
         let renew = pb::LeaseKeepAliveRequest { id: kept }.encode_to_vec();
         let renewed = channel.call(Method::LeaseKeepAlive, renew.into(), PATIENCE, false).await;

@@ -33,6 +33,15 @@ const WRITES_WITHIN_US: u64 = 3_000_000;
 /// time, in seconds.
 const TWICE: i64 = 77;
 const LONG_S: u64 = 20;
+/// Election timeouts in which a leader notices that it has no quorum: two, and one more for a slow clock.
+const STEPS_DOWN_WITHIN: u64 = 3;
+/// Bytes of the writes that meet a full disk. A segment of the WAL has its space from the start, so
+/// the drill needs segments that are shorter.
+const OVERFLOWING_BYTES: u64 = 6_000;
+/// Length of each of their values. A record of many sectors nearly always looks torn.
+const VALUE_BYTES: usize = 300;
+/// Time in which a member repeats a write that met a full disk.
+const WRITES_AGAIN_US: u64 = 800_000;
 
 impl World {
     pub fn drill(&mut self) {
@@ -41,6 +50,18 @@ impl World {
         }
         if mix(self.options.seed ^ 0x4c61_7465).is_multiple_of(SEEDS_PER_DRILL) {
             self.compact_while_collecting();
+        }
+        match mix(self.options.seed ^ 0x526f_6f6d) % SEEDS_PER_DRILL {
+            0 => self.cut_off_with_learners(),
+            _ if self.options.full_every_us > 0
+                && self.options.wal_segment_bytes < OVERFLOWING_BYTES =>
+            {
+                self.lose_power_when_room_returns();
+            }
+            _ => {}
+        }
+        if self.failure.is_some() {
+            return;
         }
         match self.options.seed % SEEDS_PER_DRILL {
             1 => self.move_to_a_sleeper(),
@@ -64,7 +85,11 @@ impl World {
     }
 
     fn write(&mut self, node: usize, number: u64) {
-        let value = Bytes::from(format!("drill-{number}"));
+        self.put(node, format!("drill-{number}"));
+    }
+
+    fn put(&mut self, node: usize, value: String) {
+        let value = Bytes::from(value);
         let body = workload::put(&Bytes::from_static(b"probe"), &value, 0).encode_to_vec();
         self.call(node, CallFor::Probe, Method::Put, body.into());
     }
@@ -99,6 +124,88 @@ impl World {
         }
         self.members[other].paused_until = self.now;
         self.resume(other);
+    }
+
+    /// Cuts the leader and the learners off from all other voters. Answers of learners must not
+    /// pass for a quorum.
+    fn cut_off_with_learners(&mut self) {
+        let Some((leader, _)) = self.pair() else { return };
+        if self.counted().all(|(_, votes)| votes) {
+            let add = self.new_machine(true).encode_to_vec();
+            // The others have been given more room since they began.
+            let (new, quota) = (self.members.len() - 1, self.members[leader].config.quota_bytes);
+            self.members[new].config.quota_bytes = quota;
+            self.call(leader, CallFor::Change, Method::MemberAdd, add.into());
+            self.run_until(self.now + WRITES_WITHIN_US);
+        }
+        let Some((leader, _)) = self.pair() else { return };
+        let learners = self.counted().filter(|(_, votes)| !votes).map(|(node, _)| node);
+        let side: Vec<usize> = learners.chain([leader]).collect();
+        let others = (0..self.members.len()).filter(|node| !side.contains(node));
+        let links = others.flat_map(|a| side.iter().flat_map(move |b| [(a, *b), (*b, a)]));
+        let for_us = STEPS_DOWN_WITHIN * self.options.election_us() + LOOK_EVERY_US;
+        self.cut(links.collect(), for_us + 1);
+        let key = Bytes::from_static(b"probe");
+        let value = Bytes::from_static(b"among learners");
+        let asks =
+            [Ask::Get { key: key.clone(), serializable: false }, Ask::Put { key, value, lease: 0 }];
+        let ops = asks.map(|ask| self.ask(leader, &ask));
+        self.run_until(self.now + for_us);
+        let done = ops
+            .map(|op| &self.ops[op])
+            .into_iter()
+            .find(|op| matches!(op.outcome, Outcome::Ok { .. }));
+        let leads = self.members[leader].host.as_ref().is_some_and(|host| host.node().is_leader());
+        if (leads || done.is_some()) && self.failure.is_none() {
+            let detail = format!("n{}: leads: {leads}, has done: {done:?}", leader + 1);
+            return self.fail(Failure::new("Learners are no quorum.", detail));
+        }
+        self.settle();
+    }
+
+    /// Fills the disk of a member in the middle of a write. The power fails while the member
+    /// repeats that write.
+    fn lose_power_when_room_returns(&mut self) {
+        for round in 0..ROUNDS / 2 {
+            let Some((leader, other)) = self.pair() else { break };
+            let room_bytes = self.rng.below(OVERFLOWING_BYTES / 4);
+            let disk = &self.members[other].disk.inner;
+            disk.limit_bytes(Some(disk.used_bytes() + room_bytes));
+            for number in 0..OVERFLOWING_BYTES / VALUE_BYTES as u64 {
+                self.put(leader, format!("{round}-{number:.<VALUE_BYTES$}"));
+            }
+            self.run_until(self.now + LOOK_EVERY_US);
+            let member = &mut self.members[other];
+            member.disk.inner.limit_bytes(None);
+            member.disk.inner.freeze_at_sync(1 + round % 2);
+            member.may_fail = true;
+            self.run_until(self.now + WRITES_AGAIN_US);
+            // The member has not come to that sync.
+            if self.members[other].may_fail {
+                self.crash(other, true, LOOK_EVERY_US);
+            }
+            self.settle();
+        }
+    }
+
+    /// Runs until all members follow one leader, have applied the same, and have no alarm.
+    fn settle(&mut self) {
+        let from = self.now;
+        while self.failure.is_none() {
+            self.run_until(self.now + LOOK_EVERY_US);
+            let place = |(node, _): (usize, bool)| {
+                let node = self.members[node].host.as_ref()?.node();
+                let is_well = node.has_leader() && node.alarms().next().is_none();
+                is_well.then(|| (node.raft().leader(), node.applied()))
+            };
+            let places: Vec<_> = self.counted().map(place).collect();
+            if places.iter().all(|place| place.is_some() && *place == places[0]) {
+                return;
+            }
+            if self.now - from > 2 * PATIENCE_US {
+                self.fail(Failure::new("Who was away catches up.", format!("{places:?}")));
+            }
+        }
     }
 
     /// Compactions come while what earlier ones left is collected. What they remove must be gone, too.

@@ -29,6 +29,8 @@ const LONG_REQUEST_BYTES: usize = 450_000;
 /// Time between the restart of a process after a failed sync and a power loss. It is enough for
 /// elections and a few hundred writes.
 const POWER_LASTS_US: u64 = 1_000_000;
+/// Power losses that are tried on copies of a disk.
+const OTHER_LOSSES: u64 = 24;
 
 impl World {
     pub(super) fn start(&mut self, node: usize) {
@@ -360,11 +362,31 @@ impl World {
     /// from the page cache data that the disk does not have, and power is lost soon after it has
     /// acted on that.
     fn restart_after_failed_sync(&mut self, node: usize) {
+        if self.is_healed && self.members[node].disk.inner.is_frozen() {
+            self.open_after_other_losses(node);
+        }
         let power = mix(self.now).is_multiple_of(2);
         self.crash(node, power, 100_000);
         if !power {
             let fault = Fault::Upon { node, act: Act::Crash, for_us: 100_000 };
             self.after(POWER_LASTS_US, Event::Fault { fault });
+        }
+    }
+
+    /// Opens copies of a disk that a drill has stopped, each after another power loss. The moment
+    /// is rare, and few of the ways to tear its writes do harm.
+    fn open_after_other_losses(&mut self, node: usize) {
+        let member = &self.members[node];
+        let error = (0..OTHER_LOSSES).find_map(|number| {
+            let mut disk = member.disk.inner.snapshot_image();
+            disk.crash(mix(self.now + number));
+            let (config, now) = (member.config.clone(), member.clock.at(self.now));
+            let disk = SimDisk::holding(disk);
+            Node::open(&mut disk.clone(), disk, config, now).err()
+        });
+        if let Some(error) = error {
+            let detail = format!("a copy of n{}: {error}", node + 1);
+            self.fail(Failure::new("A member opens after every crash.", detail));
         }
     }
 
