@@ -61,6 +61,8 @@ fn every_workload_does_what_it_counts() {
 fn what_is_done_once_is_told_once() {
     let server = Server::start();
     run(&mut nornbench(&server, &["fill"]), LIMIT).ok();
+    let read = run(&mut nornbench(&server, &["read-all"]), LIMIT).ok();
+    assert!(read.starts_with("all keys in "), "{read}");
     let saved = run(&mut nornbench(&server, &["snapshot"]), LIMIT).ok();
     assert!(saved.contains(" MB in "), "{saved}");
     let defragmented = run(&mut nornbench(&server, &["defrag"]), LIMIT).ok();

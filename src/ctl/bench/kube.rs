@@ -177,12 +177,13 @@ pub fn open_watch(wire: &mut Wire, name: &str) -> u32 {
 
 /// Compacts again and again, each time at the revision of one interval ago.
 pub async fn compact(shared: Rc<Shared>, every: Duration) -> io::Result<()> {
-    let mut wire = shared.connect(0).await?;
-    wire.keeps_messages = true;
     let mut before = 0;
     let mut message = Vec::new();
     while !shared.stop.get() {
         tokio::time::sleep(every).await;
+        // A server closes a connection that says nothing in its first five minutes.
+        let mut wire = shared.connect(0).await?;
+        wire.keeps_messages = true;
         if before > 0 {
             let compact = pb::CompactionRequest { revision: before, physical: false };
             requests::encode(&mut message, &compact);

@@ -158,6 +158,7 @@ static COMMANDS: &[Spec] = &[
     spec(LOAD, "overwrite", "Writes one key again and again", &[]),
     spec(LOAD, "put", "Writes random keys", &[]),
     spec(LOAD, "range", "Reads random keys, one by one", &[SERIALIZABLE]),
+    spec(LOAD, "read-all", "Reads all keys once, as kube-apiserver does at its start", &[]),
     spec(LOAD, "snapshot", "Fetches the whole database once", &[]),
     spec(LOAD, "stream", "Reads ranges of many keys in pieces (RangeStream)", &[LIMIT]),
     spec(
@@ -295,7 +296,7 @@ fn start(words: &[String]) -> Outcome {
     let options = options(&line, kind)?;
     match name {
         "beside" | "compare" | "growth" | "strain" => side_by_side(name, &line, words, options),
-        "fill" | "snapshot" | "defrag" | "expire" => {
+        "fill" | "read-all" | "snapshot" | "defrag" | "expire" => {
             let text = block_on(once(name, &line, &options)).map_err(fail)?;
             print!("{text}");
             Ok(())
@@ -326,6 +327,11 @@ async fn once(name: &str, line: &Line, options: &Options) -> Result<String, Stri
             let took = whole_store::fill(options).await?.as_secs_f64();
             let rate = options.keys as f64 / took;
             format!("{} keys in {took:.2} s, {rate:.0} keys/s\n", options.keys)
+        }
+        "read-all" => {
+            let began = std::time::Instant::now();
+            whole_store::read_as_apiserver(options).await?;
+            format!("all keys in {:.2} s\n", began.elapsed().as_secs_f64())
         }
         "snapshot" => {
             let saved = whole_store::snapshot(options).await?;

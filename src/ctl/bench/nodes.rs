@@ -1,5 +1,5 @@
 //! Workload of a Kubernetes cluster with a number of nodes: `nornbench kube --nodes N`. Requests
-//! are sent when nodes would send them, not when the last answer is there. `docs/performance.md`
+//! are sent when nodes would send them, not when the last answer is there. `docs/sizing.md`
 //! says where the numbers come from.
 
 mod paces;
@@ -132,7 +132,8 @@ impl Apiserver {
             [RENEWALS_PER_NODE, REPORTS_PER_NODE, PODS_PER_NODE]
                 .map(|rate| Pace::new(begin, rate * count));
         let mut events = Vec::new();
-        let mut next_lease = begin + pods::LEASE_EVERY;
+        let lease_every = pods::lease_every(PODS_PER_NODE * count);
+        let mut next_lease = begin + lease_every;
         while !self.shared.stop.get() || !self.flights.is_empty() {
             let now = Instant::now();
             let goes_on = !self.shared.stop.get();
@@ -151,7 +152,7 @@ impl Apiserver {
                 self.next_of_pod(change, start);
             }
             if goes_on && now >= next_lease {
-                next_lease += pods::LEASE_EVERY;
+                next_lease += lease_every;
                 let grant = self.pods.next_lease().encode_to_vec();
                 self.send(GRANT, &grant, now, Work::Lease);
             }

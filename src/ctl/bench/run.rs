@@ -140,8 +140,11 @@ pub async fn workload(options: &Options) -> Result<Report, String> {
         written_bytes: process::written_sum(pids) - written,
     };
     shared.stop.set(true);
-    if let Some(behind) = behind {
-        behind.abort();
+    match behind {
+        // It has failed, and a run without compactions would look better than it is.
+        Some(behind) if behind.is_finished() => tasks.push(behind),
+        Some(behind) => behind.abort(),
+        None => {}
     }
     for task in tasks {
         match tokio::time::timeout(END_WITHIN, task).await {

@@ -14,8 +14,9 @@ use crate::status::Failure;
 use crate::unary::call;
 use crate::wire::Wire;
 
-/// Time for which an apiserver uses one lease for its events.
-pub const LEASE_EVERY: Duration = Duration::from_secs(60);
+/// Time for which an apiserver uses one lease for its events, and their number, at most.
+const LEASE_EVERY: Duration = Duration::from_secs(60);
+const LEASE_EVENTS_MAX: f64 = 1_000.0;
 /// Life of an event in seconds. In Kubernetes it is an hour by default. Here it is shorter, so that
 /// a run reaches the state in which as many events end as begin.
 const EVENT_SECONDS: i64 = 120;
@@ -46,6 +47,13 @@ enum Step {
     ReadOld,
     MarkOld,
     DeleteOld,
+}
+
+/// Time after which an apiserver takes the next lease, if it starts this many pods in a second.
+pub fn lease_every(pods_per_second: f64) -> Duration {
+    let events = STEPS.iter().filter(|step| **step == Step::Event).count() as f64;
+    let seconds = LEASE_EVENTS_MAX / (events * pods_per_second);
+    Duration::from_secs_f64(seconds.min(LEASE_EVERY.as_secs_f64()))
 }
 
 /// A pod that starts, and another one that ends.
@@ -102,7 +110,7 @@ impl Pods {
         (self.all.make_contiguous(), &self.value)
     }
 
-    /// The request for the next lease. It is sent a minute before the lease is used, because
+    /// The request for the next lease. It is sent well before the lease is used, because
     /// requests may overtake each other.
     pub fn next_lease(&mut self) -> pb::LeaseGrantRequest {
         self.leases += 1;
