@@ -16,6 +16,9 @@ use crate::context::Context;
 use crate::progress::Progress;
 
 const HASH_BYTES: u64 = 32;
+/// Bytes after which the file is synced. It often lies on a member's disk, whose write-ahead log
+/// would wait behind one sync of gigabytes.
+const SYNC_BYTES: u64 = 8 << 20;
 
 fn interrupted(e: impl std::fmt::Display) -> Exit {
     Exit::new(exit::INTERRUPTED, e)
@@ -92,7 +95,11 @@ async fn receive(c: &Context, file: &mut std::fs::File) -> Outcome<String> {
     let (mut progress, mut received) = (Progress::new("saving"), 0);
     while let Some(piece) = snapshot.next().await.map_err(broken)? {
         file.write_all(&piece).map_err(interrupted)?;
+        let before = received;
         received += piece.len() as u64;
+        if before / SYNC_BYTES < received / SYNC_BYTES {
+            file.sync_data().map_err(interrupted)?;
+        }
         progress.at(received, received + snapshot.remaining());
     }
     log::line("info", "client", "completed snapshot read; closing", &[]);
