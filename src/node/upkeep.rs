@@ -214,6 +214,6 @@ impl Upkeep {
         let is_read = hashes.reads_below(revision)
             || (long_ranges.reads_below(revision, turn.now) && !planted!(CompactionHasty));
         let may_go_on = !turn.is_failed && others_rest && !is_read;
-        may_go_on.then(|| self.compaction.pace.due(turn, turn.config.compact_pause_ms))
+        may_go_on.then(|| self.compaction.due(turn))
     }
 }

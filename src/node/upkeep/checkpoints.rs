@@ -26,6 +26,11 @@ const CHECKPOINT_BYTES: u64 = 64 << 20;
 /// than was appended since. Each checkpoint writes all leases, and a busy server would do little
 /// else than sync them.
 const CHECKPOINT_STRETCH: u64 = 10;
+/// Bytes for each revision that must be appended between two checkpoints during a compaction: four
+/// times its place in a `.live` file.
+const COMPACTING_BYTES_PER_REVISION: u64 = 80;
+/// Revisions from which on that rule holds. The `.live` files of fewer are written in a moment.
+const MANY_REVISIONS: u64 = 50_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Checkpoints {
@@ -71,6 +76,14 @@ impl Checkpoints {
         let log = &state.backend.log;
         assert!(log.appended_bytes() >= self.appended, "fewer than {} bytes", self.appended);
         let appended = log.appended_bytes() - self.appended;
+        // A compaction marks deaths in all segments, and stands still while a checkpoint writes their
+        // `.live` files again. With a checkpoint every second, a large one would hardly go on.
+        if state.store.is_compacting() && !is_wanted {
+            let revisions = log.live_revisions();
+            if revisions >= MANY_REVISIONS && appended < revisions * COMPACTING_BYTES_PER_REVISION {
+                return false;
+            }
+        }
         let entries = state.applied.since(self.index);
         let count = turn.config.snapshot_count;
         let has_rested = turn.now.since(self.taken_at) >= turn.config.checkpoint_interval_ms;

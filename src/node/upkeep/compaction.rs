@@ -13,9 +13,15 @@ use crate::state::State;
 use crate::turn::Turn;
 use crate::{Error, Reader, Time};
 
+/// Time after which a compaction makes shorter pauses, and the factor. kube-apiserver compacts every
+/// five minutes, and space is freed only between two compactions. Ten million keys take longer with
+/// whole pauses.
+const HURRIES_AFTER_MS: u64 = 120_000;
+const HURRY: u64 = 5;
+
 #[derive(Debug, Default)]
 pub(crate) struct Compaction {
-    pub(super) pace: Pace,
+    pace: Pace,
     /// Time when the running compaction began, and `Counters::keys_compacted` at that time.
     begun: Option<(Time, u64)>,
     /// Calls of physical compactions that are not complete: revision, caller, and reply.
@@ -34,6 +40,13 @@ impl Compaction {
 
     pub(crate) fn forget(&mut self, token: Token) {
         self.waiting.retain(|(_, other, _)| *other != token);
+    }
+
+    /// Time when the next piece may be done.
+    pub(super) fn due(&self, turn: &Turn) -> Time {
+        let is_late =
+            self.begun.is_some_and(|(since, _)| turn.now.since(since) >= HURRIES_AFTER_MS);
+        self.pace.due(turn, turn.config.compact_pause_ms.div_ceil(if is_late { HURRY } else { 1 }))
     }
 
     /// Removes the next revisions.

@@ -467,3 +467,47 @@ fn writes_go_on_while_the_previous_values_of_many_deleted_keys_are_read() {
     assert_eq!(later.events[0].kv.as_ref().unwrap().mod_revision, revision);
     assert_eq!((progress.watch_id, progress.header.unwrap().revision), (-1, revision));
 }
+
+/// Milliseconds that a compaction takes beside a put in every ten. Each key has two revisions.
+fn compaction_ms(keys: usize, tune: impl Fn(&mut Config)) -> u64 {
+    let mut world = World::new(1, tune);
+    let id = world.until_serving();
+    for first in (0..2 * keys).step_by(100) {
+        let op = |i| {
+            let request = pb::request_op::Request::RequestPut(put(&format!("k{}", i % keys), "v"));
+            pb::RequestOp { request: Some(request) }
+        };
+        let txn = pb::TxnRequest {
+            success: (first..first + 100).map(op).collect(),
+            ..Default::default()
+        };
+        world.call::<pb::TxnResponse>(id, Method::Txn, &txn).unwrap();
+    }
+    world.run(5_000);
+    let compact = pb::CompactionRequest { revision: world.put(id, "k", "v"), physical: false };
+    world.call::<pb::CompactionResponse>(id, Method::Compact, &compact).unwrap();
+    let began = world.now;
+    while world.node(id).store().is_compacting() {
+        world.put(id, "k", "v");
+        world.run(10);
+    }
+    world.now.since(began)
+}
+
+#[test]
+fn checkpoints_do_not_hold_up_a_large_compaction() {
+    let alone = compaction_ms(60_000, |_| {});
+    let beside = compaction_ms(60_000, |config| {
+        (config.snapshot_count, config.checkpoint_interval_ms) = (10, 0);
+    });
+    assert!(beside < alone * 5 / 4, "{beside} ms, and {alone} without checkpoints");
+}
+
+#[test]
+fn a_long_compaction_ends_before_the_next_one_of_kubernetes() {
+    // Reading these revisions would take 400 seconds with whole pauses.
+    let took = compaction_ms(2_000, |config| {
+        (config.compact_records, config.compact_pause_ms) = (10, 1_000);
+    });
+    assert!((120_000..300_000).contains(&took), "{took} ms");
+}
