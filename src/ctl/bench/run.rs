@@ -141,7 +141,7 @@ pub async fn workload(options: &Options) -> Result<Report, String> {
     };
     shared.stop.set(true);
     match behind {
-        // It has failed, and a run without compactions would look better than it is.
+        // The task has failed. A run without compactions would look better than it is.
         Some(behind) if behind.is_finished() => tasks.push(behind),
         Some(behind) => behind.abort(),
         None => {}
