@@ -83,6 +83,7 @@ impl RangePieces {
         held: Arc<()>,
     ) -> RangePieces {
         assert!(piece_records > 0, "an answer in pieces of nothing has no end");
+        assert!(txn.is_some() || parts.len() == 1, "one range with {} answers", parts.len());
         RangePieces {
             txn,
             parts,
@@ -122,6 +123,7 @@ impl RangePieces {
                     return Ok(Piece::Later);
                 }
                 let length = self.length();
+                assert!(self.sent == 0, "{} bytes went before their length {length}", self.sent);
                 if length > REPLY_BYTES_MAX {
                     self.at = self.parts.len();
                     return Err(Error::ReplyTooLong(length));

@@ -204,6 +204,8 @@ impl Images {
         assert!(matches!(job.part, Part::Whole), "an image ends in {:?}", job.part);
         assert!(!job.is_writing, "an image counts before its last piece is on the disk");
         backend.log.finish_index(job.writer, work.next_bulk.ops());
+        let (begun, before) = (job.appended_at, self.appended_at);
+        assert!(begun >= before, "an image of {begun} appended bytes replaces one of {before}");
         self.scanned_bytes = 0;
         self.appended_at = job.appended_at;
     }

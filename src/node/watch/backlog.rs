@@ -60,6 +60,10 @@ impl Backlog {
     }
 
     pub(super) fn push(&mut self, id: i64, response: Response) {
+        if let Response::Unfinished(Unfinished { left, .. }) = &response {
+            let is_in_order = || left.iter().is_sorted_by_key(|event| event.revision);
+            debug_assert!(is_in_order(), "events of watcher {id} are out of order: {left:?}");
+        }
         self.0.push_back((id, response));
     }
 
@@ -85,6 +89,11 @@ impl Backlog {
                         reads -= 1;
                     }
                     if !left.is_empty() {
+                        assert!(
+                            reads == 0,
+                            "{} events wait, with {reads} reads to spare",
+                            left.len()
+                        );
                         break;
                     }
                     responses.each(*id, *may_split, encoded, |response| done.push(response));

@@ -68,26 +68,72 @@ impl Watcher {
     fn wants(&self, event: &Event) -> bool {
         if event.tombstone { !self.no_delete } else { !self.no_put }
     }
+}
 
-    /// The response with the events at `indexes`, if a large revision among them needs more than
-    /// `reads_max` previous values. `None`: it is to be made at once.
-    fn put_off(
+/// Events on their way to several watchers. Each is encoded only once.
+struct Delivery<'a, V> {
+    told: Vec<Told>,
+    responses: EventResponses,
+    store: &'a Store,
+    values: &'a V,
+    reads_max: usize,
+    /// Events for the current watcher. The list is kept, to use its memory again.
+    encoded: Vec<Bytes>,
+}
+
+/// The part of a [`Delivery`] for one watcher.
+struct Share {
+    may_split: bool,
+    /// Events that are left to the backlog. Empty: all are encoded.
+    left: VecDeque<Event>,
+}
+
+impl<V: Values<Error: std::fmt::Display>> Delivery<'_, V> {
+    /// Encodes the events at `indexes` that the watcher wants. They are left to the backlog if a
+    /// large revision among them needs more than `reads_max` previous values.
+    fn share(
         &mut self,
-        told: &[Told],
+        watcher: &mut Watcher,
         indexes: impl ExactSizeIterator<Item = usize> + Clone,
-        reads_max: usize,
-        responses: &EventResponses,
-    ) -> Option<Unfinished> {
-        if !self.prev_kv || indexes.len() <= reads_max {
-            return None;
-        }
-        let events = indexes.map(|i| &told[i].event).filter(|event| self.wants(event));
+    ) -> Result<Share, Error> {
+        let Delivery { told, reads_max, encoded, .. } = self;
+        let events = indexes.clone().map(|i| &told[i].event).filter(|event| watcher.wants(event));
         let is_beyond =
-            |event: &Event| event.revision.sub as usize >= reads_max && !event.is_create;
-        let left = events.clone().any(is_beyond).then(|| events.cloned().collect())?;
-        self.had_events = true;
-        let (responses, may_split) = (responses.clone(), self.fragment);
-        Some(Unfinished { responses, may_split, encoded: Vec::new(), left })
+            |event: &Event| event.revision.sub as usize >= *reads_max && !event.is_create;
+        let mut left = VecDeque::new();
+        encoded.clear();
+        if watcher.prev_kv && indexes.len() > *reads_max && events.clone().any(is_beyond) {
+            left.extend(events.cloned());
+        } else {
+            for i in indexes {
+                if watcher.wants(&told[i].event) {
+                    encoded.push(told[i].encoded(watcher.prev_kv, self.store, self.values)?);
+                }
+            }
+        }
+        watcher.had_events |= encoded.len() + left.len() > 0;
+        Ok(Share { may_split: watcher.fragment, left })
+    }
+
+    /// Sends a watcher's share, or adds it to the backlog. Returns the number of its events.
+    fn send(
+        &self,
+        Share { may_split, left }: Share,
+        (id, stream): (WatcherId, &mut Stream),
+        out: &mut Vec<(StreamId, Bytes)>,
+        backlogged: &mut BTreeSet<StreamId>,
+    ) -> u64 {
+        let (now, later) = (self.encoded.len(), left.len());
+        if later == 0 {
+            self.responses.each(id.1, may_split, &self.encoded, |told| stream.tell(id, told, out));
+        } else {
+            assert!(now == 0, "{id:?}: {now} events would be lost beside {later} that wait");
+            let responses = self.responses.clone();
+            let unfinished = Unfinished { responses, may_split, encoded: Vec::new(), left };
+            stream.backlog.push(id.1, Response::Unfinished(unfinished));
+            backlogged.insert(id.0);
+        }
+        (now + later) as u64
     }
 }
 
@@ -414,7 +460,7 @@ impl Watchers {
             return Ok(());
         }
         debug_assert!(events.iter().all(|event| event.revision.main == main), "{events:?}");
-        let mut told: Vec<Told> = events.into_iter().map(Told::new).collect();
+        let told: Vec<Told> = events.into_iter().map(Told::new).collect();
         // Pairs of a watcher and an event that it wants, by watcher, and then in order. A watcher
         // has only one range, so no pair comes twice.
         let mut wanted: Vec<(WatcherId, usize)> = Vec::new();
@@ -422,8 +468,7 @@ impl Watchers {
             self.watched.each(&told.event.key, &mut |watcher| wanted.push((*watcher, i)));
         }
         wanted.sort_unstable();
-        let mut encoded = Vec::new();
-        let responses = EventResponses::new(header, self.fragment_bytes);
+        let mut delivery = self.delivery(told, header, store, values);
         for of_stream in wanted.chunk_by(|a, b| a.0.0 == b.0.0) {
             let stream = of_stream[0].0.0;
             let state = self.streams.get_mut(&stream).expect("a listed watcher has a stream");
@@ -447,22 +492,9 @@ impl Watchers {
                 if !planted!(CursorLeftBehind) {
                     watcher.next = main + 1;
                 }
-                let indexes = wanted.iter().map(|(_, i)| *i);
-                if let Some(later) =
-                    watcher.put_off(&told, indexes.clone(), self.reads_max, &responses)
-                {
-                    self.event_count += later.left.len() as u64;
-                    state.backlog.push(id.1, Response::Unfinished(later));
-                    self.backlogged.insert(id.0);
-                    continue;
-                }
-                encode(watcher, &mut told, indexes, store, values, &mut encoded)?;
-                watcher.had_events |= !encoded.is_empty();
-                self.event_count += encoded.len() as u64;
-                let may_split = watcher.fragment;
-                responses.each(id.1, may_split, &encoded, |response| {
-                    state.tell(id, response, &mut self.out);
-                });
+                let share = delivery.share(watcher, wanted.iter().map(|(_, i)| *i))?;
+                self.event_count +=
+                    delivery.send(share, (id, state), &mut self.out, &mut self.backlogged);
             }
         }
         Ok(())
@@ -517,11 +549,10 @@ impl Watchers {
         if batch.is_empty() {
             return Ok(false);
         }
-        let responses = EventResponses::new(header, self.fragment_bytes);
-        let (mut told, upto) = history(values, from, current, &self.limits)?;
+        let (told, upto) = history(values, from, current, &self.limits)?;
         assert!(upto <= current, "history up to {upto}, and {current} is current");
         assert!(upto >= from.min(current), "history from {from} up to {upto}: no progress");
-        let mut encoded = Vec::new();
+        let mut delivery = self.delivery(told, header, store, values);
         for id in batch {
             let state = self.streams.get_mut(&id.0).expect("checked above");
             if !state.has_room(&self.limits) {
@@ -535,27 +566,19 @@ impl Watchers {
                 let matching = |t: &Told| {
                     t.event.revision.main >= watcher.next && watcher.range.contains(&t.event.key)
                 };
+                let told = &delivery.told;
                 let indexes: Vec<usize> = (0..told.len()).filter(|i| matching(&told[*i])).collect();
                 // The planted mistake is not made with a single revision: it would make no
                 // progress, and fill the memory.
                 let overlaps = planted!(CatchUpOverlaps) && watcher.next < upto;
                 watcher.next = upto + i64::from(!overlaps);
-                let indexes = indexes.iter().copied();
-                if let Some(later) =
-                    watcher.put_off(&told, indexes.clone(), self.reads_max, &responses)
-                {
-                    self.event_count += later.left.len() as u64;
-                    state.backlog.push(id.1, Response::Unfinished(later));
-                    self.backlogged.insert(id.0);
+                let share = delivery.share(watcher, indexes.iter().copied())?;
+                let is_put_off = !share.left.is_empty();
+                self.event_count +=
+                    delivery.send(share, (id, state), &mut self.out, &mut self.backlogged);
+                if is_put_off {
                     continue;
                 }
-                encode(watcher, &mut told, indexes, store, values, &mut encoded)?;
-                watcher.had_events |= !encoded.is_empty();
-                self.event_count += encoded.len() as u64;
-                let may_split = watcher.fragment;
-                responses.each(id.1, may_split, &encoded, |response| {
-                    state.tell(id, response, &mut self.out);
-                });
             }
             if upto >= current {
                 let state = self.streams.get_mut(&id.0).expect("checked above");
@@ -599,6 +622,17 @@ impl Watchers {
         }
     }
 
+    fn delivery<'a, V>(
+        &self,
+        told: Vec<Told>,
+        header: &Header,
+        store: &'a Store,
+        values: &'a V,
+    ) -> Delivery<'a, V> {
+        let responses = EventResponses::new(header, self.fragment_bytes);
+        Delivery { told, responses, store, values, reads_max: self.reads_max, encoded: Vec::new() }
+    }
+
     fn unlist(&mut self, range: &KeyRange, id: WatcherId) {
         self.catching_up.remove(&id);
         self.watched.remove(range, &id);
@@ -610,28 +644,6 @@ pub(crate) fn watched_range(r: &pb::WatchCreateRequest) -> KeyRange {
     let key = if r.key.is_empty() { &[0] } else { &r.key[..] };
     // Slices would keep all requests in memory that came with this one.
     KeyRange::new(Bytes::copy_from_slice(key), Bytes::copy_from_slice(&r.range_end))
-}
-
-/// Encodes the events at `indexes` that the watcher wants. They replace the content of `encoded`.
-fn encode<V: Values>(
-    watcher: &Watcher,
-    told: &mut [Told],
-    indexes: impl Iterator<Item = usize>,
-    store: &Store,
-    values: &V,
-    encoded: &mut Vec<Bytes>,
-) -> Result<(), Error>
-where
-    V::Error: std::fmt::Display,
-{
-    encoded.clear();
-    for i in indexes {
-        let told = &mut told[i];
-        if watcher.wants(&told.event) {
-            encoded.push(told.encoded(watcher.prev_kv, store, values)?);
-        }
-    }
-    Ok(())
 }
 
 norn_words::fields! { Watcher {
