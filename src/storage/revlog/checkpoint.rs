@@ -279,7 +279,6 @@ impl<R: DiskRead> RevisionLog<R> {
         let mut stale = Vec::new();
         let active = self.active().uid;
         for segment in &mut self.segments {
-            let before = [segment.live_version, segment.live_version_emitted];
             if segment.has_unsaved(active) {
                 let version = segment.next_live_version();
                 let file = segment.name.live_file(&self.dir, version);
@@ -288,12 +287,14 @@ impl<R: DiskRead> RevisionLog<R> {
                 segment.live_covers = segment.bytes;
                 segment.deaths_saved = segment.deaths;
             }
-            let newest = segment.live_version_emitted;
-            let is_stale = |version: &u32| *version != NO_VERSION && *version != newest;
-            let files = before.into_iter().filter(is_stale);
-            stale.extend(files.map(|version| segment.name.live_file(&self.dir, version)));
+            // Several versions may have been written in pieces since the durable one.
+            let versions = match (segment.live_version, segment.live_version_emitted) {
+                (_, NO_VERSION) => continue,
+                (NO_VERSION, newest) => 1..newest,
+                (durable, newest) => durable..newest,
+            };
+            stale.extend(versions.map(|version| segment.name.live_file(&self.dir, version)));
         }
-        stale.dedup();
         stale
     }
 

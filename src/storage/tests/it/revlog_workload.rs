@@ -12,7 +12,7 @@ use norn_storage::revlog::{
     AppendId, Batch, CollectProgress, Recovered, RevLogError, RevLogOptions, RevisionLog,
     RevisionRecord, Table, TableRecord,
 };
-use norn_storage::{DiskOp, FileName, MemDisk};
+use norn_storage::{DiskOp, DiskRead, FileName, MemDisk};
 
 use crate::support::{Dice, name, run};
 
@@ -209,6 +209,11 @@ impl Workload {
         run(&mut self.disk, &ops)?;
         let durable = self.log.checkpointed(ticket, true);
         assert_eq!(durable, self.twin.applied);
+        let names = self.disk.list(&dir())?;
+        let mut segments = BTreeSet::new();
+        for name in names.iter().filter(|name| name.ends_with(".live")) {
+            assert!(segments.insert(name.split('.').next()), "an outdated file in {names:?}");
+        }
         self.durable_applied = durable;
         self.durable_dead = self.pending_dead.take().expect("just set");
         Ok(())
