@@ -11,7 +11,9 @@ mod new_cluster;
 mod paused_member;
 mod replaced_in_place;
 mod restored_backup;
+mod slow_reader;
 mod survivor;
+mod troubles;
 
 use std::future::Future;
 use std::rc::Rc;
@@ -26,12 +28,15 @@ use super::grpc::{Broken, Channel};
 use super::state::{Event, State, state};
 use super::versions;
 use crate::planning::options::Options;
+use crate::planning::profile::Profile;
 use crate::rng::Rng;
 use crate::tracing::history::Failure;
 use crate::workload;
 
 /// More than a member takes to give a request up.
 const PATIENCE: Duration = Duration::from_secs(20);
+/// Responses that a watch stream may have on their way, unless the seed has chosen fewer.
+const USUAL_RESPONSES: usize = 128;
 /// Between two looks at the visitor.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
@@ -41,16 +46,29 @@ pub async fn in_the_same_cluster(state: &Rc<State>, rng: &mut Rng, visitor: usiz
     locks::lock_in_turn(state, visitor).await;
     json_gateway::speak_json(state, visitor).await;
     crowd::share_one_connection(state, visitor).await;
+    slow_reader::read_slowly(state, visitor).await;
     missed_much::catch_up(state, rng, visitor).await;
     long_time::pass_slowly(state, rng, visitor).await;
     versions::return_to_newest(state, rng).await;
 }
 
 /// Tries on clusters that take the place of this one. Each is the last of its run.
-pub async fn in_new_clusters(state: &Rc<State>, visitor: usize) {
-    replaced_in_place::replace_in_place(state, visitor).await;
-    survivor::go_on_alone(state, visitor).await;
-    restored_backup::restore_backup(state, visitor).await;
+pub async fn in_new_clusters(state: &Rc<State>, rng: &mut Rng, visitor: usize) {
+    if !state.has_failed() {
+        replaced_in_place::replace_in_place(state, rng, visitor).await;
+        survivor::go_on_alone(state, rng, visitor).await;
+        restored_backup::restore_backup(state, rng, visitor).await;
+    }
+}
+
+/// Whether the operator replaces the cluster in the middle of its faults, without waiting for it to
+/// recover. A move and an exchange of certificates are finished first.
+pub fn is_given_up(state: &State) -> bool {
+    let options = &state.options;
+    let is_busy = state.is_moving.get() || State::now_us() < state.misfit_until_us.get();
+    // Holders of locks would go on in the new cluster, and a larger quota takes a restart.
+    let can_end = options.profile != Profile::Client && options.quota_bytes == 0;
+    (is_due(options, 16, 11) || is_due(options, 16, 12)) && can_end && !is_busy
 }
 
 fn voters(state: &State) -> Vec<usize> {

@@ -61,27 +61,23 @@ fn check(state: &State, node: usize, file: &Path) -> Verdict {
     Ok(())
 }
 
-/// Puts the data directories of a new cluster on the disks of the first machines, which run nothing.
+/// Puts the data directory of a new cluster's member on the disk of a machine that runs nothing.
 /// `bump`: number added to the revisions.
-pub fn restore(state: &State, backup: &Backup, bump: u64) -> Result<(), String> {
+pub fn restore(state: &State, backup: &Backup, host: usize, bump: u64) -> Result<(), String> {
     let database = Database::open(&backup.file)?;
     let members = (0..MEMBERS).map(|host| (format!("n{}", host + 1), vec![peer_url(host)]));
-    let cluster = members.collect();
-    for host in 0..MEMBERS {
-        let name = format!("n{}", host + 1);
-        let folder = state.folder().join(&name);
-        let restore = Restore {
-            name: &name,
-            cluster: &cluster,
-            token: TOKEN,
-            bump_revision: bump,
-            mark_compacted: bump > 0,
-        };
-        restore.run(&database, &Place::new(&folder))?;
-        world::replace_disk(host);
-        copy(&folder, "", &mut world::disk_of(host)).map_err(|error| error.to_string())?;
-    }
-    Ok(())
+    let name = format!("n{}", host + 1);
+    let folder = state.folder().join(&name);
+    let restore = Restore {
+        name: &name,
+        cluster: &members.collect(),
+        token: TOKEN,
+        bump_revision: bump,
+        mark_compacted: bump > 0,
+    };
+    restore.run(&database, &Place::new(&folder))?;
+    world::replace_disk(host);
+    copy(&folder, "", &mut world::disk_of(host)).map_err(|error| error.to_string())
 }
 
 /// Copies a folder of this machine onto a simulated disk.

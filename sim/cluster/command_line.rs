@@ -3,7 +3,7 @@
 use super::addresses::{peer_url, url};
 use super::certificates::Certificates;
 use super::state::State;
-use super::users;
+use super::{recordings, users};
 use crate::rng::Rng;
 
 /// Number of entries that members keep of their log in runs where one of them is to miss more.
@@ -52,6 +52,9 @@ pub fn of(state: &State, host: usize) -> Vec<String> {
     if setting.has_users {
         args.extend(users::flags());
     }
+    if setting.has_recorder {
+        args.extend(recordings::flags(state));
+    }
     if setting.compares_data {
         args.push("--corrupt-check-time=1s".to_owned());
         args.push("--compact-hash-check-time=1s".to_owned());
@@ -81,7 +84,7 @@ impl Own {
 
     fn of(state: &State, host: usize) -> Own {
         let mut own = Own::drawn(state, host);
-        if state.options.misses_much() {
+        if state.options.misses_much() || state.options.setting.has_recorder {
             own.snapshot_count = own.snapshot_count.min(SHORT_LOG);
             own.catch_up_entries = own.catch_up_entries.min(SHORT_LOG);
         }

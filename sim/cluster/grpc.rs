@@ -231,6 +231,7 @@ impl Channel {
                 Method::Defragment => ask!(MaintenanceClient, defragment),
                 Method::Downgrade => ask!(MaintenanceClient, downgrade),
                 Method::HashKv => ask!(MaintenanceClient, hash_kv),
+                Method::MemberList => ask!(ClusterClient, member_list),
                 Method::MemberAdd => ask!(ClusterClient, member_add),
                 Method::MemberUpdate => ask!(ClusterClient, member_update),
                 Method::MemberRemove => ask!(ClusterClient, member_remove),

@@ -84,20 +84,8 @@ pub async fn watch(number: usize, mut rng: Rng) {
     let mut start = *rng.pick(&[0, 1, 1, 5]);
     while !state.has_failed() {
         let incarnation = u64::MAX - state.spans.borrow().len() as u64;
-        let (responses, moments) = (Vec::new(), Vec::new());
-        let (no_put, no_delete) = (false, false);
-        let (node, key) = (0, key.clone());
-        let span = Span {
-            node,
-            incarnation,
-            key,
-            end: Bytes::new(),
-            start,
-            no_put,
-            no_delete,
-            responses,
-            moments,
-        };
+        let node = 0;
+        let span = Span { node, incarnation, key: key.clone(), start, ..Span::default() };
         let request = workload::watch(&span, rng.permille(500), 0, false);
         let request = pb::WatchRequest::decode(request).expect("our own question");
         let Some(pb::watch_request::RequestUnion::CreateRequest(request)) = request.request_union

@@ -10,8 +10,8 @@ use norn_raft::{Message, MessageKind};
 use norn_server::runtime::disk::Reader;
 use norn_server::runtime::simulated::{Fate, Host};
 
-use super::operator;
 use super::state::{Event, State};
+use super::{operator, recordings};
 use crate::planning::options::{rest_between_checkpoints, watch_limits};
 use crate::rng::Rng;
 use crate::running::member::CrashPoint;
@@ -47,6 +47,8 @@ fn index(message: &Message) -> u64 {
     message.snapshot.as_ref().map_or(message.index.0, |snapshot| snapshot.index.0)
 }
 
+/// Records in a piece of long work of a recorded member. So it has long answers, whose ends must be recorded.
+const RECORDED_PIECE: usize = 8;
 /// Until somebody has seen that a disk has stopped.
 const STOPPED_DOWN_US: u64 = 100_000;
 
@@ -83,6 +85,10 @@ impl Fate for Norns {
     fn link_rate(&mut self, from: Host, to: Host) -> Option<u64> {
         let (rate, until) = self.state.narrow_links.borrow().get(&(from, to)).copied()?;
         (State::now_us() < until && !self.state.is_healed.get()).then_some(rate)
+    }
+
+    fn link_buffer(&mut self, _: Host, to: Host) -> Option<usize> {
+        self.state.slow_reader.get().and_then(|(host, bytes)| (host == to).then_some(bytes))
     }
 
     fn resend_delay(&mut self) -> Duration {
@@ -125,7 +131,10 @@ impl Fate for Norns {
             revlog_segment_bytes: options.revlog_segment_bytes,
             image_debt_bytes: options.image_debt_bytes,
             image_step_bytes: options.image_step_bytes,
-            compact_records: options.compact_records,
+            compact_records: match options.setting.has_recorder {
+                true => options.compact_records.min(RECORDED_PIECE),
+                false => options.compact_records,
+            },
             compact_pause_ms: options.compact_pause_ms,
             work_pause_ms: options.work_pause_ms,
             cache_bytes: options.cache_bytes,
@@ -180,6 +189,11 @@ impl Fate for Norns {
     }
 
     fn said(&mut self, host: Host, line: &str) {
+        // The folder has another name in every run.
+        let line = &line.replace(&*self.state.folder().to_string_lossy(), "");
+        if let Err(failure) = recordings::check_line(host, line) {
+            self.state.fail(failure);
+        }
         self.state.tell(What::Log { node: host }, || line.to_owned());
         self.state.said(host, line);
     }

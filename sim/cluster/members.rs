@@ -32,7 +32,8 @@ pub fn start(state: &State, host: usize) {
     let mut members = state.members.borrow_mut();
     let member = &mut members[host];
     let belongs = member.is_member || (member.is_leaving && member.was_open);
-    if world::is_running(host) || state.has_failed() || !belongs || member.is_replaced {
+    let is_over = state.has_failed() || state.is_over.get();
+    if world::is_running(host) || is_over || !belongs || member.is_replaced {
         return;
     }
     member.incarnation += 1;
@@ -124,7 +125,7 @@ pub fn ended(state: &Rc<State>, rng: &mut Rng, host: usize, how: End) {
 }
 
 /// Cuts links, and makes them whole after a while if nobody cut others since.
-fn cut(state: &Rc<State>, links: Vec<(usize, usize)>, for_us: u64) {
+pub fn cut(state: &Rc<State>, links: Vec<(usize, usize)>, for_us: u64) {
     for (from, to) in &links {
         state.note(What::Cut { from: *from, to: *to });
     }
@@ -231,7 +232,7 @@ fn pause(state: &Rc<State>, host: usize, for_us: u64) {
     });
 }
 
-fn death(power: bool) -> Death {
+pub fn death(power: bool) -> Death {
     if power { Death::Power } else { Death::Process }
 }
 

@@ -30,6 +30,7 @@ mod operator;
 mod prober;
 mod program;
 mod proxy;
+mod recordings;
 mod renewal;
 mod rot;
 mod run;

@@ -11,7 +11,7 @@ use super::events::pass;
 use super::fault::{self, Strike};
 use super::luck::Norns;
 use super::state::State;
-use super::{afterwards, clients, library, members, prober, proxy, watchers};
+use super::{afterwards, clients, library, members, prober, proxy, recordings, watchers};
 use crate::checking::promises::convergence::{self, Standing};
 use crate::checking::promises::linearizable::Effort;
 use crate::checking::promises::{lease, watch};
@@ -58,9 +58,13 @@ pub fn run(options: Options, keeps_records: bool) -> Report {
     }
     // (What the panic or the end left behind must not run.)
     std::mem::forget(runtime);
+    if !state.has_failed()
+        && let Err(failure) = recordings::check(&state)
+    {
+        state.fail(failure);
+    }
     state.files.take();
     if !state.has_failed() {
-        let recovers = state.options.profile != Profile::Ruin;
         let open: Vec<usize> = state.open.borrow().iter().copied().flatten().collect();
         let record = Record {
             ops: &state.ops.borrow(),
@@ -71,7 +75,7 @@ pub fn run(options: Options, keeps_records: bool) -> Report {
             times: &state.times.borrow(),
             // (Where clocks have rates of their own, they also jump.)
             drift_ppm: (state.options.drift_ppm == 0).then_some(0),
-            quiet_revision: recovers.then(|| state.quiet_revision.get()),
+            quiet_revision: state.quiet_revision.get(),
         };
         if let Err(failure) = verdict::judge(&record, &mut effort) {
             state.fail(failure);
@@ -130,11 +134,15 @@ async fn live(state: &Rc<State>) {
         proxy::start(state, world::add_machine(Clock::new(Duration::from_millis(1), 0, wall)));
     }
     safety(state, &mut crashes, strikes).await;
-    if !state.has_failed() && state.options.profile != Profile::Ruin {
-        recover(state, &mut crashes, visitor).await;
+    if state.has_failed() || options.profile == Profile::Ruin {
+        return;
     }
-    if !state.has_failed() && state.options.profile != Profile::Ruin {
-        afterwards::in_new_clusters(state, visitor).await;
+    if afterwards::is_given_up(state) {
+        afterwards::in_new_clusters(state, &mut crashes, visitor).await;
+    }
+    if !state.is_over.get() {
+        recover(state, &mut crashes, visitor).await;
+        afterwards::in_new_clusters(state, &mut crashes, visitor).await;
     }
 }
 
@@ -178,7 +186,7 @@ async fn recover(state: &Rc<State>, rng: &mut Rng, visitor: usize) {
     }
     afterwards::in_the_same_cluster(state, rng, visitor).await;
     leases_end(state, rng).await;
-    state.quiet_revision.set(state.raft.borrow().model.revision);
+    state.quiet_revision.set(Some(state.raft.borrow().model.revision));
     // Watchers get what is left of the bound; the verdict says what one of them still misses then. (One whose machine went without a
     // word knew everything, asks in the quiet, and begins anew.)
     let has_time = || State::now_us() < from + CONVERGENCE_US && !state.has_failed();
@@ -215,7 +223,7 @@ fn has_leases(state: &State) -> bool {
 /// Whether every watcher that there is knows everything.
 fn are_told(state: &State) -> bool {
     let (raft, spans) = (state.raft.borrow(), state.spans.borrow());
-    let until = Some(state.quiet_revision.get());
+    let until = state.quiet_revision.get();
     let mut open = state.open.borrow().clone().into_iter();
     raft.lost_at.is_some()
         || open

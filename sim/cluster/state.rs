@@ -153,6 +153,8 @@ pub struct State {
     pub turn_bell: Notify,
     /// How many bytes links carry in a second, and until when.
     pub narrow_links: RefCell<BTreeMap<(usize, usize), (u64, u64)>>,
+    /// The machine of a client that reads slowly, and the bytes that its sockets hold.
+    pub slow_reader: Cell<Option<(usize, usize)>>,
     /// So many databases that members send each other get lost.
     pub loses_databases: Cell<u32>,
     pub holders: RefCell<Holders>,
@@ -168,8 +170,8 @@ pub struct State {
     pub misfit_until_us: Cell<u64>,
     /// A member is about to move. The others may not reach it until it has.
     pub is_moving: Cell<bool>,
-    /// The revision when the cluster had converged.
-    pub quiet_revision: Cell<i64>,
+    /// The revision when the cluster had converged. `None`: it has not.
+    pub quiet_revision: Cell<Option<i64>>,
     /// The number of the last moment: moments at the same time have an order.
     number: Cell<u64>,
 }
@@ -235,10 +237,11 @@ impl State {
             in_turns: RefCell::default(),
             turn_bell: Notify::new(),
             narrow_links: RefCell::default(),
+            slow_reader: Cell::new(None),
             loses_databases: Cell::new(0),
             holders: RefCell::default(),
             proxy: Cell::new(None),
-            quiet_revision: Cell::new(0),
+            quiet_revision: Cell::new(None),
             number: Cell::new(0),
             options,
         });

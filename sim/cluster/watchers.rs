@@ -69,19 +69,7 @@ async fn watch(
         Some(_) => u64::MAX - state.spans.borrow().len() as u64,
     };
     let mut stream = channel.watch();
-    let (responses, moments) = (Vec::new(), Vec::new());
-    let (no_put, no_delete) = (false, false);
-    let span = Span {
-        node,
-        incarnation,
-        key,
-        end: Bytes::new(),
-        start,
-        no_put,
-        no_delete,
-        responses,
-        moments,
-    };
+    let span = Span { node, incarnation, key, start, ..Span::default() };
     stream.say(&workload::watch(&span, rng.permille(500), 0, false))?;
     state.note(What::Watch { watcher: number, node, start });
     let at = state.spans.borrow().len();

@@ -10,7 +10,7 @@
 
 mod asked;
 pub mod disk;
-mod member;
+pub(crate) mod member;
 mod replay;
 mod standings;
 

@@ -19,6 +19,8 @@ pub struct Setting {
     pub moves_members: bool,
     /// Seconds of history that the leader keeps when it compacts by itself; 0: it never does.
     pub compacts_after_s: u64,
+    /// Members run the flight recorder. At the end their recordings are replayed.
+    pub has_recorder: bool,
 }
 
 impl Setting {
@@ -31,6 +33,8 @@ impl Setting {
             has_backups: rng.permille(400),
             moves_members: rng.permille(200) && !profile.is_calm(),
             compacts_after_s: *rng.pick(&[0, 0, 0, 1, 5]),
+            // The files of `busy` have their real sizes, and take long to copy.
+            has_recorder: rng.permille(250) && profile != Profile::Busy,
         };
         match profile {
             // (Its clients are `norn-client`, which reaches members by itself, and without TLS in the simulation.)

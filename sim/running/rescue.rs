@@ -54,6 +54,10 @@ pub fn drill(seed: u64, now_us: u64, members: &[Member], raft: &RaftCheck) -> Ve
     let index = raft.common_with(before.host.node());
     let alone = Config { force_new_cluster: true, ..member.config.clone() };
     let mut survivor = Survivor::start(place, disk, alone, now_ms)?;
+    // The flag is needed for one start only, even if the power fails right after it.
+    let mut torn = SimDisk::holding(survivor.disk.inner.snapshot_image());
+    torn.inner.crash(seed);
+    Survivor::start(place, torn, member.config.clone(), now_ms)?.lead()?;
     survivor.lead()?;
     let count = survivor.host.node().members().iter().count();
     if count != 1 {

@@ -13,7 +13,6 @@ use norn_node::{
 };
 use norn_proto::etcdserverpb as pb;
 use norn_raft::Message;
-use norn_storage::{DiskRead, FileName, MemDisk};
 use norn_utl::database::Database;
 use norn_utl::layered_disk::{LayeredDisk, LayeredReader, Place};
 use norn_utl::offline_member::Entries;
@@ -176,23 +175,6 @@ impl Cluster {
     }
 }
 
-fn write_files(disk: &MemDisk, dir: &FileName, to: &Path) {
-    for name in disk.list(dir).expect("a disk in memory") {
-        let file = match dir.as_str() {
-            "" => FileName::new(&name),
-            dir => FileName::new(format!("{dir}/{name}")),
-        };
-        match disk.len(&file).expect("a disk in memory") {
-            Some(len) => {
-                let bytes = disk.read_at(&file, 0, len as usize).expect("a disk in memory");
-                real(std::fs::create_dir_all(to.join(dir.as_str())));
-                real(std::fs::write(to.join(file.as_str()), bytes));
-            }
-            None => write_files(disk, &file, to),
-        }
-    }
-}
-
 fn all() -> pb::RangeRequest {
     let all = Bytes::from_static(&[0]);
     pb::RangeRequest { key: all.clone(), range_end: all, ..Default::default() }
@@ -227,7 +209,7 @@ pub fn restore(seed: u64) -> Result<usize, Failure> {
     }
     let dir = real(tempfile::tempdir());
     let lost = dir.path().join("lost");
-    write_files(&disk, &FileName::new(""), &lost);
+    real(norn_files::copy_out(&disk, &lost));
     let mut disk = SimDisk::holding(disk);
     let reader = disk.clone();
     let node = Node::open(&mut disk, reader, config, Time::default());

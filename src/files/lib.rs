@@ -78,6 +78,25 @@ pub fn failed(file: &FileName, action: &'static str, error: &io::Error) -> DiskE
     }
 }
 
+/// Copies everything on a small disk into a directory.
+pub fn copy_out(disk: &impl DiskRead, to: &Path) -> io::Result<()> {
+    let mut dirs = vec![FileName::new("")];
+    while let Some(dir) = dirs.pop() {
+        std::fs::create_dir_all(to.join(dir.as_str()))?;
+        for name in disk.list(&dir).map_err(io::Error::other)? {
+            let file = FileName::new(format!("{dir}/{name}").trim_start_matches('/'));
+            match disk.len(&file).map_err(io::Error::other)? {
+                Some(len) => {
+                    let bytes = disk.read_at(&file, 0, len as usize).map_err(io::Error::other)?;
+                    std::fs::write(to.join(file.as_str()), bytes)?;
+                }
+                None => dirs.push(file),
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Whether `name` is `dir`, or something in it.
 fn is_within(name: &FileName, dir: &FileName) -> bool {
     let rest = name.as_str().strip_prefix(dir.as_str());

@@ -28,6 +28,7 @@ pub struct Options {
     pub build: String,
 }
 
+#[derive(Debug)]
 pub(crate) struct Files {
     options: Options,
     part: u64,

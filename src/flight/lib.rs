@@ -27,7 +27,7 @@ pub use base::{Directory, HEAD_BYTES};
 pub use files::Options;
 pub use life::{Begin, Event, Life, Part, Turns, lives, members};
 pub use norn_words::Damage;
-pub use recorder::Recorder;
+pub use recorder::{Mirror, Recorder};
 pub use turn::{Course, Given, Standing, Witness};
 
 /// Version of the format. A recording in another version needs the build that made it.

@@ -14,6 +14,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use norn_node::{Config, Input, Moment, Node, Reader, Time};
+use norn_planted::planted;
 use norn_words::{Image, Word as _};
 
 use crate::base::{Directory, Later, make_private};
@@ -56,6 +57,13 @@ struct Desk {
     ended: Option<String>,
 }
 
+impl Desk {
+    fn take(&mut self) -> Vec<Work> {
+        (self.bytes, self.is_idle) = (0, false);
+        std::mem::take(&mut self.work)
+    }
+}
+
 #[derive(Debug, Default)]
 struct Shared {
     desk: Mutex<Desk>,
@@ -73,6 +81,9 @@ impl Shared {
         self.desk().ended.get_or_insert(why);
     }
 }
+
+/// Function that copies a simulated disk into a new directory, where the recorder finds the files.
+pub type Mirror = fn(&Path) -> io::Result<()>;
 
 #[derive(Debug)]
 pub struct Recorder {
@@ -92,6 +103,9 @@ pub struct Recorder {
     shared: Arc<Shared>,
     writer: Option<JoinHandle<()>>,
     imager: Option<JoinHandle<()>>,
+    /// The disk and the recording of a simulated member. No seed decides when threads run, so their
+    /// work is done within the turns.
+    simulated: Option<(Mirror, Files)>,
 }
 
 impl Recorder {
@@ -99,6 +113,18 @@ impl Recorder {
     pub fn begin(
         options: Options,
         directory: Directory,
+        config: &Config,
+        now: Time,
+        zero_unix_us: u64,
+    ) -> Result<Recorder, String> {
+        Recorder::begin_on(None, options, directory, config, now, zero_unix_us)
+    }
+
+    /// Does the same as [`Recorder::begin`]. With a mirror, the member's disk is a simulated one.
+    pub fn begin_on(
+        mirror: Option<Mirror>,
+        options: Options,
+        mut directory: Directory,
         config: &Config,
         now: Time,
         zero_unix_us: u64,
@@ -112,6 +138,10 @@ impl Recorder {
             true => Some(Digests::open(&options.dir.with_file_name("secret")).map_err(told)?),
             false => None,
         };
+        if let Some(mirror) = mirror {
+            directory = Directory { data_dir: options.dir.join("mirror"), wal_dir: None };
+            mirror(&directory.data_dir).map_err(told)?;
+        }
         if digests.is_none() {
             directory.keep(&dir).map_err(told)?;
         }
@@ -129,10 +159,13 @@ impl Recorder {
         files.write(&first_frame(&begin)).map_err(told)?;
         let shared = Arc::new(Shared::default());
         let desk = Arc::clone(&shared);
-        let writer = thread::Builder::new()
-            .name("flight-recorder".into())
-            .spawn(move || write_all(&mut files, &desk))
-            .map_err(told)?;
+        let (writer, simulated) = match mirror {
+            Some(mirror) => (None, Some((mirror, files))),
+            None => {
+                let thread = thread::Builder::new().name("flight-recorder".into());
+                (Some(thread.spawn(move || write_all(&mut files, &desk)).map_err(told)?), None)
+            }
+        };
         Ok(Recorder {
             options,
             directory,
@@ -145,13 +178,22 @@ impl Recorder {
             frames: Vec::new(),
             frame: 0,
             shared,
-            writer: Some(writer),
+            writer,
             imager: None,
+            simulated,
         })
     }
 
     fn dir(&self) -> PathBuf {
         life_dir(&self.options.dir, self.part)
+    }
+
+    /// The member's files as they are now.
+    fn directory(&self) -> io::Result<&Directory> {
+        if let Some((mirror, _)) = &self.simulated {
+            mirror(&self.directory.data_dir)?;
+        }
+        Ok(&self.directory)
     }
 
     /// Records the inputs with which a turn begins.
@@ -166,7 +208,9 @@ impl Recorder {
             if let Input::SnapshotReceived { file, .. } = input
                 && self.digests.is_none()
             {
-                let kept = self.directory.keep_received(file, &self.dir(), self.received);
+                let kept = self
+                    .directory()
+                    .and_then(|files| files.keep_received(file, &self.dir(), self.received));
                 self.received += 1;
                 if let Err(error) = kept {
                     self.shared.end(format!("{file}: {error}"));
@@ -192,6 +236,9 @@ impl Recorder {
         let course = self.witness.turned(node);
         if let Some(digests) = &self.digests {
             course.sent.iter_mut().for_each(|message| *message = digests.message(message));
+        }
+        if planted!(GoneReadersUnrecorded) {
+            course.ranges_over.clear();
         }
         course.put(&mut self.frames);
         frames::end(&mut self.frames, self.frame);
@@ -220,6 +267,9 @@ impl Recorder {
             Some(Work::Frames(frames)) => frames.append(&mut self.frames),
             _ => desk.work.push(Work::Frames(std::mem::take(&mut self.frames))),
         }
+        if let Some((_, files)) = &mut self.simulated {
+            return write(files, desk.take()).map_err(|error| error.to_string());
+        }
         if desk.bytes > WAITING_BYTES_MAX {
             return Err("its disk is too slow".into());
         }
@@ -239,13 +289,16 @@ impl Recorder {
     /// Begins a new part, between two turns. It can be replayed without the parts before it.
     fn begin_part<R: Reader>(&mut self, node: &Node<R>) -> io::Result<()> {
         self.part += 1;
-        (self.part_bytes, self.received) = (0, 0);
+        self.part_bytes = 0;
+        if !planted!(ReceivedCountedOn) {
+            self.received = 0;
+        }
         let dir = self.dir();
         make_private(&dir)?;
         if self.digests.is_none() {
             self.keep_image(node, dir)?;
         }
-        let sum = self.witness.sum();
+        let sum = if planted!(PartSumStale) { self.begin.sum } else { self.witness.sum() };
         let begin = Begin { goes_on: true, now: node.now(), sum, ..self.begin.clone() };
         let mut desk = self.shared.desk();
         desk.work.push(Work::Part(self.part));
@@ -255,13 +308,17 @@ impl Recorder {
 
     fn keep_image<R: Reader>(&mut self, node: &Node<R>, dir: PathBuf) -> io::Result<()> {
         let unfinished = create_private(&dir.join(UNFINISHED))?;
-        let files = self.directory.keep_running(&dir)?;
+        let files = self.directory()?.keep_running(&dir)?;
         let (image, shared) = (node.image(), Arc::clone(&self.shared));
         let write = move || match write_image(image, files, &dir, unfinished) {
             Ok(bytes) => shared.image_bytes.store(bytes, Ordering::Relaxed),
             Err(error) => shared.end(format!("{}: {error}", dir.display())),
         };
-        self.imager = Some(thread::Builder::new().name("flight-image".into()).spawn(write)?);
+        if self.simulated.is_some() {
+            write();
+        } else {
+            self.imager = Some(thread::Builder::new().name("flight-image".into()).spawn(write)?);
+        }
         Ok(())
     }
 }
@@ -291,6 +348,13 @@ fn first_frame(begin: &Begin) -> Vec<u8> {
     frames
 }
 
+fn write(files: &mut Files, work: Vec<Work>) -> io::Result<()> {
+    work.into_iter().try_for_each(|work| match work {
+        Work::Frames(frames) => files.write(&frames),
+        Work::Part(number) => files.begin_part(number),
+    })
+}
+
 fn write_all(files: &mut Files, shared: &Shared) {
     loop {
         let mut desk = shared.desk();
@@ -298,15 +362,9 @@ fn write_all(files: &mut Files, shared: &Shared) {
             desk.is_idle = true;
             desk = shared.bell.wait(desk).expect("no holder of this lock panics");
         }
-        let work = std::mem::take(&mut desk.work);
-        (desk.bytes, desk.is_idle) = (0, false);
-        let is_over = desk.is_over;
+        let (work, is_over) = (desk.take(), desk.is_over);
         drop(desk);
-        let written = work.into_iter().try_for_each(|work| match work {
-            Work::Frames(frames) => files.write(&frames),
-            Work::Part(number) => files.begin_part(number),
-        });
-        if let Err(error) = written {
+        if let Err(error) = write(files, work) {
             return shared.end(error.to_string());
         }
         if is_over {

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::io::IoSlice;
 
 use bytes::{Buf as _, Bytes};
+use norn_planted::planted;
 
 /// Size from which on data is not copied. A piece of its own costs about as much as copying this many bytes.
 const COPIED_MAX: usize = 4 << 10;
@@ -36,7 +37,8 @@ impl Output {
         }
         if !self.tail.is_empty() {
             let mut tail = Bytes::from(std::mem::take(&mut self.tail));
-            tail.advance(std::mem::take(&mut self.written));
+            let written = std::mem::take(&mut self.written);
+            tail.advance(if planted!(ShortWriteRepeated) { 0 } else { written });
             self.large_bytes += tail.len();
             self.large.push_back(tail);
         }

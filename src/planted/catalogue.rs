@@ -447,4 +447,28 @@ catalogue! {
     JsonEscapeUnread: "constructed", Fuzz;
     /// A duration in a configuration file is taken for milliseconds.
     FileDurationInMillis: "constructed", Fuzz;
+
+    // The flight recorder.
+    /// A new part of a recording numbers its received databases on from the part before.
+    ReceivedCountedOn: "constructed", Cluster("storm");
+    /// A later part of a recording begins with the checksum of the member's start.
+    PartSumStale: "constructed", Cluster("storm");
+    /// A recording does not say that the reader of a long answer has gone.
+    GoneReadersUnrecorded: "constructed", Cluster("storm");
+    /// A recording leaves out the snapshots and databases that a member finds at its start.
+    SnapFolderUnkept: "constructed", Cluster("storm");
+
+    // Clients that read slowly.
+    /// A connection is flushed only right after a write, so TLS keeps the last records for ever.
+    FlushOnlyAfterWrite: "found with a slow client", Cluster("storm");
+    /// The bytes of a short write are sent again if a large piece is queued behind the rest.
+    ShortWriteRepeated: "constructed", Cluster("storm");
+
+    // Faults during disaster recovery.
+    /// `--force-new-cluster` does not sync the entries that remove the other members.
+    SurvivorUnsynced: "constructed", Core("storm");
+    /// A restored member that crashed while it read its database never reads it again.
+    ImportNotRepeated: "constructed", Cluster("storm");
+    /// A member of another cluster is refused like a removed one, so an old member stops a restored one.
+    ForeignMemberDismissed: "constructed", Cluster("storm");
 }

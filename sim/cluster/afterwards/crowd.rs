@@ -17,7 +17,9 @@ use pb::response_op::Response;
 use prost::Message;
 use serde_json::json;
 
-use super::{LOOK_EVERY, PATIENCE, fail, fail_if_all_run, is_due, is_patient, visit, voters};
+use super::{
+    LOOK_EVERY, PATIENCE, USUAL_RESPONSES, fail, fail_if_all_run, is_due, is_patient, visit, voters,
+};
 use crate::cluster::grpc::{Broken, Channel, Watch};
 use crate::cluster::json::post;
 use crate::cluster::state::{State, state};
@@ -35,7 +37,6 @@ const WATCHES: usize = 16;
 /// longer.
 const TOLD_WITHIN_US: u64 = 500_000;
 const TRIPS: u64 = 100;
-const USUAL_RESPONSES: usize = 128;
 /// Length of a key that is only asked for. All questions together are more than a server takes on a connection before it must say that there is
 /// room for more.
 const LONG_KEY_BYTES: usize = 64 << 10;

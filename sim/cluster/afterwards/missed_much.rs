@@ -15,6 +15,11 @@ use crate::rng::Rng;
 
 /// Writes while the member is away: more than any log reaches back then.
 const MISSED: usize = 300;
+/// Writes that fill a part of a recording, and the length of their values.
+const PART_WRITES: usize = 40;
+const PART_VALUE_BYTES: usize = 4_000;
+/// Time for which a leader keeps its log after it has sent a database, and a little more.
+const LOG_KEPT_US: u64 = 31_000_000;
 /// Databases that get lost.
 const LOST: u32 = 2;
 /// Limit for the member to catch up, in microseconds.
@@ -26,32 +31,54 @@ pub async fn catch_up(state: &Rc<State>, rng: &mut Rng, visitor: usize) {
     let leader = state.leader();
     let away = members.iter().copied().find(|host| Some(*host) != leader);
     let (Some(leader), Some(away)) = (leader, away.filter(|_| members.len() > 2)) else { return };
-    if !state.options.misses_much() || !is_patient(&state.options) {
+    if !is_patient(&state.options) {
         return;
     }
-    world::kill(away, Death::Process, 0);
-    let is_moved = state.options.seed % 16 == 6;
-    visit(visitor, move || async move {
-        if is_moved {
-            tell_new_address(away).await;
-        }
-        let Ok(channel) = Channel::open(leader, PATIENCE).await else { return };
-        let writes: Vec<_> = (0..MISSED)
-            .map(|number| {
-                let channel = channel.clone();
-                spawn_local(async move { write(&channel, &format!("missed {number}")).await })
+    if state.options.misses_much() {
+        world::kill(away, Death::Process, 0);
+        if state.options.seed % 16 == 6 {
+            visit(visitor, move || async move {
+                tell_new_address(away).await;
             })
-            .collect();
-        for written in writes {
-            // (A leader may still change. Then less was missed.)
-            let _ = written.await;
+            .await;
         }
-    })
-    .await;
-    state.loses_databases.set(LOST);
-    let wanted = state.raft.borrow().model.applied;
-    members::start(state, away);
-    let from = State::now_us();
+        visit(visitor, move || write_many(leader, MISSED, 0)).await;
+        state.loses_databases.set(LOST);
+        members::start(state, away);
+        wait_for(state, rng, away).await;
+        state.loses_databases.set(0);
+    }
+    // A recorded member gets two databases in one life, and in different parts of its recording.
+    let is_recorded = state.options.setting.has_recorder && state.options.seed.is_multiple_of(2);
+    for _ in 0..if is_recorded { 2 } else { 0 } {
+        pass(state, rng, State::now_us() + LOG_KEPT_US).await;
+        visit(visitor, move || write_many(leader, PART_WRITES, PART_VALUE_BYTES)).await;
+        world::cut(members.iter().map(|other| (*other, away)));
+        visit(visitor, move || write_many(leader, MISSED / 2, 0)).await;
+        members.iter().for_each(|other| world::sever(*other, away));
+        world::mend();
+        wait_for(state, rng, away).await;
+    }
+}
+
+/// Makes so many writes at once, with values of at least this length.
+async fn write_many(leader: usize, count: usize, bytes: usize) {
+    let Ok(channel) = Channel::open(leader, PATIENCE).await else { return };
+    let writes: Vec<_> = (0..count)
+        .map(|number| {
+            let channel = channel.clone();
+            let value = format!("missed {number:bytes$} at {}", State::now_us());
+            spawn_local(async move { write(&channel, &value).await })
+        })
+        .collect();
+    for written in writes {
+        // A leader may still change. Then less was missed.
+        let _ = written.await;
+    }
+}
+
+async fn wait_for(state: &Rc<State>, rng: &mut Rng, away: usize) {
+    let (wanted, from) = (state.raft.borrow().model.applied, State::now_us());
     let applied = || state.members.borrow()[away].place.map_or(0, |(applied, ..)| applied);
     while applied() < wanted && !state.has_failed() {
         if State::now_us() - from > WITHIN_US {
@@ -60,5 +87,4 @@ pub async fn catch_up(state: &Rc<State>, rng: &mut Rng, visitor: usize) {
         }
         pass(state, rng, State::now_us() + LOOK_EVERY_US).await;
     }
-    state.loses_databases.set(0);
 }

@@ -1,20 +1,28 @@
 //! Members of clusters that come after the one that is judged.
 
+use std::rc::Rc;
+
 use bytes::Bytes;
-use norn_node::Method;
+use norn_node::{Error, Method};
 use norn_proto::etcdserverpb as pb;
-use norn_server::runtime::simulated as world;
+use norn_server::runtime::simulated::{self as world, Death};
 use prost::Message;
 
-use super::{LOOK_EVERY, PATIENCE, fail, write};
+use super::{LOOK_EVERY, PATIENCE};
 use crate::checking::promises::hash::HashCheck;
 use crate::cluster::addresses::peer_url;
-use crate::cluster::command_line;
 use crate::cluster::grpc::{Broken, Channel};
-use crate::cluster::members::nornd;
-use crate::cluster::state::{State, state};
+use crate::cluster::state::{Event, State, state};
+use crate::cluster::{command_line, members};
+use crate::rng::Rng;
 use crate::tracing::history::{Failure, Verdict};
 use crate::tracing::record::What;
+use crate::workload;
+
+/// Time after which an operator gives a request up, with all its attempts.
+const INSISTS_US: u64 = 90_000_000;
+/// Number of the lives of new members, in events. Members of the judged cluster count from 1.
+pub const NEW_LIFE: u64 = 0;
 
 /// Cluster that a member is to found or to join, as its flags name it.
 #[derive(Clone, Copy)]
@@ -30,60 +38,95 @@ impl Founding<'_> {
     pub fn of_three(token: &str) -> Founding<'_> {
         Founding { token, hosts: &[0, 1, 2], is_joined: false }
     }
+
+    pub fn command_line(&self, host: usize) -> Vec<String> {
+        let mut args = command_line::of(&state(), host);
+        // The history of the old cluster must stay, to be compared.
+        let left_out = ["--quota", "--initial-cluster", "--auto-compaction"];
+        args.retain(|arg| !left_out.iter().any(|start| arg.starts_with(start)));
+        let members = self.hosts.iter().map(|host| format!("n{}={}", host + 1, peer_url(*host)));
+        let cluster_state = if self.is_joined { "existing" } else { "new" };
+        args.extend([
+            format!("--initial-cluster={}", members.collect::<Vec<_>>().join(",")),
+            format!("--initial-cluster-token={}", self.token),
+            format!("--initial-cluster-state={cluster_state}"),
+            "--corrupt-check-time=1s".to_owned(),
+        ]);
+        args
+    }
 }
 
-/// Starts a member on an empty disk.
-pub fn begin(state: &State, host: usize, founding: Founding<'_>) {
-    world::replace_disk(host);
-    start_member(state, host, founding, &[]);
+/// Ends the faults and the clients of the judged cluster. Its members go on until they are killed.
+pub fn give_up_the_old(state: &Rc<State>, rng: &mut Rng, visitor: usize) {
+    state.is_over.set(true);
+    if !state.is_healed.get() {
+        members::heal(state, rng);
+    }
+    for client in state.options.machines()..visitor {
+        world::kill(client, Death::Process, 0);
+    }
 }
 
-/// Starts a member on the disk that it has. `flags`: those that only this start has.
-pub fn start_member(state: &State, host: usize, founding: Founding<'_>, flags: &[&str]) {
-    let mut args = command_line::of(state, host);
-    // (What the old cluster had must still be there to be compared.)
-    let left_out = ["--quota", "--initial-cluster", "--auto-compaction"];
-    args.retain(|arg| !left_out.iter().any(|start| arg.starts_with(start)));
-    let members = founding.hosts.iter().map(|host| format!("n{}={}", host + 1, peer_url(*host)));
-    let cluster_state = if founding.is_joined { "existing" } else { "new" };
-    args.extend([
-        format!("--initial-cluster={}", members.collect::<Vec<_>>().join(",")),
-        format!("--initial-cluster-token={}", founding.token),
-        format!("--initial-cluster-state={cluster_state}"),
-        "--corrupt-check-time=1s".to_owned(),
-    ]);
-    args.extend(flags.iter().map(|flag| (*flag).to_owned()));
-    state.note(What::Start { node: host, life: 0 });
-    world::start(host, &format!("{} n{}", founding.token, host + 1), move || async move {
-        let ended = nornd(args).await;
-        fail("A member of a new cluster does not end by itself.", format!("{ended:?}"));
+/// Starts a member on the disk that it has.
+pub fn start_member(host: usize, args: Vec<String>) {
+    state().note(What::Start { node: host, life: NEW_LIFE });
+    world::start(host, &format!("new n{}", host + 1), move || async move {
+        let how = members::nornd(args).await.expect("the harness' own command line");
+        state().happened(Event::Ended { host, incarnation: NEW_LIFE, how });
     });
 }
 
-/// Writes to a member as soon as it takes writes.
-pub async fn written(host: usize, value: &str) -> Option<Channel> {
-    while !state().has_failed() {
-        madsim::time::sleep(LOOK_EVERY).await;
-        if let Ok(channel) = Channel::open(host, PATIENCE).await
-            && write(&channel, value).await.is_ok()
-        {
-            return Some(channel);
+/// Repeats a request until a member answers. `None`: it has answered with the `expected` error.
+pub async fn insist<M: Message + Default>(
+    host: usize,
+    method: Method,
+    request: &impl Message,
+    expected: Option<Error>,
+) -> Result<Option<M>, Failure> {
+    let (until, body) = (State::now_us() + INSISTS_US, Bytes::from(request.encode_to_vec()));
+    loop {
+        let attempt = async {
+            Channel::open(host, PATIENCE).await?.call(method, body.clone(), PATIENCE, false).await
+        };
+        let broken: Broken = match attempt.await {
+            Ok(answer) => return Ok(Some(M::decode(answer).expect("the answer of this method"))),
+            Err(broken) if Some(broken.error()) == expected => return Ok(None),
+            Err(broken) => broken,
+        };
+        if State::now_us() >= until || state().has_failed() {
+            let detail = format!("n{}: {method:?}: {broken:?}", host + 1);
+            return Err(Failure::new("A new cluster answers.", detail));
         }
+        madsim::time::sleep(LOOK_EVERY).await;
     }
-    None
 }
 
-/// Whether a cluster has all keys that the judged one had at a revision. `bump`: number that was added to its revisions.
-pub async fn has_all(channel: &Channel, revision: i64, bump: i64) -> Verdict {
-    let all = read_all(channel, revision + bump).await.map_err(|broken| {
-        Failure::new("A restored cluster answers.", format!("revision {revision}: {broken:?}"))
-    })?;
-    HashCheck::content(0, revision, &all.kvs, &state().raft.borrow().model)
+/// Writes to a member as soon as it takes writes. The old cluster may have been full, but no other
+/// alarm may be raised.
+pub async fn written(host: usize, value: &'static str) -> Verdict {
+    let raised = insist(host, Method::Alarm, &pb::AlarmRequest::default(), None).await?;
+    let raised: pb::AlarmResponse = raised.unwrap_or_default();
+    for pb::AlarmMember { member_id, alarm } in raised.alarms {
+        if alarm != pb::AlarmType::Nospace as i32 {
+            let detail = format!("alarm {alarm} for {member_id:x}");
+            return Err(Failure::new("The members of a new cluster agree on their data.", detail));
+        }
+        let action = pb::alarm_request::AlarmAction::Deactivate.into();
+        let over = pb::AlarmRequest { action, member_id, alarm };
+        insist::<()>(host, Method::Alarm, &over, None).await?;
+    }
+    let put = workload::put(&"probe".into(), &value.into(), 0);
+    insist::<()>(host, Method::Put, &put, None).await.map(drop)
 }
 
-pub async fn read_all(channel: &Channel, revision: i64) -> Result<pb::RangeResponse, Broken> {
+/// Compares the keys of a new cluster with those that the judged one had at a revision.
+pub fn is_as_before(host: usize, revision: i64, all: &pb::RangeResponse) -> Verdict {
+    HashCheck::content(host, revision, &all.kvs, &state().raft.borrow().model)
+}
+
+/// All keys at a revision. `None`: it is compacted.
+pub async fn read_all(host: usize, revision: i64) -> Result<Option<pb::RangeResponse>, Failure> {
     let (key, range_end) = (Bytes::from_static(&[0]), Bytes::from_static(&[0]));
-    let r = pb::RangeRequest { key, range_end, revision, ..Default::default() };
-    let all = channel.call(Method::Range, r.encode_to_vec().into(), PATIENCE, false).await?;
-    Ok(pb::RangeResponse::decode(all).expect("a range"))
+    let all = pb::RangeRequest { key, range_end, revision, ..Default::default() };
+    insist(host, Method::Range, &all, Some(Error::Compacted)).await
 }

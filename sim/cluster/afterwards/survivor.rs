@@ -3,73 +3,85 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use norn_node::Method;
+use norn_node::{Error, Method};
 use norn_proto::etcdserverpb as pb;
 use norn_server::runtime::simulated::{self as world, Death};
-use prost::Message;
 
-use super::new_cluster::{Founding, begin, has_all, start_member, written};
-use super::{LOOK_EVERY, PATIENCE, fail, is_due, visit, voters};
+use super::new_cluster::{Founding, give_up_the_old, insist, is_as_before, read_all, written};
+use super::troubles::{Troubles, crash};
+use super::{is_due, voters};
 use crate::cluster::addresses::peer_url;
-use crate::cluster::state::{State, state};
+use crate::cluster::state::State;
+use crate::rng::Rng;
+use crate::tracing::history::{Failure, Verdict};
 
-/// Time in which all that is written gets to the disks.
-const SETTLES_FOR: Duration = Duration::from_secs(2);
-/// So often the new cluster is asked to take a member.
-const TRIES: usize = 100;
+/// Time until the operator acts. Meanwhile all that the survivor has applied gets to its disk.
+const ALONE_FOR: Duration = Duration::from_secs(5);
 
-pub async fn go_on_alone(state: &Rc<State>, visitor: usize) {
-    let members = voters(state);
+pub async fn go_on_alone(state: &Rc<State>, rng: &mut Rng, visitor: usize) {
     let is_followed = state.raft.borrow().lost_at.is_none();
-    if !is_due(&state.options, 8, 4) || !is_followed || members.len() < 3 {
+    if !is_due(&state.options, 8, 4) || !is_followed || state.options.machines() < 3 {
         return;
     }
-    madsim::time::sleep(SETTLES_FOR).await;
-    let place = |host: &usize| state.members.borrow()[*host].place;
-    let Some(survivor) = members.iter().copied().max_by_key(place) else { return };
-    state.is_over.set(true);
-    let revision = state.raft.borrow().model.revision;
-    for host in 0..visitor {
-        world::kill(host, Death::Power, state.options.seed);
+    let with_revision = |host: usize| {
+        let member = &state.members.borrow()[host];
+        let (applied, ..) = member.place.filter(|_| !member.may_end && !member.is_rotten)?;
+        Some((host, state.raft.borrow().model.at_index.get(&applied)?.0))
+    };
+    let fit: Vec<_> = voters(state).into_iter().filter_map(with_revision).collect();
+    if fit.is_empty() {
+        return;
     }
-    let mut hosts = vec![survivor];
-    let alone = Founding { token: "sim", hosts: &hosts, is_joined: false };
-    start_member(state, survivor, alone, &["--force-new-cluster"]);
-    visit(visitor, move || has_everything(survivor, revision)).await;
-    world::kill(survivor, Death::Process, 0);
-    start_member(state, survivor, alone, &[]);
-    for host in members.into_iter().filter(|host| *host != survivor).take(2) {
-        visit(visitor, move || add(survivor, host)).await;
-        if state.has_failed() {
-            return;
-        }
-        hosts.push(host);
-        begin(state, host, Founding { token: "sim", hosts: &hosts, is_joined: true });
-        visit(visitor, move || has_everything(host, revision)).await;
+    let (survivor, revision) = *rng.pick(&fit);
+    give_up_the_old(state, rng, visitor);
+    let lost: Vec<usize> = (0..state.options.machines()).filter(|host| *host != survivor).collect();
+    for host in &lost {
+        crash(*host, Death::Power, rng);
+        world::replace_disk(*host);
+    }
+    madsim::time::sleep(ALONE_FOR).await;
+    if let Err(failure) = rebuild(rng, [survivor, lost[0], lost[1]], revision).await {
+        state.fail(failure);
     }
 }
 
-async fn has_everything(host: usize, revision: i64) {
-    let Some(channel) = written(host, "survived").await else { return };
-    if let Err(failure) = has_all(&channel, revision, 0).await {
-        state().fail(failure);
+/// `hosts`: the survivor, and the machines of its companions. `revision`: one that it had applied.
+async fn rebuild(rng: &mut Rng, hosts: [usize; 3], revision: i64) -> Verdict {
+    let (troubles, [survivor, second, third]) = (Troubles::begin(rng), hosts);
+    let command_line = |count: usize| {
+        let founding = Founding { token: "sim", hosts: &hosts[..count], is_joined: count > 1 };
+        founding.command_line(hosts[count - 1])
+    };
+    crash(survivor, Death::Power, rng);
+    troubles.interrupt_starts(survivor);
+    troubles.run(survivor, [command_line(1), vec!["--force-new-cluster".to_owned()]].concat());
+    written(survivor, "forced").await?;
+    crash(survivor, Death::Power, rng);
+    troubles.run(survivor, command_line(1));
+    written(survivor, "alone").await?;
+    // A second voter would be needed for the quorum before it runs, so it begins as a learner.
+    let promote = pb::MemberPromoteRequest { id: add(survivor, second, true).await? };
+    troubles.run(second, command_line(2));
+    insist::<()>(survivor, Method::MemberPromote, &promote, Some(Error::MemberNotLearner)).await?;
+    add(survivor, third, false).await?;
+    troubles.run(third, command_line(3));
+    for host in hosts {
+        // The last entries of the old cluster may have compacted this revision.
+        if let Some(all) = read_all(host, revision).await? {
+            is_as_before(host, revision, &all)?;
+        }
     }
+    troubles.check().await
 }
 
-/// Adds a member on this machine to the cluster.
-async fn add(survivor: usize, host: usize) {
-    let Some(channel) = written(survivor, "alone").await else { return };
-    let peer_ur_ls = vec![peer_url(host)];
-    let add = pb::MemberAddRequest { peer_ur_ls, is_learner: false }.encode_to_vec();
-    let mut answer = None;
-    for _ in 0..TRIES {
-        let asked = channel.call(Method::MemberAdd, add.clone().into(), PATIENCE, false).await;
-        if asked.is_ok() {
-            return;
-        }
-        // (A member that has just joined counts a little later.)
-        answer = Some(asked);
-        madsim::time::sleep(LOOK_EVERY).await;
-    }
-    fail("Who goes on alone gets new companions.", format!("n{}: {answer:?}", host + 1));
+/// Adds a member on this machine to the cluster. Returns its id.
+async fn add(survivor: usize, host: usize, is_learner: bool) -> Result<u64, Failure> {
+    let add = pb::MemberAddRequest { peer_ur_ls: vec![peer_url(host)], is_learner };
+    insist::<()>(survivor, Method::MemberAdd, &add, Some(Error::PeerUrlExists)).await?;
+    let list = pb::MemberListRequest { linearizable: true };
+    let list: pb::MemberListResponse =
+        insist(survivor, Method::MemberList, &list, None).await?.unwrap_or_default();
+    let added = list.members.iter().find(|member| member.peer_ur_ls == add.peer_ur_ls);
+    let missing = || Failure::new("Who goes on alone gets new companions.", format!("{list:?}"));
+    added.map(|member| member.id).ok_or_else(missing)
 }

@@ -69,7 +69,8 @@ impl Survivor<'_> {
             .map(|entry| WalEntry { term, index: entry.index.0, data: codec::encode_entry(entry) })
             .collect();
         let mut ops = Vec::new();
-        let save = Save { entries: &records, state: Some(state), snapshot: None, sync: true };
+        let sync = !planted!(SurvivorUnsynced);
+        let save = Save { entries: &records, state: Some(state), snapshot: None, sync };
         wal.append(&save, &mut ops);
         if !planted!(SurvivorHasCompany) {
             ops.iter().try_for_each(|op| disk.execute(op))?;

@@ -14,6 +14,7 @@
 //! has applied nothing, so the database is newer, and the import begins again. After that the
 //! database is not newer, and only its name is left to change.
 
+use norn_planted::planted;
 use norn_raft::{Entry, Index, Snapshot, Term, codec};
 use norn_storage::revlog::{Recovered, RevisionLog};
 use norn_storage::snap_file::{self, SnapName};
@@ -60,6 +61,8 @@ pub(super) fn open_newest<D: Disk, R: Reader>(
         .clone()
         .and_then(Result::ok)
         .filter(|index| *index >= base && own_index.is_none_or(|own| *index > own));
+    let newer_db =
+        if planted!(ImportNotRepeated) && own_index == Some(0) { None } else { newer_db };
     if let Some(index) = newer_db {
         let recorded = recorded(disk, config, snapshot, index)?;
         let (log, mut notes) = import(disk, reader, dir, options, &db, &recorded)?;

@@ -5,6 +5,7 @@ use norn_node::{Config, Time};
 
 use crate::config::ServerConfig;
 use crate::log::Log;
+use crate::machine::runtime::disk;
 use crate::machine::runtime::time::{self, Instant};
 
 /// Begins the recording. Call it before the node is opened; `now` is the time at which that
@@ -33,7 +34,7 @@ pub fn begin(
     let dir = options.dir.join(name);
     let options = norn_flight::Options { dir, ..options.clone() };
     let dir = options.dir.display().to_string();
-    let recorder = Recorder::begin(options, directory, node, now, zero_unix_us)
+    let recorder = Recorder::begin_on(disk::MIRROR, options, directory, node, now, zero_unix_us)
         .map_err(|error| format!("--flight-recorder: {error}"))?;
     log.info("recording everything that this member receives", &[("dir", (&dir).into())]);
     Ok(Some(recorder))

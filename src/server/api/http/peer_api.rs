@@ -11,6 +11,7 @@ use hyper::body::Incoming;
 use norn_node::{
     CLUSTER_VERSION, Credentials, Error, Input, Method, SERVER_VERSION, parse_version,
 };
+use norn_planted::planted;
 use norn_proto::{etcdserverpb as pb, leasepb};
 use norn_raft::codec;
 use norn_storage::FileName;
@@ -122,7 +123,8 @@ fn check_cluster(core: &Core, headers: &HeaderMap) -> Result<(), Box<Response<Bo
         ("remote-peer-cluster-id", (&*theirs).into()),
     ];
     core.log.warn("request cluster ID mismatch", &fields);
-    Err(Box::new(page(412, PLAIN, "cluster ID mismatch\n")))
+    let status = if planted!(ForeignMemberDismissed) { 410 } else { 412 };
+    Err(Box::new(page(status, PLAIN, "cluster ID mismatch\n")))
 }
 
 /// Refuses members whose version does not suit ours.

@@ -50,6 +50,9 @@ pub mod task {
 pub mod disk {
     pub use crate::machine::disk::received_snapshot::Received;
     pub use crate::machine::disk::{FileDisk as Disk, FileReader as Reader};
+
+    /// The flight recorder needs no copy of real files.
+    pub const MIRROR: Option<norn_flight::Mirror> = None;
 }
 
 pub mod signal {

@@ -65,6 +65,10 @@ pub trait Fate {
     fn link_rate(&mut self, _from: Host, _to: Host) -> Option<u64> {
         None
     }
+    /// Size of a small socket buffer: a write takes only the bytes that fit. `None`: it is large.
+    fn link_buffer(&mut self, _from: Host, _to: Host) -> Option<usize> {
+        None
+    }
     /// Time from the repair of a link until data that was held up is sent again.
     fn resend_delay(&mut self) -> Duration;
     /// Time that a batch takes on the disk.

@@ -17,6 +17,15 @@ use crate::machine::disk::DiskMetrics;
 
 pub type Reader = MemDisk;
 
+/// Copies the disk of the current machine into real files, for the flight recorder.
+pub const MIRROR: Option<norn_flight::Mirror> = Some(|to| {
+    // Recordings have hard links to the last copy, so it must not be overwritten.
+    if to.exists() {
+        std::fs::remove_dir_all(to)?;
+    }
+    norn_files::copy_out(&super::disk_of(here().expect("disks belong to machines")), to)
+});
+
 /// Ids from this one on belong to batches that are not the node's.
 const FOREIGN: u64 = 1 << 60;
 

@@ -413,9 +413,12 @@ impl Net {
         let (own, there) = (connection.directions[side].from, connection.directions[side].to);
         let is_answered = match other {
             Side::Open => {
-                if connection.directions[side].bytes >= WINDOW_BYTES {
+                let (small, unread) =
+                    (fate.link_buffer(own, there), connection.directions[side].bytes);
+                if unread >= small.unwrap_or(WINDOW_BYTES) {
                     return Ok(None);
                 }
+                let data = small.map_or(data, |bytes| &data[..data.len().min(bytes - unread)]);
                 self.send(id, side, fate, Piece::Data(Bytes::copy_from_slice(data)));
                 return Ok(Some(data.len()));
             }

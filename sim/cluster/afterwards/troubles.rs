@@ -1,0 +1,158 @@
+//! Faults and a client beside an operator who builds a new cluster. Members crash, also while they
+//! start, and links are cut. The client writes all the time.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use madsim::task::spawn_local;
+use norn_node::Method;
+use norn_proto::etcdserverpb as pb;
+use norn_server::runtime::simulated::{self as world, Death};
+use prost::Message;
+
+use super::new_cluster::{NEW_LIFE, read_all, start_member, written};
+use super::{LOOK_EVERY, fail};
+use crate::cluster::grpc::Channel;
+use crate::cluster::members;
+use crate::cluster::state::{Event, state};
+use crate::rng::Rng;
+use crate::running::network::Network;
+use crate::tracing::history::{Failure, Verdict};
+use crate::tracing::record::What;
+use crate::workload;
+
+/// Faults after each step of the operator. They end, so that the step can succeed.
+const FAULTS_PER_STEP: u32 = 3;
+/// Latest sync of a start at which the power fails. If a start has fewer, it fails soon after.
+const START_SYNCS_MAX: u64 = 24;
+/// Time that the client waits for a member, before it turns to another one.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub struct Troubles {
+    /// Command lines of the new members, by machine.
+    members: RefCell<BTreeMap<usize, Vec<String>>>,
+    faults_left: Cell<u32>,
+    /// The machine whose starts are all interrupted, and the sync at which the next one is.
+    interrupted: Cell<Option<(usize, u64)>>,
+    /// Keys whose writes were acknowledged, with their revisions.
+    acknowledged: RefCell<Vec<(Bytes, i64)>>,
+}
+
+impl Troubles {
+    pub fn begin(rng: &mut Rng) -> Rc<Troubles> {
+        let troubles = Rc::<Troubles>::default();
+        spawn_local(Rc::clone(&troubles).supervise(rng.fork(1)));
+        spawn_local(Rc::clone(&troubles).write(rng.fork(2)));
+        troubles
+    }
+
+    /// Keeps a member running with this command line from now on.
+    pub fn run(&self, host: usize, args: Vec<String>) {
+        self.members.borrow_mut().insert(host, args);
+        if !state().options.profile.is_calm() {
+            self.faults_left.set(FAULTS_PER_STEP);
+        }
+    }
+
+    /// Lets the power of a machine fail in start after start, a little later each time.
+    pub fn interrupt_starts(&self, host: usize) {
+        if !state().options.profile.is_calm() {
+            self.interrupted.set(Some((host, 1)));
+        }
+    }
+
+    /// Checks that every member takes writes, and has all that were acknowledged.
+    pub async fn check(&self) -> Verdict {
+        for host in self.hosts() {
+            written(host, "at last").await?;
+            let acknowledged = self.acknowledged.borrow().clone();
+            let all = read_all(host, 0).await?.unwrap_or_default().kvs;
+            for (key, revision) in acknowledged {
+                let found = all.iter().find(|kv| kv.key == key);
+                if found.is_none_or(|kv| (kv.mod_revision, kv.version) != (revision, 1)) {
+                    let detail =
+                        format!("n{}: {key:?} of revision {revision}: {found:?}", host + 1);
+                    return Err(Failure::new("A new cluster keeps what it acknowledged.", detail));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn hosts(&self) -> Vec<usize> {
+        self.members.borrow().keys().copied().collect()
+    }
+
+    fn strikes(&self, rng: &mut Rng, permille: u64) -> bool {
+        let strikes = self.faults_left.get() > 0 && rng.permille(permille);
+        self.faults_left.set(self.faults_left.get() - u32::from(strikes));
+        strikes
+    }
+
+    /// Causes the faults, and starts members again, as systemd does.
+    async fn supervise(self: Rc<Troubles>, mut rng: Rng) {
+        let state = state();
+        loop {
+            madsim::time::sleep(LOOK_EVERY).await;
+            for event in state.events.take() {
+                let Event::Ended { host, incarnation: NEW_LIFE, how } = event else { continue };
+                // A member that is to join ends if it cannot ask the others.
+                let joins =
+                    self.members.borrow()[&host].iter().any(|arg| arg.ends_with("=existing"));
+                if !joins && !world::disk_of(host).is_frozen() {
+                    let detail = format!("n{}: {how:?}", host + 1);
+                    return fail("A member of a new cluster does not end by itself.", detail);
+                }
+                crash(host, Death::Power, &mut rng);
+            }
+            for (&host, args) in &*self.members.borrow() {
+                if !world::is_running(host) {
+                    if let Some((_, sync)) = self.interrupted.get().filter(|(of, _)| *of == host) {
+                        world::disk_of(host).freeze_at_sync(sync);
+                        let next = sync + rng.between(1, 2);
+                        self.interrupted.set((next <= START_SYNCS_MAX).then_some((host, next)));
+                    } else if self.strikes(&mut rng, 400) {
+                        world::disk_of(host).freeze_at_sync(rng.between(1, START_SYNCS_MAX));
+                    }
+                    start_member(host, args.clone());
+                } else if world::disk_of(host).is_frozen() {
+                    crash(host, Death::Power, &mut rng);
+                } else if self.strikes(&mut rng, 100) {
+                    crash(host, members::death(rng.permille(700)), &mut rng);
+                } else if self.strikes(&mut rng, 30) {
+                    let machines = state.options.machines();
+                    let links = Network::draw_partition(&mut rng, machines, Some(host));
+                    members::cut(&state, links, rng.between(100_000, 2_000_000));
+                }
+            }
+        }
+    }
+
+    /// Writes one key after the other, each of them once, at any new member.
+    async fn write(self: Rc<Troubles>, mut rng: Rng) {
+        for number in 0.. {
+            madsim::time::sleep(LOOK_EVERY).await;
+            let (hosts, key) = (self.hosts(), Bytes::from(format!("new/{number}")));
+            let put = workload::put(&key, &key, 0).encode_to_vec().into();
+            if !hosts.is_empty()
+                && let Ok(channel) = Channel::open(*rng.pick(&hosts), PATIENCE).await
+                && let Ok(answer) = channel.call(Method::Put, put, PATIENCE, false).await
+            {
+                let header = pb::PutResponse::decode(answer).expect("the answer to a put").header;
+                self.acknowledged.borrow_mut().push((key, header.unwrap_or_default().revision));
+            }
+        }
+    }
+}
+
+/// Ends the process of a machine. An end that it has just told of does not count for the next one.
+pub fn crash(host: usize, death: Death, rng: &mut Rng) {
+    let is_its_end = |event: &Event| matches!(event, Event::Ended { host: of, .. } if *of == host);
+    state().events.borrow_mut().retain(|event| !is_its_end(event));
+    state().note(What::Crash { node: host, power: death == Death::Power });
+    world::kill(host, death, rng.next());
+}

@@ -1,0 +1,83 @@
+//! Recordings of the members' flight recorders. They are real files, and are replayed after the run.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use norn_node::NodeEvent;
+
+use super::state::State;
+use crate::flight::member::{Member, Step};
+use crate::tracing::history::{Failure, Verdict};
+
+/// Space for the recording of a member. A part has a 64th of it, so most lives have several parts.
+const BYTES_MAX: u64 = 8 << 20;
+const PROMISE: &str = "A recorded member does the same when it is replayed.";
+
+fn folder(state: &State) -> PathBuf {
+    state.folder().join("flight")
+}
+
+pub fn flags(state: &State) -> [String; 2] {
+    [
+        format!("--flight-recorder={}", folder(state).display()),
+        format!("--flight-recorder-max-bytes={BYTES_MAX}"),
+    ]
+}
+
+/// Checks a line of a member's log. Nothing in a run is a reason for a recorder to give up.
+pub fn check_line(host: usize, line: &str) -> Verdict {
+    match line.contains("the flight recorder has ended") {
+        true => Err(Failure::new(PROMISE, format!("n{}: {line}", host + 1))),
+        false => Ok(()),
+    }
+}
+
+/// Replays each member from its first start. Then every second part is removed, so that the others
+/// must do without what came before them.
+pub fn check(state: &State) -> Verdict {
+    if !state.options.setting.has_recorder {
+        return Ok(());
+    }
+    let root = folder(state);
+    let broken = |why: String| Failure::new(PROMISE, why.replace(&*root.to_string_lossy(), ""));
+    for member in norn_flight::members(&root).map_err(broken)? {
+        replay(&member).map_err(broken)?;
+        let entries = fs::read_dir(&member).expect("the folder was just read");
+        let parts: BTreeSet<_> = entries.flatten().map(|entry| entry.path()).collect();
+        for part in parts.iter().skip(1).step_by(2) {
+            fs::remove_dir_all(part).expect("a folder of this run");
+        }
+        replay(&member).map_err(|why| broken(format!("{why}, without every second part")))?;
+    }
+    Ok(())
+}
+
+fn replay(dir: &Path) -> Result<(), String> {
+    let mut member = Member::read(dir)?;
+    while member.due().is_some() {
+        member.take_seen();
+        let why = match member.step()? {
+            Step::Part { agrees: Some(false) } => "its state is not the recorded one".to_owned(),
+            Step::Differs { given, recorded } => {
+                let events = member.take_seen().events;
+                // A recording does not have the disk's errors while a snapshot is installed.
+                let installs =
+                    |event: &_| matches!(event, NodeEvent::Log { text: "applied snapshot", .. });
+                if recorded.has_failed && events.iter().any(installs) {
+                    continue;
+                }
+                format!("{given:?} led to {recorded:?}, and now to {events:?}")
+            }
+            Step::Panicked(text) => text,
+            _ => continue,
+        };
+        return Err(format!(
+            "{}, life {}, turn {}: {why}",
+            dir.display(),
+            member.life,
+            member.turns
+        ));
+    }
+    Ok(())
+}
