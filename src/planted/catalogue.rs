@@ -471,4 +471,8 @@ catalogue! {
     ImportNotRepeated: "constructed", Cluster("storm");
     /// A member of another cluster is refused like a removed one, so an old member stops a restored one.
     ForeignMemberDismissed: "constructed", Cluster("storm");
+
+    // Checks for corrupt data.
+    /// A compaction of the newest revision raises the alarm CORRUPT for a member that has no hash of it.
+    FalseCorruptAlarm: "found by the simulator", Cluster("swarm");
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use norn_node::Method;
+use norn_planted::planted;
 use norn_proto::etcdserverpb as pb;
 use pb::alarm_request::AlarmAction;
 use prost::Message;
@@ -96,7 +97,10 @@ async fn compare_newest(core: &Rc<Core>) -> Result<(), String> {
     }
     core.call(Method::Barrier, Bytes::new()).await.map_err(|error| error.to_string())?;
     let second = data_hash::own(core, 0).await?;
-    if let Some(id) = offender(core.transport.id(), &first, &second, &answers) {
+    // `second.compacted` may be older: a hash that a compaction left names the compaction before it.
+    let compacted = core.with_node(|node| node.store().compacted());
+    let compacted = if planted!(FalseCorruptAlarm) { second.compacted } else { compacted };
+    if let Some(id) = offender(core.transport.id(), &first, &second, compacted, &answers) {
         raise(core, id).await?;
     }
     let count = [("number-of-peers-checked", Value::Number(answers.len() as i64))];
@@ -105,20 +109,19 @@ async fn compare_newest(core: &Rc<Core>) -> Result<(), String> {
 }
 
 /// The first member whose data cannot be right. One is enough, because the alarm stops writes on
-/// all members.
+/// all members. `compacted`: the revision of the cluster's last compaction.
 fn offender(
     own: u64,
     first: &DataHash,
     second: &DataHash,
+    compacted: i64,
     answers: &[(u64, DataHash)],
 ) -> Option<u64> {
     if first.contradicts(second) {
         return Some(own);
     }
     let is_wrong = |theirs: &DataHash| {
-        theirs.newest > second.newest
-            || theirs.compacted > second.compacted
-            || (theirs.compacted == first.compacted && theirs.hash != first.hash)
+        theirs.newest > second.newest || theirs.compacted > compacted || theirs.contradicts(first)
     };
     answers.iter().find(|(_, theirs)| is_wrong(theirs)).map(|(id, _)| *id)
 }
@@ -243,7 +246,7 @@ mod tests {
     fn one_offender_is_named() {
         let good = hash(1, 10, 5);
         let find = |second: DataHash, theirs: DataHash| {
-            offender(1, &good, &second, &[(2, good), (3, theirs)])
+            offender(1, &good, &second, 5, &[(2, good), (3, theirs)])
         };
         assert_eq!(find(good, good), None);
         assert_eq!(find(hash(2, 10, 5), good), Some(1));
@@ -254,6 +257,13 @@ mod tests {
         assert_eq!(find(good, hash(2, 10, 6)), Some(3));
         assert_eq!(find(good, DataHash { newest: 11, ..good }), Some(3));
         assert_eq!(find(DataHash { newest: 11, ..good }, DataHash { newest: 11, ..good }), None);
+    }
+
+    /// The leader has the hash that the compaction at 10 left. The other member has none.
+    #[test]
+    fn a_compaction_of_the_newest_revision_raises_no_alarm() {
+        let left = hash(1, 10, 5);
+        assert_eq!(offender(1, &left, &left, 10, &[(2, hash(2, 10, 10))]), None);
     }
 
     #[test]

@@ -132,6 +132,12 @@ impl Receiver {
         }
     }
 
+    /// Whether the client may be told of progress up to this revision. Its shared watch may be behind
+    /// it. A client that resumed from there would get events twice.
+    fn is_reached(&self, revision: i64) -> bool {
+        revision + 1 >= self.next.get()
+    }
+
     fn is_asked(&self) -> bool {
         self.progress.borrow().is_some()
     }
@@ -147,7 +153,7 @@ impl Receiver {
         if response.events.is_empty() {
             // A response without events says that everything up to its revision was sent.
             let is_told =
-                self.wants_progress && response.watch_id != ALL && revision + 1 >= self.next.get();
+                self.wants_progress && response.watch_id != ALL && self.is_reached(revision);
             return is_told.then(|| Part::Message(framed(&told.encode_to_vec())));
         }
         let is_wanted = |event: &&norn_proto::mvccpb::Event| {
@@ -472,6 +478,7 @@ impl SharedWatches {
             let last = response.events.last().and_then(|event| event.kv.as_ref());
             let told_up_to = last.map_or(0, |kv| kv.mod_revision);
             if response.events.is_empty()
+                && response.header.is_some_and(|header| receiver.is_reached(header.revision))
                 && let Some(progress) = receiver.progress.take()
             {
                 progress.report(response.header.map(|header| header.revision));
