@@ -25,7 +25,7 @@ use norn_server::runtime::simulated::{self as world, Death};
 use prost::Message;
 
 use super::grpc::{Broken, Channel};
-use super::state::{Event, State, state};
+use super::state::{Event, Member, State, state};
 use super::versions;
 use crate::planning::options::Options;
 use crate::planning::profile::Profile;
@@ -65,10 +65,9 @@ pub async fn in_new_clusters(state: &Rc<State>, rng: &mut Rng, visitor: usize) {
 /// recover. A move and an exchange of certificates are finished first.
 pub fn is_given_up(state: &State) -> bool {
     let options = &state.options;
-    let is_busy = state.is_moving.get() || State::now_us() < state.misfit_until_us.get();
     // Holders of locks would go on in the new cluster, and a larger quota takes a restart.
     let can_end = options.profile != Profile::Client && options.quota_bytes == 0;
-    (is_due(options, 16, 11) || is_due(options, 16, 12)) && can_end && !is_busy
+    (is_due(options, 16, 11) || is_due(options, 16, 12)) && can_end && !state.is_operator_busy()
 }
 
 fn voters(state: &State) -> Vec<usize> {
@@ -121,7 +120,12 @@ fn fail(promise: &'static str, detail: String) {
 /// Fails, but for a run in which a member has ended meanwhile. (It may, because a sync was to fail.)
 fn fail_if_all_run(promise: &'static str, detail: String) {
     let has_ended = |event: &Event| matches!(event, Event::Ended { .. });
-    if !state().events.borrow().iter().any(has_ended) {
+    let is_ending = |member: &Member| {
+        member.may_end && member.log.iter().any(|line| line.contains("server stopped"))
+    };
+    let state = state();
+    if !state.events.borrow().iter().any(has_ended) && !state.members.borrow().iter().any(is_ending)
+    {
         fail(promise, detail);
     }
 }

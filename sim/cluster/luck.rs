@@ -194,6 +194,12 @@ impl Fate for Norns {
         if let Err(failure) = recordings::check_line(host, line) {
             self.state.fail(failure);
         }
+        if line.contains("raising the alarm CORRUPT")
+            && self.state.counts.borrow().flipped_bits == 0
+        {
+            let detail = format!("n{}: {line}", host + 1);
+            self.state.fail(Failure::new("Only damaged data raises the alarm CORRUPT.", detail));
+        }
         self.state.tell(What::Log { node: host }, || line.to_owned());
         self.state.said(host, line);
     }

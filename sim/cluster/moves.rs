@@ -47,7 +47,7 @@ async fn move_one(host: usize, rng: &mut Rng) {
     }
 }
 
-/// Asks for another peer URL of a member until an answer says that the cluster knows it. Returns whether it does: from its next start on, the
+/// Asks for another peer URL of a member until the cluster knows it. Returns whether it does: from its next start on, the
 /// member is there.
 pub async fn tell_new_address(host: usize) -> bool {
     let state = state();
@@ -57,10 +57,13 @@ pub async fn tell_new_address(host: usize) -> bool {
     };
     let mut turn = 0;
     while !state.has_failed() && !state.is_over.get() {
-        let Some(id) = state.membership.borrow().on(host).map(|member| member.id) else {
-            return false;
-        };
-        let body = pb::MemberUpdateRequest { id, peer_ur_ls: vec![url(host, port)] };
+        let Some(known) = state.membership.borrow().on(host).cloned() else { return false };
+        let body = pb::MemberUpdateRequest { id: known.id, peer_ur_ls: vec![url(host, port)] };
+        // The answer may have got lost. Another one may need this member for the quorum.
+        if known.peer_urls == body.peer_ur_ls {
+            state.members.borrow_mut()[host].peer_port = port;
+            return true;
+        }
         turn += 1;
         let node = state.member(host + turn);
         state.tell(What::Operate { node }, || format!("{body:?}"));

@@ -31,7 +31,8 @@ pub fn observe(state: &State, node: &Node<Reader>) {
         return;
     }
     known.applied = node.applied();
-    let role = |member: &norn_node::Member| (member.id, member.is_learner);
+    let role =
+        |member: &norn_node::Member| (member.id, member.is_learner, member.peer_urls.clone());
     if node.members().iter().map(role).eq(known.members.iter().map(role)) {
         return;
     }

@@ -13,8 +13,11 @@ const STARTS_WITHIN_US: u64 = 1_000_000;
 /// after the other. In between, the certificate and the key do not fit, and no handshake succeeds.
 pub async fn run(mut rng: Rng) {
     let state = state();
-    while state.options.setting.has_tls && !state.is_healed.get() && !state.has_failed() {
+    while state.options.setting.has_tls && !state.has_failed() {
         madsim::time::sleep(Duration::from_micros(rng.between(1_000_000, 8_000_000))).await;
+        if state.is_healed.get() {
+            return;
+        }
         let Some((cert, key)) = state.certificates.borrow_mut().as_mut().map(Certificates::issue)
         else {
             return;

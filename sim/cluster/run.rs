@@ -177,7 +177,7 @@ async fn recover(state: &Rc<State>, rng: &mut Rng, visitor: usize) {
                 .collect(),
         };
         drop(members);
-        if standing.is_converged() && !state.is_moving.get() {
+        if standing.is_converged() && !state.is_operator_busy() {
             break;
         }
         if let Err(failure) = convergence::check(&standing, CONVERGENCE_US) {

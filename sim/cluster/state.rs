@@ -272,6 +272,11 @@ impl State {
         has_users && (!has_tls || has_proxy)
     }
 
+    /// Whether a member is being moved, or the certificate is being exchanged.
+    pub fn is_operator_busy(&self) -> bool {
+        self.is_moving.get() || State::now_us() < self.misfit_until_us.get()
+    }
+
     pub fn note(&self, what: What) {
         self.trace.borrow_mut().note(State::now_us(), what);
     }

@@ -27,10 +27,11 @@ pub async fn run(mut rng: Rng) {
     let state = state();
     let mut action = DowngradeAction::Enable;
     while state.options.goes_back && !state.has_failed() {
-        if state.is_healed.get() && behind(&state).is_none() {
-            return;
-        }
         madsim::time::sleep(Duration::from_micros(rng.heavy(DECIDES_EVERY_US))).await;
+        // A request that has timed out may still take effect, so he keeps looking.
+        if state.is_healed.get() && behind(&state).is_none() {
+            continue;
+        }
         let decides = if state.is_healed.get() { DowngradeAction::Cancel } else { action };
         ask(state.member(rng.below(1 << 32) as usize), decides).await;
         action = match action {

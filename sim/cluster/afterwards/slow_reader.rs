@@ -42,11 +42,14 @@ pub async fn read_slowly(state: &Rc<State>, visitor: usize) {
         options.limits == Limits::default() && options.watch_responses >= USUAL_RESPONSES;
     let factor = if holds_much && is_due(options, 8, 2) { LARGE } else { 1 };
     state.slow_reader.set(Some((visitor, rng.between(300, 1_500) as usize * factor)));
+    // A leader that may hold little drops what other members pass on.
+    let may_drop = options.limits.uncommitted_bytes < Limits::default().uncommitted_bytes;
     visit(visitor, move || async move {
         let trouble = match timeout(ENDS_WITHIN, is_all_read(member, factor * STEP_BYTES)).await {
             Ok(Ok(true)) => return,
             // Some members may hold little.
             Ok(Err(broken)) if broken.error() == Error::TooManyRequests => return,
+            Ok(Err(broken)) if broken.is_timeout() && may_drop => return,
             Ok(Ok(false)) => "other values than were written".to_owned(),
             other => format!("{other:?}"),
         };
