@@ -38,6 +38,9 @@ use super::state::under_way;
 use crate::workload::attempts::Failed;
 
 pub const CLIENT_PORT: u16 = 2379;
+/// Limit of `h2` for small frames that are not read yet. By default it hangs up after about 200, and
+/// a member that may have only one response on its way sends each event in a frame of its own.
+const SMALL_FRAMES_COST_MAX: usize = 64 << 20;
 
 /// Why there is no answer.
 #[derive(Clone, Debug)]
@@ -142,7 +145,10 @@ impl Channel {
                     dialling.shake(&address, stream).await.map_err(|_| Broken::Silence)?
                 }
             };
-            let (sender, connection) = h2::client::handshake(wire).await?;
+            let (sender, connection) = h2::client::Builder::new()
+                .data_frame_budget(SMALL_FRAMES_COST_MAX)
+                .handshake(wire)
+                .await?;
             spawn_local(async move {
                 // (Whoever uses the connection sees its end.)
                 let _ = connection.await;

@@ -34,7 +34,10 @@ async fn replace() -> Verdict {
             world::replace_disk(host);
             start_member(host, Founding::of_three(token).command_line(host));
         }
-        written(0, token).await?;
+        // A founder that has never served would look like a member that was added and is awaited.
+        for host in 0..members {
+            written(host, token).await?;
+        }
     }
     madsim::time::sleep(COMPARES_FOR).await;
     let promise = "A cluster counts its own members' answers only.";
