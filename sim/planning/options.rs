@@ -343,7 +343,7 @@ impl Options {
 
     /// Whether a run of the cluster tier ends with a member that was away for long.
     pub fn misses_much(&self) -> bool {
-        self.seed % 8 == 6
+        matches!(self.seed % 8, 0 | 6)
     }
 
     /// For somebody who watches: no faults, default sizes, and everything slow enough to be followed.

@@ -3,14 +3,17 @@
 use std::rc::Rc;
 
 use madsim::task::spawn_local;
+use norn_node::Method;
+use norn_proto::etcdserverpb as pb;
 use norn_server::runtime::simulated::{self as world, Death};
+use prost::Message;
 
 use super::{PATIENCE, fail, is_patient, visit, voters, write};
 use crate::cluster::events::pass;
 use crate::cluster::grpc::Channel;
 use crate::cluster::members;
 use crate::cluster::moves::tell_new_address;
-use crate::cluster::state::State;
+use crate::cluster::state::{State, state};
 use crate::rng::Rng;
 
 /// Writes while the member is away: more than any log reaches back then.
@@ -36,13 +39,16 @@ pub async fn catch_up(state: &Rc<State>, rng: &mut Rng, visitor: usize) {
     }
     if state.options.misses_much() {
         world::kill(away, Death::Process, 0);
-        if state.options.seed % 16 == 6 {
+        if state.options.seed % 16 <= 6 {
             visit(visitor, move || async move {
                 tell_new_address(away).await;
             })
             .await;
         }
         visit(visitor, move || write_many(leader, MISSED, 0)).await;
+        if state.options.setting.compares_data {
+            visit(visitor, move || compact_all(leader)).await;
+        }
         state.loses_databases.set(LOST);
         members::start(state, away);
         wait_for(state, rng, away).await;
@@ -75,6 +81,15 @@ async fn write_many(leader: usize, count: usize, bytes: usize) {
         // A leader may still change. Then less was missed.
         let _ = written.await;
     }
+}
+
+/// Compacts the newest revision. The member that is away will not have the hash that this leaves.
+async fn compact_all(leader: usize) {
+    let Ok(channel) = Channel::open(leader, PATIENCE).await else { return };
+    let revision = state().raft.borrow().model.revision;
+    let compact = pb::CompactionRequest { revision, physical: true }.encode_to_vec();
+    // The leader may have done it by itself.
+    let _ = channel.call(Method::Compact, compact.into(), PATIENCE, false).await;
 }
 
 async fn wait_for(state: &Rc<State>, rng: &mut Rng, away: usize) {
