@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use norn_node::{Input, Method, Token};
 use norn_proto::etcdserverpb as pb;
+use norn_storage::DiskOp;
 use prost::Message as _;
 
 use super::{CallFor, Waiting, World};
@@ -42,6 +43,8 @@ const OVERFLOWING_BYTES: u64 = 6_000;
 const VALUE_BYTES: usize = 300;
 /// Time in which a member repeats a write that met a full disk.
 const WRITES_AGAIN_US: u64 = 800_000;
+/// Delay of late messages: more than the half second after which a read index is asked for again.
+const LAG_US: u64 = 700_000;
 
 impl World {
     pub fn drill(&mut self) {
@@ -58,7 +61,8 @@ impl World {
             {
                 self.lose_power_when_room_returns();
             }
-            _ => {}
+            _ if self.options.quota_bytes > 0 => self.exceed_one_quota(),
+            _ => self.read_behind_a_late_answer(),
         }
         if self.failure.is_some() {
             return;
@@ -217,14 +221,55 @@ impl World {
             }
             self.run_until(self.now + LOOK_EVERY_US);
             self.call(leader, CallFor::Change, Method::Defragment, Bytes::new());
-            let pause = self.rng.below(COLLECTS_FOR * self.options.disk_us);
-            self.run_until(self.now + pause);
+            let latest =
+                self.now + self.rng.below(LOOK_EVERY_US + COLLECTS_FOR * self.options.disk_us);
+            while self.now < latest && self.failure.is_none() && !self.replaces_segment(leader) {
+                self.run_until(self.now + self.options.disk_us.div_ceil(4));
+            }
+            self.stalled = Some((leader, self.now + LOOK_EVERY_US));
             let revision = self.raft.model.revision;
             let compact = pb::CompactionRequest { revision, physical: false }.encode_to_vec();
             self.call(leader, CallFor::Change, Method::Compact, compact.into());
             self.run_until(self.now + LOOK_EVERY_US);
         }
         self.compare();
+    }
+
+    /// Whether the last step of a collection is on its way to a member's disk.
+    fn replaces_segment(&self, node: usize) -> bool {
+        let batches =
+            self.members[node].host.iter().flat_map(|host| host.node().writes_under_way());
+        let mut ops = batches.flat_map(|batch| &batch.ops);
+        ops.any(|op| matches!(op, DiskOp::Rename { to, .. } if to.as_str().ends_with(".seg")))
+    }
+
+    /// A member waits so long for a read index that it asks again. The first answer is too old for a
+    /// read that has come meanwhile.
+    fn read_behind_a_late_answer(&mut self) {
+        let Some((leader, other)) = self.pair() else { return };
+        self.lagging = Some((other, LAG_US));
+        let key = Bytes::from_static(b"late");
+        let get = Ask::Get { key: key.clone(), serializable: false };
+        let put = Ask::Put { key, value: Bytes::from_static(b"between two reads"), lease: 0 };
+        for (node, ask) in [(other, &get), (leader, &put), (other, &get)] {
+            self.ask(node, ask);
+            self.run_until(self.now + LOOK_EVERY_US);
+        }
+        self.run_until(self.now + LAG_US);
+        self.lagging = None;
+        self.settle();
+    }
+
+    /// A write fits the quota of all members but one. That one must apply it, too.
+    fn exceed_one_quota(&mut self) {
+        let Some((leader, other)) = self.pair() else { return };
+        for quota in [1, -1] {
+            self.members[other].config.quota_bytes = quota;
+            self.crash(other, false, 1_000);
+            self.put(leader, format!("beside a quota of {quota}"));
+            self.run_until(self.now + 2 * LOOK_EVERY_US);
+        }
+        self.settle();
     }
 
     /// All members but the leader leave, one after the other. The last write comes while the last of them is on its way out, and nothing comes

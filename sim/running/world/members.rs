@@ -281,6 +281,12 @@ impl World {
         if member.incarnation != incarnation {
             return;
         }
+        if let Some((_, until)) =
+            self.stalled.filter(|(of, until)| *of == node && *until > self.now)
+            && QUEUES[queue] == norn_storage::DiskQueue::Bulk
+        {
+            return self.after(until - self.now, Event::DiskDone { node, incarnation, queue });
+        }
         member.disk_armed[queue] = false;
         member.disk.inner.complete_next(QUEUES[queue]);
         self.tell_strayed(node);

@@ -270,6 +270,10 @@ pub struct World {
     transfers: BTreeMap<u64, Transfer>,
     /// Whether the next database that a leader sends is lost.
     loses_next_snapshot: bool,
+    /// A member that gets all messages but heartbeats late, and by how many microseconds.
+    lagging: Option<(usize, u64)>,
+    /// A member whose disk does no bulk work, and until when.
+    stalled: Option<(usize, u64)>,
     garbling: Rng,
     guests: Guests,
     inspector: Inspector,
@@ -327,6 +331,8 @@ impl World {
             watch_ids: BTreeMap::new(),
             transfers: BTreeMap::new(),
             loses_next_snapshot: false,
+            lagging: None,
+            stalled: None,
             garbling: Rng::new(options.seed ^ 0x6761_7262_6c65),
             guests: Guests::new(Rng::new(options.seed ^ 0x0047_7565_7374)),
             inspector: Inspector::new(Rng::new(options.seed ^ 0x496e_7370_6563)),

@@ -36,8 +36,11 @@ impl World {
                 self.tell_later(from, Input::Unreachable { id });
             }
         }
+        let is_heartbeat = message.kind == norn_raft::MessageKind::Heartbeat;
+        let lag =
+            self.lagging.filter(|(node, _)| *node == to && !is_heartbeat).map_or(0, |(_, us)| us);
         for delay in delays {
-            self.after(delay, Event::Deliver { to, id, message: message.clone() });
+            self.after(delay + lag, Event::Deliver { to, id, message: message.clone() });
         }
     }
 
