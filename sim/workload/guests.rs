@@ -56,6 +56,10 @@ pub fn setup(guests: usize) -> Vec<Order> {
         all.push(add_user(name(guest)));
         all.push(grant_role(name(guest), role(guest as u64 % ROLES)));
     }
+    // The first role begins with a range, and with a key at its start and another within it.
+    for (number, range_end) in [(1, end(1)), (1, Bytes::new()), (2, Bytes::new())] {
+        all.push(permit(role(0), permission::Type::Readwrite, key(number), range_end));
+    }
     all.push((AuthCall::Enable, Bytes::new()));
     all
 }
@@ -86,6 +90,12 @@ fn grant_role(user: String, role: String) -> Order {
     (AuthCall::UserGrantRole, r.encode_to_vec().into())
 }
 
+fn permit(name: String, kind: permission::Type, key: Bytes, range_end: Bytes) -> Order {
+    let perm = Some(Permission { perm_type: kind.into(), key, range_end });
+    let r = pb::AuthRoleGrantPermissionRequest { name, perm };
+    (AuthCall::RoleGrantPermission, r.encode_to_vec().into())
+}
+
 /// Sometimes deletes or adds a role while it is in use, or disables authentication. `draw`: any
 /// number.
 pub fn change_roles(draw: u64) -> Option<Order> {
@@ -111,12 +121,10 @@ pub fn change(rng: &mut Rng, roles: &BTreeMap<String, Vec<Permission>>, guests: 
         0..8 => {
             let kinds =
                 [permission::Type::Read, permission::Type::Write, permission::Type::Readwrite];
-            let perm_type = (*rng.pick(&kinds)).into();
+            let kind = *rng.pick(&kinds);
             // (So that some begin with the same key, and end elsewhere.)
             let range_end = if rng.permille(300) { Bytes::new() } else { end(number) };
-            let perm = Permission { perm_type, key: key(number), range_end };
-            let r = pb::AuthRoleGrantPermissionRequest { name: role, perm: Some(perm) };
-            (AuthCall::RoleGrantPermission, r.encode_to_vec().into())
+            permit(role, kind, key(number), range_end)
         }
         8..14 if !held.is_empty() => {
             let Permission { key, range_end, .. } = (*rng.pick(&held)).clone();

@@ -43,6 +43,11 @@ const OVERFLOWING_BYTES: u64 = 6_000;
 const VALUE_BYTES: usize = 300;
 /// Time in which a member repeats a write that met a full disk.
 const WRITES_AGAIN_US: u64 = 800_000;
+/// Writes beside a stalled disk, and the length of their values.
+const STALLED_WRITES: usize = 25;
+const STALLED_VALUE_BYTES: usize = 4_000;
+/// Moments of a removal at which `--force-new-cluster` is tried on a copy.
+const RESCUES: usize = 3;
 /// Delay of late messages: more than the half second after which a read index is asked for again.
 const LAG_US: u64 = 700_000;
 
@@ -113,9 +118,9 @@ impl World {
         let from = self.now;
         self.served[leader] = false;
         let mut number = 0;
-        // A change of the membership that was under way may remove one of the two.
-        let is_whole =
-            |world: &World| world.members[leader].is_member && world.members[other].is_member;
+        // A change of the membership that was under way may remove a member that is needed.
+        let members: Vec<_> = self.counted().collect();
+        let is_whole = |world: &World| world.counted().eq(members.iter().copied());
         while !self.served[leader] && self.failure.is_none() && is_whole(self) {
             if self.now - from > PATIENCE_US {
                 let detail =
@@ -233,6 +238,19 @@ impl World {
             self.run_until(self.now + LOOK_EVERY_US);
         }
         self.compare();
+        if self.options.limits.unwritten_bytes < STALLED_WRITES * STALLED_VALUE_BYTES {
+            self.write_to_a_stalled_disk(leader);
+        }
+    }
+
+    /// More is written than a member may hold in memory until its disk goes on.
+    fn write_to_a_stalled_disk(&mut self, leader: usize) {
+        for number in 0..STALLED_WRITES {
+            self.stalled = Some((leader, self.now + LOOK_EVERY_US));
+            self.put(leader, format!("{number:.<STALLED_VALUE_BYTES$}"));
+            self.run_until(self.now + LOOK_EVERY_US / 4);
+        }
+        self.settle();
     }
 
     /// Whether the last step of a collection is on its way to a member's disk.
@@ -294,6 +312,13 @@ impl World {
         self.run_until(self.now + pause);
         let value = Bytes::from_static(b"the last one");
         let op = self.ask(leader, &Ask::Put { key: Bytes::from_static(b"probe"), value, lease: 0 });
+        // Either of the two could be the last survivor, with a removal at the end of its log.
+        for _ in 0..RESCUES {
+            self.run_until(self.now + self.options.disk_us + self.options.latency_us);
+            if let Err(failure) = self.rescue() {
+                return self.fail(failure);
+            }
+        }
         self.run_until(self.now + WRITES_WITHIN_US);
         let is_alone = others(self).is_empty() && self.leader() == Some(leader);
         let is_done = matches!(self.ops[op].outcome, Outcome::Ok { .. });
