@@ -128,8 +128,8 @@ const ELECTION_MS_MAX: u64 = 50_000;
 /// Default of Go's gRPC server. The flag's value 0 stands for it.
 const KEEPALIVE_MIN: Duration = Duration::from_secs(300);
 const HOUR_MS: u64 = 3_600_000;
-/// Largest quota that was tested. `docs/sizing.md` has figures of a store that is nearly as large.
-const QUOTA_TRIED_MAX: i64 = 10 << 30;
+/// Largest quota that was tested. `docs/sizing.md` has figures of a store of this size.
+const QUOTA_TRIED_MAX: i64 = 28 << 30;
 const REQUEST_SUGGESTED_MAX: u64 = 10 << 20;
 
 impl ServerConfig {
@@ -369,7 +369,7 @@ impl ServerConfig {
             );
         }
         if self.quota_bytes > QUOTA_TRIED_MAX {
-            warn("the quota is larger than any store that was tried (10 GiB)");
+            warn("the quota is larger than any store that was tried (28 GiB)");
         }
         if self.request_bytes_max as u64 > REQUEST_SUGGESTED_MAX {
             warn("exceeded recommended request limit");
