@@ -106,6 +106,7 @@ impl World {
     /// Moves the leadership to a member that is paused. The leader must go on.
     fn move_to_a_sleeper(&mut self) {
         let Some((leader, other)) = self.pair() else { return };
+        let members: Vec<_> = self.counted().collect();
         let question = Question::Move { to: self.members[other].id };
         self.pause(other, PATIENCE_US * 2);
         self.next_token += 1;
@@ -119,7 +120,6 @@ impl World {
         self.served[leader] = false;
         let mut number = 0;
         // A change of the membership that was under way may remove a member that is needed.
-        let members: Vec<_> = self.counted().collect();
         let is_whole = |world: &World| world.counted().eq(members.iter().copied());
         while !self.served[leader] && self.failure.is_none() && is_whole(self) {
             if self.now - from > PATIENCE_US {

@@ -1,9 +1,12 @@
 //! Long answers, which a server reads in pieces. The member's state may change between two of them.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
 use bytes::Bytes;
 use norn_node::{Error, Input, Piece, RangePieces, Token};
 
 use super::{Event, World};
+use crate::running::panics;
 
 /// Time between two pieces for a fast client, in microseconds: the server's own.
 const PAUSE_US: u64 = 300;
@@ -38,7 +41,11 @@ impl World {
         if member.paused_until > self.now {
             return self.read_on(node, range);
         }
-        let result = match range.pieces.next(host.node()) {
+        let read = || panics::watched(|| range.pieces.next(host.node()));
+        let Ok(piece) = catch_unwind(AssertUnwindSafe(read)) else {
+            return self.panicked(node, "in a long answer");
+        };
+        let result = match piece {
             Ok(Piece::Later | Piece::Length(_)) => return self.read_on(node, range),
             Ok(Piece::Bytes(bytes)) => {
                 range.read.extend_from_slice(&bytes);
