@@ -6,6 +6,7 @@ use bytes::Bytes;
 use norn_node::{Error, Method};
 use norn_proto::etcdserverpb as pb;
 use norn_server::runtime::simulated::{self as world, Death};
+use norn_server::serve::End;
 use prost::Message;
 
 use super::{LOOK_EVERY, PATIENCE};
@@ -74,6 +75,11 @@ pub fn start_member(host: usize, args: Vec<String>) {
         let how = members::nornd(args).await.expect("the harness' own command line");
         state().happened(Event::Ended { host, incarnation: NEW_LIFE, how });
     });
+}
+
+pub fn ended_by_itself(host: usize, how: End) -> Failure {
+    let detail = format!("n{}: {how:?}", host + 1);
+    Failure::new("A member of a new cluster does not end by itself.", detail)
 }
 
 /// Repeats a request until a member answers. `None`: it has answered with the `expected` error.

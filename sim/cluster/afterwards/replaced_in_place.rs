@@ -6,8 +6,10 @@ use std::time::Duration;
 use norn_server::runtime::simulated::{self as world, Death};
 
 use super::is_due;
-use super::new_cluster::{Founding, give_up_the_old, start_member, written};
-use crate::cluster::state::State;
+use super::new_cluster::{
+    Founding, NEW_LIFE, ended_by_itself, give_up_the_old, start_member, written,
+};
+use crate::cluster::state::{Event, State};
 use crate::rng::Rng;
 use crate::tracing::history::{Failure, Verdict};
 
@@ -22,7 +24,13 @@ pub async fn replace_in_place(state: &Rc<State>, rng: &mut Rng, visitor: usize) 
     }
     give_up_the_old(state, rng, visitor);
     (0..state.options.machines()).for_each(|host| world::kill(host, Death::Process, 0));
-    if let Err(failure) = replace().await {
+    let replaced = replace().await;
+    for event in state.events.take() {
+        if let Event::Ended { host, incarnation: NEW_LIFE, how } = event {
+            return state.fail(ended_by_itself(host, how));
+        }
+    }
+    if let Err(failure) = replaced {
         state.fail(failure);
     }
 }

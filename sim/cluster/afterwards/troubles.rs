@@ -13,8 +13,8 @@ use norn_proto::etcdserverpb as pb;
 use norn_server::runtime::simulated::{self as world, Death};
 use prost::Message;
 
-use super::new_cluster::{NEW_LIFE, read_all, start_member, written};
-use super::{LOOK_EVERY, fail};
+use super::LOOK_EVERY;
+use super::new_cluster::{NEW_LIFE, ended_by_itself, read_all, start_member, written};
 use crate::cluster::grpc::Channel;
 use crate::cluster::members;
 use crate::cluster::state::{Event, state};
@@ -104,8 +104,7 @@ impl Troubles {
                 let joins =
                     self.members.borrow()[&host].iter().any(|arg| arg.ends_with("=existing"));
                 if !joins && !world::disk_of(host).is_frozen() {
-                    let detail = format!("n{}: {how:?}", host + 1);
-                    return fail("A member of a new cluster does not end by itself.", detail);
+                    return state.fail(ended_by_itself(host, how));
                 }
                 crash(host, Death::Power, &mut rng);
             }
