@@ -38,7 +38,7 @@ impl Raft {
     }
 
     /// Whether this node is a voter of the membership that it has applied.
-    fn has_vote(&self) -> bool {
+    pub(crate) fn has_vote(&self) -> bool {
         self.asks_for_vote(self.id)
     }
 

@@ -244,3 +244,22 @@ fn a_leader_of_a_lower_term_that_is_no_voter_here_is_told_the_term() {
         assert_eq!(answers, [message(MessageKind::AppResp, 2, 3, 7)]);
     }
 }
+
+/// The member may be a voter in a newer membership. It never campaigns, so only its answers carry
+/// its term.
+#[test]
+fn a_member_without_a_vote_tells_its_term_to_voters_of_a_lower_term() {
+    for kind in [ConfChangeKind::AddLearnerNode, ConfChangeKind::RemoveNode] {
+        let mut sim = Sim::of(3, plain());
+        let change = ConfChange { kind, node_id: id(2), ..ConfChange::default() };
+        sim.raw(2).apply_conf_change(&change.to_v2()).unwrap();
+        sim.raw(2).step(message(MessageKind::Heartbeat, 3, 2, 7)).unwrap();
+        sim.work(2);
+        for kind in [MessageKind::Heartbeat, MessageKind::App, MessageKind::Vote] {
+            sim.raw(2).step(message(kind, 1, 2, 6)).unwrap();
+        }
+        let to_leader = message(MessageKind::AppResp, 2, 1, 7);
+        let to_candidate = Message { reject: true, ..message(MessageKind::VoteResp, 2, 1, 7) };
+        assert_eq!(sim.raw(2).ready().messages, [to_leader.clone(), to_leader, to_candidate]);
+    }
+}

@@ -1,0 +1,77 @@
+//! Progress among members that disagree about the membership. Each change reaches only some hosts,
+//! and the others campaign in the membership that they know.
+//!
+//! The steps are whole exchanges of messages. With the single messages of `cluster.rs`, a run
+//! seldom gets through several changes.
+
+mod sim;
+
+use norn_raft::{ConfChange, ConfChangeKind, Config, NodeId};
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+use sim::{Sim, plain};
+
+const HOSTS: u64 = 4;
+
+#[derive(Clone, Debug)]
+enum Step {
+    Campaign(u64),
+    /// A change that every leader proposes.
+    Change(ConfChangeKind, u64),
+}
+
+/// Steps, each with the hosts that hear each other afterwards.
+fn steps() -> impl Strategy<Value = Vec<(Step, Vec<u64>)>> {
+    use ConfChangeKind::{AddLearnerNode, AddNode, RemoveNode};
+    let kind = prop::sample::select(vec![AddNode, AddNode, AddLearnerNode, RemoveNode]);
+    let step = prop_oneof![
+        1 => (1..=HOSTS).prop_map(Step::Campaign),
+        2 => (kind, 1..=HOSTS).prop_map(|(kind, member)| Step::Change(kind, member)),
+    ];
+    let connected = prop::sample::subsequence(Vec::from_iter(1..=HOSTS), 1..=HOSTS as usize);
+    prop::collection::vec((step, connected), 1..40)
+}
+
+fn settings() -> impl Strategy<Value = Config> {
+    any::<([bool; 3], u32)>().prop_map(|([check_quorum, pre_vote, step_down], seed)| Config {
+        check_quorum,
+        pre_vote,
+        step_down_on_removal: step_down,
+        seed: seed.into(),
+        election_ticks: 5,
+        ..plain()
+    })
+}
+
+fn run(settings: Config, steps: Vec<(Step, Vec<u64>)>) {
+    let mut sim = Sim::new(HOSTS, &[1, 2, 3], settings);
+    assert!(sim.elect(1, &[1, 2, 3]));
+    for (step, connected) in steps {
+        match step {
+            Step::Campaign(n) => sim.raw(n).campaign(),
+            Step::Change(kind, member) => {
+                for leader in sim.hosts.iter_mut().filter(|host| host.raw.is_leader()) {
+                    let change = ConfChange { kind, node_id: NodeId(member), ..Default::default() };
+                    let _ = leader.raw.propose_conf_change(change);
+                }
+            }
+        }
+        sim.settle(&connected);
+    }
+    sim.make_progress();
+    sim.check_log_matching();
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig {
+        cases: 10_000,
+        rng_seed: RngSeed::Fixed(1),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
+
+    #[test]
+    fn members_with_outdated_memberships_make_progress(settings in settings(), steps in steps()) {
+        run(settings, steps);
+    }
+}
