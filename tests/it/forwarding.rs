@@ -2,14 +2,15 @@
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use norn_tests::command::{run, server_is_etcd, server_path};
-use norn_tests::pb::{DeleteRangeRequest, RangeRequest};
+use norn_tests::pb::{DeleteRangeRequest, RangeRequest, WatchCreateRequest};
 use norn_tests::poll::until_async;
 use norn_tests::port::Port;
 use norn_tests::req::*;
 use norn_tests::{Client, Cluster, Setup};
+use rustix::process::{Pid, Signal, WaitOptions, waitpid};
 
 const LIMIT: Duration = Duration::from_secs(30);
 
@@ -179,4 +180,74 @@ async fn proxies_that_meet_are_listed_as_members() {
         (urls == ["one", "other"]).then_some(())
     })
     .await;
+}
+
+/// A client resumes all watches of a stream after the revision of the answer. A watch that began
+/// while the request was under way must have its old events by then.
+#[tokio::test]
+async fn progress_through_a_proxy_waits_for_a_watch_that_has_just_begun() {
+    if server_is_etcd() {
+        return; // etcd's proxy answers no progress requests.
+    }
+    let cluster = Cluster::start_with(1, &Setup::quick());
+    let proxy = Forwarder::proxy(&cluster, &[]);
+    let (client, member) = (Client::new(&proxy.port.url()), &cluster.servers[0]);
+    client.put(put("old", "1")).await.unwrap();
+    let mut stream = client.open_watch();
+    let quiet = WatchCreateRequest { watch_id: 7, ..watch("quiet") };
+    stream.create(quiet.clone()).await;
+
+    member.signal(Signal::STOP);
+    waitpid(Pid::from_raw(member.pid().cast_signed()), WaitOptions::UNTRACED).expect("it stops");
+    stream.ask_progress().await;
+    stream.send_create(WatchCreateRequest { start_revision: 1, ..watch("old") }).await;
+    // The proxy refuses a used id by itself. So it has handled the requests before this one.
+    assert!(stream.create(quiet).await.canceled);
+    member.signal(Signal::CONT);
+
+    let created = stream.next().await;
+    assert!(created.created, "{created:?}");
+    let events = stream.next().await;
+    assert_eq!(events.events.len(), 1, "{events:?}");
+    stream.ask_progress().await;
+    let progress = stream.next().await;
+    assert_eq!((progress.watch_id, progress.header.unwrap().revision), (-1, 2));
+}
+
+/// Every revision is an event of one of two watches. So an answer is right only if it names the
+/// newest event, and none before it is missing.
+#[tokio::test]
+async fn progress_through_a_proxy_fits_all_watches_of_a_busy_stream() {
+    if server_is_etcd() {
+        return; // etcd's proxy answers no progress requests.
+    }
+    let cluster = Cluster::start_with(1, &Setup::quick());
+    let proxy = Forwarder::proxy(&cluster, &[]);
+    let mut stream = Client::new(&proxy.port.url()).open_watch();
+    for key in ["a", "b"] {
+        stream.create(watch(key)).await;
+    }
+    for key in ["a", "b", "a", "b"] {
+        let client = cluster.servers[0].client();
+        tokio::spawn(async move { while client.put(put(key, "")).await.is_ok() {} });
+    }
+    let began = Instant::now();
+    let (mut events, mut newest, mut answers, mut asks_at) = (0, 1, 0, 0);
+    while answers < 300 {
+        assert!(began.elapsed() < 2 * LIMIT, "only {answers} answers among {events} events");
+        if events >= asks_at {
+            stream.ask_progress().await;
+            // A request may stay without an answer.
+            asks_at = events + 500;
+        }
+        let response = stream.next().await;
+        for pair in response.events.iter().flat_map(|event| &event.kv) {
+            (events, newest) = (events + 1, pair.mod_revision.max(newest));
+        }
+        if response.watch_id == -1 {
+            let revision = response.header.unwrap().revision;
+            assert_eq!((revision, revision), (newest, 1 + events), "answer {answers}");
+            (answers, asks_at) = (answers + 1, events + 1);
+        }
+    }
 }

@@ -7,6 +7,7 @@ mod connections;
 mod namespace;
 mod options;
 mod pages;
+mod progress;
 mod range_cache;
 mod registration;
 mod renewals;

@@ -1,7 +1,6 @@
 //! The client's side of calls with many questions or answers.
 
-use std::collections::BTreeMap;
-use std::future::poll_fn;
+use std::future::{pending, poll_fn};
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -14,8 +13,9 @@ use prost::Message;
 
 use super::calls::token;
 use super::namespace::Namespace;
+use super::progress::{ROUNDS_MAX, Round};
 use super::renewals::Renewals;
-use super::shared_watches::{RESPONSES_MAX, Receiver, SharedWatches, Subject};
+use super::shared_watches::{RESPONSES_MAX, Receiver, Receivers, SharedWatches, Subject};
 use crate::connections::grpc_client::{Call, GrpcClient};
 use crate::connections::grpc_frames::Frames;
 use crate::connections::http2_stream::Inbound;
@@ -102,7 +102,8 @@ pub fn watch(
         token: token(headers),
         needs_leader,
         out,
-        own: BTreeMap::new(),
+        own: Receivers::new(),
+        round: None,
         next_id: 0,
     };
     task::spawn_local(client.serve(questions));
@@ -116,30 +117,59 @@ struct WatchClient {
     token: Bytes,
     needs_leader: bool,
     out: mpsc::Sender<Part>,
-    own: BTreeMap<i64, (Subject, Rc<Receiver>)>,
+    own: Receivers,
+    /// The round of the progress request that is under way.
+    round: Option<Rc<Round>>,
     next_id: i64,
 }
 
 impl WatchClient {
     async fn serve(mut self, mut questions: Questions) {
         let out = self.out.clone();
-        let served = async {
-            while let Some(question) = questions.next().await {
-                let request = question.and_then(decode::<WatchRequest>);
-                if let Err(status) = self.take(request).await {
-                    let _ = self.out.send(Part::End(status)).await;
-                    return;
-                }
-            }
-            // The client sends no more, but still listens.
-            std::future::pending::<()>().await;
-        };
         select! {
-            () = served => {}
+            () = self.answer_all(&mut questions) => {}
             () = out.closed() => {}
         }
         for (subject, receiver) in self.own.into_values() {
             self.watches.leave(&subject, &receiver);
+        }
+    }
+
+    /// Returns only after a bad request: a client that sends no more still listens.
+    async fn answer_all(&mut self, questions: &mut Questions) {
+        let mut is_sending = true;
+        loop {
+            let round_end = async {
+                let Some(round) = &self.round else { return pending().await };
+                round.end().await;
+                round.number
+            };
+            let question = select! {
+                number = round_end => {
+                    self.end_round(number);
+                    continue;
+                }
+                question = questions.next(), if is_sending => question,
+            };
+            is_sending = question.is_some();
+            if let Some(question) = question
+                && let Err(status) = self.take(question.and_then(decode)).await
+            {
+                let _ = self.out.send(Part::End(status)).await;
+                return;
+            }
+        }
+    }
+
+    fn end_round(&mut self, number: u32) {
+        self.round = None;
+        match self.watches.progress(&self.own) {
+            // A client with a full queue gets no answer, and can ask again.
+            Some(answer) => drop(self.out.try_send(answer)),
+            None if number < ROUNDS_MAX => {
+                self.round = Some(self.watches.ask(&self.own, number + 1));
+            }
+            None => {}
         }
     }
 
@@ -153,7 +183,9 @@ impl WatchClient {
                     self.cancel(request.watch_id, false, String::new()).await;
                 }
             }
-            Some(RequestUnion::ProgressRequest(_)) => self.watches.ask(&self.own, self.out.clone()),
+            Some(RequestUnion::ProgressRequest(_)) => {
+                self.round = Some(self.watches.ask(&self.own, 1));
+            }
             None => {}
         }
         Ok(())

@@ -20,6 +20,7 @@ use norn_proto::mvccpb::event::EventType;
 use prost::Message;
 
 use super::namespace::Namespace;
+use super::progress::{Position, Round, common_revision};
 use crate::connections::grpc_client::{Call, GrpcClient};
 use crate::connections::reply::{Part, Status, framed};
 use crate::machine::runtime::sync::{Notify, mpsc};
@@ -62,38 +63,8 @@ impl Subject {
     }
 }
 
-/// A client's request for the progress of its watches. The answer is sent when all of them have
-/// reported. A newer request of the same client takes its place, and is answered for both.
-pub struct Progress {
-    out: mpsc::Sender<Part>,
-    /// Lowest revision that a watch has reported. `None`: none has reported.
-    revision: Cell<Option<i64>>,
-    /// Number of watches that have not reported.
-    waits_for: Cell<usize>,
-    /// Newest revision that any client had seen when this one asked.
-    newest: i64,
-}
-
-impl Progress {
-    /// `revision`: the watch has all events up to it. `None`: the watch is over.
-    fn report(&self, revision: Option<i64>) {
-        let lowest = self.revision.get().into_iter().chain(revision).min();
-        self.revision.set(lowest);
-        self.waits_for.set(self.waits_for.get() - 1);
-        if self.waits_for.get() == 0 {
-            self.answer();
-        }
-    }
-
-    fn answer(&self) {
-        let revision = self.revision.get().unwrap_or(self.newest);
-        let header = pb::ResponseHeader { revision, ..Default::default() };
-        let told =
-            WatchResponse { header: Some(header), watch_id: ALL, ..WatchResponse::default() };
-        // A client with a full queue gets no answer, and can ask again.
-        let _ = self.out.try_send(Part::Message(framed(&told.encode_to_vec())));
-    }
-}
+/// The watches of one stream, by their ids.
+pub type Receivers = BTreeMap<i64, (Subject, Rc<Receiver>)>;
 
 /// One watch of a client.
 pub struct Receiver {
@@ -105,7 +76,10 @@ pub struct Receiver {
     wants_old_values: bool,
     wants_progress: bool,
     ignores: Vec<i32>,
-    progress: RefCell<Option<Rc<Progress>>>,
+    /// The round of a progress request that waits for this watch.
+    round: RefCell<Option<Rc<Round>>>,
+    /// Revision of the last report for such a round.
+    reported: Cell<Option<i64>>,
     is_over: Cell<bool>,
 }
 
@@ -119,7 +93,8 @@ impl Receiver {
             wants_old_values: request.prev_kv,
             wants_progress: request.progress_notify,
             ignores: request.filters.clone(),
-            progress: RefCell::default(),
+            round: RefCell::default(),
+            reported: Cell::new(None),
             is_over: Cell::new(false),
         }
     }
@@ -127,9 +102,26 @@ impl Receiver {
     /// Notes that this watch gets no more events, so that no answer waits for it.
     pub fn end(&self) {
         self.is_over.set(true);
-        if let Some(progress) = self.progress.take() {
-            progress.report(None);
+        if let Some(round) = self.round.take() {
+            round.count();
         }
+    }
+
+    /// Notes that the shared watch has sent all events up to this revision.
+    fn report(&self, revision: i64) {
+        if self.is_reached(revision)
+            && let Some(round) = self.round.take()
+        {
+            self.reported.set(Some(revision));
+            round.count();
+        }
+    }
+
+    /// `None`: the watch is over.
+    fn position(&self) -> Option<Position> {
+        let passed = self.next.get().saturating_sub(1);
+        let complete = self.reported.get().map(|reported| reported.max(passed));
+        (!self.is_over.get()).then_some(Position { passed, complete })
     }
 
     /// Whether the client may be told of progress up to this revision. Its shared watch may be behind
@@ -139,7 +131,7 @@ impl Receiver {
     }
 
     fn is_asked(&self) -> bool {
-        self.progress.borrow().is_some()
+        self.round.borrow().is_some()
     }
 
     /// Builds this client's part of a response. `None`: the response has nothing for it.
@@ -295,26 +287,29 @@ impl SharedWatches {
         task::spawn_local(Rc::clone(self).follow(subject.clone(), shared, start));
     }
 
-    /// Asks for the progress of a client's watches. It gets the answer when they have all events up
-    /// to now.
-    pub fn ask(&self, receivers: &BTreeMap<i64, (Subject, Rc<Receiver>)>, out: mpsc::Sender<Part>) {
+    /// Begins a round of a progress request. It ends when the client's watches have all events up to
+    /// now.
+    pub fn ask(&self, receivers: &Receivers, number: u32) -> Rc<Round> {
         let open = || receivers.values().filter(|(_, receiver)| !receiver.is_over.get());
-        let progress = Rc::new(Progress {
-            out,
-            revision: Cell::new(None),
-            waits_for: Cell::new(open().count()),
-            newest: self.newest.get(),
-        });
-        if open().next().is_none() {
-            return progress.answer();
-        }
+        let round = Rc::new(Round::new(number, open().count()));
         for (_, receiver) in open() {
-            receiver.progress.replace(Some(Rc::clone(&progress)));
+            receiver.round.replace(Some(Rc::clone(&round)));
         }
         for (subject, _) in open() {
             let all = self.shared.borrow().get(subject).cloned().unwrap_or_default();
             all.iter().for_each(|shared| shared.ask_for_progress());
         }
+        round
+    }
+
+    /// The answer to a progress request, if one revision fits all of a client's watches. It must be
+    /// sent at once, before any further event.
+    pub fn progress(&self, receivers: &Receivers) -> Option<Part> {
+        let positions = receivers.values().filter_map(|(_, receiver)| receiver.position());
+        let revision = common_revision(positions, self.newest.get())?;
+        let header = Some(pb::ResponseHeader { revision, ..Default::default() });
+        let told = WatchResponse { header, watch_id: ALL, ..WatchResponse::default() };
+        Some(Part::Message(framed(&told.encode_to_vec())))
     }
 
     /// Removes a receiver that its client has cancelled.
@@ -478,10 +473,9 @@ impl SharedWatches {
             let last = response.events.last().and_then(|event| event.kv.as_ref());
             let told_up_to = last.map_or(0, |kv| kv.mod_revision);
             if response.events.is_empty()
-                && response.header.is_some_and(|header| receiver.is_reached(header.revision))
-                && let Some(progress) = receiver.progress.take()
+                && let Some(header) = response.header
             {
-                progress.report(response.header.map(|header| header.revision));
+                receiver.report(header.revision);
             }
             let Some(part) = receiver.part(response, &self.namespace) else {
                 receiver.next.set(receiver.next.get().max(told_up_to + 1));
