@@ -8,7 +8,6 @@ mod sim;
 
 use norn_raft::{ConfChange, ConfChangeKind, Config, NodeId};
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 use sim::{Sim, plain};
 
 const HOSTS: u64 = 4;
@@ -65,7 +64,6 @@ fn run(settings: Config, steps: Vec<(Step, Vec<u64>)>) {
 proptest! {
     #![proptest_config(ProptestConfig {
         cases: 10_000,
-        rng_seed: RngSeed::Fixed(1),
         failure_persistence: None,
         ..ProptestConfig::default()
     })]
