@@ -65,14 +65,8 @@ impl HashScan {
         values: &V,
         records_max: usize,
     ) -> Result<Option<KvHash>, Error<V::Error>> {
-        let keeps_any = *self.keeps_any.get_or_insert_with(|| {
-            let mut any = false;
-            index.visit_histories(&KeyRange::all(), |_, history| {
-                any = history.kept(self.main, self.tombstones).is_some();
-                if any { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-            });
-            any
-        });
+        let keeps_any =
+            *self.keeps_any.get_or_insert_with(|| keeps_any(index, self.main, self.tombstones));
         let to_main = if planted!(HashMixed) { i64::MAX } else { self.main };
         let mut seen = 0;
         let mut damaged = None;
@@ -130,6 +124,16 @@ impl HashScan {
         let hash = self.step(index, values, usize::MAX)?;
         Ok(hash.expect("a scan without a limit ends"))
     }
+}
+
+/// Whether a compaction at `main` would keep a record of that revision or an older one.
+pub(crate) fn keeps_any(index: &KeyIndex, main: i64, tombstones: Tombstones) -> bool {
+    let mut any = false;
+    index.visit_histories(&KeyRange::all(), |_, history| {
+        any = history.kept(main, tombstones).is_some();
+        if any { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    });
+    any
 }
 
 fn crc32c(crc: u32, bytes: &[u8]) -> u32 {

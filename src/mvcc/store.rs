@@ -8,7 +8,7 @@ use bytes::Bytes;
 use norn_planted::planted;
 
 use crate::births::Births;
-use crate::hash::{HashScan, KvHash};
+use crate::hash::{HashScan, KvHash, keeps_any};
 use crate::history::{KeyAt, Tombstones};
 use crate::range::View;
 use crate::{
@@ -243,6 +243,15 @@ impl Store {
     /// The hash that a finished compaction left, if this revision had one.
     pub fn compaction_hash(&self, main: i64) -> Option<KvHash> {
         self.hashes.iter().rev().find(|hash| hash.hash_revision == main).copied()
+    }
+
+    /// Whether equal data can have two hashes at `main`, both with the compacted revision
+    /// `compacted`. That is so, as in etcd, if `main` deleted the last key. A compaction there keeps
+    /// the tombstone and a scan keeps nothing, so they leave out different compacted records.
+    pub fn has_two_hashes(&self, main: i64, compacted: i64) -> bool {
+        (1..main).contains(&compacted)
+            && !keeps_any(&self.index, main, Tombstones::Left)
+            && keeps_any(&self.index, main, Tombstones::Kept)
     }
 
     /// Prepares HashKV at `revision` (0: the current one): either a remembered hash or a scan to

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use norn_tests::cluster::initial_cluster;
+use norn_tests::command::server_is_etcd;
 use norn_tests::pb::alarm_request::AlarmAction;
 use norn_tests::pb::{AlarmRequest, AlarmType};
 use norn_tests::poll::until_async;
@@ -183,4 +184,25 @@ async fn a_learner_is_checked_before_it_starts_again() {
     learner.launch();
     learner.wait_log("initial corruption checking passed; no corruption");
     learner.wait_ready();
+}
+
+#[tokio::test]
+async fn a_member_starts_that_missed_the_compaction_of_an_emptied_store() {
+    if server_is_etcd() {
+        return; // etcd refuses to start.
+    }
+    let setup = Setup::default().flag("--feature-gates=InitialCorruptCheck=true");
+    let mut cluster = Cluster::start_with(3, &setup);
+    let leader = cluster.leader().await;
+    let client = cluster.servers[leader].client();
+    client.put(put("a", "1")).await.unwrap();
+    client.compact(2).await.unwrap();
+    client.delete(del("a")).await.unwrap();
+    cluster.assert_same_hash().await;
+    let absent = &mut cluster.servers[(leader + 1) % 3];
+    absent.terminate();
+    client.compact(3).await.unwrap();
+    absent.launch();
+    absent.wait_ready();
+    assert_eq!(absent.client().range(all()).await.unwrap().count, 0);
 }

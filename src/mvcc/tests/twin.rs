@@ -77,6 +77,37 @@ fn a_piece_of_a_hash_counts_long_records_by_their_length() {
     assert_eq!((hash, pieces), (whole, 5));
 }
 
+/// Tries all histories of five steps with two keys. Members compare the hashes that are not marked.
+#[test]
+fn a_compaction_changes_the_hash_only_of_an_emptied_store() {
+    let mut changed = 0;
+    for history in 0..5u32.pow(5) {
+        let (mut store, mut log) = (Store::new(), Log::default());
+        for step in (0..5).map(|place| history / 5u32.pow(place) % 5) {
+            let key = if step % 2 == 0 { "a" } else { "b" };
+            let (main, compacted) = (store.current(), store.compacted());
+            if step < 2 {
+                put(&mut store, &mut log, key, "");
+                assert!(!store.has_two_hashes(main + 1, compacted), "{history}");
+            } else if step < 4 {
+                let mut txn = store.write();
+                txn.delete_range(&KeyRange::Key(key.into()));
+                log.add(&txn.finish());
+            } else if main > compacted {
+                let before = hash(&store, &log, main);
+                let is_marked = store.has_two_hashes(main, compacted);
+                store.compact(main).unwrap();
+                while store.compact_step(&log, 2, &mut drop).unwrap() != CompactProgress::Idle {}
+                let is_changed = hash(&store, &log, main) != before;
+                assert!(is_marked || !is_changed, "{history}");
+                assert_eq!(store.has_two_hashes(main, compacted), is_marked, "{history}");
+                changed += u32::from(is_changed);
+            }
+        }
+    }
+    assert!(changed > 0);
+}
+
 /// The check values of etcd's HashKV.
 #[test]
 fn hashes_equal_etcds() {

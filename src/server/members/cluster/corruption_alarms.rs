@@ -161,24 +161,19 @@ pub async fn watch_compactions(core: Rc<Core>, every: Duration) {
 }
 
 async fn compare_compactions(core: &Rc<Core>, verified: &mut i64) -> Result<(), String> {
-    let hashes: Vec<DataHash> = core.with_node(|node| {
-        let newest = node.store().current();
-        let hashes = node.store().compaction_hashes().map(|hash| DataHash {
-            hash: hash.hash,
-            revision: hash.hash_revision,
-            compacted: hash.compact_revision,
-            newest,
-        });
-        hashes.filter(|hash| hash.revision > *verified).collect()
+    let hashes: Vec<_> = core.with_node(|node| {
+        let hashes = node.store().compaction_hashes().copied();
+        hashes.filter(|hash| hash.hash_revision > *verified).collect()
     });
     let others = data_hash::others(core);
     let mut checked = 0;
     for own in hashes {
+        let (revision, compacted) = (own.hash_revision, own.compact_revision);
         checked += 1;
         let mut answers = BTreeMap::from([(core.transport.id(), own.hash)]);
         for (id, urls) in &others {
-            match data_hash::of_member(core, urls, own.revision).await {
-                Ok(theirs) if theirs.compacted == own.compacted => {
+            match data_hash::of_member(core, urls, revision).await {
+                Ok(theirs) if theirs.compacted == compacted => {
                     answers.insert(*id, theirs.hash);
                 }
                 other => {
@@ -187,7 +182,7 @@ async fn compare_compactions(core: &Rc<Core>, verified: &mut i64) -> Result<(), 
                     let id = hex(*id);
                     let fields = [
                         ("remote-peer-id", (&id).into()),
-                        ("revision", own.revision.into()),
+                        ("revision", revision.into()),
                         ("reason", (&reason).into()),
                     ];
                     core.log.warn("Skipped peer's hash", &fields);
@@ -196,17 +191,20 @@ async fn compare_compactions(core: &Rc<Core>, verified: &mut i64) -> Result<(), 
         }
         if answers.len() <= others.len() {
             let text = "skipped revision in compaction hash check; was not able to check all peers";
-            core.log.warn(text, &[("revision", own.revision.into())]);
+            core.log.warn(text, &[("revision", revision.into())]);
             continue;
         }
         let minority = minority(&answers);
         if minority.is_empty() {
-            *verified = own.revision;
+            *verified = revision;
             let text = "successfully checked hash on whole cluster";
-            core.log.info(text, &[("revision", own.revision.into())]);
+            core.log.info(text, &[("revision", revision.into())]);
             break;
         }
-        core.log.error("Detected compaction hash mismatch", &[("revision", own.revision.into())]);
+        if data_hash::is_ambiguous(core, revision, compacted) {
+            continue;
+        }
+        core.log.error("Detected compaction hash mismatch", &[("revision", revision.into())]);
         for id in minority {
             raise(core, id).await?;
         }
@@ -239,7 +237,7 @@ mod tests {
     use super::*;
 
     fn hash(hash: u32, revision: i64, compacted: i64) -> DataHash {
-        DataHash { hash, revision, compacted, newest: revision }
+        DataHash { hash, revision, compacted, newest: revision, is_ambiguous: false }
     }
 
     #[test]

@@ -18,6 +18,8 @@ pub struct DataHash {
     pub compacted: i64,
     /// The newest revision of that member.
     pub newest: i64,
+    /// Whether equal data can have another hash. Only a member's own hashes say so.
+    pub is_ambiguous: bool,
 }
 
 impl DataHash {
@@ -26,6 +28,8 @@ impl DataHash {
         self.revision == other.revision
             && self.compacted == other.compacted
             && self.hash != other.hash
+            && !self.is_ambiguous
+            && !other.is_ambiguous
     }
 }
 
@@ -42,7 +46,13 @@ pub async fn own(core: &Core, revision: i64) -> Result<DataHash, String> {
         revision: reply.hash_revision,
         compacted: reply.compact_revision,
         newest: reply.header.unwrap_or_default().revision,
+        is_ambiguous: is_ambiguous(core, reply.hash_revision, reply.compact_revision),
     })
+}
+
+/// Whether the hash at `revision` depends on whether a member has compacted there yet.
+pub fn is_ambiguous(core: &Core, revision: i64, compacted: i64) -> bool {
+    core.with_node(|node| node.store().has_two_hashes(revision, compacted))
 }
 
 /// The hash of another member. Its URLs are tried in turn until one answers.
@@ -81,6 +91,7 @@ async fn at(core: &Rc<Core>, url: &str, revision: i64) -> Result<DataHash, Strin
         revision: number("hash_revision").unwrap_or(revision),
         compacted: number("compact_revision").ok_or("no compact revision")?,
         newest: newest.unwrap_or(revision),
+        is_ambiguous: false,
     })
 }
 
