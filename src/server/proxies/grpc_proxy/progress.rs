@@ -44,7 +44,7 @@ impl Round {
 
 /// The revisions after which one watch can resume.
 pub struct Position {
-    /// Revision of its last event, or the one before its start.
+    /// Highest revision that its client has seen, or the one before its start.
     pub passed: i64,
     /// Revision up to which it has all events. `None`: it has not reported yet.
     pub complete: Option<i64>,

@@ -72,6 +72,8 @@ pub struct Receiver {
     out: mpsc::Sender<Part>,
     /// Next revision that the client needs. Older events are skipped.
     next: Cell<i64>,
+    /// Highest revision in a header that the client got. The next member may be behind it.
+    shown: Cell<i64>,
     is_created: Cell<bool>,
     wants_old_values: bool,
     wants_progress: bool,
@@ -89,6 +91,7 @@ impl Receiver {
             id,
             out,
             next: Cell::new(request.start_revision),
+            shown: Cell::new(0),
             is_created: Cell::new(false),
             wants_old_values: request.prev_kv,
             wants_progress: request.progress_notify,
@@ -119,8 +122,9 @@ impl Receiver {
 
     /// `None`: the watch is over.
     fn position(&self) -> Option<Position> {
-        let passed = self.next.get().saturating_sub(1);
-        let complete = self.reported.get().map(|reported| reported.max(passed));
+        let last = self.next.get().saturating_sub(1);
+        let complete = self.reported.get().map(|reported| reported.max(last));
+        let passed = last.max(self.shown.get());
         (!self.is_over.get()).then_some(Position { passed, complete })
     }
 
@@ -144,9 +148,11 @@ impl Receiver {
         };
         if response.events.is_empty() {
             // A response without events says that everything up to its revision was sent.
-            let is_told =
-                self.wants_progress && response.watch_id != ALL && self.is_reached(revision);
-            return is_told.then(|| Part::Message(framed(&told.encode_to_vec())));
+            let is_told = self.wants_progress
+                && response.watch_id != ALL
+                && self.is_reached(revision)
+                && revision >= self.shown.get();
+            return is_told.then(|| self.show(told));
         }
         let is_wanted = |event: &&norn_proto::mvccpb::Event| {
             let ignored = match event.r#type() {
@@ -164,7 +170,15 @@ impl Receiver {
             namespace.remove_pairs(event.kv.iter_mut().chain(&mut event.prev_kv));
             told.events.push(event);
         }
-        (!told.events.is_empty()).then(|| Part::Message(framed(&told.encode_to_vec())))
+        (!told.events.is_empty()).then(|| self.show(told))
+    }
+
+    /// Encodes a response, with a revision in its header that does not go back.
+    fn show(&self, mut told: WatchResponse) -> Part {
+        let header = told.header.get_or_insert_default();
+        header.revision = header.revision.max(self.shown.get());
+        self.shown.set(header.revision);
+        Part::Message(framed(&told.encode_to_vec()))
     }
 
     /// The first response of a watch. A client that asked for no revision gets the events after
@@ -174,7 +188,7 @@ impl Receiver {
         let header = Some(header);
         let told =
             WatchResponse { header, watch_id: self.id, created: true, ..WatchResponse::default() };
-        Part::Message(framed(&told.encode_to_vec()))
+        self.show(told)
     }
 }
 
@@ -191,6 +205,14 @@ struct Shared {
 }
 
 impl Shared {
+    /// Moves on to a compacted revision, and removes the receivers that need older events. The
+    /// others joined at a later revision, and have lost nothing.
+    fn skip_to(&self, compacted: i64) -> Vec<Rc<Receiver>> {
+        self.next.set(compacted);
+        let mut receivers = self.receivers.borrow_mut();
+        receivers.extract_if(.., |receiver| receiver.next.get() < compacted).collect()
+    }
+
     fn ask_for_progress(&self) {
         if self.receivers.borrow().iter().any(|receiver| receiver.is_asked()) {
             self.asked.notify_one();
@@ -307,6 +329,9 @@ impl SharedWatches {
     pub fn progress(&self, receivers: &Receivers) -> Option<Part> {
         let positions = receivers.values().filter_map(|(_, receiver)| receiver.position());
         let revision = common_revision(positions, self.newest.get())?;
+        for (_, receiver) in receivers.values() {
+            receiver.shown.set(revision);
+        }
         let header = Some(pb::ResponseHeader { revision, ..Default::default() });
         let told = WatchResponse { header, watch_id: ALL, ..WatchResponse::default() };
         Some(Part::Message(framed(&told.encode_to_vec())))
@@ -357,9 +382,11 @@ impl SharedWatches {
                     }
                     continue;
                 }
+                End::Canceled(response) if response.compact_revision > from.max(0) => {
+                    shared.skip_to(response.compact_revision)
+                }
                 _ => std::mem::take(&mut *shared.receivers.borrow_mut()),
             };
-            self.remove(&subject, &shared);
             for receiver in receivers {
                 let part = match &end {
                     End::Failed(status) => Part::End(status.clone()),
@@ -378,7 +405,9 @@ impl SharedWatches {
                     receiver.end();
                 });
             }
-            return;
+            if shared.receivers.borrow().is_empty() {
+                break;
+            }
         }
         self.remove(&subject, &shared);
     }
