@@ -349,7 +349,8 @@ impl<R: Reader> Node<R> {
             Some(Done::Log { recorded, appends }) => {
                 if let Some(checkpoint) = recorded {
                     log.recorded(turn, &checkpoint);
-                    snapshots.received.purge(turn, &mut log.work, state.backend.reader());
+                    let reader = state.backend.reader();
+                    snapshots.received.purge(turn, &mut log.work, reader, checkpoint.index);
                 }
                 snapshots.received.appended(turn, log, appends);
             }

@@ -156,10 +156,28 @@ pub fn purge(
     is_wanted: &dyn Fn(&FileName) -> bool,
     ops: &mut Vec<DiskOp>,
 ) -> Result<(), DiskError> {
+    purge_up_to(disk, dir, u64::MAX, max, is_wanted, ops)
+}
+
+/// Like [`purge`], but files beyond the log index `last` stay and do not count. Their writes may be
+/// under way, and the result must not depend on how far the disk has got.
+pub fn purge_up_to(
+    disk: &impl DiskRead,
+    dir: &FileName,
+    last: u64,
+    max: usize,
+    is_wanted: &dyn Fn(&FileName) -> bool,
+    ops: &mut Vec<DiskOp>,
+) -> Result<(), DiskError> {
     if max == 0 {
         return Ok(());
     }
-    let names = disk.list(dir)?;
+    let index = |name: &str| match name.strip_suffix(".snap.db") {
+        Some(digits) => u64::from_str_radix(digits, 16).ok(),
+        None => SnapName::parse(name).map(|name| name.index),
+    };
+    let mut names = disk.list(dir)?;
+    names.retain(|name| index(name).is_none_or(|index| index <= last));
     for suffix in [".snap", ".snap.db"] {
         let mut with: Vec<_> = names.iter().filter(|name| name.ends_with(suffix)).collect();
         with.sort_unstable();
@@ -221,6 +239,15 @@ mod tests {
         for len in 0..body.len() {
             assert!(decode(&file, &body.slice(..len)).is_err());
         }
+    }
+
+    #[test]
+    fn a_file_that_is_being_written_does_not_push_out_the_recorded_one() {
+        let disk = disk_with(&[(1, 5), (2, 9), (2, 10)]);
+        let mut ops = Vec::new();
+        purge_up_to(&disk, &dir(), 9, 1, &|_| false, &mut ops).unwrap();
+        let oldest = SnapName { term: 1, index: 5 }.file(&dir());
+        assert!(matches!(&ops[..], [DiskOp::Remove { file }] if *file == oldest), "{ops:?}");
     }
 
     #[test]

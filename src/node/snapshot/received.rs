@@ -105,13 +105,23 @@ impl Received {
         }
     }
 
-    /// Removes the oldest snapshot files and databases, but no database that waits.
-    pub(crate) fn purge<R: Reader>(&mut self, turn: &Turn, work: &mut DiskWork, reader: &R) {
+    /// Removes the oldest snapshot files and databases, but no database that waits. `recorded`: the
+    /// index of the checkpoint that the log has just recorded.
+    pub(crate) fn purge<R: Reader>(
+        &mut self,
+        turn: &Turn,
+        work: &mut DiskWork,
+        reader: &R,
+        recorded: u64,
+    ) {
         let mut ops = Vec::new();
-        let is_wanted = |file: &FileName| self.waiting.values().any(|wanted| wanted == file);
+        // A file whose removal is on its way may still be listed. A replay must not depend on that.
+        let is_left = |file: &FileName| {
+            self.waiting.values().chain(&self.removing).any(|other| other == file)
+        };
         let (dir, max) = (&turn.config.snap_dir, turn.config.snapshots_max);
         // A directory that cannot be listed now will be purged at the next checkpoint.
-        let _ = snap_file::purge(reader, dir, max, &is_wanted, &mut ops);
+        let _ = snap_file::purge_up_to(reader, dir, recorded, max, &is_left, &mut ops);
         work.next_bulk.end_part(BulkPart::Other);
         for op in ops {
             match op {
