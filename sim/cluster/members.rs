@@ -232,6 +232,12 @@ fn pause(state: &Rc<State>, host: usize, for_us: u64) {
     });
 }
 
+fn ask_to_end(state: &State, host: usize) {
+    let member = &mut state.members.borrow_mut()[host];
+    (member.may_end, member.asked_to_end) = (true, Some(member.incarnation));
+    world::terminate(host);
+}
+
 pub fn death(power: bool) -> Death {
     if power { Death::Power } else { Death::Process }
 }
@@ -309,8 +315,7 @@ fn shared(state: &Rc<State>, rng: &mut Rng, fault: Fault) {
         Fault::Transfer { node } => {
             let node = state.member(node);
             if world::is_running(node) {
-                state.members.borrow_mut()[node].may_end = true;
-                world::terminate(node);
+                ask_to_end(state, node);
             }
         }
     }
@@ -370,8 +375,7 @@ async fn roll(state: Rc<State>, rest_us: u64) {
             continue;
         }
         let life = state.members.borrow()[host].incarnation;
-        state.members.borrow_mut()[host].may_end = true;
-        world::terminate(host);
+        ask_to_end(&state, host);
         for _ in 0..LOOKS {
             madsim::time::sleep(LOOK_EVERY).await;
             let member = &state.members.borrow()[host];

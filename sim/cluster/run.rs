@@ -173,7 +173,10 @@ async fn recover(state: &Rc<State>, rng: &mut Rng, visitor: usize) {
             members: members
                 .iter()
                 .filter(|m| m.is_member)
-                .map(|m| (m.served || m.is_learner, m.place))
+                .map(|m| {
+                    let stays = m.asked_to_end != Some(m.incarnation);
+                    (stays && (m.served || m.is_learner), m.place)
+                })
                 .collect(),
         };
         drop(members);

@@ -52,6 +52,8 @@ pub struct Member {
     pub was_open: bool,
     /// A sync was made to fail, or it was told to end: its process may end by itself.
     pub may_end: bool,
+    /// The last life that got SIGTERM. A member that is starting ends only when it has a quorum.
+    pub asked_to_end: Option<u64>,
     /// A bit of its disk was flipped: it may refuse to open, and stop, and is replaced then. It must not tell what is not so.
     pub is_rotten: bool,
     /// It is not started again.

@@ -104,7 +104,12 @@ async fn crowd(member: usize, seed: u64) -> Result<(), Trouble> {
     for _ in 0..WATCHES {
         stream.say(&workload::watch(&all, false, 0, false))?;
         // (What comes after the first response is told.)
-        stream.hear().await?;
+        let created = stream.hear().await?.unwrap_or_default();
+        // The operator may have turned authentication on since the stream was opened without a token.
+        if state().shows_tokens() && created.cancel_reason.ends_with(&Error::UserEmpty.to_string())
+        {
+            return Ok(());
+        }
     }
     let watcher = spawn_local(hear_all(stream));
     let clients = (0..CLIENTS).map(|number| {
