@@ -251,3 +251,21 @@ async fn progress_through_a_proxy_fits_all_watches_of_a_busy_stream() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_watch_through_a_proxy_works_right_after_one_of_the_same_key_was_cancelled() {
+    let cluster = Cluster::start_with(1, &Setup::quick());
+    let proxy = Forwarder::proxy(&cluster, &[]);
+    let client = Client::new(&proxy.port.url());
+    let mut stream = client.open_watch();
+    let mut id = stream.create(watch("k")).await.watch_id;
+    for _ in 0..10 {
+        // Both requests leave in one piece, so the proxy does nothing between them.
+        stream.cancel(id).await;
+        assert!(stream.create(watch("k")).await.canceled);
+        id = stream.next().await.watch_id;
+        client.put(put("k", "")).await.unwrap();
+        let told = stream.next().await;
+        assert_eq!((told.watch_id, told.events.len()), (id, 1));
+    }
+}

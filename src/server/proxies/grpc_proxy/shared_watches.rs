@@ -344,6 +344,8 @@ impl SharedWatches {
             let mut receivers = shared.receivers.borrow_mut();
             receivers.retain(|other| !Rc::ptr_eq(other, receiver));
             if receivers.is_empty() {
+                // Its task ends later. A receiver that joined until then would never get an event.
+                self.remove(subject, &shared);
                 shared.unwanted.notify_one();
             }
         }
