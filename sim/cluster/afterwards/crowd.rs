@@ -108,7 +108,9 @@ async fn crowd(member: usize, seed: u64) -> Result<(), Trouble> {
         // The operator may have turned authentication on since the stream was opened without a token.
         if state().shows_tokens() && created.cancel_reason.ends_with(&Error::UserEmpty.to_string())
         {
-            return Ok(());
+            // A new connection gets a token. The caller's time limit covers all attempts.
+            drop((stream, channel));
+            return Box::pin(crowd(member, seed)).await;
         }
     }
     let watcher = spawn_local(hear_all(stream));
