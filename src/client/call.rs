@@ -191,7 +191,7 @@ async fn within(
     let core = &*client.core;
     let world = &core.pool.dialler.world;
     let Some(limit) = limit else { return tries.run(core, question, None).await };
-    let until = world.now() + limit;
+    let until = world.now().saturating_add(limit);
     let in_time = select! {
         biased;
         opened = tries.run(core, question, Some(until)) => Some(opened),
@@ -304,7 +304,15 @@ impl Tries {
         self.token = core.token(connection).await?;
         let left = until.map(|until| until.saturating_sub(core.pool.dialler.world.now()));
         let mut headers = core.headers(self.token.as_ref(), question.needs_leader, left);
-        headers.extend(question.headers.clone());
+        for name in question.headers.keys() {
+            headers.remove(name);
+        }
+        // A relayed call has the headers of another client, which may not fit beside ours.
+        for (name, value) in &question.headers {
+            headers.try_append(name, value.clone()).map_err(|_| {
+                Failure::answered(Status::new(Code::ResourceExhausted, "too many header names"))
+            })?;
+        }
         let may_leave = question.repeat != Repeat::Never && core.pool.addresses.len() > 1;
         self.connection = Some(Arc::clone(connection));
         let exchange = exchange(core, connection, question, headers);

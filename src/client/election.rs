@@ -184,7 +184,7 @@ impl Leaders {
             // Any change in the queue may bring another leader.
             let queue = [&self.election[..], b"/"].concat();
             if self.watch.is_none() {
-                let watch = self.client.watch(prefix(queue)).from(revision + 1).await;
+                let watch = self.client.watch(prefix(queue)).from(revision.saturating_add(1)).await;
                 self.watch = match watch {
                     Ok(watch) => Some(watch),
                     Err(Error::Compacted { .. }) => continue,

@@ -85,7 +85,7 @@ impl Place {
     async fn before(&self, client: &Client) -> Result<Option<(KeyValue, i64)>, Error> {
         let mut range = client.range(prefix(&self.queue)).limit(1);
         range = range.descending(crate::kv::SortBy::CreateRevision);
-        range.request.max_create_revision = self.fence - 1;
+        range.request.max_create_revision = self.fence.saturating_sub(1);
         let mut found = range.await?;
         Ok(found.kvs.pop().map(|kv| (kv, found.revision)))
     }
@@ -145,7 +145,7 @@ async fn delete(client: &Client, key: &Bytes) -> Result<(), Error> {
 /// Waits until a key is gone that was there in `revision`.
 async fn gone(client: &Client, place: &KeyValue, mut revision: i64) -> Result<(), Error> {
     loop {
-        let watch = client.watch(&place.key).from(revision + 1).without_puts().await;
+        let watch = client.watch(&place.key).from(revision.saturating_add(1)).without_puts().await;
         let compacted = match watch {
             Ok(mut watch) => loop {
                 match watch.next().await {

@@ -14,6 +14,7 @@ const RST_STREAM: u8 = 3;
 const SETTINGS: u8 = 4;
 const PING: u8 = 6;
 const GO_AWAY: u8 = 7;
+const CONTINUATION: u8 = 9;
 const ACK: u8 = 1;
 const CANCEL: u32 = 8;
 const END_STREAM: u8 = 1;
@@ -69,6 +70,25 @@ impl<S: Read + Write> Wire<S> {
     /// on it.
     pub fn ask_at(&mut self, stream: u32, path: &str, authority: &str) {
         self.send(HEADERS, END_HEADERS | END_STREAM, stream, &Self::block(path, authority));
+    }
+
+    /// Sends `GET /version` with `count` different header names.
+    pub fn get_with_header_names(&mut self, stream: u32, count: usize) {
+        let fixed = [(":method", "GET"), (":scheme", "http"), (":path", "/version")];
+        let fixed = fixed.map(|(name, value)| (name.to_owned(), value));
+        let mut block = Vec::new();
+        for (name, value) in fixed.into_iter().chain((0..count).map(|n| (format!("x{n}"), ""))) {
+            block.extend([0, name.len() as u8]);
+            block.extend(name.bytes());
+            block.push(value.len() as u8);
+            block.extend(value.bytes());
+        }
+        let mut head = (HEADERS, END_STREAM);
+        for fragment in block.chunks(16 << 10) {
+            self.send(head.0, head.1, stream, fragment);
+            head = (CONTINUATION, 0);
+        }
+        self.send(CONTINUATION, END_HEADERS, stream, &[]);
     }
 
     fn block(path: &str, authority: &str) -> Vec<u8> {

@@ -80,9 +80,9 @@ impl ResumedWatch {
         let created = read(&opened.first)?;
         let revision = created.header.as_ref().map_or(0, |header| header.revision);
         if request.start_revision == 0 {
-            request.start_revision = revision + 1;
+            request.start_revision = revision.saturating_add(1);
         }
-        let told_revision = request.start_revision - 1;
+        let told_revision = request.start_revision.saturating_sub(1);
         let mut watch = ResumedWatch {
             client: client.clone(),
             request,
@@ -168,7 +168,7 @@ impl ResumedWatch {
         let Some(last) = reply.events.last() else { return Ok(None) };
         self.told_revision = revision(last);
         let next = if planted!(ClientWatchRepeats) { 0 } else { 1 };
-        self.request.start_revision = self.told_revision + next;
+        self.request.start_revision = self.told_revision.saturating_add(next);
         self.shown_revision = self.shown_revision.max(now);
         if let Some(header) = &mut reply.header {
             header.revision = self.shown_revision;

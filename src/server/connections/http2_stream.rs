@@ -35,7 +35,8 @@ pub struct Request {
 }
 
 impl Request {
-    /// The request as HTTP libraries know it. `None`: its path or method is none of HTTP.
+    /// The request as HTTP libraries know it. `None`: its path or method is invalid, or it has more
+    /// header names than a `HeaderMap` holds.
     pub fn into_http(self) -> Option<http::Request<Inbound>> {
         let mut request = http::Request::new(self.body);
         *request.version_mut() = http::Version::HTTP_2;
@@ -46,7 +47,7 @@ impl Request {
             if let (Ok(name), Ok(value)) =
                 (http::HeaderName::from_lowercase(name), http::HeaderValue::from_bytes(value))
             {
-                request.headers_mut().append(name, value);
+                request.headers_mut().try_append(name, value).ok()?;
             }
         }
         Some(request)

@@ -187,7 +187,7 @@ pub struct Metadata {
 }
 
 /// # Errors
-/// Text for the client: a timeout or a binary header is malformed.
+/// Text for the client: a timeout or a binary header is malformed, or there are too many headers.
 pub fn metadata(given: &HeaderMap) -> Result<Metadata, String> {
     let mut headers = HeaderMap::new();
     for (name, value) in given {
@@ -201,7 +201,7 @@ pub fn metadata(given: &HeaderMap) -> Result<Metadata, String> {
         if name.as_str().ends_with("-bin") {
             check_binary(&name, value)?;
         }
-        headers.append(name, value.clone());
+        headers.try_append(name, value.clone()).map_err(|_| "too many metadata headers")?;
     }
     let timeout = given.get("grpc-timeout").filter(|text| !text.is_empty());
     let text = String::from_utf8_lossy(timeout.map_or(b"0n", |text| text.as_bytes()));
