@@ -41,7 +41,9 @@ use crate::serve;
 
 /// A server on a thread of its own. When it is dropped, it stops as with [`Server::stop`].
 ///
-/// Signals and the limit of open files remain the program's business.
+/// Signals and the limit of open files remain the program's business. After a panic in one of its
+/// tasks or threads the server stops and closes its ports, and [`Server::wait_ready`] or
+/// [`Server::stop`] returns the panic's message. The program keeps running.
 #[derive(Debug)]
 pub struct Server {
     thread: Option<JoinHandle<()>>,
@@ -164,5 +166,54 @@ impl Server {
 impl Drop for Server {
     fn drop(&mut self) {
         self.end();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpStream;
+
+    use super::*;
+    use crate::machine::runtime::{load, task};
+
+    const TIMEOUT: Duration = Duration::from_secs(60);
+
+    fn start(dir: &std::path::Path) -> (Server, String) {
+        let any = "http://127.0.0.1:0";
+        let urls = ["listen-client", "advertise-client", "listen-peer", "initial-advertise-peer"];
+        let flags = urls.map(|name| format!("--{name}-urls={any}")).into_iter().chain([
+            format!("--initial-cluster=default={any}"),
+            format!("--data-dir={}/data", dir.display()),
+            format!("--log-outputs={}/log", dir.display()),
+            "--heartbeat-interval=20".to_owned(),
+            "--election-timeout=200".to_owned(),
+        ]);
+        let mut server = Server::start(flags).unwrap();
+        let address = server.wait_ready(TIMEOUT).unwrap().remove(0);
+        (server, address)
+    }
+
+    #[test]
+    fn a_panic_stops_its_own_server_and_is_reported() {
+        let panics: [fn(); 3] = [
+            || panic!("on purpose"),
+            || drop(task::spawn_local(async { panic!("on purpose") })),
+            || {
+                let thread = || async { panic!("on purpose") };
+                load::start_thread("test", load::Load::new(), thread).unwrap();
+            },
+        ];
+        let (dir, other_dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let (other, other_address) = start(other_dir.path());
+        for panic in panics {
+            // Each start also shows that the previous server has released the data directory.
+            let (mut server, _) = start(dir.path());
+            assert!(server.orders.send(Order::Run(panic)).is_ok());
+            let error = server.wait_ready(TIMEOUT).unwrap_err();
+            assert!(error.contains("panicked: on purpose"), "{error}");
+            server.join();
+        }
+        TcpStream::connect(other_address).expect("the other server still listens");
+        assert_eq!(other.stop(), Ok(()));
     }
 }

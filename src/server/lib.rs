@@ -13,6 +13,7 @@ pub mod formats;
 pub mod log;
 pub mod machine;
 pub mod members;
+pub mod panic_hook;
 pub mod proxies;
 mod released_names;
 pub mod serve;

@@ -61,7 +61,7 @@ impl Level {
 }
 
 /// The server's log. Each line is an event of the crate `tracing`, for a subscriber that writes it.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Log {
     threshold: Level,
     lines: Dispatch,

@@ -3,3 +3,5 @@
 pub mod disk;
 pub mod open_files;
 pub mod runtime;
+#[allow(dead_code, reason = "the simulated runtime has no use for it: there a panic ends the run")]
+pub(crate) mod supervisor;

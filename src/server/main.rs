@@ -7,6 +7,7 @@ use norn_server::config::removed_flags::removed;
 use norn_server::config::{ServerConfig, default_host};
 use norn_server::log::{Level, Log, Value};
 use norn_server::machine::open_files;
+use norn_server::panic_hook;
 use norn_server::proxies::{grpc_proxy, tcp_gateway};
 use norn_server::serve::{self, End};
 
@@ -16,6 +17,8 @@ use norn_server::serve::{self, End};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 pub fn main() {
+    // In this order, so that a closed pipe is recognized before it counts as a panic.
+    panic_hook::install();
     go::end_when_unread();
     small_pages();
     let started = go::arguments().and_then(|args| Ok((args, go::variables("ETCD_")?)));
@@ -99,6 +102,7 @@ fn run(all: &[String], variables: Vec<(String, String)>) -> End {
             return End::Code(if error.starts_with("unrecognized level") { 2 } else { 1 });
         }
     };
+    panic_hook::log_to(&log);
     for (level, text, field, value) in &values.notes {
         let level = if *level == "warn" { Level::Warn } else { Level::Info };
         log.line(level, None, text, &[(field, value.into())]);

@@ -40,6 +40,7 @@ mod metrics;
 mod migration;
 mod mixed;
 mod offline;
+mod panics;
 mod peers;
 mod playground;
 mod programs;

@@ -23,6 +23,7 @@ use norn_storage::{Completion, Disk, DiskBatch, DiskError, DiskOp, DiskQueue, Di
 pub use self::metrics::DiskMetrics;
 use self::writer::Writer;
 use crate::machine::open_files::Shares;
+use crate::machine::supervisor::supervise_thread;
 
 pub mod cpu_yield;
 mod metrics;
@@ -99,7 +100,7 @@ impl FileDisk {
             let (batches_in, batches) = mpsc::channel::<DiskBatch>();
             let (done, wake) = (done_in.clone(), wake.clone());
             let mut writer = Writer::new(Arc::clone(&root), Arc::clone(&lock));
-            let worker = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
+            let work = supervise_thread(move || {
                 if rests {
                     cpu_yield::begin();
                 }
@@ -111,6 +112,7 @@ impl FileDisk {
                     wake();
                 }
             });
+            let worker = std::thread::Builder::new().name(name.to_owned()).spawn(work);
             workers.push(worker.map_err(|error| failed(&FileName::new(name), "spawn", &error))?);
             Ok::<_, DiskError>(batches_in)
         };

@@ -20,6 +20,9 @@ pub(crate) struct Owner {
 pub(crate) enum Order {
     Pause(Pause),
     Kill,
+    /// Runs a function on the server's thread.
+    #[cfg(test)]
+    Run(fn()),
 }
 
 pub(crate) struct Pause {
@@ -54,6 +57,8 @@ impl Owner {
         while let Some(order) = orders.recv().await {
             match order {
                 Order::Kill => return,
+                #[cfg(test)]
+                Order::Run(function) => function(),
                 Order::Pause(Pause { has_begun, over }) => {
                     let _ = has_begun.send(());
                     // This blocks the thread on which the whole server runs, and so the server

@@ -1,7 +1,7 @@
 //! The real runtime: tokio, threads and files.
 
 use std::future::{Future, poll_fn};
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::thread::available_parallelism;
 
 use norn_node::{Config, Input, Node};
@@ -11,6 +11,7 @@ pub use tokio::select;
 use tokio::task::JoinSet;
 
 use crate::machine::disk::cpu_yield;
+use crate::machine::supervisor::Supervisor;
 
 pub mod load;
 pub mod net;
@@ -35,15 +36,17 @@ pub mod time {
 
 pub mod task {
     use std::future::Future;
-    use std::pin::Pin;
 
     pub use tokio::task::{JoinHandle, yield_now};
 
-    /// Starts a task. It is boxed, because the runtime's own code would otherwise be compiled again
+    use crate::machine::supervisor::SupervisedTask;
+
+    /// Starts a task. If it panics, [`block_on`](super::block_on) fails.
+    ///
+    /// It is boxed, because the runtime's own code would otherwise be compiled again
     /// for each type of task. That was a tenth of this crate.
     pub fn spawn_local<T: 'static>(task: impl Future<Output = T> + 'static) -> JoinHandle<T> {
-        let task: Pin<Box<dyn Future<Output = T>>> = Box::pin(task);
-        tokio::task::spawn_local(task)
+        tokio::task::spawn_local(SupervisedTask::new(Box::pin(task)))
     }
 }
 
@@ -84,10 +87,19 @@ pub mod signal {
 /// Runs a program on this thread until it ends.
 ///
 /// # Errors
-/// The system gives no event queue.
+/// The system gives no event queue, or the program or one of its tasks or threads has panicked.
 pub fn block_on<F: Future>(program: F) -> std::io::Result<F::Output> {
     let runtime = load::runtime(&load::Load::here())?;
-    Ok(tokio::task::LocalSet::new().block_on(&runtime, program))
+    let supervisor = Arc::new(Supervisor::default());
+    let until_panic = async {
+        select! {
+            biased;
+            () = supervisor.panicked() => None,
+            output = program => Some(output),
+        }
+    };
+    let output = supervisor.run(|| tokio::task::LocalSet::new().block_on(&runtime, until_panic));
+    Ok(output.map_err(std::io::Error::other)?.expect("`run` fails after a panic"))
 }
 
 /// A number for random choices. It differs for every process and start.

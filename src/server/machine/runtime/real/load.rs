@@ -8,6 +8,8 @@ use std::time::Instant;
 
 use tokio::runtime::{Builder, Runtime};
 
+use crate::machine::supervisor::supervise_thread;
+
 thread_local! {
     static HERE: Arc<Load> = Load::new();
 }
@@ -97,7 +99,7 @@ pub fn start_thread<F: Future<Output = ()>>(
             tokio::task::LocalSet::new().block_on(&runtime, program());
         }
     };
-    std::thread::Builder::new().name(name.to_owned()).spawn(run).map(drop)
+    std::thread::Builder::new().name(name.to_owned()).spawn(supervise_thread(run)).map(drop)
 }
 
 /// Number of threads that the process may use at the same time.
