@@ -44,6 +44,7 @@ mod panics;
 mod peers;
 mod playground;
 mod programs;
+mod proxy_auth;
 mod quiet_connections;
 mod recipes;
 mod refuse;

@@ -1,6 +1,7 @@
 //! `nornd grpc-proxy`: clients' calls go to the cluster over few connections. Clients share watches
 //! of the same keys, lease renewals and cached reads.
 
+mod authorization;
 mod calls;
 mod client_streams;
 mod connections;

@@ -10,6 +10,7 @@ use norn_proto::etcdserverpb::{self as pb, request_op::Request};
 use norn_proto::{v3electionpb, v3lockpb};
 use prost::Message;
 
+use super::authorization::may_read;
 use super::namespace::Namespace;
 use super::range_cache::{Question, RangeCache};
 use super::registration;
@@ -114,6 +115,9 @@ impl Calls {
                 self.changed(&call, message, none, strip).await
             }
             "/etcdserverpb.Cluster/MemberList" if !self.advertised.is_empty() => {
+                // A member decides whether this client may list members. It needs no quorum for that.
+                let request = pb::MemberListRequest { linearizable: false };
+                self.upstream.ask(&call, &request.encode_to_vec().into(), true).await?;
                 self.members().await
             }
             path if path.starts_with("/v3lockpb.") || path.starts_with("/v3electionpb.") => {
@@ -203,15 +207,12 @@ impl Calls {
         headers: &HeaderMap,
         mut request: pb::RangeRequest,
     ) -> Result<Bytes, Status> {
-        if self.cache.borrow().is_compacted(request.revision) {
-            return Err(Error::Compacted.into());
-        }
         self.namespace.add_range(&mut request.key, &mut request.range_end);
         let keys = (request.key.clone(), request.range_end.clone());
         let asked: Bytes = request.encode_to_vec().into();
         let takes_old = std::mem::replace(&mut request.serializable, true);
         let question = Question { token: token(headers), request: request.encode_to_vec().into() };
-        if takes_old && let Some(answer) = self.cache.borrow_mut().get(&question) {
+        if takes_old && let Some(answer) = self.cached(&question, &keys, request.revision).await {
             return Ok(answer);
         }
         let mut tries = 0;
@@ -234,6 +235,22 @@ impl Calls {
         let answer = Bytes::from(answer.encode_to_vec());
         self.cache.borrow_mut().put(question, keys, answer.clone(), revision);
         Ok(answer)
+    }
+
+    /// The cached response, if its revision is not compacted and the client may still read the keys.
+    async fn cached(
+        &self,
+        question: &Question,
+        (key, end): &(Bytes, Bytes),
+        revision: i64,
+    ) -> Option<Bytes> {
+        let is_cached = self.cache.borrow().contains(question);
+        let is_authorized = is_cached && may_read(&self.upstream, &question.token, key, end).await;
+        let mut cache = self.cache.borrow_mut();
+        if !is_authorized || cache.is_compacted(revision) {
+            cache.remove(question);
+        }
+        cache.get(question)
     }
 
     /// The list of members. It names proxies, so clients that look for other endpoints stay with

@@ -43,6 +43,16 @@ impl RangeCache {
         self.entries.len()
     }
 
+    pub fn contains(&self, question: &Question) -> bool {
+        self.entries.contains_key(question)
+    }
+
+    pub fn remove(&mut self, question: &Question) {
+        if let Some(old) = self.entries.remove(question) {
+            self.bytes -= old.answer.len();
+        }
+    }
+
     pub fn get(&mut self, question: &Question) -> Option<Bytes> {
         self.clock += 1;
         let found = self.entries.get_mut(question).map(|entry| {
@@ -69,9 +79,7 @@ impl RangeCache {
         while self.entries.len() > ANSWERS_MAX || self.bytes > BYTES_MAX {
             let oldest = self.entries.iter().min_by_key(|(_, entry)| entry.used);
             let Some(oldest) = oldest.map(|(question, _)| question.clone()) else { return };
-            if let Some(old) = self.entries.remove(&oldest) {
-                self.bytes -= old.answer.len();
-            }
+            self.remove(&oldest);
         }
     }
 

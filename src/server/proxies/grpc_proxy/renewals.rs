@@ -1,5 +1,6 @@
 //! Lease renewals for all clients. Clients with the same token share one stream to the cluster. If
-//! a renewal for a lease is under way, others for that lease wait for its answer.
+//! a renewal for a lease is under way, others for that lease wait for its answer. The member
+//! authorizes each renewal with that token.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -7,11 +8,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{HeaderMap, HeaderValue};
 use norn_node::Code;
 use norn_proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use prost::Message;
 
+use super::authorization::token_headers;
 use crate::connections::grpc_client::{Call, GrpcClient};
 use crate::connections::reply::Status;
 use crate::machine::runtime::sync::{mpsc, oneshot};
@@ -100,13 +101,7 @@ impl Renewals {
         line: &Line,
         mut questions: mpsc::UnboundedReceiver<i64>,
     ) -> Status {
-        let mut headers = HeaderMap::new();
-        if let Ok(token) = HeaderValue::from_bytes(token)
-            && !token.is_empty()
-        {
-            headers.insert("token", token);
-        }
-        let mut exchange = match self.upstream.open(&Call::of(PATH, &headers)) {
+        let mut exchange = match self.upstream.open(&Call::of(PATH, &token_headers(token))) {
             Ok(exchange) => exchange,
             Err(status) => return status,
         };

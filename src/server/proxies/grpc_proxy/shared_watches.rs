@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{HeaderMap, HeaderValue};
+use http::HeaderValue;
 use norn_node::{Code, Error};
 use norn_proto::etcdserverpb::watch_create_request::FilterType;
 use norn_proto::etcdserverpb::watch_request::RequestUnion;
@@ -19,6 +19,7 @@ use norn_proto::etcdserverpb::{self as pb, WatchCreateRequest, WatchRequest, Wat
 use norn_proto::mvccpb::event::EventType;
 use prost::Message;
 
+use super::authorization::{may_read, token_headers};
 use super::namespace::Namespace;
 use super::progress::{Position, Round, common_revision};
 use crate::connections::grpc_client::{Call, GrpcClient};
@@ -50,12 +51,7 @@ pub struct Subject {
 
 impl Subject {
     fn call(&self) -> Call {
-        let mut headers = HeaderMap::new();
-        if let Ok(token) = HeaderValue::from_bytes(&self.token)
-            && !token.is_empty()
-        {
-            headers.insert("token", token);
-        }
+        let mut headers = token_headers(&self.token);
         if self.needs_leader {
             headers.insert("hasleader", HeaderValue::from_static("true"));
         }
@@ -266,20 +262,18 @@ impl SharedWatches {
     }
 
     /// Starts a client's watch at the revision `start`. 0: now.
+    ///
+    /// It joins a shared watch only if a member has just authorized it. Otherwise it gets a watch of
+    /// its own, which the member accepts or refuses.
     pub async fn join(self: &Rc<Self>, subject: &Subject, receiver: &Rc<Receiver>, start: i64) {
+        let Subject { key, end, token, .. } = subject;
+        let may_join = self.joinable(subject, start).is_some()
+            && may_read(&self.upstream, token, key, end).await;
         // Space for the first response is reserved here. So nothing below waits, and no event can
         // come in between.
         let Ok(room) = receiver.out.reserve().await else { return };
-        let found = self.shared.borrow().get(subject).and_then(|all| {
-            let fits = |shared: &&Rc<Shared>| {
-                let next = shared.next.get();
-                // A watch from now on must not join one that begins in the future.
-                let latest = if start == 0 { self.newest.get() + 1 } else { start };
-                !shared.is_patient.get() && next != 0 && next <= latest
-            };
-            all.iter().find(fits).cloned()
-        });
-        let Some(shared) = found else {
+        // The shared watch may have advanced or ended meanwhile.
+        let Some(shared) = self.joinable(subject, start).filter(|_| may_join) else {
             drop(room);
             return self.begin(subject, Rc::clone(receiver), start, false);
         };
@@ -289,6 +283,17 @@ impl SharedWatches {
         }
         room.send(receiver.created(pb::ResponseHeader { revision: newest, ..Default::default() }));
         shared.receivers.borrow_mut().push(Rc::clone(receiver));
+    }
+
+    /// A shared watch that has not passed the revision `start`.
+    fn joinable(&self, subject: &Subject, start: i64) -> Option<Rc<Shared>> {
+        // A watch from now on must not join one that begins in the future.
+        let latest = if start == 0 { self.newest.get() + 1 } else { start };
+        let fits = |shared: &&Rc<Shared>| {
+            let next = shared.next.get();
+            !shared.is_patient.get() && next != 0 && next <= latest
+        };
+        self.shared.borrow().get(subject)?.iter().find(fits).cloned()
     }
 
     fn begin(
