@@ -190,6 +190,7 @@ async fn within(
 ) -> Result<Opened, Error> {
     let core = &*client.core;
     let world = &core.pool.dialler.world;
+    tries.retry_timeout = client.retry_timeout;
     let Some(limit) = limit else { return tries.run(core, question, None).await };
     let until = world.now().saturating_add(limit);
     let in_time = select! {
@@ -211,6 +212,9 @@ pub(crate) struct Tries {
     repeat: Repeat,
     /// Time of the first attempt that no member took.
     began: Option<Duration>,
+    /// Time of the first failed attempt, and for how long after it the call is retried.
+    first_failure: Option<Duration>,
+    retry_timeout: Option<Duration>,
     count: u32,
     tokens: usize,
     /// Whether an attempt may have happened.
@@ -229,6 +233,8 @@ impl Tries {
         Tries {
             repeat,
             began: None,
+            first_failure: None,
+            retry_timeout: None,
             count: 0,
             tokens: 0,
             is_doubtful: false,
@@ -368,7 +374,7 @@ impl Tries {
                 may_pass && (is_certain || is_harmless)
             }
         };
-        if !is_passing {
+        if !is_passing || self.has_retried_too_long(core) {
             return Err(self.error(failure));
         }
         self.last = Some(failure.status);
@@ -378,6 +384,12 @@ impl Tries {
             core.pool.dialler.world.sleep(pause).await;
         }
         Ok(())
+    }
+
+    fn has_retried_too_long(&mut self, core: &Core) -> bool {
+        let Some(timeout) = self.retry_timeout else { return false };
+        let now = core.pool.dialler.world.now();
+        now.saturating_sub(*self.first_failure.get_or_insert(now)) >= timeout
     }
 
     fn error(&self, failure: Failure) -> Error {

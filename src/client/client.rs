@@ -38,6 +38,9 @@ pub struct Client {
     pub(crate) core: Arc<Core>,
     /// Time limit of a call, with all attempts. `None`: no limit.
     pub(crate) limit: Option<Duration>,
+    /// Time from the first failed attempt of a call after which it is not retried. `None`: only
+    /// `limit` ends the retries.
+    pub(crate) retry_timeout: Option<Duration>,
 }
 
 pub(crate) struct Core {
@@ -94,7 +97,7 @@ impl Client {
             answer_bytes_max: options.answer_bytes_max,
             options,
         };
-        Ok(Client { limit: core.options.limit, core: Arc::new(core) })
+        Ok(Client { limit: core.options.limit, retry_timeout: None, core: Arc::new(core) })
     }
 
     /// The endpoints of this client.
@@ -114,13 +117,21 @@ impl Client {
     /// ```
     #[must_use]
     pub fn within(&self, limit: Duration) -> Client {
-        Client { limit: Some(limit), ..self.clone() }
+        Client { limit: Some(limit), retry_timeout: None, ..self.clone() }
     }
 
     /// The same client without a time limit for its calls.
     #[must_use]
     pub fn patient(&self) -> Client {
-        Client { limit: None, ..self.clone() }
+        Client { limit: None, retry_timeout: None, ..self.clone() }
+    }
+
+    /// The same client for requests that keep a member busy for long, such as a snapshot. It waits
+    /// for the response as long as the member is alive. Unlike [`Client::patient`], it stops
+    /// retrying when its timeout has passed since the first failed attempt.
+    #[must_use]
+    pub fn without_response_timeout(&self) -> Client {
+        Client { limit: None, retry_timeout: self.limit.or(self.retry_timeout), ..self.clone() }
     }
 
     /// A client with the same options for other endpoints, one member for example.
@@ -137,7 +148,7 @@ impl Client {
     pub fn at(&self, endpoints: impl Into<Endpoints>) -> Result<Client, Error> {
         let options = Options { endpoints: endpoints.into(), ..self.core.options.clone() };
         let client = Client::with(options, Arc::clone(self.world()))?;
-        Ok(Client { limit: self.limit, ..client })
+        Ok(Client { limit: self.limit, retry_timeout: self.retry_timeout, ..client })
     }
 
     /// Lets later calls go to another member, if there is one.

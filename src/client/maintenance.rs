@@ -54,7 +54,7 @@ impl Client {
     }
 
     /// Frees disk space that is not in use, on the member that answers. An etcd stands still
-    /// meanwhile. There is no time limit.
+    /// meanwhile. There is no timeout while the member is alive.
     ///
     /// ```
     /// # norn_testing::with_client(async |client| {
@@ -62,7 +62,10 @@ impl Client {
     /// # Ok(()) });
     /// ```
     pub async fn defragment(&self) -> Result<(), Error> {
-        self.patient().call(&method::DEFRAGMENT, &pb::DefragmentRequest {}).await.map(drop)
+        self.without_response_timeout()
+            .call(&method::DEFRAGMENT, &pb::DefragmentRequest {})
+            .await
+            .map(drop)
     }
 
     /// Hands leadership to another member. Only the leader accepts this call.
@@ -96,12 +99,14 @@ impl Client {
     /// ```
     ///
     /// There is no time limit for a member that is there: it makes a copy before it sends the first
-    /// piece, which takes minutes if the store is large.
+    /// piece, which takes minutes if the store is large. If the member exits meanwhile, the request
+    /// is retried for the client's timeout, and then fails.
     pub async fn snapshot(&self) -> Result<Snapshot, Error> {
         if let Err(absent @ (Error::NotSent(_) | Error::Unanswered(_))) = self.status().await {
             return Err(absent);
         }
-        let answers = self.patient().stream(&method::SNAPSHOT, &pb::SnapshotRequest {}).await?;
+        let client = self.without_response_timeout();
+        let answers = client.stream(&method::SNAPSHOT, &pb::SnapshotRequest {}).await?;
         Ok(Snapshot { answers, version: String::new(), remaining: u64::MAX })
     }
 }

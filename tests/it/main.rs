@@ -36,6 +36,7 @@ mod long_commands;
 mod manual;
 mod member;
 mod member_certificates;
+mod member_exits;
 mod metrics;
 mod migration;
 mod mixed;
