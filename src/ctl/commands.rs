@@ -39,6 +39,7 @@ pub async fn run(context: Context) -> Outcome {
         ["member", "add"] => member::add(c).await,
         ["member", "list"] => member::list(c).await,
         ["member", "remove"] => member::remove(c).await,
+        ["member", "replace"] => member::replace(c).await,
         ["member", "update"] => member::update(c).await,
         ["member", "promote"] => member::promote(c).await,
         ["endpoint", "health"] => endpoint::health(c).await,

@@ -240,6 +240,22 @@ pub static COMMANDS: &[Spec] = &[
             leaf("list", "", "Lists all members", &[CONSISTENCY]),
             leaf("promote", "<memberID>", "Gives a learner a vote", &[]),
             leaf("remove", "<memberID>", "Removes a member", &[]),
+            leaf(
+                "replace",
+                "<memberID or name> [options]",
+                "Replaces a failed member: removes it, adds a learner, waits for it and promotes it",
+                &[
+                    flag(
+                        "peer-urls",
+                        Text,
+                        "",
+                        "comma-separated peer URLs of the new member, if not those of the old one",
+                    ),
+                    flag("name", Text, "", "name of the new member, if not that of the old one"),
+                    flag("max-learners", Int, "1", "the servers' --max-learners"),
+                    flag("wait", Time, "1h", "timeout of each step"),
+                ],
+            ),
             leaf("update", "<memberID> [options]", "Changes a member's peer URLs", &[PEER_URLS]),
         ],
     ),

@@ -37,6 +37,7 @@ mod manual;
 mod member;
 mod member_certificates;
 mod member_exits;
+mod member_replace;
 mod metrics;
 mod migration;
 mod mixed;

@@ -1,9 +1,12 @@
-//! `member add`, `list`, `remove`, `update` and `promote`.
+//! `member add`, `list`, `remove`, `replace`, `update` and `promote`.
+
+mod replace;
 
 use norn_command::exit::{self, Exit, Outcome, bad_args};
 use norn_go as go;
 use norn_proto::etcdserverpb as pb;
 
+pub(crate) use self::replace::replace;
 use super::kv::serializable;
 use crate::connect::{Client, Failure};
 use crate::context::Context;

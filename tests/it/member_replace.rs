@@ -1,0 +1,153 @@
+//! `nornctl member replace` with real clusters. Its decisions are tested one by one in `norn-ctl`.
+
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use norn_tests::command::{Output, finish, nornctl_path, run, tool};
+use norn_tests::poll::until;
+use norn_tests::req::{get, put};
+use norn_tests::{Cluster, Setup};
+
+use crate::auth::guard;
+
+const TIMEOUT: Duration = Duration::from_secs(90);
+
+/// `nornctl` with the endpoints of all members. The first is that of the member to replace.
+fn nornctl(cluster: &Cluster, args: &[&str]) -> Command {
+    let mut command = Command::new(nornctl_path());
+    command.arg(format!("--endpoints={}", cluster.urls().join(",")));
+    // Probing a member that is down takes this long.
+    command.arg("--command-timeout=2s").args(args);
+    command
+}
+
+fn refusal(output: Output) -> String {
+    assert_eq!(output.status.code(), Some(1), "{output:#?}");
+    output.stderr
+}
+
+/// Kills the first member and removes its data. Returns its ID.
+fn lose_first(cluster: &mut Cluster, auth: &[&str]) -> String {
+    let list = run(nornctl(cluster, auth).args(["member", "list"]), TIMEOUT).ok();
+    let line = list.lines().find(|line| line.contains(", n1, ")).expect("n1");
+    cluster.servers[0].kill();
+    cluster.servers[0].wipe();
+    line.split(',').next().unwrap().to_owned()
+}
+
+/// Runs the command to its end, and starts the first member with the flags that it prints.
+fn replace_first(cluster: &mut Cluster, args: &[&str]) -> String {
+    let mut command = nornctl(cluster, &["member", "replace", "--wait=60s"]);
+    let mut child =
+        command.args(args).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut stdout = String::new();
+    for line in BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap) {
+        let server = &mut cluster.servers[0];
+        if line.starts_with("  --") {
+            let flags = line.split(' ').filter(|word| word.starts_with("--"));
+            server.setup.flags.extend(flags.map(str::to_owned));
+        }
+        if line == "  --initial-cluster-state=existing" {
+            server.launch();
+        }
+        stdout += &format!("{line}\n");
+    }
+    let output = finish(child, TIMEOUT, "member replace");
+    assert!(output.status.success(), "{stdout}{output:#?}");
+    assert!(stdout.ends_with("has caught up and votes.\n"), "{stdout}");
+    stdout
+}
+
+async fn replace_by_name(setup: Setup) {
+    let mut cluster = Cluster::start_with(3, &setup);
+    cluster.servers[1].client().put(put("a", "1")).await.unwrap();
+    let old = lose_first(&mut cluster, &[]);
+    cluster.leader().await;
+    let stdout = replace_first(&mut cluster, &["n1"]);
+    assert!(stdout.contains(&format!("Removed member n1 ({old})")), "{stdout}");
+
+    let client = cluster.servers[1].client();
+    let members = async || client.member_list().await.unwrap().members;
+    cluster.servers[0].wait_ready();
+    assert_eq!(cluster.servers[0].client().range(get("a")).await.unwrap().count, 1);
+    let before = members().await;
+    assert!(before.len() == 3 && before.iter().all(|member| !member.is_learner), "{before:?}");
+    // The probe of a member that `nornctl` cannot reach relies on this line.
+    let id = before.iter().find(|member| member.name == "n1").unwrap().id;
+    until("the replacement as an active peer", TIMEOUT, || {
+        let metrics =
+            norn_tests::http::get(&cluster.servers[1].client_address(), "/metrics").text();
+        let mut active =
+            metrics.lines().filter(|line| line.starts_with("etcd_network_active_peers{"));
+        active.any(|line| line.ends_with(&format!("Remote=\"{id:x}\"}} 1"))).then_some(())
+    });
+    // No further run touches the replacement.
+    let printed = stdout.lines().find_map(|line| line.strip_prefix("  nornctl ")).unwrap();
+    for line in ["member replace n1", printed] {
+        let args: Vec<&str> = line.split(' ').collect();
+        let stdout = run(&mut nornctl(&cluster, &args), TIMEOUT).ok();
+        assert!(stdout.contains("nothing was changed"), "{stdout}");
+    }
+    let stderr = refusal(run(&mut nornctl(&cluster, &["member", "replace", &old]), TIMEOUT));
+    assert!(stderr.contains("is not a member"), "{stderr}");
+    assert_eq!(members().await, before);
+}
+
+#[tokio::test]
+async fn a_lost_member_is_replaced_once() {
+    replace_by_name(Setup::default()).await;
+}
+
+#[tokio::test]
+async fn a_lost_member_of_etcd_is_replaced_once() {
+    let Some(etcd) = tool("NORN_TEST_ETCD", "etcd") else { return };
+    replace_by_name(Setup::of(etcd)).await;
+}
+
+#[tokio::test]
+async fn an_interrupted_replacement_continues_with_authentication() {
+    let setup = Setup::default().flag("--bcrypt-cost=4").flag("--strict-reconfig-check=false");
+    let mut cluster = Cluster::start_with(3, &setup);
+    let leader = cluster.leader().await;
+    // With authentication the harness cannot wait for an election, so a follower is lost.
+    if leader == 0 {
+        let target = cluster.servers[1].client().status().await.unwrap().header.unwrap().member_id;
+        cluster.servers[0].client().move_leader(target).await.unwrap();
+    }
+    guard(&cluster.servers[1].client()).await;
+    let root = "--user=root:secret";
+    let old = lose_first(&mut cluster, &[root]);
+    let replace = |args: &[&str]| {
+        refusal(run(nornctl(&cluster, &["member", "replace", &old]).args(args), TIMEOUT))
+    };
+    let stderr = replace(&["--user=alice:wonder"]);
+    assert!(stderr.contains("permission denied"), "{stderr}");
+
+    // The state after an interruption between the removal and the addition.
+    run(&mut nornctl(&cluster, &[root, "member", "remove", &old]), TIMEOUT).ok();
+    let peer_urls = format!("--peer-urls={}", cluster.servers[0].peer_port.url());
+    let stderr = replace(&[root, "--name=n1", &peer_urls, "--wait=0s"]);
+    assert!(stderr.contains("has not started yet") && stderr.contains(&peer_urls), "{stderr}");
+
+    // Now the learner is in the cluster, and the name is enough.
+    let stdout = replace_first(&mut cluster, &[root, "n1"]);
+    assert!(!stdout.contains("Removed"), "{stdout}");
+}
+
+#[test]
+fn a_cluster_of_two_is_left_as_it_is() {
+    let mut cluster = Cluster::start(2);
+    for is_running in [true, false] {
+        if !is_running {
+            cluster.servers[0].kill();
+        }
+        let stderr = refusal(run(&mut nornctl(&cluster, &["member", "replace", "n1"]), TIMEOUT));
+        assert!(
+            stderr.contains("a cluster of 2") && stderr.contains("nornutl recover"),
+            "{stderr}"
+        );
+    }
+    let mut list = nornctl(&cluster, &["member", "list", "--consistency=s"]);
+    assert_eq!(run(&mut list, TIMEOUT).ok().lines().count(), 2);
+}
