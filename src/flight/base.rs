@@ -132,7 +132,9 @@ fn kept(part: &Path) -> PathBuf {
 /// Whether this file of the revision log is still written to.
 fn is_growing(name: &str, all: &[String]) -> bool {
     let last = all.iter().filter(|name| name.ends_with(".seg")).max();
-    name.starts_with("tmp") || last.is_some_and(|last| last == name)
+    name.starts_with("tmp")
+        || name == norn_storage::identity::FILE
+        || last.is_some_and(|last| last == name)
 }
 
 fn keep_files(

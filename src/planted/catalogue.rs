@@ -475,4 +475,12 @@ catalogue! {
     // Checks for corrupt data.
     /// A compaction of the newest revision raises the alarm CORRUPT for a member that has no hash of it.
     FalseCorruptAlarm: "found by the simulator", Cluster("swarm");
+
+    // Damaged and stalled disks.
+    /// A start that finds no WAL removes the revision log, and bootstraps an empty member.
+    MissingWalErasesStore: "3065, 7287, 11726", Core("storm");
+    /// A hole in the synced records of the WAL is taken for its end.
+    WalHoleIsTail: "found with real processes", Core("storm");
+    /// A leader whose disk hangs stays leader, and revokes leases whose renewals wait for it.
+    StalledLeaderStays: "13527, 15247", Core("storm");
 }

@@ -35,8 +35,17 @@ impl FileName {
         self.0.rsplit('/').next().unwrap_or(&self.0)
     }
 
+    /// The entry `name` of this directory.
+    pub fn join(&self, name: &str) -> FileName {
+        if self.0.is_empty() {
+            FileName::new(name)
+        } else {
+            FileName::new(format!("{self}/{name}"))
+        }
+    }
+
     /// The directory that holds this file. Empty: the root.
-    pub(crate) fn parent(&self) -> FileName {
+    pub fn parent(&self) -> FileName {
         FileName::new(self.as_str().rsplit_once('/').map_or("", |(parent, _)| parent))
     }
 
@@ -180,6 +189,14 @@ impl fmt::Display for DiskError {
 }
 
 impl std::error::Error for DiskError {}
+
+impl DiskError {
+    /// Whether a file was opened and its bytes could not be read. That is a fault of the medium,
+    /// unlike wrong permissions or too many open files.
+    pub fn is_media_error(&self) -> bool {
+        matches!(self, DiskError::Io { action: "read", .. })
+    }
+}
 
 /// Reading: synchronous, shared, and allowed at any time beside submitted writes. A read sees every
 /// operation of a completed batch; of a batch under way it may see any part.

@@ -12,6 +12,10 @@
 //! | [`snap_file`] | `<term>-<index>.snap` | etcd's, byte for byte |
 //! | [`revlog`] | revisions and small tables, instead of a bbolt backend | our own |
 //! | [`bbolt`] | import and export of etcd's `db` file | bbolt's, version 2 |
+//! | [`identity`] | which WAL a revision log belongs to | our own |
+//! | [`placeholder`] | the file that keeps etcd out of the directory | text |
+//! | [`quarantine`] | damaged and replaced files | as they were |
+//! | [`scrub`] | checks of whole files | |
 //!
 //! # Resubmission
 //!
@@ -24,8 +28,12 @@ pub mod bbolt;
 #[cfg(any(test, feature = "contract"))]
 pub mod contract;
 pub mod disk;
+pub mod identity;
 pub mod mem_disk;
+pub mod placeholder;
+pub mod quarantine;
 pub mod revlog;
+pub mod scrub;
 pub mod snap_file;
 pub mod wal;
 mod wire;
@@ -38,6 +46,6 @@ pub use mem_disk::{MemDisk, Stray};
 
 /// Advice for the operator of a member whose data cannot be used. An older copy of the data
 /// directory would be no remedy: it lacks what the member has promised to the others since.
-pub const REMEDY: &str = "remove this member from the cluster (nornctl member remove), add it again (nornctl member add), and start it with \
-     an empty data directory and --initial-cluster-state=existing. The only member of a cluster is restored from a snapshot \
-     (nornutl snapshot restore)";
+pub const REMEDY: &str = "remove this member from the cluster and add it again (nornctl member replace), and start it with an empty data \
+     directory and --initial-cluster-state=existing. Without a quorum of other members, restore a snapshot (nornutl snapshot restore), \
+     or recover what is readable (nornutl salvage)";

@@ -72,6 +72,20 @@ impl MemDisk {
         self.state().tree.flip_bit(file, offset, bit)
     }
 
+    /// Zeroes the sector that holds `offset` on the medium. Returns false if that changes nothing.
+    pub fn zero_sector(&self, file: &FileName, offset: u64) -> bool {
+        let start = offset / SECTOR * SECTOR;
+        let tree = &mut self.state().tree;
+        let bytes = tree.bytes(file).map(|pages| pages.read(start, SECTOR as usize));
+        let mut is_changed = false;
+        for (at, byte) in (start..).zip(bytes.unwrap_or_default()) {
+            for bit in (0..8).filter(|bit| byte >> bit & 1 == 1) {
+                is_changed |= tree.flip_bit(file, at, bit);
+            }
+        }
+        is_changed
+    }
+
     /// Lets the n-th read from now fail (1 is the next one), and from then on every read of the
     /// same file, until the disk crashes or is killed.
     pub fn fail_read(&self, nth: u64) {

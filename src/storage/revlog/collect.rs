@@ -212,7 +212,9 @@ impl<R: DiskRead> RevisionLog<R> {
     fn choose_run(&self, ops: &mut Vec<DiskOp>) -> Option<Collecting> {
         let most = self.opts.segment_bytes;
         let share = if self.collects_all { DEAD_SHARE_OF_ALL } else { 2 };
-        let sparse = |segment: &Segment| segment.dead_bytes() * share > segment.bytes;
+        let sparse = |segment: &Segment| {
+            segment.needs_rewrite || segment.dead_bytes() * share > segment.bytes
+        };
         let small = |segment: &Segment| segment.bytes < most / 4;
         let settled = |segment: &&Segment| self.is_settled(segment);
         for (at, first) in self.segments.iter().enumerate() {
@@ -226,7 +228,7 @@ impl<R: DiskRead> RevisionLog<R> {
                 .take_while(|segment| sparse(segment) || small(segment))
                 .take_while(|segment| {
                     live += segment.live_bytes;
-                    live <= most
+                    live <= most || (segment.needs_rewrite && segment.uid == first.uid)
                 })
                 .collect();
             // The copy must be worth it: space to gain, or files to join.

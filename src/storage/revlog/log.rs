@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::hint::black_box;
 use std::ops::ControlFlow;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use norn_planted::planted;
@@ -72,6 +72,8 @@ pub struct RevisionLog<R> {
     /// Whether the next batch begins a new segment.
     is_cut: bool,
     pub(super) collects_all: bool,
+    /// The first damage that a read has met.
+    damage: OnceLock<RevLogError>,
 }
 
 struct Unwritten {
@@ -126,6 +128,7 @@ impl<R: DiskRead> RevisionLog<R> {
             tickets: 0,
             is_cut: false,
             collects_all: false,
+            damage: OnceLock::new(),
         }
     }
 
@@ -436,11 +439,22 @@ impl<R: DiskRead> RevisionLog<R> {
         slot: &Slot,
         record: &Bytes,
     ) -> Result<Bytes, RevLogError> {
-        record::check_record(slot, record).ok_or_else(|| RevLogError::Corrupt {
-            file: segment.file.clone(),
-            offset: u64::from(slot.offset),
-            what: "damaged revision record",
+        record::check_record(slot, record).ok_or_else(|| {
+            let (file, offset) = (segment.file.clone(), u64::from(slot.offset));
+            self.noted(RevLogError::Corrupt { file, offset, what: "damaged revision record" })
         })
+    }
+
+    /// The first damage that a read has met, on any thread. The log cannot repair it by itself.
+    pub fn damage(&self) -> Option<&RevLogError> {
+        self.damage.get()
+    }
+
+    fn noted(&self, error: RevLogError) -> RevLogError {
+        if error.is_damage() {
+            self.damage.get_or_init(|| error.clone());
+        }
+        error
     }
 
     /// The value of a record, checked.
@@ -518,13 +532,14 @@ impl<R: DiskRead> RevisionLog<R> {
     }
 
     fn bytes(&self, segment: &Segment, offset: u64, len: usize) -> Result<Bytes, RevLogError> {
-        let bytes = self.reader.read_at(&segment.file, offset, len)?;
+        let read = self.reader.read_at(&segment.file, offset, len);
+        let bytes = read.map_err(|error| self.noted(error.into()))?;
         if bytes.len() < len {
-            return Err(RevLogError::Corrupt {
+            return Err(self.noted(RevLogError::Corrupt {
                 file: segment.file.clone(),
                 offset: offset + bytes.len() as u64,
                 what: "the file ends before its records",
-            });
+            }));
         }
         Ok(bytes)
     }
@@ -601,6 +616,7 @@ impl<R: DiskRead> RevisionLog<R> {
             tickets,
             is_cut,
             collects_all,
+            damage: _,
         } = self;
         image.now(dir);
         image.now(opts);

@@ -12,6 +12,7 @@
 //! | `<first>-<last>-<generation>.<version>.live` | which records of a segment live, and where | in pieces, synced before anything names it |
 //! | `checkpoint` | where the log was durable, the tables, the list of segments | aside + rename |
 //! | `index-<main>.idx` | the caller's index image at a revision | aside + rename |
+//! | `identity` | see [`crate::identity`] | in place, by the caller |
 //! | `*.tmp` | unfinished; removed when the log is opened | |
 //!
 //! Numbers in names are hexadecimal. Numbers in files are little endian.
@@ -114,6 +115,7 @@ mod recover;
 mod rows;
 mod sealed;
 mod segment;
+mod verify;
 
 use std::fmt;
 
@@ -125,7 +127,9 @@ use crate::disk::{DiskError, FileName};
 pub use checkpoint::IndexWriter;
 pub use log::RevisionLog;
 pub use record::VALUE_BYTES_MAX;
+pub use recover::{InspectedLog, is_own_file};
 pub use rows::Rows;
+pub(crate) use verify::FileCheck;
 
 /// The small tables: etcd's buckets other than `key`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -306,6 +310,19 @@ impl fmt::Display for RevLogError {
 }
 
 impl std::error::Error for RevLogError {}
+
+impl RevLogError {
+    /// Whether the log has lost bytes. Otherwise its files are only out of reach, for example for
+    /// want of permissions.
+    pub fn is_damage(&self) -> bool {
+        match self {
+            RevLogError::Corrupt { .. }
+            | RevLogError::Missing { .. }
+            | RevLogError::Disk(DiskError::NotFound { .. }) => true,
+            RevLogError::Disk(error) => error.is_media_error(),
+        }
+    }
+}
 
 impl From<DiskError> for RevLogError {
     fn from(error: DiskError) -> RevLogError {

@@ -242,7 +242,7 @@ pub(super) fn decode_batch(
     batch.is_empty().then_some(())
 }
 
-fn decode_record_header(mut from: &[u8], offset: u64) -> Option<Slot> {
+pub(super) fn decode_record_header(mut from: &[u8], offset: u64) -> Option<Slot> {
     if from.len() < RECORD_HEADER_BYTES {
         return None;
     }

@@ -1,11 +1,14 @@
-//! Opening: the durable checkpoint, then the longest chain of whole batches behind it.
+//! Opening: the durable checkpoint, then the longest chain of whole batches behind it. Everything
+//! is read and checked before anything is written.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::ops::Range;
 
 use bytes::{Buf, Bytes};
 use norn_planted::planted;
 
-use crate::disk::{Disk, DiskOp, DiskRead, FileName};
+use crate::disk::{Disk, DiskError, DiskOp, DiskRead, FileName};
+use crate::quarantine;
 use crate::write_again::write_again;
 
 use super::checkpoint::{self, CHECKPOINT_MAGIC, INDEX_MAGIC, Manifest, ManifestSegment};
@@ -14,33 +17,42 @@ use super::record::{self, BATCH_HEADER_BYTES, BatchHeader};
 use super::segment::{LIVE_MAGIC, NO_VERSION, SEGMENT_HEADER_BYTES, Segment, SegmentName};
 use super::{CheckpointTicket, Cut, Recovered, RevLogError, RevLogOptions, TableRecord, sealed};
 
-impl<R: DiskRead> RevisionLog<R> {
-    /// Opens the log in `dir`, or makes an empty one. `reader` is a second handle of the same disk,
+/// A revision log that was read and not changed. It can be read from, but not appended to.
+pub struct InspectedLog<R> {
+    log: RevisionLog<R>,
+    recovered: Recovered,
+    /// Entries of the directory.
+    names: Vec<String>,
+    /// Bytes after the checkpoint. They may be in the page cache only.
+    unsynced: Vec<(FileName, Range<u64>)>,
+    damaged_images: Vec<FileName>,
+}
+
+impl<R: DiskRead> InspectedLog<R> {
+    /// Reads the log in `dir`. `None`: there is none. `reader` is a second handle of the same disk,
     /// kept for reads.
-    pub fn open(
-        disk: &mut impl Disk,
+    pub fn read(
+        disk: &impl DiskRead,
         reader: R,
         dir: FileName,
         opts: RevLogOptions,
-    ) -> Result<(RevisionLog<R>, Recovered), RevLogError> {
-        disk.execute(&DiskOp::MakeDir { dir: dir.clone() })?;
-        let names = disk.list(&dir)?;
-        let mut log = RevisionLog::empty(reader, dir, opts);
-        let file = checkpoint::checkpoint_file(&log.dir);
-        if disk.len(&file)?.is_none() {
-            log.create(disk, &names)?;
-            return Ok((log, Recovered::default()));
+    ) -> Result<Option<InspectedLog<R>>, RevLogError> {
+        if !exists(disk, &dir)? {
+            return Ok(None);
         }
+        let names = disk.list(&dir)?;
+        let mut files: Vec<_> = names.iter().filter_map(|name| SegmentName::parse(name)).collect();
+        files.sort_unstable();
+        let file = checkpoint::checkpoint_file(&dir);
+        let mut log = RevisionLog::empty(reader, dir, opts);
         let body = sealed::read(disk, &file, CHECKPOINT_MAGIC)?;
         log.checkpoint_bytes = (body.len() + sealed::HEADER_BYTES) as u64;
         let manifest = Manifest::decode(body);
         let manifest = manifest.ok_or_else(|| corrupt(&file, 0, "not a checkpoint"))?;
-
-        let mut files: Vec<_> = names.iter().filter_map(|name| SegmentName::parse(name)).collect();
-        files.sort_unstable();
         log.load_segments(disk, &manifest, &files, &file)?;
         log.load_state(&manifest);
-        let cut = log.read_on(disk, &manifest, &files)?;
+        let mut unsynced = Vec::new();
+        let cut = log.read_on(disk, &manifest, &files, &mut unsynced)?;
         let mut recovered = Recovered {
             applied_index: log.applied_index,
             term: log.term,
@@ -49,27 +61,117 @@ impl<R: DiskRead> RevisionLog<R> {
             cut,
             ..Recovered::default()
         };
-        log.load_image(disk, &names, manifest.deaths, &mut recovered)?;
-        log.sweep(disk, &names)?;
-        Ok((log, recovered))
+        let damaged_images = log.load_image(disk, &names, manifest.deaths, &mut recovered)?;
+        Ok(Some(InspectedLog { log, recovered, names, unsynced, damaged_images }))
     }
 
-    /// Makes an empty log with a durable checkpoint. A first attempt may have left its segment.
-    fn create(&mut self, disk: &mut impl Disk, names: &[String]) -> Result<(), RevLogError> {
-        let first = SegmentName::appended(0);
-        for name in names.iter().filter_map(|name| SegmentName::parse(name)) {
-            let file = name.file(&self.dir);
-            if name != first || disk.len(&file)?.unwrap_or(0) > SEGMENT_HEADER_BYTES {
-                return Err(RevLogError::Missing { file: checkpoint::checkpoint_file(&self.dir) });
+    pub fn log(&self) -> &RevisionLog<R> {
+        &self.log
+    }
+
+    pub fn recovered(&self) -> &Recovered {
+        &self.recovered
+    }
+
+    /// Whether batches follow the checkpoint.
+    pub fn has_batches_after_checkpoint(&self) -> bool {
+        self.unsynced.iter().any(|(_, range)| range.end > range.start.max(SEGMENT_HEADER_BYTES))
+    }
+
+    /// Prepares the log for appending: cuts off its torn end, and removes files that nothing refers
+    /// to. Torn and damaged bytes are kept in the directory `quarantine`; their new names are
+    /// returned. The files must not have changed since they were read.
+    pub fn open(
+        self,
+        disk: &mut impl Disk,
+        quarantine: Option<&FileName>,
+    ) -> Result<(RevisionLog<R>, Vec<FileName>), RevLogError> {
+        let mut kept = Vec::new();
+        // Written again, these bytes are synced by the next checkpoint.
+        for (file, range) in self.unsynced.iter().filter(|_| !planted!(UnsyncedTrusted)) {
+            write_again(disk, file, range.clone())?;
+        }
+        if let Some(dir) = quarantine {
+            match self.keep_discarded(disk, dir, &mut kept) {
+                // The WAL has these entries, and a full disk must not prevent a start.
+                Ok(()) | Err(DiskError::NoSpace { .. }) => {}
+                Err(error) => return Err(error.into()),
             }
         }
-        let mut ops = Vec::new();
-        let ticket = self.begin(&mut ops);
-        for op in &ops {
-            disk.execute(op)?;
+        if let Some(Cut { file, offset, .. }) = self.recovered.cut {
+            // The new length must be durable. Otherwise a power loss may keep the batch that is
+            // written here next, but not the new length. The old bytes behind that batch would
+            // then come back, with a chain that holds if it is the same batch as the lost one.
+            disk.execute(&DiskOp::SetLen { file: file.clone(), len: offset })?;
+            disk.execute(&DiskOp::Sync { file })?;
         }
-        self.checkpointed(ticket, true);
+        self.log.sweep(disk, &self.names)?;
+        Ok((self.log, kept))
+    }
+
+    /// Quarantines the torn end, the segments after it, and damaged index images.
+    fn keep_discarded(
+        &self,
+        disk: &mut impl Disk,
+        dir: &FileName,
+        kept: &mut Vec<FileName>,
+    ) -> Result<(), DiskError> {
+        let active = self.log.active().name;
+        let segments = self.names.iter().filter_map(|name| SegmentName::parse(name));
+        let later = segments.filter(|name| name.first > active.last);
+        for file in later.map(|name| name.file(&self.log.dir)).chain(self.damaged_images.clone()) {
+            kept.push(quarantine::move_into(disk, dir, &file)?);
+        }
+        if let Some(Cut { file, offset, .. }) = &self.recovered.cut {
+            let (name, mut ops) = (format!("{}.from-byte-{offset}", file.base()), Vec::new());
+            let to = quarantine::reserve(disk, dir, &name, &mut ops)?;
+            ops.iter().try_for_each(|op| disk.execute(op))?;
+            quarantine::copy(disk, file, *offset, &to)?;
+            kept.push(to);
+        }
         Ok(())
+    }
+}
+
+impl<R: DiskRead> RevisionLog<R> {
+    /// Opens the log in `dir`, or makes an empty one. `reader` is a second handle of the same disk,
+    /// kept for reads. A torn end is dropped: [`InspectedLog::open`] can keep it.
+    pub fn open(
+        disk: &mut impl Disk,
+        reader: R,
+        dir: FileName,
+        opts: RevLogOptions,
+    ) -> Result<(RevisionLog<R>, Recovered), RevLogError> {
+        if disk.len(&checkpoint::checkpoint_file(&dir))?.is_none() {
+            return Ok((RevisionLog::create(disk, reader, dir, opts, 0)?, Recovered::default()));
+        }
+        let file = checkpoint::checkpoint_file(&dir);
+        let inspected = InspectedLog::read(disk, reader, dir, opts)?;
+        let inspected = inspected.ok_or(RevLogError::Missing { file })?;
+        let recovered = inspected.recovered.clone();
+        Ok((inspected.open(disk, None)?.0, recovered))
+    }
+
+    /// Makes an empty log with a durable checkpoint in `dir`, which must not hold one. Its chain of
+    /// checksums begins with `salt`, so that a segment of another log does not continue it.
+    pub fn create(
+        disk: &mut impl Disk,
+        reader: R,
+        dir: FileName,
+        opts: RevLogOptions,
+        salt: u32,
+    ) -> Result<RevisionLog<R>, RevLogError> {
+        if exists(disk, &dir)? {
+            let file = checkpoint::checkpoint_file(&dir);
+            let reason = "a revision log exists already".to_owned();
+            return Err(DiskError::Io { file, action: "create", reason }.into());
+        }
+        let mut ops = vec![DiskOp::MakeDir { dir: dir.clone() }];
+        let mut log = RevisionLog::empty(reader, dir, opts);
+        let ticket = log.begin(salt, &mut ops);
+        ops.iter().try_for_each(|op| disk.execute(op))?;
+        log.checkpointed(ticket, true);
+        Ok(log)
     }
 
     /// Emits an empty log in the new directory `dir`. It can be appended to at once. When the
@@ -82,18 +184,18 @@ impl<R: DiskRead> RevisionLog<R> {
     ) -> (RevisionLog<R>, CheckpointTicket) {
         ops.push(DiskOp::MakeDir { dir: dir.clone() });
         let mut log = RevisionLog::empty(reader, dir, opts);
-        let ticket = log.begin(ops);
+        let ticket = log.begin(0, ops);
         (log, ticket)
     }
 
-    fn begin(&mut self, ops: &mut Vec<DiskOp>) -> CheckpointTicket {
+    fn begin(&mut self, chain: u32, ops: &mut Vec<DiskOp>) -> CheckpointTicket {
         let first = SegmentName::appended(0);
-        let segment = self.new_segment(first, 0);
+        let segment = self.new_segment(first, chain);
         let file = segment.file.clone();
         self.dirty.insert(segment.uid);
         self.segments.push(segment);
         ops.push(DiskOp::Create { file: file.clone() });
-        ops.push(DiskOp::Write { file, offset: 0, data: first.header(0) });
+        ops.push(DiskOp::Write { file, offset: 0, data: first.header(chain) });
         ops.push(DiskOp::SyncDir { dir: self.dir.parent() });
         self.checkpoint(ops).expect("no checkpoint is under way")
     }
@@ -189,16 +291,17 @@ impl<R: DiskRead> RevisionLog<R> {
     }
 
     /// Reads the active segment to the checkpoint's position, where everything must be right, and
-    /// on from there as far as the chain holds. Cuts off the rest.
+    /// on from there as far as the chain holds. Returns the rest, which is to be cut off.
     fn read_on(
         &mut self,
-        disk: &mut impl Disk,
+        disk: &impl DiskRead,
         manifest: &Manifest,
         files: &[SegmentName],
+        unsynced: &mut Vec<(FileName, Range<u64>)>,
     ) -> Result<Option<Cut>, RevLogError> {
         let active = self.segments.last_mut().expect("load_segments checked");
         let (file, from) = (active.file.clone(), active.bytes);
-        let mut batches = Batches::open(&*disk, active)?;
+        let mut batches = Batches::open(disk, active)?;
         while batches.offset < manifest.offset {
             let at = batches.offset;
             let Some((_, batch)) = batches.next(disk)? else {
@@ -226,11 +329,7 @@ impl<R: DiskRead> RevisionLog<R> {
             }
             let (end, chain, file_bytes) = (batches.offset, batches.chain, batches.file_bytes);
             (active.bytes, active.written, active.chain) = (end, end, chain);
-            // These bytes may be in the page cache only. Written again, they are synced by the next
-            // checkpoint.
-            if !planted!(UnsyncedTrusted) {
-                write_again(disk, &active.file, unproven_from..end)?;
-            }
+            unsynced.push((active.file.clone(), unproven_from..end));
             unproven_from = 0;
             if let Some(slot) = active.slots.last() {
                 self.last = self.last.max(slot.revision());
@@ -246,34 +345,28 @@ impl<R: DiskRead> RevisionLog<R> {
                     disk.read_at(&next.file(&self.dir), 0, SEGMENT_HEADER_BYTES as usize)?;
                 if chain_of_header(&header, next) == Some(chain) {
                     let segment = self.new_segment(next, chain);
-                    batches = Batches::open(&*disk, &segment)?;
+                    batches = Batches::open(disk, &segment)?;
                     self.segments.push(segment);
                     continue;
                 }
             }
-            let cut = (end < file_bytes).then(|| Cut {
-                file: file.clone(),
+            return Ok((end < file_bytes).then(|| Cut {
+                file,
                 offset: end,
                 bytes: file_bytes - end,
-            });
-            if cut.is_some() {
-                // The new length must be durable. Otherwise a power loss may keep the batch that is
-                // written here next, but not the new length. The old bytes behind that batch would
-                // then come back, with a chain that holds if it is the same batch as the lost one.
-                disk.execute(&DiskOp::SetLen { file: file.clone(), len: end })?;
-                disk.execute(&DiskOp::Sync { file })?;
-            }
-            return Ok(cut);
+            }));
         }
     }
 
+    /// Finds the newest usable index image. Returns the damaged ones.
     fn load_image(
         &mut self,
         disk: &impl DiskRead,
         names: &[String],
         deaths: u64,
         recovered: &mut Recovered,
-    ) -> Result<(), RevLogError> {
+    ) -> Result<Vec<FileName>, RevLogError> {
+        let mut damaged = Vec::new();
         let mains = names.iter().filter_map(|name| {
             let digits = name.strip_prefix("index-")?.strip_suffix(".idx")?;
             i64::from_str_radix(digits, 16).ok()
@@ -284,10 +377,11 @@ impl<R: DiskRead> RevisionLog<R> {
             let file = checkpoint::index_file(&self.dir, main);
             let mut body = match sealed::read(disk, &file, INDEX_MAGIC) {
                 Ok(body) => body,
-                Err(RevLogError::Disk(error)) => return Err(error.into()),
+                Err(error) if !error.is_damage() => return Err(error),
                 // An image can be made anew; a damaged one only costs a scan.
                 Err(error) => {
                     recovered.index_damage = Some(error);
+                    damaged.push(file);
                     continue;
                 }
             };
@@ -297,17 +391,17 @@ impl<R: DiskRead> RevisionLog<R> {
                 self.images.bytes = bytes;
                 self.images.deaths = Some(deaths);
                 recovered.index_image = Some((main, body));
-                return Ok(());
+                break;
             }
         }
-        Ok(())
+        Ok(damaged)
     }
 
     /// Removes files that nothing refers to. Their removal is durable, so that a stale image cannot
     /// come back and match by chance.
     fn sweep(&self, disk: &mut impl Disk, names: &[String]) -> Result<(), RevLogError> {
-        let mut wanted: BTreeMap<String, ()> = BTreeMap::new();
-        let mut want = |file: &FileName| wanted.insert(file.base().to_string(), ());
+        let mut wanted = BTreeSet::new();
+        let mut want = |file: &FileName| wanted.insert(file.base().to_string());
         want(&checkpoint::checkpoint_file(&self.dir));
         self.images.files.iter().for_each(|file| {
             want(file);
@@ -318,14 +412,8 @@ impl<R: DiskRead> RevisionLog<R> {
                 want(&segment.name.live_file(&self.dir, segment.live_version));
             }
         }
-        for name in names.iter().filter(|name| !wanted.contains_key(*name)) {
-            let ours =
-                [".seg", ".live", ".idx", ".tmp"].iter().any(|suffix| name.ends_with(suffix));
-            if ours {
-                disk.execute(&DiskOp::Remove {
-                    file: FileName::new(format!("{}/{name}", self.dir)),
-                })?;
-            }
+        for name in names.iter().filter(|name| !wanted.contains(*name) && is_own_file(name)) {
+            disk.execute(&DiskOp::Remove { file: self.dir.join(name) })?;
         }
         disk.execute(&DiskOp::SyncDir { dir: self.dir.clone() })?;
         Ok(())
@@ -345,6 +433,36 @@ impl Default for Recovered {
             cut: None,
         }
     }
+}
+
+/// Whether a revision log gives this name to one of its files, finished or not.
+pub fn is_own_file(name: &str) -> bool {
+    let name = name.strip_suffix(".tmp").unwrap_or(name);
+    let is_hex = |digits: &str| u64::from_str_radix(digits, 16).is_ok();
+    let image = name.strip_prefix("index-").and_then(|rest| rest.strip_suffix(".idx"));
+    let live = name.strip_suffix(".live").and_then(|rest| rest.rsplit_once('.'));
+    name == "checkpoint"
+        || SegmentName::parse(name).is_some()
+        || image.is_some_and(is_hex)
+        || live.is_some_and(|(stem, version)| {
+            SegmentName::parse_stem(stem).is_some() && is_hex(version)
+        })
+}
+
+/// Whether `dir` holds a log. Segments without a checkpoint are damage, except the empty first one
+/// of an interrupted creation.
+fn exists(disk: &impl DiskRead, dir: &FileName) -> Result<bool, RevLogError> {
+    let file = checkpoint::checkpoint_file(dir);
+    if disk.len(&file)?.is_some() {
+        return Ok(true);
+    }
+    for name in disk.list(dir)?.iter().filter_map(|name| SegmentName::parse(name)) {
+        let len = disk.len(&name.file(dir))?.unwrap_or(0);
+        if name != SegmentName::appended(0) || len > SEGMENT_HEADER_BYTES {
+            return Err(RevLogError::Missing { file });
+        }
+    }
+    Ok(false)
 }
 
 fn take_batch(
@@ -373,12 +491,12 @@ fn take_batch(
 }
 
 /// The chain value in a segment's header, if the header belongs to this segment.
-fn chain_of_header(header: &Bytes, name: SegmentName) -> Option<u32> {
+pub(super) fn chain_of_header(header: &Bytes, name: SegmentName) -> Option<u32> {
     let chain = u32::from_le_bytes(header.get(28..32)?.try_into().expect("four bytes"));
     (*header == name.header(chain)).then_some(chain)
 }
 
-fn corrupt(file: &FileName, offset: u64, what: &'static str) -> RevLogError {
+pub(super) fn corrupt(file: &FileName, offset: u64, what: &'static str) -> RevLogError {
     RevLogError::Corrupt { file: file.clone(), offset, what }
 }
 

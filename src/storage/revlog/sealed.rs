@@ -97,28 +97,50 @@ pub(super) fn read(
     file: &FileName,
     magic: [u8; 8],
 ) -> Result<Bytes, RevLogError> {
+    let mut body = Bytes::new();
+    visit_body(disk, file, magic, usize::MAX, &mut |whole| body = whole)?;
+    Ok(body)
+}
+
+/// Checks a sealed file, reading `chunk_bytes` at a time. The chunks go to `visit` unverified.
+pub(super) fn visit_body(
+    disk: &impl DiskRead,
+    file: &FileName,
+    magic: [u8; 8],
+    chunk_bytes: usize,
+    visit: &mut dyn FnMut(Bytes),
+) -> Result<(), RevLogError> {
     let corrupt = |offset, what| RevLogError::Corrupt { file: file.clone(), offset, what };
     let Some(len) = disk.len(file)? else {
         return Err(RevLogError::Missing { file: file.clone() });
     };
-    let len = usize::try_from(len).map_err(|_| corrupt(0, "the file is too long"))?;
-    let whole = disk.read_at(file, 0, len)?;
-    if whole.len() < HEADER_BYTES {
+    let header = disk.read_at(file, 0, HEADER_BYTES)?;
+    if header.len() < HEADER_BYTES {
         return Err(corrupt(0, "the file is too short"));
     }
-    let word = |at: usize| u32::from_le_bytes(whole[at..at + 4].try_into().expect("four bytes"));
-    if whole[..8] != magic || word(20) != crc32c::crc32c(&whole[..20]) {
+    let word = |at: usize| u32::from_le_bytes(header[at..at + 4].try_into().expect("four bytes"));
+    if header[..8] != magic || word(20) != crc32c::crc32c(&header[..20]) {
         return Err(corrupt(0, "damaged header"));
     }
     let body_len = u64::from(word(8)) | u64::from(word(12)) << 32;
-    let body = whole.slice(HEADER_BYTES..);
-    if body.len() as u64 != body_len {
+    let (mut at, mut crc) = (HEADER_BYTES as u64, 0);
+    if len.checked_sub(at) != Some(body_len) {
         return Err(corrupt(8, "the file does not have its length"));
     }
-    if crc32c::crc32c(&body) != word(16) {
+    while at < len {
+        let left = usize::try_from(len - at).map_err(|_| corrupt(0, "the file is too long"))?;
+        let chunk = disk.read_at(file, at, left.min(chunk_bytes))?;
+        if chunk.len() < left.min(chunk_bytes) {
+            return Err(corrupt(8, "the file does not have its length"));
+        }
+        at += chunk.len() as u64;
+        crc = crc32c::crc32c_append(crc, &chunk);
+        visit(chunk);
+    }
+    if crc != word(16) {
         return Err(corrupt(HEADER_BYTES as u64, "checksum mismatch"));
     }
-    Ok(body)
+    Ok(())
 }
 
 norn_words::fields! { Pieces { file, bytes, crc } }

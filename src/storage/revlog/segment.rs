@@ -36,7 +36,7 @@ impl SegmentName {
         SegmentName::parse_stem(name.strip_suffix(".seg")?)
     }
 
-    fn parse_stem(stem: &str) -> Option<SegmentName> {
+    pub(super) fn parse_stem(stem: &str) -> Option<SegmentName> {
         let mut parts = stem.split('-');
         let mut hex = |len: usize| {
             let part = parts.next()?;
@@ -118,6 +118,8 @@ pub(super) struct Segment {
     pub(super) live_durable: Option<u64>,
     /// Whether the collector has met a damaged record here. It then leaves the segment alone.
     pub(super) spoilt: bool,
+    /// Whether the file is damaged outside its live records, so that the collector must copy it.
+    pub(super) needs_rewrite: bool,
     /// Place of the slot that was found last. Callers often ask for the next one after it.
     found: AtomicU32,
 }
@@ -149,6 +151,7 @@ impl Segment {
             live_covers: 0,
             live_durable: None,
             spoilt: false,
+            needs_rewrite: false,
             found: AtomicU32::new(0),
         }
     }
@@ -361,6 +364,7 @@ norn_words::fields! { SegmentName { first, last, generation } }
 norn_words::fields! { Segment {
     name, file, uid, bytes, written, chain, low, live_records, live_bytes, deaths, deaths_saved,
     deaths_durable, live_version, live_version_emitted, live_covers, live_durable, spoilt,
+    needs_rewrite,
 } else {
     slots = Arc::default(),
     found = AtomicU32::new(0),

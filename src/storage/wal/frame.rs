@@ -35,6 +35,8 @@ pub(super) const FRAME_HEADER_BYTES: u64 = 8;
 pub(super) struct Encoder {
     /// Checksum of all data so far.
     pub(super) crc: u32,
+    /// Length of the last frame, with header and padding.
+    pub(super) last_frame_bytes: u64,
     buffer: BytesMut,
     /// Data of small records, kept for its capacity.
     scratch: Vec<u8>,
@@ -42,7 +44,7 @@ pub(super) struct Encoder {
 
 impl Encoder {
     pub(super) fn new(crc: u32) -> Encoder {
-        Encoder { crc, buffer: BytesMut::new(), scratch: Vec::new() }
+        Encoder { crc, last_frame_bytes: 0, buffer: BytesMut::new(), scratch: Vec::new() }
     }
 
     /// The records collected since the last call. The buffer's memory is used again once the caller
@@ -110,6 +112,7 @@ impl Encoder {
         }
         assert_eq!(out.len() - body_at, len, "length of a record of the kind {kind:?}");
         out.put_bytes(0, padding);
+        self.last_frame_bytes = FRAME_HEADER_BYTES + (len + padding) as u64;
     }
 }
 
@@ -233,4 +236,7 @@ pub(super) fn parse_entry(data: Bytes) -> Option<(u64, u64)> {
     Some((term, index))
 }
 
-norn_words::fields! { Encoder { crc } else { buffer = BytesMut::new(), scratch = Vec::new() } }
+norn_words::fields! { Encoder { crc, last_frame_bytes } else {
+    buffer = BytesMut::new(),
+    scratch = Vec::new(),
+} }

@@ -4,13 +4,16 @@ use bytes::Bytes;
 use norn_planted::planted;
 
 use crate::disk::{Disk, DiskOp, DiskRead, FileName};
+use crate::quarantine;
 use crate::write_again::write_again;
 
-use super::frame::RecordKind;
-use super::frame::{self, Encoder};
-use super::scan::{self, Collector, Record, Tail};
+use super::frame::{Encoder, RecordKind};
+use super::inspect::{self, InspectedWal};
+use super::scan::{self, Record, Tail};
 use super::segment::{self, SegmentName};
-use super::{Replay, Save, WalError, WalOptions, WalPosition, WalSnapshot, WalState};
+use super::{
+    Replay, Save, WalEntry, WalError, WalMark, WalOptions, WalPosition, WalSnapshot, WalState,
+};
 
 /// An open WAL.
 ///
@@ -71,8 +74,6 @@ const FIRST_SEGMENT_SHARE: u64 = 16;
 /// A single zeroing must not hold up the queue for long.
 const ZERO_CHUNK_BYTES: u64 = 4 << 20;
 
-const COPY_CHUNK_BYTES: usize = 1 << 20;
-
 impl Wal {
     /// Whether there is any segment.
     pub fn exists(disk: &impl DiskRead, dir: &FileName) -> Result<bool, WalError> {
@@ -80,7 +81,7 @@ impl Wal {
     }
 
     /// Makes a WAL that holds `metadata` and the empty snapshot. After a crash it is whole or
-    /// absent: it is built in `<dir>.tmp`, which is then renamed.
+    /// absent: the segment is renamed when it is synced. Other files in `dir` stay as they are.
     pub fn create(
         disk: &mut impl Disk,
         dir: FileName,
@@ -90,16 +91,6 @@ impl Wal {
         if Wal::exists(disk, &dir)? {
             return Err(WalError::Exists { dir });
         }
-        let tmp = FileName::new(format!("{dir}.tmp"));
-        for name in disk.list(&tmp)? {
-            disk.execute(&DiskOp::Remove { file: FileName::new(format!("{tmp}/{name}")) })?;
-        }
-        // Files in the target directory would prevent the rename. Only leftovers of etcd can be
-        // there.
-        for name in disk.list(&dir)? {
-            disk.execute(&DiskOp::Remove { file: FileName::new(format!("{dir}/{name}")) })?;
-        }
-
         let name = SegmentName { sequence: 0, index: 0 };
         let mut encoder = Encoder::new(0);
         encoder.crc_record();
@@ -108,17 +99,18 @@ impl Wal {
         let head = encoder.take();
         let offset = head.len() as u64;
 
-        let file = name.file(&tmp);
+        // `dir` may be a mount point, so nothing can be renamed into it from outside.
+        let file = dir.join("0.tmp");
         let mut ops =
-            vec![DiskOp::MakeDir { dir: tmp.clone() }, DiskOp::Create { file: file.clone() }];
+            vec![DiskOp::MakeDir { dir: dir.clone() }, DiskOp::Create { file: file.clone() }];
         ops.push(DiskOp::Reserve { file: file.clone(), len: opts.segment_bytes });
         zero(&file, 0, opts.segment_bytes / FIRST_SEGMENT_SHARE, &mut ops);
         ops.push(DiskOp::Write { file: file.clone(), offset: 0, data: head });
         ops.push(DiskOp::Sync { file: file.clone() });
-        ops.push(DiskOp::SyncDir { dir: tmp.clone() });
-        ops.push(DiskOp::Close { file });
-        ops.push(DiskOp::Rename { from: tmp, to: dir.clone() });
+        ops.push(DiskOp::Close { file: file.clone() });
         ops.push(DiskOp::SyncDir { dir: dir.parent() });
+        ops.push(DiskOp::Rename { from: file, to: name.file(&dir) });
+        ops.push(DiskOp::SyncDir { dir: dir.clone() });
         for op in &ops {
             disk.execute(op)?;
         }
@@ -146,25 +138,35 @@ impl Wal {
         start: WalPosition,
         opts: WalOptions,
     ) -> Result<(Wal, Replay), WalError> {
-        for name in disk.list(&dir)?.iter().filter(|name| name.ends_with(".tmp")) {
-            disk.execute(&DiskOp::Remove { file: FileName::new(format!("{dir}/{name}")) })?;
+        let inspected = InspectedWal::read(disk, &dir, start)?;
+        Wal::open_inspected(disk, inspected, opts)
+    }
+
+    /// The writing half of [`Wal::open`]. The files must not have changed since they were read.
+    pub fn open_inspected(
+        disk: &mut impl Disk,
+        inspected: InspectedWal,
+        opts: WalOptions,
+    ) -> Result<(Wal, Replay), WalError> {
+        let InspectedWal { dir, segments, first, tail, last_index, replay, .. } = inspected;
+        for name in disk.list(&dir)?.iter().filter(|name| is_spare(name)) {
+            disk.execute(&DiskOp::Remove { file: dir.join(name) })?;
         }
-        let segments = segment::list(disk, &dir)?;
-        let first = segment::covering(&segments, &dir, start.index)?;
-        let mut collector = Collector::new(start);
-        let tail =
-            scan::scan(disk, &dir, &segments[first..], &mut |record| collector.take(record))?;
-        let last_index = collector.last_index.max(start.index);
-        let replay = collector.finish(&tail)?;
         if let Some(repair) = &replay.repaired {
-            copy(disk, &repair.file, &repair.copy)?;
+            let mut ops = Vec::new();
+            let copy = quarantine::reserve_beside(disk, &repair.file, &mut ops)?;
+            assert_eq!(copy, repair.copy, "name of the copy of a torn segment");
+            ops.iter().try_for_each(|op| disk.execute(op))?;
+            quarantine::copy(disk, &repair.file, 0, &copy)?;
         }
+        let mut encoder = Encoder::new(tail.crc);
+        encoder.last_frame_bytes = tail.last_frame_bytes;
         let mut wal = Wal {
             dir,
             opts,
             metadata: replay.metadata.clone(),
             state: replay.state,
-            encoder: Encoder::new(tail.crc),
+            encoder,
             segments,
             released: first,
             offset: tail.offset,
@@ -189,9 +191,8 @@ impl Wal {
             self.encoder.crc = tail.crc_at_start;
             self.offset = 0;
         }
-        let clean =
+        let is_settled =
             tail.torn.is_none() && tail.file_bytes >= self.opts.segment_bytes && tail.saw_metadata;
-        let is_settled = clean && scan::is_zero(disk, &file, self.offset, tail.file_bytes)?;
         if !is_settled && !planted!(WalTailUnrepaired) {
             // The cut must be durable before the zeros are written. Otherwise a power loss may
             // leave zeros over a part of the old bytes, which looks like damage.
@@ -213,23 +214,21 @@ impl Wal {
         Ok(())
     }
 
-    /// The newest snapshot that a start may begin at. Reads the last two segments, where it nearly
-    /// always is, and all segments only if it is not there.
+    /// The newest snapshot that a start may begin at.
     pub fn newest_snapshot(
         disk: &impl DiskRead,
         dir: &FileName,
     ) -> Result<Option<WalSnapshot>, WalError> {
-        let segments = segment::list(disk, dir)?;
-        if segments.len() > 2 {
-            let last = Wal::snapshots_in(disk, dir, &segments[segments.len() - 2..])?;
-            // The snapshot at index 0, with which every log begins, is not in these segments, and
-            // so does not end the search.
-            if let Some(newest) = last.into_iter().max_by_key(|snapshot| snapshot.index) {
-                return Ok(Some(newest));
-            }
-        }
-        let all = Wal::valid_snapshots(disk, dir)?;
-        Ok(all.into_iter().max_by_key(|snapshot| snapshot.index))
+        Wal::newest_snapshot_up_to(disk, dir, u64::MAX)
+    }
+
+    /// Like [`Wal::newest_snapshot`], for a state machine that has applied only entry `index`.
+    pub fn newest_snapshot_up_to(
+        disk: &impl DiskRead,
+        dir: &FileName,
+        index: u64,
+    ) -> Result<Option<WalSnapshot>, WalError> {
+        inspect::newest_snapshot(disk, dir, index)
     }
 
     /// Snapshot records with index <= the last commit, oldest first: the snapshots a start may
@@ -238,33 +237,9 @@ impl Wal {
         disk: &impl DiskRead,
         dir: &FileName,
     ) -> Result<Vec<WalSnapshot>, WalError> {
-        Wal::snapshots_in(disk, dir, &Wal::all_segments(disk, dir)?)
-    }
-
-    fn snapshots_in(
-        disk: &impl DiskRead,
-        dir: &FileName,
-        segments: &[SegmentName],
-    ) -> Result<Vec<WalSnapshot>, WalError> {
-        let mut snapshots = Vec::new();
-        let mut commit = 0;
-        scan::scan(disk, dir, segments, &mut |record| {
-            match record.kind {
-                RecordKind::Snapshot => {
-                    let snapshot = frame::parse_snapshot(record.data.clone());
-                    snapshots.push(
-                        snapshot.ok_or_else(|| record.corrupt("unreadable snapshot record"))?,
-                    );
-                }
-                RecordKind::State => {
-                    let state = frame::parse_state(record.data.clone());
-                    commit = state.ok_or_else(|| record.corrupt("unreadable state"))?.commit;
-                }
-                _ => {}
-            }
-            Ok(())
-        })?;
-        snapshots.retain(|snapshot| snapshot.index <= commit);
+        let (mut snapshots, commit) =
+            inspect::snapshots_in(disk, dir, &Wal::all_segments(disk, dir)?)?;
+        snapshots.retain(|snapshot| snapshot.index <= commit.unwrap_or(0));
         Ok(snapshots)
     }
 
@@ -274,11 +249,7 @@ impl Wal {
         dir: &FileName,
         start: WalPosition,
     ) -> Result<Replay, WalError> {
-        let segments = segment::list(disk, dir)?;
-        let first = segment::covering(&segments, dir, start.index)?;
-        let mut collector = Collector::new(start);
-        let tail = scan::scan(disk, dir, &segments[first..], &mut |record| collector.take(record))?;
-        collector.finish(&tail)
+        InspectedWal::read(disk, dir, start).map(|inspected| inspected.replay)
     }
 
     /// Visits every record of every segment, for tools. Stops at a torn tail, as at the end of the
@@ -289,7 +260,7 @@ impl Wal {
         visit: &mut dyn FnMut(Record) -> Result<(), WalError>,
     ) -> Result<(), WalError> {
         let segments = Wal::all_segments(disk, dir)?;
-        scan::scan(disk, dir, &segments, visit).map(|_| ())
+        inspect::check_end(disk, &mut scan::scan(disk, dir, &segments, visit)?)
     }
 
     fn all_segments(disk: &impl DiskRead, dir: &FileName) -> Result<Vec<SegmentName>, WalError> {
@@ -343,13 +314,24 @@ impl Wal {
     }
 
     fn cut(&mut self, ops: &mut Vec<DiskOp>) {
-        let old = self.tail();
-        ops.push(DiskOp::SetLen { file: old.clone(), len: self.offset });
+        self.seal_tail(ops);
+        self.head();
+        self.begin_segment(self.last_index + 1, ops);
+    }
+
+    fn seal_tail(&self, ops: &mut Vec<DiskOp>) {
+        ops.push(DiskOp::SetLen { file: self.tail(), len: self.offset });
         if !planted!(FullSegmentUnsynced) {
-            ops.push(DiskOp::Sync { file: old.clone() });
+            ops.push(DiskOp::Sync { file: self.tail() });
         }
+    }
+
+    /// Emits a new tail with the records that the encoder holds. It has all of them, or no name.
+    /// `index`: the first raft index that may be in it.
+    fn begin_segment(&mut self, index: u64, ops: &mut Vec<DiskOp>) {
+        let old = self.tail();
         let sequence = self.segments.last().expect("there is a tail").sequence + 1;
-        let name = SegmentName { sequence, index: self.last_index + 1 };
+        let name = SegmentName { sequence, index };
         let tmp = match std::mem::replace(&mut self.spare, Spare::Absent) {
             Spare::Ready(tmp) => tmp,
             other => {
@@ -359,7 +341,6 @@ impl Wal {
                 tmp
             }
         };
-        self.head();
         let head = self.encoder.take();
         self.offset = head.len() as u64;
         ops.push(DiskOp::Write { file: tmp.clone(), offset: 0, data: head });
@@ -370,6 +351,69 @@ impl Wal {
         }
         ops.push(DiskOp::Close { file: old });
         self.segments.push(name);
+    }
+
+    /// Emits a segment from which a start needs no earlier one.
+    fn begin_at(
+        &mut self,
+        snapshot: &WalSnapshot,
+        entries: &[WalEntry],
+        state: WalState,
+        ops: &mut Vec<DiskOp>,
+    ) {
+        assert!(snapshot.index <= state.commit, "{snapshot:?} is not committed in {state:?}");
+        self.state = Some(state);
+        self.head();
+        self.encoder.snapshot(snapshot);
+        entries.iter().for_each(|entry| self.encoder.record(RecordKind::Entry, &entry.data));
+        self.last_index = entries.last().map_or(snapshot.index, |entry| entry.index);
+        self.begin_segment(snapshot.index, ops);
+    }
+
+    /// Emits the end of the log at a snapshot, which supersedes all entries. The earlier segments
+    /// stay until they are purged.
+    pub fn skip_to(&mut self, snapshot: &WalSnapshot, state: WalState, ops: &mut Vec<DiskOp>) {
+        self.seal_tail(ops);
+        self.begin_at(snapshot, &[], state, ops);
+    }
+
+    /// Emits the replacement of all segments, some of which are damaged, by a new one. `snapshot`
+    /// must be durable in the state machine, and `entries` must be all that follow it. The old
+    /// segments are removed after the new one is durable.
+    pub fn rewrite(
+        &mut self,
+        snapshot: &WalSnapshot,
+        entries: &[WalEntry],
+        state: WalState,
+        ops: &mut Vec<DiskOp>,
+    ) {
+        self.begin_at(snapshot, entries, state, ops);
+        self.released = 0;
+        for old in self.segments.drain(..self.segments.len() - 1) {
+            ops.push(DiskOp::Remove { file: old.file(&self.dir) });
+            ops.push(DiskOp::SyncDir { dir: self.dir.clone() });
+        }
+    }
+
+    /// The record that was emitted last.
+    pub fn mark(&self) -> WalMark {
+        let sequence = self.segments.last().expect("there is a tail").sequence;
+        WalMark {
+            sequence,
+            offset: self.offset - self.encoder.last_frame_bytes,
+            crc: self.encoder.crc,
+        }
+    }
+
+    /// The segments that hold the records up to `synced`. The last one comes with that mark.
+    pub(crate) fn synced_segments(
+        &self,
+        synced: WalMark,
+    ) -> impl Iterator<Item = (FileName, Option<WalMark>)> {
+        let segments = self.segments.iter().filter(move |name| name.sequence <= synced.sequence);
+        segments.map(move |name| {
+            (name.file(&self.dir), (name.sequence == synced.sequence).then_some(synced))
+        })
     }
 
     /// Encodes the records with which every segment but the first begins.
@@ -539,21 +583,9 @@ fn zero(file: &FileName, mut offset: u64, to: u64, ops: &mut Vec<DiskOp>) {
     }
 }
 
-fn copy(disk: &mut impl Disk, from: &FileName, to: &FileName) -> Result<(), WalError> {
-    disk.execute(&DiskOp::Create { file: to.clone() })?;
-    let mut offset = 0;
-    loop {
-        let data = disk.read_at(from, offset, COPY_CHUNK_BYTES)?;
-        if data.is_empty() {
-            break;
-        }
-        let len = data.len() as u64;
-        disk.execute(&DiskOp::Write { file: to.clone(), offset, data })?;
-        offset += len;
-    }
-    disk.execute(&DiskOp::Sync { file: to.clone() })?;
-    disk.execute(&DiskOp::Close { file: to.clone() })?;
-    Ok(())
+/// Whether a name is that of a spare segment, ours or etcd's.
+fn is_spare(name: &str) -> bool {
+    name.strip_suffix(".tmp").is_some_and(|number| number.parse::<u64>().is_ok())
 }
 
 norn_words::fields! { Wal {

@@ -5,7 +5,7 @@
 //!
 //! `<dir>/<sequence>-<index>.wal`, both 16 hex digits; sequences are consecutive, `index` is the
 //! first raft index that may be in the file. `<n>.tmp` is the next segment, which is being
-//! prepared, or a purged one that will become it. `*.wal.broken` is a copy that a repair has kept.
+//! prepared, or a purged one that will become it. `*.broken` is a copy that a repair has kept.
 //!
 //! # Frame (8-byte aligned)
 //!
@@ -44,8 +44,12 @@
 //!    good, are never where a replay looks.
 //! 5. The tail is zeroed behind the last record before the first append: what a torn write left
 //!    there must never be read as a successor of a new record.
+//! 6. A synced sector that reads as zeros looks like the end, or like a torn record. The records
+//!    after it tell the difference (`hole.rs`), and so does a [`WalMark`] kept outside the WAL.
 
 mod frame;
+mod hole;
+mod inspect;
 mod log;
 mod scan;
 mod segment;
@@ -58,8 +62,10 @@ use crate::REMEDY;
 use crate::disk::{DiskError, FileName};
 
 pub use frame::RecordKind;
+pub use inspect::InspectedWal;
 pub use log::Wal;
 pub use scan::Record;
+pub(crate) use scan::verify_segment;
 
 #[derive(Clone, Copy, Debug)]
 pub struct WalOptions {
@@ -84,6 +90,22 @@ impl Default for WalOptions {
 pub struct WalPosition {
     pub index: u64,
     pub term: u64,
+}
+
+/// Identifies a record, and through its running checksum everything before it. A WAL that lacks a
+/// record which was once synced is damaged, or is an older copy, or is another WAL.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct WalMark {
+    pub(crate) sequence: u64,
+    /// Offset of the record's frame in its segment.
+    pub(crate) offset: u64,
+    pub(crate) crc: u32,
+}
+
+impl fmt::Display for WalMark {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "byte {} of segment {:016x}", self.offset, self.sequence)
+    }
 }
 
 /// raftpb.HardState.
@@ -231,3 +253,4 @@ impl From<DiskError> for WalError {
 norn_words::fields! { WalOptions { segment_bytes, spare_pieces } }
 norn_words::fields! { WalState { term, vote, commit } }
 norn_words::fields! { WalSnapshot { index, term, conf_state } }
+norn_words::fields! { WalMark { sequence, offset, crc } }

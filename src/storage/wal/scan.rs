@@ -7,7 +7,7 @@ use crate::disk::{DiskRead, FileName};
 
 use super::frame::{self, FRAME_HEADER_BYTES, FrameHeader, RecordKind};
 use super::segment::SegmentName;
-use super::{Repair, Replay, WalEntry, WalError, WalPosition, WalState};
+use super::{Repair, Replay, WalEntry, WalError, WalMark, WalPosition, WalState};
 
 /// A record with a good checksum, and its place.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,6 +29,8 @@ pub(super) struct Tail {
     pub(super) file: FileName,
     /// End of the last whole record.
     pub(super) offset: u64,
+    /// Length of the frame of that record.
+    pub(super) last_frame_bytes: u64,
     pub(super) file_bytes: u64,
     /// Running checksum at `offset`, and at the beginning of the file.
     pub(super) crc: u32,
@@ -82,11 +84,13 @@ pub(super) fn scan(
         let mut reader = Reader::open(disk, segment.file(dir), at + 1 == segments.len(), crc)?;
         let mut saw_metadata = false;
         let mut unproven = Unproven::default();
+        let mut last_frame_bytes = 0;
         let torn = loop {
             match reader.next()? {
                 Step::Record(record) => {
                     saw_metadata |= record.kind == RecordKind::Metadata;
                     unproven.take(&record);
+                    last_frame_bytes = reader.offset - record.offset;
                     visit(record)?;
                 }
                 Step::End => break None,
@@ -101,6 +105,11 @@ pub(super) fn scan(
         if !saw_metadata && at + 1 < segments.len() {
             return Err(reader.corrupt("no metadata record before the end of the file"));
         }
+        if at + 1 < segments.len()
+            && !is_zero(disk, &reader.file, reader.offset, reader.file_bytes)?
+        {
+            return Err(reader.corrupt("zeros in place of a record"));
+        }
         let (crc_at_start, offset) = (crc, reader.offset);
         crc = reader.crc;
         let (file, file_bytes) = (reader.file, reader.file_bytes);
@@ -108,6 +117,7 @@ pub(super) fn scan(
         tail = Some(Tail {
             file,
             offset,
+            last_frame_bytes,
             file_bytes,
             crc,
             crc_at_start,
@@ -119,6 +129,40 @@ pub(super) fn scan(
     tail.ok_or_else(|| WalError::NotFound { dir: dir.clone(), index: 0 })
 }
 
+/// Checks every record of one segment. `until`: the last record to check, because later ones are
+/// being written. `None`: the segment is complete.
+pub(crate) fn verify_segment(
+    disk: &impl DiskRead,
+    file: &FileName,
+    until: Option<WalMark>,
+) -> Result<(), WalError> {
+    let mut reader = Reader::open(disk, file.clone(), false, 0)?;
+    while let Step::Record(record) = reader.next()? {
+        // Checksums do not cover the type of a record.
+        let data = record.data.clone();
+        let is_of_its_type = match record.kind {
+            RecordKind::Entry => frame::parse_entry(data).is_some(),
+            RecordKind::State => frame::parse_state(data).is_some(),
+            RecordKind::Snapshot => frame::parse_snapshot(data).is_some(),
+            RecordKind::Metadata => record.offset < HEAD_BYTES_MAX,
+            RecordKind::Crc => true,
+        };
+        if !is_of_its_type {
+            return Err(record.corrupt("a record of the wrong type"));
+        }
+        if until.is_some_and(|mark| (mark.offset, mark.crc) == (record.offset, reader.crc)) {
+            return Ok(());
+        }
+    }
+    let is_complete = until.is_none()
+        && reader.offset > 0
+        && is_zero(disk, file, reader.offset, reader.file_bytes)?;
+    if is_complete { Ok(()) } else { Err(reader.corrupt("synced records are missing")) }
+}
+
+/// The metadata record follows the checksum record, whose frame is shorter than this.
+const HEAD_BYTES_MAX: u64 = 32;
+
 /// Collects what a start needs from the records after a position.
 pub(super) struct Collector {
     start: WalPosition,
@@ -126,6 +170,8 @@ pub(super) struct Collector {
     state: Option<WalState>,
     entries: Vec<WalEntry>,
     snapshot_found: bool,
+    /// Snapshot records after the start.
+    pub(super) later_snapshots: Vec<WalPosition>,
     /// Index of the last entry or snapshot written, needed or not.
     pub(super) last_index: u64,
 }
@@ -138,6 +184,7 @@ impl Collector {
             state: None,
             entries: Vec::new(),
             snapshot_found: false,
+            later_snapshots: Vec::new(),
             last_index: 0,
         }
     }
@@ -171,6 +218,10 @@ impl Collector {
                     if self.entries.first().is_some_and(|entry| entry.term < snapshot.term) {
                         self.entries.clear();
                     }
+                }
+                if snapshot.index > self.start.index {
+                    let (index, term) = (snapshot.index, snapshot.term);
+                    self.later_snapshots.push(WalPosition { index, term });
                 }
                 self.last_index = self.last_index.max(snapshot.index);
             }
@@ -459,9 +510,11 @@ pub(super) fn is_zero(
     mut at: u64,
     to: u64,
 ) -> Result<bool, WalError> {
+    // Comparing slices is a `memcmp`, which is fast in unoptimized builds, too.
+    const ZEROS: &[u8] = &[0; 4096];
     while at < to {
         let bytes = disk.read_at(file, at, (to - at).min(CHUNK_BYTES as u64) as usize)?;
-        if bytes.iter().any(|byte| *byte != 0) {
+        if bytes.chunks(ZEROS.len()).any(|chunk| chunk != &ZEROS[..chunk.len()]) {
             return Ok(false);
         }
         if bytes.is_empty() {

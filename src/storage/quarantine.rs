@@ -1,0 +1,183 @@
+//! Quarantine: files that are truncated or replaced are kept for the operator, within a bound.
+//!
+//! Entries of a quarantine directory are named `<number>-<original name>`, and the numbers ascend.
+//! Copies of WAL segments stay beside the WAL, which may be on another file system. They end in
+//! `.broken`, as in etcd.
+
+use crate::disk::{Disk, DiskError, DiskOp, DiskRead, FileName};
+
+/// Bytes of earlier entries that stay when a new one is added: half of the default quota. The
+/// newest entry is kept whatever its size.
+pub const BYTES_MAX: u64 = 1 << 30;
+/// Entries of a quarantine directory. Most are the few unsynced bytes that a power failure leaves.
+pub const ENTRIES_MAX: usize = 32;
+/// Copies of WAL segments. Each has up to 64 MB, on a disk that may be small.
+pub const WAL_COPIES_MAX: usize = 4;
+
+const COPY_CHUNK_BYTES: usize = 1 << 20;
+
+/// Returns the name in `dir` for a file or directory called `name`. Emits the creation of `dir`,
+/// and the removal of the oldest entries beyond the limits.
+pub fn reserve(
+    disk: &impl DiskRead,
+    dir: &FileName,
+    name: &str,
+    ops: &mut Vec<DiskOp>,
+) -> Result<FileName, DiskError> {
+    let numbered = |name: String| Some((name.split_once('-')?.0.parse::<u32>().ok()?, name));
+    let mut entries: Vec<(u32, String)> =
+        disk.list(dir)?.into_iter().filter_map(numbered).collect();
+    entries.sort_unstable();
+    ops.push(DiskOp::MakeDir { dir: dir.clone() });
+    ops.push(DiskOp::SyncDir { dir: dir.parent() });
+    let mut bytes = 0;
+    for (newer, (_, name)) in entries.iter().rev().enumerate() {
+        let mut removals = Vec::new();
+        bytes += removal(disk, &dir.join(name), &mut removals)?;
+        if bytes > BYTES_MAX || newer + 1 >= ENTRIES_MAX {
+            ops.append(&mut removals);
+        }
+    }
+    let number = entries.last().map_or(1, |(number, _)| u64::from(*number) + 1);
+    Ok(dir.join(&format!("{number:06}-{name}")))
+}
+
+/// Moves a file or directory into the quarantine `dir`, durably. Returns its new name.
+pub fn move_into(
+    disk: &mut impl Disk,
+    dir: &FileName,
+    file: &FileName,
+) -> Result<FileName, DiskError> {
+    let mut ops = Vec::new();
+    let to = reserve(disk, dir, file.base(), &mut ops)?;
+    ops.push(DiskOp::Rename { from: file.clone(), to: to.clone() });
+    ops.push(DiskOp::SyncDir { dir: dir.clone() });
+    ops.push(DiskOp::SyncDir { dir: file.parent() });
+    ops.iter().try_for_each(|op| disk.execute(op))?;
+    Ok(to)
+}
+
+/// Returns the name for a copy of a WAL segment. Emits the renaming of an earlier copy of the same
+/// segment, and the removal of the oldest copies beyond the limit.
+pub fn reserve_beside(
+    disk: &impl DiskRead,
+    segment: &FileName,
+    ops: &mut Vec<DiskOp>,
+) -> Result<FileName, DiskError> {
+    let (dir, newest) = (segment.parent(), format!("{}.broken", segment.base()));
+    // In byte order: by segment, then its numbered copies, then its newest one.
+    let mut copies = disk.list(&dir)?;
+    copies.retain(|name| name.contains(".wal.") && name.ends_with(".broken"));
+    let number = |name: &String| {
+        let digits =
+            name.strip_prefix(segment.base())?.strip_prefix('.')?.strip_suffix(".broken")?;
+        digits.parse::<u32>().ok()
+    };
+    let next = copies.iter().filter_map(number).max().map_or(1, |last| u64::from(last) + 1);
+    let excess = (copies.len() + 1).saturating_sub(WAL_COPIES_MAX);
+    ops.extend(copies.drain(..excess).map(|name| DiskOp::Remove { file: dir.join(&name) }));
+    if copies.contains(&newest) {
+        let to = FileName::new(format!("{segment}.{next:06}.broken"));
+        ops.push(DiskOp::Rename { from: dir.join(&newest), to });
+    }
+    Ok(dir.join(&newest))
+}
+
+/// Copies a file from `offset` on, durably. A copy that does not fit is removed again.
+pub(crate) fn copy(
+    disk: &mut impl Disk,
+    from: &FileName,
+    offset: u64,
+    to: &FileName,
+) -> Result<(), DiskError> {
+    let copied = copy_bytes(disk, from, offset, to);
+    if let Err(DiskError::NoSpace { .. }) = copied {
+        disk.execute(&DiskOp::Remove { file: to.clone() })?;
+    }
+    copied
+}
+
+fn copy_bytes(
+    disk: &mut impl Disk,
+    from: &FileName,
+    start: u64,
+    to: &FileName,
+) -> Result<(), DiskError> {
+    disk.execute(&DiskOp::Create { file: to.clone() })?;
+    let mut offset = 0;
+    loop {
+        let data = disk.read_at(from, start + offset, COPY_CHUNK_BYTES)?;
+        if data.is_empty() {
+            break;
+        }
+        let len = data.len() as u64;
+        disk.execute(&DiskOp::Write { file: to.clone(), offset, data })?;
+        offset += len;
+    }
+    disk.execute(&DiskOp::Sync { file: to.clone() })?;
+    disk.execute(&DiskOp::Close { file: to.clone() })?;
+    disk.execute(&DiskOp::SyncDir { dir: to.parent() })
+}
+
+/// Emits the removal of a file, or of a directory with its content. Returns their bytes.
+fn removal(disk: &impl DiskRead, file: &FileName, ops: &mut Vec<DiskOp>) -> Result<u64, DiskError> {
+    let bytes = match disk.len(file)? {
+        Some(bytes) => bytes,
+        None => {
+            let names = disk.list(file)?;
+            names.iter().map(|name| removal(disk, &file.join(name), ops)).sum::<Result<_, _>>()?
+        }
+    };
+    ops.push(DiskOp::Remove { file: file.clone() });
+    Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mem_disk::MemDisk;
+
+    fn create(disk: &mut MemDisk, file: &FileName, len: u64) {
+        disk.execute(&DiskOp::MakeDir { dir: file.parent() }).unwrap();
+        disk.execute(&DiskOp::Create { file: file.clone() }).unwrap();
+        disk.execute(&DiskOp::SetLen { file: file.clone(), len }).unwrap();
+    }
+
+    #[test]
+    fn the_oldest_entries_are_removed_beyond_the_count() {
+        let (mut disk, dir, file) = (MemDisk::new(), FileName::new("m/q"), FileName::new("m/f"));
+        create(&mut disk, &dir.join("notes of the operator"), 1);
+        for _ in 0..ENTRIES_MAX + 3 {
+            create(&mut disk, &file, 1);
+            move_into(&mut disk, &dir, &file).unwrap();
+        }
+        let names = disk.list(&dir).unwrap();
+        assert_eq!((names.len(), names[0].as_str()), (ENTRIES_MAX + 1, "000004-f"));
+    }
+
+    #[test]
+    fn a_large_entry_stays_until_the_next_one_comes() {
+        let (mut disk, dir, rev) = (MemDisk::new(), FileName::new("m/q"), FileName::new("m/rev"));
+        for (len, kept) in [(1, 1), (BYTES_MAX + 1, 2), (1, 1)] {
+            create(&mut disk, &rev.join("segment"), len);
+            let moved = move_into(&mut disk, &dir, &rev).unwrap();
+            assert_eq!(disk.len(&moved.join("segment")), Ok(Some(len)));
+            assert_eq!(disk.list(&dir).unwrap().len(), kept);
+        }
+    }
+
+    #[test]
+    fn copies_of_a_segment_are_rotated() {
+        let (mut disk, segment) = (MemDisk::new(), FileName::new("wal/1.wal"));
+        for len in 1..=7 {
+            create(&mut disk, &segment, len);
+            let mut ops = Vec::new();
+            let to = reserve_beside(&disk, &segment, &mut ops).unwrap();
+            ops.iter().for_each(|op| disk.execute(op).unwrap());
+            copy(&mut disk, &segment, 0, &to).unwrap();
+        }
+        let names = disk.list(&segment.parent()).unwrap();
+        let lens = names[1..].iter().map(|name| disk.len(&segment.parent().join(name)).unwrap());
+        assert_eq!(lens.flatten().collect::<Vec<_>>(), [4, 5, 6, 7]);
+    }
+}

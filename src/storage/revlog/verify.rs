@@ -1,0 +1,166 @@
+//! Checks of whole files for a scrub, and the repair of what the log has in memory.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::disk::{DiskOp, DiskRead, FileName};
+
+use super::checkpoint::{self, CHECKPOINT_MAGIC, INDEX_MAGIC};
+use super::log::RevisionLog;
+use super::record::{self, BATCH_HEADER_BYTES, BatchHeader, RECORD_HEADER_BYTES, Slot};
+use super::recover::{chain_of_header, corrupt};
+use super::segment::{LIVE_MAGIC, NO_VERSION, SEGMENT_HEADER_BYTES, Segment, SegmentName};
+use super::{RevLogError, sealed};
+
+/// Bytes per read. A sync of the WAL waits for at most one such read.
+const CHUNK_BYTES: usize = 256 << 10;
+
+/// What a file of the log must contain.
+#[derive(Clone)]
+pub(crate) struct FileCheck(Content);
+
+#[derive(Clone)]
+enum Content {
+    Sealed {
+        magic: [u8; 8],
+    },
+    /// A segment, as far as its writes have completed. `chain`: the value there, if it is known.
+    Segment {
+        name: SegmentName,
+        written: u64,
+        chain: Option<u32>,
+        slots: Arc<Vec<Slot>>,
+    },
+}
+
+impl<R: DiskRead> RevisionLog<R> {
+    /// The files that a start would read, except those that a checkpoint is replacing.
+    pub(crate) fn file_checks(&self) -> Vec<(FileName, FileCheck)> {
+        let sealed = |magic| FileCheck(Content::Sealed { magic });
+        let mut checks = vec![(checkpoint::checkpoint_file(&self.dir), sealed(CHECKPOINT_MAGIC))];
+        if let Some(image) = self.images.files.last().filter(|_| self.pending.is_none()) {
+            checks.push((image.clone(), sealed(INDEX_MAGIC)));
+        }
+        for segment in &self.segments {
+            let Segment { name, written, live_version, .. } = *segment;
+            let is_replaced =
+                self.pending.is_some() && live_version != segment.live_version_emitted;
+            if live_version != NO_VERSION && !is_replaced {
+                checks.push((name.live_file(&self.dir, live_version), sealed(LIVE_MAGIC)));
+            }
+            // The header of a new segment is written together with its first batch.
+            if written > SEGMENT_HEADER_BYTES {
+                let chain = (written == segment.bytes).then_some(segment.chain);
+                let slots = Arc::clone(&segment.slots);
+                let content = Content::Segment { name, written, chain, slots };
+                checks.push((segment.file.clone(), FileCheck(content)));
+            }
+        }
+        checks
+    }
+
+    /// Arranges for a damaged file to be replaced from memory. An index image is removed at once.
+    /// The next checkpoint writes `checkpoint` and `.live` files. A segment is copied by the
+    /// collector, once it is sealed and in a checkpoint; its live records must be intact.
+    pub fn rewrite(&mut self, file: &FileName, ops: &mut Vec<DiskOp>) {
+        if self.images.files.last() == Some(file) {
+            self.images.files.pop();
+            (self.images.deaths, self.images.bytes) = (None, 0);
+            ops.push(DiskOp::Remove { file: file.clone() });
+        }
+        for segment in &mut self.segments {
+            segment.needs_rewrite |= segment.file == *file;
+            if segment.name.live_file(&self.dir, segment.live_version) == *file {
+                segment.deaths_saved = u64::MAX;
+            }
+        }
+    }
+
+    /// Whether a segment that was given to [`RevisionLog::rewrite`] is still in use.
+    pub fn has_segment_to_rewrite(&self) -> bool {
+        self.segments.iter().any(|segment| segment.needs_rewrite)
+    }
+}
+
+impl FileCheck {
+    pub(crate) fn verify(&self, disk: &impl DiskRead, file: &FileName) -> Result<(), RevLogError> {
+        let (name, written, last_chain) = match self.0 {
+            Content::Sealed { magic } => {
+                return sealed::visit_body(disk, file, magic, CHUNK_BYTES, &mut drop);
+            }
+            Content::Segment { name, written, chain, .. } => (name, written, chain),
+        };
+        let mut window = Window::new(disk, file, written);
+        let header = window.bytes(0, SEGMENT_HEADER_BYTES)?;
+        let mut chain = chain_of_header(&header, name)
+            .ok_or_else(|| corrupt(file, 0, "damaged segment header"))?;
+        let mut at = SEGMENT_HEADER_BYTES;
+        while at < written && name.generation == 0 {
+            let header = BatchHeader::parse(&window.bytes(at, BATCH_HEADER_BYTES as u64)?);
+            let batch = window.bytes(at, BATCH_HEADER_BYTES as u64 + header.body_len)?;
+            chain = record::check_chain(chain, &batch)
+                .ok_or_else(|| corrupt(file, at, "damaged batch"))?;
+            at += batch.len() as u64;
+        }
+        while at < written {
+            let header = window.bytes(at, RECORD_HEADER_BYTES as u64)?;
+            let slot = record::decode_record_header(&header, at)
+                .ok_or_else(|| corrupt(file, at, "damaged revision record"))?;
+            window.check(&slot)?;
+            at += slot.record_len() as u64;
+        }
+        if name.generation == 0 && last_chain.is_some_and(|last| last != chain) {
+            return Err(corrupt(file, 0, "the batches are those of another log"));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn verify_live_revisions(
+        &self,
+        disk: &impl DiskRead,
+        file: &FileName,
+    ) -> Result<(), RevLogError> {
+        let Content::Segment { written, slots, .. } = &self.0 else { return Ok(()) };
+        let mut window = Window::new(disk, file, *written);
+        let on_disk = slots.iter().take_while(|slot| u64::from(slot.offset) < *written);
+        on_disk.filter(|slot| !slot.is_dead()).try_for_each(|slot| window.check(slot))
+    }
+}
+
+/// Reads the first `end` bytes of a file forwards, in chunks.
+struct Window<'a, D> {
+    disk: &'a D,
+    file: &'a FileName,
+    end: u64,
+    chunk: Bytes,
+    chunk_at: u64,
+}
+
+impl<'a, D: DiskRead> Window<'a, D> {
+    fn new(disk: &'a D, file: &'a FileName, end: u64) -> Window<'a, D> {
+        Window { disk, file, end, chunk: Bytes::new(), chunk_at: 0 }
+    }
+
+    fn bytes(&mut self, at: u64, len: u64) -> Result<Bytes, RevLogError> {
+        if at + len > self.end {
+            return Err(corrupt(self.file, at, "a length reaches beyond what was written"));
+        }
+        if at + len > self.chunk_at + self.chunk.len() as u64 {
+            let wanted = len.max(CHUNK_BYTES as u64).min(self.end - at);
+            (self.chunk, self.chunk_at) = (self.disk.read_at(self.file, at, wanted as usize)?, at);
+            if (self.chunk.len() as u64) < len {
+                return Err(corrupt(self.file, at, "the file ends before its records"));
+            }
+        }
+        let start = (at - self.chunk_at) as usize;
+        Ok(self.chunk.slice(start..start + len as usize))
+    }
+
+    fn check(&mut self, slot: &Slot) -> Result<(), RevLogError> {
+        let at = u64::from(slot.offset);
+        let record = self.bytes(at, slot.record_len() as u64)?;
+        let value = record::check_record(slot, &record);
+        value.map(drop).ok_or_else(|| corrupt(self.file, at, "damaged revision record"))
+    }
+}

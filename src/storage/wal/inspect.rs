@@ -1,0 +1,140 @@
+//! The read-only half of opening a WAL. A caller can compare the result with its other files, and
+//! refuse to start, before anything is written.
+
+use norn_planted::planted;
+
+use crate::disk::{DiskRead, FileName};
+
+use super::frame::{self, FRAME_HEADER_BYTES, FrameHeader, RecordKind};
+use super::scan::{self, Collector, Tail};
+use super::segment::{self, SegmentName};
+use super::{Replay, WalError, WalMark, WalPosition, WalSnapshot, hole};
+
+/// A WAL that was read and verified from a start position on, and not changed.
+pub struct InspectedWal {
+    pub(super) dir: FileName,
+    pub(super) segments: Vec<SegmentName>,
+    /// Position in `segments` of the first one that was read.
+    pub(super) first: usize,
+    pub(super) tail: Tail,
+    pub(super) last_index: u64,
+    pub(super) replay: Replay,
+    later_snapshots: Vec<WalPosition>,
+}
+
+impl InspectedWal {
+    /// Reads the entries after `start`.
+    pub fn read(
+        disk: &impl DiskRead,
+        dir: &FileName,
+        start: WalPosition,
+    ) -> Result<InspectedWal, WalError> {
+        let segments = segment::list(disk, dir)?;
+        let first = segment::covering(&segments, dir, start.index)?;
+        let mut collector = Collector::new(start);
+        let mut tail =
+            scan::scan(disk, dir, &segments[first..], &mut |record| collector.take(record))?;
+        check_end(disk, &mut tail)?;
+        let last_index = collector.last_index.max(start.index);
+        let later_snapshots = std::mem::take(&mut collector.later_snapshots);
+        let replay = collector.finish(&tail)?;
+        let dir = dir.clone();
+        Ok(InspectedWal { dir, segments, first, tail, last_index, replay, later_snapshots })
+    }
+
+    pub fn replay(&self) -> &Replay {
+        &self.replay
+    }
+
+    /// Snapshot records with an index above the start, in the order in which they were written.
+    pub fn later_snapshots(&self) -> &[WalPosition] {
+        &self.later_snapshots
+    }
+
+    /// Whether the marked record is in this WAL, or in a segment that was purged from it.
+    pub fn contains(&self, disk: &impl DiskRead, mark: WalMark) -> Result<bool, WalError> {
+        let last = self.segments.last().expect("a tail was read");
+        if (mark.sequence, mark.offset) >= (last.sequence, self.tail.offset) {
+            return Ok(false);
+        }
+        let Some(segment) = self.segments.iter().find(|name| name.sequence == mark.sequence) else {
+            return Ok(true);
+        };
+        let file = segment.file(&self.dir);
+        let header = disk.read_at(&file, mark.offset, FRAME_HEADER_BYTES as usize)?;
+        let Some(header) = header.first_chunk() else { return Ok(false) };
+        let header = FrameHeader::parse(u64::from_le_bytes(*header));
+        let len = FRAME_HEADER_BYTES + header.len + header.padding;
+        if mark.offset + len > disk.len(&file)?.unwrap_or(0) {
+            return Ok(false);
+        }
+        let frame = disk.read_at(&file, mark.offset, len as usize)?;
+        Ok(hole::record_at(&frame).is_some_and(|(record, _)| record.crc == mark.crc))
+    }
+}
+
+/// Checks the bytes after the last intact record. Anything but zeros is a torn write, or damage.
+pub(super) fn check_end(disk: &impl DiskRead, tail: &mut Tail) -> Result<(), WalError> {
+    if scan::is_zero(disk, &tail.file, tail.offset, tail.file_bytes)? {
+        return Ok(());
+    }
+    if !planted!(WalHoleIsTail) && hole::was_synced(disk, &tail.file, tail.offset, tail.file_bytes)?
+    {
+        let (file, offset) = (tail.file.clone(), tail.offset);
+        return Err(WalError::Corrupt { file, offset, what: "a hole that synced records follow" });
+    }
+    tail.torn.get_or_insert("data after the last record");
+    Ok(())
+}
+
+/// The newest committed snapshot record with an index of at most `index`. Reads segments from the
+/// newest backwards, so that damage in one that is no longer needed does not prevent a start.
+pub(super) fn newest_snapshot(
+    disk: &impl DiskRead,
+    dir: &FileName,
+    index: u64,
+) -> Result<Option<WalSnapshot>, WalError> {
+    let segments = segment::list(disk, dir)?;
+    if segments.is_empty() {
+        return Err(WalError::NotFound { dir: dir.clone(), index: 0 });
+    }
+    let (mut snapshots, mut commit) = (Vec::new(), None);
+    for segment in segments.chunks(1).rev() {
+        let (found, last_commit) = snapshots_in(disk, dir, segment)?;
+        snapshots.extend(found);
+        commit = commit.or(last_commit);
+        if let Some(commit) = commit {
+            snapshots.retain(|snapshot| snapshot.index <= commit.min(index));
+            if !snapshots.is_empty() {
+                break;
+            }
+        }
+    }
+    snapshots.retain(|snapshot| snapshot.index <= commit.unwrap_or(0));
+    Ok(snapshots.into_iter().max_by_key(|snapshot| snapshot.index))
+}
+
+/// The snapshot records of these segments, and the commit index of their last state.
+pub(super) fn snapshots_in(
+    disk: &impl DiskRead,
+    dir: &FileName,
+    segments: &[SegmentName],
+) -> Result<(Vec<WalSnapshot>, Option<u64>), WalError> {
+    let (mut snapshots, mut commit) = (Vec::new(), None);
+    scan::scan(disk, dir, segments, &mut |record| {
+        match record.kind {
+            RecordKind::Snapshot => {
+                let snapshot = frame::parse_snapshot(record.data.clone());
+                snapshots
+                    .push(snapshot.ok_or_else(|| record.corrupt("unreadable snapshot record"))?);
+            }
+            RecordKind::State => {
+                let state = frame::parse_state(record.data.clone());
+                commit = Some(state.ok_or_else(|| record.corrupt("unreadable state"))?.commit);
+            }
+            _ => {}
+        }
+        Ok(())
+    })?;
+    Ok((snapshots, commit))
+}
