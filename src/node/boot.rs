@@ -1,16 +1,30 @@
-//! Start of a node: it founds a cluster, joins one, or goes on from its disk.
+//! Start of a node: it bootstraps a cluster, joins one, or goes on from its disk.
+//!
+//! ```text
+//!   survey          plan                   store, identity
+//!   reads only  ->  decides, or refuses -> write
+//! ```
 
+mod entries;
 mod identity;
 mod lone_member;
+mod plan;
+mod refusal;
+mod store;
+mod survey;
 mod takeover;
 
-use norn_raft::{Config as RaftConfig, Index, NodeId};
-use norn_storage::revlog::RevisionLog;
-use norn_storage::wal::{Wal, WalOptions};
-use norn_storage::{Disk, DiskOp, FileName};
+use norn_planted::planted;
+use norn_raft::{Config as RaftConfig, Index, NodeId, Snapshot, Term, codec};
+use norn_storage::identity::Identity as StoreIdentity;
+use norn_storage::snap_file::{self, SnapName};
+use norn_storage::wal::{Wal, WalOptions, WalPosition, WalSnapshot, WalState};
+use norn_storage::{Disk, DiskError, REMEDY};
 
-use self::identity::{Identity, begin, restart};
-use self::takeover::Newest;
+use self::identity::{Identity, OpenWal, begin, restart};
+use self::plan::{Fit, Plan, Source, State as Found, States};
+use self::store::{Files, Store};
+use self::survey::{LogOnDisk, Survey};
 use crate::backend::Backend;
 use crate::boot_error::BootError;
 use crate::calls::Calls;
@@ -20,15 +34,17 @@ use crate::input::NodeEvent;
 use crate::leases::calls::Leases;
 use crate::log::Log;
 use crate::log::writes::DiskWork;
+use crate::members::Members;
+use crate::members::recorded::{Note, Recorded};
 use crate::membership::Membership;
 use crate::outbox::Mail;
 use crate::reads::Reads;
 use crate::reads::long::LongRanges;
 use crate::snapshot::Snapshots;
-use crate::snapshot::import::wipe;
-use crate::snapshot::replace::clear_leftovers;
+use crate::snapshot::import::{Summary, run};
+use crate::snapshot::replace::remove_store;
+use crate::stall::Stall;
 use crate::state::State;
-use crate::state::restored::Restored;
 use crate::turn::Turn;
 use crate::upkeep::Upkeep;
 use crate::upkeep::images::Images;
@@ -56,55 +72,279 @@ impl Config {
     }
 }
 
+/// Source from which a start rebuilds the store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RepairSource {
+    /// The member's own write-ahead log.
+    Wal,
+    /// The database that the host has fetched from a peer.
+    Peer,
+}
+
+/// A data directory that was read and found fit for a start. Nothing has been written to it.
+pub struct Inspection<R> {
+    reader: R,
+    plan: Plan,
+    survey: Survey<R>,
+    members: Members,
+    missing_state: Option<String>,
+}
+
+impl<R: Reader> Inspection<R> {
+    /// Reads a data directory, and decides how a node starts on it. [`Config::start`] is not used.
+    ///
+    /// # Errors
+    /// The start is refused. The text names the file, the problem and the remedy.
+    pub fn new(reader: R, config: &Config) -> Result<Inspection<R>, BootError> {
+        let survey = survey::survey(&reader, config)?;
+        let plan = plan::decide(&survey.findings, config.force_new_cluster)
+            .map_err(|refusal| refusal::explain(refusal, config))?;
+        let members = match (&survey.store, &survey.log) {
+            (Some((_, restored)), _)
+                if matches!(plan, Plan::Resume { source: Source::Store, .. }) =>
+            {
+                restored.members.clone()
+            }
+            (_, Some(log)) => takeover::recorded(&reader, config, log, u64::MAX)?.known_members(),
+            (_, None) => Members::default(),
+        };
+        let log = survey.log.as_ref().filter(|_| plan == Plan::Fetch);
+        let missing_state = log
+            .map(|log| refusal::missing_state(&survey.findings.states, log.start().index, config));
+        Ok(Inspection { reader, plan, survey, members, missing_state })
+    }
+
+    /// Whether the WAL has every entry since the member was empty, so that a start can rebuild the
+    /// store without a peer. Reads the whole WAL, and may be called while the node runs.
+    pub fn can_rebuild_from_wal(reader: &R, config: &Config) -> bool {
+        let log = LogOnDisk::read(reader, config, u64::MAX);
+        let state = log.map_err(BootError::from).and_then(|log| log.empty_state(reader, config));
+        matches!(state, Ok(Found::Intact { fit: Fit::Continues(_), .. }))
+    }
+
+    /// Ids of the member and of its cluster. `None`: this is its first start.
+    pub fn ids(&self) -> Option<(u64, u64)> {
+        self.survey.log.as_ref().map(|log| (log.owner.member, log.owner.cluster))
+    }
+
+    /// The members, as far as the files tell.
+    pub fn members(&self) -> &Members {
+        &self.members
+    }
+
+    /// The reason why the member needs a peer's state: its WAL is intact, and its store is not.
+    /// The host writes that state to [`Config::fetched_database_file`], and inspects again.
+    pub fn missing_state(&self) -> Option<&str> {
+        self.missing_state.as_deref()
+    }
+
+    /// Where the start gets what a damaged, missing or outdated store lacks. `None`: the store needs
+    /// no repair, or has no source yet.
+    pub fn repair_source(&self) -> Option<RepairSource> {
+        let base = self.survey.log.as_ref()?.start();
+        match self.plan {
+            Plan::Resume { source: Source::Fetched, .. } | Plan::SkipToFetched => {
+                Some(RepairSource::Peer)
+            }
+            Plan::Resume { source: Source::Empty, .. } => Some(RepairSource::Wal),
+            Plan::Resume { start, .. } => (start != base).then_some(RepairSource::Wal),
+            Plan::Bootstrap | Plan::Fetch => None,
+        }
+    }
+
+    /// Carries out the start. The files must not have changed since the inspection.
+    ///
+    /// # Errors
+    /// The state is [missing](Inspection::missing_state), or the disk fails.
+    pub fn open<D: Disk>(
+        self,
+        disk: &mut D,
+        config: Config,
+        now: Time,
+    ) -> Result<Node<R>, BootError> {
+        if let Some(reason) = self.missing_state {
+            return Err(BootError(format!("{reason}; {REMEDY}")));
+        }
+        let Inspection { reader, plan, survey, .. } = self;
+        let mut files = Files { disk, reader: &reader, config: &config, notes: Vec::new() };
+        let (store, identity) = match plan {
+            Plan::Bootstrap => bootstrap(&mut files)?,
+            _ => resume(&mut files, &plan, survey)?,
+        };
+        let notes = files.notes;
+        let owner = StoreIdentity::new(identity.id, identity.cluster_id, identity.wal.mark());
+        let mut work = DiskWork::new(identity.saved, Index(store.0.applied_index()), owner);
+        let mut ops = Vec::new();
+        work.update_identity(
+            &config.rev_dir,
+            StoreIdentity::read(disk, &config.rev_dir)?,
+            &mut ops,
+        );
+        match ops.iter().try_for_each(|op| disk.execute(op)) {
+            Err(DiskError::NoSpace { .. }) => work.recreate_identity(),
+            other => other?,
+        }
+        Ok(Node::assemble(config, store, reader, (identity, work), notes, now))
+    }
+}
+
+fn bootstrap<D: Disk, R: Reader>(
+    files: &mut Files<D, R>,
+) -> Result<(Store<R>, Identity), BootError> {
+    files.prepare(false)?;
+    let db = files.config.etcd_database_file();
+    if planted!(MissingWalErasesStore) {
+        remove_store(files.disk, files.config)?;
+    }
+    // Both are empty, if they exist: a first start was interrupted.
+    let store = files.open_or_create()?;
+    let is_there = files.disk.len(&db)?.is_some();
+    let database = if is_there { Found::Damaged("it is empty".to_owned()) } else { Found::Absent };
+    files.finish(&States { database, ..States::default() }, &store.0, 0)?;
+    Ok((store, begin(files.disk, files.config)?))
+}
+
+fn resume<D: Disk, R: Reader>(
+    files: &mut Files<D, R>,
+    plan: &Plan,
+    survey: Survey<R>,
+) -> Result<(Store<R>, Identity), BootError> {
+    let (reader, config) = (files.reader, files.config);
+    let Survey { findings, log, store, fetched } = survey;
+    let mut log = log.expect("only a bootstrap has no WAL");
+    let (states, base) = (&findings.states, log.start().index);
+    let source = match *plan {
+        Plan::Resume { source, start } if start != log.start() => {
+            log = LogOnDisk::read(reader, config, start.index)?;
+            source
+        }
+        Plan::Resume { source, .. } => source,
+        _ => Source::Fetched,
+    };
+    // This can still refuse a database, so it comes before the first write.
+    let (database, recorded) = match (source, &states.database) {
+        (Source::Database, Found::Intact { index, .. }) => {
+            (Some(config.etcd_database_file()), takeover::recorded(reader, config, &log, *index)?)
+        }
+        (Source::Received, _) => (
+            Some(config.received_database_file(base)),
+            takeover::recorded(reader, config, &log, base)?,
+        ),
+        (Source::Fetched, _) => (Some(config.fetched_database_file()), Recorded::default()),
+        _ => (None, Recorded::default()),
+    };
+    if let Some(file) = &database {
+        crate::snapshot::import::check_members(reader, file, &recorded)?;
+    }
+
+    let received = files.disk.len(&config.received_database_file(base))?;
+    files.prepare(received.is_some() || states.store == Found::Unfinished)?;
+    let mut wal = open_wal(files, log)?;
+    if let Some(fetched) = fetched.filter(|_| *plan == Plan::SkipToFetched) {
+        skip_to(files, &mut wal, &fetched)?;
+    }
+    let store = match (store, database) {
+        (Some((store, restored)), _) if source == Source::Store => (files.open(store)?, restored),
+        (old, database) => {
+            drop(old);
+            files.set_aside(&states.store, source)?;
+            match database {
+                Some(file) => files.import(&file, &recorded)?,
+                None => files.create()?,
+            }
+        }
+    };
+    let applied = store.0.applied_index();
+    let text = match source {
+        Source::Empty => Some("rebuilding the revision log from the write-ahead log"),
+        Source::Fetched => Some("rebuilt the revision log from a peer's snapshot"),
+        Source::Store if applied < base => Some(
+            "the revision log is older than the last checkpoint; replaying the write-ahead log",
+        ),
+        Source::Store | Source::Database | Source::Received => None,
+    };
+    files.notes.extend(text.map(|text| (text, vec![("applied-index", applied.to_string())])));
+    files.finish(states, &store.0, base)?;
+    let identity = restart(files.disk, config, wal, (applied, &store.1.members), &mut files.notes)?;
+    Ok((store, identity))
+}
+
+fn open_wal<D: Disk, R: Reader>(
+    files: &mut Files<D, R>,
+    log: LogOnDisk,
+) -> Result<OpenWal, BootError> {
+    let (owner, start) = (log.owner, log.start());
+    let (wal, replay) = Wal::open_inspected(files.disk, log.wal, files.config.wal_options())?;
+    if let Some(repair) = &replay.repaired {
+        let fields = vec![
+            ("file", repair.file.to_string()),
+            ("offset", repair.offset.to_string()),
+            ("reason", repair.reason.to_owned()),
+            ("copy", repair.copy.to_string()),
+        ];
+        files.notes.push(("truncated the write-ahead log after its last intact record", fields));
+    }
+    Ok(OpenWal { owner, start, wal, replay })
+}
+
+/// Records a peer's state in the WAL, as a snapshot from a leader would be. That state is
+/// committed, so every entry that this member has acknowledged is in it or can never be committed.
+/// The term and the vote stay, unless the state is of a later term, in which this member has not
+/// voted.
+fn skip_to<D: Disk, R: Reader>(
+    files: &mut Files<D, R>,
+    open: &mut OpenWal,
+    fetched: &Summary,
+) -> Result<(), BootError> {
+    let Summary { index, term, ref members, ref cluster_version, .. } = *fetched;
+    let saved = open.replay.state.unwrap_or_default();
+    let vote = if term > saved.term { 0 } else { saved.vote };
+    let state = WalState { term: saved.term.max(term), vote, commit: index };
+    let snapshot = Snapshot {
+        data: members.v2_store_json(cluster_version.as_deref()).into(),
+        index: Index(index),
+        term: Term(term),
+        conf_state: members.conf_state(),
+    };
+    let (name, mut ops) = (SnapName { term, index }, Vec::new());
+    snap_file::save(&files.config.snap_dir, name, &codec::encode_snapshot(&snapshot), &mut ops);
+    let conf_state = codec::encode_conf_state(&snapshot.conf_state);
+    open.wal.skip_to(&WalSnapshot { index, term, conf_state }, state, &mut ops);
+    (open.start, open.replay.state) = (WalPosition { index, term }, Some(state));
+    open.replay.entries.clear();
+    run(files.disk, &ops)
+}
+
 impl<R: Reader> Node<R> {
-    /// Opens a node on a disk. `reader` is a second handle of the same disk, kept for reads. The
-    /// error tells the operator what prevents the start, with file and offset if bytes are damaged.
+    /// Opens a node on a disk: [`Inspection::new`], then [`Inspection::open`]. `reader` is a second
+    /// handle of the same disk, kept for reads. The error tells the operator what prevents the
+    /// start, with file and offset if bytes are damaged.
     pub fn open<D: Disk>(
         disk: &mut D,
         reader: R,
         config: Config,
         now: Time,
     ) -> Result<Node<R>, BootError> {
-        for dir in [&config.snap_dir, &config.rev_dir] {
-            make_dir(disk, dir)?;
-        }
-        clear_leftovers(disk, &config)?;
-        for name in disk.list(&config.snap_dir)? {
-            if name.starts_with("tmp") {
-                let file = FileName::new(format!("{}/{name}", config.snap_dir));
-                disk.execute(&DiskOp::Remove { file })?;
-            }
-        }
-        let (newest, identity) = if Wal::exists(disk, &config.wal_dir)? {
-            restart(disk, &reader, &config)?
-        } else {
-            // A revision log without a WAL is left over from a start that did not get far.
-            wipe(disk, &config.rev_dir)?;
-            let dir = config.rev_dir.clone();
-            let (log, recovered) =
-                RevisionLog::open(disk, reader.clone(), dir, config.revlog_options())?;
-            (Newest { log, recovered, notes: Vec::new() }, begin(disk, &config)?)
-        };
-        Node::assemble(config, newest, reader, identity, now)
+        Inspection::new(reader, &config)?.open(disk, config, now)
     }
 
     fn assemble(
         config: Config,
-        newest: Newest<R>,
+        (log, restored): Store<R>,
         reader: R,
-        identity: Identity,
+        (identity, work): (Identity, DiskWork),
+        notes: Vec<Note>,
         now: Time,
-    ) -> Result<Node<R>, BootError> {
+    ) -> Node<R> {
         assert!(config.tick_ms > 0, "time goes on in ticks of {} ms", config.tick_ms);
         assert!(config.compact_records > 0, "long work is done in pieces of no record");
-        let Newest { log, recovered, notes } = newest;
-        let applied = Index(log.applied_index());
-        let restored = Restored::read(&log, recovered, &config)?;
         let (scanned_bytes, image) = (restored.scanned_bytes, restored.image);
         let image_refused = restored.image_refused.clone();
-        let Identity { id, cluster_id, raft, wal, saved } = identity;
+        let Identity { id, cluster_id, raft, wal, saved: _ } = identity;
         let mut node = Node {
-            log: Log { raft, wal, work: DiskWork::new(saved, applied) },
+            log: Log { raft, wal, work },
+            stall: Stall::default(),
             contact: Contact::new(now, config.tick_ms),
             calls: Calls::default(),
             leases: Leases::new(now),
@@ -148,18 +388,6 @@ impl<R: Reader> Node<R> {
             );
             contact.advance_ticks(turn, &mut log.raft, 1);
         }
-        Ok(node)
+        node
     }
-}
-
-/// Makes a directory, and syncs its name and those of its parents, so that they survive a crash.
-fn make_dir<D: Disk>(disk: &mut D, dir: &FileName) -> Result<(), BootError> {
-    disk.execute(&DiskOp::MakeDir { dir: dir.clone() })?;
-    let mut path = dir.as_str();
-    while let Some((parent, _)) = path.rsplit_once('/') {
-        disk.execute(&DiskOp::SyncDir { dir: FileName::new(parent) })?;
-        path = parent;
-    }
-    disk.execute(&DiskOp::SyncDir { dir: FileName::new("") })?;
-    Ok(())
 }

@@ -46,6 +46,7 @@ impl<R: Reader> Node<R> {
             log,
             state,
             contact,
+            stall,
             calls,
             leases,
             reads,
@@ -57,7 +58,7 @@ impl<R: Reader> Node<R> {
             upkeep,
             is_out: _,
         } = self;
-        let Turn { config, now, asked_at, ids, asker, counters, out: _, is_failed: _ } = turn;
+        let Turn { config, now, asked_at, ids, asker, counters, .. } = turn;
         let Log { raft, wal, work } = log;
         let State { id, cluster_id, backend, store, lessor, members, .. } = state;
         let State { auth, alarms, applied, applied_term, cluster_version, .. } = state;
@@ -86,6 +87,7 @@ impl<R: Reader> Node<R> {
         image.now(asked_at);
         image.now(received);
         image.now(vouchers);
+        image.now(stall);
         backend.image(&mut image);
         image.later(store.clone());
         image.now(lessor);
@@ -144,6 +146,7 @@ impl<R: Reader> Node<R> {
         let asked_at = Word::take(from)?;
         let received = Word::take(from)?;
         let vouchers = Word::take(from)?;
+        let stall = Word::take(from)?;
         let backend = Backend::resume(reader, from)?;
         let store = Word::take(from)?;
         let lessor = Word::take(from)?;
@@ -184,6 +187,7 @@ impl<R: Reader> Node<R> {
                 asker,
                 out: Ready::default(),
                 is_failed: false,
+                has_lost_entries: false,
                 // The other counters are for operators only.
                 counters: Counters { keys_compacted, ..Counters::default() },
             },
@@ -211,6 +215,7 @@ impl<R: Reader> Node<R> {
                 peers,
                 vouchers,
             },
+            stall,
             calls: Calls {
                 proposals: match planted!(ImageForgetsCalls) {
                     true => Proposals::default(),

@@ -179,6 +179,11 @@ impl<R: Reader> Node<R> {
         self.log.work.durable_commit()
     }
 
+    /// Milliseconds for which the disk has held up a WAL write, or committed entries.
+    pub fn disk_stall_ms(&self) -> u64 {
+        u64::from(self.stall.ticks()) * self.turn.config.tick_ms
+    }
+
     /// Bytes on disk, and how many of them are in use.
     pub fn db_bytes(&self) -> (u64, u64) {
         self.state.db_bytes()

@@ -2,7 +2,7 @@
 
 pub(crate) mod writes;
 
-use norn_raft::{Index, Message, MessageKind, RawNode, StepError};
+use norn_raft::{Breach, Index, Message, MessageKind, RawNode, StepError};
 use norn_storage::wal::{Wal, WalSnapshot};
 
 use crate::log::writes::DiskWork;
@@ -41,10 +41,11 @@ impl Log {
         // Other errors mean a message from outside the membership, or a proposal without a leader.
         // Both are dropped.
         if let Err(StepError::Broken(breach)) = self.raft.step(message) {
+            turn.has_lost_entries |= matches!(breach, Breach::Lost { .. });
             turn.fail(&format!(
                 "{breach}: a member has lost its data and has voted nevertheless, or data was copied from another time. What was \
                  acknowledged may be missing on one side: keep a copy of this data directory, compare it with what the cluster \
-                 has, then remove this member ({}) from the cluster and add it again with an empty directory",
+                 has, then remove this member ({}) from the cluster and add it again with an empty directory (nornctl member replace)",
                 self.raft.id()
             ));
         }

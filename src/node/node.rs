@@ -27,6 +27,7 @@ use crate::outbox::Mail;
 use crate::reads::Reads;
 use crate::reads::long::LongRanges;
 use crate::snapshot::{Snapshots, export};
+use crate::stall::Stall;
 use crate::state::State;
 use crate::turn::Turn;
 use crate::upkeep::Upkeep;
@@ -39,6 +40,7 @@ pub struct Node<R> {
     pub(crate) log: Log,
     pub(crate) state: State<R>,
     pub(crate) contact: Contact,
+    pub(crate) stall: Stall,
     pub(crate) calls: Calls,
     pub(crate) leases: Leases,
     pub(crate) reads: Reads,
@@ -193,7 +195,10 @@ impl<R: Reader> Node<R> {
         }
         proposals.expire(turn, &log.raft, contact, state);
         self.reads.expire(turn);
-        self.leases.expire(turn, &log.raft, state, contact, proposals);
+        self.stall.tick(turn, log, contact, state.applied);
+        if !self.stall.delays_renewals() {
+            self.leases.expire(turn, &log.raft, state, contact, proposals);
+        }
         state.auth.tick(turn.now);
         membership.check_versions(turn, &log.raft, state, contact, proposals);
         membership.check_downgrade(turn, &log.raft, state, contact, proposals);

@@ -29,6 +29,8 @@ pub(crate) struct Turn {
     pub(crate) asker: Credentials,
     pub(crate) out: Ready,
     pub(crate) is_failed: bool,
+    /// Whether the node has failed because its log lacks entries that it had acknowledged.
+    pub(crate) has_lost_entries: bool,
     pub(crate) counters: Counters,
 }
 
@@ -41,6 +43,7 @@ impl Turn {
             asker: Credentials::None,
             out: Ready::default(),
             is_failed: false,
+            has_lost_entries: false,
             counters: Counters::default(),
             config,
         }

@@ -89,7 +89,10 @@ impl Upkeep {
         if log.work.install.is_some() {
             return;
         }
-        self.log_memory.forget_some(turn, log, state, contact);
+        // A rewrite of the WAL needs the entries after its checkpoint.
+        if !log.work.rewrites_wal {
+            self.log_memory.forget_some(turn, log, state, contact);
+        }
         if !log.work.may_do_upkeep(turn) {
             return;
         }
@@ -135,7 +138,10 @@ impl Upkeep {
             }
             return;
         }
-        let is_due = || checkpoints.is_due(turn, &log.raft, state, self.reclaim.wants_checkpoint());
+        let is_wanted = self.reclaim.wants_checkpoint()
+            || checkpoints.is_wanted
+            || (log.work.rewrites_wal && checkpoints.to_record.is_none());
+        let is_due = || checkpoints.is_due(turn, &log.raft, state, is_wanted);
         if !checkpoints.is_saving && !is_due() {
             return;
         }

@@ -7,17 +7,16 @@ use norn_raft::{
     Entry, EntryKind, HardState, Index, LogLevel, MemStorage, NodeId, Peer, RawNode, Snapshot,
     Term, codec,
 };
-use norn_storage::wal::{Wal, WalPosition, WalState};
-use norn_storage::{Disk, REMEDY};
+use norn_storage::Disk;
+use norn_storage::wal::{Replay, Wal, WalEntry, WalPosition, WalState};
 use prost::Message;
 
 use super::lone_member::Survivor;
-use super::takeover::{Newest, open_newest};
-use crate::Reader;
+use super::plan::Owner;
 use crate::boot_error::BootError;
 use crate::config::{Config, Start};
-use crate::members::{Member, cluster_id};
-use crate::state::restored::stored_members;
+use crate::members::recorded::Note;
+use crate::members::{Member, Members, cluster_id};
 
 /// Ids of a node and its cluster, with its raft and its write-ahead log.
 pub(super) struct Identity {
@@ -62,36 +61,31 @@ pub(super) fn begin<D: Disk>(disk: &mut D, config: &Config) -> Result<Identity, 
     Ok(Identity { id, cluster_id, raft, wal, saved: WalState::default() })
 }
 
-pub(super) fn restart<D: Disk, R: Reader>(
+/// A WAL that was opened, with its content after the snapshot `start`.
+pub(super) struct OpenWal {
+    pub(super) owner: Owner,
+    pub(super) start: WalPosition,
+    pub(super) wal: Wal,
+    pub(super) replay: Replay,
+}
+
+/// Makes the identity of a member that has run before. Its store has applied the entry `applied`,
+/// and has these members.
+pub(super) fn restart<D: Disk>(
     disk: &mut D,
-    reader: &R,
     config: &Config,
-) -> Result<(Newest<R>, Identity), BootError> {
-    let snapshot = Wal::newest_snapshot(disk, &config.wal_dir)?;
-    let start = snapshot
-        .as_ref()
-        .map_or(WalPosition::default(), |s| WalPosition { index: s.index, term: s.term });
-    let mut newest = open_newest(disk, reader, config, snapshot.as_ref())?;
-    let log = &newest.log;
-    let dir = config.wal_dir.clone();
-    let (mut wal, replay) = Wal::open(disk, dir, start, config.wal_options())?;
-    let (id, cluster_id) = parse_metadata(&replay.metadata)?;
-    let applied = log.applied_index();
+    open: OpenWal,
+    (applied, members): (u64, &Members),
+    notes: &mut Vec<Note>,
+) -> Result<Identity, BootError> {
+    let OpenWal { owner: Owner { member: id, cluster: cluster_id }, start, mut wal, replay } = open;
     let mut saved = replay.state.unwrap_or_default();
-    let mut entries = Vec::with_capacity(replay.entries.len());
-    for entry in replay.entries {
-        let index = entry.index;
-        entries.push(
-            codec::decode_entry(entry.data)
-                .map_err(|error| BootError(format!("write-ahead log entry {index}: {error}")))?,
-        );
-    }
-    let last = entries.last().map_or(start.index, |e| e.index.0);
-    if applied > last {
-        return Err(BootError(format!(
-            "the revision log has applied entry {applied}, the write-ahead log ends at {last}; {REMEDY}"
-        )));
-    }
+    let mut entries = decode_entries(&replay.entries)?;
+    let last = entries.last().map_or(start.index, |entry| entry.index.0);
+    assert!(
+        (start.index..=last).contains(&applied),
+        "entry {applied} is not in {start:?}..={last}"
+    );
     // A commit index alone is not synced, so the revision log may have applied more.
     let saved_commit = if planted!(CommitForgotten) { 0 } else { saved.commit };
     // The first write has a term behind its entries. Without one the write was cut short, and no
@@ -102,17 +96,16 @@ pub(super) fn restart<D: Disk, R: Reader>(
     }
     let mut commit = saved_commit.max(applied).max(start.index).max(proven_commit(&entries));
     if config.force_new_cluster && !is_unused {
-        let members = stored_members(log)?;
+        let members = members.clone();
         let state = WalState { commit, ..saved };
         let survivor = Survivor { id, members, applied, state, entries: &mut entries };
-        let (state, notes) = survivor.stay_alone(disk, &mut wal, config)?;
+        let (state, forced) = survivor.stay_alone(disk, &mut wal, config)?;
         (saved, commit) = (state, state.commit);
-        newest.notes.extend(notes);
+        notes.extend(forced);
     }
-    let log = &newest.log;
     let vote = NodeId(if planted!(VoteForgotten) { 0 } else { saved.vote });
     let hard_state = HardState { term: Term(saved.term), vote, commit: Index(commit) };
-    let conf_state = stored_members(log)?.conf_state();
+    let conf_state = members.conf_state();
     let snapshot = Snapshot {
         data: Bytes::new(),
         index: Index(start.index),
@@ -137,7 +130,15 @@ pub(super) fn restart<D: Disk, R: Reader>(
             .collect();
         raft.bootstrap(peers).map_err(|error| BootError(error.to_string()))?;
     }
-    Ok((newest, Identity { id, cluster_id, raft, wal, saved }))
+    Ok(Identity { id, cluster_id, raft, wal, saved })
+}
+
+pub(super) fn decode_entries(entries: &[WalEntry]) -> Result<Vec<Entry>, BootError> {
+    let decode = |WalEntry { index, data, .. }: &WalEntry| {
+        codec::decode_entry(data.clone())
+            .map_err(|error| BootError(format!("write-ahead log entry {index}: {error}")))
+    };
+    entries.iter().map(decode).collect()
 }
 
 /// Last entry that must be committed, judging by the entries of a log: the last membership change
@@ -167,10 +168,9 @@ fn wal_metadata(node_id: u64, cluster_id: u64) -> Bytes {
     metadata.encode_to_vec().into()
 }
 
-fn parse_metadata(bytes: &Bytes) -> Result<(u64, u64), BootError> {
-    let metadata = pb::Metadata::decode(bytes.clone())
-        .map_err(|error| BootError(format!("write-ahead log metadata: {error}")))?;
-    Ok((metadata.node_id(), metadata.cluster_id()))
+pub(super) fn parse_metadata(bytes: &Bytes) -> Option<Owner> {
+    let metadata = pb::Metadata::decode(bytes.clone()).ok()?;
+    Some(Owner { member: metadata.node_id(), cluster: metadata.cluster_id() })
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use norn_storage::wal::{Save, Wal, WalEntry, WalState};
 
 use crate::boot_error::BootError;
 use crate::config::Config;
+use crate::log::writes::wal_entry;
 use crate::members::recorded::{Note, replay_change};
 use crate::members::{ChangeContext, Member, Members};
 
@@ -64,10 +65,7 @@ impl Survivor<'_> {
         }));
         let new = &self.entries[first..];
         let state = WalState { term, vote: 0, commit: commit + changes.len() as u64 };
-        let records: Vec<WalEntry> = new
-            .iter()
-            .map(|entry| WalEntry { term, index: entry.index.0, data: codec::encode_entry(entry) })
-            .collect();
+        let records: Vec<WalEntry> = new.iter().map(wal_entry).collect();
         let mut ops = Vec::new();
         let sync = !planted!(SurvivorUnsynced);
         let save = Save { entries: &records, state: Some(state), snapshot: None, sync };

@@ -142,6 +142,11 @@ pub(crate) fn keep_alive<R: Reader>(
     // Members with faster disks apply entries, and answer their clients, before the leader does. So
     // the lease may be revoked already.
     if raft.is_leader() && raft.committed() > state.applied {
+        // The lease must not expire while its renewal waits. The response comes from a second
+        // renewal, after the wait.
+        if !planted!(StalledLeaderStays) {
+            let _ = extend(turn, state, proposals, LeaseId(r.id));
+        }
         return Ok(Answer::CatchUp(ReadKind::LeaseRenewApplied(LeaseId(r.id))));
     }
     renew(turn, raft, state, contact, proposals, LeaseId(r.id), true)
@@ -169,13 +174,8 @@ pub(crate) fn renew<R: Reader>(
         return Ok(Answer::Confirm(ReadKind::LeaseRenew(id)));
     }
     let header = state.header();
-    let ttl = match state.lessor.renew(id.0, turn.now) {
-        Ok((ttl, checkpointed)) => {
-            if checkpointed {
-                let checkpoints = vec![pb::LeaseCheckpoint { id: id.0, remaining_ttl: 0 }];
-                let undo = pb::LeaseCheckpointRequest { checkpoints };
-                proposals.propose_own(turn, &state.auth, &Command::LeaseCheckpoint(undo));
-            }
+    let ttl = match extend(turn, state, proposals, id) {
+        Ok(ttl) => {
             turn.counters.leases_renewed += 1;
             ttl
         }
@@ -194,6 +194,22 @@ pub(crate) fn renew<R: Reader>(
         Err(RenewError::Expired) => return Ok(Answer::Revoke(id)),
     };
     Ok(Answer::Now(keep_alive_reply(&header, id, ttl)))
+}
+
+/// Restarts the clock of a lease, and takes back a checkpoint of its remaining time. Returns its TTL.
+fn extend<R: Reader>(
+    turn: &mut Turn,
+    state: &mut State<R>,
+    proposals: &mut Proposals,
+    id: LeaseId,
+) -> Result<i64, RenewError> {
+    let (ttl, checkpointed) = state.lessor.renew(id.0, turn.now)?;
+    if checkpointed {
+        let checkpoints = vec![pb::LeaseCheckpoint { id: id.0, remaining_ttl: 0 }];
+        let undo = pb::LeaseCheckpointRequest { checkpoints };
+        proposals.propose_own(turn, &state.auth, &Command::LeaseCheckpoint(undo));
+    }
+    Ok(ttl)
 }
 
 /// Answers when everything committed is applied: if a faster member has answered a put, its key must

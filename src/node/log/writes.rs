@@ -20,10 +20,11 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use norn_planted::planted;
-use norn_raft::{HardState, Index, Message, MessageKind, Snapshot, codec};
+use norn_raft::{Entry, HardState, Index, Message, MessageKind, Snapshot, codec};
+use norn_storage::identity::Identity;
 use norn_storage::revlog::{AppendId, CheckpointTicket, CollectTicket};
 use norn_storage::snap_file::{self, SnapName};
-use norn_storage::wal::{Save, WalEntry, WalSnapshot, WalState};
+use norn_storage::wal::{Save, WalEntry, WalMark, WalSnapshot, WalState};
 use norn_storage::{BatchId, Completion, DiskBatch, DiskError, DiskOp, DiskQueue, FileName};
 
 use crate::log::Log;
@@ -38,7 +39,7 @@ const RETRY_MS: u64 = 500;
 /// much as one of many. Meanwhile they are read from memory.
 const BULK_BYTES_MIN: usize = 256 << 10;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct DiskWork {
     next_batch: u64,
     /// Append messages of raft that are not on their way to the disk.
@@ -65,6 +66,12 @@ pub(crate) struct DiskWork {
     pub(crate) catch_up_more: bool,
     /// A snapshot that is durable, and that will replace the state.
     pub(crate) install: Option<Install>,
+    /// What the identity file is to say: it names the newest record of the WAL that is synced.
+    pub(crate) identity: Identity,
+    /// What the file says, once the emitted writes are done. `None`: it has to be created.
+    identity_on_disk: Option<Identity>,
+    /// Whether the WAL is damaged, and is to be written anew when it records a checkpoint.
+    pub(crate) rewrites_wal: bool,
 }
 
 /// The next bulk batch: operations that no client waits for.
@@ -151,6 +158,8 @@ struct LogWrite {
     appends: Vec<Message>,
     recorded: Option<WalSnapshot>,
     state: Option<WalState>,
+    /// The last record of the batch.
+    mark: WalMark,
     retry_at: Option<Time>,
 }
 
@@ -213,9 +222,50 @@ impl DiskWork {
     /// committed, even if the WAL lost their commit index, which alone is not synced. The WAL must
     /// have that index before it records a snapshot: a snapshot beyond the commit index would not
     /// be believed.
-    pub(crate) fn new(saved: WalState, applied: Index) -> DiskWork {
-        let unsaved = (applied.0 > saved.commit).then_some(WalState { commit: applied.0, ..saved });
-        DiskWork { saved, unsaved, ..DiskWork::default() }
+    pub(crate) fn new(saved: WalState, applied: Index, identity: Identity) -> DiskWork {
+        DiskWork {
+            next_batch: 0,
+            appends: VecDeque::new(),
+            applies: VecDeque::new(),
+            log: None,
+            bulk: None,
+            next_bulk: NextBulk::default(),
+            is_preparing_spare: false,
+            saved,
+            synced_commit: 0,
+            unsaved: (applied.0 > saved.commit).then_some(WalState { commit: applied.0, ..saved }),
+            changes: VecDeque::new(),
+            has_applied: false,
+            catch_up_more: false,
+            install: None,
+            identity,
+            identity_on_disk: None,
+            rewrites_wal: false,
+        }
+    }
+
+    /// Emits what brings the identity file in `dir` up to date. `on_disk`: its present content.
+    pub(crate) fn update_identity(
+        &mut self,
+        dir: &FileName,
+        on_disk: Option<Identity>,
+        ops: &mut Vec<DiskOp>,
+    ) {
+        match on_disk {
+            None => self.identity.create(dir, ops),
+            Some(old) if old != self.identity => ops.push(self.identity.update(dir)),
+            Some(_) => {}
+        }
+        self.identity_on_disk = Some(self.identity);
+    }
+
+    /// Makes the next bulk batch create the identity file, which is missing or damaged.
+    pub(crate) fn recreate_identity(&mut self) {
+        self.identity_on_disk = None;
+    }
+
+    pub(crate) fn has_identity_file(&self) -> bool {
+        self.identity_on_disk.is_some()
     }
 }
 
@@ -288,15 +338,45 @@ impl Log {
             let commit = state.unwrap_or(saved).commit;
             assert!(record.index <= commit, "{record:?} is recorded, and {commit} is committed");
         }
+        let is_rewritten = recorded.as_ref().is_some_and(|at| self.rewrite_wal(turn, at, &mut ops));
+        let record = record.filter(|_| !is_rewritten);
         let sync = !planted!(SyncIgnored);
         let save = Save { entries: &entries, state, snapshot: record, sync };
         self.wal.append(&save, &mut ops);
         let batch = self.work.batch(DiskQueue::Log, ops);
         turn.out.disk.push(batch.clone());
-        let is_synced = true;
+        let (is_synced, mark) = (true, self.wal.mark());
         self.work.log =
-            Some(LogWrite { batch, is_synced, appends, recorded, state, retry_at: None });
+            Some(LogWrite { batch, is_synced, appends, recorded, state, mark, retry_at: None });
         false
+    }
+
+    /// Replaces a damaged WAL by one that begins at a durable checkpoint, and has the stable
+    /// entries and the hard state from memory. Returns whether it did.
+    fn rewrite_wal(
+        &mut self,
+        turn: &mut Turn,
+        checkpoint: &WalSnapshot,
+        ops: &mut Vec<DiskOp>,
+    ) -> bool {
+        if !self.work.rewrites_wal {
+            return false;
+        }
+        let storage = self.raft.storage();
+        let (from, to) = (Index(checkpoint.index).next(), storage.last_index().next());
+        // A checkpoint that was begun before the damage was known may be too old. Another follows.
+        let Ok(entries) = storage.entries(from, to, u64::MAX) else { return false };
+        let entries: Vec<WalEntry> = entries.iter().map(wal_entry).collect();
+        let saved = self.work.saved;
+        let state = WalState { commit: saved.commit.max(checkpoint.index), ..saved };
+        self.wal.rewrite(checkpoint, &entries, state, ops);
+        self.work.rewrites_wal = false;
+        let fields = vec![
+            ("snapshot-index", checkpoint.index.to_string()),
+            ("entries", entries.len().to_string()),
+        ];
+        turn.info("rewriting the write-ahead log from memory", fields);
+        true
     }
 
     /// Writes what has waited for more: applied changes, and a commit index. Called at each tick.
@@ -323,6 +403,7 @@ impl Log {
             appends: Vec::new(),
             recorded: None,
             state: Some(state),
+            mark: self.wal.mark(),
             retry_at: None,
         });
     }
@@ -367,6 +448,9 @@ impl Log {
                 turn.fail(&format!("write-ahead log: {error}"));
                 return None;
             }
+        }
+        if write.is_synced && !planted!(SyncIgnored) {
+            self.work.identity.synced = write.mark;
         }
         if let Some(state) = write.state {
             self.work.saved = state;
@@ -482,6 +566,10 @@ struct Gathered {
     ops: Vec<DiskOp>,
 }
 
+pub(crate) fn wal_entry(entry: &Entry) -> WalEntry {
+    WalEntry { term: entry.term.0, index: entry.index.0, data: codec::encode_entry(entry) }
+}
+
 fn carries_snapshot(append: &Message) -> bool {
     append.snapshot.as_ref().is_some_and(|snapshot| !snapshot.is_empty())
 }
@@ -522,8 +610,7 @@ impl Gathered {
             self.entries.truncate(self.entries.partition_point(|e| e.index < index));
             let last = self.entries.last().map_or(index - 1, |last| last.index);
             assert_eq!(index, last + 1, "entries without a gap");
-            let data = codec::encode_entry(entry);
-            self.entries.push(WalEntry { term: entry.term.0, index, data });
+            self.entries.push(wal_entry(entry));
         }
         if append.term.0 != 0 {
             let (term, vote, commit) = (append.term.0, append.vote.0, append.commit.0);
@@ -582,6 +669,11 @@ impl DiskWork {
         if self.bulk.is_some() || turn.is_failed || self.install.is_some() {
             return Vec::new();
         }
+        if self.next_bulk.is_due {
+            let mut ops = std::mem::take(&mut self.next_bulk.ops);
+            self.update_identity(&turn.config.rev_dir, self.identity_on_disk, &mut ops);
+            self.next_bulk.ops = ops;
+        }
         if self.next_bulk.ops.is_empty() {
             let bytes = self.next_bulk.bytes;
             assert!(bytes == 0, "{bytes} bytes without an operation that writes them");
@@ -599,6 +691,11 @@ impl DiskWork {
         let batch = self.batch(DiskQueue::Bulk, ops);
         turn.out.disk.push(batch.clone());
         self.bulk = Some(BulkWrite { batch, parts, retry_at: None });
+    }
+
+    /// The batch that the WAL is writing.
+    pub(crate) fn log_batch(&self) -> Option<BatchId> {
+        self.log.as_ref().filter(|write| write.retry_at.is_none()).map(|write| write.batch.id)
     }
 
     /// Whether a bulk batch is on its way to the disk.
@@ -619,13 +716,13 @@ impl DiskWork {
 
 norn_words::fields! { DiskWork {
     next_batch, appends, applies, log, bulk, next_bulk, is_preparing_spare, saved, synced_commit,
-    unsaved, has_applied, catch_up_more,
+    unsaved, has_applied, catch_up_more, identity, identity_on_disk, rewrites_wal,
 } else {
     changes = VecDeque::new(),
     install = None,
 } }
 norn_words::fields! { NextBulk { ops, parts, bytes, is_due } }
-norn_words::fields! { LogWrite { batch, is_synced, appends, recorded, state, retry_at } }
+norn_words::fields! { LogWrite { batch, is_synced, appends, recorded, state, mark, retry_at } }
 norn_words::fields! { BulkWrite { batch, parts, retry_at } }
 norn_words::variants! { BulkPart:
     0 Appended (0 value);

@@ -59,6 +59,11 @@ impl Recorded {
         Ok(notes)
     }
 
+    /// The members after the last entry, as far as the log alone tells.
+    pub(crate) fn known_members(&self) -> Members {
+        self.members(u64::MAX, &Members::default()).ok().flatten().unwrap_or_default()
+    }
+
     /// The members after the entry `applied`. `None`: the log does not say.
     fn members(&self, applied: u64, stored: &Members) -> Result<Option<Members>, BootError> {
         let Some(mut members) = self.members_of_snapshot(stored)? else { return Ok(None) };
@@ -136,7 +141,7 @@ pub(crate) fn old_key(key: &str) -> String {
     )
 }
 
-fn stored(tables: &[TableRecord]) -> Result<Members, BootError> {
+pub(crate) fn stored(tables: &[TableRecord]) -> Result<Members, BootError> {
     let mut members = BTreeMap::new();
     let mut removed = BTreeSet::new();
     for row in tables {

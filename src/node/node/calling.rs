@@ -118,8 +118,11 @@ impl<R: Reader> Node<R> {
 
     /// Answers a call, or puts it where it waits for its answer.
     fn answer(&mut self, token: Token, answer: Result<Answer, Error>) {
-        let Node { turn, log, state, calls, reads, .. } = self;
+        let Node { turn, log, state, calls, reads, stall, .. } = self;
         match answer {
+            Ok(Answer::Propose(_) | Answer::Confirm(_)) if stall.rejects_requests(turn) => {
+                turn.refuse(token, Error::TimeoutWaitAppliedIndex);
+            }
             Ok(Answer::Now(reply)) => turn.reply(token, Ok(reply)),
             Ok(Answer::Propose(command)) => {
                 let proposed = calls.proposals.propose(turn, log, state, token, &command);

@@ -42,7 +42,7 @@ impl<R: Reader> Node<R> {
         state.replace(revisions, new);
         membership.serve_clients(turn, state);
         self.watchers.reset();
-        snapshots.received.waiting.remove(&install.snapshot.index.0);
+        log.work.recreate_identity();
         turn.tell(NodeEvent::MembersChanged);
         turn.info(
             "applied snapshot",
@@ -52,6 +52,7 @@ impl<R: Reader> Node<R> {
             ],
         );
         replace::remove_old(&turn.config, disk, &mut log.work)?;
+        snapshots.received.sweep(&mut log.work, state.applied);
         for response in install.for_raft {
             log.step_self(turn, response);
         }

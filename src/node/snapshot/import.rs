@@ -9,7 +9,6 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use norn_mvcc::Revision;
-use norn_planted::planted;
 use norn_proto::mvccpb;
 use norn_storage::bbolt::{BoltReader, FileSource, PageSource};
 use norn_storage::revlog::{
@@ -21,7 +20,8 @@ use prost::Message as _;
 
 use crate::Reader;
 use crate::boot_error::BootError;
-use crate::members::recorded::{Note, Recorded};
+use crate::members::Members;
+use crate::members::recorded::{Note, Recorded, stored};
 use crate::state::buckets::{KEY_BUCKET, TABLES, bucket_name};
 
 /// Revisions per batch, and bytes of their values. A batch needs little memory beyond one value,
@@ -29,11 +29,64 @@ use crate::state::buckets::{KEY_BUCKET, TABLES, bucket_name};
 const BATCH_RECORDS: usize = 256;
 const BATCH_BYTES: usize = 128 << 10;
 
-/// Applied index of a database. 0: it has none.
-pub(crate) fn consistent_index<R: Reader>(reader: &R, file: &FileName) -> Result<u64, BootError> {
+/// What a start needs to know of a database.
+pub(crate) struct Summary {
+    /// Index and term of the last entry that it has applied. 0: none.
+    pub(crate) index: u64,
+    pub(crate) term: u64,
+    pub(crate) revisions: usize,
+    pub(crate) members: Members,
+    pub(crate) cluster_version: Option<String>,
+}
+
+/// Reads a whole database as an import would, and writes nothing.
+pub(crate) fn check<R: Reader>(reader: &R, file: &FileName) -> Result<Summary, BootError> {
     let db = BoltReader::open(FileSource { disk: reader, file: file.clone() })?;
-    let Some(meta) = db.bucket(bucket_name(Table::Meta).as_bytes())? else { return Ok(0) };
-    Ok(number(db.value(&meta, b"consistent_index")?))
+    let (index, term, tables) = small_tables(&db, file)?;
+    let mut next = Some(Bytes::new());
+    while let Some(from) = next {
+        next = rows(&db, file, Table::Lease, &from, BATCH_RECORDS)?.1;
+    }
+    let (mut next, mut last, mut revisions) = (Some(Bytes::new()), (0, -1), 0);
+    while let Some(from) = next {
+        let (batch, rest) = records(&db, file, &from, &mut last)?;
+        (next, revisions) = (rest, revisions + batch.len());
+    }
+    let is_version =
+        |row: &&TableRecord| row.table == Table::Cluster && row.key == "clusterVersion";
+    let version = tables.iter().find(is_version).and_then(|row| row.value.as_ref());
+    let cluster_version = version.map(|text| String::from_utf8_lossy(text).into_owned());
+    Ok(Summary { index, term, revisions, members: stored(&tables)?, cluster_version })
+}
+
+/// Checks that an import would accept the members of a database.
+pub(crate) fn check_members<R: Reader>(
+    reader: &R,
+    file: &FileName,
+    recorded: &Recorded,
+) -> Result<(), BootError> {
+    let db = BoltReader::open(FileSource { disk: reader, file: file.clone() })?;
+    let (index, _, mut tables) = small_tables(&db, file)?;
+    recorded.correct(index, &mut tables).map(drop)
+}
+
+/// Applied index and term of a database, and the rows of all tables but the leases.
+fn small_tables<S: PageSource>(
+    db: &BoltReader<S>,
+    file: &FileName,
+) -> Result<(u64, u64, Vec<TableRecord>), BootError> {
+    let (mut index, mut term, mut tables) = (0, 0, Vec::new());
+    for table in TABLES.into_iter().filter(|table| *table != Table::Lease) {
+        for row in rows(db, file, table, &[], usize::MAX)?.0 {
+            match (table, &row.key[..]) {
+                (Table::Meta, b"consistent_index") => index = number(row.value),
+                (Table::Meta, b"term") => term = number(row.value),
+                (Table::Meta, b"confState") => {}
+                _ => tables.push(row),
+            }
+        }
+    }
+    Ok((index, term, tables))
 }
 
 /// A database on its way to become a revision log, piece by piece.
@@ -78,18 +131,7 @@ impl<R: Reader> Import<R> {
         let (main, applied) = (log.last_main(), log.applied_index());
         assert!((main, applied) == (0, 0), "{file} is added to revision {main}, entry {applied}");
         let db = BoltReader::open(FileSource { disk: &reader, file: file.clone() })?;
-        let mut tables = Vec::new();
-        let (mut index, mut term) = (0, 0);
-        for table in TABLES.into_iter().filter(|table| *table != Table::Lease) {
-            for row in rows(&db, file, table, &[], usize::MAX)?.0 {
-                match (table, &row.key[..]) {
-                    (Table::Meta, b"consistent_index") => index = number(row.value),
-                    (Table::Meta, b"term") => term = number(row.value),
-                    (Table::Meta, b"confState") => {}
-                    _ => tables.push(row),
-                }
-            }
-        }
+        let (index, term, mut tables) = small_tables(&db, file)?;
         let notes = recorded.correct(index, &mut tables)?;
         let (file, stage, last) = (file.clone(), Stage::Leases(Bytes::new()), (0, -1));
         Ok((Import { reader, file, log, index, term, tables, stage, last }, notes))
@@ -128,7 +170,7 @@ impl<R: Reader> Import<R> {
     }
 }
 
-/// Replaces the revision log in `dir` by the content of the database `file`, and blocks until that
+/// Makes a revision log in `dir`, which holds none, from the database `file`, and blocks until that
 /// is done. `recorded` is what raft's log says of the members, and corrects the database. The notes
 /// tell what was wrong.
 pub(crate) fn import<D: Disk, R: Reader>(
@@ -139,9 +181,6 @@ pub(crate) fn import<D: Disk, R: Reader>(
     file: &FileName,
     recorded: &Recorded,
 ) -> Result<(RevisionLog<R>, Vec<Note>), BootError> {
-    if !planted!(ImportOverLeftovers) {
-        wipe(disk, dir)?;
-    }
     let (log, _) = RevisionLog::open(disk, reader.clone(), dir.clone(), options)?;
     let (mut import, notes) = Import::begin(log, reader.clone(), file, recorded)?;
     let mut ops = Vec::new();
@@ -266,13 +305,6 @@ fn is_beyond(table: Table, key: &[u8], value: &Bytes) -> bool {
 pub(crate) fn run<D: Disk>(disk: &mut D, ops: &[DiskOp]) -> Result<(), BootError> {
     for op in ops {
         disk.execute(op)?;
-    }
-    Ok(())
-}
-
-pub(crate) fn wipe<D: Disk>(disk: &mut D, dir: &FileName) -> Result<(), BootError> {
-    for name in disk.list(dir)? {
-        disk.execute(&DiskOp::Remove { file: FileName::new(format!("{dir}/{name}")) })?;
     }
     Ok(())
 }

@@ -59,7 +59,7 @@ impl<R: Reader> Replacement<R> {
         install: &Install,
         ops: &mut Vec<DiskOp>,
     ) -> Result<(Replacement<R>, Vec<Note>), BootError> {
-        let [next, old] = dirs_beside(config);
+        let [next, old] = config.next_and_old_dirs();
         clear(reader, &next, ops)?;
         clear(reader, &old, ops)?;
         let (log, ticket) =
@@ -197,11 +197,11 @@ fn change_places<D: Disk, R: Reader>(
     let Replacement { import: Import { mut log, .. }, keys, .. } = new;
     check_index(&log, install)?;
     let dir = &config.rev_dir;
-    let [next, old] = dirs_beside(config);
+    let [next, old] = config.next_and_old_dirs();
     let ops = [
         DiskOp::Rename { from: dir.clone(), to: old },
         DiskOp::Rename { from: next, to: dir.clone() },
-        DiskOp::SyncDir { dir: parent(dir) },
+        DiskOp::SyncDir { dir: dir.parent() },
     ];
     run(disk, &ops[..ops.len() - usize::from(planted!(InstalledUnsynced))])?;
     log.moved_to(dir.clone());
@@ -217,7 +217,7 @@ fn make_way<D: Disk, R: Reader>(
     install: &Install,
 ) -> Result<(RevisionLog<R>, Restored), BootError> {
     let config = &turn.config;
-    clear_leftovers(disk, config)?;
+    remove_store(disk, config)?;
     let (dir, options) = (&config.rev_dir, config.revlog_options());
     let (log, notes) = import(disk, reader, dir, options, &install.file, &install.known())?;
     check_index(&log, install)?;
@@ -232,7 +232,7 @@ pub(crate) fn remove_old<D: Disk>(
     disk: &D,
     work: &mut DiskWork,
 ) -> Result<(), BootError> {
-    let [_, old] = dirs_beside(config);
+    let [_, old] = config.next_and_old_dirs();
     clear(disk, &old, work.next_bulk.ops())?;
     work.next_bulk.end_part(BulkPart::Other);
     Ok(())
@@ -255,15 +255,6 @@ fn check_index<R: Reader>(log: &RevisionLog<R>, install: &Install) -> Result<(),
     )))
 }
 
-/// Directories of the next state, and of the previous one.
-fn dirs_beside(config: &Config) -> [FileName; 2] {
-    ["next", "old"].map(|name| FileName::new(format!("{}.{name}", config.rev_dir)))
-}
-
-fn parent(dir: &FileName) -> FileName {
-    FileName::new(dir.as_str().rsplit_once('/').map_or("", |(parent, _)| parent))
-}
-
 /// Emits the removal of a directory with its files.
 fn clear<D: DiskRead>(disk: &D, dir: &FileName, ops: &mut Vec<DiskOp>) -> Result<(), BootError> {
     let names = disk.list(dir)?;
@@ -277,8 +268,18 @@ fn clear<D: DiskRead>(disk: &D, dir: &FileName, ops: &mut Vec<DiskOp>) -> Result
 /// Removes what an interrupted replacement has left.
 pub(crate) fn clear_leftovers<D: Disk>(disk: &mut D, config: &Config) -> Result<(), BootError> {
     let mut ops = Vec::new();
-    for dir in dirs_beside(config) {
+    for dir in config.next_and_old_dirs() {
         clear(disk, &dir, &mut ops)?;
     }
     run(disk, &ops)
+}
+
+/// Removes a state that a database on the disk supersedes. It loses its name first, so that a crash
+/// leaves no part of it that looks like a damaged state.
+pub(crate) fn remove_store<D: Disk>(disk: &mut D, config: &Config) -> Result<(), BootError> {
+    clear_leftovers(disk, config)?;
+    let (from, [_, to]) = (config.rev_dir.clone(), config.next_and_old_dirs());
+    let dir = from.parent();
+    run(disk, &[DiskOp::Rename { from, to }, DiskOp::SyncDir { dir }])?;
+    clear_leftovers(disk, config)
 }

@@ -45,6 +45,8 @@ pub(crate) struct Checkpoints {
     /// a piece per turn.
     pub(crate) is_saving: bool,
     saver: Pace,
+    /// Whether a checkpoint is to replace a damaged file, however little was applied.
+    pub(crate) is_wanted: bool,
     /// A durable checkpoint that is to be recorded in the WAL with the next write.
     pub(crate) to_record: Option<WalSnapshot>,
 }
@@ -65,7 +67,7 @@ impl Checkpoints {
         (self.index, self.appended, self.is_saving) = (index, appended, false);
     }
 
-    /// Whether it is time for a checkpoint. `is_wanted`: a round of reclaiming waits for one.
+    /// Whether it is time for a checkpoint. `is_wanted`: a round of reclaiming or a repair waits for one.
     pub(super) fn is_due<R: Reader>(
         &self,
         turn: &Turn,
@@ -153,7 +155,7 @@ impl Checkpoints {
         let name = SnapName { term: term.0, index: index.0 };
         snap_file::save(&turn.config.snap_dir, name, &body, &mut ops);
         work.next_bulk.ops().append(&mut ops);
-        self.is_writing = true;
+        (self.is_writing, self.is_wanted) = (true, false);
         self.index = index;
         self.appended = state.backend.log.appended_bytes();
         self.taken_at = turn.now;
@@ -176,5 +178,5 @@ impl Checkpoints {
 }
 
 norn_words::fields! { Checkpoints {
-    index, appended, taken_at, is_writing, is_saving, saver, to_record,
+    index, appended, taken_at, is_writing, is_saving, saver, is_wanted, to_record,
 } }

@@ -75,6 +75,11 @@ impl Images {
         Images { scanned_bytes, unverified, ..Images::default() }
     }
 
+    /// Notes that the image is gone: a restart would read all `log_bytes` of the revision log.
+    pub(crate) fn lost(&mut self, log_bytes: u64) {
+        self.scanned_bytes = log_bytes;
+    }
+
     pub(crate) fn can_verify(&self) -> bool {
         self.unverified.is_some()
     }

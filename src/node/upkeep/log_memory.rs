@@ -73,7 +73,8 @@ impl LogMemory {
 
     /// Whether there are still entries to forget.
     pub(crate) fn forgets_more(&self, log: &Log) -> bool {
-        self.forget_to >= log.raft.storage().first_index() && log.work.install.is_none()
+        let may_forget = log.work.install.is_none() && !log.work.rewrites_wal;
+        may_forget && self.forget_to >= log.raft.storage().first_index()
     }
 
     /// Whether a member is being sent a snapshot, or catches up after one.

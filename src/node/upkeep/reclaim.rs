@@ -131,7 +131,7 @@ impl Reclaim {
         if state.applied == Index::ZERO || state.store.is_compacting() {
             return false;
         }
-        if !self.callers.is_empty() {
+        if !self.callers.is_empty() || state.backend.log.has_segment_to_rewrite() {
             return true;
         }
         let log = &state.backend.log;

@@ -1,0 +1,261 @@
+//! The decision of a start: a pure function from what is on the disk to a plan or a refusal.
+//! `docs/data-safety.md` has it as a table.
+//!
+//! The WAL holds promises that only this member knows, so nothing can replace it. The store holds
+//! results that every member has, so any state that the WAL continues can replace it.
+
+use norn_planted::planted;
+use norn_storage::FileName;
+use norn_storage::wal::{WalMark, WalPosition};
+
+/// What a start has found on the disk.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Findings {
+    pub(super) wal: WalFinding,
+    /// A file that an operator has put where no start looks for data.
+    pub(super) misplaced: Option<FileName>,
+    pub(super) states: States,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum WalFinding {
+    /// There is no segment. `evidence`: a file that only a member with a WAL writes.
+    Absent { evidence: Option<FileName> },
+    /// A record that a start needs is damaged. The text names file and offset.
+    Damaged(String),
+    /// A leader has proved that acknowledged entries are missing.
+    LostEntries,
+    /// The store was written with the WAL of another member, or of another cluster.
+    OfOtherMember { wal: Owner, store: Owner },
+    /// The WAL lacks a record that was synced when the store was last written.
+    Shortened(WalMark),
+    /// `base`: index of its newest snapshot. `last`: index of its last entry.
+    Intact { base: u64, last: u64 },
+}
+
+/// Ids of a member and its cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Owner {
+    pub(super) member: u64,
+    pub(super) cluster: u64,
+}
+
+/// The states from which a member could go on. Only an intact WAL makes them worth reading.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct States {
+    /// The revision log.
+    pub(super) store: State,
+    /// `snap/db`, unless it is the placeholder.
+    pub(super) database: State,
+    /// The database that a leader sent with the WAL's newest snapshot.
+    pub(super) received: State,
+    /// The database that was fetched from a peer for a repair.
+    pub(super) fetched: State,
+    /// The empty state, if the WAL is known to describe all that the member ever stored.
+    pub(super) empty: State,
+    /// Whether Norn or etcd has left anything beside the WAL.
+    pub(super) is_data_dir_used: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) enum State {
+    #[default]
+    Absent,
+    /// An import that was interrupted. It holds nothing that its source does not.
+    Unfinished,
+    /// The text names the file and the damage.
+    Damaged(String),
+    /// A database whose cluster does not have this member.
+    Foreign,
+    /// `index`: the last entry that it has applied.
+    Intact { index: u64, fit: Fit },
+}
+
+/// How a state relates to the WAL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fit {
+    /// The WAL has all later entries. Its replay begins at this snapshot.
+    Continues(WalPosition),
+    /// The WAL does not have the entry that the state has applied last.
+    Ahead,
+    /// The entries that follow the state are purged.
+    TooOld,
+}
+
+/// Where the state of a member comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Source {
+    Store,
+    Database,
+    Received,
+    Fetched,
+    Empty,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Plan {
+    /// The first start of a member.
+    Bootstrap,
+    /// Take this state, and replay the WAL from the snapshot `start`.
+    Resume { source: Source, start: WalPosition },
+    /// Take the fetched state, which supersedes all entries of the WAL.
+    SkipToFetched,
+    /// The WAL is intact, and no state fits it. A peer must provide one.
+    Fetch,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Refusal {
+    NoWal { evidence: FileName },
+    Misplaced(FileName),
+    DamagedWal(String),
+    LostEntries,
+    OtherMember { wal: Owner, store: Owner },
+    ShortenedWal(WalMark),
+    AheadOfWal { source: Source, index: u64, last: u64 },
+    ForeignDatabase,
+    OnlyWal,
+}
+
+/// Decides how a member starts. `is_forced`: the operator has given `--force-new-cluster`.
+pub(super) fn decide(findings: &Findings, is_forced: bool) -> Result<Plan, Refusal> {
+    let Findings { wal, misplaced, states } = findings;
+    if let Some(file) = misplaced {
+        return Err(Refusal::Misplaced(file.clone()));
+    }
+    match wal.clone() {
+        WalFinding::Absent { evidence: Some(evidence) } if !planted!(MissingWalErasesStore) => {
+            Err(Refusal::NoWal { evidence })
+        }
+        WalFinding::Absent { .. } => Ok(Plan::Bootstrap),
+        WalFinding::Damaged(what) => Err(Refusal::DamagedWal(what)),
+        WalFinding::LostEntries => Err(Refusal::LostEntries),
+        WalFinding::OfOtherMember { wal, store } => Err(Refusal::OtherMember { wal, store }),
+        WalFinding::Shortened(mark) => Err(Refusal::ShortenedWal(mark)),
+        WalFinding::Intact { base, last } => choose_state(states, base, last, is_forced),
+    }
+}
+
+fn choose_state(states: &States, base: u64, last: u64, is_forced: bool) -> Result<Plan, Refusal> {
+    let States { store, database, received, fetched, empty, is_data_dir_used } = states;
+    // The WAL is written before the state. So these have outlived entries that were acknowledged.
+    for (source, state) in [(Source::Store, store), (Source::Database, database)] {
+        if let State::Intact { index, fit: Fit::Ahead } = *state {
+            return Err(Refusal::AheadOfWal { source, index, last });
+        }
+    }
+    if *database == State::Foreign {
+        return Err(Refusal::ForeignDatabase);
+    }
+    let is_current = matches!(*store, State::Intact { index, .. } if index >= base);
+    let skips = matches!(fetched, State::Intact { fit: Fit::Ahead, .. });
+    if skips && !is_current && !is_forced {
+        return Ok(Plan::SkipToFetched);
+    }
+    let mut candidates = vec![(Source::Store, store), (Source::Database, database)];
+    if !is_current {
+        candidates.extend([(Source::Received, received), (Source::Fetched, fetched)]);
+        candidates.push((Source::Empty, empty));
+    }
+    let usable = candidates.into_iter().filter_map(|(source, state)| match *state {
+        State::Intact { index, fit: Fit::Continues(start) } => Some((index, source, start)),
+        _ => None,
+    });
+    // The newest state. Of equal ones the first, because the store needs no import.
+    match usable.rev().max_by_key(|(index, ..)| *index) {
+        Some((_, source, start)) => Ok(Plan::Resume { source, start }),
+        None if *is_data_dir_used => Ok(Plan::Fetch),
+        None => Err(Refusal::OnlyWal),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BASE: u64 = 10;
+    const START: WalPosition = WalPosition { index: 0, term: 0 };
+
+    fn continued(index: u64) -> State {
+        State::Intact { index, fit: Fit::Continues(START) }
+    }
+
+    /// Every combination of states beside an intact WAL.
+    fn combinations() -> Vec<States> {
+        let kinds = [
+            State::Absent,
+            State::Unfinished,
+            State::Damaged("damage".into()),
+            State::Intact { index: 3, fit: Fit::TooOld },
+            continued(5),
+            continued(BASE),
+            continued(15),
+            State::Intact { index: 30, fit: Fit::Ahead },
+        ];
+        let pick = |number: usize, digit: u32| {
+            kinds[number / kinds.len().pow(digit) % kinds.len()].clone()
+        };
+        let states = |number| States {
+            store: pick(number, 0),
+            database: pick(number, 1),
+            received: pick(number, 2),
+            fetched: pick(number, 3),
+            empty: if number / kinds.len().pow(4) == 0 { State::Absent } else { continued(0) },
+            is_data_dir_used: true,
+        };
+        (0..2 * kinds.len().pow(4)).map(states).collect()
+    }
+
+    fn decided(wal: WalFinding, states: &States) -> Result<Plan, Refusal> {
+        decide(&Findings { wal, misplaced: None, states: states.clone() }, false)
+    }
+
+    #[test]
+    fn no_state_makes_up_for_a_bad_wal() {
+        let evidence = Some(FileName::new("member/rev/checkpoint"));
+        let wals = [
+            WalFinding::Absent { evidence },
+            WalFinding::Damaged("damage".into()),
+            WalFinding::LostEntries,
+            WalFinding::Shortened(WalMark::default()),
+        ];
+        for states in combinations() {
+            assert!(wals.iter().all(|wal| decided(wal.clone(), &states).is_err()), "{states:?}");
+        }
+    }
+
+    #[test]
+    fn a_plan_never_goes_back_behind_an_intact_store() {
+        for states in combinations() {
+            let Ok(plan) = decided(WalFinding::Intact { base: BASE, last: 20 }, &states) else {
+                let is_ahead = |state| matches!(state, &State::Intact { fit: Fit::Ahead, .. });
+                assert!(is_ahead(&states.store) || is_ahead(&states.database), "{states:?}");
+                continue;
+            };
+            let usable = |state: &State| match *state {
+                State::Intact { index, fit: Fit::Continues(_) } => Some(index),
+                _ => None,
+            };
+            let States { store, database, received, fetched, empty, .. } = &states;
+            match plan {
+                Plan::Bootstrap => panic!("a member with a WAL is bootstrapped: {states:?}"),
+                Plan::Resume { source, .. } => {
+                    let index = usable(match source {
+                        Source::Store => store,
+                        Source::Database => database,
+                        Source::Received => received,
+                        Source::Fetched => fetched,
+                        Source::Empty => empty,
+                    });
+                    assert!(index.is_some() && index >= usable(store), "{states:?}");
+                    assert!(source == Source::Store || index > usable(store), "{states:?}");
+                }
+                Plan::SkipToFetched => assert!(usable(store) < Some(BASE), "{states:?}"),
+                Plan::Fetch => {
+                    let all = [store, database, received, fetched, empty];
+                    assert_eq!(all.map(usable), [None; 5], "{states:?}");
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! Carries out the plan of a start for the store: opens it, or replaces it.
+//!
+//! A crash at any step leaves a directory for which the next start makes the same plan. A database
+//! keeps its name until its import is durable, and until then the store has applied nothing.
+
+use norn_planted::planted;
+use norn_storage::revlog::{InspectedLog, Recovered, RevisionLog};
+use norn_storage::scrub::ScrubTarget;
+use norn_storage::snap_file::SnapName;
+use norn_storage::{Disk, DiskError, DiskOp, FileName, quarantine};
+
+use super::entries;
+use super::plan::{Source, State, States};
+use crate::Reader;
+use crate::boot_error::BootError;
+use crate::config::Config;
+use crate::layout::{TAKEN_OVER, UNUSED};
+use crate::members::recorded::{Note, Recorded};
+use crate::snapshot::import::{import, run};
+use crate::snapshot::replace::{clear_leftovers, remove_store};
+use crate::state::restored::Restored;
+
+/// The files of a member that starts, and the lines that the operator is to get about them.
+pub(super) struct Files<'a, D, R> {
+    pub(super) disk: &'a mut D,
+    pub(super) reader: &'a R,
+    pub(super) config: &'a Config,
+    pub(super) notes: Vec<Note>,
+}
+
+/// The revision log, and what it has in memory.
+pub(super) type Store<R> = (RevisionLog<R>, Restored);
+
+impl<D: Disk, R: Reader> Files<'_, D, R> {
+    /// Creates the directories, and removes unfinished files. `is_installing`: a crash has
+    /// interrupted the installation of a snapshot, so `rev.next` and `rev.old` are its leftovers.
+    /// Otherwise they may be an operator's copies.
+    pub(super) fn prepare(&mut self, is_installing: bool) -> Result<(), BootError> {
+        let config = self.config;
+        make_dir(self.disk, &config.snap_dir)?;
+        if is_installing {
+            clear_leftovers(self.disk, config)?;
+        }
+        for dir in config.next_and_old_dirs() {
+            if entries::is_directory(self.disk, &dir)? {
+                self.quarantine(&dir, "no snapshot is being installed")?;
+            }
+        }
+        for name in self.disk.list(&config.snap_dir)? {
+            let file = config.snap_dir.join(&name);
+            if entries::is_temporary(&name) {
+                self.disk.execute(&DiskOp::Remove { file })?;
+            } else if SnapName::parse(&name).is_some()
+                && let Err(error) = ScrubTarget::of_snap_file(file.clone()).verify(self.disk)
+                && error.is_damage()
+            {
+                self.quarantine(&file, &error.to_string())?;
+            }
+        }
+        Ok(())
+    }
+
+    fn quarantine(&mut self, file: &FileName, reason: &str) -> Result<(), DiskError> {
+        let to = quarantine::move_into(self.disk, &self.config.quarantine_dir(), file)?;
+        let fields =
+            vec![("from", file.to_string()), ("to", to.to_string()), ("reason", reason.to_owned())];
+        self.notes.push(("moved to quarantine", fields));
+        Ok(())
+    }
+
+    /// Opens the store that the start has read.
+    pub(super) fn open(&mut self, store: InspectedLog<R>) -> Result<RevisionLog<R>, BootError> {
+        let cut = store.recovered().cut.clone();
+        let (log, kept) = store.open(self.disk, Some(&self.config.quarantine_dir()))?;
+        if let Some(cut) = cut {
+            let fields = vec![
+                ("file", cut.file.to_string()),
+                ("offset", cut.offset.to_string()),
+                ("bytes", cut.bytes.to_string()),
+            ];
+            let text = "truncated the revision log after its last intact batch; the write-ahead log has these entries";
+            self.notes.push((text, fields));
+        }
+        self.notes
+            .extend(kept.iter().map(|to| ("moved to quarantine", vec![("to", to.to_string())])));
+        Ok(log)
+    }
+
+    /// Opens the empty store of an interrupted first start, or creates one.
+    pub(super) fn open_or_create(&mut self) -> Result<Store<R>, BootError> {
+        let (dir, options) = (self.config.rev_dir.clone(), self.config.revlog_options());
+        let Some(store) = InspectedLog::read(self.disk, self.reader.clone(), dir, options)? else {
+            return self.create();
+        };
+        let restored = Restored::read(store.log(), Recovered::default(), self.config)?;
+        Ok((self.open(store)?, restored))
+    }
+
+    /// Creates an empty store. There must be none.
+    pub(super) fn create(&mut self) -> Result<Store<R>, BootError> {
+        let Config { rev_dir, seed, .. } = self.config;
+        make_dir(self.disk, rev_dir)?;
+        let (options, salt) = (self.config.revlog_options(), (seed ^ seed >> 32) as u32);
+        let log =
+            RevisionLog::create(self.disk, self.reader.clone(), rev_dir.clone(), options, salt)?;
+        let restored = Restored::read(&log, Recovered::default(), self.config)?;
+        Ok((log, restored))
+    }
+
+    /// Takes the present store out of the way of one from `source`.
+    pub(super) fn set_aside(&mut self, store: &State, source: Source) -> Result<(), BootError> {
+        let dir = self.config.rev_dir.clone();
+        if planted!(ImportOverLeftovers) || self.disk.list(&dir)?.is_empty() {
+            return Ok(());
+        }
+        match store {
+            State::Damaged(what) => self.quarantine(&dir, what)?,
+            // The leader's snapshot supersedes it, and the disk may have no room for both.
+            State::Intact { .. } if source == Source::Received => {
+                remove_store(self.disk, self.config)?
+            }
+            State::Intact { index: 0, .. } | State::Unfinished => {
+                remove_store(self.disk, self.config)?
+            }
+            State::Intact { index, .. } => {
+                self.quarantine(
+                    &dir,
+                    &format!("it ends at entry {index}; a newer state replaces it"),
+                )?;
+            }
+            State::Absent | State::Foreign => self.quarantine(&dir, "it has no checkpoint")?,
+        }
+        Ok(())
+    }
+
+    /// Makes the store from a database. `recorded` corrects its members.
+    pub(super) fn import(
+        &mut self,
+        file: &FileName,
+        recorded: &Recorded,
+    ) -> Result<Store<R>, BootError> {
+        let (dir, options) = (&self.config.rev_dir, self.config.revlog_options());
+        make_dir(self.disk, dir)?;
+        let (log, corrections) = import(self.disk, self.reader, dir, options, file, recorded)?;
+        self.notes.extend(corrections);
+        let restored = Restored::read(&log, Recovered::default(), self.config)?;
+        Ok((log, restored))
+    }
+
+    /// Deals with the databases and markers that the store has made obsolete. `base`: the index of
+    /// the WAL's newest snapshot.
+    pub(super) fn finish(
+        &mut self,
+        states: &States,
+        store: &RevisionLog<R>,
+        base: u64,
+    ) -> Result<(), BootError> {
+        let config = self.config;
+        match &states.database {
+            State::Intact { index, .. } => self.retire_database(*index, store.applied_index())?,
+            State::Damaged(what) => self.quarantine(&config.etcd_database_file(), what)?,
+            State::Absent | State::Unfinished | State::Foreign => {}
+        }
+        // A database has no checksums for its values. It must not stay, to be imported after the
+        // store and it were damaged.
+        let mut obsolete = vec![config.fetched_database_file(), config.verify_marker()];
+        obsolete
+            .extend((store.durable_index() >= base).then(|| config.received_database_file(base)));
+        obsolete.extend(config.force_new_cluster.then(|| config.lost_entries_marker()));
+        for file in obsolete {
+            if self.disk.len(&file)?.is_some() {
+                let dir = file.parent();
+                run(self.disk, &[DiskOp::Remove { file }, DiskOp::SyncDir { dir }])?;
+            }
+        }
+        let unknown = entries::unknown(self.disk, config)?;
+        if !unknown.is_empty() {
+            let files = unknown.iter().map(FileName::as_str).collect::<Vec<_>>().join(", ");
+            let text = "the data directory has files that are not used; a backup must be restored with nornutl snapshot restore";
+            self.notes.push((text, vec![("files", files)]));
+        }
+        Ok(())
+    }
+
+    /// Renames `snap/db`, which has applied the entry `index`. A backup script that copies this
+    /// name would otherwise save the day of the takeover for ever.
+    fn retire_database(&mut self, index: u64, applied: u64) -> Result<(), BootError> {
+        let (prefix, text) = match index >= applied {
+            true => (
+                TAKEN_OVER,
+                "etcd's database is taken over: nothing needs to be done, and the old file may be removed",
+            ),
+            false => (
+                UNUSED,
+                "this database is older than the member's data, and is NOT used; to go back to a backup, run nornutl snapshot restore",
+            ),
+        };
+        let (from, dir) = (self.config.etcd_database_file(), self.config.snap_dir.clone());
+        let names = self.disk.list(&dir)?;
+        let name = format!("{prefix}{index}");
+        let mut choices = std::iter::once(name.clone()).chain((2..).map(|n| format!("{name}.{n}")));
+        let to = dir.join(&choices.find(|name| !names.contains(name)).expect("numbers do not end"));
+        self.notes.push((text, vec![("from", from.to_string()), ("to", to.to_string())]));
+        run(self.disk, &[DiskOp::Rename { from, to }, DiskOp::SyncDir { dir }])
+    }
+}
+
+/// Makes a directory, and syncs its name and those of its parents, so that they survive a crash.
+fn make_dir<D: Disk>(disk: &mut D, dir: &FileName) -> Result<(), DiskError> {
+    disk.execute(&DiskOp::MakeDir { dir: dir.clone() })?;
+    let mut dir = dir.clone();
+    while !dir.as_str().is_empty() {
+        dir = dir.parent();
+        disk.execute(&DiskOp::SyncDir { dir: dir.clone() })?;
+    }
+    Ok(())
+}

@@ -1,0 +1,330 @@
+//! Reads everything that a start decides on, and changes nothing.
+
+use std::ops::ControlFlow;
+
+use norn_planted::planted;
+use norn_storage::identity::Identity;
+use norn_storage::revlog::{InspectedLog, RevLogError, Table};
+use norn_storage::scrub::ScrubError;
+use norn_storage::wal::{InspectedWal, Wal, WalError, WalPosition, WalSnapshot};
+use norn_storage::{DiskError, FileName, REMEDY, placeholder};
+
+use super::plan::{Findings, Fit, Owner, State, States, WalFinding};
+use super::refusal::inaccessible;
+use super::{entries, identity};
+use crate::Reader;
+use crate::boot_error::BootError;
+use crate::config::Config;
+use crate::layout::TAKEN_OVER;
+use crate::snapshot::import::{self, Summary};
+use crate::state::restored::Restored;
+
+/// The findings, and what was read for them and need not be read again.
+pub(super) struct Survey<R> {
+    pub(super) findings: Findings,
+    /// The WAL, if it is intact.
+    pub(super) log: Option<LogOnDisk>,
+    /// The store, if it is intact.
+    pub(super) store: Option<(InspectedLog<R>, Restored)>,
+    /// The fetched database, if it is intact.
+    pub(super) fetched: Option<Summary>,
+}
+
+/// The WAL from one of its snapshots on.
+pub(super) struct LogOnDisk {
+    pub(super) owner: Owner,
+    /// `None`: the beginning of the log.
+    pub(super) snapshot: Option<WalSnapshot>,
+    pub(super) wal: InspectedWal,
+}
+
+impl LogOnDisk {
+    /// Reads the WAL from its newest snapshot that is not above `index`.
+    pub(super) fn read<R: Reader>(
+        reader: &R,
+        config: &Config,
+        index: u64,
+    ) -> Result<LogOnDisk, WalError> {
+        let snapshot = Wal::newest_snapshot_up_to(reader, &config.wal_dir, index)?;
+        let start = snapshot.as_ref().map_or_else(WalPosition::default, position);
+        let wal = InspectedWal::read(reader, &config.wal_dir, start)?;
+        let owner =
+            identity::parse_metadata(&wal.replay().metadata).ok_or_else(|| WalError::Corrupt {
+                file: config.wal_dir.clone(),
+                offset: 0,
+                what: "unreadable metadata",
+            })?;
+        Ok(LogOnDisk { owner, snapshot, wal })
+    }
+
+    pub(super) fn start(&self) -> WalPosition {
+        self.snapshot.as_ref().map_or_else(WalPosition::default, position)
+    }
+
+    fn last_index(&self) -> u64 {
+        self.wal.replay().entries.last().map_or(self.start().index, |entry| entry.index)
+    }
+
+    /// Term of an entry after the start.
+    fn term_at(&self, index: u64) -> Option<u64> {
+        let at = usize::try_from(index.checked_sub(self.start().index + 1)?).ok()?;
+        self.wal.replay().entries.get(at).map(|entry| entry.term)
+    }
+
+    /// The empty state, as a source for a member that Norn has run.
+    pub(super) fn empty_state<R: Reader>(
+        &self,
+        reader: &R,
+        config: &Config,
+    ) -> Result<State, BootError> {
+        // An etcd can be started on a database without a WAL, so its WAL may not describe its data.
+        if reader.list(&config.snap_dir)?.iter().any(|name| name.starts_with(TAKEN_OVER)) {
+            return Ok(State::Absent);
+        }
+        Ok(State::Intact { index: 0, fit: self.fit(reader, config, 0)? })
+    }
+
+    /// How a state that has applied the entry `index` relates to this log, which was read from its
+    /// newest snapshot.
+    fn fit<R: Reader>(&self, reader: &R, config: &Config, index: u64) -> Result<Fit, BootError> {
+        let base = self.start().index;
+        if index > self.last_index() {
+            return Ok(Fit::Ahead);
+        }
+        if index >= base {
+            return Ok(Fit::Continues(self.start()));
+        }
+        let older = match LogOnDisk::read(reader, config, index) {
+            Ok(older) => older,
+            Err(WalError::Disk(error)) => return Err(inaccessible(&error)),
+            Err(_) => return Ok(Fit::TooOld),
+        };
+        // Entries lead to every checkpoint. They do not lead to a snapshot that a leader sent, nor
+        // to a restored database: its snapshot is in term 1, before any leader.
+        let is_checkpoint =
+            |at: &WalPosition| at.term > 1 && older.term_at(at.index) == Some(at.term);
+        let mut crossed =
+            older.wal.later_snapshots().iter().filter(|at| (index + 1..=base).contains(&at.index));
+        let is_continuous = older.last_index() >= base && crossed.all(is_checkpoint);
+        Ok(if is_continuous { Fit::Continues(older.start()) } else { Fit::TooOld })
+    }
+}
+
+fn position(snapshot: &WalSnapshot) -> WalPosition {
+    WalPosition { index: snapshot.index, term: snapshot.term }
+}
+
+/// Reads the data directory.
+///
+/// # Errors
+/// A file is out of reach, or the store is intact and not for this version.
+pub(super) fn survey<R: Reader>(reader: &R, config: &Config) -> Result<Survey<R>, BootError> {
+    let has_wal = match Wal::exists(reader, &config.wal_dir) {
+        Err(WalError::Disk(error)) => return Err(inaccessible(&error)),
+        other => other?,
+    };
+    let misplaced = entries::misplaced(reader, config, has_wal).map_err(|e| inaccessible(&e))?;
+    let (wal, log) = match has_wal {
+        true => read_wal(reader, config).map_err(|error| inaccessible(&error))?,
+        false => (WalFinding::Absent { evidence: evidence_of_wal(reader, config)? }, None),
+    };
+    let findings = Findings { wal, misplaced, states: States::default() };
+    let mut survey = Survey { findings, log: None, store: None, fetched: None };
+    if let Some(log) = log {
+        survey.read_states(reader, config, &log)?;
+        survey.log = Some(log);
+    }
+    Ok(survey)
+}
+
+fn read_wal<R: Reader>(
+    reader: &R,
+    config: &Config,
+) -> Result<(WalFinding, Option<LogOnDisk>), DiskError> {
+    let damaged = |error| match error {
+        WalError::Disk(error) if error.is_media_error() => {
+            Ok((WalFinding::Damaged(format!("{error}; {REMEDY}")), None))
+        }
+        WalError::Disk(error) => Err(error),
+        error => Ok((WalFinding::Damaged(error.to_string()), None)),
+    };
+    if reader.len(&config.lost_entries_marker())?.is_some() && !config.force_new_cluster {
+        return Ok((WalFinding::LostEntries, None));
+    }
+    let log = match LogOnDisk::read(reader, config, u64::MAX) {
+        Ok(log) => log,
+        Err(error) => return damaged(error),
+    };
+    if let Some(identity) = Identity::read(reader, &config.rev_dir)? {
+        let store = Owner { member: identity.member_id, cluster: identity.cluster_id };
+        if store != log.owner {
+            return Ok((WalFinding::OfOtherMember { wal: log.owner, store }, None));
+        }
+        match log.wal.contains(reader, identity.synced) {
+            Ok(false) if !planted!(WalHoleIsTail) => {
+                return Ok((WalFinding::Shortened(identity.synced), None));
+            }
+            Ok(_) => {}
+            Err(error) => return damaged(error),
+        }
+    }
+    Ok((WalFinding::Intact { base: log.start().index, last: log.last_index() }, Some(log)))
+}
+
+/// A file which shows that a member has run here. A first start that was interrupted before it had
+/// a WAL leaves an empty store, or etcd's empty database: these do not count.
+fn evidence_of_wal<R: Reader>(reader: &R, config: &Config) -> Result<Option<FileName>, BootError> {
+    match InspectedLog::read(
+        reader,
+        reader.clone(),
+        config.rev_dir.clone(),
+        config.revlog_options(),
+    ) {
+        Err(RevLogError::Disk(error)) if !error.is_media_error() => {
+            return Err(inaccessible(&error));
+        }
+        Ok(None) => {}
+        Ok(Some(store)) if store.log().applied_index() == 0 && !has_content(&store) => {}
+        Ok(Some(_)) | Err(_) => return Ok(Some(config.rev_dir.clone())),
+    }
+    if let Some(file) = entries::of_a_member(reader, config).map_err(|e| inaccessible(&e))? {
+        return Ok(Some(file));
+    }
+    let db = config.etcd_database_file();
+    let is_empty = reader.len(&db)?.is_none_or(|len| len == 0)
+        || import::check(reader, &db).is_ok_and(|db| db.index == 0 && db.revisions == 0);
+    Ok((!is_empty).then_some(db))
+}
+
+fn has_content<R: Reader>(store: &InspectedLog<R>) -> bool {
+    store.log().last_main() > 0 || store.log().table(Table::Lease).iter().next().is_some()
+}
+
+impl<R: Reader> Survey<R> {
+    fn read_states(
+        &mut self,
+        reader: &R,
+        config: &Config,
+        log: &LogOnDisk,
+    ) -> Result<(), BootError> {
+        let base = log.start().index;
+        let store = self.read_store(reader, config, log)?;
+        let db = config.etcd_database_file();
+        let has_placeholder = entries::is_directory(reader, &db)?
+            || placeholder::is_at(reader, &db).or_else(|e| media_error_as(false, &e))?;
+        let has_store_files = !reader.list(&config.rev_dir)?.is_empty();
+        let database = match read_database(reader, &db).filter(|_| !has_placeholder) {
+            None => State::Absent,
+            Some(Err(damage)) => State::Damaged(damage),
+            Some(Ok(summary)) => {
+                let Summary { index, members, .. } = &summary;
+                let id = log.owner.member;
+                let knows_us = members.member(id).is_some() || members.is_removed(id);
+                // `etcdctl` 3.4 restores a database with the members of its old cluster, at the
+                // index of the WAL's snapshot. A member that joins is not yet in its own database.
+                let is_etcds_own =
+                    *index >= base && !matches!(store, State::Intact { index: 1.., .. });
+                match knows_us || is_etcds_own || members.is_empty() {
+                    true => State::Intact { index: *index, fit: log.fit(reader, config, *index)? },
+                    false => State::Foreign,
+                }
+            }
+        };
+        let is_repeated = planted!(ImportNotRepeated) && self.store.is_some();
+        let mut states = States {
+            is_data_dir_used: has_placeholder
+                || has_store_files
+                || database != State::Absent
+                || entries::of_a_member(reader, config)?.is_some(),
+            database: if is_repeated { State::Absent } else { database },
+            ..States::default()
+        };
+        if !matches!(store, State::Intact { index, .. } if index >= base) {
+            states.received = match read_database(reader, &config.received_database_file(base)) {
+                None => State::Absent,
+                Some(Err(damage)) => State::Damaged(damage),
+                Some(Ok(Summary { index, .. })) => {
+                    State::Intact { index, fit: log.fit(reader, config, index)? }
+                }
+            };
+            states.fetched = self.read_fetched(reader, config, log)?;
+            if has_placeholder || has_store_files {
+                states.empty = log.empty_state(reader, config)?;
+            }
+        }
+        self.findings.states = States { store, ..states };
+        Ok(())
+    }
+
+    fn read_store(
+        &mut self,
+        reader: &R,
+        config: &Config,
+        log: &LogOnDisk,
+    ) -> Result<State, BootError> {
+        let damaged = |error: RevLogError| match error {
+            RevLogError::Disk(error) if !error.is_media_error() => Err(inaccessible(&error)),
+            // Without the remedy in the error's own text: the start may repair the store.
+            error => Ok(State::Damaged(ScrubError::from(error).to_string())),
+        };
+        let (dir, options) = (config.rev_dir.clone(), config.revlog_options());
+        let store = match InspectedLog::read(reader, reader.clone(), dir, options) {
+            Ok(Some(store)) => store,
+            Ok(None) => return Ok(State::Absent),
+            Err(error) => return damaged(error),
+        };
+        let index = store.log().applied_index();
+        let is_unfinished =
+            index == 0 && has_content(&store) && store.has_batches_after_checkpoint();
+        if is_unfinished && !planted!(ImportNotRepeated) {
+            return Ok(State::Unfinished);
+        }
+        let restored = match Restored::read(store.log(), store.recovered().clone(), config) {
+            Ok(restored) => restored,
+            Err(error) => return store.log().damage().cloned().map_or(Err(error), damaged),
+        };
+        // With an index image, the older revisions were not read.
+        let is_suspect = reader.len(&config.verify_marker())?.is_some()
+            || reader.len(&config.fetched_database_file())?.is_some();
+        if let Some(image) = restored.image.filter(|_| is_suspect)
+            && let Err(error) =
+                store.log().scan((0, 0), image, &mut |_, _, _, _| ControlFlow::Continue(()))
+        {
+            return damaged(error);
+        }
+        self.store = Some((store, restored));
+        Ok(State::Intact { index, fit: log.fit(reader, config, index)? })
+    }
+
+    fn read_fetched(
+        &mut self,
+        reader: &R,
+        config: &Config,
+        log: &LogOnDisk,
+    ) -> Result<State, BootError> {
+        let summary = match read_database(reader, &config.fetched_database_file()) {
+            None => return Ok(State::Absent),
+            Some(Err(damage)) => return Ok(State::Damaged(damage)),
+            Some(Ok(summary)) => summary,
+        };
+        let Summary { index, term, .. } = summary;
+        self.fetched = Some(summary);
+        // Beyond its commit index, this log may have the entries of a deposed leader.
+        let commit = log.wal.replay().state.map_or(0, |state| state.commit);
+        let diverges = index > commit && log.term_at(index) != Some(term);
+        let fit = if diverges { Fit::Ahead } else { log.fit(reader, config, index)? };
+        Ok(State::Intact { index, fit })
+    }
+}
+
+fn media_error_as<T>(value: T, error: &DiskError) -> Result<T, BootError> {
+    if error.is_media_error() { Ok(value) } else { Err(inaccessible(error)) }
+}
+
+/// Checks a whole database. `None`: there is no such file. The error names the file.
+fn read_database<R: Reader>(reader: &R, file: &FileName) -> Option<Result<Summary, String>> {
+    if reader.len(file) == Ok(None) {
+        return None;
+    }
+    Some(import::check(reader, file).map_err(|error| format!("{file} cannot be read ({error})")))
+}

@@ -1,0 +1,50 @@
+//! Names of a member's files that [`Config`] does not list. `docs/file-formats.md` describes them.
+
+use norn_storage::FileName;
+
+use crate::config::Config;
+
+/// Prefix of the name that an etcd database gets when it was taken over.
+pub(crate) const TAKEN_OVER: &str = "old-etcd-db-at-entry-";
+/// Prefix of the name that a database gets when the store is newer.
+pub(crate) const UNUSED: &str = "unused-db-at-entry-";
+
+impl Config {
+    /// The file in which etcd keeps its database. A server of Norn has a placeholder there.
+    pub fn etcd_database_file(&self) -> FileName {
+        self.snap_dir.join("db")
+    }
+
+    /// The file into which the host puts a peer's database when [`crate::Inspection::missing_state`]
+    /// asks for one. It must get this name only when it is complete and durable.
+    pub fn fetched_database_file(&self) -> FileName {
+        self.snap_dir.join("repair.db")
+    }
+
+    /// The directory for damaged and replaced files: see [`norn_storage::quarantine`].
+    pub fn quarantine_dir(&self) -> FileName {
+        self.rev_dir.parent().join("quarantine")
+    }
+
+    /// The database that a leader sent with the snapshot of this entry.
+    pub(crate) fn received_database_file(&self, index: u64) -> FileName {
+        self.snap_dir.join(&format!("{index:016x}.snap.db"))
+    }
+
+    /// Directories of the next store while a snapshot is installed, and of the previous one.
+    pub(crate) fn next_and_old_dirs(&self) -> [FileName; 2] {
+        ["next", "old"].map(|name| FileName::new(format!("{}.{name}", self.rev_dir)))
+    }
+
+    /// A marker that makes the next start verify every revision before it decides.
+    pub(crate) fn verify_marker(&self) -> FileName {
+        self.rev_dir.join("verify")
+    }
+
+    /// A marker that the WAL lacks entries which this member has acknowledged. It is in the WAL's
+    /// directory, so that it goes away if the operator puts the right one back. etcd passes over
+    /// names with this ending.
+    pub(crate) fn lost_entries_marker(&self) -> FileName {
+        self.wal_dir.join("lost-entries.broken")
+    }
+}

@@ -1,0 +1,109 @@
+//! Scrubbing and repair, as far as a running node takes part.
+//!
+//! The host verifies the files on a thread of its own, because that takes long. It reports a
+//! damaged file with [`Node::rewrite`], and the node writes it again from memory. Only a live
+//! revision cannot be written again. For that the host stops the node, and the next start replaces
+//! the store.
+
+use bytes::Bytes;
+use norn_storage::scrub::{ScrubError, ScrubTarget};
+use norn_storage::snap_file::SnapName;
+use norn_storage::{Disk, DiskError, DiskOp, FileName, identity};
+
+use crate::log::writes::BulkPart;
+use crate::{Node, Reader};
+
+impl<R: Reader> Node<R> {
+    /// The files that a start or an etcd would read, as they must be now. Files that are being
+    /// written or replaced are left out.
+    pub fn scrub_targets(&self) -> Vec<ScrubTarget> {
+        let Node { turn, log, state, upkeep, .. } = self;
+        let config = &turn.config;
+        let mut targets: Vec<_> = ScrubTarget::of_wal(&log.wal, log.work.identity.synced).collect();
+        targets.extend(ScrubTarget::of_revision_log(&state.backend.log));
+        if log.work.has_identity_file() {
+            targets.push(ScrubTarget::of_identity(&config.rev_dir));
+        }
+        let (newest, is_writing) = (upkeep.checkpoints.index().0, upkeep.checkpoints.is_writing);
+        let is_complete = |name: &SnapName| name.index + u64::from(is_writing) <= newest;
+        // A directory that cannot be listed has nothing to verify.
+        let names = state.backend.reader().list(&config.snap_dir).unwrap_or_default();
+        let names = names.iter().filter_map(|name| SnapName::parse(name)).filter(is_complete);
+        targets.extend(names.map(|name| ScrubTarget::of_snap_file(name.file(&config.snap_dir))));
+        targets
+    }
+
+    /// Begins to replace a damaged file from memory; the next turns do the work. The file's live
+    /// revisions must be readable. The node keeps no copy of it. Call this between two turns: it is
+    /// not an input, so a recording of the node ends here.
+    pub fn rewrite(&mut self, target: &ScrubTarget) {
+        let Node { turn, log, state, upkeep, .. } = self;
+        let (file, store) = (target.file(), &mut state.backend.log);
+        if target.is_wal() {
+            log.work.rewrites_wal = true;
+            return;
+        }
+        if *file == turn.config.rev_dir.join(identity::FILE) {
+            return log.work.recreate_identity();
+        }
+        if file.parent() == turn.config.snap_dir {
+            log.work.next_bulk.add(DiskOp::Remove { file: file.clone() }, BulkPart::Other);
+        } else {
+            let had_image = store.last_index_bytes() > 0;
+            store.rewrite(file, log.work.next_bulk.ops());
+            log.work.next_bulk.end_part(BulkPart::Other);
+            if had_image && store.last_index_bytes() == 0 {
+                upkeep.images.lost(store.size_on_disk());
+            }
+        }
+        upkeep.checkpoints.is_wanted = true;
+    }
+
+    /// Whether the work of [`Node::rewrite`] is still in progress.
+    pub fn is_rewriting(&self) -> bool {
+        let (work, checkpoints) = (&self.log.work, &self.upkeep.checkpoints);
+        work.rewrites_wal
+            || !work.has_identity_file()
+            || checkpoints.is_wanted
+            || self.state.backend.log.has_segment_to_rewrite()
+    }
+
+    /// The damaged revision that a read has met. The node fails then, and a start can repair it.
+    pub fn store_damage(&self) -> Option<ScrubError> {
+        self.state.backend.log.damage().cloned().map(ScrubError::from)
+    }
+
+    /// Leaves on the disk what the next start must know of a failure: that the store is suspect,
+    /// or that this member must not vote again. No batch may be in flight.
+    ///
+    /// # Errors
+    /// The disk cannot be written to.
+    pub fn record_failure(&self, disk: &mut impl Disk) -> Result<(), DiskError> {
+        let config = &self.turn.config;
+        if self.turn.has_lost_entries {
+            let text = "A leader has proved that this log lacks entries which its member had acknowledged.\n";
+            write_marker(disk, config.lost_entries_marker(), text)?;
+        }
+        if self.store_damage().is_some() { self.mark_store_suspect(disk) } else { Ok(()) }
+    }
+
+    /// Makes the next start verify every revision, and replace the store if one is damaged. No
+    /// batch may be in flight.
+    ///
+    /// # Errors
+    /// The disk cannot be written to.
+    pub fn mark_store_suspect(&self, disk: &mut impl Disk) -> Result<(), DiskError> {
+        write_marker(disk, self.turn.config.verify_marker(), "")
+    }
+}
+
+fn write_marker(disk: &mut impl Disk, file: FileName, text: &'static str) -> Result<(), DiskError> {
+    // The name alone counts, and it needs no space.
+    disk.execute(&DiskOp::Create { file: file.clone() })?;
+    disk.execute(&DiskOp::SyncDir { dir: file.parent() })?;
+    let data = Bytes::from_static(text.as_bytes());
+    match disk.execute(&DiskOp::Write { file, offset: 0, data }) {
+        Err(DiskError::NoSpace { .. }) => Ok(()),
+        other => other,
+    }
+}
