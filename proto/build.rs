@@ -11,6 +11,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "kv.proto",
         "lease.proto",
         "membership.proto",
+        "norn.proto",
         "raft_internal.proto",
         "rpc.proto",
         "v3election.proto",

@@ -16,6 +16,7 @@ package!(etcdserverpb);
 package!(leasepb);
 package!(membershippb);
 package!(mvccpb);
+package!(nornpb);
 package!(v3electionpb);
 package!(v3lockpb);
 

@@ -2,7 +2,7 @@
 
 use std::marker::PhantomData;
 
-use norn_proto::etcdserverpb as pb;
+use norn_proto::{etcdserverpb as pb, nornpb};
 
 /// Whether a call is sent again after an attempt that may have happened. An attempt that certainly
 /// did not is always repeated.
@@ -57,6 +57,10 @@ impl<Q, R> Method<Q, R> {
         self
     }
 }
+
+/// Norn's own method: verifies and repairs the files of a member. An etcd does not implement it.
+pub const SCRUB: Method<nornpb::ScrubRequest, nornpb::ScrubResponse> =
+    Method::new("/nornpb.Maintenance/Scrub", Repeat::Harmless).without_leader();
 
 macro_rules! methods {
     ($($name:ident: $path:literal, $question:ident => $answer:ident, $repeat:ident $(, $without:ident)?;)*) => {

@@ -11,6 +11,7 @@ pub mod maintenance;
 pub mod member;
 pub mod migrate;
 pub mod mirror;
+mod scrub;
 pub mod snapshot;
 pub mod txn;
 pub mod watch;
@@ -48,6 +49,7 @@ pub async fn run(context: Context) -> Outcome {
         ["alarm", "list"] => alarm::list(c).await,
         ["alarm", "disarm"] => alarm::disarm(c).await,
         ["defrag"] => maintenance::defrag(c).await,
+        ["scrub"] => scrub::scrub(c).await,
         ["move-leader"] => maintenance::move_leader(c).await,
         ["downgrade", action] => maintenance::downgrade(c, action).await,
         ["snapshot", "save"] => snapshot::save(c).await,

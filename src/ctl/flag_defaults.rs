@@ -301,6 +301,15 @@ pub static COMMANDS: &[Spec] = &[
             ),
         ],
     ),
+    top(
+        CLUSTER,
+        leaf(
+            "scrub",
+            "",
+            "Verifies the files of the members at the given endpoints, and repairs them",
+            &[ALL_MEMBERS],
+        ),
+    ),
     tree(
         CLUSTER,
         "snapshot",

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   member/.lock      locked by every program of Norn
-//!   member/snap/db    etcd's database, which etcd locks. Where Norn serves there is a directory of that name: etcd cannot open it
+//!   member/snap/db    etcd's database, which etcd locks. Where Norn serves it is a placeholder, which etcd cannot open
 //!   member/wal/*.wal  etcd locks the segments that it may write to. A server of Norn locks the newest
 //! ```
 //!
@@ -11,7 +11,7 @@
 use std::fmt;
 use std::fs::{DirBuilder, File, OpenOptions, TryLockError};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
-use norn_storage::FileName;
+use norn_storage::{FileName, placeholder};
 
 use crate::Place;
 
@@ -27,6 +27,7 @@ use crate::Place;
 /// than that.
 pub const RETRY: Duration = Duration::from_millis(50);
 
+const MEMBER: &str = "member";
 /// The lock between programs of Norn.
 const OWN: &str = "member/.lock";
 /// The file that etcd opens and locks first.
@@ -67,6 +68,8 @@ impl From<LockError> for String {
 pub struct DirectoryLock {
     place: Place,
     _own: Option<File>,
+    /// The directory `member`, as it was when a server locked it.
+    member: Option<File>,
     etcds: Mutex<EtcdFiles>,
 }
 
@@ -86,7 +89,9 @@ impl DirectoryLock {
     /// # Errors
     /// Another process works here, or the directory cannot be written to.
     pub fn of_server(place: Place) -> Result<DirectoryLock, LockError> {
-        make_dir(&place.path(&FileName::new("member")))?;
+        let member = place.path(&FileName::new(MEMBER));
+        make_dir(&member)?;
+        let member = Some(File::open(&member).map_err(|error| LockError::Io(member, error))?);
         let own = place.path(&FileName::new(OWN));
         let file = OpenOptions::new()
             .create(true)
@@ -96,7 +101,7 @@ impl DirectoryLock {
             .open(&own)
             .map_err(|error| LockError::Io(own.clone(), error))?;
         let own = Some(lock(file, &own)?);
-        let lock = DirectoryLock { place, _own: own, etcds: Mutex::default() };
+        let lock = DirectoryLock { place, _own: own, member, etcds: Mutex::default() };
         lock.keep_up()?;
         Ok(lock)
     }
@@ -109,14 +114,13 @@ impl DirectoryLock {
     pub fn of_tool(place: &Place, patience: Duration) -> Result<DirectoryLock, LockError> {
         patiently(patience, || {
             let own = lock_if_there(&place.path(&FileName::new(OWN)))?;
-            let database = lock_if_there(&place.path(&FileName::new(DATABASE)))?;
+            let database = lock_database(&place.path(&FileName::new(DATABASE)))?;
             let etcds = Mutex::new(EtcdFiles { database, segment: None });
-            Ok(DirectoryLock { place: place.clone(), _own: own, etcds })
+            Ok(DirectoryLock { place: place.clone(), _own: own, member: None, etcds })
         })
     }
 
-    /// Renews a server's locks after it has renamed files: locks the newest segment, and puts a
-    /// directory in the place of a missing database, so that no etcd can start here.
+    /// Renews a server's locks after it has renamed files: locks the newest segment.
     ///
     /// # Errors
     /// Another process writes here.
@@ -124,7 +128,7 @@ impl DirectoryLock {
         let mut etcds = self.etcds.lock().expect("no holder of this lock panics");
         let database = self.place.path(&FileName::new(DATABASE));
         if etcds.database.is_none() {
-            etcds.database = lock_if_there(&database)?;
+            etcds.database = lock_database(&database)?;
         }
         let Some(newest) = newest_segment(&self.place.path(&FileName::new(LOG))) else {
             return Ok(());
@@ -135,12 +139,53 @@ impl DirectoryLock {
             lock_as_etcd(&file, &newest)?;
             etcds.segment = Some((newest, file));
         }
-        if !database.exists() {
-            // A full disk must not keep a member from starting. The log is locked all the same.
-            let _ = make_dir(&database);
-        }
         Ok(())
     }
+
+    /// Whether the paths of a server still lead to the files that it has locked. Writes to a file
+    /// that has lost its name succeed, and are gone when the process ends.
+    pub fn presence(&self) -> Presence {
+        let is_gone = |file: &File, path: &Path| match (file.metadata(), std::fs::metadata(path)) {
+            (Ok(held), Ok(named)) => (held.dev(), held.ino()) != (named.dev(), named.ino()),
+            (_, Err(error)) => error.kind() == io::ErrorKind::NotFound,
+            (Err(_), Ok(_)) => false,
+        };
+        let member = self.place.path(&FileName::new(MEMBER));
+        if self.member.as_ref().is_some_and(|dir| is_gone(dir, &member)) {
+            return Presence::DirectoryGone;
+        }
+        // The thread that writes the log takes this lock, so it is not held during a `stat`.
+        let etcds = self.etcds.lock().expect("no holder of this lock panics");
+        let segment = etcds.segment.as_ref().map(|(path, file)| (path.clone(), file.try_clone()));
+        drop(etcds);
+        match segment {
+            Some((path, Ok(file))) if is_gone(&file, &path) => Presence::SegmentGone,
+            _ => Presence::Intact,
+        }
+    }
+}
+
+/// Result of [`DirectoryLock::presence`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Presence {
+    Intact,
+    /// The newest segment of the log was removed or replaced.
+    SegmentGone,
+    /// The data directory was removed, renamed or unmounted.
+    DirectoryGone,
+}
+
+/// Locks etcd's database. The placeholder stays unlocked: an etcd would wait for the lock instead of
+/// failing at once.
+fn lock_database(path: &Path) -> Result<Option<File>, LockError> {
+    let has_its_length =
+        path.metadata().is_ok_and(|file| file.len() == placeholder::TEXT.len() as u64);
+    if has_its_length && std::fs::read(path).is_ok_and(|text| text == placeholder::TEXT.as_bytes())
+    {
+        return Ok(None);
+    }
+    lock_if_there(path)
 }
 
 /// Keeps an etcd from writing to a database that is only read. Any number of readers may hold this
@@ -271,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn an_etcd_finds_no_database_and_no_free_log_where_a_server_runs() {
+    fn the_newest_segment_is_locked_and_its_removal_is_noticed() {
         let (dir, place) = member();
         let log = |name: &str| dir.path().join("member/wal").join(name);
         let is_free = |name: &str| {
@@ -280,13 +325,16 @@ mod tests {
         };
         std::fs::write(log("1.wal"), "").unwrap();
         let server = DirectoryLock::of_server(place).unwrap();
-        let database = dir.path().join("member/snap/db");
-        let opened = OpenOptions::new().create(true).write(true).truncate(false).open(database);
-        assert_eq!(opened.unwrap_err().kind(), io::ErrorKind::IsADirectory);
         assert!(!is_free("1.wal"));
         std::fs::write(log("2.wal"), "").unwrap();
         server.keep_up().unwrap();
         assert!(!is_free("2.wal"));
         assert!(is_free("1.wal"), "old segments can be removed");
+        std::fs::remove_file(log("1.wal")).unwrap();
+        assert_eq!(server.presence(), Presence::Intact);
+        std::fs::remove_file(log("2.wal")).unwrap();
+        assert_eq!(server.presence(), Presence::SegmentGone);
+        std::fs::rename(dir.path().join("member"), dir.path().join("moved")).unwrap();
+        assert_eq!(server.presence(), Presence::DirectoryGone);
     }
 }

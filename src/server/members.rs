@@ -6,3 +6,4 @@ pub(crate) mod data_dir;
 pub(crate) mod flight;
 pub(crate) mod owner;
 pub mod peer;
+pub(crate) mod repair;

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use norn_go::urls::host;
-use norn_node::{Config, Host, Input, Node, SERVER_VERSION, Start, Time};
-use norn_storage::FileName;
-use norn_storage::wal::Wal;
+use norn_node::{Config, Host, Input, SERVER_VERSION, Time};
+use norn_storage::{DiskError, placeholder};
 
 use crate::api::listen::seats::Seats;
 use crate::api::listen::{self, Entrance};
@@ -32,6 +31,8 @@ use crate::members::data_dir;
 use crate::members::flight;
 use crate::members::owner::Owner;
 use crate::members::peer::Transport;
+use crate::members::repair::startup::Startup;
+use crate::members::repair::{presence, scrub};
 use crate::telemetry::spans::Telemetry;
 
 /// Time for another member to take over leadership before this one ends.
@@ -40,6 +41,10 @@ const HAND_OVER: Duration = Duration::from_millis(1_000);
 const REQUEST: Duration = Duration::from_secs(5);
 /// Time for connections to take their last answers.
 const LINGER: Duration = Duration::from_millis(200);
+
+/// Restarts for a repair without a clean scrub in between. A disk that damages the store again at
+/// once needs an operator, and each attempt costs a peer a snapshot.
+const REPAIR_RESTARTS_MAX: u64 = 3;
 
 /// Added to etcd's advice to remove the data directory. That alone is not enough: with its first
 /// flags the member would again be the one that was removed.
@@ -53,34 +58,78 @@ pub enum End {
     Signal(i32),
 }
 
-/// Runs the server on the current thread until it ends.
-pub fn run(config: ServerConfig, log: Log) -> End {
-    let log = Rc::new(log);
-    match runtime::block_on(serve(Rc::new(config), Rc::clone(&log))) {
-        Ok(end) => end,
-        Err(error) => fatal(&log, &error.to_string()),
+/// How one run of the server ends, from opening the data directory to closing it.
+enum Exit {
+    End(End),
+    /// The store is damaged, and the next start repairs it.
+    Restart,
+}
+
+/// What outlives a restart within the process.
+#[derive(Default)]
+struct Process {
+    disk_metrics: Arc<DiskMetrics>,
+    has_restarted: bool,
+}
+
+/// The error of a server whose caller has to restart it.
+const START_AGAIN: &str = "the store is damaged; start the member again, and it repairs itself";
+
+/// Runs the server on the current thread until it ends. It restarts to repair a damaged store.
+pub fn run(mut config: ServerConfig, log: Log) -> End {
+    let (log, mut process) = (Rc::new(log), Process::default());
+    loop {
+        // Each run has a runtime of its own, whose end drops all tasks, listeners and files.
+        let ran =
+            runtime::block_on(start(Rc::new(config.clone()), Rc::clone(&log), None, &process));
+        match ran.map_err(|error| error.to_string()).flatten() {
+            Ok(Exit::End(end)) => return end,
+            Ok(Exit::Restart) if process.disk_metrics.repair.restarts() <= REPAIR_RESTARTS_MAX => {
+                log.warn("restarting to repair the store", &[]);
+                // The cluster may have got new members since the flag took effect.
+                (process.has_restarted, config.force_new_cluster) = (true, false);
+            }
+            Ok(Exit::Restart) => {
+                let error = format!(
+                    "the store is damaged again after {REPAIR_RESTARTS_MAX} repairs in a row: replace the disk of {}",
+                    config.data_dir.display()
+                );
+                log.line(Level::Fatal, None, "server stopped", &[("error", (&error).into())]);
+                return End::Code(1);
+            }
+            Err(error) => return fatal(&log, &error),
+        }
     }
 }
 
 /// Runs an embedded server until its program stops it.
 pub(crate) fn run_for(config: ServerConfig, log: Log, owner: Owner) {
-    let log = Rc::new(log);
+    let (log, process) = (Rc::new(log), Process::default());
     let served = runtime::block_on(async {
         runtime::select! {
-            served = start(Rc::new(config), Rc::clone(&log), Some(&owner)) => served,
-            () = owner.killed() => Ok(End::Code(0)),
+            served = start(Rc::new(config), Rc::clone(&log), Some(&owner), &process) => served,
+            () = owner.killed() => Ok(Exit::End(End::Code(0))),
         }
     });
-    if let Err(error) = served.map_err(|error| error.to_string()).flatten() {
-        fatal(&log, &error);
-        owner.failed(&error);
+    match served.map_err(|error| error.to_string()).flatten() {
+        Ok(Exit::End(_)) => {}
+        Ok(Exit::Restart) => owner.failed(START_AGAIN),
+        Err(error) => {
+            fatal(&log, &error);
+            owner.failed(&error);
+        }
     }
 }
 
-/// Runs the server as a task, from its start to its end.
+/// Runs the server as a task, from its start to its end. If the store is damaged it ends with
+/// status 1, and the next start repairs it.
 pub async fn serve(config: Rc<ServerConfig>, log: Rc<Log>) -> End {
-    match start(config, Rc::clone(&log), None).await {
-        Ok(end) => end,
+    match start(config, Rc::clone(&log), None, &Process::default()).await {
+        Ok(Exit::End(end)) => end,
+        Ok(Exit::Restart) => {
+            log.line(Level::Fatal, None, "server stopped", &[("error", START_AGAIN.into())]);
+            End::Code(1)
+        }
         Err(error) => fatal(&log, &error),
     }
 }
@@ -125,8 +174,13 @@ async fn start(
     config: Rc<ServerConfig>,
     log: Rc<Log>,
     owner: Option<&Owner>,
-) -> Result<End, String> {
+    process: &Process,
+) -> Result<Exit, String> {
     let started = Instant::now();
+    // Signals end a starting process by themselves, unless it is process 1 of a container, or has
+    // caught them before.
+    let must_catch = owner.is_none() && (process.has_restarted || std::process::id() == 1);
+    let mut ends = must_catch.then(Ends::catch).transpose().map_err(|error| error.to_string())?;
     log.info(
         "configuring peer listeners",
         &[("listen-peer-urls", config.listen_peer_urls.as_slice().into())],
@@ -167,16 +221,21 @@ async fn start(
         open_all(&config.listen_metrics_urls, Serves::Metrics, &client_tls, shares).await?;
 
     let wake = Arc::new(Notify::new());
-    let disk_metrics = Arc::new(DiskMetrics::default());
+    let disk_metrics = Arc::clone(&process.disk_metrics);
     let waker = Arc::clone(&wake);
     let opening = data_dir::open(&config, &log, &disk_metrics, move || waker.notify_one());
     let mut disk = runtime::select! {
         disk = opening => disk?,
-        () = is_given_up(owner) => return Ok(End::Code(0)),
+        () = is_given_up(owner, &mut ends) => return Ok(Exit::End(End::Code(0))),
     };
-    let reader = disk.reader();
-    let wal_dir = FileName::new("member/wal");
-    let is_initialized = Wal::exists(&reader, &wal_dir).map_err(|error| error.to_string())?;
+    let inspected_config = node_config(&config, started);
+    let startup =
+        Startup { config: &config, node_config: &inspected_config, dialer: &dialer, log: &log };
+    let inspection = runtime::select! {
+        inspection = startup.inspect(&mut disk, &wake) => inspection?,
+        () = is_given_up(owner, &mut ends) => return Ok(Exit::End(End::Code(0))),
+    };
+    let (is_initialized, repair) = (inspection.ids().is_some(), inspection.repair_source());
     if is_initialized {
         log.info(
             "server has already been initialized",
@@ -189,20 +248,28 @@ async fn start(
         log.info("Initialize and start etcd server", &[]);
     }
     let config = match (is_initialized, &config.discovery) {
-        (_, Discovery::Flags) => config,
+        (_, Discovery::Flags) => Rc::clone(&config),
         (false, _) => Rc::new(discovery::complete(&config, &log).await?),
         (true, _) => {
             log.warn("discovery is ignored: the cluster has already been initialized", &[]);
-            config
+            Rc::clone(&config)
         }
     };
     let (start, remotes) = founding::find_place(&config, &dialer, is_initialized).await?;
     log_start(&config, &log, is_initialized);
-    let node_config = node_config(&config, start, started);
+    let node_config = Config { start, ..inspected_config.clone() };
     let now = Time::from_ms(1);
     let recorder = flight::begin(&config, &node_config, now, started, &log)?;
-    let node = Node::open(&mut disk, reader, node_config, now).map_err(|e| e.to_string())?;
-    founding::check_directory(&config, node.id(), node.members())?;
+    let opened = inspection.open(&mut disk, node_config, now);
+    let node = opened.map_err(|error| startup.located(&error.0))?;
+    match placeholder::create(&mut disk, &node.config().etcd_database_file()) {
+        // A full disk must not prevent a start. The WAL is locked all the same.
+        Ok(()) | Err(DiskError::NoSpace { .. }) => {}
+        Err(error) => return Err(startup.located(&error.to_string())),
+    }
+    if let Some(source) = repair {
+        disk_metrics.repair.rebuilt_store(source);
+    }
     let text = if is_initialized { "restarting local member" } else { "starting local member" };
     log.info(
         text,
@@ -241,6 +308,11 @@ async fn start(
         corruption_alarms::check_before_serving(&core).await?;
     }
     task::spawn_local(corruption_check::watch(Rc::clone(&core)));
+    task::spawn_local(presence::watch(Rc::clone(&core)));
+    // A repair is verified at once, and the disk may have more damage.
+    let is_suspect = repair.is_some() || process.has_restarted;
+    let first_scrub = if is_suspect { Duration::ZERO } else { scrub::FIRST_AFTER };
+    task::spawn_local(scrub::run_periodically(Rc::clone(&core), first_scrub));
     if !config.corrupt_check_time.is_zero() {
         let every = config.corrupt_check_time;
         task::spawn_local(corruption_alarms::watch_newest(Rc::clone(&core), every));
@@ -283,21 +355,19 @@ async fn start(
             log.warn(text, &[]);
             Ok(core.phase().borrow().clone())
         }
-        () = is_given_up(owner) => {
+        () = is_given_up(owner, &mut ends) => {
             core.close();
-            return Ok(End::Code(0));
+            return Ok(Exit::End(End::Code(0)));
         }
     };
-    if let Some(end) = reached.ok().and_then(|phase| ended(&log, &phase, owner)) {
-        core.close();
-        return Ok(end);
+    if let Some(exit) = reached.ok().and_then(|phase| ended(&core, &phase, owner)) {
+        return Ok(close_ended(&core, exit));
     }
     // Signals are caught before the line "serving client traffic": operators may stop us as soon as
     // they see it.
-    let ends = match owner {
-        Some(_) => None,
-        None => Some(Ends::catch().map_err(|error| error.to_string())?),
-    };
+    if owner.is_none() && ends.is_none() {
+        ends = Some(Ends::catch().map_err(|error| error.to_string())?);
+    }
     let addresses: Vec<(String, &str)> = client_entrances.iter().filter_map(serving).collect();
     accept(client_entrances, shares.clients);
     for _ in &addresses {
@@ -338,39 +408,51 @@ async fn start(
     let signal = runtime::select! {
         signal = asked_to_end => signal,
         phase = phase.wait_for(|phase| matches!(phase, Phase::Removed | Phase::Failed(_))) => {
-            let end = phase.ok().and_then(|phase| ended(&log, &phase, owner));
+            let end = phase.ok().and_then(|phase| ended(&core, &phase, owner));
             // Clients are told to ask the other members from now on. A request that a removed
             // member has passed on to the leader may have been done. This member never learns that.
             stop.send_replace(true);
             core.give_up_calls();
             time::sleep(LINGER).await;
-            core.close();
-            return Ok(end.unwrap_or(End::Code(1)));
+            return Ok(close_ended(&core, end.unwrap_or(Exit::End(End::Code(1)))));
+        }
+        () = core.repairs.restart.notified() => {
+            leave(&core, &stop, &config, &log).await;
+            core.leave_markers(true).map_err(|error| startup.located(&error.to_string()))?;
+            return Ok(Exit::Restart);
         }
     };
     if let Some((_, name)) = signal {
         log.info("received signal; shutting down", &[("signal", name.into())]);
     }
     leave(&core, &stop, &config, &log).await;
-    Ok(match signal {
+    Ok(Exit::End(match signal {
         Some((number, _)) if std::process::id() != 1 => End::Signal(number),
         _ => End::Code(0),
-    })
+    }))
 }
 
-/// Returns when the start is cancelled, by the program that owns the server or by a signal. Only
-/// process 1 of a container has to catch signals here: they do not end it by themselves.
-async fn is_given_up(owner: Option<&Owner>) {
-    if let Some(owner) = owner {
-        return owner.stopped().await;
+/// Returns when the start is cancelled, by the program that owns the server or by a signal.
+async fn is_given_up(owner: Option<&Owner>, ends: &mut Option<Ends>) {
+    match (owner, ends) {
+        (Some(owner), _) => owner.stopped().await,
+        (None, Some(ends)) => drop(ends.next().await),
+        (None, None) => std::future::pending().await,
     }
-    if std::process::id() == 1
-        && let Ok(mut ends) = Ends::catch()
-    {
-        ends.next().await;
-        return;
-    }
-    std::future::pending::<()>().await;
+}
+
+/// Closes a server that has failed or was removed, and leaves what the next start must know.
+fn close_ended(core: &Core, exit: Exit) -> Exit {
+    core.close();
+    let Err(error) = core.leave_markers(false) else { return exit };
+    let error = error.to_string();
+    core.log.line(
+        Level::Fatal,
+        None,
+        "failed to record the failure",
+        &[("error", (&error).into())],
+    );
+    Exit::End(End::Code(1))
 }
 
 /// Returns when this member has applied all entries that it knows to be committed.
@@ -399,8 +481,10 @@ fn member_local_address(config: &ServerConfig, log: &Log) -> Option<IpAddr> {
     local
 }
 
-/// The exit code for a phase in which the server ends. `None`: it goes on.
-fn ended(log: &Log, phase: &Phase, owner: Option<&Owner>) -> Option<End> {
+/// The exit for a phase in which the server ends. `None`: it goes on.
+fn ended(core: &Core, phase: &Phase, owner: Option<&Owner>) -> Option<Exit> {
+    let log = &core.log;
+    let damage = core.with_node(|node| node.store_damage()).map(|damage| damage.to_string());
     match phase {
         Phase::Removed => {
             let text = "the member has been permanently removed from the cluster";
@@ -410,14 +494,22 @@ fn ended(log: &Log, phase: &Phase, owner: Option<&Owner>) -> Option<End> {
             if let Some(owner) = owner {
                 owner.failed(text);
             }
-            Some(End::Code(0))
+            Some(Exit::End(End::Code(0)))
+        }
+        Phase::Failed(_) if damage.is_some() => {
+            core.disk_metrics.repair.found_damage();
+            log.error(
+                "a read has found a damaged file",
+                &[("error", (&damage.unwrap_or_default()).into())],
+            );
+            Some(Exit::Restart)
         }
         Phase::Failed(reason) => {
             log.line(Level::Fatal, None, "server stopped", &[("error", reason.into())]);
             if let Some(owner) = owner {
                 owner.failed(reason);
             }
-            Some(End::Code(1))
+            Some(Exit::End(End::Code(1)))
         }
         Phase::Starting | Phase::Serving => None,
     }
@@ -534,11 +626,11 @@ fn log_start(config: &ServerConfig, log: &Log, is_initialized: bool) {
     log.info("starting an etcd server", &fields);
 }
 
-fn node_config(config: &ServerConfig, start: Start, started: Instant) -> Config {
+/// The node's configuration, but for [`Config::start`].
+fn node_config(config: &ServerConfig, started: Instant) -> Config {
     let zero = time::unix().saturating_sub(started.elapsed());
     let first_url = config.advertise_peer_urls.first().map_or("", |url| url.as_str());
     runtime::shape(Config {
-        start,
         asks_founders: true,
         force_new_cluster: config.force_new_cluster,
         peer_urls: config.advertise_peer_urls.clone(),

@@ -8,6 +8,7 @@ mod leader_calls;
 pub mod locks_and_elections;
 mod made_parts;
 mod question;
+mod scrub;
 pub mod streams;
 
 use std::future::{Future, poll_fn};
@@ -67,6 +68,10 @@ pub fn accept(
         Ok(deadline) => deadline,
         Err(status) => return refuse(respond, &status),
     };
+    if head.path() == scrub::PATH.as_bytes() {
+        let caller = Caller { core: Rc::clone(core), by: credentials(core, head, extensions) };
+        return drop(tokio::task::spawn_local(scrub::serve(caller, body, respond)));
+    }
     let at = match route(&String::from_utf8_lossy(head.path())) {
         Ok(at) => at,
         Err(status) => return refuse(respond, &status),

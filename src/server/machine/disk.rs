@@ -28,6 +28,9 @@ use crate::machine::supervisor::supervise_thread;
 pub mod cpu_yield;
 mod metrics;
 pub mod received_snapshot;
+pub(crate) mod repair_metrics;
+#[allow(dead_code, reason = "the simulated runtime has its own")]
+pub(crate) mod scrub;
 mod writer;
 
 /// Reads up to this size allocate their buffer without asking for the file's length first. Most
@@ -61,6 +64,7 @@ pub struct FileReader {
 pub struct FileDisk {
     root: Arc<Root>,
     writer: Writer,
+    lock: Arc<DirectoryLock>,
     log: Option<mpsc::Sender<DiskBatch>>,
     bulk: Option<mpsc::Sender<DiskBatch>>,
     done: mpsc::Receiver<Completion>,
@@ -118,8 +122,8 @@ impl FileDisk {
         };
         let log = Some(start("norn-log", false)?);
         let bulk = Some(start("norn-bulk", true)?);
-        let writer = Writer::new(Arc::clone(&root), lock);
-        Ok(FileDisk { root, writer, log, bulk, done, workers })
+        let writer = Writer::new(Arc::clone(&root), Arc::clone(&lock));
+        Ok(FileDisk { root, writer, lock, log, bulk, done, workers })
     }
 
     pub fn reader(&self) -> FileReader {

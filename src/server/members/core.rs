@@ -16,6 +16,7 @@ mod inbox;
 mod long_answers;
 pub mod pending_calls;
 mod reads_elsewhere;
+mod repairs;
 mod request_text;
 mod slow_work;
 mod watch_parts;
@@ -40,6 +41,7 @@ pub use self::answer::Answer;
 use self::inbox::Inbox;
 use self::long_answers::LongAnswers;
 use self::pending_calls::{PendingCalls, Waiter};
+pub(crate) use self::repairs::Repairs;
 use self::slow_work::Patience;
 use self::watch_parts::WatchParts;
 use crate::config::ServerConfig;
@@ -96,6 +98,7 @@ pub struct Core {
     telemetry: OnceCell<Rc<Telemetry>>,
     /// Threads that take over connections. Empty: there are none.
     threads: OnceCell<Rc<Threads>>,
+    pub(crate) repairs: Repairs,
 }
 
 #[derive(Default)]
@@ -218,6 +221,7 @@ impl Core {
             certificates_name_users: config.client_tls.client_cert_auth,
             telemetry: OnceCell::new(),
             threads: OnceCell::new(),
+            repairs: Repairs::default(),
         })
     }
 

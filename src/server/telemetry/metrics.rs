@@ -1,5 +1,5 @@
-//! Metrics in Prometheus' text format, with etcd's names, help texts and buckets. There are no
-//! others: a test allows the names in `tests/it/metrics.txt` only.
+//! Metrics in Prometheus' text format, with etcd's names, help texts and buckets. Norn's own
+//! begin with `norn_`. A test allows the names in `tests/it/metrics.txt` only.
 //!
 //! Some of etcd's metrics are missing here, or never change:
 //! - `go_*` is missing, because there is no Go runtime.
@@ -65,6 +65,11 @@ fn write(numbers: &Numbers<'_>) -> String {
     numbers.members.write(&mut page, &format!("{:x}", numbers.node.id()));
     numbers.health.write(&mut page);
     process::write(&mut page);
+    page.gauge(
+        "norn_disk_stall_seconds",
+        "Time for which the disk has held up a write of the WAL, or committed entries.",
+        numbers.node.disk_stall_ms() as f64 / 1000.0,
+    );
     page.gauge(
         "etcd_debugging_mvcc_pending_events_total",
         "Total number of pending events to be sent.",

@@ -25,6 +25,7 @@ use crate::machine::runtime::time::{self, Instant};
 use crate::members::core::Core;
 use crate::members::peer::codec::{BadHead, SnapshotHead, StreamKind};
 use crate::members::peer::transport::{hex_header, snapshot_index};
+use crate::members::repair::transfer;
 
 /// Largest raft message in a POST.
 const POST_BYTES_MAX: usize = 512 << 20;
@@ -67,10 +68,17 @@ async fn route(
         "/leases/internal" if is(HttpMethod::POST) => lease_internal(core, request).await,
         "/members/hashkv" if is(HttpMethod::GET) => hash_kv(core, request).await,
         "/downgrade/enabled" if is(HttpMethod::GET) => downgrade_enabled(core).await,
-        "/version" | "/members" | "/raft/probing" | "/raft" | "/raft/snapshot" | "/leases"
-        | "/leases/internal" | "/members/hashkv" | "/downgrade/enabled" => {
-            page(405, PLAIN, "Method Not Allowed\n")
-        }
+        transfer::PATH if is(HttpMethod::GET) => transfer::serve(core, request.headers()),
+        transfer::PATH
+        | "/version"
+        | "/members"
+        | "/raft/probing"
+        | "/raft"
+        | "/raft/snapshot"
+        | "/leases"
+        | "/leases/internal"
+        | "/members/hashkv"
+        | "/downgrade/enabled" => page(405, PLAIN, "Method Not Allowed\n"),
         _ => {
             if let Some(rest) = path.strip_prefix("/raft/stream/") {
                 if !is(HttpMethod::GET) {

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use super::repair_metrics::RepairMetrics;
 use crate::formats::prometheus::{Histogram, Page};
 
 /// Kind of a file, by its name.
@@ -44,6 +45,7 @@ pub struct DiskMetrics {
     pub defragment: Histogram,
     /// Databases sent to clients: the time from the question to the last byte.
     pub export: Histogram,
+    pub(crate) repair: RepairMetrics,
 }
 
 impl Default for DiskMetrics {
@@ -61,6 +63,7 @@ impl Default for DiskMetrics {
             received: Histogram::exponential(0.1, 2.0, 10),
             defragment: Histogram::exponential(0.1, 2.0, 13),
             export: Histogram::exponential(0.01, 2.0, 17),
+            repair: RepairMetrics::default(),
         }
     }
 }
@@ -102,6 +105,7 @@ impl DiskMetrics {
 
     /// Writes the metrics. etcd's backend commit is a sync of the revision log here.
     pub(crate) fn write(&self, page: &mut Page) {
+        self.repair.write(page);
         let mut show = |name, help, histogram| page.histogram(name, help, histogram);
         show(
             "etcd_disk_wal_fsync_duration_seconds",

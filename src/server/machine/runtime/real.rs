@@ -52,6 +52,7 @@ pub mod task {
 
 pub mod disk {
     pub use crate::machine::disk::received_snapshot::Received;
+    pub(crate) use crate::machine::disk::scrub::{in_background, presence, preserve, verify};
     pub use crate::machine::disk::{FileDisk as Disk, FileReader as Reader};
 
     /// The flight recorder needs no copy of real files.

@@ -7,6 +7,8 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use norn_files::lock::Presence;
+use norn_storage::scrub::{ScrubError, ScrubTarget};
 use norn_storage::{
     BatchId, Completion, DiskBatch, DiskError, DiskOp, DiskQueue, FileName, MemDisk,
 };
@@ -143,6 +145,38 @@ impl norn_storage::Disk for Disk {
             self.take_foreign(done);
         }
     }
+}
+
+// The operations of a scrub, as in `machine::disk::scrub`. A simulated disk has no page cache to
+// bypass, and no threads.
+
+#[allow(clippy::unused_async)]
+pub(crate) async fn in_background<T>(
+    work: impl FnOnce(&dyn Fn() -> bool) -> T,
+) -> Result<T, DiskError> {
+    Ok(work(&|| true))
+}
+
+pub(crate) async fn verify(reader: &Reader, target: ScrubTarget) -> Result<u64, ScrubError> {
+    let host = here().expect("disks belong to machines");
+    madsim::time::sleep(with(|world| world.fate.disk_delay(host))).await;
+    target.verify(reader)?;
+    Ok(norn_storage::DiskRead::len(reader, target.file())?.unwrap_or(0))
+}
+
+/// A simulated disk has no hard links, so no copy is kept.
+#[allow(clippy::unused_async)]
+pub(crate) async fn preserve(
+    _: &Reader,
+    target: &ScrubTarget,
+    _: FileName,
+) -> Result<FileName, DiskError> {
+    let (file, reason) = (target.file().clone(), "not supported".to_owned());
+    Err(DiskError::Io { file, action: "link", reason })
+}
+
+pub(crate) fn presence(_: &Disk) -> impl Future<Output = Presence> + use<> {
+    std::future::ready(Presence::Intact)
 }
 
 /// A database that another member sends. It is written to a temporary file, synced, and then

@@ -1,0 +1,98 @@
+//! scrub: has members verify their files, one member after the other.
+
+use std::time::{Duration, Instant};
+
+use norn_client::{Code, method};
+use norn_command::exit::{Outcome, bad_args, failed};
+use norn_go as go;
+use norn_proto::etcdserverpb as pb;
+use norn_proto::nornpb::damaged_file::Outcome as Repair;
+use norn_proto::nornpb::{ScrubRequest, ScrubResponse};
+
+use super::endpoint::endpoints;
+use crate::connect::{Client, Failure};
+use crate::context::Context;
+
+/// Time for a member to come back with a rebuilt store. It imports a database of the largest quota
+/// in a few minutes.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+const RESTART_POLL: Duration = Duration::from_millis(200);
+
+pub(super) async fn scrub(c: &Context) -> Outcome {
+    if !c.line.args.is_empty() {
+        return bad_args(
+            "scrub takes no arguments: name the members with --endpoints or --cluster",
+        );
+    }
+    let mut failures = 0;
+    for endpoint in endpoints(c).await? {
+        if let Err(error) = scrub_member(c, &endpoint).await {
+            eprintln!("Failed to scrub member[{endpoint}]: {error}");
+            failures += 1;
+        }
+    }
+    if failures > 0 { failed("") } else { Ok(()) }
+}
+
+async fn scrub_member(c: &Context, endpoint: &str) -> Result<(), String> {
+    let connect = async || Client::with_endpoints(&c.config, vec![endpoint.to_owned()]).await;
+    let client = connect().await.map_err(|exit| exit.message)?;
+    let start = Instant::now();
+    let mut report = scrub_once(&client, c, endpoint).await?;
+    // The next member must not restart before this one is back.
+    if report.damaged.iter().any(|file| file.outcome() == Repair::Restarting) {
+        wait_for_restart(&client).await?;
+        report = scrub_once(&client, c, endpoint).await?;
+    }
+    let left = report.damaged.iter().filter(|file| file.outcome() != Repair::Rewritten).count();
+    if left > 0 {
+        return Err(format!("{left} of {} files are not repaired", report.files));
+    }
+    let (files, size) = (report.files, go::size(report.bytes));
+    let took = go::duration(start.elapsed());
+    println!("Finished scrubbing member[{endpoint}]: {files} files, {size}. took {took}");
+    Ok(())
+}
+
+async fn scrub_once(client: &Client, c: &Context, endpoint: &str) -> Result<ScrubResponse, String> {
+    // A scrub takes as long as reading all data slowly.
+    let client = match c.config.command_timeout_set {
+        true => norn_client::Client::clone(client),
+        false => client.without_response_timeout(),
+    };
+    let report = client.call(&method::SCRUB, &ScrubRequest {}).await.map_err(|error| {
+        let failure = Failure::from(error);
+        match failure.0.code {
+            Code::Unimplemented => "it runs etcd or an older Norn, or is a proxy".to_owned(),
+            _ => failure.to_string(),
+        }
+    })?;
+    for file in &report.damaged {
+        let outcome = match file.outcome() {
+            Repair::Rewritten => "repaired from memory",
+            Repair::Restarting => "the member restarts to rebuild its store",
+            Repair::Unrepaired => "NOT repaired",
+        };
+        println!("Damage on member[{endpoint}], {outcome}: {}", file.error);
+    }
+    Ok(report)
+}
+
+/// Waits until the member responds again. It has stopped accepting requests when the response of
+/// the scrub arrives.
+async fn wait_for_restart(client: &Client) -> Result<(), String> {
+    let start = Instant::now();
+    loop {
+        tokio::time::sleep(RESTART_POLL).await;
+        match norn_client::Client::call(client, &method::STATUS, &pb::StatusRequest {}).await {
+            Ok(_) => return Ok(()),
+            Err(error) if start.elapsed() >= RESTART_TIMEOUT => {
+                return Err(format!(
+                    "it has not come back from its restart: {}",
+                    Failure::from(error)
+                ));
+            }
+            Err(_) => {}
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! The part of scrubs and repairs that touches the node and its disk.
+
+use norn_files::lock::Presence;
+use norn_storage::DiskError;
+use norn_storage::scrub::ScrubTarget;
+
+use super::Core;
+use crate::machine::runtime::disk;
+use crate::machine::runtime::sync::{Mutex, Notify, Semaphore};
+
+/// Requests for a scrub that may be in progress or wait. More would only read the same files again.
+const SCRUB_REQUESTS_MAX: usize = 4;
+
+pub(crate) struct Repairs {
+    /// Held by the scrub that runs.
+    pub(crate) scrubbing: Mutex<()>,
+    pub(crate) scrub_requests: Semaphore,
+    /// Asks the server to restart, so that the start replaces the store.
+    pub(crate) restart: Notify,
+}
+
+impl Default for Repairs {
+    fn default() -> Repairs {
+        let scrub_requests = Semaphore::new(SCRUB_REQUESTS_MAX);
+        Repairs { scrubbing: Mutex::new(()), scrub_requests, restart: Notify::new() }
+    }
+}
+
+impl Core {
+    /// Has the node write a damaged file again.
+    pub(crate) fn rewrite(&self, target: &ScrubTarget) {
+        if let Some(recorder) = self.outbox.borrow_mut().flight.take() {
+            let fields = [("error", "a repair cannot be replayed".into())];
+            self.log.warn("the flight recorder has ended; the member goes on", &fields);
+            drop(recorder);
+        }
+        self.node.take().rewrite(target);
+        self.wake.notify_one();
+    }
+
+    pub(crate) fn presence(&self) -> impl Future<Output = Presence> + use<> {
+        disk::presence(&self.disk.borrow())
+    }
+
+    /// Leaves markers for the next start. The server must be closed. `is_suspect`: a scrub has
+    /// found a damaged revision.
+    pub(crate) fn leave_markers(&self, is_suspect: bool) -> Result<(), DiskError> {
+        let mut disk = self.disk.borrow_mut();
+        // Completions of the last batches.
+        while norn_storage::Disk::poll(&mut *disk).is_some() {}
+        self.with_node(|node| match is_suspect {
+            true => node.mark_store_suspect(&mut *disk),
+            false => node.record_failure(&mut *disk),
+        })
+    }
+}

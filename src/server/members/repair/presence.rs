@@ -1,0 +1,39 @@
+//! Notices that the files of a running member were removed.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use norn_files::lock::Presence;
+use norn_node::Input;
+
+use super::scrub;
+use crate::machine::runtime::time;
+use crate::members::core::Core;
+
+/// Time between two checks, and so the longest time for which writes to a removed file are
+/// acknowledged. etcd notices within 30 seconds.
+const CHECK_EVERY: Duration = Duration::from_secs(2);
+
+/// Checks for the life of the server.
+pub(crate) async fn watch(core: Rc<Core>) {
+    let reason = loop {
+        time::sleep(CHECK_EVERY).await;
+        match core.presence().await {
+            Presence::Intact => {}
+            // The member still has its log in memory, and a scrub writes it again.
+            Presence::SegmentGone => {
+                scrub::repair_wal(&core).await;
+                if core.presence().await != Presence::Intact {
+                    break "the newest segment of the write-ahead log was removed, and cannot be written again";
+                }
+            }
+            _ => break "the data directory was removed, renamed or unmounted",
+        }
+    };
+    let reason = format!(
+        "{}: {reason}, so writes would not be durable. Put it back; if it is lost, {}",
+        core.data_dir().display(),
+        norn_storage::REMEDY
+    );
+    core.input(Input::ReadFailed { reason });
+}
