@@ -418,7 +418,7 @@ async fn start(
         }
         () = core.repairs.restart.notified() => {
             leave(&core, &stop, &config, &log).await;
-            core.leave_markers(true).map_err(|error| startup.located(&error.to_string()))?;
+            core.leave_markers(true).map_err(|error| error.to_string())?;
             return Ok(Exit::Restart);
         }
     };

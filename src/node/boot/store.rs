@@ -117,10 +117,10 @@ impl<D: Disk, R: Reader> Files<'_, D, R> {
             State::Damaged(what) => self.quarantine(&dir, what)?,
             // The leader's snapshot supersedes it, and the disk may have no room for both.
             State::Intact { .. } if source == Source::Received => {
-                remove_store(self.disk, self.config)?
+                remove_store(self.disk, self.config)?;
             }
             State::Intact { index: 0, .. } | State::Unfinished => {
-                remove_store(self.disk, self.config)?
+                remove_store(self.disk, self.config)?;
             }
             State::Intact { index, .. } => {
                 self.quarantine(

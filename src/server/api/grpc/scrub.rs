@@ -5,8 +5,8 @@ use norn_node::{Error, Method};
 use norn_proto::etcdserverpb as pb;
 use prost::Message;
 
+use super::framing::framed;
 use crate::api::auth::Caller;
-use crate::connections::grpc_frames::framed;
 use crate::connections::http2_stream::{self, Respond, refuse};
 use crate::connections::reply::{Body, Part, Status, response};
 use crate::members::repair::scrub;

@@ -18,6 +18,7 @@ use rustix::io::Errno;
 use tokio::sync::oneshot;
 
 use super::{FileDisk, FileReader};
+use crate::machine::supervisor::supervise_thread;
 
 /// Alignment of offset, length and buffer for `O_DIRECT`: the largest usual logical block.
 const ALIGN: usize = 4096;
@@ -36,12 +37,13 @@ pub(crate) async fn in_background<T: Send + 'static>(
 ) -> Result<T, DiskError> {
     let (sender, result) = oneshot::channel();
     let name = FileName::new("norn-scrub");
-    let spawned = std::thread::Builder::new().name(name.to_string()).spawn(move || {
-        // On Linux this concerns the calling thread only. A scrub works without it, too.
-        let _ = rustix::process::nice(19);
-        let result = work(&|| !sender.is_closed());
-        let _ = sender.send(result);
-    });
+    let spawned =
+        std::thread::Builder::new().name(name.to_string()).spawn(supervise_thread(move || {
+            // On Linux this concerns the calling thread only. A scrub works without it, too.
+            let _ = rustix::process::nice(19);
+            let result = work(&|| !sender.is_closed());
+            let _ = sender.send(result);
+        }));
     spawned.map_err(|error| failed(&name, "spawn", &error))?;
     result.await.map_err(|_| DiskError::Latched)
 }
