@@ -97,8 +97,8 @@ pub fn ended(state: &Rc<State>, rng: &mut Rng, host: usize, how: End) {
         drop(members);
         return world::kill(host, Death::Power, rng.next());
     }
-    // What noticed that its disk is not what it was is replaced.
-    if members[host].is_rotten {
+    // A member with a damaged WAL is replaced. Other damage it repairs at its next start.
+    if members[host].has_damaged_wal {
         members[host].is_replaced = true;
         members[host].place = None;
         drop(members);
@@ -109,7 +109,12 @@ pub fn ended(state: &Rc<State>, rng: &mut Rng, host: usize, how: End) {
     let is_joining = host >= state.options.nodes && !members[host].was_open;
     let has_no_room = world::disk_of(host).is_limited();
     let has_misfit = State::now_us() < state.misfit_until_us.get();
-    let may_end = members[host].may_end || is_frozen || is_joining || has_no_room || has_misfit;
+    let may_end = members[host].may_end
+        || members[host].is_rotten
+        || is_frozen
+        || is_joining
+        || has_no_room
+        || has_misfit;
     let last = members[host].log.iter().rev().take(5).rev().cloned().collect::<Vec<_>>();
     drop(members);
     if may_end {
@@ -306,7 +311,7 @@ fn shared(state: &Rc<State>, rng: &mut Rng, fault: Fault) {
             let node = state.member(node);
             if rot::may_rot(state, node) {
                 crash(state, rng, node, Death::Power, down_us);
-                rot::flip_a_bit(state, node, draw);
+                rot::damage_disk(state, node, draw);
             }
         }
         // (Not of this tier.)

@@ -1,21 +1,19 @@
 //! Disks that do not keep what was written, and what an operator does about a member that noticed.
 //!
-//! As in the core tier: one in a run, of at least three voters, and only what lies still is flipped.
+//! As in the core tier: one in a run, of at least three voters, and only a damaged WAL is a reason to replace a member.
 
 use std::time::Duration;
 
 use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
 use norn_server::runtime::simulated as world;
-use norn_storage::DiskRead;
 use prost::Message;
 
 use super::addresses::peer_url;
 use super::grpc::Channel;
 use super::state::{State, state};
 use crate::planning::profile::Profile;
-use crate::rng::Rng;
-use crate::running::disk::still;
+use crate::running::damage;
 use crate::tracing::record::What;
 
 /// Between two tries to have a member replaced, and how long each may take.
@@ -33,24 +31,15 @@ pub fn may_rot(state: &State, node: usize) -> bool {
     is_bearable && world::is_running(node)
 }
 
-/// A bit of what lies on the disk becomes another one.
-pub fn flip_a_bit(state: &State, node: usize, draw: u64) {
-    let (mut rng, disk) = (Rng::new(draw), world::disk_of(node));
-    let files = still(&disk);
-    if files.is_empty() {
-        return;
-    }
-    let file = rng.pick(&files);
-    let len = disk.len(file).ok().flatten().unwrap_or(0);
-    if len == 0 {
-        return;
-    }
-    let (offset, bit) = (rng.below(len), rng.below(8) as u8);
-    disk.flip_bit(file, offset, bit);
-    state.members.borrow_mut()[node].is_rotten = true;
+/// Damages the disk of a member that does not run.
+pub fn damage_disk(state: &State, node: usize, draw: u64) {
+    let Some(damage) = damage::inflict(&world::disk_of(node), draw) else { return };
+    let mut members = state.members.borrow_mut();
+    members[node].is_rotten = true;
+    members[node].has_damaged_wal |= damage.is_in_wal;
+    drop(members);
     state.counts.borrow_mut().flipped_bits += 1;
-    let text = || format!("flipped bit {bit} of byte {offset} of {file}");
-    state.tell(What::Log { node }, text);
+    state.tell(What::Log { node }, || damage.text);
 }
 
 /// A member whose disk is not what it was is removed, and a new one is added, as the error of such a member advises.

@@ -54,8 +54,10 @@ pub struct Member {
     pub may_end: bool,
     /// The last life that got SIGTERM. A member that is starting ends only when it has a quorum.
     pub asked_to_end: Option<u64>,
-    /// A bit of its disk was flipped: it may refuse to open, and stop, and is replaced then. It must not tell what is not so.
+    /// A file on its disk was damaged: it may stop, but must give no wrong response.
     pub is_rotten: bool,
+    /// That file was part of the WAL: it may refuse to start, and is replaced then.
+    pub has_damaged_wal: bool,
     /// It is not started again.
     pub is_replaced: bool,
     /// Time until which the member stands still.

@@ -27,6 +27,7 @@ pub enum Fault {
         draw: u64,
         for_us: u64,
     },
+    /// A process pauses. In the core tier, it may be only its disk.
     Pause {
         node: usize,
         for_us: u64,
@@ -54,7 +55,7 @@ pub enum Fault {
     PauseLeader {
         for_us: u64,
     },
-    /// The machine loses power, and one bit on its disk is flipped.
+    /// A file is damaged, in the way that `draw` chooses. Mostly the machine loses power first.
     Rot {
         node: usize,
         draw: u64,
@@ -225,7 +226,7 @@ impl Kind {
             Kind::Transfer => "transfer",
             Kind::AtElection => "upon an election",
             Kind::PauseLeader => "pause of a leader",
-            Kind::Rot => "flipped bit",
+            Kind::Rot => "damaged file",
             Kind::Full => "full disk",
             Kind::Sever => "reset connections",
             Kind::Deaf => "client cut off",

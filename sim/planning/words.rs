@@ -110,7 +110,7 @@ fn faults(o: &Options, tier: Tier) -> Vec<String> {
         ("the lead is handed over", o.transfer_every_us),
         ("the membership changes", o.member_every_us),
         ("a disk gets full", o.full_every_us),
-        ("a disk comes back with a flipped bit", o.rot_every_us),
+        ("a file on a disk is damaged", o.rot_every_us),
         ("something on a disk cannot be read", o.unreadable_every_us),
         ("a write lands elsewhere", o.stray_every_us),
         ("a fault right after an election", o.election_fault_every_us),

@@ -1,6 +1,7 @@
 //! A run of the core tier, in one thread: members with disks, clocks and links of their own, under
 //! one queue of events.
 
+pub(crate) mod damage;
 pub mod disk;
 pub mod member;
 pub mod network;

@@ -152,6 +152,7 @@ impl World {
             Waiting::Probe => self.served[node] |= result.is_ok(),
             // The result shows in the state of the cluster.
             Waiting::Change => {}
+            Waiting::Donor { to } => self.state_fetched(node, to, result),
             Waiting::Steward { order } => self.ordered(order, &result),
             Waiting::Password { guest } => self.let_in_with_token(guest, result),
             Waiting::Visit { visit, op } => self.visited(node, visit, op, result),

@@ -59,6 +59,9 @@ impl World {
         if mix(self.options.seed ^ 0x4c61_7465).is_multiple_of(SEEDS_PER_DRILL) {
             self.compact_while_collecting();
         }
+        if mix(self.options.seed ^ 0x4875_6e67).is_multiple_of(SEEDS_PER_DRILL) {
+            self.renew_beside_a_hung_disk();
+        }
         match mix(self.options.seed ^ 0x526f_6f6d) % SEEDS_PER_DRILL {
             0 => self.cut_off_with_learners(),
             _ if self.options.full_every_us > 0
@@ -84,7 +87,7 @@ impl World {
     }
 
     /// The leader and another voter. `None` for clusters with fewer than three running voters.
-    fn pair(&self) -> Option<(usize, usize)> {
+    pub(super) fn pair(&self) -> Option<(usize, usize)> {
         let leader = self.leader()?;
         let voters = self.counted().filter(|(_, votes)| *votes).map(|(node, _)| node);
         let runs = |node: &usize| *node != leader && self.members[*node].host.is_some();
@@ -93,7 +96,7 @@ impl World {
         (others.len() > 1).then(|| (leader, others[0]))
     }
 
-    fn write(&mut self, node: usize, number: u64) {
+    pub(super) fn write(&mut self, node: usize, number: u64) {
         self.put(node, format!("drill-{number}"));
     }
 
@@ -333,7 +336,7 @@ impl World {
         self.call(leader, CallFor::Change, Method::MemberRemove, body.into());
     }
 
-    fn ask(&mut self, node: usize, ask: &Ask) -> usize {
+    pub(super) fn ask(&mut self, node: usize, ask: &Ask) -> usize {
         let (method, body) = workload::encode(ask);
         let op = self.ops.len();
         self.asked(self.clients.len(), node, ask.clone());

@@ -7,13 +7,15 @@ use prost::Message as _;
 use super::{CallFor, Event, World};
 use crate::checking::promises::versions::NEWEST;
 use crate::planning::fault::{Act, Fault};
-use crate::rng::Rng;
+use crate::rng::{Rng, mix};
 use crate::running::member::CrashPoint;
 use crate::running::network::Network;
 use crate::tracing::record::What;
 
 /// Time between two checks for alarms by the operator.
 const TIDY_EVERY_US: u64 = 700_000;
+/// One in this many pauses strikes the disk instead of the process.
+const PAUSES_PER_HANG: u64 = 4;
 
 impl World {
     pub(super) fn strike(&mut self, fault: Fault) {
@@ -46,7 +48,7 @@ impl World {
                 let links = Network::draw_partition(&mut rng, self.members.len(), leader);
                 self.cut(links, for_us);
             }
-            Fault::Pause { node, for_us } => self.pause(self.victim(node), for_us),
+            Fault::Pause { node, for_us } => self.pause_or_hang(self.victim(node), for_us),
             Fault::FailSync { node, nth } => {
                 let node = self.victim(node);
                 if self.members[node].host.is_some() {
@@ -84,9 +86,17 @@ impl World {
             },
             Fault::PauseLeader { for_us } => {
                 if let Some(node) = self.leader() {
-                    self.pause(node, for_us);
+                    self.pause_or_hang(node, for_us);
                 }
             }
+        }
+    }
+
+    /// Pauses a process, or now and then only its disk, and for longer.
+    fn pause_or_hang(&mut self, node: usize, for_us: u64) {
+        match mix(for_us).is_multiple_of(PAUSES_PER_HANG) {
+            true => self.hang_disk(node, 2 * for_us),
+            false => self.pause(node, for_us),
         }
     }
 
@@ -145,7 +155,7 @@ impl World {
 
     /// Ends all faults. From now on, the cluster has to recover.
     pub fn heal(&mut self) {
-        self.is_healed = true;
+        (self.is_healed, self.hung) = (true, None);
         self.trace.note(self.now, What::Heal);
         self.partitions += 1;
         self.network.heal();

@@ -2,7 +2,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use norn_node::{Config, Host, Input, Node, NodeEvent, Start};
+use norn_node::{Config, Host, Input, Inspection, Node, NodeEvent, Start};
 use norn_storage::{DiskRead, FileName};
 
 use super::long_ranges::LongRange;
@@ -60,20 +60,24 @@ impl World {
         let mut disk = member.disk.clone();
         let (config, clock) = (member.config.clone(), member.clock);
         let (reader, now) = (disk.clone(), clock.at(self.now));
-        let opened = catch_unwind(AssertUnwindSafe(|| {
-            panics::watched(|| Node::open(&mut disk, reader, config, now))
-        }));
+        let ops_before = disk.inner.ops();
+        let open = || {
+            let inspection = Inspection::new(reader, &config)?;
+            // The store of an intact disk is never missing. `open` says why it seems so.
+            let may_fetch = member.is_rotten && member.disk.inner.unreadable().is_none();
+            if may_fetch && inspection.missing_state().is_some() {
+                return Ok(None);
+            }
+            inspection.open(&mut disk, config, now).map(Some)
+        };
+        let opened = catch_unwind(AssertUnwindSafe(|| panics::watched(open)));
         match opened {
+            Ok(Ok(None)) => return self.fetch_state(node),
             Err(_) => return self.panicked(node, "while it opened"),
             Ok(Err(error)) if member.disk.inner.is_frozen() => {
                 self.counts.boot_crashes += 1;
                 self.trace.tell(self.now, What::StartCut { node }, || error.to_string());
                 return self.crash(node, true, 100_000);
-            }
-            Ok(Err(error)) if member.is_rotten => {
-                self.counts.refused += 1;
-                self.trace.tell(self.now, What::StartCut { node }, || error.to_string());
-                return self.replace(node);
             }
             Ok(Err(error)) if member.disk.inner.unreadable().is_some() => {
                 self.trace.tell(self.now, What::StartCut { node }, || error.to_string());
@@ -86,6 +90,15 @@ impl World {
                 self.trace.tell(self.now, What::StartCut { node }, || error.to_string());
                 return self.after(500_000, Event::Start { node });
             }
+            Ok(Err(error)) if self.damaged_wals.contains(&node) => {
+                if member.disk.inner.ops() != ops_before {
+                    let detail = format!("n{}: {error}", node + 1);
+                    return self.fail(Failure::new("A refused start changes nothing.", detail));
+                }
+                self.counts.refused += 1;
+                self.trace.tell(self.now, What::StartCut { node }, || error.to_string());
+                return self.replace(node);
+            }
             Ok(Err(error)) => {
                 let disk = &member.disk;
                 let files = ["member/wal", "member/snap", "member/rev"]
@@ -95,7 +108,7 @@ impl World {
                     format!("n{}: {error}\non its disk: {files:?}", node + 1),
                 ));
             }
-            Ok(Ok(opened)) => {
+            Ok(Ok(Some(opened))) => {
                 member.disk.inner.defer(true);
                 member.was_open = true;
                 member.incarnation += 1;
@@ -135,15 +148,6 @@ impl World {
         self.trace.note(self.now, What::Crash { node, power });
         self.gone(node);
         self.after(down_us, Event::Start { node });
-    }
-
-    /// Ends a process that stopped by itself. Its submitted batches are dropped, so that they do
-    /// not run after the next start.
-    fn stop(&mut self, node: usize) {
-        let disk = &mut self.members[node].disk;
-        disk.inner.kill(mix(self.now));
-        disk.forget_foreign();
-        self.gone(node);
     }
 
     /// Handles the end of a process: its clients, watchers and peers notice it.
@@ -287,6 +291,9 @@ impl World {
         {
             return self.after(until - self.now, Event::DiskDone { node, incarnation, queue });
         }
+        if let Some((_, until)) = self.hung.filter(|(of, until)| *of == node && *until > self.now) {
+            return self.after(until - self.now, Event::DiskDone { node, incarnation, queue });
+        }
         member.disk_armed[queue] = false;
         member.disk.inner.complete_next(QUEUES[queue]);
         self.tell_strayed(node);
@@ -345,11 +352,12 @@ impl World {
                 let member = &self.members[node];
                 // A full disk is one of the reasons: a member stops if it has no space for the
                 // snapshot that a leader sent.
-                if member.is_rotten {
-                    self.stop(node);
-                    self.replace(node);
-                } else if member.disk.inner.unreadable().is_some() {
+                let has_damage =
+                    member.host.as_ref().is_some_and(|host| host.node().store_damage().is_some());
+                if member.disk.inner.unreadable().is_some() {
                     self.unread(node, &reason);
+                } else if member.is_rotten && has_damage {
+                    self.restart_to_repair(node, false);
                 } else if member.may_fail {
                     self.counts.failed_syncs += 1;
                     self.restart_after_failed_sync(node);
@@ -383,6 +391,9 @@ impl World {
     /// is rare, and few of the ways to tear its writes do harm.
     fn open_after_other_losses(&mut self, node: usize) {
         let member = &self.members[node];
+        if member.is_rotten {
+            return;
+        }
         let error = (0..OTHER_LOSSES).find_map(|number| {
             let mut disk = member.disk.inner.snapshot_image();
             disk.crash(mix(self.now + number));

@@ -8,11 +8,13 @@ mod drills;
 mod faults;
 mod garble;
 mod guests;
+mod hung_disk;
 mod images;
 mod inspector;
 mod long_ranges;
 mod members;
 mod operator;
+mod repair;
 mod rot;
 mod traffic;
 mod unreadable;
@@ -145,6 +147,10 @@ enum Event {
     Retire {
         node: usize,
     },
+    Scrub {
+        node: usize,
+    },
+    ScrubSome,
 }
 
 /// Receiver of a reply.
@@ -161,6 +167,10 @@ enum Waiting {
     Content,
     Probe,
     Change,
+    /// An export for a member that repairs its store.
+    Donor {
+        to: usize,
+    },
     /// A request of the steward. `order`: its number in the setup.
     Steward {
         order: usize,
@@ -274,6 +284,10 @@ pub struct World {
     lagging: Option<(usize, u64)>,
     /// A member whose disk does no bulk work, and until when.
     stalled: Option<(usize, u64)>,
+    /// A member whose disk does nothing at all, and until when.
+    hung: Option<(usize, u64)>,
+    /// Members whose WAL was damaged. Only they may refuse to start.
+    damaged_wals: BTreeSet<usize>,
     garbling: Rng,
     guests: Guests,
     inspector: Inspector,
@@ -333,6 +347,8 @@ impl World {
             loses_next_snapshot: false,
             lagging: None,
             stalled: None,
+            hung: None,
+            damaged_wals: BTreeSet::new(),
             garbling: Rng::new(options.seed ^ 0x6761_7262_6c65),
             guests: Guests::new(Rng::new(options.seed ^ 0x0047_7565_7374)),
             inspector: Inspector::new(Rng::new(options.seed ^ 0x496e_7370_6563)),
@@ -379,6 +395,7 @@ impl World {
             world.after(COMPARE_EVERY_US, Event::Inspect);
         }
         world.after(COMPARE_EVERY_US, Event::Compare);
+        world.after(repair::SCRUB_EVERY_US, Event::ScrubSome);
         if world.options.quota_bytes > 0 || world.options.full_every_us > 0 {
             world.after(COMPARE_EVERY_US, Event::Tidy);
         }
@@ -477,6 +494,8 @@ impl World {
             Event::Stored { number, result } => self.snapshot_stored(number, &result),
             Event::Watch { watcher } => self.open_watch(watcher),
             Event::Replace { node } => self.replace(node),
+            Event::Scrub { node } => self.scrub(node),
+            Event::ScrubSome => self.scrub_some(),
             Event::Tidy => self.tidy_up(),
             Event::Room { node } => self.members[node].disk.inner.limit_bytes(None),
             Event::Steward => self.steward(),

@@ -1,19 +1,19 @@
 //! Damaged disks, and the operator's reaction when a member reports one.
 //!
 //! Only one disk in a run is damaged, and only in a cluster with at least three voters, so that the
-//! others have all acknowledged writes. The profile `ruin` has no such limit. Only bits in complete
-//! files are flipped. A flip in the end of a WAL cannot be told from a write that was torn by the
-//! power loss: it would lose acknowledged writes, and no member could notice.
+//! others have all acknowledged writes. The profile `ruin` has no such limit. A member is replaced
+//! only if its WAL is damaged: `repair.rs` has what it does about any other damage.
 
 use bytes::Bytes;
 use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
-use norn_storage::{DiskRead, FileName, Stray};
+use norn_storage::{FileName, Stray};
 use prost::Message as _;
 
 use super::{CallFor, Event, World};
 use crate::planning::profile::Profile;
-use crate::rng::Rng;
+use crate::rng::{Rng, mix};
+use crate::running::damage;
 use crate::running::disk::still;
 use crate::tracing::record::What;
 
@@ -23,27 +23,25 @@ const VOTERS_MIN: usize = 3;
 
 impl World {
     pub(super) fn rot(&mut self, node: usize, draw: u64, down_us: u64) {
-        let is_ruin = self.options.profile == Profile::Ruin && self.members[node].host.is_some();
+        let member = &self.members[node];
+        if let Err(failure) = damage::start_without_wal(&member.disk.inner, &member.config) {
+            return self.fail(failure);
+        }
+        let is_ruin = self.options.profile == Profile::Ruin && member.host.is_some();
         if !is_ruin && !self.may_rot(node) {
             return;
         }
-        self.crash(node, true, down_us);
-        let (mut rng, disk) = (Rng::new(draw), &self.members[node].disk);
-        let files = still(disk);
-        if files.is_empty() {
-            return;
+        if damage::keeps_files(draw) && mix(draw).is_multiple_of(2) {
+            // Only a scrub, or a read, shows this damage to the running member.
+            self.after(down_us, Event::Scrub { node });
+        } else {
+            self.crash(node, true, down_us);
         }
-        let file = rng.pick(&files).clone();
-        let len = disk.len(&file).ok().flatten().unwrap_or(0);
-        if len == 0 {
-            return;
-        }
-        let (offset, bit) = (rng.below(len), rng.below(8) as u8);
-        disk.inner.flip_bit(&file, offset, bit);
+        let Some(damage) = damage::inflict(&self.members[node].disk.inner, draw) else { return };
         self.members[node].is_rotten = true;
+        self.damaged_wals.extend(damage.is_in_wal.then_some(node));
         self.counts.flipped_bits += 1;
-        let text = || format!("flipped bit {bit} of byte {offset} of {file}");
-        self.trace.tell(self.now, What::Log { node }, text);
+        self.trace.tell(self.now, What::Log { node }, || damage.text);
     }
 
     /// Makes a write to the revision log go to a wrong place. The old data stay in the right place,
@@ -60,6 +58,9 @@ impl World {
             return;
         }
         let (to, sector) = (rng.pick(&files).clone(), rng.next());
+        if to.parent() == self.members[node].config.wal_dir {
+            self.damaged_wals.insert(node);
+        }
         disk.inner.stray(Stray { nth, dir: FileName::new("member/rev"), to, sector });
         self.members[node].is_rotten = true;
     }
@@ -76,8 +77,9 @@ impl World {
     /// disk is damaged.
     fn may_rot(&self, node: usize) -> bool {
         let voters = self.counted().filter(|(_, votes)| *votes).count();
-        let is_first = !self.members.iter().any(|member| member.is_rotten);
-        voters >= VOTERS_MIN && is_first && self.members[node].host.is_some()
+        let mut members = self.members.iter().enumerate();
+        let is_only = members.all(|(other, member)| other == node || !member.is_rotten);
+        voters >= VOTERS_MIN && is_only && self.members[node].host.is_some()
     }
 
     /// Removes a member with a damaged disk and adds a new one, as the error of such a member

@@ -5,10 +5,9 @@ use norn_node::{Error, Method};
 use norn_proto::etcdserverpb as pb;
 use prost::Message;
 
-use super::framing::framed;
 use crate::api::auth::Caller;
 use crate::connections::http2_stream::{self, Respond, refuse};
-use crate::connections::reply::{Body, Part, Status, response};
+use crate::connections::reply::{Body, Part, Status, framed, response};
 use crate::members::repair::scrub;
 
 pub(super) const PATH: &str = "/nornpb.Maintenance/Scrub";

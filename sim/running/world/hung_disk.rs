@@ -1,0 +1,67 @@
+//! Disks that hang: their writes neither complete nor fail, while the process runs on.
+
+use super::World;
+use crate::tracing::history::{Ask, Failure};
+use crate::tracing::record::What;
+
+/// Id of the lease that is renewed while the leader's disk hangs.
+const LEASE: i64 = 78;
+/// Election timeouts that the lease lasts, beyond two seconds: the stall must be noticed, and a
+/// successor elected.
+const LEASE_TIMEOUTS: u64 = 6;
+const RENEWALS_PER_TTL: u64 = 8;
+/// Lease lifetimes for which the disk hangs.
+const HANGS_FOR_TTLS: u64 = 2;
+
+impl World {
+    pub(super) fn hang_disk(&mut self, node: usize, for_us: u64) {
+        self.trace.tell(self.now, What::Log { node }, || format!("disk hangs for {for_us} us"));
+        self.hung = Some((node, self.now + for_us));
+    }
+
+    /// Lets the disk of the leader hang. The other members are a healthy majority, so they must go
+    /// on: a lease that is renewed lives, and a write is acknowledged.
+    pub(super) fn renew_beside_a_hung_disk(&mut self) {
+        let Some((leader, other)) = self.pair() else { return };
+        let members: Vec<_> = self.counted().collect();
+        // A change of the membership that was in progress may remove a member that is needed.
+        let is_whole = |world: &World| {
+            world.counted().eq(members.iter().copied())
+                && members.iter().all(|(node, _)| world.members[*node].host.is_some())
+        };
+        let ttl_us =
+            (LEASE_TIMEOUTS * self.options.election_us()).next_multiple_of(1_000_000) + 2_000_000;
+        self.ask(leader, &Ask::Grant { id: LEASE, ttl: (ttl_us / 1_000_000).cast_signed() });
+        self.run_until(self.now + ttl_us / RENEWALS_PER_TTL);
+        if !self.raft.model.leases.contains_key(&LEASE) || !is_whole(self) {
+            return;
+        }
+        self.hang_disk(leader, HANGS_FOR_TTLS * ttl_us);
+        self.served[other] = false;
+        for number in 0..HANGS_FOR_TTLS * RENEWALS_PER_TTL {
+            self.write(other, number);
+            // As a follower forwards a renewal: to the member that it takes for the leader.
+            let host = self.members[other].host.as_ref();
+            let known = host.and_then(|host| self.by_id.get(&host.node().raft().leader().0));
+            if let Some(leader) = known.copied() {
+                self.ask(leader, &Ask::KeepAlive { id: LEASE });
+            }
+            self.run_until(self.now + ttl_us / RENEWALS_PER_TTL);
+        }
+        let is_alive = self.raft.model.leases.contains_key(&LEASE);
+        if is_whole(self) && !(is_alive && self.served[other]) {
+            let detail = format!(
+                "the disk of n{} hangs; lease alive: {is_alive}; write through n{}: {}",
+                leader + 1,
+                other + 1,
+                self.served[other]
+            );
+            self.fail(Failure::new(
+                "A majority with working disks keeps renewed leases, and writes.",
+                detail,
+            ));
+        }
+        self.ask(other, &Ask::Revoke { id: LEASE });
+        self.run_until(self.now + ttl_us / RENEWALS_PER_TTL);
+    }
+}

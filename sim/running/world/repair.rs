@@ -1,0 +1,135 @@
+//! What a server does around its node to repair a disk: it scrubs, restarts, and fetches a peer's
+//! state. The cluster tier runs the server's own code for this.
+
+use bytes::Bytes;
+use norn_node::{Credentials, Error, Host, Input, Method, Token};
+use norn_storage::scrub::ScrubTarget;
+use norn_storage::{Disk, DiskOp, DiskRead, FileName};
+
+use super::{Event, Waiting, World};
+use crate::rng::{Rng, mix};
+use crate::running::member::CrashPoint;
+use crate::tracing::history::Failure;
+use crate::tracing::record::What;
+
+/// Time between two scrubs of some member.
+pub(super) const SCRUB_EVERY_US: u64 = 1_900_000;
+/// Time until a member that has no state asks the next peer.
+const FETCH_AGAIN_US: u64 = 1_000_000;
+const RESTART_US: u64 = 50_000;
+/// Share of the scrubs after which an intact file is rewritten. That must do no harm, and tries
+/// rewrites far more often than damage does.
+const NEEDLESS_REWRITE_PERMILLE: u64 = 400;
+/// Share of the repairs during which the power fails.
+const CRASH_PERMILLE: u64 = 400;
+
+impl World {
+    /// Scrubs one member, and schedules the next scrub.
+    pub(super) fn scrub_some(&mut self) {
+        if !self.is_healed {
+            self.after(SCRUB_EVERY_US, Event::ScrubSome);
+            self.scrub(mix(self.options.seed ^ self.now) as usize % self.members.len());
+        }
+    }
+
+    pub(super) fn scrub(&mut self, node: usize) {
+        let member = &self.members[node];
+        let is_awake = member.paused_until <= self.now;
+        let Some(host) = member.host.as_ref().filter(|_| is_awake) else { return };
+        // A copy, so that the reads of a scrub do not use up a planned read error.
+        let (disk, targets) = (member.disk.inner.snapshot_image(), host.node().scrub_targets());
+        let damaged =
+            targets.iter().filter_map(|target| Some((target, target.verify(&disk).err()?)));
+        let damaged: Vec<_> = damaged.filter(|(_, error)| error.is_damage()).collect();
+        if let Some((_, error)) = damaged.first().filter(|_| !member.is_rotten) {
+            let detail = format!("n{}: {error}", node + 1);
+            return self.fail(Failure::new("A scrub finds no damage on an intact disk.", detail));
+        }
+        let mut rng = Rng::new(self.options.seed ^ self.now);
+        let has_faults = !self.is_healed && self.options.crash_every_us > 0;
+        let mut rewrites: Vec<&ScrubTarget> = damaged.iter().map(|(target, _)| *target).collect();
+        if rewrites.iter().any(|target| target.verify_live_revisions(&disk).is_err()) {
+            return self.restart_to_repair(node, true);
+        }
+        if has_faults && !targets.is_empty() && rng.permille(NEEDLESS_REWRITE_PERMILLE) {
+            rewrites.push(rng.pick(&targets));
+        }
+        if rewrites.is_empty() {
+            return;
+        }
+        let Some((mut rewriting, disk)) = self.members[node].host.take().map(Host::into_parts)
+        else {
+            return;
+        };
+        for target in rewrites {
+            self.trace.tell(self.now, What::Log { node }, || format!("rewrites {}", target.file()));
+            rewriting.rewrite(target);
+        }
+        let member = &mut self.members[node];
+        member.host = Some(Host::new(rewriting, disk));
+        if has_faults && rng.permille(CRASH_PERMILLE) {
+            let (batches, sends) = (rng.between(1, 8), rng.permille(500));
+            member.crash_in = Some(CrashPoint { batches, power: true, sends, down_us: RESTART_US });
+        }
+        self.turn(node, Input::Wake);
+    }
+
+    /// Ends the process of a member with a damaged store, and starts it again. `is_suspect`: a scrub
+    /// has found the damage, not the node.
+    pub(super) fn restart_to_repair(&mut self, node: usize, is_suspect: bool) {
+        let host = self.members[node].host.take();
+        self.crash(node, false, RESTART_US);
+        let Some((ended, _)) = host.map(Host::into_parts) else { return };
+        let disk = &mut self.members[node].disk;
+        // Without the marker, the next process finds the damage again.
+        let _ =
+            if is_suspect { ended.mark_store_suspect(disk) } else { ended.record_failure(disk) };
+    }
+
+    /// Asks some peer for its state. It may be down, cut off, behind or damaged.
+    pub(super) fn fetch_state(&mut self, node: usize) {
+        self.after(FETCH_AGAIN_US, Event::Start { node });
+        let (id, donor) =
+            (self.members[node].id, self.rng.below(self.members.len() as u64) as usize);
+        let host = self.members[donor].host.as_ref();
+        let knows_it = host.is_some_and(|host| host.node().members().member(id).is_some());
+        if knows_it && !self.network.is_cut(donor, node) {
+            self.next_token += 1;
+            self.waiting.insert(self.next_token, (donor, Waiting::Donor { to: node }));
+            let (token, by) = (Token(self.next_token), Credentials::Server);
+            self.turn(donor, Input::Call { token, method: Method::Export, body: Bytes::new(), by });
+        }
+    }
+
+    /// Stores a donor's export on the disk of the member that has asked for it.
+    pub(super) fn state_fetched(&mut self, donor: usize, to: usize, result: Result<Bytes, Error>) {
+        let Ok(name) = result else { return };
+        let export = FileName::new(String::from_utf8_lossy(&name));
+        let data = self.members[donor].disk.inner.snapshot_image().read_at(&export, 0, usize::MAX);
+        let incarnation = self.members[donor].incarnation;
+        self.after(
+            0,
+            Event::Input { node: donor, incarnation, input: Input::ExportDone { file: export } },
+        );
+        let member = &mut self.members[to];
+        let Some(data) = data.ok().filter(|_| member.host.is_none()) else { return };
+        let (dir, file) = (member.config.snap_dir.clone(), member.config.fetched_database_file());
+        let tmp = dir.join("tmp-received-repair.db");
+        let ops = [
+            DiskOp::Create { file: tmp.clone() },
+            DiskOp::Write { file: tmp.clone(), offset: 0, data },
+            DiskOp::Sync { file: tmp.clone() },
+            DiskOp::Rename { from: tmp, to: file },
+            DiskOp::SyncDir { dir },
+        ];
+        if ops.iter().try_for_each(|op| member.disk.execute(op)).is_ok() {
+            if self.rng.permille(CRASH_PERMILLE) {
+                member.boot_syncs = self.rng.between(1, 40);
+            }
+            self.trace.tell(self.now, What::Log { node: to }, || {
+                format!("fetched the state of n{}", donor + 1)
+            });
+            self.after(0, Event::Start { node: to });
+        }
+    }
+}
