@@ -3,6 +3,7 @@
 mod auth;
 mod cluster;
 mod limits;
+mod repair;
 mod replacement;
 mod single;
 mod takeover;

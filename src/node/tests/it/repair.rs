@@ -1,0 +1,222 @@
+//! Starts on damaged directories, repairs, and stalled disks.
+
+use bytes::Bytes;
+use norn_node::{Config, Error, Host, Inspection, Method, Node, RepairSource};
+use norn_proto::etcdserverpb as pb;
+use norn_storage::{Disk, DiskOp, DiskRead, FileName, MemDisk};
+
+use crate::world::{Running, World, put};
+
+/// Settings with which the beginning of the WAL is soon purged.
+fn small(config: &mut Config) {
+    (config.snapshot_count, config.checkpoint_interval_ms) = (10, 0);
+    (config.wal_segment_bytes, config.revlog_segment_bytes) = (4 << 10, 4 << 10);
+    (config.wals_max, config.image_debt_bytes) = (2, 1);
+}
+
+fn fill(world: &mut World, leader: u64, keys: std::ops::Range<u32>) {
+    for key in keys {
+        world.put(leader, &format!("key-{key}"), &format!("value-{key}-{}", "v".repeat(100)));
+        world.run(10);
+    }
+    world.run(500);
+}
+
+fn files(disk: &MemDisk, dir: &str) -> Vec<FileName> {
+    let dir = FileName::new(dir);
+    disk.list(&dir).unwrap().iter().map(|name| dir.join(name)).collect()
+}
+
+fn inspect(world: &World, id: u64) -> Result<Inspection<MemDisk>, String> {
+    Inspection::new(world.disks[&id].clone(), &world.configs[&id]).map_err(|error| error.0)
+}
+
+fn damage_checkpoint(world: &World, id: u64) {
+    assert!(world.disks[&id].flip_bit(&FileName::new("member/rev/checkpoint"), 30, 1));
+}
+
+/// Puts the state of `donor` where a server puts a fetched one.
+fn fetch(world: &mut World, id: u64, donor: u64) {
+    let token = world.start_call_bytes(donor, Method::Export, Bytes::new());
+    world.run_until("the export", |world| world.nodes[&donor].seen.replies.contains_key(&token));
+    let name = world.nodes[&donor].seen.replies[&token].clone().unwrap();
+    let export = FileName::new(String::from_utf8_lossy(&name));
+    let data = world.disks[&donor].read_at(&export, 0, usize::MAX).unwrap();
+    let file = world.configs[&id].fetched_database_file();
+    let disk = world.disks.get_mut(&id).unwrap();
+    for op in [
+        DiskOp::Create { file: file.clone() },
+        DiskOp::Write { file: file.clone(), offset: 0, data },
+        DiskOp::Sync { file: file.clone() },
+        DiskOp::SyncDir { dir: file.parent() },
+    ] {
+        disk.execute(&op).unwrap();
+    }
+}
+
+#[test]
+fn a_start_without_the_wal_is_refused_and_writes_nothing() {
+    let mut world = World::new(1, small);
+    let id = world.until_serving();
+    world.put(id, "key", "value");
+    world.crash(id, 1);
+    let mut disk = world.disks[&id].clone();
+    let config = Config { wal_dir: FileName::new("elsewhere"), ..world.configs[&id].clone() };
+    let (reader, before) = (disk.clone(), disk.ops());
+    let error = Node::open(&mut disk, reader, config, world.now).err().unwrap();
+    assert!(error.0.contains("no write-ahead log in elsewhere"), "{error}");
+    assert_eq!(disk.ops(), before);
+    world.start(id);
+    world.until_serving();
+    assert_eq!(world.get(id, "key").as_deref(), Some("value"));
+}
+
+/// The identity file covers the last writes, which no later record can prove.
+#[test]
+fn no_zeroed_sector_of_the_wal_passes_for_its_end() {
+    let mut world = World::new(1, |config| config.wal_segment_bytes = 64 << 10);
+    let id = world.until_serving();
+    fill(&mut world, id, 0..20);
+    let last = world.node(id).raft().last_index();
+    let (wal, mut refused) = (files(&world.disks[&id], "member/wal").remove(0), 0);
+    for offset in (0..8 << 10).step_by(512) {
+        let mut disk = world.disks[&id].snapshot_image();
+        if disk.zero_sector(&wal, offset) {
+            let (reader, config) = (disk.clone(), world.configs[&id].clone());
+            match Node::open(&mut disk, reader, config, world.now) {
+                Ok(node) => assert_eq!(node.raft().last_index(), last, "sector at {offset}"),
+                Err(_) => refused += 1,
+            }
+        }
+    }
+    assert!(refused >= 7, "{refused}");
+}
+
+#[test]
+fn a_damaged_store_is_rebuilt_from_a_complete_wal() {
+    let mut world = World::new(1, |config| {
+        small(config);
+        config.wals_max = 0;
+    });
+    let id = world.until_serving();
+    fill(&mut world, id, 0..60);
+    let hash = world.hash(id);
+    world.crash(id, 1);
+    damage_checkpoint(&world, id);
+    assert_eq!(inspect(&world, id).unwrap().repair_source(), Some(RepairSource::Wal));
+    world.start(id);
+    world.until_serving();
+    assert_eq!(world.hash(id), hash);
+    assert!(!files(&world.disks[&id], "member/quarantine/000001-rev").is_empty());
+}
+
+/// The peer's state is older than the end of the WAL, or newer. The power fails at every sync.
+#[test]
+fn a_repair_from_a_peer_survives_a_crash_at_each_step() {
+    for missed in [0, 30] {
+        let mut world = World::new(3, small);
+        let leader = world.until_serving();
+        let id = *world.nodes.keys().find(|id| **id != leader).unwrap();
+        fill(&mut world, leader, 0..120);
+        let promised = world.node(id).raft().storage().hard_state();
+        world.crash(id, 1);
+        damage_checkpoint(&world, id);
+        fill(&mut world, leader, 200..200 + missed);
+        let inspection = inspect(&world, id).unwrap();
+        assert!(inspection.missing_state().unwrap().contains("checkpoint: corrupt at byte"));
+        assert_eq!(inspection.members().len(), 3);
+        fetch(&mut world, id, leader);
+        let before = world.disks[&id].snapshot_image();
+        for sync in 1.. {
+            let mut disk = before.snapshot_image();
+            disk.freeze_at_sync(sync);
+            let (reader, config) = (disk.clone(), world.configs[&id].clone());
+            let is_done = Node::open(&mut disk, reader, config, world.now).is_ok();
+            disk.crash(sync);
+            world.disks.insert(id, disk);
+            world.start(id);
+            let found = world.node(id).raft().storage().hard_state();
+            assert_eq!((found.term, found.vote), (promised.term, promised.vote), "sync {sync}");
+            world.run(300);
+            assert_eq!(world.hash(id), world.hash(leader), "sync {sync}");
+            world.nodes.remove(&id);
+            if is_done {
+                assert!(sync > 10, "{sync}");
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+fn every_file_is_rewritten_from_memory() {
+    let mut world = World::new(1, small);
+    let id = world.until_serving();
+    fill(&mut world, id, 0..65);
+    let hash = world.hash(id);
+    for ending in [".wal", ".seg", ".live", ".idx", ".snap", "checkpoint", "identity"] {
+        let disk = world.disks[&id].clone();
+        let targets = world.node(id).scrub_targets();
+        let target =
+            targets.iter().rfind(|target| target.file().as_str().ends_with(ending)).unwrap();
+        // In a segment of the store, this byte is in the header.
+        assert!(disk.flip_bit(target.file(), 30, 1));
+        assert!(target.verify(&disk).unwrap_err().is_damage(), "{ending}");
+        assert_eq!(target.verify_live_revisions(&disk), Ok(()));
+        let Running { host, seen } = world.nodes.remove(&id).unwrap();
+        let (mut node, own_disk) = host.into_parts();
+        node.rewrite(target);
+        world.nodes.insert(id, Running { host: Host::new(node, own_disk), seen });
+        world.run_until("the rewrite", |world| !world.node(id).is_rewriting());
+        world.run(200);
+        for target in world.node(id).scrub_targets() {
+            assert_eq!(target.verify(&disk), Ok(()), "after {ending}");
+        }
+        world.crash(id, 1);
+        assert_eq!(inspect(&world, id).unwrap().repair_source(), None, "{ending}");
+        world.start(id);
+        world.until_serving();
+        assert_eq!(world.hash(id), hash, "{ending}");
+    }
+}
+
+#[test]
+fn a_leader_with_a_stalled_disk_steps_down_and_revokes_no_renewed_lease() {
+    let mut world = World::new(3, |_| {});
+    let stalled = world.until_serving();
+    let other = *world.nodes.keys().find(|id| **id != stalled).unwrap();
+    let grant = pb::LeaseGrantRequest { id: 7, ttl: 2 };
+    world.call::<pb::LeaseGrantResponse>(stalled, Method::LeaseGrant, &grant).unwrap();
+    world.run(1_500);
+    world.disks[&stalled].defer(true);
+    world.put(other, "first", "1");
+    for _ in 0..12 {
+        let leader = world.node(other).raft().leader().0;
+        world.start_call(leader, Method::LeaseKeepAlive, &pb::LeaseKeepAliveRequest { id: 7 });
+        world.run(500);
+    }
+    assert!(world.leader().is_some_and(|leader| leader != stalled));
+    assert!(world.node(other).lessor().contains(7));
+    assert!(world.node(stalled).disk_stall_ms() >= 5_000);
+    let refused = world.call::<pb::PutResponse>(stalled, Method::Put, &put("second", "2"));
+    assert_eq!(refused, Err(Error::TimeoutWaitAppliedIndex));
+
+    world.disks[&stalled].defer(false);
+    world.run(500);
+    assert_eq!(world.get(stalled, "first").as_deref(), Some("1"));
+    assert_eq!(world.node(stalled).disk_stall_ms(), 0);
+}
+
+/// No member would do better as the leader.
+#[test]
+fn the_leader_stays_while_all_disks_stall() {
+    let mut world = World::new(3, |_| {});
+    let leader = world.until_serving();
+    let term = world.node(leader).raft().term();
+    world.disks.values().for_each(|disk| disk.defer(true));
+    let token = world.start_call(leader, Method::Put, &put("key", "value"));
+    world.run(4_000);
+    world.disks.values().for_each(|disk| disk.defer(false));
+    world.finish::<pb::PutResponse>(leader, token).unwrap();
+    assert_eq!((world.leader(), world.node(leader).raft().term()), (Some(leader), term));
+}
