@@ -94,6 +94,7 @@ async fn a_damaged_index_image_costs_a_scan_and_a_line() {
     server.launch();
     let line = server.wait_log("index image not used");
     assert!(line.contains(".idx: corrupt at byte"), "{line}");
+    assert!(!line.contains("nornctl") && !line.contains("nornutl"), "needless advice: {line}");
     server.wait_ready();
     let line = server.wait_log("key index is ready");
     assert_eq!(field(&line, "image-revision"), 0, "{line}");
