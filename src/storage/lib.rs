@@ -33,6 +33,7 @@ pub mod mem_disk;
 pub mod placeholder;
 pub mod quarantine;
 pub mod revlog;
+pub mod salvage;
 pub mod scrub;
 pub mod snap_file;
 pub mod wal;

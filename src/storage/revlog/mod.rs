@@ -113,6 +113,7 @@ mod log;
 mod record;
 mod recover;
 mod rows;
+pub mod salvage;
 mod sealed;
 mod segment;
 mod verify;

@@ -140,7 +140,7 @@ pub(super) fn encode_batch(
     chain
 }
 
-fn chain_after(chain: u32, batch: &[u8]) -> u32 {
+pub(super) fn chain_after(chain: u32, batch: &[u8]) -> u32 {
     let chain = crc32c::crc32c_append(chain, &batch[..4]);
     crc32c::crc32c_append(chain, &batch[8..])
 }

@@ -51,6 +51,7 @@ mod frame;
 mod hole;
 mod inspect;
 mod log;
+pub mod salvage;
 mod scan;
 mod segment;
 

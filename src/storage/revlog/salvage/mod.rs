@@ -1,0 +1,447 @@
+//! Reads every intact record of a damaged revision log, and says what is missing. Nothing is
+//! written.
+//!
+//! Each revision record has its own checksum, so it is used even if its batch is damaged. Table
+//! records have none: they count only in a batch whose chain value is right, or in the checkpoint.
+
+mod segment_scan;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::{Buf, Bytes};
+
+use crate::disk::{DiskRead, FileName};
+use crate::salvage::{Damage, list, read_file};
+
+use self::segment_scan::{Item, SegmentScan};
+use super::checkpoint::{self, CHECKPOINT_MAGIC, INDEX_MAGIC, Manifest};
+use super::record::{self, Slot};
+use super::segment::{LIVE_MAGIC, NO_VERSION, Segment, SegmentName};
+use super::{RevLogError, Table, TableRecord, sealed};
+
+/// Main and sub revision.
+type Revision = (i64, i64);
+
+/// The rows of all tables.
+pub type Tables = BTreeMap<(Table, Bytes), Bytes>;
+
+/// Whether a compaction has removed a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Liveness {
+    Live,
+    Dead,
+    /// The `.live` file that would tell is lost.
+    Unknown,
+}
+
+/// A record with a good checksum. [`SalvagedLog::read`] reads its value.
+#[derive(Clone, Copy, Debug)]
+pub struct IntactRecord {
+    pub liveness: Liveness,
+    file: u32,
+    slot: Slot,
+}
+
+impl IntactRecord {
+    pub fn revision(&self) -> (i64, i64) {
+        self.slot.revision()
+    }
+
+    pub fn is_tombstone(&self) -> bool {
+        self.slot.is_tombstone()
+    }
+}
+
+/// A range of revisions whose records, if there were any, cannot be read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Gap {
+    /// The bounds, both inclusive. `i64::MAX` stands for an unknown end.
+    pub first: (i64, i64),
+    pub last: (i64, i64),
+    /// Set if a `.live` file names the one record that is lost: whether it is a tombstone.
+    pub is_tombstone: Option<bool>,
+    /// The first bytes of the first damaged value. They are unverified, and may be empty.
+    pub remnant: Bytes,
+    /// Position in [`SalvagedLog::points`] of the last point before the gap.
+    pub point: usize,
+}
+
+/// A state that the log is known to have had: the empty one, the checkpoint, or the one after a
+/// verified batch.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Point {
+    pub applied_index: u64,
+    pub term: u64,
+    /// The highest main revision that is known to have been written up to here.
+    pub last_main: i64,
+    /// Whether every change of the tables up to here is known.
+    pub has_all_tables: bool,
+    /// Whether this is the checkpoint or a later point. Dead records were dead then already.
+    pub is_after_checkpoint: bool,
+    /// Changes since the point before. The checkpoint has all rows instead.
+    changes: Vec<TableRecord>,
+}
+
+/// The readable contents of a revision log.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct SalvagedLog {
+    /// In the order of their revisions.
+    pub records: Vec<IntactRecord>,
+    pub gaps: Vec<Gap>,
+    /// Oldest first. The first one is the empty state.
+    pub points: Vec<Point>,
+    /// The newest intact index image: its main revision, and the caller's bytes.
+    pub index_image: Option<(i64, Bytes)>,
+    /// Records above this main revision are all still in their segments, even if they are dead.
+    pub collected_up_to: i64,
+    pub damage: Vec<Damage>,
+    files: Vec<FileName>,
+}
+
+impl SalvagedLog {
+    /// Reads the log in `dir`. Failures do not end the scan: they are listed in `damage`.
+    pub fn scan(disk: &impl DiskRead, dir: &FileName) -> SalvagedLog {
+        let mut damage = Vec::new();
+        let names = list(disk, dir, &mut damage);
+        let manifest = read_manifest(disk, dir).map_err(|found| damage.push(found)).ok();
+        let index_image = read_image(disk, dir, &names, &mut damage);
+        let log = SalvagedLog {
+            records: Vec::new(),
+            gaps: Vec::new(),
+            points: vec![Point { has_all_tables: true, ..Point::default() }],
+            index_image,
+            collected_up_to: 0,
+            damage,
+            files: Vec::new(),
+        };
+        let segments = segments(&names, manifest.as_ref());
+        let mut scanner = Scanner {
+            disk,
+            dir,
+            names,
+            manifest,
+            log,
+            last: (0, 0),
+            open_gap: None,
+            has_all_tables: true,
+            chain: None,
+            is_after_collected: false,
+        };
+        let mut next = 0;
+        for name in segments {
+            if name.first != next {
+                scanner.skip_segments(next, name);
+            }
+            scanner.scan_segment(name);
+            next = name.last.saturating_add(1);
+        }
+        scanner.close_gap((i64::MAX, i64::MAX));
+        scanner.log
+    }
+
+    /// Reads the value of a record, and verifies it again.
+    pub fn read(&self, disk: &impl DiskRead, record: &IntactRecord) -> Result<Bytes, Damage> {
+        let (file, slot) = (&self.files[record.file as usize], &record.slot);
+        let at = slot.offset as usize;
+        let bytes = disk.read_at(file, at as u64, slot.record_len());
+        let bytes = bytes.map_err(|error| Damage::at(file, at, error))?;
+        record::check_record(slot, &bytes)
+            .ok_or_else(|| Damage::at(file, at, "a second read returns other bytes"))
+    }
+
+    /// The tables at the point with this position, as far as they are known.
+    pub fn tables_at(&self, point: usize) -> Tables {
+        let points = &self.points[..=point];
+        let checkpoint = points.iter().position(|point| point.is_after_checkpoint);
+        let mut tables = Tables::new();
+        for change in points[checkpoint.unwrap_or(0)..].iter().flat_map(|point| &point.changes) {
+            let key = (change.table, change.key.clone());
+            match &change.value {
+                Some(value) => tables.insert(key, value.clone()),
+                None => tables.remove(&key),
+            };
+        }
+        tables
+    }
+}
+
+/// What is known about the dead records of a segment.
+enum Deaths {
+    None,
+    All,
+    /// These records live. All others in the first `covers` bytes are dead.
+    Listed {
+        live: Vec<Slot>,
+        covers: usize,
+    },
+    Unknown,
+}
+
+struct Scanner<'a, D> {
+    disk: &'a D,
+    dir: &'a FileName,
+    names: Vec<String>,
+    manifest: Option<Manifest>,
+    log: SalvagedLog,
+    /// The last revision that was found, or that is known to be lost.
+    last: Revision,
+    /// A gap whose end is not known yet.
+    open_gap: Option<Gap>,
+    has_all_tables: bool,
+    /// The chain value at the end of the segment before, if it is known.
+    chain: Option<u32>,
+    /// Whether the collector may have removed records since the last one that was found.
+    is_after_collected: bool,
+}
+
+impl<D: DiskRead> Scanner<'_, D> {
+    /// Handles the absence of the segments from number `first` up to `next`.
+    fn skip_segments(&mut self, first: u64, next: SegmentName) {
+        (self.has_all_tables, self.chain, self.is_after_collected) = (false, None, true);
+        // The checkpoint lists all earlier segments that have live records.
+        if self.manifest.as_ref().is_some_and(|manifest| first <= manifest.segment) {
+            return;
+        }
+        let what = "segments before it are missing, or held only compacted revisions";
+        self.log.damage.push(Damage::of_file(&next.file(self.dir), what));
+        self.begin_gap(Bytes::new());
+    }
+
+    fn scan_segment(&mut self, name: SegmentName) {
+        let file = name.file(self.dir);
+        let bytes = read_file(self.disk, &file, &mut self.log.damage);
+        let is_readable = bytes.is_some();
+        let bytes = bytes.unwrap_or_default();
+        let scan = SegmentScan::of(name, &bytes, self.chain.unwrap_or(0));
+        let SegmentScan { mut items, damaged, first_chain, chains } = scan;
+        if is_readable {
+            let found = damaged.iter().map(|at| Damage::at(&file, *at, "damaged records"));
+            self.log.damage.extend(found);
+        }
+        if name.generation > 0 {
+            self.has_all_tables = false;
+        } else if self.chain.zip(first_chain).is_some_and(|(before, first)| before != first) {
+            self.log.damage.push(Damage::of_file(&file, "does not continue the segment before it"));
+            self.has_all_tables = false;
+            self.begin_gap(Bytes::new());
+        }
+        self.chain = (name.generation == 0 && damaged.is_empty()).then_some(chains[0]);
+
+        let deaths = self.deaths(name);
+        let manifest = self.manifest.as_ref();
+        let checkpoint_at = manifest
+            .filter(|manifest| name == SegmentName::appended(manifest.segment))
+            .map(|manifest| manifest.offset as usize);
+        let covers = match &deaths {
+            Deaths::Listed { covers, .. } => *covers,
+            Deaths::All => usize::MAX,
+            Deaths::None | Deaths::Unknown => 0,
+        };
+        let listed_len = if covers == usize::MAX { 0 } else { covers };
+        let least_len = listed_len.max(checkpoint_at.unwrap_or(0));
+        if bytes.len() < least_len {
+            if is_readable {
+                self.log.damage.push(Damage::at(&file, bytes.len(), "truncated"));
+            }
+            // The second mark is for what may have followed.
+            for at in [least_len - 1, least_len] {
+                items.extend([(at, Item::LostRecords(Bytes::new())), (at, Item::LostTables)]);
+            }
+            self.chain = None;
+        }
+        // Within its range, a `.live` file says exactly which records are lost.
+        let count = items.len();
+        items.retain(|(at, item)| *at >= covers || !matches!(item, Item::LostRecords(_)));
+        let lacks_dead_records = name.generation > 0 || items.len() < count;
+        if let Deaths::Listed { live, .. } = &deaths {
+            for slot in live.iter().filter(|slot| !segment_scan::is_intact_record(&bytes, slot)) {
+                let at = slot.offset as usize;
+                items.push((at, Item::LostRecord(*slot, segment_scan::remnant(&bytes, at))));
+            }
+        }
+        items.extend(checkpoint_at.map(|at| (at, Item::Checkpoint)));
+        items.sort_by_key(|(at, item)| (*at, !matches!(item, Item::Checkpoint)));
+
+        self.log.files.push(file);
+        for (at, item) in items {
+            self.is_after_collected |= lacks_dead_records;
+            self.take(item, |slot| match &deaths {
+                Deaths::Unknown => Liveness::Unknown,
+                _ if at >= covers => Liveness::Live,
+                Deaths::Listed { live, .. }
+                    if live.binary_search_by_key(&slot.revision(), Slot::revision).is_ok() =>
+                {
+                    Liveness::Live
+                }
+                _ => Liveness::Dead,
+            });
+        }
+        self.is_after_collected |= lacks_dead_records;
+    }
+
+    fn take(&mut self, item: Item, liveness: impl Fn(&Slot) -> Liveness) {
+        match item {
+            Item::Record(slot) if self.advance_to(slot.revision()) => {
+                let file = self.log.files.len() as u32 - 1;
+                self.log.records.push(IntactRecord { liveness: liveness(&slot), file, slot });
+            }
+            Item::LostRecord(slot, remnant) if self.advance_to(slot.revision()) => {
+                self.log.gaps.push(Gap {
+                    first: slot.revision(),
+                    last: slot.revision(),
+                    is_tombstone: Some(slot.is_tombstone()),
+                    remnant,
+                    point: self.log.points.len() - 1,
+                });
+            }
+            Item::Record(slot) | Item::LostRecord(slot, _) => {
+                let file = self.log.files.last().expect("a segment is being scanned");
+                let what = "a revision out of order, which is not used";
+                self.log.damage.push(Damage::at(file, slot.offset as usize, what));
+            }
+            Item::LostRecords(remnant) => self.begin_gap(remnant),
+            Item::LostTables => self.has_all_tables = false,
+            Item::Batch { applied_index, term, changes } => {
+                let is_after_checkpoint =
+                    self.log.points.last().is_some_and(|p| p.is_after_checkpoint);
+                self.add_point(applied_index, term, is_after_checkpoint, changes);
+            }
+            Item::Checkpoint => {
+                let manifest = self.manifest.as_mut().expect("the checkpoint gave the position");
+                let (index, term, last) = (manifest.applied_index, manifest.term, manifest.last);
+                let rows = std::mem::take(&mut manifest.tables);
+                self.close_gap(last);
+                self.last = self.last.max(last);
+                self.has_all_tables = true;
+                self.add_point(index, term, true, rows);
+            }
+        }
+    }
+
+    fn add_point(
+        &mut self,
+        applied_index: u64,
+        term: u64,
+        is_after_checkpoint: bool,
+        changes: Vec<TableRecord>,
+    ) {
+        let (last_main, has_all_tables) = (self.last.0, self.has_all_tables);
+        let point =
+            Point { applied_index, term, last_main, has_all_tables, is_after_checkpoint, changes };
+        self.log.points.push(point);
+    }
+
+    /// Moves on to the next revision that is known. Returns `false` if it is out of order.
+    fn advance_to(&mut self, revision: Revision) -> bool {
+        if revision <= self.last {
+            return false;
+        }
+        let (main, sub) = revision;
+        self.close_gap(if sub > 0 { (main, sub - 1) } else { (main - 1, i64::MAX) });
+        if std::mem::take(&mut self.is_after_collected) {
+            self.log.collected_up_to = main;
+        }
+        self.last = revision;
+        true
+    }
+
+    fn begin_gap(&mut self, remnant: Bytes) {
+        // The first revision of a store is 2.
+        let first = (self.last.0, self.last.1 + 1).max((2, 0));
+        let point = self.log.points.len() - 1;
+        self.open_gap.get_or_insert(Gap { first, last: first, is_tombstone: None, remnant, point });
+    }
+
+    fn close_gap(&mut self, last: Revision) {
+        let gap = self.open_gap.take().filter(|gap| gap.first <= last);
+        self.log.gaps.extend(gap.map(|gap| Gap { last, ..gap }));
+    }
+
+    /// Reads the `.live` file of a segment.
+    fn deaths(&mut self, name: SegmentName) -> Deaths {
+        let version = match &self.manifest {
+            Some(manifest) => match manifest.segments.iter().find(|listed| listed.name == name) {
+                Some(listed) if listed.live_records == 0 && name.last != manifest.segment => {
+                    return Deaths::All;
+                }
+                Some(listed) => listed.live_version,
+                // The collector wrote this segment after the checkpoint.
+                None if name.generation > 0 => 0,
+                None => NO_VERSION,
+            },
+            None => {
+                let stem = name.file(self.dir).base().trim_end_matches("seg").to_owned();
+                let versions = self.names.iter().filter_map(|file| {
+                    u32::from_str_radix(file.strip_prefix(&stem)?.strip_suffix(".live")?, 16).ok()
+                });
+                // The newest one may be unfinished.
+                let newest = versions.rev().find_map(|version| self.read_live(name, version).ok());
+                return newest.unwrap_or(Deaths::Unknown);
+            }
+        };
+        if version == NO_VERSION {
+            return Deaths::None;
+        }
+        self.read_live(name, version).unwrap_or_else(|damage| {
+            self.log.damage.push(damage);
+            Deaths::Unknown
+        })
+    }
+
+    fn read_live(&self, name: SegmentName, version: u32) -> Result<Deaths, Damage> {
+        let file = name.live_file(self.dir, version);
+        let body = read_sealed(self.disk, &file, LIVE_MAGIC)?;
+        let mut segment = Segment::new(self.dir, name, 0, (0, 0), 0);
+        let loaded = segment.load_live(version, body);
+        loaded.ok_or_else(|| Damage::of_file(&file, "belongs to another segment"))?;
+        Ok(Deaths::Listed { live: segment.slots.to_vec(), covers: segment.bytes as usize })
+    }
+}
+
+/// The segments that the log consists of, in order, whether their files exist or not.
+fn segments(names: &[String], manifest: Option<&Manifest>) -> Vec<SegmentName> {
+    let mut all: BTreeSet<_> = names.iter().filter_map(|name| SegmentName::parse(name)).collect();
+    if let Some(manifest) = manifest {
+        // Other files are left over from the collector, and have only dead or copied records.
+        all.retain(|name| {
+            let is_listed = |listed: SegmentName| *name == listed || name.supersedes(listed);
+            name.first > manifest.segment || manifest.segments.iter().any(|s| is_listed(s.name))
+        });
+        let needed = manifest.segments.iter().filter(|listed| listed.live_records > 0);
+        all.extend(needed.map(|listed| listed.name));
+        all.insert(SegmentName::appended(manifest.segment));
+    }
+    all.iter().copied().filter(|name| !all.iter().any(|other| other.supersedes(*name))).collect()
+}
+
+fn read_manifest(disk: &impl DiskRead, dir: &FileName) -> Result<Manifest, Damage> {
+    let file = checkpoint::checkpoint_file(dir);
+    let body = read_sealed(disk, &file, CHECKPOINT_MAGIC)?;
+    Manifest::decode(body).ok_or_else(|| Damage::of_file(&file, "not a checkpoint"))
+}
+
+fn read_image(
+    disk: &impl DiskRead,
+    dir: &FileName,
+    names: &[String],
+    damage: &mut Vec<Damage>,
+) -> Option<(i64, Bytes)> {
+    names.iter().rev().filter(|name| name.ends_with(".idx")).find_map(|name| {
+        let body = read_sealed(disk, &FileName::new(format!("{dir}/{name}")), INDEX_MAGIC);
+        let mut body = body.map_err(|found| damage.push(found)).ok()?;
+        let (main, _deaths) = (body.try_get_i64_le().ok()?, body.try_get_u64_le().ok()?);
+        Some((main, body))
+    })
+}
+
+fn read_sealed(disk: &impl DiskRead, file: &FileName, magic: [u8; 8]) -> Result<Bytes, Damage> {
+    sealed::read(disk, file, magic).map_err(|error| match error {
+        RevLogError::Corrupt { what, .. } => Damage::of_file(file, what),
+        RevLogError::Missing { .. } => Damage::of_file(file, "missing"),
+        other => Damage::of_file(file, other),
+    })
+}

@@ -1,0 +1,75 @@
+//! What the salvage of the WAL and of the revision log share: reading a file that may have
+//! unreadable sectors, and describing damage.
+
+use std::fmt;
+
+use bytes::Bytes;
+
+use crate::disk::{DiskRead, FileName};
+
+/// Longest file that is read. Offsets in a segment have 32 bits, so no longer file is a segment.
+const FILE_BYTES_MAX: u64 = u32::MAX as u64;
+/// Bytes per read, and per retry after a read has failed: a page, the unit in which reads fail.
+const CHUNK_BYTES: usize = 1 << 20;
+const PAGE_BYTES: usize = 4096;
+
+/// A file, or a part of one, that cannot be used.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Damage {
+    pub file: FileName,
+    /// Where the damage begins. `None`: the whole file is affected.
+    pub offset: Option<u64>,
+    pub what: String,
+}
+
+impl Damage {
+    pub fn of_file(file: &FileName, what: impl fmt::Display) -> Damage {
+        Damage { file: file.clone(), offset: None, what: what.to_string() }
+    }
+
+    pub(crate) fn at(file: &FileName, offset: usize, what: impl fmt::Display) -> Damage {
+        Damage { offset: Some(offset as u64), ..Damage::of_file(file, what) }
+    }
+}
+
+/// Reads a whole file. Pages that cannot be read become zeros, which no checksum accepts. `None`:
+/// the file is missing or unusable. All failures are added to `damage`.
+pub(crate) fn read_file(
+    disk: &impl DiskRead,
+    file: &FileName,
+    damage: &mut Vec<Damage>,
+) -> Option<Bytes> {
+    let len = match disk.len(file) {
+        Ok(Some(len)) if len <= FILE_BYTES_MAX => Ok(len as usize),
+        Ok(Some(_)) => Err("too long to be a segment".to_owned()),
+        Ok(None) => Err("missing".to_owned()),
+        Err(error) => Err(error.to_string()),
+    };
+    let len = len.map_err(|what| damage.push(Damage::of_file(file, what))).ok()?;
+    let mut bytes = vec![0; len];
+    let read = |at: usize, into: &mut [u8]| {
+        let read = disk.read_at(file, at as u64, into.len());
+        read.map(|read| into[..read.len()].copy_from_slice(&read))
+    };
+    let mut was_readable = true;
+    for (at, chunk) in (0..).step_by(CHUNK_BYTES).zip(bytes.chunks_mut(CHUNK_BYTES)) {
+        if read(at, chunk).is_ok() {
+            was_readable = true;
+            continue;
+        }
+        for (at, page) in (at..).step_by(PAGE_BYTES).zip(chunk.chunks_mut(PAGE_BYTES)) {
+            let result = read(at, page);
+            if let (Err(error), true) = (&result, was_readable) {
+                damage.push(Damage::at(file, at, error));
+            }
+            was_readable = result.is_ok();
+        }
+    }
+    Some(bytes.into())
+}
+
+/// The names in a directory. A failure is added to `damage`.
+pub(crate) fn list(disk: &impl DiskRead, dir: &FileName, damage: &mut Vec<Damage>) -> Vec<String> {
+    disk.list(dir).map_err(|error| damage.push(Damage::of_file(dir, error))).unwrap_or_default()
+}

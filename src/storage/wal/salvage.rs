@@ -1,0 +1,189 @@
+//! Reads every intact record of a damaged WAL. Nothing is written.
+//!
+//! A record's checksum continues that of the record before it. After damage the reader searches for
+//! the next frame. That record's data may be unverifiable, and is then dropped, but its checksum
+//! field verifies the record after it.
+
+use std::collections::BTreeMap;
+
+use bytes::{Buf, Bytes};
+
+use crate::disk::{DiskRead, FileName};
+use crate::salvage::{Damage, read_file};
+
+use super::frame::{self, FRAME_HEADER_BYTES, FrameHeader, RawRecord, RecordKind};
+use super::{WalEntry, WalPosition, segment};
+
+/// Frames are aligned to the length of their header.
+const ALIGNMENT: usize = FRAME_HEADER_BYTES as usize;
+
+/// The readable contents of a WAL.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct SalvagedWal {
+    pub metadata: Option<Bytes>,
+    /// Entries by index. Later writes have replaced earlier ones. Damage leaves gaps.
+    pub entries: BTreeMap<u64, WalEntry>,
+    /// The highest commit index that was recorded.
+    pub commit: u64,
+    pub snapshots: Vec<WalPosition>,
+    pub damage: Vec<Damage>,
+    /// Whether no intact record follows the last damage, so that the end of the log is unknown.
+    pub is_end_damaged: bool,
+}
+
+impl SalvagedWal {
+    /// Reads the WAL in `dir`. Failures do not end the scan: they are listed in `damage`.
+    pub fn scan(disk: &impl DiskRead, dir: &FileName) -> SalvagedWal {
+        let mut scanner = Scanner::default();
+        let segments = segment::list(disk, dir).unwrap_or_else(|error| {
+            scanner.wal.damage.push(Damage::of_file(dir, error));
+            Vec::new()
+        });
+        if segments.is_empty() {
+            scanner.wal.damage.push(Damage::of_file(dir, "no WAL files"));
+            scanner.skip();
+        }
+        let mut before: Option<u64> = None;
+        for name in segments {
+            let file = name.file(dir);
+            if before.is_some_and(|before| before.wrapping_add(1) != name.sequence) {
+                scanner.wal.damage.push(Damage::of_file(&file, "the file before it is missing"));
+                scanner.skip();
+            }
+            before = Some(name.sequence);
+            match read_file(disk, &file, &mut scanner.wal.damage) {
+                Some(bytes) => scanner.scan_file(&file, &bytes),
+                None => scanner.skip(),
+            }
+        }
+        scanner.wal
+    }
+}
+
+#[derive(Default)]
+struct Scanner {
+    wal: SalvagedWal,
+    /// The checksum stored in the last record, and the one computed from its data. They differ
+    /// after a damaged record, and either may be the right one.
+    crcs: [u32; 2],
+    /// The commit index before damage that may hide a change of the leader.
+    commit_before_damage: Option<u64>,
+}
+
+impl Scanner {
+    fn scan_file(&mut self, file: &FileName, bytes: &Bytes) {
+        // The zeros at the end are preallocated space.
+        let used = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+        if used == 0 {
+            self.wal.damage.push(Damage::of_file(file, "empty"));
+            self.skip();
+        }
+        let (mut at, mut is_in_damage) = (0, false);
+        while at < used {
+            let (is_intact, next) = match frame_at(bytes, at) {
+                Some((record, next)) => (self.take(file, record, at == 0), next),
+                None => (false, at + ALIGNMENT),
+            };
+            if is_intact {
+                self.wal.is_end_damaged = false;
+            } else if !is_in_damage {
+                self.wal.damage.push(Damage::at(file, at, "damaged records"));
+                self.skip();
+            }
+            (at, is_in_damage) = (next, !is_intact);
+        }
+    }
+
+    /// Notes that records may be missing here.
+    fn skip(&mut self) {
+        self.wal.is_end_damaged = true;
+        self.commit_before_damage.get_or_insert(self.wal.commit);
+    }
+
+    /// Takes a record. Returns whether it is intact.
+    fn take(&mut self, file: &FileName, record: RawRecord, is_first: bool) -> bool {
+        let kind = RecordKind::parse(record.kind);
+        if kind == Some(RecordKind::Crc) && is_first {
+            let continues = self.wal.metadata.is_none() || self.crcs.contains(&record.crc);
+            if !continues && !self.wal.is_end_damaged {
+                self.wal.damage.push(Damage::of_file(file, "does not continue the file before it"));
+                self.skip();
+            }
+            self.crcs = [record.crc, self.crcs[0]];
+            return true;
+        }
+        let computed = self.crcs.map(|crc| crc32c::crc32c_append(crc, &record.data));
+        if record.data.is_empty() || !computed.contains(&record.crc) {
+            self.crcs = [record.crc, computed[0]];
+            return false;
+        }
+        self.crcs = [record.crc; 2];
+        kind.and_then(|kind| self.take_data(kind, record.data)).is_some()
+    }
+
+    /// Takes verified data. `None`: it is not of this kind, which the checksum does not cover.
+    fn take_data(&mut self, kind: RecordKind, data: Bytes) -> Option<()> {
+        match kind {
+            RecordKind::Crc => return None,
+            RecordKind::Metadata => {
+                return (*self.wal.metadata.get_or_insert(data.clone()) == data).then_some(());
+            }
+            RecordKind::State => {
+                let state = frame::parse_state(data)?;
+                self.resume_in(state.term);
+                self.wal.commit = self.wal.commit.max(state.commit);
+            }
+            RecordKind::Snapshot => {
+                let snapshot = frame::parse_snapshot(data)?;
+                let (index, term) = (snapshot.index, snapshot.term);
+                // A leader's snapshot replaces a log that does not lead up to it.
+                if self.wal.entries.get(&index).is_none_or(|entry| entry.term != term) {
+                    let commit = self.wal.commit;
+                    self.wal.entries.retain(|at, entry| *at <= commit || entry.term >= term);
+                }
+                self.wal.snapshots.push(WalPosition { index, term });
+            }
+            RecordKind::Entry => {
+                let (term, index) = frame::parse_entry(data.clone())?;
+                // No leader replaces a committed entry.
+                if term == 0 || index == 0 || self.is_committed(index) {
+                    return None;
+                }
+                self.resume_in(term);
+                if self.wal.entries.last_key_value().is_some_and(|(last, _)| *last >= index) {
+                    self.wal.entries.split_off(&index);
+                }
+                self.wal.entries.insert(index, WalEntry { term, index, data });
+            }
+        }
+        Some(())
+    }
+
+    fn is_committed(&self, index: u64) -> bool {
+        index <= self.wal.commit && self.wal.entries.contains_key(&index)
+    }
+
+    /// Handles the first term that is read after damage. If it is a new one, its leader may have
+    /// replaced the uncommitted entries in the records that are lost.
+    fn resume_in(&mut self, term: u64) {
+        if let Some(commit) = self.commit_before_damage.take()
+            && self.wal.entries.last_key_value().is_some_and(|(_, last)| last.term != term)
+        {
+            self.wal.entries.retain(|index, _| *index <= commit);
+        }
+    }
+}
+
+/// The unverified record in the frame at `at`, and the offset of the next frame.
+fn frame_at(bytes: &Bytes, at: usize) -> Option<(RawRecord, usize)> {
+    let start = at + ALIGNMENT;
+    let header = FrameHeader::parse(bytes.get(at..start)?.get_u64_le());
+    let rest = bytes.slice(start..);
+    // A record tells its own length, so it survives the loss of its frame header.
+    let own = frame::self_described_len(&rest);
+    let len = own.filter(|own| !header.well_formed || header.len == 0 || header.len == *own)?;
+    let len = usize::try_from(len).ok().filter(|len| *len <= rest.len())?;
+    let record = frame::parse_record(rest.slice(..len))?;
+    Some((record, start + len.next_multiple_of(ALIGNMENT)))
+}
