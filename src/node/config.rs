@@ -9,6 +9,12 @@ use crate::members::Member;
 use crate::watch::limits::WatchLimits;
 use crate::watch::watchers::Watchers;
 
+/// Tick interval of an offline member: so long that no election timeout and no lease expires.
+const OFFLINE_TICK_MS: u64 = 1 << 40;
+/// Shortest lease that an offline member grants, in seconds: that of the default election timeout.
+/// One derived from its own timeout would be stored, and would last for centuries.
+const OFFLINE_LEASE_TTL_MIN: i64 = 2;
+
 #[derive(Clone, Debug)]
 pub struct Config {
     pub name: String,
@@ -161,6 +167,23 @@ impl Config {
         }
     }
 
+    /// Settings for a tool that opens a member without clients, peers and a clock.
+    pub fn offline() -> Config {
+        Config {
+            tick_ms: OFFLINE_TICK_MS,
+            tick_advance: false,
+            work_pause_ms: 0,
+            compact_pause_ms: 0,
+            // The WAL has the member's identity. This name and URL are never stored.
+            ..Config::new("offline", "http://localhost:2380")
+        }
+    }
+
+    /// Whether these are the settings of [`Config::offline`], which must not end up in the data.
+    pub(crate) fn is_offline(&self) -> bool {
+        self.tick_ms == OFFLINE_TICK_MS
+    }
+
     pub fn election_ms(&self) -> u64 {
         self.tick_ms * u64::from(self.election_ticks)
     }
@@ -172,6 +195,9 @@ impl Config {
 
     /// Shortest lease, in seconds: one and a half election timeouts, rounded up.
     pub fn lease_ttl_min(&self) -> i64 {
+        if self.is_offline() {
+            return OFFLINE_LEASE_TTL_MIN;
+        }
         let ticks = u64::from(self.election_ticks) * 3 / 2;
         (ticks * self.tick_ms).div_ceil(1000).cast_signed()
     }

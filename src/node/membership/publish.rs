@@ -95,6 +95,10 @@ impl Membership {
         if !is_due || raft.leader().is_none() || state.members.member(state.id.0).is_none() {
             return;
         }
+        // A tool does not know the member's flags, and must not replace its name and URLs.
+        if turn.config.is_offline() {
+            return;
+        }
         // A founder first waits until its log has more than the founding. If it published itself
         // and crashed before that, it would look as if its data had been lost.
         if wants_vouchers(turn, raft) {
