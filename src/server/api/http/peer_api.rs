@@ -117,6 +117,9 @@ fn members(core: &Core) -> String {
     })
 }
 
+const CLUSTER_MISMATCH_HINT: &str = "the two members belong to different clusters. If the cluster was restored, one of them still \
+    has its old data directory, or was restored from another snapshot or by another tool: restore it as the others were";
+
 /// Refuses members of another cluster, which may have been given one of our addresses.
 fn check_cluster(core: &Core, headers: &HeaderMap) -> Result<(), Box<Response<Body>>> {
     let Some(theirs) = headers.get(CLUSTER_ID) else { return Ok(()) };
@@ -129,6 +132,7 @@ fn check_cluster(core: &Core, headers: &HeaderMap) -> Result<(), Box<Response<Bo
     let fields = [
         ("local-member-cluster-id", (&ours).into()),
         ("remote-peer-cluster-id", (&*theirs).into()),
+        ("hint", CLUSTER_MISMATCH_HINT.into()),
     ];
     core.log.warn("request cluster ID mismatch", &fields);
     let status = if planted!(ForeignMemberDismissed) { 410 } else { 412 };
