@@ -89,6 +89,7 @@ pub use node::{Node, ShortRange, Ticket};
 pub use range_pieces::{Piece, RangePieces};
 pub use reads::long::Readers;
 pub use reads::stream::{Chunk, RangeStream};
+pub use state::index_image::index_of_image;
 pub use time::Time;
 pub use versions::{CLUSTER_VERSION, SERVER_VERSION, parse_version, short_version};
 pub use watch::limits::{RESPONSES_IN_FLIGHT_MAX, WatchLimits};

@@ -11,12 +11,14 @@ use norn_go as go;
 use crate::arguments::{error, one_argument, patience, required};
 use crate::database::{Database, reason};
 use crate::layered_disk::Place;
+use crate::layered_disk::lock::DirectoryLock;
 use crate::migrate::{self, Migration};
 use crate::offline_member::{ETCD_DATABASE, Entries};
 use crate::output::{self, Form};
 use crate::restore::{self, Restore};
+use crate::salvage::{AuthLoss, SalvageError, Salvaged};
 use crate::source::Source;
-use crate::{defrag, export, found, hash_kv, log, status};
+use crate::{defrag, export, found, hash_kv, log, ownership, placeholder, restored_id, status};
 
 pub struct Context {
     pub grammar: Grammar,
@@ -35,6 +37,7 @@ pub fn run(context: &Context) -> Outcome {
         ["migrate"] => migrate(&context.line),
         ["export"] => export(&context.line),
         ["recover"] => crate::recovery::run(&context.line),
+        ["salvage"] => crate::salvage::run(&context.line),
         ["completion"] => completion::run(&context.grammar, &context.line),
         ["version"] => {
             let program = &context.grammar.program;
@@ -49,6 +52,31 @@ fn open(line: &Line, path: &Path) -> Outcome<Source> {
     Source::open(path, Entries::Committed, patience(line)).map_err(error)
 }
 
+/// The data directory that a flag names.
+fn data_dir(path: &str) -> Outcome<Place> {
+    Ok(Place::new(&placeholder::resolve(Path::new(path)).map_err(error)?))
+}
+
+/// Opens the data for a restore. With `--skip-hash-check` the operator accepts unverified data, so
+/// a damaged data directory is salvaged.
+fn open_to_restore(line: &Line, path: &Path) -> Outcome<Source> {
+    let place = Place::new(&placeholder::resolve(path).map_err(error)?);
+    if !line.bool("skip-hash-check") || !place.data_dir.is_dir() {
+        return open(line, path);
+    }
+    let _lock = DirectoryLock::of_tool(&place, patience(line)).map_err(error)?;
+    let reason = match Source::of_locked(&place, Entries::Committed) {
+        Ok(source) => return Ok(source),
+        Err(reason) => reason,
+    };
+    let salvaged = match Salvaged::read(&place, AuthLoss::Refuse) {
+        Err(SalvageError::NothingReadable { .. }) => return Err(error(reason)),
+        other => other.map_err(error)?,
+    };
+    print!("{} is damaged, and is salvaged.\n{}", place.data_dir.display(), salvaged.report);
+    salvaged.to_source().map_err(error)
+}
+
 /// Checks that a path exists. The error has etcdutl's words.
 fn check_there(path: &Path) -> Result<(), String> {
     std::fs::metadata(path)
@@ -58,7 +86,7 @@ fn check_there(path: &Path) -> Result<(), String> {
 
 fn defragment(line: &Line) -> Outcome {
     let [dir] = required(line, ["data-dir"])?;
-    let place = Place::new(Path::new(dir));
+    let place = data_dir(dir)?;
     log::line("info", "defragmenting", &[("dir", dir)]);
     // A data directory of etcd has nothing else than its database to make smaller.
     let database = place.data_dir.join(ETCD_DATABASE);
@@ -81,7 +109,7 @@ fn migrate(line: &Line) -> Outcome {
             version(migrate::OLDEST)
         ));
     }
-    let place = Place::new(Path::new(dir));
+    let place = data_dir(dir)?;
     Migration { place, target, force: line.bool("force"), patience: patience(line) }
         .run()
         .map_err(error)
@@ -93,8 +121,8 @@ fn export(line: &Line) -> Outcome {
         data_dir: to.into(),
         wal_dir: Some(line.text("wal-dir")).filter(|dir| !dir.is_empty()).map(PathBuf::from),
     };
-    let exported =
-        export::export(Place::new(Path::new(from)), &to, patience(line)).map_err(error)?;
+    let exported = export::export(data_dir(from)?, &to, patience(line)).map_err(error)?;
+    ownership::report(&to);
     println!(
         "{} is member {:x} at revision {}, for etcd {} or newer",
         to.data_dir.display(),
@@ -109,7 +137,7 @@ fn snapshot_status(line: &Line, form: Form) -> Outcome {
     let path = one_argument(line, "snapshot status")?;
     check_there(path).map_err(error)?;
     let source = open(line, path)?;
-    let database = Database::open(&source.path).map_err(error)?;
+    let database = Database::open_verified(&source.path).map_err(error)?;
     print!("{}", output::status(form, &status::status(&database).map_err(error)?));
     Ok(())
 }
@@ -119,7 +147,7 @@ fn hash(line: &Line, form: Form) -> Outcome {
         return failed(format!("accepts 1 arg(s), received {}", line.args.len()));
     };
     let source = open(line, Path::new(path))?;
-    let database = Database::open(&source.path).map_err(error)?;
+    let database = Database::open_verified(&source.path).map_err(error)?;
     let hash = hash_kv::hash_kv(&database, line.int("rev")).map_err(error)?;
     print!("{}", output::hash_kv(form, &hash));
     Ok(())
@@ -144,7 +172,7 @@ fn snapshot_restore(line: &Line) -> Outcome {
     let urls: Vec<String> = line.list("initial-advertise-peer-urls");
     check_own_urls(name, &urls, cluster.get(name)).map_err(error)?;
     found::check_free(&place).map_err(error)?;
-    let source = open(line, from)?;
+    let source = open_to_restore(line, from)?;
     let skips = source.is_fresh || line.bool("skip-hash-check");
     let database = restore::open(&source.path, skips).map_err(error)?;
     let shown = |path: &Path| path.display().to_string();
@@ -176,6 +204,12 @@ fn snapshot_restore(line: &Line) -> Outcome {
         ];
         log::line("info", "added member", &fields);
     }
+    if restored.cluster_id != restored_id::of_etcd(&restored.members) {
+        let text = "the cluster ID is derived from the snapshot, so that members with old data are refused; restore all \
+                    members with nornutl, from the same file and with the same options";
+        log::line("info", text, &[("cluster-id", &format!("{:x}", restored.cluster_id))]);
+    }
+    ownership::report(&place);
     log::line("info", "restored snapshot", &fields);
     Ok(())
 }

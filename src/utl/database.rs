@@ -7,6 +7,8 @@ use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
 use bytes::Bytes;
+use norn_mvcc::Revision;
+use norn_node::{Member, Members};
 use norn_storage::bbolt::{BoltError, BoltReader, BoltWriter, PageSink, PageSource};
 use sha2::{Digest as _, Sha256};
 
@@ -17,6 +19,9 @@ pub const CHECKSUM_BYTES: u64 = 32;
 /// Number of bytes that are written at a time.
 const WRITE_BYTES: usize = 1 << 20;
 const READ_BYTES: usize = 1 << 20;
+
+/// Page size of a new database: bbolt's on nearly every machine.
+const PAGE_BYTES: u32 = 4096;
 
 /// The bytes of a database, without the checksum behind it.
 pub struct Pages {
@@ -84,18 +89,9 @@ impl Database {
         let Some(expected) = self.checksum else {
             return Err("snapshot missing hash but --skip-hash-check=false".to_owned());
         };
-        let io = |error: std::io::Error| format!("read {}: {error}", path.display());
-        let file = File::open(path).map_err(io)?;
-        let mut hash = Sha256::new();
-        let mut buffer = vec![0; READ_BYTES];
-        let mut at = 0;
-        while at < self.bytes {
-            let piece = (self.bytes - at).min(READ_BYTES as u64) as usize;
-            file.read_exact_at(&mut buffer[..piece], at).map_err(io)?;
-            hash.update(&buffer[..piece]);
-            at += piece as u64;
-        }
-        let found: [u8; CHECKSUM_BYTES as usize] = hash.finalize().into();
+        let found = File::open(path)
+            .and_then(|file| sha256(&file, self.bytes))
+            .map_err(|error| format!("read {}: {error}", path.display()))?;
         if found == expected {
             return Ok(());
         }
@@ -104,6 +100,86 @@ impl Database {
             words.join(" ")
         };
         Err(format!("expected sha256 [{}], got [{}]", words(&expected), words(&found)))
+    }
+
+    /// Opens a database, and verifies its checksum if it has one. One that was copied from a data
+    /// directory has none.
+    pub(crate) fn open_verified(path: &Path) -> Result<Database, String> {
+        let database = Database::open(path)?;
+        let verified = match database.checksum {
+            Some(_) => database.verify(path),
+            None if database.bytes.is_multiple_of(512) => Ok(()),
+            None => Err("it ends within a page or within its checksum".to_owned()),
+        };
+        verified.map_err(|reason| {
+            format!("{} is damaged ({reason}): use another backup", path.display())
+        })?;
+        Ok(database)
+    }
+
+    pub(crate) fn has_checksum(&self) -> bool {
+        self.checksum.is_some()
+    }
+
+    /// All keys and values of a small bucket.
+    pub(crate) fn rows(&self, bucket: &str) -> Result<Vec<(Bytes, Bytes)>, String> {
+        let mut rows = Vec::new();
+        self.scan(bucket, &[], &mut |key, value| {
+            rows.push((key.clone(), value.clone()));
+            ControlFlow::Continue(())
+        })?;
+        Ok(rows)
+    }
+
+    /// Visits the records from the main revision `from` on: revision, whether it is a tombstone,
+    /// and value.
+    pub(crate) fn scan_revisions(
+        &self,
+        from: i64,
+        visit: &mut dyn FnMut(Revision, bool, &Bytes) -> ControlFlow<()>,
+    ) -> Result<(), String> {
+        let (from, len) = Revision::new(from, 0).to_bytes(false);
+        self.scan("key", &from[..len], &mut |key, value| match Revision::from_bytes(key) {
+            Some((revision, is_tombstone)) => visit(revision, is_tombstone, value),
+            None => ControlFlow::Continue(()),
+        })
+    }
+
+    fn scan(
+        &self,
+        bucket: &str,
+        from: &[u8],
+        visit: &mut dyn FnMut(&Bytes, &Bytes) -> ControlFlow<()>,
+    ) -> Result<(), String> {
+        let text = |error: BoltError| error.to_string();
+        match self.reader.bucket(bucket.as_bytes()).map_err(text)? {
+            Some(bucket) => self.reader.scan(&bucket, from, visit).map_err(text),
+            None => Ok(()),
+        }
+    }
+
+    /// A number in the bucket `meta`; 0 if it is absent.
+    pub(crate) fn meta_number(&self, key: &[u8]) -> Result<u64, String> {
+        let value = self.value("meta", key).map_err(|error| error.to_string())?;
+        Ok(<[u8; 8]>::try_from(&value.unwrap_or_default()[..]).map_or(0, u64::from_be_bytes))
+    }
+
+    /// The revision of the last compaction, finished or not; 0 if there was none.
+    pub(crate) fn compacted(&self) -> Result<i64, String> {
+        let value =
+            self.value("meta", b"scheduledCompactRev").map_err(|error| error.to_string())?;
+        Ok(value.and_then(|value| Revision::from_bytes(&value)).map_or(0, |(at, _)| at.main))
+    }
+
+    /// The present and the removed members.
+    pub(crate) fn members(&self) -> Result<Members, String> {
+        let present = self.rows("members")?;
+        let present = present.iter().filter_map(|(_, json)| Member::from_json(json).ok());
+        let removed = self.rows("members_removed")?;
+        let removed = removed
+            .iter()
+            .filter_map(|(id, _)| u64::from_str_radix(str::from_utf8(id).ok()?, 16).ok());
+        Ok(Members::new(present, removed.collect()))
     }
 
     /// A value of a bucket that has no other buckets in it.
@@ -116,6 +192,29 @@ impl Database {
             None => Ok(None),
         }
     }
+}
+
+/// The SHA-256 of the first `len` bytes of a file.
+fn sha256(file: &File, len: u64) -> std::io::Result<[u8; CHECKSUM_BYTES as usize]> {
+    let mut hash = Sha256::new();
+    let mut buffer = vec![0; READ_BYTES];
+    for at in (0..len).step_by(READ_BYTES) {
+        let chunk = &mut buffer[..(len - at).min(READ_BYTES as u64) as usize];
+        file.read_exact_at(chunk, at)?;
+        hash.update(chunk);
+    }
+    Ok(hash.finalize().into())
+}
+
+/// Turns a database into a snapshot by appending its checksum, and syncs it.
+pub(crate) fn append_checksum(path: &Path) -> Result<(), String> {
+    let append = || {
+        let file = OpenOptions::new().read(true).write(true).open(path)?;
+        let len = file.metadata()?.len();
+        file.write_all_at(&sha256(&file, len)?, len)?;
+        file.sync_all()
+    };
+    append().map_err(|error| format!("{}: {error}", path.display()))
 }
 
 /// Changes to a bucket in a copy.
@@ -134,7 +233,7 @@ impl Edit {
     }
 }
 
-struct Sink {
+pub(crate) struct Sink {
     file: File,
     at: u64,
     buffer: Vec<u8>,
@@ -160,7 +259,7 @@ impl PageSink for Sink {
     }
 }
 
-/// Copies `from` with the changes, and syncs the copy.
+/// Copies `from` with the changes, and syncs the copy. An existing file `to` is overwritten.
 ///
 /// # Errors
 /// The disk is full, or the database is damaged.
@@ -169,17 +268,7 @@ pub fn copy(
     to: &Path,
     mut edits: BTreeMap<&str, Edit>,
 ) -> Result<(), String> {
-    let file = OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(to)
-        .map_err(|error| format!("{}: {error}", to.display()))?;
-    let sink = Sink { file, at: 0, buffer: Vec::new() };
-    let mut writer =
-        BoltWriter::new(sink, from.page_bytes().clamp(1024, 1 << 16), from.txid().max(1));
-    let mut write = || -> Result<(), BoltError> {
+    write_file(to, from.page_bytes().clamp(1024, 1 << 16), from.txid().max(1), |writer| {
         for (name, bucket) in from.buckets()? {
             let edit = std::str::from_utf8(&name).ok().and_then(|name| edits.remove(name));
             let Edit { clears, deletes, mut puts } = edit.unwrap_or_default();
@@ -223,9 +312,33 @@ pub fn copy(
             }
         }
         Ok(())
-    };
+    })
+}
+
+/// Writes a new database with the buckets that `fill` adds.
+pub(crate) fn create(
+    to: &Path,
+    fill: impl FnOnce(&mut BoltWriter<Sink>) -> Result<(), BoltError>,
+) -> Result<(), String> {
+    write_file(to, PAGE_BYTES, 1, fill)
+}
+
+fn write_file(
+    to: &Path,
+    page_bytes: u32,
+    txid: u64,
+    fill: impl FnOnce(&mut BoltWriter<Sink>) -> Result<(), BoltError>,
+) -> Result<(), String> {
+    let file = OpenOptions::new()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(to)
+        .map_err(|error| format!("{}: {error}", to.display()))?;
+    let mut writer = BoltWriter::new(Sink { file, at: 0, buffer: Vec::new() }, page_bytes, txid);
     let text = |error: BoltError| format!("{}: {error}", to.display());
-    write().map_err(text)?;
+    fill(&mut writer).map_err(text)?;
     let (mut sink, length) = writer.finish().map_err(text)?;
     sink.flush().map_err(text)?;
     sink.file

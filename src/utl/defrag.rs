@@ -9,24 +9,36 @@ use norn_storage::FileName;
 use crate::database::{self, Database};
 use crate::layered_disk::Place;
 use crate::layered_disk::lock::DirectoryLock;
-use crate::offline_member::{self, OfflineMember};
+use crate::offline_member::{self, OfflineMember, with_salvage_hint};
+use crate::ownership::Owner;
+use crate::{log, replace};
 
-/// Temporary name of the new database. etcd uses the same one, so the next start of either server
-/// removes a file that was left behind.
-const BUILDING: &str = "member/snap/db.tmp";
-
+/// etcd's database is replaced by a smaller copy, and kept under another name, which is logged.
+///
 /// # Errors
 /// The directory is in use or damaged, or the disk is full. The data stays as it was.
 pub fn defragment(place: Place, patience: std::time::Duration) -> Result<(), String> {
     let _lock = DirectoryLock::of_tool(&place, patience)?;
     if !offline_member::is_of_etcd(&place) {
-        return OfflineMember::change(place)?.ask(Method::Defragment, Bytes::new()).map(drop);
+        return defragment_norn(&place);
     }
     let db = place.path(&FileName::new(offline_member::ETCD_DATABASE));
-    let building = place.path(&FileName::new(BUILDING));
-    let written = database::copy(&Database::open(&db)?.reader, &building, BTreeMap::new());
-    written.and_then(|()| crate::found::rename(&building, &db)).inspect_err(|_| {
-        // A file that cannot be removed does no harm.
-        let _ = std::fs::remove_file(&building);
-    })
+    let database = Database::open(&db)?;
+    let write = |to: &std::path::Path| database::copy(&database.reader, to, BTreeMap::new());
+    let kept = replace::replace_file(&db, "defrag", write)?;
+    let text = "kept the old database; remove it to free its disk space";
+    log::line("info", text, &[("path", &kept.display().to_string())]);
+    Ok(())
+}
+
+/// Runs the member's own garbage collection, which removes only compacted revisions.
+fn defragment_norn(place: &Place) -> Result<(), String> {
+    let member = place.path(&FileName::new("member"));
+    let owner = Owner::for_files_at(&member).filter(|_| member.is_dir());
+    let done = OfflineMember::change(place.clone())
+        .and_then(|mut member| member.ask(Method::Defragment, Bytes::new()))
+        .map_err(|reason| with_salvage_hint(&reason, place));
+    // A failed run may have created files, too.
+    let given = owner.map_or(Ok(()), |owner| owner.give(&member));
+    done.and(given)
 }

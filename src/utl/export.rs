@@ -11,7 +11,7 @@ use crate::database::Database;
 use crate::found::{self, Beginning, Position};
 use crate::layered_disk::Place;
 use crate::layered_disk::lock::DirectoryLock;
-use crate::offline_member::{Entries, OfflineMember};
+use crate::offline_member::{Entries, OfflineMember, with_salvage_hint};
 use crate::source;
 
 pub struct Exported {
@@ -30,8 +30,10 @@ pub fn export(from: Place, to: &Place, patience: Duration) -> Result<Exported, S
     found::check_free(to)?;
     let _lock = DirectoryLock::of_tool(&from, patience)?;
     let scratch = source::scratch()?;
-    let mut member = OfflineMember::look_at(from, Entries::Committed, scratch.path())?;
-    let database = Database::open(&member.export()?)?;
+    let hinted = |reason: String| with_salvage_hint(&reason, &from);
+    let member = OfflineMember::look_at(from.clone(), Entries::Committed, scratch.path());
+    let mut member = member.map_err(hinted)?;
+    let database = Database::open(&member.export().map_err(hinted)?)?;
     let node = member.node();
     let raft = node.raft();
     let hard = raft.status().hard_state;

@@ -102,6 +102,21 @@ pub static COMMANDS: &[Spec] = &[
             ),
         ],
     ),
+    command(
+        "salvage",
+        "<data directory> --output {new snapshot file}",
+        "Saves all readable data of a damaged data directory as a snapshot, and lists what is lost",
+        &[
+            flag("output", Text, "", "the snapshot file to write; it must not exist"),
+            flag("wal-dir", Text, "", "the member's write-ahead log, if not in the data directory"),
+            flag(
+                "accept-auth-loss",
+                Bool,
+                "false",
+                "if users and roles are lost, write a snapshot with authentication off",
+            ),
+        ],
+    ),
     Spec {
         name: "snapshot",
         usage: "",
@@ -139,7 +154,7 @@ pub static COMMANDS: &[Spec] = &[
                         "skip-hash-check",
                         Bool,
                         "false",
-                        "take a database without a checksum, as copied from a data directory",
+                        "accept a database without a valid checksum, and salvage a damaged data directory",
                     ),
                     flag(
                         "initial-memory-map-size",

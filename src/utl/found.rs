@@ -5,7 +5,6 @@
 //! leaves nothing that looks like a member.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -18,9 +17,12 @@ use norn_storage::snap_file::{self, SnapName};
 use norn_storage::wal::{Save, Wal, WalEntry, WalOptions, WalSnapshot, WalState};
 use norn_storage::{Disk as _, DiskOp, FileName};
 use prost::Message as _;
+use tempfile::TempDir;
 
 use crate::database::{self, Database, Edit};
 use crate::layered_disk::{LayeredDisk, Place};
+use crate::ownership::Owner;
+use crate::replace::{parent, rename_new, sync_dir};
 
 /// The beginning of a member's log.
 pub struct Beginning {
@@ -121,70 +123,93 @@ pub fn check_free(place: &Place) -> Result<(), String> {
     }
 }
 
-/// Writes the member. `edits` are changes to the database.
+/// Writes the member. `edits` are changes to the database. If this process is root, the files get
+/// the owner of the nearest directory that exists.
 ///
 /// # Errors
-/// The disk is full, or the database is damaged. The files that were written are removed.
+/// The disk is full, the database is damaged, or a member is there already. The files that were
+/// written are removed, and no others.
 pub fn write(
     place: &Place,
     beginning: &Beginning,
     from: &Database,
     edits: BTreeMap<&str, Edit>,
 ) -> Result<(), String> {
-    let made = !place.data_dir.exists();
-    let building = place.data_dir.join("member.new");
-    let wal_building = place.wal_dir.as_ref().map(|dir| sibling(dir));
-    let result = build(place, &building, wal_building.as_deref(), beginning, from, edits);
+    let mut created = Vec::new();
+    let result = build(place, beginning, from, edits, &mut created);
     if result.is_err() {
-        // Files that cannot be removed now are in the way only of the next attempt, which reports
-        // them.
-        let _ = std::fs::remove_dir_all(&building);
-        if let Some(dir) = &wal_building {
-            let _ = std::fs::remove_dir_all(dir);
-        }
-        if made {
-            let _ = std::fs::remove_dir(&place.data_dir);
+        for dir in created.iter().rev() {
+            // This fails for a directory into which somebody else has put something meanwhile.
+            let _ = std::fs::remove_dir(dir);
         }
     }
     result
 }
 
-/// The temporary name of a directory. It is on the same file system, because the directory is
-/// renamed later.
-fn sibling(dir: &Path) -> PathBuf {
-    let mut name = dir.file_name().unwrap_or_default().to_owned();
-    name.push(".new");
-    dir.with_file_name(name)
-}
-
+/// `created` gets the directories that are created above the member and its WAL.
 fn build(
     place: &Place,
-    building: &Path,
-    wal_building: Option<&Path>,
     beginning: &Beginning,
     from: &Database,
     edits: BTreeMap<&str, Edit>,
+    created: &mut Vec<PathBuf>,
 ) -> Result<(), String> {
-    let io = |path: &Path, error: std::io::Error| format!("{}: {error}", path.display());
-    make_private(building).map_err(|error| io(building, error))?;
-    if let Some(dir) = wal_building {
-        make_private(dir).map_err(|error| io(dir, error))?;
-    }
-    let snap_dir = building.join("snap");
-    make_private(&snap_dir).map_err(|error| io(&snap_dir, error))?;
+    let member = place.data_dir.join("member");
+    let wal_dir = place.wal_dir.as_ref().filter(|dir| **dir != member.join("wal"));
+    let owner = Owner::for_files_at(&place.data_dir);
+    let wal_owner = wal_dir.and_then(|dir| Owner::for_files_at(dir)).or(owner);
+
+    let building = temporary_dir_beside(&member, owner, created)?;
+    let wal_building =
+        wal_dir.map(|dir| temporary_dir_beside(dir, wal_owner, created)).transpose()?;
+    let snap_dir = building.path().join("snap");
+    make_private(&snap_dir)?;
     database::copy(&from.reader, &snap_dir.join("db"), edits)?;
-    // Names in the new directory are `wal` and `snap`. The write-ahead log makes its own folder,
-    // next to `wal`.
-    let root = wal_building.unwrap_or(building);
-    write_log(&mut LayeredDisk::plain(Place::new(root)), beginning)?;
-    write_snapshot(&mut LayeredDisk::plain(Place::new(building)), beginning)?;
+    // The WAL creates its own directory `wal` in this one.
+    let wal_parent = wal_building.as_ref().unwrap_or(&building).path();
+    write_log(&mut LayeredDisk::plain(Place::new(wal_parent)), beginning)?;
+    write_snapshot(&mut LayeredDisk::plain(Place::new(building.path())), beginning)?;
     sync_dir(&snap_dir)?;
-    sync_dir(building)?;
-    if let (Some(dir), Some(wal_dir)) = (wal_building, &place.wal_dir) {
-        rename(&dir.join("wal"), wal_dir)?;
-        std::fs::remove_dir_all(dir).map_err(|error| io(dir, error))?;
+    sync_dir(building.path())?;
+    let new_wal = wal_parent.join("wal");
+    if let Some(wal_dir) = wal_dir {
+        wal_owner.map_or(Ok(()), |owner| owner.give(&new_wal))?;
+        rename_new(&new_wal, wal_dir)?;
     }
-    rename(building, &place.data_dir.join("member"))
+    let placed = owner
+        .map_or(Ok(()), |owner| owner.give(building.path()))
+        .and_then(|()| rename_new(building.path(), &member));
+    if let (Err(_), Some(wal_dir)) = (&placed, wal_dir) {
+        // Back in the temporary directory, the new WAL is removed with it.
+        let _ = rename_new(wal_dir, &new_wal);
+    }
+    placed
+}
+
+/// Creates a private directory `PATH.new.RANDOM`, which is removed when the result is dropped. It
+/// is on the same file system as `path`, so that it can be renamed.
+fn temporary_dir_beside(
+    path: &Path,
+    owner: Option<Owner>,
+    created: &mut Vec<PathBuf>,
+) -> Result<TempDir, String> {
+    use std::os::unix::fs::PermissionsExt as _;
+    let dir = parent(path);
+    let is_missing = |dir: &&Path| !dir.as_os_str().is_empty() && !dir.exists();
+    let missing: Vec<&Path> = dir.ancestors().take_while(is_missing).collect();
+    for dir in missing.into_iter().rev() {
+        make_private(dir)?;
+        created.push(dir.to_owned());
+        owner.map_or(Ok(()), |owner| owner.give_one(dir))?;
+        sync_dir(parent(dir))?;
+    }
+    let mut prefix = path.file_name().unwrap_or_default().to_owned();
+    prefix.push(".new.");
+    tempfile::Builder::new()
+        .prefix(&prefix)
+        .permissions(std::fs::Permissions::from_mode(0o700))
+        .tempdir_in(dir)
+        .map_err(|error| format!("{}: {error}", dir.display()))
 }
 
 fn write_log(disk: &mut LayeredDisk, beginning: &Beginning) -> Result<(), String> {
@@ -240,9 +265,10 @@ fn run(disk: &mut LayeredDisk, ops: &[DiskOp]) -> Result<(), String> {
 }
 
 /// Makes a directory that only its owner can read, as the servers do.
-fn make_private(dir: &Path) -> std::io::Result<()> {
+fn make_private(dir: &Path) -> Result<(), String> {
     use std::os::unix::fs::DirBuilderExt as _;
-    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)
+    let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
+    made.map_err(|error| format!("{}: {error}", dir.display()))
 }
 
 /// Renames a file or directory, and syncs the directory that contains it.
@@ -252,11 +278,5 @@ fn make_private(dir: &Path) -> std::io::Result<()> {
 pub fn rename(from: &Path, to: &Path) -> Result<(), String> {
     std::fs::rename(from, to)
         .map_err(|error| format!("rename {} to {}: {error}", from.display(), to.display()))?;
-    sync_dir(to.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new(".")))
-}
-
-fn sync_dir(dir: &Path) -> Result<(), String> {
-    File::open(dir)
-        .and_then(|dir| dir.sync_all())
-        .map_err(|error| format!("sync {}: {error}", dir.display()))
+    sync_dir(parent(to))
 }

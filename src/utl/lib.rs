@@ -16,9 +16,15 @@ pub mod log;
 pub mod migrate;
 pub mod offline_member;
 pub mod output;
+mod ownership;
+mod placeholder;
 pub mod recover;
 pub mod recovery;
+mod recovery_input;
+mod replace;
 pub mod restore;
+mod restored_id;
+mod salvage;
 pub mod source;
 pub mod status;
 

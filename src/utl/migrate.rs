@@ -16,8 +16,8 @@ use prost::Message as _;
 use crate::database::{self, Database, Edit};
 use crate::layered_disk::lock::DirectoryLock;
 use crate::layered_disk::{LayeredDisk, Place};
-use crate::log;
 use crate::offline_member::{self, ETCD_DATABASE};
+use crate::{log, replace};
 
 /// Major and minor version.
 pub type Version = (u64, u64);
@@ -92,9 +92,10 @@ impl Migration {
             }
             allowed => allowed?,
         }
+        // The steps differ in nothing but the version, so only the last one is written.
+        self.write(&path, self.target)?;
         while now != self.target {
             now.1 = if self.target > now { now.1 + 1 } else { now.1 - 1 };
-            self.write(&path, now)?;
             let new = format!("{}.{}.0", now.0, now.1);
             log::line("info", "updated storage version", &[("new-storage-version", &new)]);
         }
@@ -131,7 +132,6 @@ impl Migration {
     }
 
     fn write(&self, path: &std::path::Path, version: Version) -> Result<(), String> {
-        let building = path.with_extension("tmp");
         let mut meta = Edit::default();
         if version >= WRITES_VERSION {
             meta = meta.put("storageVersion", format!("{}.{}.0", version.0, version.1));
@@ -139,8 +139,11 @@ impl Migration {
             meta.deletes.insert("storageVersion".into());
         }
         let edits = BTreeMap::from([("meta", meta)]);
-        database::copy(&Database::open(path)?.reader, &building, edits)?;
-        crate::found::rename(&building, path)
+        let database = Database::open(path)?;
+        let write = |to: &std::path::Path| database::copy(&database.reader, to, edits);
+        let kept = replace::replace_file(path, "migrate", write)?;
+        log::line("info", "kept the old database", &[("path", &kept.display().to_string())]);
+        Ok(())
     }
 }
 

@@ -13,10 +13,7 @@ use norn_storage::wal::{Save, Wal, WalOptions, WalPosition, WalState};
 use norn_storage::{Disk as _, FileName};
 
 use crate::layered_disk::{LayeredDisk, LayeredReader, Place};
-
-/// Milliseconds between two ticks. They are so many that this member never campaigns, and that no
-/// lease expires.
-const TICK_MS: u64 = 1 << 40;
+use crate::placeholder::is_placeholder;
 
 /// Longest pause in milliseconds that counts as work. If the next deadline is further away, nothing
 /// is left to do now.
@@ -88,12 +85,7 @@ impl OfflineMember {
         entries: Entries,
         place: Place,
     ) -> Result<OfflineMember, String> {
-        // The log knows the member's name and URL. These two are only for a first start.
-        let mut config = Config::new("offline", "http://localhost:2380");
-        config.tick_ms = TICK_MS;
-        config.tick_advance = false;
-        config.work_pause_ms = 0;
-        config.compact_pause_ms = 0;
+        let mut config = Config::offline();
         if planted!(RestoredWithoutLog) {
             config.limits.unwritten_bytes = 0;
         }
@@ -188,12 +180,25 @@ fn commit_all(disk: &mut LayeredDisk, dir: &FileName) -> Result<(), String> {
     ops.iter().try_for_each(|op| disk.execute(op)).map_err(|error| error.to_string())
 }
 
-/// The file with etcd's data. In a data directory of Norn a folder has this name, which keeps etcd
-/// from starting there.
+/// The file with etcd's data. In a data directory of Norn a placeholder has this name, which keeps
+/// etcd from starting there.
 pub const ETCD_DATABASE: &str = "member/snap/db";
 
 /// Whether the last server with this data was etcd.
 pub fn is_of_etcd(place: &Place) -> bool {
-    place.path(&FileName::new(ETCD_DATABASE)).is_file()
+    let database = place.path(&FileName::new(ETCD_DATABASE));
+    database.is_file()
+        && !is_placeholder(&database)
         && !place.path(&FileName::new("member/rev")).exists()
+}
+
+/// Adds the remedy to the reason why the member in `place` cannot be read.
+pub(crate) fn with_salvage_hint(reason: &str, place: &Place) -> String {
+    if !place.path(&FileName::new("member")).is_dir() {
+        return reason.to_owned();
+    }
+    format!(
+        "{reason}. To recover what is readable in a damaged directory, run: nornutl salvage {} --output FILE",
+        place.data_dir.display()
+    )
 }

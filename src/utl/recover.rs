@@ -2,7 +2,6 @@
 //! that loses least.
 
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
 use norn_node::{Member, quorum};
@@ -11,7 +10,8 @@ use crate::database::Database;
 use crate::layered_disk::Place;
 use crate::layered_disk::lock::DirectoryLock;
 use crate::offline_member::{Entries, OfflineMember};
-use crate::{restore, source};
+use crate::replace::{name_to_keep, rename_new};
+use crate::{placeholder, restore, source};
 
 /// Number by which revisions are raised if writes may be lost. It is more than a cluster writes
 /// before the loss is noticed. So clients that remember a lost revision read everything again, and
@@ -42,15 +42,17 @@ impl Remains {
     /// # Errors
     /// The data is damaged, or a member is running with it.
     pub fn look_at(path: &Path, patience: std::time::Duration) -> Result<Remains, String> {
-        match path.is_dir() {
-            true => Remains::of_member(path, patience),
-            false => Remains::of_snapshot(path),
+        let path = &placeholder::resolve(path)?;
+        if !path.is_dir() {
+            return Remains::of_snapshot(path);
         }
+        let _lock = DirectoryLock::of_tool(&Place::new(path), patience)?;
+        Remains::of_locked(path)
     }
 
-    fn of_member(path: &Path, patience: std::time::Duration) -> Result<Remains, String> {
+    /// Reads a data directory that the caller has locked.
+    pub(crate) fn of_locked(path: &Path) -> Result<Remains, String> {
         let place = Place::new(path);
-        let _lock = DirectoryLock::of_tool(&place, patience)?;
         let scratch = source::scratch()?;
         let member = OfflineMember::look_at(place, Entries::All, scratch.path())?;
         let node = member.node();
@@ -65,28 +67,16 @@ impl Remains {
         })
     }
 
-    fn of_snapshot(path: &Path) -> Result<Remains, String> {
-        let database = Database::open(path)?;
-        let text = |error: norn_storage::bbolt::BoltError| format!("{}: {error}", path.display());
-        let number = |key: &[u8]| -> Result<u64, String> {
-            let value = database.value("meta", key).map_err(text)?.unwrap_or_default();
-            Ok(<[u8; 8]>::try_from(&value[..]).map_or(0, u64::from_be_bytes))
-        };
-        let mut members = Vec::new();
-        if let Some(bucket) = database.reader.bucket(b"members").map_err(text)? {
-            let each = &mut |_: &bytes::Bytes, json: &bytes::Bytes| {
-                members.extend(Member::from_json(json).ok());
-                ControlFlow::Continue(())
-            };
-            database.reader.scan(&bucket, &[], each).map_err(text)?;
-        }
+    pub(crate) fn of_snapshot(path: &Path) -> Result<Remains, String> {
+        let database = Database::open_verified(path)?;
+        let named = |reason: String| format!("{}: {reason}", path.display());
         Ok(Remains {
             path: path.to_owned(),
             member: None,
-            term: number(b"term")?,
-            index: number(b"consistent_index")?,
-            revision: restore::last_revision(&database)?,
-            members,
+            term: database.meta_number(b"term").map_err(named)?,
+            index: database.meta_number(b"consistent_index").map_err(named)?,
+            revision: restore::last_revision(&database).map_err(named)?,
+            members: database.members().map_err(named)?.iter().cloned().collect(),
         })
     }
 
@@ -154,13 +144,10 @@ pub fn choose(all: &[Remains]) -> Result<(&Remains, Loss), String> {
 /// Replaces the old member by the new one. Returns the path where the old one is kept.
 ///
 /// # Errors
-/// The directories cannot be renamed. The old member stays in its place.
+/// The directories cannot be renamed. The old member is never removed: the error says where it is.
 pub fn replace(data_dir: &Path, new: &Path) -> Result<PathBuf, String> {
-    let kept = (1..)
-        .map(|n| data_dir.join(format!("member.before-recovery-{n}")))
-        .find(|path| !path.exists())
-        .expect("some number is free");
     let member = data_dir.join("member");
+    let kept = name_to_keep(&member, "recovery")?;
     let new_member = new.join("member");
     let cwd = rustix::fs::CWD;
     // The two are exchanged in one step, so that there is always a member. A server that found none
@@ -172,10 +159,10 @@ pub fn replace(data_dir: &Path, new: &Path) -> Result<PathBuf, String> {
         &member,
         rustix::fs::RenameFlags::EXCHANGE,
     ) {
-        Ok(()) => crate::found::rename(&new_member, &kept)?,
+        Ok(()) => rename_new(&new_member, &kept)?,
         Err(rustix::io::Errno::INVAL | rustix::io::Errno::NOSYS) => {
-            crate::found::rename(&member, &kept)?;
-            crate::found::rename(&new_member, &member)?;
+            rename_new(&member, &kept)?;
+            rename_new(&new_member, &member)?;
         }
         Err(error) => return Err(format!("{}: {error}", member.display())),
     }

@@ -14,12 +14,12 @@ use norn_node::Member;
 
 use crate::arguments::{error, patience};
 use crate::database::Database;
-use crate::found;
 use crate::layered_disk::Place;
-use crate::offline_member::Entries;
+use crate::ownership::{self, Owner};
 use crate::recover::{self, BUMP_AFTER_LOSS, Loss, Remains};
+use crate::recovery_input::{self, Input};
 use crate::restore::Restore;
-use crate::source::Source;
+use crate::{found, replace};
 
 /// # Errors
 /// The reason why the cluster cannot be recovered. In this case nothing has changed.
@@ -27,21 +27,21 @@ pub fn run(line: &Line) -> Outcome {
     if line.args.is_empty() {
         return bad_args("recover needs what is left: data directories and snapshots");
     }
-    let mut all = Vec::new();
+    let mut all: Vec<Input> = Vec::new();
     for path in &line.args {
-        match Remains::look_at(Path::new(path), patience(line)) {
-            Ok(remains) => all.push(remains),
+        match Input::open(Path::new(path), patience(line)) {
+            Ok(input) => all.push(input),
             Err(reason) => println!("not usable: {reason}"),
         }
     }
-    let (best, loss) = recover::choose(&all).map_err(error)?;
+    let (best, loss, source) = recovery_input::choose(&mut all, patience(line)).map_err(error)?;
     print!("{}", table(&all));
-    let plan = Plan::new(line, best, &loss)?;
+    let plan = Plan::new(line, &all[best], &loss)?;
     print!("{}", plan.text(&loss));
     if !line.bool("yes") && !is_agreed().map_err(error)? {
         return failed("nothing was changed");
     }
-    let kept = plan.carry_out(line).map_err(error)?;
+    let kept = plan.carry_out(&source.path).map_err(error)?;
     if let Some(kept) = kept {
         println!("The old state is in {}.", kept.display());
     }
@@ -49,14 +49,15 @@ pub fn run(line: &Line) -> Outcome {
     Ok(())
 }
 
-fn table(all: &[Remains]) -> String {
+fn table(all: &[Input]) -> String {
     let rows: Vec<Vec<String>> = all
         .iter()
-        .map(|one| {
+        .map(|input| {
+            let one = &input.remains;
             let names: Vec<&str> = one.members.iter().map(|member| &*member.name).collect();
             vec![
                 one.path.display().to_string(),
-                one.owner(),
+                input.owner(),
                 one.term.to_string(),
                 one.index.to_string(),
                 one.revision.to_string(),
@@ -80,6 +81,8 @@ fn is_agreed() -> Result<bool, String> {
 /// The steps that the user has to agree to.
 struct Plan<'a> {
     best: &'a Remains,
+    /// The report of the salvage, if `best` is damaged.
+    salvage_report: Option<String>,
     name: String,
     urls: Vec<String>,
     token: String,
@@ -89,9 +92,10 @@ struct Plan<'a> {
 }
 
 impl Plan<'_> {
-    fn new<'a>(line: &Line, best: &'a Remains, loss: &Loss) -> Outcome<Plan<'a>> {
+    fn new<'a>(line: &Line, input: &'a Input, loss: &Loss) -> Outcome<Plan<'a>> {
+        let best = &input.remains;
         let given = |flag: &str| Some(line.text(flag).to_owned()).filter(|text| !text.is_empty());
-        let own = best.member.and_then(|own| best.members.iter().find(|m| m.id == own.id));
+        let own = input.own_member();
         let name = given("name")
             .or_else(|| own.map(|own| own.name.clone()).filter(|name| !name.is_empty()))
             .unwrap_or_else(|| "default".to_owned());
@@ -118,6 +122,12 @@ impl Plan<'_> {
             given("data-dir").map(|dir| Place { data_dir: dir.into(), wal_dir: wal_dir.clone() });
         match &to {
             Some(place) => found::check_free(place).map_err(error)?,
+            None if best.member.is_none() && input.salvaged.is_some() => {
+                return bad_args(format!(
+                    "{} has no usable WAL: --data-dir must say where the new member goes",
+                    best.path.display()
+                ));
+            }
             None if best.member.is_none() => {
                 return bad_args(
                     "a snapshot loses least: --data-dir must say where the new member goes",
@@ -128,10 +138,13 @@ impl Plan<'_> {
                     "the log is in a directory of its own: name a new --data-dir and --wal-dir",
                 );
             }
-            None => {}
+            None => {
+                replace::name_to_keep(&best.path.join("member"), "recovery").map_err(error)?;
+            }
         }
         Ok(Plan {
             best,
+            salvage_report: input.salvaged.as_ref().map(|salvaged| salvaged.report.to_string()),
             name,
             urls,
             // A new token gives the cluster new ids, so members of the old cluster that come back
@@ -146,7 +159,12 @@ impl Plan<'_> {
     fn text(&self, loss: &Loss) -> String {
         let path = self.best.path.display();
         let mut text = format!("\n{path} loses least. ");
+        if let Some(report) = &self.salvage_report {
+            text += &format!("It is damaged, and is salvaged.\n{report}");
+        }
         text += &match loss {
+            // The report says what is lost.
+            Loss::SinceSnapshot if self.salvage_report.is_some() => String::new(),
             Loss::Nothing => {
                 "No acknowledged write is lost, if what is named here is as its member left it.\n"
                     .to_owned()
@@ -161,9 +179,10 @@ impl Plan<'_> {
             }
         };
         text += &format!(
-            "\nThe new cluster has one member, {} ({}), and all keys up to revision {}.\n",
+            "\nThe new cluster has one member, {} ({}), and {} keys up to revision {}.\n",
             self.name,
             self.urls.join(","),
+            if self.salvage_report.is_some() { "the salvaged" } else { "all" },
             self.best.revision
         );
         if self.bump_revision > 0 {
@@ -184,24 +203,32 @@ impl Plan<'_> {
     }
 
     /// Carries out the plan. Returns the path where the old member is kept, if it had to move.
-    fn carry_out(&self, line: &Line) -> Result<Option<PathBuf>, String> {
-        let source = Source::open(&self.best.path, Entries::All, patience(line))?;
-        let database = Database::open(&source.path)?;
-        let building = self.best.path.join("recovered");
-        let place = self.to.clone().unwrap_or_else(|| Place::new(&building));
+    fn carry_out(&self, database: &Path) -> Result<Option<PathBuf>, String> {
+        let database = Database::open(database)?;
         let cluster = BTreeMap::from([(self.name.clone(), self.urls.clone())]);
-        Restore {
+        let restore = Restore {
             name: &self.name,
             cluster: &cluster,
             token: &self.token,
             bump_revision: self.bump_revision,
             mark_compacted: self.bump_revision > 0,
+        };
+        if let Some(place) = &self.to {
+            restore.run(&database, place)?;
+            ownership::report(place);
+            return Ok(None);
         }
-        .run(&database, &place)?;
-        match self.to {
-            Some(_) => Ok(None),
-            None => recover::replace(&self.best.path, &building).map(Some),
+        let data_dir = &self.best.path;
+        let building = tempfile::Builder::new().prefix("recovered.").tempdir_in(data_dir);
+        let building = building.map_err(|error| format!("{}: {error}", data_dir.display()))?;
+        restore.run(&database, &Place::new(building.path()))?;
+        if let Some(owner) = Owner::for_files_at(&data_dir.join("member")) {
+            owner.give(building.path())?;
         }
+        // The old member passes through this directory, so it must no longer be removed on an error.
+        let kept = recover::replace(data_dir, &building.keep())?;
+        ownership::report(&Place::new(data_dir));
+        Ok(Some(kept))
     }
 
     fn next_steps(&self) -> String {

@@ -1,17 +1,18 @@
 //! `snapshot restore`: begins a new cluster with the data of a snapshot.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::path::Path;
 
 use norn_mvcc::Revision;
-use norn_node::{Member, cluster_id};
+use norn_node::{Member, Members};
 use norn_planted::planted;
 use norn_storage::bbolt::BoltError;
 
 use crate::database::{Database, Edit};
-use crate::found::{self, Beginning};
+use crate::found::{self, Beginning, Position};
 use crate::layered_disk::Place;
+use crate::{log, restored_id};
 
 /// Highest revision with which a new cluster may begin. Members accept revisions up to twice this
 /// number from each other, so there is room for everything that will be written.
@@ -49,22 +50,14 @@ impl Restore<'_> {
         let damage = |error: BoltError| error.to_string();
         let version = from.value("cluster", b"clusterVersion").map_err(damage)?;
         let version = version.map(|version| String::from_utf8_lossy(&version).into_owned());
-        let beginning = Beginning::of_new_cluster(self.name, &members, version.as_deref())?;
-        let stored =
-            members.iter().fold(Edit { clears: true, ..Edit::default() }, |edit, member| {
-                edit.put(format!("{:x}", member.id), member.to_json())
-            });
-        let mut meta = Edit::default();
-        if !planted!(RestoredIndexKept) {
-            meta = meta.put("consistent_index", beginning.applied.index.to_be_bytes().to_vec());
+        let mut beginning = Beginning::of_new_cluster(self.name, &members, version.as_deref())?;
+        beginning.cluster_id = restored_id::choose(from, &members, self.bump_revision)?;
+        let all = Members::new(members.clone(), BTreeSet::new());
+        let mut edits = membership_edits(&all, beginning.applied);
+        let mut meta = edits.remove("meta").unwrap_or_default();
+        if planted!(RestoredIndexKept) {
+            meta.puts.remove(&b"consistent_index"[..]);
         }
-        meta = meta
-            .put("term", beginning.applied.term.to_be_bytes().to_vec())
-            .put("confState", conf_state_json(&members));
-        let mut edits = BTreeMap::from([
-            ("members", stored),
-            ("members_removed", Edit { clears: true, ..Edit::default() }),
-        ]);
         if self.mark_compacted {
             let bump = if planted!(RestoredWithoutGap) { 0 } else { self.bump_revision };
             let bump = i64::try_from(bump).map_err(|error| error.to_string())?;
@@ -83,15 +76,36 @@ impl Restore<'_> {
         }
         edits.insert("meta", meta);
         found::write(to, &beginning, from, edits)?;
-        let cluster_id = cluster_id(members.iter().map(|member| member.id));
-        Ok(Restored { id: beginning.id, cluster_id, members })
+        Ok(Restored { id: beginning.id, cluster_id: beginning.cluster_id, members })
     }
 }
 
+/// The edits that give a database these members, as of the entry `applied`.
+pub(crate) fn membership_edits(
+    members: &Members,
+    applied: Position,
+) -> BTreeMap<&'static str, Edit> {
+    let cleared = || Edit { clears: true, ..Edit::default() };
+    let present = members
+        .iter()
+        .fold(cleared(), |edit, member| edit.put(format!("{:x}", member.id), member.to_json()));
+    let removed =
+        members.removed().fold(cleared(), |edit, id| edit.put(format!("{id:x}"), "removed"));
+    let meta = Edit::default()
+        .put("consistent_index", applied.index.to_be_bytes().to_vec())
+        .put("term", applied.term.to_be_bytes().to_vec())
+        .put("confState", conf_state_json(members));
+    BTreeMap::from([("members", present), ("members_removed", removed), ("meta", meta)])
+}
+
 /// A `raftpb.ConfState` in Go's JSON.
-fn conf_state_json(voters: &[Member]) -> String {
-    let ids: Vec<String> = voters.iter().map(|member| member.id.to_string()).collect();
-    format!("{{\"voters\":[{}],\"auto_leave\":false}}", ids.join(","))
+fn conf_state_json(members: &Members) -> String {
+    let list = |name: &str, is_learner: bool| {
+        let chosen = members.iter().filter(|member| member.is_learner == is_learner);
+        let ids: Vec<String> = chosen.map(|member| member.id.to_string()).collect();
+        if ids.is_empty() { String::new() } else { format!("\"{name}\":[{}],", ids.join(",")) }
+    };
+    format!("{{{}{}\"auto_leave\":false}}", list("voters", false), list("learners", true))
 }
 
 /// The newest revision of the keys.
@@ -120,6 +134,9 @@ pub fn open(path: &Path, skips_hash_check: bool) -> Result<Database, String> {
     let database = Database::open(path)?;
     if !skips_hash_check {
         database.verify(path)?;
+    } else if database.has_checksum() && database.verify(path).is_err() {
+        let text = "the snapshot does not match its checksum, and is restored because of --skip-hash-check";
+        log::line("warn", text, &[("path", &path.display().to_string())]);
     }
     Ok(database)
 }

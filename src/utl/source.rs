@@ -9,7 +9,8 @@ use tempfile::TempDir;
 
 use crate::layered_disk::Place;
 use crate::layered_disk::lock::{DirectoryLock, lock_for_reading};
-use crate::offline_member::{Entries, OfflineMember};
+use crate::offline_member::{Entries, OfflineMember, with_salvage_hint};
+use crate::placeholder;
 
 /// A database. If it was made from a data directory, it is in a temporary folder.
 pub struct Source {
@@ -28,6 +29,7 @@ impl Source {
     /// # Errors
     /// The data is damaged, a member is running with it, or the disk is full.
     pub fn open(path: &Path, entries: Entries, patience: Duration) -> Result<Source, String> {
+        let path = &placeholder::resolve(path)?;
         if !path.is_dir() {
             // A file that cannot be opened is reported later, when it is read.
             let file = File::open(path).ok();
@@ -39,10 +41,19 @@ impl Source {
         }
         let place = Place::new(path);
         let _lock = DirectoryLock::of_tool(&place, patience)?;
+        Source::of_locked(&place, entries).map_err(|reason| with_salvage_hint(&reason, &place))
+    }
+
+    /// Reads a data directory that the caller has locked.
+    pub(crate) fn of_locked(place: &Place, entries: Entries) -> Result<Source, String> {
         let scratch = scratch()?;
-        let mut member = OfflineMember::look_at(place, entries, scratch.path())?;
-        let path = member.export()?;
-        Ok(Source { path, is_fresh: true, _scratch: Some(scratch), _file: None })
+        let path = OfflineMember::look_at(place.clone(), entries, scratch.path())?.export()?;
+        Ok(Source::temporary(path, scratch))
+    }
+
+    /// A database that was just written into `scratch`.
+    pub(crate) fn temporary(path: PathBuf, scratch: TempDir) -> Source {
+        Source { path, is_fresh: true, _scratch: Some(scratch), _file: None }
     }
 }
 

@@ -72,6 +72,11 @@ pub(crate) fn decode(
     Ok(index)
 }
 
+/// The key index in an index image. `None`: the bytes are not an image that this version can read.
+pub fn index_of_image(image: &[u8]) -> Option<KeyIndex> {
+    decode(image, i64::MAX, &mut Lessor::new(1)).ok()
+}
+
 #[cfg(test)]
 mod tests {
     use norn_mvcc::{IndexEncoder, KeyIndex, Revision};

@@ -140,6 +140,9 @@ impl SalvagedLog {
             next = name.last.saturating_add(1);
         }
         scanner.close_gap((i64::MAX, i64::MAX));
+        if scanner.is_after_collected {
+            scanner.log.collected_up_to = i64::MAX;
+        }
         scanner.log
     }
 

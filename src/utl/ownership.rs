@@ -1,0 +1,84 @@
+//! The owner of files that root writes for a server. They are private, so a server that runs as
+//! another user cannot open them unless they are given to that user.
+
+use std::os::unix::fs::{MetadataExt as _, lchown};
+use std::path::Path;
+
+use crate::layered_disk::Place;
+use crate::log;
+
+const ROOT: u32 = 0;
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Owner {
+    uid: u32,
+    gid: u32,
+}
+
+impl Owner {
+    /// The owner of `path`, or of the nearest directory above it that exists. `None`: new files
+    /// keep their owner, because this process is not root, or that owner is.
+    pub(crate) fn for_files_at(path: &Path) -> Option<Owner> {
+        let path = std::path::absolute(path).ok()?;
+        let metadata = path.ancestors().find_map(|path| path.metadata().ok())?;
+        let owner = Owner { uid: metadata.uid(), gid: metadata.gid() };
+        (rustix::process::geteuid().is_root() && owner.uid != ROOT).then_some(owner)
+    }
+
+    /// Gives this owner everything of root at and below `path`. Links are left alone, because they
+    /// could lead to files that are not the member's. A directory is given away last, so that its
+    /// new owner cannot change it meanwhile.
+    pub(crate) fn give(self, path: &Path) -> Result<(), String> {
+        let failed = |error: std::io::Error| format!("chown {}: {error}", path.display());
+        let metadata = path.symlink_metadata().map_err(failed)?;
+        if metadata.is_dir() {
+            for entry in std::fs::read_dir(path).map_err(failed)? {
+                self.give(&entry.map_err(failed)?.path())?;
+            }
+        }
+        let is_plain = metadata.is_dir() || (metadata.is_file() && metadata.nlink() == 1);
+        if is_plain && metadata.uid() == ROOT {
+            self.give_one(path)?;
+        }
+        Ok(())
+    }
+
+    /// Gives this owner `path`, but nothing below it.
+    pub(crate) fn give_one(self, path: &Path) -> Result<(), String> {
+        match lchown(path, Some(self.uid), Some(self.gid)) {
+            // Root may lack the capability. `report` then prints the command.
+            Err(error) if error.kind() != std::io::ErrorKind::PermissionDenied => {
+                Err(format!("chown {}: {error}", path.display()))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// If this process is root, logs who owns the member that it has written, or how to change that.
+pub(crate) fn report(place: &Place) {
+    if !rustix::process::geteuid().is_root() {
+        return;
+    }
+    let wal = place.wal_dir.iter().map(|dir| (dir, dir.clone()));
+    for (dir, written) in [(&place.data_dir, place.data_dir.join("member"))].into_iter().chain(wal)
+    {
+        let dir = dir.display().to_string();
+        match written.metadata() {
+            Ok(metadata) if metadata.uid() != ROOT => {
+                let owner = format!("{}:{}", metadata.uid(), metadata.gid());
+                let fields = [("dir", &*dir), ("owner", &owner)];
+                log::line(
+                    "info",
+                    "the new files have the owner of the existing directory",
+                    &fields,
+                );
+            }
+            _ => log::line(
+                "warn",
+                "the new files belong to root; if the server runs as another user, run this command before you start it",
+                &[("command", &format!("chown -R USER: {dir}"))],
+            ),
+        }
+    }
+}

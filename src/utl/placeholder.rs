@@ -1,0 +1,45 @@
+//! The placeholder that Norn keeps at `member/snap/db`, where etcd has its database. It is a text
+//! file, or an empty directory if an earlier version wrote it.
+
+use std::fs::File;
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+
+use crate::replace;
+
+/// The first bytes of the text file.
+const TEXT: &[u8] = b"This is not a database.";
+
+/// Whether `path`, at which a database is expected, is a placeholder of either form.
+pub(crate) fn is_placeholder(path: &Path) -> bool {
+    let mut start = [0; TEXT.len()];
+    path.is_dir()
+        || (File::open(path).and_then(|mut file| file.read_exact(&mut start)).is_ok()
+            && start == TEXT)
+}
+
+/// The path that a command works on. Runbooks for etcd name `DATA/member/snap/db`; for a
+/// placeholder that means the data directory `DATA`.
+///
+/// # Errors
+/// `path` is a copy of the text file.
+pub(crate) fn resolve(path: &Path) -> Result<PathBuf, String> {
+    if !is_placeholder(path) {
+        return Ok(path.to_owned());
+    }
+    let data_dir = |path: PathBuf| {
+        let member = replace::parent(replace::parent(&path));
+        // A copy of the snap directory alone has no data.
+        let has_data = ["rev", "wal"].iter().any(|name| member.join(name).exists());
+        (path.ends_with("member/snap/db") && has_data).then(|| replace::parent(member).to_owned())
+    };
+    match data_dir(path.to_owned()).or_else(|| data_dir(path.canonicalize().ok()?)) {
+        Some(data_dir) => Ok(data_dir),
+        None if path.is_dir() => Ok(path.to_owned()),
+        None => Err(format!(
+            "{} is not a backup: it is a copy of the placeholder that Norn keeps at member/snap/db, and has no data. \
+             Take a backup with nornctl snapshot save FILE, or name the member's whole data directory",
+            path.display()
+        )),
+    }
+}

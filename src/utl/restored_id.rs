@@ -1,0 +1,59 @@
+//! The id of a restored cluster.
+//!
+//! etcd derives it from the member ids, and those from peer URLs and the token. A restore with the
+//! old URLs and token so repeats the old id, and a member that still has its old data directory
+//! joins the restored cluster and serves other data. In that case the id also depends on the
+//! snapshot. In all others it is etcd's.
+
+use std::ops::ControlFlow;
+
+use norn_node::{Member, cluster_id};
+use norn_storage::bbolt::BoltError;
+use sha2::{Digest as _, Sha256};
+
+use crate::database::Database;
+
+/// The id that etcd gives a cluster of these initial members.
+pub(crate) fn of_etcd(members: &[Member]) -> u64 {
+    cluster_id(members.iter().map(|member| member.id))
+}
+
+/// The id of a cluster of `members` that is restored from `snapshot`. Members that are restored
+/// separately, with the same options, get the same one.
+pub(crate) fn choose(
+    snapshot: &Database,
+    members: &[Member],
+    bump_revision: u64,
+) -> Result<u64, String> {
+    let old = snapshot.members()?;
+    let old_count = old.iter().count() + old.removed().count();
+    // The old id is a hash of the initial members, and the snapshot knows all of those.
+    let is_known = |member: &Member| old.member(member.id).is_some() || old.is_removed(member.id);
+    let may_repeat_id = old_count > 1 && members.iter().all(is_known);
+    // A salvaged snapshot may have lost its members.
+    if !may_repeat_id && old_count > 0 {
+        return Ok(of_etcd(members));
+    }
+    let mut hash = Sha256::new();
+    hash.update(of_etcd(members).to_be_bytes());
+    hash.update(bump_revision.to_be_bytes());
+    add_contents(snapshot, &mut hash).map_err(|error| error.to_string())?;
+    Ok(u64::from_be_bytes(*hash.finalize().first_chunk().expect("a digest has 32 bytes")))
+}
+
+/// Hashes buckets, keys and values, so that the layout of the pages does not count.
+fn add_contents(snapshot: &Database, hash: &mut Sha256) -> Result<(), BoltError> {
+    let mut add = |bytes: &[u8]| {
+        hash.update((bytes.len() as u64).to_be_bytes());
+        hash.update(bytes);
+    };
+    for (name, bucket) in snapshot.reader.buckets()? {
+        add(&name);
+        snapshot.reader.scan(&bucket, &[], &mut |key, value| {
+            add(key);
+            add(value);
+            ControlFlow::Continue(())
+        })?;
+    }
+    Ok(())
+}

@@ -1,0 +1,64 @@
+//! The command `salvage`: flags in, a snapshot file and the report out.
+
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+
+use norn_command::exit::Outcome;
+use norn_command::flags::Line;
+
+use super::error::SalvageError;
+use super::salvaged::{AuthLoss, Salvaged};
+use crate::arguments::{error, one_argument, patience, required};
+use crate::layered_disk::Place;
+use crate::layered_disk::lock::DirectoryLock;
+use crate::recover::BUMP_AFTER_LOSS;
+use crate::{database, placeholder, replace};
+
+pub(crate) fn run(line: &Line) -> Outcome {
+    let data_dir = placeholder::resolve(one_argument(line, "salvage")?).map_err(error)?;
+    let [output] = required(line, ["output"])?;
+    let output = Path::new(output);
+    let wal_dir = Some(line.text("wal-dir")).filter(|dir| !dir.is_empty()).map(PathBuf::from);
+    let place = Place { data_dir, wal_dir };
+    check_output(output, &place).map_err(error)?;
+    // Created first, so that an unwritable place is reported before the long work.
+    let temporary = replace::temporary_beside(output).map_err(error)?;
+    let auth_loss = if line.bool("accept-auth-loss") { AuthLoss::Accept } else { AuthLoss::Refuse };
+    let _lock = DirectoryLock::of_tool(&place, patience(line)).map_err(error)?;
+    let salvaged = Salvaged::read(&place, auth_loss).map_err(error)?;
+    salvaged.write(&temporary).map_err(error)?;
+    database::append_checksum(&temporary).map_err(error)?;
+    replace::rename_new(&temporary, output).map_err(error)?;
+    let bump = match salvaged.report.may_have_lost_writes() {
+        true => format!(" \\\n    --bump-revision {BUMP_AFTER_LOSS} --mark-compacted"),
+        false => String::new(),
+    };
+    let (name, urls) = match salvaged.own_member() {
+        Some(own) if !own.name.is_empty() => (own.name.as_str(), own.peer_urls.clone()),
+        _ => ("default", vec!["http://localhost:2380".to_owned()]),
+    };
+    let cluster: Vec<String> = urls.iter().map(|url| format!("{name}={url}")).collect();
+    let text = format!(
+        "{}\nThe snapshot is {output}. If a majority of the members is healthy, replace this member instead of restoring.\n\
+         To start a new cluster from the snapshot, stop all old members, and run:\n\n  \
+         nornutl snapshot restore {output} --data-dir NEW-DIR --name {name} \\\n    \
+         --initial-cluster {} --initial-advertise-peer-urls {}{bump}\n",
+        salvaged.report,
+        cluster.join(","),
+        urls.join(","),
+        output = output.display(),
+    );
+    std::io::stdout().write_all(text.as_bytes()).map_err(error)
+}
+
+fn check_output(output: &Path, place: &Place) -> Result<(), SalvageError> {
+    if output.symlink_metadata().is_ok() {
+        return Err(SalvageError::OutputExists { output: output.to_owned() });
+    }
+    let Ok(dir) = replace::parent(output).canonicalize() else { return Ok(()) };
+    let mut inputs = place.wal_dir.iter().chain([&place.data_dir]);
+    match inputs.any(|input| input.canonicalize().is_ok_and(|input| dir.starts_with(input))) {
+        true => Err(SalvageError::OutputInDataDir { output: output.to_owned() }),
+        false => Ok(()),
+    }
+}

@@ -1,0 +1,68 @@
+//! The entries of a salvaged WAL: which of them continue a state, and what they ask for.
+
+use bytes::Bytes;
+use norn_node::{AuthRequest, Command, CommandHeader};
+use norn_proto::etcdserverpb::{self as pb, request_op::Request};
+use norn_raft::{EntryKind, codec};
+use norn_storage::wal::WalEntry;
+use norn_storage::wal::salvage::SalvagedWal;
+
+/// The entries that follow entry `index` without a gap. `term` is the term of that entry, if it is
+/// known. There are none if the WAL has another history.
+pub(super) fn after(wal: &SalvagedWal, index: u64, term: Option<u64>) -> Vec<&WalEntry> {
+    // A restore writes a snapshot record in term 1, for data that no entry has produced.
+    let is_restored_later = wal.snapshots.iter().any(|at| at.term == 1 && at.index > index);
+    let differs = wal.entries.get(&index).zip(term).is_some_and(|(own, term)| own.term != term);
+    if is_restored_later || differs {
+        return Vec::new();
+    }
+    (index + 1..).map_while(|index| wal.entries.get(&index)).collect()
+}
+
+/// The request in an entry. `None`: it is empty, or a membership change.
+pub(super) fn request(entry: &WalEntry) -> Option<(CommandHeader, Command)> {
+    let entry = codec::decode_entry(entry.data.clone()).ok()?;
+    (entry.kind == EntryKind::Normal).then(|| Command::decode(entry.data).ok()).flatten()
+}
+
+/// Whether the entry enables authentication, or comes from an authenticated user.
+pub(super) fn shows_auth(entry: &WalEntry) -> bool {
+    request(entry).is_some_and(|(header, command)| {
+        !header.username.is_empty() || matches!(command, Command::Auth(AuthRequest::Enable(_)))
+    })
+}
+
+/// A change that an entry asks for. In a transaction it may depend on a comparison.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Write {
+    Put { key: Bytes },
+    Delete { key: Bytes, range_end: Bytes },
+    Revoke { lease: i64 },
+}
+
+pub(super) fn writes(entry: &WalEntry) -> Vec<Write> {
+    let mut writes = Vec::new();
+    match request(entry).map(|(_, command)| command) {
+        Some(Command::Put(put)) => add(Request::RequestPut(put), &mut writes),
+        Some(Command::DeleteRange(delete)) => add(Request::RequestDeleteRange(delete), &mut writes),
+        Some(Command::Txn(txn)) => add(Request::RequestTxn(txn), &mut writes),
+        Some(Command::LeaseRevoke(revoke)) => writes.push(Write::Revoke { lease: revoke.id }),
+        _ => {}
+    }
+    writes
+}
+
+fn add(request: Request, writes: &mut Vec<Write>) {
+    match request {
+        Request::RequestPut(put) => writes.push(Write::Put { key: put.key }),
+        Request::RequestDeleteRange(pb::DeleteRangeRequest { key, range_end, .. }) => {
+            writes.push(Write::Delete { key, range_end });
+        }
+        Request::RequestTxn(txn) => {
+            for request in txn.success.into_iter().chain(txn.failure).filter_map(|op| op.request) {
+                add(request, writes);
+            }
+        }
+        Request::RequestRange(_) => {}
+    }
+}

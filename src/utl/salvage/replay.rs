@@ -1,0 +1,117 @@
+//! Applies WAL entries to a database, in a scratch member that shares no file with the damaged one.
+//!
+//! The scratch member is one of two, so it never has a quorum and appends nothing of its own.
+//! Membership changes are applied here and not by it: one of them could remove it.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use norn_node::{ChangeContext, Command, Member, Members};
+use norn_raft::{Entry, EntryKind, Index, Term, codec};
+use norn_storage::wal::WalEntry;
+use tempfile::TempDir;
+
+use super::entries;
+use crate::database::Database;
+use crate::found::{self, Beginning};
+use crate::layered_disk::Place;
+use crate::offline_member::OfflineMember;
+use crate::{restore, source};
+
+/// The state after a raft entry. The fields count, not what the database says about them.
+pub(super) struct State {
+    pub(super) database: PathBuf,
+    pub(super) index: u64,
+    pub(super) term: u64,
+    pub(super) members: Members,
+    /// The directory that holds the database, if it is a temporary one.
+    pub(super) _scratch: Option<TempDir>,
+}
+
+impl State {
+    /// The state in an existing database.
+    pub(super) fn of_file(path: &Path) -> Result<State, String> {
+        let database = Database::open(path)?;
+        Ok(State {
+            database: path.to_owned(),
+            index: database.meta_number(b"consistent_index")?,
+            term: database.meta_number(b"term")?,
+            members: database.members()?,
+            _scratch: None,
+        })
+    }
+
+    pub(super) fn open(&self) -> Result<Database, String> {
+        Database::open(&self.database)
+    }
+
+    /// The highest revision that the state has reached. A compaction may have removed its record.
+    pub(super) fn revision(&self) -> Result<i64, String> {
+        let database = self.open()?;
+        Ok(restore::last_revision(&database)?.max(database.compacted()?))
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Compactions {
+    Apply,
+    /// Every revision that the entries produce stays in the result.
+    Skip,
+}
+
+/// Applies `entries`, which continue `base`.
+pub(super) fn replay(
+    base: &State,
+    entries: &[&WalEntry],
+    compactions: Compactions,
+) -> Result<State, String> {
+    let pair = ["a", "b"].map(|name| Member::new(name, vec![format!("http://{name}:1")], "", None));
+    let mut beginning = Beginning::of_new_cluster("a", &pair, None)?;
+    let mut members = base.members.clone();
+    for stored in entries {
+        let entry = codec::decode_entry(stored.data.clone())
+            .map_err(|error| format!("WAL entry {}: {error}", stored.index))?;
+        if entry.kind != EntryKind::Normal {
+            change_members(&mut members, &entry);
+            continue;
+        }
+        match entries::request(stored).map(|(_, command)| command) {
+            Some(Command::Compaction(_)) if compactions == Compactions::Skip => continue,
+            Some(Command::ClusterMemberAttrSet(set)) => {
+                let attributes = set.member_attributes.unwrap_or_default();
+                members.set_attributes(set.member_id, attributes.name, attributes.client_urls);
+            }
+            _ => {}
+        }
+        let (term, index) = (beginning.applied.term, beginning.state.commit + 1);
+        let data = codec::encode_entry(&Entry { term: Term(term), index: Index(index), ..entry });
+        beginning.following.push(WalEntry { term, index, data });
+        beginning.state.commit = index;
+    }
+    let scratch = source::scratch()?;
+    let place = Place::new(&scratch.path().join("member-to-replay"));
+    let pair = Members::new(pair, BTreeSet::new());
+    let edits = restore::membership_edits(&pair, beginning.applied);
+    found::write(&place, &beginning, &base.open()?, edits)?;
+    let mut member = OfflineMember::change(place.clone())?;
+    let (applied, commit) = (member.node().applied(), beginning.state.commit);
+    if applied != commit {
+        return Err(format!("{} WAL entries could not be applied", commit.abs_diff(applied)));
+    }
+    let database = scratch.path().join("db");
+    found::rename(&member.export()?, &database)?;
+    drop(member);
+    // This frees the space early. What is left goes with the scratch directory.
+    let _ = std::fs::remove_dir_all(&place.data_dir);
+    let (index, term) = entries.last().map_or((base.index, base.term), |e| (e.index, e.term));
+    Ok(State { database, index, term, members, _scratch: Some(scratch) })
+}
+
+/// Applies a membership change, unless the cluster has refused it.
+fn change_members(members: &mut Members, entry: &Entry) {
+    let Ok(change) = codec::decode_conf_change(entry.data.clone()) else { return };
+    let context: ChangeContext = serde_json::from_slice(&change.context).unwrap_or_default();
+    if members.check(change.kind, change.node_id.0, &context, usize::MAX).is_ok() {
+        members.apply(change.kind, change.node_id.0, &context);
+    }
+}

@@ -1,0 +1,206 @@
+//! A salvage from beginning to end: reads the directory, decides about authentication, and writes
+//! the result as a database.
+
+use std::path::Path;
+
+use norn_node::Member;
+use norn_proto::{authpb, etcdserverpb as pb};
+use norn_storage::revlog::Table;
+use norn_storage::salvage::Damage;
+use norn_storage::wal::salvage::SalvagedWal;
+use norn_storage::{DiskRead as _, FileName};
+use prost::Message as _;
+
+use super::entries;
+use super::error::SalvageError;
+use super::rebuild::{Rebuilt, rebuild};
+use super::replay::State;
+use super::report::Report;
+use super::store::Store;
+use crate::database::{self, Edit};
+use crate::found::Position;
+use crate::layered_disk::{LayeredDisk, Place};
+use crate::recover::Identity;
+use crate::source::{self, Source};
+use crate::{offline_member, placeholder, restore};
+
+const WAL_DIR: &str = "member/wal";
+const REV_DIR: &str = "member/rev";
+const SNAP_DIR: &str = "member/snap";
+const AUTH_ENABLED: &[u8] = b"authEnabled";
+/// The user, and the role, without which authentication cannot be on.
+const ROOT: &str = "root";
+
+/// What to do if the result would have authentication off, and the member may have had it on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AuthLoss {
+    Refuse,
+    Accept,
+}
+
+/// Everything that could be read from a data directory.
+pub(crate) struct Salvaged {
+    pub(crate) report: Report,
+    /// The member according to the WAL. `None`: the WAL does not say.
+    pub(crate) identity: Option<Identity>,
+    state: State,
+    turns_auth_off: bool,
+}
+
+impl Salvaged {
+    /// Reads a data directory, which the caller has locked, without changing it.
+    pub(crate) fn read(place: &Place, auth_loss: AuthLoss) -> Result<Salvaged, SalvageError> {
+        // Nothing writes through this disk. If something did, it would go to the scratch directory.
+        let scratch = source::scratch()?;
+        let disk = LayeredDisk::above(place.clone(), scratch.path());
+        let mut store = Store::scan(&disk, &FileName::new(REV_DIR));
+        let mut wal = SalvagedWal::scan(&disk, &FileName::new(WAL_DIR));
+        let mut damage = std::mem::take(&mut store.log.damage);
+        if offline_member::is_of_etcd(place) {
+            damage.clear();
+        }
+        let identity = identify(&mut wal, &store);
+        damage.append(&mut wal.damage);
+        let databases = databases(&disk, place, &mut damage);
+
+        let rebuilt = rebuild(&mut store, &wal, databases)?;
+        let data_dir = place.data_dir.clone();
+        if rebuilt.state.index == 0 && store.log.records.is_empty() {
+            return Err(SalvageError::NothingReadable { data_dir });
+        }
+        let auth = Auth::of(&rebuilt, &wal)?;
+        if auth == Auth::MayHaveBeenOn && auth_loss == AuthLoss::Refuse {
+            return Err(SalvageError::AuthLost { data_dir });
+        }
+
+        let mut report = Report::new(&store, &wal, &rebuilt)?;
+        report.damage = damage.iter().map(|damage| describe(damage, place)).collect();
+        report.recovered.push(auth.describe().to_owned());
+        if wal.metadata.is_none() {
+            let hint =
+                "whether the WAL is elsewhere: if so, name it with nornutl salvage --wal-dir";
+            report.unknown.push(hint.to_owned());
+        }
+        let turns_auth_off = auth == Auth::MayHaveBeenOn;
+        Ok(Salvaged { report, identity, state: rebuilt.state, turns_auth_off })
+    }
+
+    /// The member whose directory this is, if that is known.
+    pub(crate) fn own_member(&self) -> Option<&Member> {
+        let members = &self.state.members;
+        match self.identity {
+            Some(own) => members.member(own.id),
+            None => members.iter().next().filter(|_| members.iter().count() == 1),
+        }
+    }
+
+    /// Writes the database into the file `to`, which the caller has created.
+    pub(crate) fn write(&self, to: &Path) -> Result<(), SalvageError> {
+        let State { index, term, members, .. } = &self.state;
+        let mut edits = restore::membership_edits(members, Position { index: *index, term: *term });
+        if self.turns_auth_off {
+            edits.insert(Table::Auth.bucket(), Edit::default().put(AUTH_ENABLED, vec![0]));
+        }
+        Ok(database::copy(&self.state.open()?.reader, to, edits)?)
+    }
+
+    /// Writes the database into a temporary directory.
+    pub(crate) fn to_source(&self) -> Result<Source, SalvageError> {
+        let scratch = source::scratch()?;
+        let path = scratch.path().join("db");
+        self.write(&path)?;
+        Ok(Source::temporary(path, scratch))
+    }
+}
+
+/// Reads the ids in the WAL. A WAL of a member that the store does not know is not used.
+fn identify(wal: &mut SalvagedWal, store: &Store<'_>) -> Option<Identity> {
+    let metadata = pb::Metadata::decode(wal.metadata.clone()?).ok()?;
+    let identity = Identity { id: metadata.node_id(), cluster_id: metadata.cluster_id() };
+    let last = store.log.points.len() - 1;
+    let tables = store.log.tables_at(last);
+    let mut known = (tables.keys())
+        .filter(|(table, _)| matches!(table, Table::Members | Table::MembersRemoved))
+        .peekable();
+    let own = format!("{:x}", identity.id);
+    let can_tell = store.log.points[last].has_all_tables && known.peek().is_some();
+    if !can_tell || known.any(|(_, id)| *id == own) {
+        return Some(identity);
+    }
+    let what = format!("not used: it is the WAL of member {own}, which the store does not know");
+    *wal = SalvagedWal::default();
+    wal.damage.push(Damage::of_file(&FileName::new(WAL_DIR), what));
+    None
+}
+
+/// The databases in `member/snap`: etcd's, a restored one, or one that a leader has sent.
+fn databases(disk: &LayeredDisk, place: &Place, damage: &mut Vec<Damage>) -> Vec<State> {
+    let dir = FileName::new(SNAP_DIR);
+    let names = disk.list(&dir).map_err(|error| damage.push(Damage::of_file(&dir, error)));
+    let mut databases = Vec::new();
+    for name in names.unwrap_or_default() {
+        let file = FileName::new(format!("{dir}/{name}"));
+        let path = place.path(&file);
+        let is_database =
+            name == "db" || name.ends_with(".snap.db") || name.starts_with("old-etcd-db-");
+        if is_database && !placeholder::is_placeholder(&path) {
+            // Reading the revision visits every page of the keys.
+            match State::of_file(&path).and_then(|state| state.revision().map(|_| state)) {
+                Ok(state) => databases.push(state),
+                Err(reason) => damage.push(Damage::of_file(&file, reason)),
+            }
+        }
+    }
+    databases
+}
+
+fn describe(damage: &Damage, place: &Place) -> String {
+    let path = place.path(&damage.file);
+    match damage.offset {
+        Some(offset) => format!("{}, at byte {offset}: {}", path.display(), damage.what),
+        None => format!("{}: {}", path.display(), damage.what),
+    }
+}
+
+/// What is known about authentication in the salvaged state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Auth {
+    On,
+    OnWithLosses,
+    Off,
+    MayHaveBeenOn,
+}
+
+impl Auth {
+    fn of(rebuilt: &Rebuilt, wal: &SalvagedWal) -> Result<Auth, String> {
+        let database = rebuilt.state.open()?;
+        let value = |table: Table, key: &[u8]| {
+            database.value(table.bucket(), key).map_err(|error| error.to_string())
+        };
+        let root = value(Table::AuthUsers, ROOT.as_bytes())?;
+        let root = root.and_then(|user| authpb::User::decode(user).ok());
+        let has_root = root.is_some_and(|user| user.roles.iter().any(|role| role == ROOT));
+        let is_on = has_root && value(Table::Auth, AUTH_ENABLED)?.is_some_and(|on| on[..] == [1]);
+        let mut unapplied = wal.entries.range(rebuilt.state.index + 1..);
+        Ok(match (is_on, rebuilt.has_all_tables) {
+            (true, true) => Auth::On,
+            (true, false) => Auth::OnWithLosses,
+            (false, true) if !unapplied.any(|(_, entry)| entries::shows_auth(entry)) => Auth::Off,
+            (false, _) => Auth::MayHaveBeenOn,
+        })
+    }
+
+    fn describe(self) -> &'static str {
+        match self {
+            Auth::On => "users and roles; authentication is on",
+            Auth::OnWithLosses => {
+                "some users and roles; authentication is on. Check them: old passwords and permissions may be back"
+            }
+            Auth::Off => "users and roles; authentication is off",
+            Auth::MayHaveBeenOn => {
+                "WARNING: authentication is OFF, and may have been on. Check users and roles, and run nornctl auth enable \
+                 before clients can connect"
+            }
+        }
+    }
+}
