@@ -32,13 +32,13 @@ fn flip(file: &Path, text: &[u8]) -> u64 {
 }
 
 /// Settings with frequent checkpoints, so that the first one has an index image after [`fill`].
-fn setup() -> Setup {
+pub fn setup() -> Setup {
     Setup::quick().flag("--snapshot-count=60")
 }
 
 /// Writes about forty megabytes to a few keys, some of them with leases, and waits for an index
 /// image.
-async fn fill(server: &Server) {
+pub async fn fill(server: &Server) {
     let client = server.client();
     client.lease_grant(7, 3600).await.unwrap();
     let large = "v".repeat(700_000);

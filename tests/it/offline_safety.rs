@@ -1,0 +1,193 @@
+//! `nornutl` destroys nothing, stores none of its own settings, and leaves data that is safe to
+//! start on.
+
+use std::fs;
+use std::os::unix::fs::{MetadataExt as _, chown};
+use std::path::{Path, PathBuf};
+
+use norn_tests::cluster::initial_cluster;
+use norn_tests::req::*;
+use norn_tests::{Cluster, Server, Setup};
+
+use crate::offline::{assert_full, fill, nornutl};
+use crate::salvage::{contents, text};
+
+async fn save(server: &Server) -> PathBuf {
+    let parts = server.client().snapshot().await.unwrap();
+    let file = server.dir().join("backup.db");
+    fs::write(&file, parts.iter().flat_map(|part| part.blob.to_vec()).collect::<Vec<u8>>())
+        .unwrap();
+    file
+}
+
+async fn stopped_server() -> (Server, PathBuf) {
+    let mut server = Server::start_with(Setup::quick());
+    fill(&server.client(), 3).await;
+    let backup = save(&server).await;
+    server.terminate();
+    (server, backup)
+}
+
+fn restore(backup: &Path, to: &Path, flags: &[&str]) -> String {
+    let words = ["snapshot", "restore", text(backup), "--data-dir", text(to)];
+    let output = nornutl(&[&words[..], flags].concat());
+    assert!(output.status.success(), "{output:?}");
+    output.stderr
+}
+
+#[tokio::test]
+async fn recover_keeps_the_name_and_the_lease_ttls_of_the_only_member() {
+    let mut server = Server::start_with(Setup::quick());
+    let client = server.client();
+    fill(&client, 3).await;
+    server.terminate();
+    // With the store of this moment, the lease is granted by nornutl's replay of the WAL.
+    let store = server.data_dir().join("member/rev");
+    let before_grant = contents(&store);
+    server.launch();
+    server.wait_ready();
+    server.client().lease_grant(7, 600).await.unwrap();
+    server.kill();
+    for (file, bytes) in before_grant {
+        fs::write(file, bytes).unwrap();
+    }
+    let printed = nornutl(&["recover", text(&server.data_dir()), "--yes"]).ok();
+    assert!(printed.contains("has one member, n1 ("), "{printed}");
+    server.launch();
+    server.wait_ready();
+    assert_eq!(server.client().lease_ttl(7, false).await.unwrap().granted_ttl, 600);
+}
+
+#[tokio::test]
+async fn every_command_verifies_the_checksum_of_a_snapshot() {
+    let (server, backup) = stopped_server().await;
+    let sound = fs::read(&backup).unwrap();
+    let mut flipped = sound.clone();
+    flipped[sound.windows(7).position(|found| found == b"value 1").unwrap()] ^= 0x20;
+    let new = server.dir().join("new");
+    for damaged in [&flipped[..], &sound[..sound.len() - 1]] {
+        fs::write(&backup, damaged).unwrap();
+        for words in [
+            &["snapshot", "status"][..],
+            &["hashkv"],
+            &["recover", "--yes", "--data-dir", text(&new)],
+        ] {
+            let output = nornutl(&[words, &[text(&backup)]].concat());
+            let printed = format!("{}{}", output.stdout, output.stderr);
+            assert!(!output.status.success() && printed.contains("is damaged"), "{output:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_placeholder_for_etcds_database_stands_for_the_data_directory() {
+    let (server, _) = stopped_server().await;
+    let (dir, copy) = (server.data_dir(), server.dir().join("copy.db"));
+    let db = dir.join("member/snap/db");
+    let hash = nornutl(&["hashkv", text(&dir)]).ok();
+    fs::write(&copy, "This is not a database. More text follows.\n").unwrap();
+    for is_file in [false, true] {
+        fs::remove_dir(&db).or_else(|_| fs::remove_file(&db)).unwrap();
+        if is_file { fs::copy(&copy, &db).map(drop) } else { fs::create_dir(&db) }.unwrap();
+        assert_eq!(nornutl(&["hashkv", text(&db)]).ok(), hash);
+        assert!(nornutl(&["snapshot", "status", text(&db)]).ok().contains(", 4, 3, "));
+        restore(&db, &server.dir().join(format!("new-{is_file}")), &["--skip-hash-check"]);
+        let migrated = nornutl(&["migrate", "--data-dir", text(&dir), "--target-version=3.6"]);
+        assert!(migrated.stderr.contains("this is data of Norn"), "{migrated:?}");
+        nornutl(&["defrag", "--data-dir", text(&db)]).ok();
+    }
+    let refused = nornutl(&["snapshot", "status", text(&copy)]);
+    assert!(
+        !refused.status.success() && refused.stderr.contains("nornctl snapshot save"),
+        "{refused:?}"
+    );
+}
+
+#[tokio::test]
+async fn files_with_the_names_of_temporary_ones_and_replaced_files_are_kept() {
+    let (server, backup) = stopped_server().await;
+    let (new, wal) = (server.dir().join("new"), server.dir().join("wal"));
+    let mut planted = Vec::new();
+    let mut plant = |file: PathBuf| {
+        fs::create_dir_all(file.parent().unwrap()).unwrap();
+        fs::write(&file, "precious").unwrap();
+        planted.push(file);
+    };
+    plant(server.dir().join("wal.new/file"));
+    restore(&backup, &new, &["--wal-dir", text(&wal)]);
+
+    // A restored directory has etcd's layout until a server starts on it.
+    let db = new.join("member/snap/db");
+    plant(new.join("member/snap/db.tmp"));
+    for (command, flags) in [("defrag", &[][..]), ("migrate", &["--target-version=3.6", "--force"])]
+    {
+        let old = fs::read(&db).unwrap();
+        let output = nornutl(&[&[command, "--data-dir", text(&new)], flags].concat());
+        let kept = new.join(format!("member/snap/db.before-{command}-1"));
+        assert!(output.status.success() && output.stderr.contains(text(&kept)), "{output:?}");
+        assert!(fs::read(kept).unwrap() == old, "{command} has changed the old database");
+    }
+
+    plant(server.data_dir().join("recovered/member.new/snap/db"));
+    nornutl(&["recover", text(&server.data_dir()), "--yes"]).ok();
+    for file in planted {
+        assert_eq!(fs::read_to_string(&file).ok().as_deref(), Some("precious"), "{file:?}");
+    }
+}
+
+/// Only root can give files away. For another user the owner is that user, with no message.
+#[tokio::test]
+async fn new_files_belong_to_the_owner_of_the_directory() {
+    let (server, backup) = stopped_server().await;
+    let own = rustix::process::geteuid();
+    let printed = restore(&backup, &server.dir().join("plain"), &[]);
+    assert_eq!(printed.contains("chown -R"), own.is_root(), "{printed}");
+
+    let user = if own.is_root() { 4711 } else { own.as_raw() };
+    let home = server.dir().join("home");
+    fs::create_dir(&home).unwrap();
+    chown(&home, Some(user), None).unwrap();
+    let data = home.join("lib/data");
+    restore(&backup, &home.join("other"), &["--wal-dir", text(&home.join("wal"))]);
+    nornutl(&["export", "--data-dir", text(&server.data_dir()), "--to", text(&data)]).ok();
+    nornutl(&["defrag", "--data-dir", text(&data)]).ok();
+    nornutl(&["recover", text(&data), "--yes"]).ok();
+    for file in contents(&home).keys() {
+        for path in file.ancestors().take_while(|path| *path != home) {
+            assert_eq!(path.metadata().unwrap().uid(), user, "{path:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_member_from_before_a_restore_is_refused() {
+    let mut cluster = Cluster::start(3);
+    cluster.leader().await;
+    let (client, old) = (cluster.servers[0].client(), cluster.servers[2].client());
+    fill(&client, 3).await;
+    let backup = save(&cluster.servers[0]).await;
+    let before = old.put(put("k000", "after the backup")).await.unwrap().header.unwrap();
+    let members = format!("--initial-cluster={}", initial_cluster(&cluster.servers));
+    cluster.servers.iter_mut().for_each(Server::kill);
+    for server in &mut cluster.servers[..2] {
+        server.wipe();
+        let name = format!("--name={}", server.setup.name);
+        let url = format!("--initial-advertise-peer-urls={}", server.peer_port.url());
+        let printed = restore(&backup, &server.data_dir(), &[&name, &url, &members]);
+        assert!(printed.contains("the cluster ID is derived from the snapshot"), "{printed}");
+        server.launch();
+    }
+    cluster.servers[0].wait_ready();
+    let client = cluster.servers[0].client();
+    assert_full(&client, 3).await;
+    assert_ne!(client.status().await.unwrap().header.unwrap().cluster_id, before.cluster_id);
+
+    let server = &mut cluster.servers[2];
+    server.setup.flags.push("--serve-without-leader".to_owned());
+    server.launch();
+    assert!(server.wait_log("request cluster ID mismatch").contains("old data directory"));
+    server.wait_ready();
+    let old =
+        norn_tests::Client::with_limit(&server.client_url(), std::time::Duration::from_secs(1));
+    assert!(old.range(get("k000")).await.is_err(), "the old member serves a linearizable read");
+}
