@@ -147,7 +147,11 @@ fn hash(line: &Line, form: Form) -> Outcome {
         return failed(format!("accepts 1 arg(s), received {}", line.args.len()));
     };
     let source = open(line, Path::new(path))?;
-    let database = Database::open_verified(&source.path).map_err(error)?;
+    let database = Database::open(&source.path).map_err(error)?;
+    // Only a warning: `etcdutl hashkv` writes to the file, so comparing the two tools would fail.
+    if let Err(reason) = database.check_integrity(&source.path) {
+        log::line("warn", &reason, &[]);
+    }
     let hash = hash_kv::hash_kv(&database, line.int("rev")).map_err(error)?;
     print!("{}", output::hash_kv(form, &hash));
     Ok(())

@@ -102,19 +102,24 @@ impl Database {
         Err(format!("expected sha256 [{}], got [{}]", words(&expected), words(&found)))
     }
 
-    /// Opens a database, and verifies its checksum if it has one. One that was copied from a data
-    /// directory has none.
+    /// Opens a database, and verifies its checksum if it has one.
     pub(crate) fn open_verified(path: &Path) -> Result<Database, String> {
         let database = Database::open(path)?;
-        let verified = match database.checksum {
-            Some(_) => database.verify(path),
-            None if database.bytes.is_multiple_of(512) => Ok(()),
+        database.check_integrity(path)?;
+        Ok(database)
+    }
+
+    /// Verifies the checksum, if there is one. A database from a data directory has none.
+    pub(crate) fn check_integrity(&self, path: &Path) -> Result<(), String> {
+        let verified = match self.checksum {
+            Some(_) => self.verify(path),
+            None if self.bytes.is_multiple_of(512) => Ok(()),
             None => Err("it ends within a page or within its checksum".to_owned()),
         };
         verified.map_err(|reason| {
-            format!("{} is damaged ({reason}): use another backup", path.display())
-        })?;
-        Ok(database)
+            let path = path.display();
+            format!("{path} is damaged, or was changed after it was saved ({reason}): use another backup")
+        })
     }
 
     pub(crate) fn has_checksum(&self) -> bool {

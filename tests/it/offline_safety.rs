@@ -74,7 +74,8 @@ async fn every_command_verifies_the_checksum_of_a_snapshot() {
         ] {
             let output = nornutl(&[words, &[text(&backup)]].concat());
             let printed = format!("{}{}", output.stdout, output.stderr);
-            assert!(!output.status.success() && printed.contains("is damaged"), "{output:?}");
+            assert!(printed.contains("is damaged"), "{output:?}");
+            assert_eq!(output.status.success(), words == ["hashkv"], "{output:?}");
         }
     }
 }

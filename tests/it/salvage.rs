@@ -198,7 +198,7 @@ async fn the_wal_and_the_store_fill_each_others_gaps() {
     }
     let (output, file) = salvage(&server, &[]);
     let report = output.ok();
-    assert!(report.contains("3 records that the store lacks"), "{report}");
+    assert!(report.contains("records rebuilt from the WAL: 3"), "{report}");
     assert!(report.contains("No loss was found."), "{report}");
     start_from(&mut server, &file, &[]);
     assert_full(&server.client(), 40).await;

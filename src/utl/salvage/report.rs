@@ -100,7 +100,7 @@ impl Report {
     fn add_rebuilt(&mut self, store: &Store<'_>, rebuilt: &Rebuilt) {
         if !store.rebuilt.is_empty() {
             let count = store.rebuilt.len();
-            self.recovered.push(format!("{count} records that the store lacks, from the WAL"));
+            self.recovered.push(format!("records rebuilt from the WAL: {count}"));
         }
         for (at, (_, value)) in store.rebuilt.iter().filter(|_| rebuilt.has_inexact_records) {
             let key = KeyValue::decode_key(value).unwrap_or_default();
