@@ -99,6 +99,40 @@ groups:
           summary: "{{ $labels.instance }}: one sync of the log in a hundred takes {{ $value | humanizeDuration }} or more"
           description: "Every write waits for a sync. Give the log a faster disk, or one of its own (--wal-dir)."
 
+      - alert: NornDiskStalled
+        expr: norn_disk_stall_seconds > 10
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }}: a write to the disk has not returned for {{ $value | humanizeDuration }}"
+          description: "The member serves no writes or linearizable reads until it returns. Check the disk, or replace the member."
+
+      - alert: NornDiskDamageRepaired
+        expr: |
+          increase(norn_disk_repairs_total[1h]) > 0
+          or (norn_disk_repairs_total > 0 and on (job, instance) time() - process_start_time_seconds < 3600)
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has repaired damaged data from {{ $labels.source }}"
+          description: "No data is lost, but the disk may be failing. The member's log names the file, and member/quarantine has a copy."
+
+      - alert: NornDiskDamageUnrepaired
+        expr: norn_disk_unrepaired_files > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value }} files that it could not repair or check"
+          description: "The member stops when it needs the damaged data. nornctl scrub prints the reason and the remedy."
+
+      - alert: NornScrubOverdue
+        expr: time() - norn_scrub_last_timestamp_seconds > 2 * 86400 and on (job, instance) time() - process_start_time_seconds > 2 * 86400
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has not finished a scrub for two days"
+          description: "Damage on its disk would go unnoticed. The disk is probably overloaded or stalled."
+
       - alert: NornQuotaNearlyUsed
         expr: etcd_mvcc_db_total_size_in_bytes / (etcd_server_quota_backend_bytes > 0) > 0.8
         for: 10m

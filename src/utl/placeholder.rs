@@ -5,17 +5,16 @@ use std::fs::File;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
-use crate::replace;
+use norn_storage::placeholder::TEXT;
 
-/// The first bytes of the text file.
-const TEXT: &[u8] = b"This is not a database.";
+use crate::replace;
 
 /// Whether `path`, at which a database is expected, is a placeholder of either form.
 pub(crate) fn is_placeholder(path: &Path) -> bool {
     let mut start = [0; TEXT.len()];
     path.is_dir()
         || (File::open(path).and_then(|mut file| file.read_exact(&mut start)).is_ok()
-            && start == TEXT)
+            && start == TEXT.as_bytes())
 }
 
 /// The path that a command works on. Runbooks for etcd name `DATA/member/snap/db`; for a

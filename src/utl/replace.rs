@@ -9,8 +9,8 @@ use tempfile::TempPath;
 
 use crate::ownership::Owner;
 
-/// Most replaced versions that are kept of one file or directory. Each is as large as the data, so
-/// a command that runs on a schedule must fail before it fills the disk.
+/// Most members that recoveries keep in one data directory. Each is as large as the data, so a
+/// command that runs in a loop must fail before it fills the disk.
 const KEPT_MAX: u32 = 10;
 
 /// The directory that holds `path`.
@@ -55,18 +55,23 @@ pub(crate) fn name_to_keep(path: &Path, command: &str) -> Result<PathBuf, String
 }
 
 /// Replaces the file `path` by the one that `write` fills, with the same owner. Returns the name
-/// under which the old one is kept. At every moment `path` is one of the two.
+/// under which the old one is kept, until the same command runs again: it may run on a schedule.
+/// At every moment `path` is one of the two.
 pub(crate) fn replace_file(
     path: &Path,
     command: &str,
     write: impl FnOnce(&Path) -> Result<(), String>,
 ) -> Result<PathBuf, String> {
-    let kept = name_to_keep(path, command)?;
+    let mut kept = path.as_os_str().to_owned();
+    kept.push(format!(".before-{command}"));
+    let kept = PathBuf::from(kept);
     let new = temporary_beside(path)?;
     write(&new)?;
     if let Some(owner) = Owner::for_files_at(path) {
         owner.give(&new)?;
     }
+    // If the last copy cannot be removed, the next step reports it.
+    let _ = std::fs::remove_file(&kept);
     std::fs::hard_link(path, &kept)
         .or_else(|_| copy_new(path, &kept))
         .map_err(|error| format!("keep {} as {}: {error}", path.display(), kept.display()))?;

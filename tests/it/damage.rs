@@ -1,11 +1,12 @@
-//! Damage on the disk: changed bytes are reported with file and offset, and never served.
+//! Damage on the disk: changed bytes are reported with file and offset, never served, and repaired
+//! if the data is anywhere else.
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use norn_tests::poll::until;
+use norn_tests::poll::{until, until_async};
 use norn_tests::req::*;
 use norn_tests::{Server, Setup};
 
@@ -108,7 +109,7 @@ fn assert_ends_naming(server: &mut Server, file: &Path, at: u64) {
     assert!(!status.success(), "{status:?}");
     let name = file.file_name().unwrap().to_string_lossy();
     let said = until("the report", LIMIT, || {
-        server.lines().into_iter().find(|l| l.contains(&format!("{name}: corrupt at byte ")))
+        server.lines().into_iter().rfind(|l| l.contains(&format!("{name}: corrupt at byte ")))
     });
     let offset = said.split("corrupt at byte ").nth(1).unwrap();
     let offset: u64 = offset.split(':').next().unwrap().parse().unwrap();
@@ -116,20 +117,57 @@ fn assert_ends_naming(server: &mut Server, file: &Path, at: u64) {
     assert!(said.contains("remove this member from the cluster"), "{said}");
 }
 
+/// Removes the first segment of the WAL, as a purge does. Then the WAL cannot rebuild the store.
+fn purge_wal(server: &Server) {
+    let first = "member/wal/0000000000000000-0000000000000000.wal";
+    std::fs::remove_file(server.data_dir().join(first)).unwrap();
+}
+
+/// Writes until the newest snapshot is in a later segment of the WAL than the first.
+async fn checkpoint_again(server: &mut Server) {
+    let client = server.client();
+    let count =
+        |server: &Server| server.lines().iter().filter(|l| l.contains("saved snapshot")).count();
+    let before = count(server);
+    client.defragment().await.unwrap();
+    until("a checkpoint", LIMIT, || (count(server) > before).then_some(()));
+}
+
 #[tokio::test]
-async fn a_bit_flipped_before_the_checkpoint_ends_the_next_start() {
-    for has_image in [true, false] {
+async fn a_bit_flipped_before_the_checkpoint_is_repaired_from_the_wal_or_ends_the_start() {
+    for (has_image, has_whole_wal) in [(true, true), (true, false), (false, false)] {
         let mut server = Server::start_with(setup());
         fill(&server).await;
+        checkpoint_again(&mut server).await;
+        let hash = server.client().hash_kv(0).await.unwrap().hash;
         server.kill();
         if !has_image {
             files(&server, "idx").iter().for_each(|image| std::fs::remove_file(image).unwrap());
         }
         let segment = files(&server, "seg").remove(0);
         let at = flip(&segment, b"value-05-vvvv");
+        if !has_whole_wal {
+            purge_wal(&server);
+        }
         server.launch();
-        assert_ends_naming(&mut server, &segment, at);
+        if has_whole_wal {
+            server.wait_log("rebuilding the revision log from the write-ahead log");
+            assert_serves_again(&server, hash).await;
+        } else {
+            assert_ends_naming(&mut server, &segment, at);
+        }
     }
+}
+
+/// Waits until a member that restarts within its process has all data, and has kept the old store.
+async fn assert_serves_again(server: &Server, hash: u32) {
+    let value =
+        until_async("the value", LIMIT, async || server.client().range(get("k05")).await.ok());
+    assert!(value.await.kvs[0].value.starts_with(b"value-05-vvvv"));
+    assert_eq!(server.client().hash_kv(0).await.unwrap().hash, hash);
+    assert!(server.data_dir().join("member/quarantine/000001-rev/checkpoint").exists());
+    let metrics = norn_tests::http::get(&server.client_address(), "/metrics").text();
+    assert!(metrics.contains("norn_disk_repairs_total{source=\"wal\"} 1\n"), "{metrics}");
 }
 
 #[tokio::test]
@@ -144,10 +182,11 @@ async fn a_bit_flipped_under_a_running_server_is_not_served() {
             bytes.windows(8).any(|window| window == b"value-05")
         })
     });
-    let at = flip(&segment, b"value-05-vvvv");
-    // Undamaged records are still served. A read of the damaged one ends this member, so that
-    // another member serves it.
+    let hash = client.hash_kv(0).await.unwrap().hash;
+    flip(&segment, b"value-05-vvvv");
+    // Undamaged records are still served. A read of the damaged one fails, and restarts the member.
     assert_eq!(client.range(get("k06")).await.unwrap().count, 1);
     client.range(get("k05")).await.expect_err("the value is damaged");
-    assert_ends_naming(&mut server, &segment, at);
+    assert!(server.wait_log("a read has found a damaged file").contains("corrupt at byte"));
+    assert_serves_again(&server, hash).await;
 }

@@ -65,7 +65,7 @@ async fn an_etcd_does_not_start_on_data_of_norn() {
             first.terminate();
         }
         second.launch();
-        second.wait_log("member/snap/db: is a directory");
+        second.wait_log("failed to open database");
         assert!(!second.wait_exit(LIMIT).success());
     }
     first.launch();

@@ -131,7 +131,7 @@ async fn every_name_is_there_as_etcd_has_it_and_no_other() {
         let page = Page::of(&address);
         page.types.contains_key("etcd_cluster_version").then_some(page)
     });
-    let own = |name: &&String| !name.starts_with("go_");
+    let own = |name: &&String| !name.starts_with("go_") && !name.starts_with("norn_");
     let found: Vec<String> = page.types.keys().filter(own).map(|n| described(&page, n)).collect();
     let missing: Vec<_> =
         expected.iter().filter(|line| !found.iter().any(|f| f == *line)).collect();

@@ -124,7 +124,7 @@ async fn files_with_the_names_of_temporary_ones_and_replaced_files_are_kept() {
     {
         let old = fs::read(&db).unwrap();
         let output = nornutl(&[&[command, "--data-dir", text(&new)], flags].concat());
-        let kept = new.join(format!("member/snap/db.before-{command}-1"));
+        let kept = new.join(format!("member/snap/db.before-{command}"));
         assert!(output.status.success() && output.stderr.contains(text(&kept)), "{output:?}");
         assert!(fs::read(kept).unwrap() == old, "{command} has changed the old database");
     }

@@ -96,11 +96,11 @@ impl World {
         (others.len() > 1).then(|| (leader, others[0]))
     }
 
-    pub(super) fn write(&mut self, node: usize, number: u64) {
+    fn write(&mut self, node: usize, number: u64) {
         self.put(node, format!("drill-{number}"));
     }
 
-    fn put(&mut self, node: usize, value: String) {
+    pub(super) fn put(&mut self, node: usize, value: String) {
         let value = Bytes::from(value);
         let body = workload::put(&Bytes::from_static(b"probe"), &value, 0).encode_to_vec();
         self.call(node, CallFor::Probe, Method::Put, body.into());

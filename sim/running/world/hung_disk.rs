@@ -39,7 +39,7 @@ impl World {
         self.hang_disk(leader, HANGS_FOR_TTLS * ttl_us);
         self.served[other] = false;
         for number in 0..HANGS_FOR_TTLS * RENEWALS_PER_TTL {
-            self.write(other, number);
+            self.put(other, format!("beside-a-hung-disk-{number}"));
             // As a follower forwards a renewal: to the member that it takes for the leader.
             let host = self.members[other].host.as_ref();
             let known = host.and_then(|host| self.by_id.get(&host.node().raft().leader().0));

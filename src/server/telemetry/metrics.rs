@@ -1,5 +1,5 @@
 //! Metrics in Prometheus' text format, with etcd's names, help texts and buckets. Norn's own
-//! begin with `norn_`. A test allows the names in `tests/it/metrics.txt` only.
+//! begin with `norn_`. Of other names, a test allows those in `tests/it/metrics.txt` only.
 //!
 //! Some of etcd's metrics are missing here, or never change:
 //! - `go_*` is missing, because there is no Go runtime.
