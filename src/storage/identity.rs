@@ -45,7 +45,10 @@ impl Identity {
         if disk.len(&file)? != Some(BYTES as u64) {
             return Ok(None);
         }
-        let bytes = disk.read_at(&file, 0, BYTES)?;
+        let bytes = match disk.read_at(&file, 0, BYTES) {
+            Err(error) if error.is_media_error() => return Ok(None),
+            read => read?,
+        };
         let Some(mut body) = bytes.strip_prefix(&MAGIC).filter(|_| bytes.len() == BYTES) else {
             return Ok(None);
         };

@@ -124,7 +124,7 @@ fn purge_wal(server: &Server) {
 }
 
 /// Writes until the newest snapshot is in a later segment of the WAL than the first.
-async fn checkpoint_again(server: &mut Server) {
+async fn checkpoint_again(server: &Server) {
     let client = server.client();
     let count =
         |server: &Server| server.lines().iter().filter(|l| l.contains("saved snapshot")).count();
@@ -138,7 +138,7 @@ async fn a_bit_flipped_before_the_checkpoint_is_repaired_from_the_wal_or_ends_th
     for (has_image, has_whole_wal) in [(true, true), (true, false), (false, false)] {
         let mut server = Server::start_with(setup());
         fill(&server).await;
-        checkpoint_again(&mut server).await;
+        checkpoint_again(&server).await;
         let hash = server.client().hash_kv(0).await.unwrap().hash;
         server.kill();
         if !has_image {

@@ -4,6 +4,7 @@
 //! keeps its name until its import is durable, and until then the store has applied nothing.
 
 use norn_planted::planted;
+use norn_storage::identity::{self, Identity};
 use norn_storage::revlog::{InspectedLog, Recovered, RevisionLog};
 use norn_storage::scrub::ScrubTarget;
 use norn_storage::snap_file::SnapName;
@@ -43,7 +44,7 @@ impl<D: Disk, R: Reader> Files<'_, D, R> {
         }
         for dir in config.next_and_old_dirs() {
             if entries::is_directory(self.disk, &dir)? {
-                self.quarantine(&dir, "no snapshot is being installed")?;
+                self.quarantine_unneeded(&dir, "no snapshot is being installed")?;
             }
         }
         for name in self.disk.list(&config.snap_dir)? {
@@ -54,10 +55,24 @@ impl<D: Disk, R: Reader> Files<'_, D, R> {
                 && let Err(error) = ScrubTarget::of_snap_file(file.clone()).verify(self.disk)
                 && error.is_damage()
             {
-                self.quarantine(&file, &error.to_string())?;
+                self.quarantine_unneeded(&file, &error.to_string())?;
             }
         }
+        let identity = config.rev_dir.join(identity::FILE);
+        if self.disk.len(&identity)?.is_some()
+            && Identity::read(self.disk, &config.rev_dir)?.is_none()
+        {
+            self.quarantine_unneeded(&identity, "it is damaged")?;
+        }
         Ok(())
+    }
+
+    /// Quarantines a file that the start does not need. On a full disk it stays where it is.
+    fn quarantine_unneeded(&mut self, file: &FileName, reason: &str) -> Result<(), DiskError> {
+        match self.quarantine(file, reason) {
+            Err(DiskError::NoSpace { .. }) => Ok(()),
+            moved => moved,
+        }
     }
 
     fn quarantine(&mut self, file: &FileName, reason: &str) -> Result<(), DiskError> {

@@ -1,5 +1,7 @@
 //! The part of scrubs and repairs that touches the node and its disk.
 
+use std::sync::Arc;
+
 use norn_files::lock::Presence;
 use norn_storage::DiskError;
 use norn_storage::scrub::ScrubTarget;
@@ -10,19 +12,26 @@ use crate::machine::runtime::sync::{Mutex, Notify, Semaphore};
 
 /// Requests for a scrub that may be in progress or wait. More would only read the same files again.
 const SCRUB_REQUESTS_MAX: usize = 4;
+/// Snapshots that are sent for repairs at one time. Each is a file as large as the database.
+const TRANSFERS_MAX: usize = 2;
 
 pub(crate) struct Repairs {
     /// Held by the scrub that runs.
     pub(crate) scrubbing: Mutex<()>,
     pub(crate) scrub_requests: Semaphore,
+    pub(crate) transfers: Arc<Semaphore>,
     /// Asks the server to restart, so that the start replaces the store.
     pub(crate) restart: Notify,
 }
 
 impl Default for Repairs {
     fn default() -> Repairs {
-        let scrub_requests = Semaphore::new(SCRUB_REQUESTS_MAX);
-        Repairs { scrubbing: Mutex::new(()), scrub_requests, restart: Notify::new() }
+        Repairs {
+            scrubbing: Mutex::new(()),
+            scrub_requests: Semaphore::new(SCRUB_REQUESTS_MAX),
+            transfers: Arc::new(Semaphore::new(TRANSFERS_MAX)),
+            restart: Notify::new(),
+        }
     }
 }
 

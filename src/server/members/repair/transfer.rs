@@ -14,6 +14,7 @@ use std::fmt;
 use std::path::Path;
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -29,7 +30,7 @@ use crate::connections::dialer::{self, ANSWER_TIMEOUT, CLUSTER_ID, Dialer};
 use crate::connections::reply::{Body, PLAIN, Part, page};
 use crate::log::Log;
 use crate::machine::runtime::disk::{Reader, Received};
-use crate::machine::runtime::sync::mpsc;
+use crate::machine::runtime::sync::{OwnedSemaphorePermit, mpsc};
 use crate::machine::runtime::{self, task, time};
 use crate::members::core::Core;
 
@@ -71,14 +72,17 @@ pub(crate) fn serve(core: &Rc<Core>, headers: &HeaderMap) -> Response<Body> {
     if let Some((status, text)) = refusal {
         return page(status, PLAIN, text);
     }
+    let Ok(permit) = Arc::clone(&core.repairs.transfers).try_acquire_owned() else {
+        return page(429, PLAIN, "too many snapshots are being sent\n");
+    };
     let id = format!("{from:x}");
     core.log.info("sending a snapshot for a repair", &[("remote-peer-id", (&id).into())]);
     let (parts, body) = mpsc::channel(CHUNKS_MAX);
-    task::spawn_local(export(Rc::clone(core), parts));
+    task::spawn_local(export(Rc::clone(core), parts, permit));
     Response::new(Body::Stream(body))
 }
 
-async fn export(core: Rc<Core>, parts: mpsc::Sender<Part>) {
+async fn export(core: Rc<Core>, parts: mpsc::Sender<Part>, _permit: OwnedSemaphorePermit) {
     // The export runs to its end even if the peer has gone, so that its file is removed.
     let mut exported = pin!(core.call(Method::Export, Bytes::new()));
     let name = loop {
