@@ -206,6 +206,11 @@ impl Config {
         RevLogOptions { segment_bytes: self.revlog_segment_bytes, cache_bytes: self.cache_bytes }
     }
 
+    /// Salt of a revision log that is created now.
+    pub(crate) fn revlog_salt(&self) -> u32 {
+        ((self.seed ^ self.seed >> 32) as u32).max(1)
+    }
+
     /// Payload bytes that may be on their way to one member. One message must fit.
     pub(crate) fn inflight_bytes(&self) -> u64 {
         self.limits.inflight_bytes.max(self.message_bytes_max)

@@ -45,6 +45,10 @@ pub use disk::{
 };
 pub use mem_disk::{MemDisk, Stray};
 
+/// Advice for the operator of a member whose files are out of reach.
+pub const ACCESS_REMEDY: &str = "Check that the disk is mounted and works, and that the user of this process owns the whole data \
+     directory (chown -R)";
+
 /// Advice for the operator of a member whose data cannot be used. An older copy of the data
 /// directory would be no remedy: it lacks what the member has promised to the others since.
 pub const REMEDY: &str = "remove this member from the cluster and add it again (nornctl member replace), and start it with an empty data \

@@ -19,6 +19,16 @@ fn list(disk: &impl DiskRead, dir: &FileName) -> Result<Vec<String>, DiskError> 
     if disk.len(dir)?.is_some() { Ok(Vec::new()) } else { disk.list(dir) }
 }
 
+/// Checks that the directories can be listed, and that their entries lead somewhere.
+pub(super) fn check_access(disk: &impl DiskRead, config: &Config) -> Result<(), DiskError> {
+    for dir in [&config.wal_dir, &config.rev_dir, &config.snap_dir] {
+        for name in disk.list(dir)? {
+            disk.len(&dir.join(&name))?;
+        }
+    }
+    Ok(())
+}
+
 /// A file that looks like data, and that a start would otherwise ignore: a backup copied into the
 /// directory that older versions had in place of `snap/db`, or a member at the wrong depth.
 pub(super) fn misplaced(
@@ -91,7 +101,14 @@ pub(super) fn unknown(disk: &impl DiskRead, config: &Config) -> Result<Vec<FileN
     let ends = |name: &str, endings: &[&str]| endings.iter().any(|end| name.ends_with(end));
     let own =
         [wal_dir, snap_dir, rev_dir, &config.quarantine_dir()].map(|dir| dir.base().to_owned());
-    collect(&FileName::new(""), &|name| !ends(name, &[".db", ".snap", ".wal"]))?;
+    // Data directories are often nested, so another member below this one is no reason to refuse.
+    let has_member = |name: &str| {
+        let names = list(disk, &FileName::new(name).join(snap_dir.as_str()));
+        names.is_ok_and(|names| !names.is_empty())
+    };
+    collect(&FileName::new(""), &|name| {
+        !ends(name, &[".db", ".snap", ".wal"]) && !has_member(name)
+    })?;
     collect(&rev_dir.parent(), &|name| name == ".lock" || own.iter().any(|own| own == name))?;
     collect(wal_dir, &|name| ends(name, &[".wal", ".tmp", ".broken"]))?;
     collect(rev_dir, &|name| revlog::is_own_file(name) || name == identity::FILE)?;

@@ -1,6 +1,6 @@
 //! The texts of refused starts. Each names the file, the problem, and a remedy that works.
 
-use norn_storage::{DiskError, REMEDY};
+use norn_storage::{ACCESS_REMEDY, DiskError, REMEDY};
 
 use super::plan::{Fit, Owner, Refusal, Source, State, States};
 use crate::boot_error::BootError;
@@ -61,10 +61,7 @@ pub(super) fn explain(refusal: Refusal, config: &Config) -> BootError {
 
 /// The error for a file that is out of reach, and not known to be damaged.
 pub(super) fn inaccessible(error: &DiskError) -> BootError {
-    BootError(format!(
-        "{error}. Check that the disk is mounted and works, and that the user of this process owns the whole data directory \
-         (chown -R)"
-    ))
+    BootError(format!("{error}. {ACCESS_REMEDY}"))
 }
 
 /// Says why no state on the disk fits the WAL, whose newest snapshot has the index `base`.

@@ -113,9 +113,9 @@ impl<D: Disk, R: Reader> Files<'_, D, R> {
 
     /// Creates an empty store. There must be none.
     pub(super) fn create(&mut self) -> Result<Store<R>, BootError> {
-        let Config { rev_dir, seed, .. } = self.config;
+        let rev_dir = &self.config.rev_dir;
         make_dir(self.disk, rev_dir)?;
-        let (options, salt) = (self.config.revlog_options(), (seed ^ seed >> 32) as u32);
+        let (options, salt) = (self.config.revlog_options(), self.config.revlog_salt());
         let log =
             RevisionLog::create(self.disk, self.reader.clone(), rev_dir.clone(), options, salt)?;
         let restored = Restored::read(&log, Recovered::default(), self.config)?;
@@ -154,9 +154,8 @@ impl<D: Disk, R: Reader> Files<'_, D, R> {
         file: &FileName,
         recorded: &Recorded,
     ) -> Result<Store<R>, BootError> {
-        let (dir, options) = (&self.config.rev_dir, self.config.revlog_options());
-        make_dir(self.disk, dir)?;
-        let (log, corrections) = import(self.disk, self.reader, dir, options, file, recorded)?;
+        make_dir(self.disk, &self.config.rev_dir)?;
+        let (log, corrections) = import(self.disk, self.reader, self.config, file, recorded)?;
         self.notes.extend(corrections);
         let restored = Restored::read(&log, Recovered::default(), self.config)?;
         Ok((log, restored))
@@ -188,10 +187,11 @@ impl<D: Disk, R: Reader> Files<'_, D, R> {
                 run(self.disk, &[DiskOp::Remove { file }, DiskOp::SyncDir { dir }])?;
             }
         }
-        let unknown = entries::unknown(self.disk, config)?;
+        // This only informs. The data directory itself need not be readable.
+        let unknown = entries::unknown(self.disk, config).unwrap_or_default();
         if !unknown.is_empty() {
             let files = unknown.iter().map(FileName::as_str).collect::<Vec<_>>().join(", ");
-            let text = "the data directory has files that are not used; a backup must be restored with nornutl snapshot restore";
+            let text = "the data directory has files that are not used; check --data-dir, and restore backups with nornutl snapshot restore";
             self.notes.push((text, vec![("files", files)]));
         }
         Ok(())

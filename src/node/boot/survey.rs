@@ -123,6 +123,7 @@ pub(super) fn survey<R: Reader>(reader: &R, config: &Config) -> Result<Survey<R>
         Err(WalError::Disk(error)) => return Err(inaccessible(&error)),
         other => other?,
     };
+    entries::check_access(reader, config).map_err(|error| inaccessible(&error))?;
     let misplaced = entries::misplaced(reader, config, has_wal).map_err(|e| inaccessible(&e))?;
     let (wal, log) = match has_wal {
         true => read_wal(reader, config).map_err(|error| inaccessible(&error))?,

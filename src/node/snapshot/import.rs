@@ -12,14 +12,14 @@ use norn_mvcc::Revision;
 use norn_proto::mvccpb;
 use norn_storage::bbolt::{BoltReader, FileSource, PageSource};
 use norn_storage::revlog::{
-    AppendId, Batch, RevLogOptions, RevisionLog, RevisionRecord, Table, TableRecord,
-    VALUE_BYTES_MAX,
+    AppendId, Batch, RevisionLog, RevisionRecord, Table, TableRecord, VALUE_BYTES_MAX,
 };
 use norn_storage::{Disk, DiskOp, FileName};
 use prost::Message as _;
 
 use crate::Reader;
 use crate::boot_error::BootError;
+use crate::config::Config;
 use crate::members::Members;
 use crate::members::recorded::{Note, Recorded, stored};
 use crate::state::buckets::{KEY_BUCKET, TABLES, bucket_name};
@@ -170,18 +170,18 @@ impl<R: Reader> Import<R> {
     }
 }
 
-/// Makes a revision log in `dir`, which holds none, from the database `file`, and blocks until that
+/// Makes the revision log, of which there is none, from the database `file`, and blocks until that
 /// is done. `recorded` is what raft's log says of the members, and corrects the database. The notes
 /// tell what was wrong.
 pub(crate) fn import<D: Disk, R: Reader>(
     disk: &mut D,
     reader: &R,
-    dir: &FileName,
-    options: RevLogOptions,
+    config: &Config,
     file: &FileName,
     recorded: &Recorded,
 ) -> Result<(RevisionLog<R>, Vec<Note>), BootError> {
-    let (log, _) = RevisionLog::open(disk, reader.clone(), dir.clone(), options)?;
+    let (dir, options) = (config.rev_dir.clone(), config.revlog_options());
+    let log = RevisionLog::create(disk, reader.clone(), dir, options, config.revlog_salt())?;
     let (mut import, notes) = Import::begin(log, reader.clone(), file, recorded)?;
     let mut ops = Vec::new();
     while let Some(piece) = import.step(&mut ops)? {

@@ -62,8 +62,13 @@ impl<R: Reader> Replacement<R> {
         let [next, old] = config.next_and_old_dirs();
         clear(reader, &next, ops)?;
         clear(reader, &old, ops)?;
-        let (log, ticket) =
-            RevisionLog::begin_in(reader.clone(), next, config.revlog_options(), ops);
+        let (log, ticket) = RevisionLog::begin_salted(
+            reader.clone(),
+            next,
+            config.revlog_options(),
+            config.revlog_salt(),
+            ops,
+        );
         let (import, notes) = Import::begin(log, reader.clone(), &install.file, &install.known())?;
         let (keys, writing) = (Keys::new(config), Writing::Checkpoint(ticket));
         Ok((Replacement { import, keys, writing, pace: Pace::default() }, notes))
@@ -218,8 +223,7 @@ fn make_way<D: Disk, R: Reader>(
 ) -> Result<(RevisionLog<R>, Restored), BootError> {
     let config = &turn.config;
     remove_store(disk, config)?;
-    let (dir, options) = (&config.rev_dir, config.revlog_options());
-    let (log, notes) = import(disk, reader, dir, options, &install.file, &install.known())?;
+    let (log, notes) = import(disk, reader, config, &install.file, &install.known())?;
     check_index(&log, install)?;
     let state = Restored::read(&log, Recovered::default(), config)?;
     tell(turn, notes);

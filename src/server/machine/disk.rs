@@ -187,11 +187,22 @@ fn not_ours(error: LockError) -> DiskError {
     }
 }
 
+/// The result for a path that leads nowhere. A dangling symbolic link is not an absent file: its
+/// target may be on a disk that is not mounted.
+fn absent<T: Default>(name: &FileName, path: &Path) -> Result<T, DiskError> {
+    if !path.is_symlink() {
+        return Ok(T::default());
+    }
+    let reason = "the target of this symbolic link does not exist".to_owned();
+    Err(DiskError::Io { file: name.clone(), action: "follow", reason })
+}
+
 impl DiskRead for FileReader {
     fn list(&self, dir: &FileName) -> Result<Vec<String>, DiskError> {
-        let entries = match std::fs::read_dir(self.root.place.path(dir)) {
+        let path = self.root.place.path(dir);
+        let entries = match std::fs::read_dir(&path) {
             Ok(entries) => entries,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return absent(dir, &path),
             Err(error) => return Err(failed(dir, "list", &error)),
         };
         let mut names = Vec::new();
@@ -204,9 +215,10 @@ impl DiskRead for FileReader {
     }
 
     fn len(&self, file: &FileName) -> Result<Option<u64>, DiskError> {
-        match std::fs::metadata(self.root.place.path(file)) {
+        let path = self.root.place.path(file);
+        match std::fs::metadata(&path) {
             Ok(metadata) => Ok(metadata.is_file().then_some(metadata.len())),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => absent(file, &path),
             Err(error) => Err(failed(file, "stat", &error)),
         }
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use norn_storage::DiskError;
+use norn_storage::{ACCESS_REMEDY, DiskError};
 
 use crate::config::ServerConfig;
 use crate::log::Log;
@@ -38,7 +38,7 @@ pub async fn open(
                 }
                 return Ok(disk);
             }
-            Err(error) => return Err(error.to_string()),
+            Err(error) => return Err(format!("{error}. {ACCESS_REMEDY}")),
         }
     }
 }

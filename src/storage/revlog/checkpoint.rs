@@ -25,6 +25,7 @@ pub(super) struct Manifest {
     pub(super) segment: u64,
     pub(super) offset: u64,
     pub(super) chain: u32,
+    pub(super) salt: u32,
     pub(super) segments: Vec<ManifestSegment>,
     pub(super) tables: Vec<TableRecord>,
 }
@@ -53,11 +54,12 @@ impl Manifest {
             segment: body.get_u64_le(),
             offset: body.get_u64_le(),
             chain: body.get_u32_le(),
+            salt: 0,
             segments: Vec::new(),
             tables: Vec::new(),
         };
         let (segments, tables) = (body.get_u32_le(), body.get_u32_le());
-        body.advance(4);
+        manifest.salt = body.get_u32_le();
         if body.len() / MANIFEST_SEGMENT_BYTES < segments as usize {
             return None;
         }
@@ -121,6 +123,11 @@ pub(super) struct IndexImages {
 
 pub(super) fn checkpoint_file(dir: &FileName) -> FileName {
     FileName::new(format!("{dir}/checkpoint"))
+}
+
+/// The number of deaths as an index image has it. The image of another log does not match.
+pub(super) fn salted(deaths: u64, salt: u32) -> u64 {
+    deaths ^ u64::from(salt) << 32
 }
 
 pub(super) fn index_file(dir: &FileName, main: i64) -> FileName {
@@ -316,7 +323,7 @@ impl<R: DiskRead> RevisionLog<R> {
         body.put_u32_le(active.chain);
         body.put_u32_le(self.segments.len() as u32);
         body.put_u32_le(tables as u32);
-        body.put_u32_le(0);
+        body.put_u32_le(self.salt);
         for segment in &self.segments {
             body.put_u64_le(segment.name.first);
             body.put_u64_le(segment.name.last);
@@ -383,7 +390,7 @@ impl<R: DiskRead> RevisionLog<R> {
         let mut writer = IndexWriter { name, deaths: self.deaths, file };
         let mut head = BytesMut::with_capacity(16);
         head.put_i64_le(main);
-        head.put_u64_le(self.deaths);
+        head.put_u64_le(salted(self.deaths, self.salt));
         writer.write(head.freeze(), ops);
         writer
     }

@@ -246,7 +246,11 @@ impl<R: DiskRead> RevisionLog<R> {
             let tmp = FileName::new(format!("{}.tmp", target.file(&self.dir)));
             let records = run.iter().map(|segment| segment.live_records as usize).sum();
             ops.push(DiskOp::Create { file: tmp.clone() });
-            ops.push(DiskOp::Write { file: tmp.clone(), offset: 0, data: target.header(0) });
+            ops.push(DiskOp::Write {
+                file: tmp.clone(),
+                offset: 0,
+                data: target.header(self.salt),
+            });
             return Some(Collecting {
                 sources: run.iter().map(|segment| (segment.uid, segment.deaths)).collect(),
                 target,

@@ -37,6 +37,9 @@ pub struct RevisionLog<R> {
     pub(super) reader: R,
     pub(super) dir: FileName,
     pub(super) opts: RevLogOptions,
+    /// A number that tells this log's files from those of another log. 0: it has none, because an
+    /// older version has written its checkpoint.
+    pub(super) salt: u32,
     /// Segments by number, without overlap. Revisions ascend through them. The last segment is
     /// active.
     pub(super) segments: Vec<Segment>,
@@ -103,6 +106,7 @@ impl<R: DiskRead> RevisionLog<R> {
             reader,
             dir,
             opts,
+            salt: 0,
             segments: Vec::new(),
             tables: Table::ALL.map(Rows::new),
             applied_index: 0,
@@ -591,6 +595,7 @@ impl<R: DiskRead> RevisionLog<R> {
             reader: _,
             dir,
             opts,
+            salt,
             segments,
             tables,
             applied_index,
@@ -620,6 +625,7 @@ impl<R: DiskRead> RevisionLog<R> {
         } = self;
         image.now(dir);
         image.now(opts);
+        image.now(salt);
         image.now(segments);
         for segment in segments {
             image.later(Arc::clone(&segment.slots));
@@ -648,6 +654,7 @@ impl<R: DiskRead> RevisionLog<R> {
     pub fn resume(reader: R, from: &mut Bytes) -> Result<RevisionLog<R>, Damage> {
         let (dir, opts) = Word::take(from)?;
         let mut log = RevisionLog::empty(reader, dir, opts);
+        log.salt = Word::take(from)?;
         log.segments = Word::take(from)?;
         for segment in &mut log.segments {
             segment.slots = Word::take(from)?;

@@ -25,7 +25,7 @@
 //! | 8 | 8 | first segment number |
 //! | 16 | 8 | last segment number |
 //! | 24 | 4 | generation: 0 as appended (batches follow), else collected (revision records follow) |
-//! | 28 | 4 | chain value before the first batch |
+//! | 28 | 4 | chain value before the first batch; in segment 0 and in collected ones, the log's salt |
 //! | 32 | 4 | CRC-32C of bytes 0..32 |
 //! | 36 | 4 | zero |
 //!
@@ -78,11 +78,11 @@
 //!
 //! Body of `checkpoint`: u64 applied index, u64 term, i64 last main, i64 last sub, u64 deaths, u64
 //! segment and u64 offset of the position, u32 chain there, u32 segments, u32 table records, u32
-//! zero; per segment u64 first, u64 last, u32 generation, u32 version of its `.live` (all ones:
+//! salt; per segment u64 first, u64 last, u32 generation, u32 version of its `.live` (all ones:
 //! none), u64 live records, i64 main and i64 sub of the last revision before it; then the table
 //! records.
 //!
-//! Body of `.idx`: i64 main, u64 deaths, then the caller's bytes.
+//! Body of `.idx`: i64 main, u64 deaths (the salt xored into its high half), then the caller's bytes.
 //!
 //! # Why a recovered log is right
 //!

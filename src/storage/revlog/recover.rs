@@ -49,6 +49,7 @@ impl<R: DiskRead> InspectedLog<R> {
         log.checkpoint_bytes = (body.len() + sealed::HEADER_BYTES) as u64;
         let manifest = Manifest::decode(body);
         let manifest = manifest.ok_or_else(|| corrupt(&file, 0, "not a checkpoint"))?;
+        log.salt = manifest.salt;
         log.load_segments(disk, &manifest, &files, &file)?;
         log.load_state(&manifest);
         let mut unsynced = Vec::new();
@@ -152,8 +153,8 @@ impl<R: DiskRead> RevisionLog<R> {
         Ok((inspected.open(disk, None)?.0, recovered))
     }
 
-    /// Makes an empty log with a durable checkpoint in `dir`, which must not hold one. Its chain of
-    /// checksums begins with `salt`, so that a segment of another log does not continue it.
+    /// Makes an empty log with a durable checkpoint in `dir`, which must not hold one. `salt` tells its
+    /// files from those of another log, so it should be random.
     pub fn create(
         disk: &mut impl Disk,
         reader: R,
@@ -166,9 +167,8 @@ impl<R: DiskRead> RevisionLog<R> {
             let reason = "a revision log exists already".to_owned();
             return Err(DiskError::Io { file, action: "create", reason }.into());
         }
-        let mut ops = vec![DiskOp::MakeDir { dir: dir.clone() }];
-        let mut log = RevisionLog::empty(reader, dir, opts);
-        let ticket = log.begin(salt, &mut ops);
+        let mut ops = Vec::new();
+        let (mut log, ticket) = RevisionLog::begin_salted(reader, dir, opts, salt, &mut ops);
         ops.iter().try_for_each(|op| disk.execute(op))?;
         log.checkpointed(ticket, true);
         Ok(log)
@@ -182,13 +182,26 @@ impl<R: DiskRead> RevisionLog<R> {
         opts: RevLogOptions,
         ops: &mut Vec<DiskOp>,
     ) -> (RevisionLog<R>, CheckpointTicket) {
+        RevisionLog::begin_salted(reader, dir, opts, 0, ops)
+    }
+
+    /// Like [`RevisionLog::begin_in`], with the `salt` of [`RevisionLog::create`].
+    pub fn begin_salted(
+        reader: R,
+        dir: FileName,
+        opts: RevLogOptions,
+        salt: u32,
+        ops: &mut Vec<DiskOp>,
+    ) -> (RevisionLog<R>, CheckpointTicket) {
         ops.push(DiskOp::MakeDir { dir: dir.clone() });
         let mut log = RevisionLog::empty(reader, dir, opts);
-        let ticket = log.begin(0, ops);
+        log.salt = salt;
+        let ticket = log.begin(ops);
         (log, ticket)
     }
 
-    fn begin(&mut self, chain: u32, ops: &mut Vec<DiskOp>) -> CheckpointTicket {
+    fn begin(&mut self, ops: &mut Vec<DiskOp>) -> CheckpointTicket {
+        let chain = self.salt;
         let first = SegmentName::appended(0);
         let segment = self.new_segment(first, chain);
         let file = segment.file.clone();
@@ -265,6 +278,9 @@ impl<R: DiskRead> RevisionLog<R> {
         segment.chain =
             chain_of_header(&disk.read_at(&file, 0, SEGMENT_HEADER_BYTES as usize)?, name)
                 .ok_or_else(|| corrupt(&file, 0, "damaged segment header"))?;
+        if !self.is_own_segment(name, segment.chain) {
+            return Err(corrupt(&file, 0, "the segment is another store's"));
+        }
         if live_version != NO_VERSION {
             let live_file = name.live_file(&self.dir, live_version);
             let body = sealed::read(disk, &live_file, LIVE_MAGIC)?;
@@ -276,6 +292,17 @@ impl<R: DiskRead> RevisionLog<R> {
             segment.live_durable = Some(segment.live_records);
         }
         Ok(segment)
+    }
+
+    /// Whether the segment after the loaded ones may have this chain value in its header.
+    fn is_own_segment(&self, name: SegmentName, chain: u32) -> bool {
+        if name.generation > 0 || name.first == 0 {
+            // An older version, which writes 0, may have run in between.
+            return chain == self.salt || chain == 0 || self.salt == 0;
+        }
+        let before = self.segments.last();
+        let before = before.filter(|before| before.name == SegmentName::appended(name.first - 1));
+        before.is_none_or(|before| before.chain == chain)
     }
 
     fn load_state(&mut self, manifest: &Manifest) {
@@ -386,7 +413,10 @@ impl<R: DiskRead> RevisionLog<R> {
                 }
             };
             let bytes = (body.len() + sealed::HEADER_BYTES) as u64;
-            if body.len() >= 16 && body.get_i64_le() == main && body.get_u64_le() == deaths {
+            if body.len() >= 16
+                && body.get_i64_le() == main
+                && body.get_u64_le() == checkpoint::salted(deaths, self.salt)
+            {
                 self.images.files.push(file);
                 self.images.bytes = bytes;
                 self.images.deaths = Some(deaths);

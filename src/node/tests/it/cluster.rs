@@ -312,7 +312,9 @@ fn leadership_moves_on_request() {
 
 #[test]
 fn a_leader_with_a_slow_disk_answers_about_a_lease_when_it_has_caught_up() {
-    let (mut world, leader) = three();
+    // After an election timeout, it would transfer the leadership.
+    let mut world = World::new(3, |config| config.election_ticks = 50);
+    let leader = world.until_serving();
     let follower = followers(&world, leader)[0];
     world.disks[&leader].defer(true);
     let grant = pb::LeaseGrantRequest { id: 7, ttl: 600 };

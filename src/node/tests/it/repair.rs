@@ -127,6 +127,8 @@ fn a_repair_from_a_peer_survives_a_crash_at_each_step() {
         assert_eq!(inspection.members().len(), 3);
         fetch(&mut world, id, leader);
         let before = world.disks[&id].snapshot_image();
+        // Each round takes the disk back, so the leader must not hear of it.
+        world.cut = world.nodes.keys().flat_map(|other| [(id, *other), (*other, id)]).collect();
         for sync in 1.. {
             let mut disk = before.snapshot_image();
             disk.freeze_at_sync(sync);
@@ -139,12 +141,15 @@ fn a_repair_from_a_peer_survives_a_crash_at_each_step() {
             assert_eq!((found.term, found.vote), (promised.term, promised.vote), "sync {sync}");
             world.run(300);
             assert_eq!(world.hash(id), world.hash(leader), "sync {sync}");
-            world.nodes.remove(&id);
             if is_done {
                 assert!(sync > 10, "{sync}");
                 break;
             }
         }
+        world.cut.clear();
+        world.run(500);
+        world.put(id, "after", "the repair");
+        assert_eq!(world.hash(id), world.hash(leader));
     }
 }
 
