@@ -117,20 +117,9 @@ fn assert_ends_naming(server: &mut Server, file: &Path, at: u64) {
     assert!(said.contains("remove this member from the cluster"), "{said}");
 }
 
-/// Removes the first segment of the WAL, as a purge does. Then the WAL cannot rebuild the store.
-fn purge_wal(server: &Server) {
-    let first = "member/wal/0000000000000000-0000000000000000.wal";
-    std::fs::remove_file(server.data_dir().join(first)).unwrap();
-}
-
-/// Writes until the newest snapshot is in a later segment of the WAL than the first.
-async fn checkpoint_again(server: &Server) {
-    let client = server.client();
-    let count =
-        |server: &Server| server.lines().iter().filter(|l| l.contains("saved snapshot")).count();
-    let before = count(server);
-    client.defragment().await.unwrap();
-    until("a checkpoint", LIMIT, || (count(server) > before).then_some(()));
+/// Makes the data look as if an etcd had begun it. Then the WAL may not rebuild the store.
+fn pretend_takeover(server: &Server) {
+    std::fs::write(server.data_dir().join("member/snap/old-etcd-db-at-entry-1"), "db").unwrap();
 }
 
 #[tokio::test]
@@ -138,7 +127,6 @@ async fn a_bit_flipped_before_the_checkpoint_is_repaired_from_the_wal_or_ends_th
     for (has_image, has_whole_wal) in [(true, true), (true, false), (false, false)] {
         let mut server = Server::start_with(setup());
         fill(&server).await;
-        checkpoint_again(&server).await;
         let hash = server.client().hash_kv(0).await.unwrap().hash;
         server.kill();
         if !has_image {
@@ -147,7 +135,7 @@ async fn a_bit_flipped_before_the_checkpoint_is_repaired_from_the_wal_or_ends_th
         let segment = files(&server, "seg").remove(0);
         let at = flip(&segment, b"value-05-vvvv");
         if !has_whole_wal {
-            purge_wal(&server);
+            pretend_takeover(&server);
         }
         server.launch();
         if has_whole_wal {

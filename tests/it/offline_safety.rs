@@ -86,7 +86,7 @@ async fn the_placeholder_for_etcds_database_stands_for_the_data_directory() {
     let (dir, copy) = (server.data_dir(), server.dir().join("copy.db"));
     let db = dir.join("member/snap/db");
     let hash = nornutl(&["hashkv", text(&dir)]).ok();
-    fs::write(&copy, "This is not a database. More text follows.\n").unwrap();
+    fs::copy(&db, &copy).unwrap();
     for is_file in [false, true] {
         fs::remove_dir(&db).or_else(|_| fs::remove_file(&db)).unwrap();
         if is_file { fs::copy(&copy, &db).map(drop) } else { fs::create_dir(&db) }.unwrap();

@@ -78,8 +78,13 @@ impl LogOnDisk {
         config: &Config,
     ) -> Result<State, BootError> {
         // An etcd can be started on a database without a WAL, so its WAL may not describe its data.
-        if reader.list(&config.snap_dir)?.iter().any(|name| name.starts_with(TAKEN_OVER)) {
-            return Ok(State::Absent);
+        // Older versions give the placeholder the same name as a database that they take over.
+        for name in
+            reader.list(&config.snap_dir)?.iter().filter(|name| name.starts_with(TAKEN_OVER))
+        {
+            if placeholder::is_at(reader, &config.snap_dir.join(name)) != Ok(true) {
+                return Ok(State::Absent);
+            }
         }
         Ok(State::Intact { index: 0, fit: self.fit(reader, config, 0)? })
     }

@@ -70,7 +70,14 @@ pub fn accept(
     };
     if head.path() == scrub::PATH.as_bytes() {
         let caller = Caller { core: Rc::clone(core), by: credentials(core, head, extensions) };
-        return drop(tokio::task::spawn_local(scrub::serve(caller, body, respond)));
+        match Compression::of(head) {
+            Ok(compression) => {
+                let frames = Frames::new(core, compression);
+                tokio::task::spawn_local(scrub::serve(caller, frames, body, respond));
+            }
+            Err(status) => refuse(respond, &status),
+        }
+        return;
     }
     let at = match route(&String::from_utf8_lossy(head.path())) {
         Ok(at) => at,

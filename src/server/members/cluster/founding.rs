@@ -149,8 +149,8 @@ fn has_run(member: &Member) -> bool {
 fn lost_data(id: u64, data_dir: &Path) -> String {
     format!(
         "member {id:x} has already been bootstrapped, and its data is not in {}: it cannot know what it has promised to \
-         the others. Start it with its data, or remove it and add it again (nornctl member replace {id:x}), \
-         and start it with an empty directory and --initial-cluster-state=existing",
+         the others. Start it with its data, or remove it (nornctl member remove {id:x}), add it again (nornctl member \
+         add; nornctl member replace does both) and start it with an empty directory and --initial-cluster-state=existing",
         data_dir.display()
     )
 }
