@@ -13,6 +13,7 @@
 //! | `websocket` | a WebSocket client that can send invalid frames |
 //! | `authority` | certificates |
 //! | `command` | a child process with a deadline; where the stock tools are |
+//! | `files` | sparse copies of data directories, and evidence that nothing was changed |
 //! | `port` | ports that no other program uses; the file is that of `norn-testing` |
 //! | `poll` | waiting for a condition |
 //! | `program` | options, runtime and end of the programs beside the tests |
@@ -23,6 +24,7 @@ pub mod bare;
 pub mod client;
 pub mod cluster;
 pub mod command;
+pub mod files;
 pub mod http;
 pub mod poll;
 #[path = "../src/testing/port.rs"]

@@ -28,6 +28,8 @@ pub struct Setup {
     pub initial_cluster: Option<String>,
     pub existing: bool,
     pub flags: Vec<String>,
+    /// Names of flags that the harness would set, and that are left out.
+    pub omitted: Vec<String>,
     /// Additional environment variables.
     pub variables: Vec<(String, String)>,
     /// Working directory. `None`: that of the tests.
@@ -49,6 +51,7 @@ impl Setup {
             initial_cluster: None,
             existing: false,
             flags: Vec::new(),
+            omitted: Vec::new(),
             variables: Vec::new(),
             dir: None,
         }
@@ -69,6 +72,14 @@ impl Setup {
         self.flags.push(flag.into());
         self
     }
+}
+
+/// A start after which the server did not become ready.
+#[derive(Debug)]
+pub struct NotReady {
+    /// `None`: the process did not end by itself, and was killed.
+    pub status: Option<ExitStatus>,
+    pub last_line: String,
 }
 
 /// A server, which may be running or stopped. When this is dropped, the process is killed and the
@@ -158,6 +169,8 @@ impl Server {
             format!("--initial-cluster={cluster}"),
             format!("--initial-cluster-state={}", if setup.existing { "existing" } else { "new" }),
         ];
+        arguments
+            .retain(|word| !setup.omitted.iter().any(|name| word.starts_with(&format!("{name}="))));
         arguments.extend(setup.flags.iter().cloned());
         arguments
     }
@@ -200,6 +213,22 @@ impl Server {
 
     pub fn wait_ready(&mut self) {
         self.wait_log(READY_LINE);
+    }
+
+    /// Starts the process, and waits until it is ready or has ended.
+    pub fn try_start(&mut self) -> Result<(), NotReady> {
+        self.launch();
+        let is_ready = poll::within(READY_LIMIT, || {
+            let is_ready = self.lines().iter().any(|line| line.contains(READY_LINE));
+            (is_ready || !self.is_running()).then_some(is_ready)
+        });
+        let status = match is_ready {
+            Some(true) => return Ok(()),
+            Some(false) => Some(self.wait_exit(READY_LIMIT)),
+            None => None,
+        };
+        self.kill();
+        Err(NotReady { status, last_line: self.lines().pop().unwrap_or_default() })
     }
 
     /// Waits for a log line of the current process that contains `text`, and returns it.
