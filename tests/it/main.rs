@@ -43,6 +43,7 @@ mod migration;
 mod mixed;
 mod offline;
 mod offline_safety;
+mod operator_errors;
 mod panics;
 mod peers;
 mod playground;
