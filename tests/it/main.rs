@@ -56,12 +56,14 @@ mod remedies;
 mod restart;
 mod room;
 mod salvage;
+mod scrub;
 mod steadfast;
 mod takeover;
 mod threads;
 mod tls;
 mod tracing;
 mod unix;
+mod wal_safety;
 mod watch;
 mod websocket;
 
