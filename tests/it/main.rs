@@ -43,6 +43,7 @@ mod migration;
 mod mixed;
 mod offline;
 mod offline_safety;
+mod old_directories;
 mod operator_errors;
 mod panics;
 mod peers;

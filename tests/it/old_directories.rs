@@ -1,0 +1,65 @@
+//! Data directories that released versions have written open completely.
+//!
+//! Each has a compaction at revision 30, a defragmentation, checkpoints, a lease and users from
+//! before the last checkpoint and after it, and authentication. The server was killed, and the
+//! zeros at the end of its WAL were cut off.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use norn_tests::command::{nornctl_path, run};
+use norn_tests::files::{self, Image};
+use norn_tests::{Server, Setup};
+
+const ROOT: &str = "root:secret";
+
+fn nornctl(server: &Server, user: &str, line: &str) -> String {
+    let mut command = Command::new(nornctl_path());
+    command.arg(format!("--endpoints={}", server.client_url())).arg(format!("--user={user}"));
+    run(command.args(line.split(' ')), Duration::from_secs(30)).ok()
+}
+
+/// `hash`: HashKV at revision 80, as the old version has reported it.
+fn assert_complete(server: &Server, hash: u32) {
+    let root = |line: &str| nornctl(server, ROOT, line);
+    let hashes = root("endpoint hashkv --rev=80 -w json");
+    assert!(hashes.contains(&format!(r#""hash":{hash},"compact_revision":30"#)), "{hashes}");
+    assert_eq!(root("get a z --keys-only --rev=80").split_whitespace().count(), 45);
+    assert_eq!(root("get tail/ --prefix --print-value-only"), "1\n2\n3\n4\n5\n");
+    assert_eq!(root("user list"), "alice\nbob\nroot\n");
+    assert_eq!(nornctl(server, "alice:wonder", "get key/7"), "key/7\nv39\n");
+    let leases = root("lease list");
+    let details = leases.lines().skip(1).map(|id| root(&format!("lease timetolive --keys {id}")));
+    let details: String = details.collect();
+    assert!(details.contains("[leased/before]") && details.contains("[leased/after]"), "{details}");
+}
+
+/// `has_db_directory`: that version made an empty directory `snap/db`, which git does not keep.
+fn opens_completely(name: &str, hash: u32, has_db_directory: bool) {
+    let mut server = Server::prepare(Setup::quick());
+    let dir = server.data_dir();
+    Image::read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("data").join(name)).write(&dir);
+    if has_db_directory {
+        std::fs::create_dir(dir.join("member/snap/db")).unwrap();
+    }
+    server.try_start().unwrap();
+    assert_complete(&server, hash);
+    assert!(!nornctl(&server, ROOT, "scrub").contains("Damage"));
+    nornctl(&server, ROOT, "put new value");
+    server.crash_and_restart();
+    assert_complete(&server, hash);
+    assert_eq!(nornctl(&server, ROOT, "get new"), "new\nvalue\n");
+    // A rebuild from the WAL would hide that the store was not understood.
+    assert!(files::list(&dir.join("member/quarantine")).is_empty(), "{}", server.tail());
+}
+
+#[test]
+fn a_directory_of_28dc56e() {
+    opens_completely("norn-28dc56e", 1_901_128_739, true);
+}
+
+#[test]
+fn a_directory_of_f75548c() {
+    opens_completely("norn-f75548c", 3_464_149_910, false);
+}
