@@ -17,7 +17,8 @@ pub struct History {
 /// Key and value of every revision, as the watch of one member reports them.
 type Events = BTreeMap<i64, (String, u64)>;
 
-pub async fn check(cluster: &Cluster, logs: &[Log]) -> (History, Vec<String>) {
+/// `first`: a revision that is not compacted, and not after the first write of a client.
+pub async fn check(cluster: &Cluster, logs: &[Log], first: i64) -> (History, Vec<String>) {
     let mut problems: Vec<String> = logs.iter().flat_map(|l| l.problems.clone()).collect();
     let mut histories = Vec::new();
     let mut hashes = Vec::new();
@@ -37,7 +38,7 @@ pub async fn check(cluster: &Cluster, logs: &[Log]) -> (History, Vec<String>) {
         return (History::default(), problems);
     }
     for client in &clients {
-        histories.push(history(client, last).await);
+        histories.push(history(client, first, last).await);
         let hash = client.hash_kv(last).await;
         hashes.push(hash.map(|h| (h.hash, h.compact_revision, h.hash_revision)));
     }
@@ -58,9 +59,9 @@ pub async fn check(cluster: &Cluster, logs: &[Log]) -> (History, Vec<String>) {
     (History { revisions: histories[0].len(), hash }, problems)
 }
 
-/// Reads all events up to revision `last`.
-async fn history(client: &norn_tests::Client, last: i64) -> Events {
-    let create = WatchCreateRequest { start_revision: 1, ..watch_prefix("c") };
+/// Reads all events from revision `first` up to `last`.
+async fn history(client: &norn_tests::Client, first: i64, last: i64) -> Events {
+    let create = WatchCreateRequest { start_revision: first, ..watch_prefix("c") };
     let mut watch = client.watch(create).await;
     let mut events = Events::new();
     while events.last_key_value().is_none_or(|(revision, _)| *revision < last) {

@@ -42,7 +42,8 @@ impl Log {
     }
 }
 
-pub async fn run(number: usize, urls: Vec<String>, stop: Arc<AtomicBool>) -> Log {
+/// `pause`: time between two requests.
+pub async fn run(number: usize, urls: Vec<String>, pause: Duration, stop: Arc<AtomicBool>) -> Log {
     // One connection to each member, as a real client has.
     let clients: Vec<Client> = urls.iter().map(|u| Client::with_limit(u, CALL_LIMIT)).collect();
     let mut rng = Rng::new(number as u64);
@@ -60,6 +61,8 @@ pub async fn run(number: usize, urls: Vec<String>, stop: Arc<AtomicBool>) -> Log
             at = (at + 1) % clients.len();
             // Without this pause, a client would ask three refusing members in a busy loop.
             tokio::time::sleep(Duration::from_millis(20)).await;
+        } else if !pause.is_zero() {
+            tokio::time::sleep(pause).await;
         }
     }
     log

@@ -3,7 +3,10 @@
 //!
 //! ```text
 //! norn-chaos --server /path/to/nornd --seconds 60 --seed 1 --clients 16 [--wipe]
+//! norn-chaos --server /path/to/nornd --rounds 100 --seed 1 --clients 4
 //! ```
+//!
+//! With `--rounds`, the faults are damaged files instead ([`corruption`]).
 //!
 //! Checks ([`check`]):
 //!   - every acknowledged write is in the history of every member, at its revision, with its value;
@@ -17,6 +20,7 @@
 
 mod check;
 mod clients;
+mod corruption;
 mod faults;
 
 use std::path::PathBuf;
@@ -32,6 +36,10 @@ use norn_tests::{Cluster, Setup};
 struct Options {
     server: PathBuf,
     seconds: u64,
+    /// Rounds of file corruption. 0: process faults for `seconds` instead.
+    rounds: u64,
+    /// Megabytes that are stored before the rounds.
+    megabytes: u64,
     seed: u64,
     clients: usize,
     wipe: bool,
@@ -39,16 +47,19 @@ struct Options {
     flags: Vec<String>,
 }
 
-const USAGE: &str = "usage: norn-chaos [--server PATH] [--seconds N] [--seed S] [--clients N] [--wipe] [--flag --SERVER-FLAG=V]...";
+const USAGE: &str = "usage: norn-chaos [--server PATH] [--seconds N [--wipe] | --rounds N [--megabytes N]] [--seed S] [--clients N] [--flag --SERVER-FLAG=V]...";
 const MEMBERS: usize = 3;
 
 fn main() -> ExitCode {
     let options = program::options(USAGE, read);
+    let length = match options.rounds {
+        0 => format!("{} s", options.seconds),
+        rounds => format!("{rounds} rounds of corruption"),
+    };
     println!(
-        "norn-chaos: {} with seed {}, {} s, {} clients{}",
+        "norn-chaos: {} with seed {}, {length}, {} clients{}",
         options.server.display(),
         options.seed,
-        options.seconds,
         options.clients,
         if options.wipe { ", wiping" } else { "" }
     );
@@ -56,19 +67,36 @@ fn main() -> ExitCode {
 }
 
 async fn run(options: &Options) -> Vec<String> {
-    let setup = Setup { flags: options.flags.clone(), ..Setup::of(&options.server) };
+    let mut setup = Setup::of(&options.server);
+    if options.rounds > 0 {
+        setup.flags.extend(corruption::FLAGS.map(str::to_owned));
+    }
+    setup.flags.extend(options.flags.iter().cloned());
     let mut cluster = Cluster::start_with(MEMBERS, &setup);
+    let (first, pause) = match options.rounds {
+        0 => (1, Duration::ZERO),
+        rounds => {
+            (corruption::preload(&cluster, rounds, options.megabytes).await, corruption::PAUSE)
+        }
+    };
     let urls = cluster.urls();
     let stop = Arc::new(AtomicBool::new(false));
     let clients: Vec<_> = (0..options.clients)
-        .map(|n| tokio::spawn(clients::run(n, urls.clone(), Arc::clone(&stop))))
+        .map(|n| tokio::spawn(clients::run(n, urls.clone(), pause, Arc::clone(&stop))))
         .collect();
 
     let start = Instant::now();
-    let mut faults = faults::Faults::new(Rng::new(options.seed), options.wipe);
-    while start.elapsed() < Duration::from_secs(options.seconds) {
-        faults.next(&mut cluster).await;
-    }
+    let rng = Rng::new(options.seed);
+    let (summary, mut problems) = if options.rounds > 0 {
+        let problem = corruption::run(&mut cluster, rng, options.rounds).await.err();
+        (format!("{} rounds", options.rounds), Vec::from_iter(problem))
+    } else {
+        let mut faults = faults::Faults::new(rng, options.wipe);
+        while start.elapsed() < Duration::from_secs(options.seconds) {
+            faults.next(&mut cluster).await;
+        }
+        (faults.summary(), Vec::new())
+    };
     let took = start.elapsed();
     stop.store(true, Ordering::Relaxed);
     let mut logs = Vec::new();
@@ -76,10 +104,12 @@ async fn run(options: &Options) -> Vec<String> {
         logs.push(client.await.expect("a client does not panic"));
     }
 
-    let mut problems = cluster.problems();
+    // A member that finds damage may end with a fatal error, which the rounds have judged.
+    let is_judged = |line: &String| options.rounds > 0 && line.contains("\"level\":\"fatal\"");
+    problems.extend(cluster.problems().into_iter().filter(|line| !is_judged(line)));
     let mut found = check::History::default();
     if problems.is_empty() {
-        (found, problems) = check::check(&cluster, &logs).await;
+        (found, problems) = check::check(&cluster, &logs, first).await;
     }
     let count = |f: fn(&clients::Log) -> usize| logs.iter().map(f).sum::<usize>();
     let acknowledged = count(|l| l.acknowledged());
@@ -98,7 +128,7 @@ async fn run(options: &Options) -> Vec<String> {
         acknowledged as u64 * 1000 / took.as_millis().max(1) as u64,
         count(|l| l.unknown()),
         count(|l| l.reads),
-        faults.summary(),
+        summary,
         found.revisions,
         found.hash,
         problems.len()
@@ -110,6 +140,8 @@ fn read(words: &mut Words) -> Result<Options, String> {
     Ok(Options {
         flags: words.all("--flag")?,
         seconds: words.number("--seconds", 30)?,
+        rounds: words.number("--rounds", 0)?,
+        megabytes: words.number("--megabytes", 0)?,
         seed: words.number("--seed", 1)?,
         clients: words.number("--clients", 16)?,
         wipe: words.has("--wipe"),
