@@ -79,7 +79,8 @@ impl Setup {
 pub struct NotReady {
     /// `None`: the process did not end by itself, and was killed.
     pub status: Option<ExitStatus>,
-    pub last_line: String,
+    /// See [`Server::exit_reason`].
+    pub reason: String,
 }
 
 /// A server, which may be running or stopped. When this is dropped, the process is killed and the
@@ -228,7 +229,14 @@ impl Server {
             None => None,
         };
         self.kill();
-        Err(NotReady { status, last_line: self.lines().pop().unwrap_or_default() })
+        Err(NotReady { status, reason: self.exit_reason() })
+    }
+
+    /// The fatal line of the last process, or else its last line. Other tasks may log after it.
+    pub fn exit_reason(&self) -> String {
+        let lines = self.lines();
+        let fatal = lines.iter().rfind(|line| line.contains("\"level\":\"fatal\""));
+        fatal.or(lines.last()).cloned().unwrap_or_default()
     }
 
     /// Waits for a log line of the current process that contains `text`, and returns it.

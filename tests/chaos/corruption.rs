@@ -247,7 +247,7 @@ impl Round<'_> {
     fn start(&mut self) -> Result<Option<&'static str>, String> {
         let Err(end) = self.server().try_start() else { return Ok(None) };
         let is_allowed = self.is_stopped && self.kind == "wal";
-        if !is_allowed || !end.last_line.contains("nornctl member replace") {
+        if !is_allowed || !end.reason.contains("nornctl member replace") {
             return Err(format!("the member does not start: {end:?}"));
         }
         let (endpoints, name) = (self.cluster.urls().join(","), self.server().setup.name.clone());

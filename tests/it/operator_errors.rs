@@ -235,7 +235,7 @@ impl<'a> Trial<'a> {
             return match contents {
                 Some(contents) if contents == self.expected => Outcome::ServesAll,
                 Some(_) => Outcome::ServesOtherData,
-                None => Outcome::Fails(format!("ready, then {:?}", self.server.lines().pop())),
+                None => Outcome::Fails(format!("ready, then {}", self.server.exit_reason())),
             };
         };
         let after = files::stamps(self.server.dir());
@@ -244,11 +244,11 @@ impl<'a> Trial<'a> {
         if end.status.and_then(|status| status.code()) != Some(1) {
             Outcome::Fails(format!("no orderly exit: {end:?}"))
         } else if !changed.is_empty() {
-            Outcome::Fails(format!("a refusal has changed {changed:?}: {}", end.last_line))
-        } else if !REMEDIES.iter().any(|remedy| end.last_line.contains(remedy)) {
-            Outcome::Fails(format!("a refusal without a remedy: {}", end.last_line))
+            Outcome::Fails(format!("a refusal has changed {changed:?}: {}", end.reason))
+        } else if !REMEDIES.iter().any(|remedy| end.reason.contains(remedy)) {
+            Outcome::Fails(format!("a refusal without a remedy: {}", end.reason))
         } else {
-            Outcome::Refuses(end.last_line)
+            Outcome::Refuses(end.reason)
         }
     }
 

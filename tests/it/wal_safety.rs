@@ -16,13 +16,13 @@ use crate::operator_errors::{Contents, fill, setup_of_three};
 const TIMEOUT: Duration = Duration::from_secs(20);
 const SECTOR: usize = 512;
 
-/// Starts a server that must refuse and change no file. Returns its last log line.
+/// Starts a server that must refuse and change no file. Returns the reason.
 fn refusal(server: &mut Server) -> String {
     let before = files::stamps(server.dir());
     let end = server.try_start().expect_err("a refusal");
     assert_eq!(end.status.and_then(|status| status.code()), Some(1), "{end:?}");
     assert_eq!(files::stamps(server.dir()), before, "{end:?}");
-    end.last_line
+    end.reason
 }
 
 /// Offset of the first record after `from` that begins a sector. Zeros there look like the end of
@@ -166,7 +166,7 @@ async fn a_member_whose_directory_is_removed_exits() {
     // The member may create a file while the directory is being removed.
     until("the removal", TIMEOUT, || fs::remove_dir_all(server.data_dir()).ok());
     assert_eq!(server.wait_exit(TIMEOUT).code(), Some(1));
-    let line = server.lines().pop().unwrap();
+    let line = server.exit_reason();
     assert!(line.contains("the data directory was removed"), "{line}");
     assert!(!server.data_dir().exists(), "a later start would take it for a member's");
 }
@@ -197,7 +197,7 @@ async fn a_member_that_went_back_in_time_never_starts_again() {
 
     older.write(&server.data_dir());
     let end = server.try_start().expect_err("the leader knows what it has acknowledged");
-    assert!(end.last_line.contains("nornctl member replace"), "{end:?}");
+    assert!(end.reason.contains("nornctl member replace"), "{end:?}");
     // No leader is left to prove the loss again.
     cluster.servers.iter_mut().for_each(Server::kill);
     let server = &mut cluster.servers[follower];
