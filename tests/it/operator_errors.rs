@@ -24,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Mistakes that a member without peers cannot detect: it finds nothing, as at a first start, or
 /// files that are complete and agree with each other. It serves other data, and destroys none.
-const UNDETECTABLE: [&str; 7] = [
+const UNDETECTABLE: [&str; 8] = [
     "member: missing",
     "member: empty",
     "member: older",
@@ -32,6 +32,8 @@ const UNDETECTABLE: [&str; 7] = [
     "member: from a cluster with the same ids",
     "--data-dir: dropped",
     "--data-dir: changed",
+    // The start warns. It cannot refuse, because data directories may be nested on purpose.
+    "--data-dir: one level too high",
 ];
 
 /// A refusal must contain one of these.
@@ -409,7 +411,10 @@ async fn each_flag() {
     trial.flag("--data-dir", "dropped", None).await;
     trial.flag("--data-dir", "changed", Some(&format!("{top}/other"))).await;
     trial.flag("--data-dir", "one level too deep", Some(&format!("{top}/data/member"))).await;
+    trial.log.clear();
     trial.flag("--data-dir", "one level too high", Some(&top)).await;
+    let warning = trial.log.iter().find(|line| line.contains("files that are not used"));
+    assert!(warning.is_some_and(|line| line.contains(r#""files":"data""#)), "{warning:?}");
     trial.flag("--wal-dir", "added", Some(&format!("{top}/wal"))).await;
     for (how, dir) in [("data", "data"), ("member", "data/member"), ("store", "data/member/rev")] {
         trial
