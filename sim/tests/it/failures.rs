@@ -52,12 +52,12 @@ fn promise(output: &Output) -> String {
 fn from_a_sweep_to_a_page() {
     let dir = room("story");
     let sweep =
-        ["sweep", "--seeds", "2..6", "--bug", "stale-read", "--quiet", "--keep", "failures"];
+        ["sweep", "--seeds", "4..8", "--bug", "stale-read", "--quiet", "--keep", "failures"];
     let swept = sim(&sweep, &dir);
-    must(&swept, 2, "replay: cargo sim run --seed 2 --bug stale-read");
+    must(&swept, 2, "replay: cargo sim run --seed 4 --bug stale-read");
     assert_eq!(last_line(&swept), "passed 0 of 1");
 
-    let kept = "failures/core-swarm-2-stale-read.case";
+    let kept = "failures/core-swarm-4-stale-read.case";
     let shrunk = sim(&["shrink", kept, "--out", "small.case", "--quiet"], &dir);
     must(&shrunk, 0, "replay: cargo sim replay small.case");
     assert_eq!(promise(&shrunk), promise(&swept));
