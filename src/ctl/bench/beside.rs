@@ -14,7 +14,7 @@ use prost::Message as _;
 use crate::machine;
 use crate::options::{Kind, Options};
 use crate::process::{Servers, missed};
-use crate::requests::{HASH_KV, RANGE};
+use crate::requests::{HASH_KV, RANGE, SCRUB};
 use crate::run::{Report, beside, block_on, workload};
 use crate::shared::Shared;
 use crate::table::Table;
@@ -66,10 +66,13 @@ const COMPACTION: &str = "a compaction of everything that is past";
 /// out.
 const TOO_LARGE: &str = "ResourceExhausted: grpc";
 
+/// Beginning of the error for an RPC that a server lacks: etcd has no scrub.
+const UNIMPLEMENTED: &str = "Unimplemented:";
+
 type Long = fn(&Options) -> Result;
 
 /// Long operations that are repeated while other clients put.
-const LONG: [(&str, Long); 8] = [
+const LONG: [(&str, Long); 9] = [
     ("a list of everything", |options| lists(options, 1, pb::RangeRequest::default())),
     ("a sorted list of everything", |options| {
         let order = pb::range_request::SortOrder::Descend as i32;
@@ -84,6 +87,7 @@ const LONG: [(&str, Long); 8] = [
     }),
     ("HashKV", |options| ask(options, HASH_KV, &pb::HashKvRequest::default().encode_to_vec())),
     ("a snapshot", |options| block_on(whole_store::snapshot(options)).map(drop)),
+    ("a scrub", |options| ask(options, SCRUB, &[])),
     (COMPACTION, |options| block_on(whole_store::compact(options))),
     ("puts on a key with 1,000 watchers", |options| {
         let watched = Options {
@@ -165,7 +169,11 @@ fn measure(
     for (name, long) in LONG.into_iter().filter(|(name, _)| plan.has(name)) {
         let pause = if name == COMPACTION { COMPACT_EVERY } else { Duration::ZERO };
         match compare(name, plan.rounds, &mut |over| repeat(over, pause, || long(&options))) {
-            Err(refusal) if refusal.starts_with(TOO_LARGE) => eprintln!("  {name}: {refusal}"),
+            Err(refusal)
+                if refusal.starts_with(TOO_LARGE) || refusal.starts_with(UNIMPLEMENTED) =>
+            {
+                eprintln!("  {name}: {refusal}");
+            }
             other => other?,
         }
     }

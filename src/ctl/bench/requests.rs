@@ -16,6 +16,7 @@ pub const WATCH: &str = "/etcdserverpb.Watch/Watch";
 pub const MEMBER_ADD: &str = "/etcdserverpb.Cluster/MemberAdd";
 pub const DEFRAGMENT: &str = "/etcdserverpb.Maintenance/Defragment";
 pub const HASH_KV: &str = "/etcdserverpb.Maintenance/HashKV";
+pub const SCRUB: &str = "/nornpb.Maintenance/Scrub";
 pub const SNAPSHOT: &str = "/etcdserverpb.Maintenance/Snapshot";
 
 /// The key with this number: `k` and the number, padded with zeros. So the order of the keys is
