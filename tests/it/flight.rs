@@ -71,7 +71,8 @@ async fn a_recording_begins_anew_when_it_is_full() {
     let recorder = format!("--flight-recorder={}", dir.path().display());
     let setup = Setup::quick()
         .flag(recorder)
-        .flag("--flight-recorder-max-bytes=3200000")
+        // Room for two parts with a copy of the store each, and for a third that has just begun.
+        .flag("--flight-recorder-max-bytes=6000000")
         .flag("--snapshot-catchup-entries=20");
     let mut server = Server::start_with(setup);
     let value = "v".repeat(200);
