@@ -144,6 +144,8 @@ pub struct State {
     pub is_healed: Cell<bool>,
     /// A long time is to pass, in which everybody does little.
     pub is_unhurried: Cell<bool>,
+    /// The operator has enabled authentication.
+    pub is_auth_enabled: Cell<bool>,
     /// A client makes one of the tries that come after all faults.
     pub is_visited: Cell<bool>,
     /// The members that run are no longer those that are judged.
@@ -234,6 +236,7 @@ impl State {
             bell: Notify::new(),
             is_healed: Cell::new(false),
             is_unhurried: Cell::new(false),
+            is_auth_enabled: Cell::new(false),
             is_visited: Cell::new(false),
             is_over: Cell::new(false),
             at_election: RefCell::default(),

@@ -39,6 +39,7 @@ pub async fn require(mut rng: Rng) {
         if let Ok(channel) = Channel::open(node, PATIENCE).await
             && let Ok(Ok(())) = timeout(PATIENCE, turn_on(&channel)).await
         {
+            state.is_auth_enabled.set(true);
             return;
         }
         madsim::time::sleep(TRY_EVERY).await;

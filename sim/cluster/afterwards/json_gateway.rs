@@ -6,7 +6,7 @@ use std::rc::Rc;
 use norn_server::runtime::time::timeout;
 use serde_json::json;
 
-use super::{PATIENCE, fail_if_all_run, is_due, is_patient, visit, voters};
+use super::{LOOK_EVERY, PATIENCE, fail_if_all_run, is_due, is_patient, visit, voters};
 use crate::cluster::credentials::{PASSWORD, ROOT};
 use crate::cluster::json::post;
 use crate::cluster::state::{State, state};
@@ -36,6 +36,10 @@ async fn write_and_read(first: usize, last: usize) -> io::Result<bool> {
     let token = match state().shows_tokens() {
         false => String::new(),
         true => {
+            // The faults may have held up the operator until now.
+            while !state().is_auth_enabled.get() {
+                madsim::time::sleep(LOOK_EVERY).await;
+            }
             let who = json!({"name": ROOT, "password": PASSWORD});
             let told = post(first, "/v3/auth/authenticate", "", &who).await?;
             told["token"].as_str().unwrap_or_default().to_owned()
