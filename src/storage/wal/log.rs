@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use norn_planted::planted;
 
-use crate::disk::{Disk, DiskOp, DiskRead, FileName};
+use crate::disk::{Disk, DiskError, DiskOp, DiskRead, FileName};
 use crate::quarantine;
 use crate::write_again::write_again;
 
@@ -199,6 +199,13 @@ impl Wal {
             ops.push(DiskOp::SetLen { file: file.clone(), len: self.offset });
             ops.push(DiskOp::Sync { file: file.clone() });
             zero(&file, self.offset, self.opts.segment_bytes, &mut ops);
+            match std::mem::take(&mut ops).iter().try_for_each(|op| disk.execute(op)) {
+                // The zeros only make syncs faster, so a full disk need not prevent a start.
+                Err(DiskError::NoSpace { .. }) => {
+                    ops.push(DiskOp::SetLen { file: file.clone(), len: self.offset });
+                }
+                other => other?,
+            }
         }
         if !tail.saw_metadata {
             self.head();

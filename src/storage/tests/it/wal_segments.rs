@@ -157,3 +157,16 @@ fn a_purged_segment_becomes_a_spare_without_a_byte_of_what_it_held() {
         assert!(image.list(&dir()).unwrap().iter().all(|name| name.ends_with(".wal")));
     }
 }
+
+#[test]
+fn a_tail_without_room_for_its_zeros_is_opened() {
+    let mut load = Workload::new(fresh(), 11).unwrap();
+    let (entries, mut ops) = ([entry(1, 1, b"kept")], Vec::new());
+    load.wal.append(&Save { entries: &entries, sync: true, ..Save::default() }, &mut ops);
+    run(&mut load.disk, &ops).unwrap();
+    let mut disk = load.disk.snapshot_image();
+    disk.limit_bytes(Some(disk.used_bytes()));
+    let (_, replay) = Wal::open(&mut disk, dir(), START, WalOptions::default()).unwrap();
+    assert_eq!(replay.entries, entries);
+    assert!(disk.len(&first_file()).unwrap().unwrap() < 512, "the zeros keep no space");
+}
