@@ -45,7 +45,7 @@ pub(crate) async fn replace(c: &Context) -> Outcome {
     let urls: Vec<String> = voters.flat_map(|member| probes.endpoints_of(member.id)).collect();
     let client = client.at(urls).or_else(failed)?;
     let resume = format!(
-        "If this is interrupted, continue with:\n\n  {}\n",
+        "If this is interrupted, use the same endpoints and credentials, and continue with:\n\n  {}\n",
         command(&request, &replacement)
     );
     // Printed before the removal, after which the cluster no longer has the name and peer URLs.

@@ -62,6 +62,7 @@ pub(super) enum Refusal {
     Running(String),
     MayBeRunning(String),
     UrlTaken(String),
+    NameTaken(String),
     LearnerLimit(usize),
 }
 
@@ -97,6 +98,9 @@ impl fmt::Display for Refusal {
                 f,
                 "--peer-urls has a URL of member {member}; choose other URLs, or pass that member's ID to replace it"
             ),
+            Refusal::NameTaken(member) => {
+                write!(f, "member {member} has the name of the replacement; pass another --name")
+            }
             Refusal::LearnerLimit(learners) => write!(
                 f,
                 "the cluster already has {learners} learner(s), so it may refuse the replacement; promote or remove \
@@ -241,6 +245,10 @@ impl Cluster<'_> {
         if let Some(owner) = others().find(|member| member.peer_urls.iter().any(is_wanted)) {
             return Err(Refusal::UrlTaken(label(owner)));
         }
+        let has_name = |member: &&Member| replacement.name.as_ref() == Some(&member.name);
+        if let Some(owner) = others().find(has_name) {
+            return Err(Refusal::NameTaken(label(owner)));
+        }
         let is_added = replacement.remove.is_none() && self.members.iter().any(is_replaced);
         let learners = others().filter(|member| member.is_learner).count();
         if !is_added && learners >= learners_max {
@@ -302,6 +310,7 @@ mod tests {
             ("c", "a:corrupt b:corrupt c:down", "remove 3, add u3"),
             ("c", "a:up c:up c:down", "Ambiguous"),
             ("c u1", "a:up b:up c:down", "UrlTaken"),
+            ("3#", "a:up c:up c:down", "NameTaken"),
             ("a", "a:up", "TooFewVoters"),
             ("b", "a:up b:down +c:up", "TooFewVoters"),
             ("c", "a:up b:hung c:down", "NoQuorum"),
