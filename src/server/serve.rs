@@ -70,6 +70,8 @@ enum Exit {
 struct Process {
     disk_metrics: Arc<DiskMetrics>,
     has_restarted: bool,
+    /// Kept, so that a signal that arrives between two runs is not lost.
+    ends: Option<Ends>,
 }
 
 /// The error of a server whose caller has to restart it.
@@ -81,7 +83,7 @@ pub fn run(mut config: ServerConfig, log: Log) -> End {
     loop {
         // Each run has a runtime of its own, whose end drops all tasks, listeners and files.
         let ran =
-            runtime::block_on(start(Rc::new(config.clone()), Rc::clone(&log), None, &process));
+            runtime::block_on(start(Rc::new(config.clone()), Rc::clone(&log), None, &mut process));
         match ran.map_err(|error| error.to_string()).flatten() {
             Ok(Exit::End(end)) => return end,
             Ok(Exit::Restart) if process.disk_metrics.repair.restarts() <= REPAIR_RESTARTS_MAX => {
@@ -104,10 +106,10 @@ pub fn run(mut config: ServerConfig, log: Log) -> End {
 
 /// Runs an embedded server until its program stops it.
 pub(crate) fn run_for(config: ServerConfig, log: Log, owner: Owner) {
-    let (log, process) = (Rc::new(log), Process::default());
+    let (log, mut process) = (Rc::new(log), Process::default());
     let served = runtime::block_on(async {
         runtime::select! {
-            served = start(Rc::new(config), Rc::clone(&log), Some(&owner), &process) => served,
+            served = start(Rc::new(config), Rc::clone(&log), Some(&owner), &mut process) => served,
             () = owner.killed() => Ok(Exit::End(End::Code(0))),
         }
     });
@@ -124,7 +126,7 @@ pub(crate) fn run_for(config: ServerConfig, log: Log, owner: Owner) {
 /// Runs the server as a task, from its start to its end. If the store is damaged it ends with
 /// status 1, and the next start repairs it.
 pub async fn serve(config: Rc<ServerConfig>, log: Rc<Log>) -> End {
-    match start(config, Rc::clone(&log), None, &Process::default()).await {
+    match start(config, Rc::clone(&log), None, &mut Process::default()).await {
         Ok(Exit::End(end)) => end,
         Ok(Exit::Restart) => {
             log.line(Level::Fatal, None, "server stopped", &[("error", START_AGAIN.into())]);
@@ -174,13 +176,15 @@ async fn start(
     config: Rc<ServerConfig>,
     log: Rc<Log>,
     owner: Option<&Owner>,
-    process: &Process,
+    process: &mut Process,
 ) -> Result<Exit, String> {
     let started = Instant::now();
     // Signals end a starting process by themselves, unless it is process 1 of a container, or has
     // caught them before.
-    let must_catch = owner.is_none() && (process.has_restarted || std::process::id() == 1);
-    let mut ends = must_catch.then(Ends::catch).transpose().map_err(|error| error.to_string())?;
+    let ends = &mut process.ends;
+    if owner.is_none() && ends.is_none() && std::process::id() == 1 {
+        *ends = Some(Ends::catch().map_err(|error| error.to_string())?);
+    }
     log.info(
         "configuring peer listeners",
         &[("listen-peer-urls", config.listen_peer_urls.as_slice().into())],
@@ -226,14 +230,14 @@ async fn start(
     let opening = data_dir::open(&config, &log, &disk_metrics, move || waker.notify_one());
     let mut disk = runtime::select! {
         disk = opening => disk?,
-        () = is_given_up(owner, &mut ends) => return Ok(Exit::End(End::Code(0))),
+        () = is_given_up(owner, ends) => return Ok(Exit::End(End::Code(0))),
     };
     let inspected_config = node_config(&config, started);
     let startup =
         Startup { config: &config, node_config: &inspected_config, dialer: &dialer, log: &log };
     let inspection = runtime::select! {
         inspection = startup.inspect(&mut disk, &wake) => inspection?,
-        () = is_given_up(owner, &mut ends) => return Ok(Exit::End(End::Code(0))),
+        () = is_given_up(owner, ends) => return Ok(Exit::End(End::Code(0))),
     };
     let (is_initialized, repair) = (inspection.ids().is_some(), inspection.repair_source());
     if is_initialized {
@@ -355,7 +359,7 @@ async fn start(
             log.warn(text, &[]);
             Ok(core.phase().borrow().clone())
         }
-        () = is_given_up(owner, &mut ends) => {
+        () = is_given_up(owner, ends) => {
             core.close();
             return Ok(Exit::End(End::Code(0)));
         }
@@ -366,7 +370,7 @@ async fn start(
     // Signals are caught before the line "serving client traffic": operators may stop us as soon as
     // they see it.
     if owner.is_none() && ends.is_none() {
-        ends = Some(Ends::catch().map_err(|error| error.to_string())?);
+        *ends = Some(Ends::catch().map_err(|error| error.to_string())?);
     }
     let addresses: Vec<(String, &str)> = client_entrances.iter().filter_map(serving).collect();
     accept(client_entrances, shares.clients);
@@ -397,7 +401,7 @@ async fn start(
 
     let asked_to_end = async {
         match (ends, owner) {
-            (Some(mut ends), _) => Some(ends.next().await),
+            (Some(ends), _) => Some(ends.next().await),
             (None, Some(owner)) => {
                 owner.stopped().await;
                 None
