@@ -236,6 +236,14 @@ fn lock(file: File, path: &Path) -> Result<File, LockError> {
     }
 }
 
+/// The directory that has the member's WAL, if `wal_dir` has none: the default one, or one that was
+/// moved into `wal_dir` instead of onto it.
+pub fn misplaced_wal(data_dir: &Path, wal_dir: &Path) -> Option<PathBuf> {
+    let candidates = [data_dir.join(LOG), wal_dir.join("wal")];
+    let found = candidates.into_iter().find(|dir| newest_segment(dir).is_some());
+    found.filter(|_| newest_segment(wal_dir).is_none())
+}
+
 /// The newest segment of the log. Names are hexadecimal numbers of one length, the oldest first.
 fn newest_segment(log: &Path) -> Option<PathBuf> {
     let paths = std::fs::read_dir(log).ok()?.filter_map(|entry| Some(entry.ok()?.path()));

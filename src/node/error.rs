@@ -37,7 +37,7 @@ macro_rules! errors {
             Unimplemented(&'static str),
             /// The answer would have this many bytes, more than a gRPC message may have.
             ReplyTooLong(u64),
-            /// The store could not read its own data; the node stops.
+            /// The store could not read its own data. The node stops, unless the call was an export.
             Storage(String),
         }
 

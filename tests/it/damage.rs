@@ -118,7 +118,7 @@ fn assert_ends_naming(server: &mut Server, file: &Path, at: u64) {
 }
 
 /// Makes the data look as if an etcd had begun it. Then the WAL may not rebuild the store.
-fn pretend_takeover(server: &Server) {
+pub fn pretend_takeover(server: &Server) {
     std::fs::write(server.data_dir().join("member/snap/old-etcd-db-at-entry-1"), "db").unwrap();
 }
 

@@ -100,6 +100,23 @@ async fn a_wal_dir_added_to_all_members_erases_nothing() {
 }
 
 #[tokio::test]
+async fn the_printed_command_moves_the_wal() {
+    let mut server = Server::start();
+    fill(&server, 1, "v").await;
+    let contents = Contents::of(&server).await;
+    server.kill();
+    let wal_dir = server.dir().join("wal");
+    server.setup.flags.push(format!("--wal-dir={}", wal_dir.display()));
+    let line = refusal(&mut server);
+    assert!(!wal_dir.exists());
+    let command = line[line.find("mkdir").expect(&line)..].split('"').next().unwrap();
+    let command = command.replace("\\u0026", "&");
+    assert!(std::process::Command::new("sh").args(["-c", &command]).status().unwrap().success());
+    server.try_start().unwrap();
+    assert_eq!(Contents::of(&server).await, contents);
+}
+
+#[tokio::test]
 async fn a_wal_dir_forgotten_at_a_takeover_erases_nothing() {
     let Some(etcd) = tool("NORN_TEST_ETCD", "etcd") else { return };
     let mut server = Server::prepare(Setup::of(etcd).quickly());

@@ -41,6 +41,7 @@ async fn scrub_member(c: &Context, endpoint: &str) -> Result<(), String> {
     let mut report = scrub_once(&client, c, endpoint).await?;
     // The next member must not restart before this one is back.
     if report.damaged.iter().any(|file| file.outcome() == Repair::Restarting) {
+        println!("Waiting for member[{endpoint}] to restart. Its log shows the progress.");
         wait_for_restart(&client).await?;
         report = scrub_once(&client, c, endpoint).await?;
     }

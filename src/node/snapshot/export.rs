@@ -235,6 +235,14 @@ impl Exports {
                 return job.finish(turn);
             }
             if let Err(reason) = job.step(turn, state) {
+                // A backup or a peer's repair reads revisions that no client may need. The member
+                // goes on serving, and its host can look for a source first.
+                if let Purpose::Client(token) = job.purpose
+                    && state.backend.log.take_damage().is_some()
+                {
+                    remove(work, &job.file);
+                    return turn.reply(token, Err(Error::Storage(reason)));
+                }
                 return turn.fail(&reason);
             }
             let mut ops = std::mem::take(&mut *job.ops.lock().expect("no holder panics"));

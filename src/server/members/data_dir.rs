@@ -8,7 +8,7 @@ use crate::config::ServerConfig;
 use crate::log::Log;
 use crate::machine::disk::DiskMetrics;
 use crate::machine::disk::lock::RETRY;
-use crate::machine::runtime::disk::Disk;
+use crate::machine::runtime::disk::{self, Disk};
 use crate::machine::runtime::time;
 
 /// Waits for the lock of the data directory, then opens it. A predecessor may still be ending, as
@@ -19,6 +19,15 @@ pub async fn open(
     metrics: &Arc<DiskMetrics>,
     wake: impl Fn() + Clone + Send + 'static,
 ) -> Result<Disk, String> {
+    if let Some(wal_dir) = &config.wal_dir
+        && let Some(found) = disk::misplaced_wal(&config.data_dir, wal_dir)
+    {
+        let (wal_dir, found) = (wal_dir.display(), found.display());
+        return Err(format!(
+            "there is no write-ahead log in --wal-dir {wal_dir}, but one in {found}. Correct or drop the flag, or move the log \
+             while the member is stopped: mkdir -p {wal_dir} && mv {found}/*.wal {wal_dir}/"
+        ));
+    }
     let mut has_waited = false;
     loop {
         let (dir, wal_dir) = (&config.data_dir, config.wal_dir.as_deref());

@@ -454,6 +454,11 @@ impl<R: DiskRead> RevisionLog<R> {
         self.damage.get()
     }
 
+    /// Like [`RevisionLog::damage`], for a caller that has handled the failed read.
+    pub fn take_damage(&mut self) -> Option<RevLogError> {
+        self.damage.take()
+    }
+
     fn noted(&self, error: RevLogError) -> RevLogError {
         if error.is_damage() {
             self.damage.get_or_init(|| error.clone());

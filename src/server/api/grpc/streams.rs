@@ -345,7 +345,8 @@ async fn next_chunk(node: &SharedNode, stream: &mut RangeStream) -> Result<Optio
 
 pub async fn snapshot(caller: &Caller) -> Result<Body, Status> {
     let began = Instant::now();
-    let name = caller.call(Method::Export, Bytes::new()).await?;
+    let exported = caller.call(Method::Export, Bytes::new()).await;
+    let name = exported.inspect_err(|error| caller.core.export_failed(error))?;
     let file = FileName::new(String::from_utf8_lossy(&name));
     let version = caller.with_node(|node| node.storage_version()).unwrap_or_default();
     let (sender, parts) = mpsc::channel(PARTS_MAX);

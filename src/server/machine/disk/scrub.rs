@@ -94,6 +94,14 @@ pub(crate) async fn preserve(
     .await?
 }
 
+/// Free space on the file system of the store. `None`: it is unknown.
+pub(crate) async fn free_bytes(reader: &FileReader) -> Option<u64> {
+    let dir = reader.root.place.data_dir.join("member");
+    let stat = in_background(move |_| rustix::fs::statvfs(dir)).await.ok()?.ok()?;
+    // Some file systems report no size at all.
+    (stat.f_blocks > 0).then(|| stat.f_bavail.saturating_mul(stat.f_frsize))
+}
+
 /// Checks that the files to which the server writes still have their names.
 pub(crate) fn presence(disk: &FileDisk) -> impl Future<Output = Presence> + use<> {
     let lock = Arc::clone(&disk.lock);

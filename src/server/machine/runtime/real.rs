@@ -52,8 +52,11 @@ pub mod task {
 
 pub mod disk {
     pub use crate::machine::disk::received_snapshot::Received;
-    pub(crate) use crate::machine::disk::scrub::{in_background, presence, preserve, verify};
+    pub(crate) use crate::machine::disk::scrub::{
+        free_bytes, in_background, presence, preserve, verify,
+    };
     pub use crate::machine::disk::{FileDisk as Disk, FileReader as Reader};
+    pub(crate) use norn_files::lock::misplaced_wal;
 
     /// The flight recorder needs no copy of real files.
     pub const MIRROR: Option<norn_flight::Mirror> = None;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use norn_files::lock::Presence;
+use norn_node::Error;
 use norn_storage::DiskError;
 use norn_storage::scrub::ScrubTarget;
 
@@ -22,6 +23,8 @@ pub(crate) struct Repairs {
     pub(crate) transfers: Arc<Semaphore>,
     /// Asks the server to restart, so that the start replaces the store.
     pub(crate) restart: Notify,
+    /// Asks for a scrub now.
+    pub(crate) suspect: Notify,
 }
 
 impl Default for Repairs {
@@ -31,11 +34,20 @@ impl Default for Repairs {
             scrub_requests: Semaphore::new(SCRUB_REQUESTS_MAX),
             transfers: Arc::new(Semaphore::new(TRANSFERS_MAX)),
             restart: Notify::new(),
+            suspect: Notify::new(),
         }
     }
 }
 
 impl Core {
+    /// Takes the error of an export. If that has met damage, a scrub deals with it.
+    pub(crate) fn export_failed(&self, error: &Error) {
+        // A member with an unrepaired file scrubs often enough.
+        if matches!(error, Error::Storage(_)) && !self.disk_metrics.repair.has_unrepaired() {
+            self.repairs.suspect.notify_one();
+        }
+    }
+
     /// Has the node write a damaged file again.
     pub(crate) fn rewrite(&self, target: &ScrubTarget) {
         if let Some(recorder) = self.outbox.borrow_mut().flight.take() {

@@ -35,12 +35,15 @@ const RETRY_AFTER: Duration = Duration::from_secs(10 * 60);
 /// Time for the node to write a file again. It may first have to finish a large compaction.
 const REWRITE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 const REWRITE_POLL: Duration = Duration::from_millis(20);
+/// Free space that a rebuild needs, in multiples of the live data: one for the new store, and up to
+/// two for the snapshot, whose pages are not full.
+const REBUILD_SPACE_FACTOR: u64 = 3;
 
 /// Scrubs for the life of the server.
 pub(crate) async fn run_periodically(core: Rc<Core>, first_after: Duration) {
     let mut pause = first_after;
     loop {
-        time::sleep(pause).await;
+        let _ = time::timeout(pause, core.repairs.suspect.notified()).await;
         let report = run(&core).await;
         restart_if_needed(&core, &report);
         pause = if core.disk_metrics.repair.has_unrepaired() { RETRY_AFTER } else { EVERY };
@@ -190,7 +193,15 @@ async fn rewrite(core: &Core, target: ScrubTarget) -> Result<(), String> {
 /// Makes sure that a start could replace the store. The member serves meanwhile, and goes on
 /// serving if there is no source: most of its data is intact. The error says why there is none.
 async fn find_source(core: &Core) -> Result<(), String> {
+    let lost = "a revision is lost, and a read of it (also by hashkv or defrag) stops the member";
     let (reader, config) = (core.reader(), core.with_node(|node| node.config().clone()));
+    let needed = REBUILD_SPACE_FACTOR * core.with_node(|node| node.db_bytes().1);
+    if let Some(free) = disk::free_bytes(&reader).await.filter(|free| *free < needed) {
+        let (needed, free) = (norn_go::size(needed), norn_go::size(free));
+        return Err(format!(
+            "{lost}. A rebuild of the store needs {needed} of disk space, and {free} is free: make room, and scrub again"
+        ));
+    }
     let file = config.fetched_database_file();
     let in_wal = disk::in_background(move |_| Inspection::can_rebuild_from_wal(&reader, &config));
     if in_wal.await == Ok(true) {
@@ -198,16 +209,24 @@ async fn find_source(core: &Core) -> Result<(), String> {
     }
     let (member, cluster) = (core.transport.id(), core.transport.cluster_id());
     let urls = core.with_node(|node| transfer::peer_urls(node.members(), member));
+    if urls.is_empty() {
+        return Err(format!(
+            "{lost}. There is no peer to repair from: stop the member, and recover what is readable (nornutl salvage) or restore a \
+             snapshot (nornutl snapshot restore)"
+        ));
+    }
     let (dialer, data_dir) = (&core.transport.dialer, core.data_dir());
     let requester = Requester { dialer, log: &core.log, member, cluster, data_dir, file: &file };
+    let mut failures = Vec::new();
     for url in &urls {
-        if requester.fetch(url).await.is_ok() {
-            return Ok(());
+        match requester.fetch(url).await {
+            Ok(()) => return Ok(()),
+            Err(error) => failures.push(format!("{url}: {error}")),
         }
     }
     Err(format!(
-        "a revision is lost, and neither the write-ahead log nor a peer can provide it. A read of it stops the member. Scrub \
-         again when a peer that runs Norn is up, or {}",
+        "{lost}. No snapshot was fetched from a peer ({}). Scrub again when that is resolved, or {}",
+        failures.join(", "),
         norn_storage::REMEDY
     ))
 }

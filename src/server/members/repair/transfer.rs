@@ -88,7 +88,7 @@ async fn export(core: Rc<Core>, parts: mpsc::Sender<Part>, _permit: OwnedSemapho
     let name = loop {
         match time::timeout(HEARTBEAT, &mut exported).await {
             Ok(Ok(name)) => break name,
-            Ok(Err(_)) => return,
+            Ok(Err(error)) => return core.export_failed(&error),
             Err(_) => drop(parts.try_send(Part::Raw(Bytes::from_static(&[0])))),
         }
     };

@@ -175,6 +175,16 @@ pub(crate) async fn preserve(
     Err(DiskError::Io { file, action: "link", reason })
 }
 
+#[allow(clippy::unused_async)]
+pub(crate) async fn free_bytes(_: &Reader) -> Option<u64> {
+    None
+}
+
+/// A simulated disk has only one place for the WAL.
+pub(crate) fn misplaced_wal(_: &Path, _: &Path) -> Option<std::path::PathBuf> {
+    None
+}
+
 pub(crate) fn presence(_: &Disk) -> impl Future<Output = Presence> + use<> {
     std::future::ready(Presence::Intact)
 }
