@@ -133,13 +133,21 @@ impl DirectoryLock {
         let Some(newest) = newest_segment(&self.place.path(&FileName::new(LOG))) else {
             return Ok(());
         };
-        if etcds.segment.as_ref().is_none_or(|(path, _)| *path != newest) {
+        // If an older segment is the newest, the locked one was removed: `presence` must see that.
+        if etcds.segment.as_ref().is_none_or(|(path, _)| *path < newest) {
             let file = OpenOptions::new().write(true).open(&newest);
             let file = file.map_err(|error| LockError::Io(newest.clone(), error))?;
             lock_as_etcd(&file, &newest)?;
             etcds.segment = Some((newest, file));
         }
         Ok(())
+    }
+
+    /// A writable handle of the locked segment, if it was opened at `path`.
+    pub fn segment_at(&self, path: &Path) -> Option<File> {
+        let etcds = self.etcds.lock().expect("no holder of this lock panics");
+        let (_, file) = etcds.segment.as_ref().filter(|(locked, _)| locked == path)?;
+        file.try_clone().ok()
     }
 
     /// Whether the paths of a server still lead to the files that it has locked. Writes to a file

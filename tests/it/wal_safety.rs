@@ -168,6 +168,8 @@ async fn a_segment_removed_under_a_running_member_is_written_again() {
     let mut server = Server::start();
     fill(&server, 1, "v").await;
     fs::remove_file(files::newest(&server.data_dir().join("member/wal"), "wal")).unwrap();
+    // A defragmentation renames files, after which the server opens the log by its name again.
+    server.client().defragment().await.unwrap();
     server.client().put(put("before the repair", "v")).await.unwrap();
     server.wait_log("repaired a file from memory");
     server.client().put(put("after the repair", "v")).await.unwrap();

@@ -327,10 +327,15 @@ impl Writer {
 
     fn open(&mut self, name: &FileName) -> Result<&mut Open, DiskError> {
         if !self.files.contains_key(name) {
-            let file = OpenOptions::new()
-                .write(true)
-                .open(self.root.place.path(name))
-                .map_err(|error| failed(name, "open", &error))?;
+            let path = self.root.place.path(name);
+            let file = match OpenOptions::new().write(true).open(&path) {
+                // The log must stay writable until the member has written it again from memory.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                    self.lock.segment_at(&path).ok_or(error)
+                }
+                opened => opened,
+            };
+            let file = file.map_err(|error| failed(name, "open", &error))?;
             self.files.insert(name.clone(), file.into());
         }
         Ok(self.files.get_mut(name).expect("it was there, or is now"))
