@@ -18,7 +18,7 @@ impl Config {
     /// The file into which the host puts a peer's database when [`crate::Inspection::missing_state`]
     /// asks for one. It must get this name only when it is complete and durable.
     pub fn fetched_database_file(&self) -> FileName {
-        self.snap_dir.join("repair.db")
+        self.snap_dir.join("norn-fetched.db")
     }
 
     /// The directory for damaged and replaced files: see [`norn_storage::quarantine`].

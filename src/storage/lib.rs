@@ -52,5 +52,5 @@ pub const ACCESS_REMEDY: &str = "Check that the disk is mounted and works, and t
 /// Advice for the operator of a member whose data cannot be used. An older copy of the data
 /// directory would be no remedy: it lacks what the member has promised to the others since.
 pub const REMEDY: &str = "remove this member from the cluster and add it again (nornctl member replace), and start it with an empty data \
-     directory and --initial-cluster-state=existing. Without a quorum of other members, restore a snapshot (nornutl snapshot restore), \
+     directory (and --wal-dir) and --initial-cluster-state=existing. Without a quorum of other members, restore a snapshot (nornutl snapshot restore), \
      or recover what is readable (nornutl salvage)";

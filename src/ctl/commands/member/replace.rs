@@ -174,7 +174,9 @@ impl Steps {
         let id = learner.id;
         println!("The replacement is member {id:x}.");
         if learner.name.is_empty() {
-            println!("Start it with an empty data directory, its usual flags, and these:\n");
+            println!(
+                "Start it with an empty data directory (and --wal-dir), its usual flags, and these:\n"
+            );
             println!("{}\n", start_flags(&members, id, &replacement));
         }
         let promote = async || self.promote(id, replacement.name.as_deref()).await;
