@@ -2,7 +2,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use norn_node::{Config, Host, Input, Inspection, Node, NodeEvent, Start};
+use norn_node::{Config, Error, Host, Input, Inspection, Method, Node, NodeEvent, Start};
 use norn_storage::{DiskRead, FileName};
 
 use super::long_ranges::LongRange;
@@ -206,6 +206,8 @@ impl World {
         let queued = |disk: &SimDisk| QUEUES.iter().map(|q| disk.inner.waiting(*q)).sum::<usize>();
         let before = queued(&member.disk);
         let could_read = member.disk.inner.unreadable().is_none();
+        let is_export = |input: &Input| matches!(input, Input::Call { method: Method::Export, .. });
+        let had_exports = host.node().exports() > 0 || inputs.iter().any(is_export);
         let mut seen = Seen::default();
         let result = catch_unwind(AssertUnwindSafe(|| {
             panics::watched(|| host.turn(now, inputs, &mut seen))
@@ -216,6 +218,14 @@ impl World {
         let has_failed = host.node().has_failed();
         if let (true, false, Some(file)) = (could_read, has_failed, member.disk.inner.unreadable())
         {
+            // Only an export may fail by itself. The server then scrubs; here the disk is mended.
+            let error = seen.replies.iter().find_map(|(_, result)| match result {
+                Err(Error::Storage(reason)) if had_exports => Some(reason.clone()),
+                _ => None,
+            });
+            if let Some(reason) = error {
+                return self.unread(node, &reason);
+            }
             let detail = format!("n{} could not read {file}, and goes on", node + 1);
             return self.fail(Failure::new("Who cannot read its disk stops.", detail));
         }
