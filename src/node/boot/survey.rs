@@ -254,7 +254,13 @@ impl<R: Reader> Survey<R> {
                 }
             };
             states.fetched = self.read_fetched(reader, config, log)?;
-            if has_placeholder || has_store_files {
+            // A crash may have come between the quarantine of the store and its rebuild.
+            let suffix = format!("-{}", config.rev_dir.base());
+            let had_store = || {
+                let names = reader.list(&config.quarantine_dir()).unwrap_or_default();
+                names.iter().any(|name| name.ends_with(&suffix))
+            };
+            if has_placeholder || has_store_files || had_store() {
                 states.empty = log.empty_state(reader, config)?;
             }
         }

@@ -93,7 +93,7 @@ fn no_zeroed_sector_of_the_wal_passes_for_its_end() {
 }
 
 #[test]
-fn a_damaged_store_is_rebuilt_from_a_complete_wal() {
+fn a_rebuild_from_a_complete_wal_survives_a_crash_at_each_step() {
     let mut world = World::new(1, |config| {
         small(config);
         config.wals_max = 0;
@@ -104,10 +104,23 @@ fn a_damaged_store_is_rebuilt_from_a_complete_wal() {
     world.crash(id, 1);
     damage_checkpoint(&world, id);
     assert_eq!(inspect(&world, id).unwrap().repair_source(), Some(RepairSource::Wal));
-    world.start(id);
-    world.until_serving();
-    assert_eq!(world.hash(id), hash);
-    assert!(!files(&world.disks[&id], "member/quarantine/000001-rev").is_empty());
+    let before = world.disks[&id].snapshot_image();
+    for sync in 1.. {
+        let mut disk = before.snapshot_image();
+        disk.freeze_at_sync(sync);
+        let (reader, config) = (disk.clone(), world.configs[&id].clone());
+        let is_done = Node::open(&mut disk, reader, config, world.now).is_ok();
+        disk.crash(sync);
+        world.disks.insert(id, disk);
+        world.start(id);
+        world.until_serving();
+        assert_eq!(world.hash(id), hash, "sync {sync}");
+        assert!(!files(&world.disks[&id], "member/quarantine/000001-rev").is_empty());
+        if is_done {
+            assert!(sync > 5, "{sync}");
+            break;
+        }
+    }
 }
 
 /// The peer's state is older than the end of the WAL, or newer. The power fails at every sync.
