@@ -45,6 +45,8 @@ mod jobs {
     const TURN_S: i64 = 2;
     const DAY: Duration = Duration::from_secs(20);
     const PATIENCE: Duration = Duration::from_secs(1);
+    /// Time from taking the job to the first work. Without faults, no member lags that much.
+    const SETUP: Duration = Duration::from_millis(150);
 
     /// Id of the lease on the job. It differs for each turn, so that a worker recognises its own.
     type Turn = i64;
@@ -113,6 +115,7 @@ mod jobs {
     async fn work(mut worker: Worker, turns: Rc<RefCell<Vec<Turn>>>) {
         loop {
             if let Ok(Some(turn)) = timeout(PATIENCE, worker.take_job()).await {
+                sleep(SETUP).await;
                 turns.borrow_mut().push(turn);
                 loop {
                     let newest = turns.borrow().last().copied();
