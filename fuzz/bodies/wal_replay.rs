@@ -231,6 +231,8 @@ struct Life {
     wal: Wal,
     promised: Promise,
     unsynced: Vec<Change>,
+    /// The sync of the last append, while it is in flight. A node writes nothing before it ends.
+    sync: Option<DiskOp>,
     start: WalPosition,
     term: u64,
     last: u64,
@@ -278,6 +280,7 @@ impl Life {
             wal,
             promised: Promise::default(),
             unsynced: Vec::new(),
+            sync: None,
             start: WalPosition::default(),
             term: 1,
             last: 0,
@@ -288,6 +291,8 @@ impl Life {
     /// Does one operation: an append, a commit, a snapshot, the preparation of a segment, or a
     /// change of leader.
     fn step(&mut self, choices: &mut Choices<'_>) {
+        let sync = self.sync.take();
+        self.run(sync.as_slice());
         match choices.byte() % 7 {
             0..=2 => self.append(choices),
             3 => self.commit(),
@@ -322,15 +327,21 @@ impl Life {
         let state = choices.bool().then_some(state);
         self.unsynced.extend(entries.iter().cloned().map(Change::Entry));
         self.unsynced.extend(state.map(Change::State));
-        self.save(&Save { entries: &entries, state, snapshot: None, sync: choices.byte() < 192 });
+        let mut ops = Vec::new();
+        self.wal.append(&Save { entries: &entries, state, snapshot: None, sync: true }, &mut ops);
+        if choices.byte() >= 192 {
+            self.sync = ops.pop_if(|op| matches!(op, DiskOp::Sync { .. }));
+        }
+        self.run(&ops);
     }
 
-    /// Saves a higher commit index. It needs no sync.
+    /// Saves a higher commit index. It needs a sync only if term or vote change with it.
     fn commit(&mut self) {
         self.commit = self.last;
-        let state = WalState { term: self.term, vote: 1, commit: self.commit };
+        let state = WalState { term: self.term, vote: 2, commit: self.commit };
+        let sync = self.promised.state.is_none_or(|old| (old.term, old.vote) != (self.term, 2));
         self.unsynced.push(Change::State(state));
-        self.save(&Save { state: Some(state), ..Save::default() });
+        self.save(&Save { state: Some(state), sync, ..Save::default() });
     }
 
     fn snapshot(&mut self) {
@@ -354,7 +365,11 @@ impl Life {
     fn save(&mut self, save: &Save<'_>) {
         let mut ops = Vec::new();
         self.wal.append(save, &mut ops);
-        wal_twin::run(&mut self.disk, &ops);
+        self.run(&ops);
+    }
+
+    fn run(&mut self, ops: &[DiskOp]) {
+        wal_twin::run(&mut self.disk, ops);
         if ops.iter().any(|op| matches!(op, DiskOp::Sync { .. })) {
             for change in self.unsynced.drain(..) {
                 self.promised.apply(&change);
@@ -365,6 +380,7 @@ impl Life {
     /// Opens the log after a crash. All synced changes are there, and of the others only a
     /// beginning.
     fn reopen(&mut self) {
+        self.sync = None;
         let opened = Wal::open(&mut self.disk, wal_twin::dir(), self.start, OPTS);
         let (wal, replay) = opened.unwrap_or_else(|error| panic!("{error}"));
         assert!(replay.snapshot_found && replay.metadata == b"meta"[..], "{replay:?}");

@@ -141,7 +141,7 @@ pub struct Save<'a> {
     pub state: Option<WalState>,
     pub snapshot: Option<WalSnapshot>,
     /// Must be true for entries, a changed term or vote, and snapshots; a commit-only change needs
-    /// no sync.
+    /// no sync. A start relies on this to tell a torn write from damage.
     pub sync: bool,
 }
 
