@@ -139,7 +139,7 @@ pub fn write(
     let result = build(place, beginning, from, edits, &mut created);
     if result.is_err() {
         for dir in created.iter().rev() {
-            // This fails for a directory into which somebody else has put something meanwhile.
+            // This fails for a directory in which another process has created a file meanwhile.
             let _ = std::fs::remove_dir(dir);
         }
     }

@@ -1,5 +1,5 @@
 //! Lease renewals for all clients. Clients with the same token share one stream to the cluster. If
-//! a renewal for a lease is under way, others for that lease wait for its answer. The member
+//! a renewal for a lease is in flight, others for that lease wait for its response. The member
 //! authorizes each renewal with that token.
 
 use std::cell::RefCell;
