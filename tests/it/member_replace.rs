@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use norn_tests::command::{Output, finish, nornctl_path, run, tool};
-use norn_tests::poll::until;
+use norn_tests::poll::{until, until_async};
 use norn_tests::req::{get, put};
 use norn_tests::{Cluster, Setup};
 
@@ -70,7 +70,9 @@ async fn replace_by_name(setup: Setup) {
     let client = cluster.servers[1].client();
     let members = async || client.member_list().await.unwrap().members;
     cluster.servers[0].wait_ready();
-    assert_eq!(cluster.servers[0].client().range(get("a")).await.unwrap().count, 1);
+    // The member applies its promotion a moment after the leader.
+    let read = async || cluster.servers[0].client().range(get("a")).await.ok();
+    assert_eq!(until_async("a read at the replacement", TIMEOUT, read).await.count, 1);
     let before = members().await;
     assert!(before.len() == 3 && before.iter().all(|member| !member.is_learner), "{before:?}");
     // The probe of a member that `nornctl` cannot reach relies on this line.

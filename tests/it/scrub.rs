@@ -8,18 +8,21 @@ use std::time::Duration;
 
 use norn_tests::command::{Output, nornctl_path, run, tool};
 use norn_tests::files::{self, Sparse};
+use norn_tests::poll::until;
 use norn_tests::req::{get, put};
-use norn_tests::{Cluster, Server, Setup};
+use norn_tests::{Server, Setup};
 use rustix::process::Signal;
 
 use crate::auth::guard;
 use crate::damage::pretend_takeover;
 use crate::operator_errors::{Contents, fill};
 
+const TIMEOUT: Duration = Duration::from_secs(30);
+
 pub fn scrub(server: &Server, args: &[&str]) -> Output {
     let mut command = Command::new(nornctl_path());
     command.arg(format!("--endpoints={}", server.client_url())).args(args).arg("scrub");
-    run(&mut command, Duration::from_secs(30))
+    run(&mut command, TIMEOUT)
 }
 
 /// Changes the first byte of `text` in a file.
@@ -83,47 +86,33 @@ async fn only_root_may_scrub() {
     server.assert_alive();
 }
 
-/// Each member is asked for a snapshot, and meets its own damage while it writes that.
+/// Writes a key, and damages its value in the store.
+async fn put_and_damage(server: &Server) {
+    let segment = || files::newest(&server.data_dir().join("member/rev"), "seg");
+    // Until the write of a value has completed, it is read from memory. Writes complete in order.
+    for value in ["precious", "intact"] {
+        server.client().put(put(&value[..1], value)).await.unwrap();
+        until("the value in the file", TIMEOUT, || Sparse::read(&segment()).unwrap().find(value));
+    }
+    damage(&segment(), "precious");
+}
+
+/// A peer that asks for a snapshot causes the same export, and must not stop this member either.
 #[tokio::test]
-async fn damage_on_all_members_stops_none_of_them() {
-    let mut cluster = Cluster::start(3);
-    let client = cluster.servers[0].client();
-    for n in 0..3 {
-        client.put(put(&format!("key-{n}"), &format!("precious-{n}"))).await.unwrap();
-    }
-    cluster.assert_same_hash().await;
-    // A restart empties the caches.
-    for server in &mut cluster.servers {
-        server.terminate();
-    }
-    cluster.servers.iter_mut().for_each(Server::launch);
-    for (n, server) in cluster.servers.iter_mut().enumerate() {
-        server.wait_ready();
-        server.client().put(put("intact", "v")).await.unwrap();
-        pretend_takeover(server);
-        let dir = server.data_dir().join("member/rev");
-        let text = format!("precious-{n}");
-        let segment =
-            std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).find(|file| {
-                file.extension().is_some_and(|e| e == "seg")
-                    && Sparse::read(file).unwrap().find(&text).is_some()
-            });
-        damage(&segment.unwrap(), &text);
-    }
-    let output = scrub(&cluster.servers[0], &[]);
-    assert!(output.stdout.contains("NOT repaired"), "{output:#?}");
-    for server in &mut cluster.servers {
-        server.wait_log("file is not repaired");
-        assert_eq!(server.client().range(get("intact")).await.unwrap().count, 1);
-        assert!(!server.lines().iter().any(|line| line.contains("restarting to repair")));
-    }
+async fn a_snapshot_that_meets_damage_fails_and_starts_a_scrub() {
+    let mut server = Server::start();
+    pretend_takeover(&server);
+    put_and_damage(&server).await;
+    let status = server.client().snapshot().await.unwrap_err();
+    assert!(status.message().contains("corrupt at byte"), "{status}");
+    assert!(server.wait_log("file is not repaired").contains("nornutl salvage"));
+    assert_eq!(server.client().range(get("i")).await.unwrap().count, 1);
 }
 
 #[tokio::test]
 async fn a_signal_during_the_restart_of_a_repair_ends_the_process() {
     let mut server = Server::start();
-    fill(&server, 1, "precious").await;
-    damage(&files::newest(&server.data_dir().join("member/rev"), "seg"), "precious");
+    put_and_damage(&server).await;
     let mut command = Command::new(nornctl_path());
     command.arg(format!("--endpoints={}", server.client_url())).arg("scrub");
     let mut scrubbing = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
@@ -131,7 +120,7 @@ async fn a_signal_during_the_restart_of_a_repair_ends_the_process() {
     server.signal(Signal::TERM);
     scrubbing.kill().unwrap();
     scrubbing.wait().unwrap();
-    server.wait_exit(Duration::from_secs(30));
+    server.wait_exit(TIMEOUT);
 }
 
 #[test]
