@@ -63,6 +63,7 @@ impl<R: Reader> Node<R> {
     pub fn is_rewriting(&self) -> bool {
         let (work, checkpoints) = (&self.log.work, &self.upkeep.checkpoints);
         work.rewrites_wal
+            || work.is_recording_checkpoint()
             || !work.has_identity_file()
             || checkpoints.is_wanted
             || self.state.backend.log.has_segment_to_rewrite()

@@ -259,6 +259,11 @@ impl DiskWork {
         self.identity_on_disk = Some(self.identity);
     }
 
+    /// Whether the write in flight records a checkpoint. A rewrite of the WAL is such a write.
+    pub(crate) fn is_recording_checkpoint(&self) -> bool {
+        self.log.as_ref().is_some_and(|write| write.recorded.is_some())
+    }
+
     /// Makes the next bulk batch create the identity file, which is missing or damaged.
     pub(crate) fn recreate_identity(&mut self) {
         self.identity_on_disk = None;
