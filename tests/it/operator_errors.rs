@@ -37,7 +37,8 @@ const UNDETECTABLE: [&str; 8] = [
 ];
 
 /// A refusal must contain one of these.
-const REMEDIES: [&str; 6] = [
+const REMEDIES: [&str; 7] = [
+    "Correct or drop the flag",
     "nornctl member replace",
     "nornutl snapshot restore",
     "Check --data-dir",
