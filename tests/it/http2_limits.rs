@@ -106,11 +106,29 @@ fn h2spec_finds_nothing() {
         String::from_utf8_lossy(&checked.expect("h2spec runs").stdout).into_owned()
     };
     let all = check(&[]);
-    let is_failure = |line: &&str| line.contains('×') && !line.contains(TOO_LATE);
-    assert_eq!(all.lines().find(is_failure), None, "{all}");
     assert!(all.contains("145 tests"), "{all}");
-    let late = check(&["http2/6.9.1/3", "--path=/debug/pprof/profile?seconds=5"]);
-    assert!(late.contains("1 tests, 1 passed"), "{late}");
+    let mut undecided = vec!["http2/6.9.1/3".to_owned()];
+    let (mut section, mut case) = ("", "");
+    for line in all.lines().skip_while(|line| !line.starts_with("Failures:")).map(str::trim) {
+        if line.starts_with(|first: char| first.is_ascii_digit()) {
+            section = line.split(". ").next().unwrap();
+        } else if let Some(failed) = line.strip_prefix("× ") {
+            case = failed;
+        } else if let Some(got) = line.strip_prefix("Actual: ").filter(|_| !case.contains(TOO_LATE))
+        {
+            // h2spec writes frame by frame, so a valid response may overtake the offending frame.
+            // That decides nothing, and the case is repeated with a response that takes long.
+            assert!(got.ends_with("stream_id:1)"), "{all}");
+            undecided.push(format!("http2/{section}/{}", case.split(':').next().unwrap()));
+        }
+    }
+    let failures = all.split("Failures:").nth(1).unwrap_or_default().lines();
+    let failures = failures.filter(|line| line.contains('×') && !line.contains(TOO_LATE));
+    assert_eq!(failures.count() + 1, undecided.len(), "{all}");
+    for case in undecided {
+        let late = check(&[&case, "--path=/debug/pprof/profile?seconds=5"]);
+        assert!(late.contains("1 tests, 1 passed"), "{late}");
+    }
 }
 
 /// Clients of etcd, and those on gRPC's C core, send such authorities.
