@@ -29,7 +29,7 @@ mod wal_twin;
 #[allow(dead_code, unreachable_pub)]
 mod world;
 
-use norn_planted::Bug;
+use norn_planted::Mutant;
 
 /// A fuzz target: its body, and how it is tested.
 pub struct Target {
@@ -37,7 +37,7 @@ pub struct Target {
     pub body: fn(&[u8]),
     /// The planted bug that this target must find from an empty corpus. `None` for the canary,
     /// which is a bug itself.
-    pub bug: Option<Bug>,
+    pub bug: Option<Mutant>,
     /// Length limit of the random inputs of the stable test.
     pub bytes_max: usize,
     /// Number of random inputs in the stable test: about a second's worth.
@@ -50,105 +50,105 @@ pub const TARGETS: &[Target] = &[
     Target {
         name: "wal_frame",
         body: wal_frame::body,
-        bug: Some(Bug::WalChecksumUnread),
+        bug: Some(Mutant::WalChecksumUnread),
         bytes_max: 400,
         cases: 2000,
     },
     Target {
         name: "wal_replay",
         body: wal_replay::body,
-        bug: Some(Bug::WalTailUnrepaired),
+        bug: Some(Mutant::WalTailUnrepaired),
         bytes_max: 600,
         cases: 1000,
     },
     Target {
         name: "raft_log",
         body: raft_log::body,
-        bug: Some(Bug::LogStableWithoutTerm),
+        bug: Some(Mutant::LogStableWithoutTerm),
         bytes_max: 600,
         cases: 2000,
     },
     Target {
         name: "raft_cluster",
         body: raft_cluster::body,
-        bug: Some(Bug::VoteTwice),
+        bug: Some(Mutant::VoteTwice),
         bytes_max: 1200,
         cases: 300,
     },
     Target {
         name: "revision_log",
         body: revision_log::body,
-        bug: Some(Bug::RevlogChainUnread),
+        bug: Some(Mutant::RevlogChainUnread),
         bytes_max: 700,
         cases: 500,
     },
     Target {
         name: "bbolt",
         body: bbolt::body,
-        bug: Some(Bug::BoltElementUnchecked),
+        bug: Some(Mutant::BoltElementUnchecked),
         bytes_max: 500,
         cases: 500,
     },
     Target {
         name: "snapshot_file",
         body: snapshot_file::body,
-        bug: Some(Bug::SnapChecksumUnread),
+        bug: Some(Mutant::SnapChecksumUnread),
         bytes_max: 300,
         cases: 2000,
     },
     Target {
         name: "mvcc_ops",
         body: mvcc_ops::body,
-        bug: Some(Bug::TombstoneDropped),
+        bug: Some(Mutant::TombstoneDropped),
         bytes_max: 400,
         cases: 300,
     },
     Target {
         name: "node_ops",
         body: node_ops::body,
-        bug: Some(Bug::ProposalNeverExpires),
+        bug: Some(Mutant::ProposalNeverExpires),
         bytes_max: 300,
         cases: 30,
     },
     Target {
         name: "peer_stream",
         body: peer_stream::body,
-        bug: Some(Bug::AppendPositionKept),
+        bug: Some(Mutant::AppendPositionKept),
         bytes_max: 300,
         cases: 2000,
     },
     Target {
         name: "grpc_convert",
         body: grpc_convert::body,
-        bug: Some(Bug::RequestLengthBelieved),
+        bug: Some(Mutant::RequestLengthBelieved),
         bytes_max: 200,
         cases: 100,
     },
     Target {
         name: "http2",
         body: http2::body,
-        bug: Some(Bug::PaddingKept),
+        bug: Some(Mutant::PaddingKept),
         bytes_max: 400,
         cases: 2000,
     },
     Target {
         name: "flags",
         body: flags::body,
-        bug: Some(Bug::DurationWithoutUnit),
+        bug: Some(Mutant::DurationWithoutUnit),
         bytes_max: 80,
         cases: 2000,
     },
     Target {
         name: "gateway_json",
         body: gateway_json::body,
-        bug: Some(Bug::JsonEscapeUnread),
+        bug: Some(Mutant::JsonEscapeUnread),
         bytes_max: 120,
         cases: 2000,
     },
     Target {
         name: "config",
         body: config::body,
-        bug: Some(Bug::FileDurationInMillis),
+        bug: Some(Mutant::FileDurationInMillis),
         bytes_max: 120,
         cases: 1000,
     },
@@ -168,7 +168,5 @@ pub fn init() {
         }
         std::process::exit(0);
     }
-    let Ok(name) = std::env::var("NORN_PLANTED") else { return };
-    let bug = Bug::ALL.iter().copied().find(|bug| bug.name() == name);
-    norn_planted::only(Some(bug.unwrap_or_else(|| panic!("no planted bug is called {name}"))));
+    norn_planted::enable_from_env("NORN_PLANTED");
 }

@@ -34,8 +34,10 @@ fn one() -> Result<Exit, String> {
         }
     }
     if case.plant.is_some() {
-        if !cfg!(norn_planted) {
-            return Err("built without --cfg norn_planted: there is nothing to plant".into());
+        if !norn_planted::is_switchable() {
+            return Err(
+                "this build has no mutants: use `cargo sim run --tier cluster --plant`".into()
+            );
         }
         norn_planted::only(case.plant);
     }

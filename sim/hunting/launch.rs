@@ -11,6 +11,8 @@ use crate::tracing::tally::Tally;
 
 const CLUSTER: &str = "norn-sim-cluster";
 const CORE: &str = "norn-sim";
+/// Directory of this package in the checkout that it was built from.
+const SIM_DIR: &str = env!("CARGO_MANIFEST_DIR");
 /// Build directory of the core tier with planted bugs.
 const PLANTED_DIR: &str = "planted";
 /// Build directory of the core tier with traces of raft.
@@ -41,11 +43,11 @@ impl Launcher {
     /// # Errors
     /// Cargo failed, or the system refused to start it.
     pub fn build(plants: bool) -> Result<Launcher, String> {
-        let (dir, flags) = match plants {
-            true => ("madsim-planted", "--cfg madsim --cfg norn_planted"),
-            false => ("madsim", "--cfg madsim"),
+        let (sim, dir) = match plants {
+            true => (mutated_sim()?, "madsim-planted"),
+            false => (SIM_DIR.into(), "madsim"),
         };
-        Ok(Launcher { first: None, program: build(CLUSTER, dir, flags, &[])? })
+        Ok(Launcher { first: None, program: build(&sim, CLUSTER, dir, "--cfg madsim", &[])? })
     }
 
     /// Builds the core tier with planted bugs that can be turned on.
@@ -55,7 +57,7 @@ impl Launcher {
     pub fn build_planted_core() -> Result<Launcher, String> {
         Ok(Launcher {
             first: Some(ONE),
-            program: build(CORE, PLANTED_DIR, "--cfg norn_planted", &[])?,
+            program: build(&mutated_sim()?, CORE, PLANTED_DIR, "", &[])?,
         })
     }
 
@@ -64,7 +66,7 @@ impl Launcher {
     /// # Errors
     /// Cargo failed, or the system refused to start it.
     pub fn build_traced_core() -> Result<Launcher, String> {
-        let program = build(CORE, TRACED_DIR, "", &["raft-trace"])?;
+        let program = build(SIM_DIR.as_ref(), CORE, TRACED_DIR, "", &["raft-trace"])?;
         Ok(Launcher { first: None, program })
     }
 
@@ -108,15 +110,21 @@ impl Launcher {
 }
 
 /// Builds a program with flags and features of its own, in a directory beside the others.
-fn build(program: &str, dir: &str, flags: &str, features: &[&str]) -> Result<PathBuf, String> {
+fn build(
+    sim: &Path,
+    program: &str,
+    dir: &str,
+    flags: &str,
+    features: &[&str],
+) -> Result<PathBuf, String> {
     let target = builds()?.join(dir);
     let (profile, folder) = profile();
     eprintln!("building {program} (RUSTFLAGS=\"{flags}\")");
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let manifest = concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
     let status = Command::new(cargo)
         .args(["build", "--quiet", "--profile", profile, "--bin", program])
-        .args(["--manifest-path", manifest])
+        .arg("--manifest-path")
+        .arg(sim.join("Cargo.toml"))
         .arg("--features")
         .arg(features.join(","))
         .arg("--target-dir")
@@ -160,4 +168,11 @@ fn builds() -> Result<PathBuf, String> {
     // This program may be one of these builds itself.
     let target = if target.ends_with(PLANTED_DIR) { target.parent() } else { Some(target) };
     Ok(target.ok_or("no target directory")?.to_owned())
+}
+
+/// Updates the mutated copy of the workspace, and returns the directory of this package in it.
+fn mutated_sim() -> Result<PathBuf, String> {
+    let copy = builds()?.join("mutated-source");
+    norn_mutate::write_copy(&copy).map_err(|error| error.to_string())?;
+    Ok(copy.join("sim"))
 }

@@ -9,7 +9,8 @@ use std::process::{Command, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use norn_planted::{Bug, Hunt};
+use norn_mutate::Patch;
+use norn_planted::{Detector, Mutant};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::hunting::args::Args;
@@ -50,19 +51,24 @@ struct Tools {
 /// A program cannot be built or run.
 pub fn exam(args: &Args) -> Result<Exit, String> {
     let only = args.cases.first().and_then(|case| case.plant);
-    let wanted = |bug: &&Bug| only.is_none_or(|only| **bug == only);
-    let bugs: Vec<Bug> =
-        Bug::ALL.iter().filter(wanted).filter(|bug| bug.hunt() != Hunt::Fuzz).copied().collect();
+    let wanted = |bug: &&Mutant| only.is_none_or(|only| **bug == only);
+    let bugs: Vec<Mutant> = Mutant::ALL
+        .iter()
+        .filter(wanted)
+        .filter(|bug| bug.detector() != Detector::Fuzz)
+        .copied()
+        .collect();
     if bugs.is_empty() {
         return Err("that one is for the fuzz targets: see fuzz/exam".to_owned());
     }
-    let is_core = |bug: &Bug| matches!(bug.hunt(), Hunt::Core(_) | Hunt::Restored);
+    let is_core = |bug: &Mutant| matches!(bug.detector(), Detector::Core(_) | Detector::Restored);
     let core = bugs.iter().any(is_core).then(Launcher::build_planted_core).transpose()?;
     let cluster = (!bugs.iter().all(is_core)).then(|| Launcher::build(true)).transpose()?;
     let had = getrlimit(Resource::As);
     let least = |limit: Option<u64>| limit.map_or(ADDRESSES_MAX, |limit| limit.min(ADDRESSES_MAX));
     setrlimit(Resource::As, Rlimit { current: Some(least(had.current)), ..had })
         .map_err(|error| format!("a limit of memory: {error}"))?;
+    let expected = norn_mutate::load().map_err(|error| error.to_string())?;
     let tools = Tools { core, cluster, budget_us: args.budget_s * 1_000_000 };
     println!("{} starts each, at most {} CPU seconds per start", args.starts, args.budget_s);
     println!("| bug | mimics | looked for in | broken promise | seeds | CPU s | median |");
@@ -84,7 +90,7 @@ pub fn exam(args: &Args) -> Result<Exit, String> {
                             let mut finds = finds[bug].lock().expect("no holder panics");
                             finds.push(find);
                             if finds.len() == args.starts {
-                                println!("{}", row(bugs[bug], &mut finds));
+                                println!("{}", row(bugs[bug], &expected, &mut finds));
                             }
                         }
                         Err(failed) => {
@@ -119,8 +125,8 @@ pub fn hunt(args: &Args) -> Result<Exit, String> {
     let first = case.seed;
     while find.promise.is_none() && find.cpu_us < args.budget_s * 1_000_000 {
         let seed = first + find.seeds;
-        let failure = match case.plant.map(Bug::hunt) {
-            Some(Hunt::Restored) => restore(seed).err(),
+        let failure = match case.plant.map(Mutant::detector) {
+            Some(Detector::Restored) => restore(seed).err(),
             _ => run(Case { seed, ..case.clone() }.options(), false).failure,
         };
         find.seeds += 1;
@@ -139,18 +145,18 @@ pub fn hunt(args: &Args) -> Result<Exit, String> {
 }
 
 impl Tools {
-    fn hunt(&self, bug: Bug, start: u64) -> Result<Find, String> {
+    fn hunt(&self, bug: Mutant, start: u64) -> Result<Find, String> {
         let from = start * STRIDE;
-        match bug.hunt() {
-            Hunt::Core(profile) => self.core(bug, profile, from),
+        match bug.detector() {
+            Detector::Core(profile) => self.core(bug, profile, from),
             // A restore begins with a run of this profile.
-            Hunt::Restored => self.core(bug, "storm", from),
-            Hunt::Cluster(profile) => self.cluster(bug, profile, from),
-            Hunt::Fuzz => unreachable!("not hunted here"),
+            Detector::Restored => self.core(bug, "storm", from),
+            Detector::Cluster(profile) => self.cluster(bug, profile, from),
+            Detector::Fuzz => unreachable!("not hunted here"),
         }
     }
 
-    fn core(&self, bug: Bug, profile: &str, from: u64) -> Result<Find, String> {
+    fn core(&self, bug: Mutant, profile: &str, from: u64) -> Result<Find, String> {
         let program = self.core.as_ref().expect("built for it").program();
         let budget_s = self.budget_us / 1_000_000;
         let output = Command::new(program)
@@ -171,7 +177,7 @@ impl Tools {
         Ok(Find { promise, seeds, cpu_us })
     }
 
-    fn cluster(&self, bug: Bug, profile: &str, from: u64) -> Result<Find, String> {
+    fn cluster(&self, bug: Mutant, profile: &str, from: u64) -> Result<Find, String> {
         let launcher = self.cluster.as_ref().expect("built for it");
         let profile = case::profile(profile).ok_or(format!("no profile {profile}"))?;
         let mut find = Find::default();
@@ -200,7 +206,7 @@ fn median_s(finds: &[Find]) -> f64 {
 }
 
 /// The line of a bug in the table of results.
-fn row(bug: Bug, finds: &mut [Find]) -> String {
+fn row(bug: Mutant, patches: &[Patch], finds: &mut [Find]) -> String {
     finds.sort_by_key(|find| find.cpu_us);
     let mut promises: BTreeMap<&str, usize> = BTreeMap::new();
     for promise in finds.iter().filter_map(|find| find.promise.as_deref()) {
@@ -214,12 +220,19 @@ fn row(bug: Bug, finds: &mut [Find]) -> String {
         (Some(promise), 0) => promise.to_owned(),
         (Some(promise), more) => format!("{promise} (and {more} more)"),
     };
+    let expected = patches.iter().find(|patch| patch.mutant.as_deref() == Some(bug.name()));
+    let promise = match expected.and_then(|patch| patch.invariant.as_deref()) {
+        Some(expected) if !promises.contains_key(expected) => {
+            format!("{promise} (expected: {expected})")
+        }
+        _ => promise,
+    };
     let list = |of: &dyn Fn(&Find) -> String| finds.iter().map(of).collect::<Vec<_>>().join(" ");
-    let tier = match bug.hunt() {
-        Hunt::Core(profile) => format!("core, {profile}"),
-        Hunt::Cluster(profile) => format!("cluster, {profile}"),
-        Hunt::Restored => "core, restored".to_owned(),
-        Hunt::Fuzz => String::new(),
+    let tier = match bug.detector() {
+        Detector::Core(profile) => format!("core, {profile}"),
+        Detector::Cluster(profile) => format!("cluster, {profile}"),
+        Detector::Restored => "core, restored".to_owned(),
+        Detector::Fuzz => String::new(),
     };
     format!(
         "| `{}`: {} | {} | {tier} | {promise} | {} | {} | {:.1} |",

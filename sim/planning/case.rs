@@ -1,7 +1,7 @@
 //! A case: a run that is given by its tier, profile and seed, with an optional planted bug, and
 //! things that are left out.
 
-use norn_planted::Bug as Plant;
+use norn_planted::Mutant;
 
 use crate::planning::less::Less;
 use crate::planning::options::{BUGS, Bug, Options};
@@ -31,7 +31,7 @@ pub struct Case {
     /// Planted bug in the harness of the core tier.
     pub bug: Option<Bug>,
     /// Planted bug in the server.
-    pub plant: Option<Plant>,
+    pub plant: Option<Mutant>,
     pub less: Less,
 }
 
@@ -97,7 +97,7 @@ impl Case {
             }
             "--plant" => {
                 let name = value()?;
-                let found = Plant::ALL.iter().find(|bug| bug.name() == name);
+                let found = Mutant::ALL.iter().find(|bug| bug.name() == name);
                 self.plant = Some(*found.ok_or(format!("no planted bug {name}"))?);
             }
             "--less" => self.less = Less::parse(&value()?)?,
@@ -137,7 +137,7 @@ impl Case {
     pub fn name(&self) -> String {
         let (tier, profile) = (self.tier.name(), profile_name(self.profile));
         let bug = BUGS.iter().find(|(_, bug)| Some(*bug) == self.bug).map(|(name, _)| *name);
-        let mistake = bug.or(self.plant.map(Plant::name));
+        let mistake = bug.or(self.plant.map(Mutant::name));
         let mistake = mistake.map_or(String::new(), |name| format!("-{name}"));
         format!("{tier}-{profile}-{}{mistake}", self.seed)
     }
@@ -188,7 +188,7 @@ mod tests {
             profile: Profile::Storm,
             seed: 8,
             bug: None,
-            plant: Some(Plant::WatchSkips),
+            plant: Some(Mutant::WatchSkips),
             less: Less { ops: Some(3), ..Less::default() },
         };
         let line = "--seed 8 --profile storm --tier cluster --plant WatchSkips --less ops=3";

@@ -7,7 +7,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderName, HeaderValue};
-use norn_planted::planted;
 use prost::Message;
 use tokio::select;
 
@@ -370,7 +369,7 @@ impl Tries {
                 use Code::{Canceled, DeadlineExceeded, Unavailable};
                 let code = failure.status.code;
                 let may_pass = matches!(code, Unavailable | Canceled | DeadlineExceeded);
-                let is_harmless = self.repeat != Repeat::Never || planted!(ClientRepeatsWrites);
+                let is_harmless = self.repeat != Repeat::Never;
                 may_pass && (is_certain || is_harmless)
             }
         };

@@ -2,8 +2,6 @@
 
 use std::fmt;
 
-use norn_planted::planted;
-
 use crate::status::{Code, Status};
 
 /// Reason why a call has no result.
@@ -97,7 +95,7 @@ impl Failure {
     pub fn is_certain(&self) -> bool {
         match self.fate {
             Fate::Untouched => true,
-            Fate::Lost => planted!(ClientForgetsDoubt),
+            Fate::Lost => false,
             Fate::Answered => {
                 use Code::{
                     Aborted, Canceled, DataLoss, DeadlineExceeded, Internal, Unavailable, Unknown,

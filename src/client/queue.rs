@@ -3,7 +3,6 @@
 //! both languages can share a queue.
 
 use bytes::Bytes;
-use norn_planted::planted;
 use tokio::select;
 
 use crate::client::Client;
@@ -66,9 +65,6 @@ impl Place {
         while let Some((before, revision)) = self.unless_lost(self.before(&client)).await? {
             self.unless_lost(gone(&client, &before, revision)).await?;
             has_waited = true;
-            if planted!(ClientLooksOnce) {
-                break;
-            }
         }
         if has_waited {
             // The session may have ended meanwhile, and with it this place.

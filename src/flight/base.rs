@@ -7,7 +7,6 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt as _};
 use std::path::{Path, PathBuf};
 
-use norn_planted::planted;
 use norn_storage::FileName;
 
 /// Folder of a life for the data directory as it was at the beginning.
@@ -38,9 +37,7 @@ impl Directory {
         make_private(&kept)?;
         // Segments of this log are reused, and then overwritten, so they are copied.
         keep_files(&self.wal(), &kept.join("wal"), copy_sparse)?;
-        if !planted!(SnapFolderUnkept) {
-            keep_files(&self.data_dir.join("member/snap"), &kept.join("snap"), link)?;
-        }
+        keep_files(&self.data_dir.join("member/snap"), &kept.join("snap"), link)?;
         let revisions = self.data_dir.join("member/rev");
         let grows = |name: &str| is_growing(name, &names(&revisions).unwrap_or_default());
         keep_files(&revisions, &kept.join("rev"), |from, to| {

@@ -14,7 +14,6 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use norn_node::{Config, Input, Moment, Node, Reader, Time};
-use norn_planted::planted;
 use norn_words::{Image, Word as _};
 
 use crate::base::{Directory, Later, make_private};
@@ -237,9 +236,6 @@ impl Recorder {
         if let Some(digests) = &self.digests {
             course.sent.iter_mut().for_each(|message| *message = digests.message(message));
         }
-        if planted!(GoneReadersUnrecorded) {
-            course.ranges_over.clear();
-        }
         course.put(&mut self.frames);
         frames::end(&mut self.frames, self.frame);
         self.hand_on()?;
@@ -290,15 +286,13 @@ impl Recorder {
     fn begin_part<R: Reader>(&mut self, node: &Node<R>) -> io::Result<()> {
         self.part += 1;
         self.part_bytes = 0;
-        if !planted!(ReceivedCountedOn) {
-            self.received = 0;
-        }
+        self.received = 0;
         let dir = self.dir();
         make_private(&dir)?;
         if self.digests.is_none() {
             self.keep_image(node, dir)?;
         }
-        let sum = if planted!(PartSumStale) { self.begin.sum } else { self.witness.sum() };
+        let sum = self.witness.sum();
         let begin = Begin { goes_on: true, now: node.now(), sum, ..self.begin.clone() };
         let mut desk = self.shared.desk();
         desk.work.push(Work::Part(self.part));

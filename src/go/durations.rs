@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use norn_planted::planted;
-
 use crate::quote;
 
 /// A duration as Go's `time.Duration.String` prints it: `1.5s`, `300ms`, `2m3s`, `1h0m0s`.
@@ -115,7 +113,6 @@ fn unit_ns(unit: &str, text: &str) -> Result<u64, String> {
         "s" => 1_000_000_000,
         "m" => 60_000_000_000,
         "h" => 3_600_000_000_000,
-        "" if planted!(DurationWithoutUnit) => 1_000_000_000,
         "" => return Err(format!("time: missing unit in duration {}", quote(text.as_bytes()))),
         unit => {
             let (unit, text) = (quote(unit.as_bytes()), quote(text.as_bytes()));

@@ -1,7 +1,5 @@
 //! Frames: nine bytes of head, and a payload (RFC, section 4.1).
 
-use norn_planted::planted;
-
 use crate::reason::{Fault, Reason};
 
 pub const DATA: u8 = 0;
@@ -143,7 +141,7 @@ fn check_len(head: FrameHead) -> Result<(), Fault> {
 /// # Errors
 /// The padding is longer than the payload.
 pub fn without_padding(head: FrameHead, payload: &[u8]) -> Result<&[u8], Fault> {
-    if !head.has(PADDED) || planted!(PaddingKept) {
+    if !head.has(PADDED) {
         return Ok(payload);
     }
     let padded = payload.split_first().and_then(|(count, rest)| {

@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 use std::io::IoSlice;
 
 use bytes::{Buf as _, Bytes};
-use norn_planted::planted;
 
 /// Size from which on data is not copied. A piece of its own costs about as much as copying this many bytes.
 const COPIED_MAX: usize = 4 << 10;
@@ -38,7 +37,7 @@ impl Output {
         if !self.tail.is_empty() {
             let mut tail = Bytes::from(std::mem::take(&mut self.tail));
             let written = std::mem::take(&mut self.written);
-            tail.advance(if planted!(ShortWriteRepeated) { 0 } else { written });
+            tail.advance(written);
             self.large_bytes += tail.len();
             self.large.push_back(tail);
         }

@@ -11,8 +11,6 @@
 
 use std::ops::ControlFlow;
 
-use norn_planted::planted;
-
 use crate::history::Tombstones;
 use crate::{Error, KeyIndex, KeyRange, KeyValue, Revision, Values};
 
@@ -67,12 +65,11 @@ impl HashScan {
     ) -> Result<Option<KvHash>, Error<V::Error>> {
         let keeps_any =
             *self.keeps_any.get_or_insert_with(|| keeps_any(index, self.main, self.tombstones));
-        let to_main = if planted!(HashMixed) { i64::MAX } else { self.main };
         let mut seen = 0;
         let mut damaged = None;
         let mut stopped = false;
         values
-            .scan(self.next, to_main, &mut |revision, tombstone, record| {
+            .scan(self.next, self.main, &mut |revision, tombstone, record| {
                 if seen >= records_max {
                     self.next = revision;
                     stopped = true;

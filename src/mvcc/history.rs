@@ -15,8 +15,6 @@
 
 use std::sync::Arc;
 
-use norn_planted::planted;
-
 use crate::Revision;
 
 /// Facts that the index has of a key at some revision: enough for `keys_only`, counts, filters and
@@ -102,7 +100,7 @@ impl KeyHistory {
     /// A history that begins with this put. When the log is read after a restart, older revisions
     /// of the key may have been compacted away, so creation and version come from the record.
     pub fn new(modified: Revision, created: i64, version: i64) -> KeyHistory {
-        let version = if planted!(VersionsCountedAnew) { 1 } else { version.max(1) };
+        let version = version.max(1);
         KeyHistory { newest: KeyAt { modified, created, version }, older: None }
     }
 
@@ -193,7 +191,7 @@ impl KeyHistory {
         let current = &self.older.as_ref()?.current;
         let after = current.partition_point(|r| r.main <= main);
         let modified = *current[..after].last()?;
-        let newer = (current.len() - after) as i64 + i64::from(!planted!(OldVersionOneHigh));
+        let newer = (current.len() - after) as i64 + 1;
         let KeyAt { created, version, .. } = self.newest;
         Some(KeyAt { modified, created, version: version - newer })
     }
@@ -273,10 +271,7 @@ impl KeyHistory {
             return false;
         };
         let older = Arc::make_mut(older);
-        let ends = main + i64::from(planted!(TombstoneDropped));
-        let alone = |g: &Generation| planted!(TombstoneAloneDropped) && g.revisions.len() == 1;
-        let gone =
-            older.finished.partition_point(|g| g.tombstone().main < ends + i64::from(alone(g)));
+        let gone = older.finished.partition_point(|g| g.tombstone().main < main);
         for generation in older.finished.drain(..gone) {
             generation.revisions.into_iter().for_each(&mut *dead);
         }
@@ -295,8 +290,7 @@ impl KeyHistory {
         }
         let after = older.current.partition_point(|r| r.main <= main);
         let is_newest_seen = self.newest.modified.main <= main;
-        let is_needed = !is_newest_seen && !planted!(CompactionTakesLive);
-        drop_first(&mut older.current, after.saturating_sub(usize::from(is_needed)), dead);
+        drop_first(&mut older.current, after.saturating_sub(usize::from(!is_newest_seen)), dead);
         if !older.finished.is_empty() || !older.current.is_empty() {
             return false;
         }

@@ -11,7 +11,6 @@ use crate::block::{Block, KEYS_MAX};
 use crate::branch::{Branch, Live as _};
 use crate::history::{KeyAt, KeyHistory};
 use crate::{KeyRange, Revision};
-use norn_planted::planted;
 
 /// Blocks per group: the square root of 16 thousand, the blocks that a million keys need.
 const BLOCKS_MAX: usize = 128;
@@ -94,9 +93,7 @@ impl KeyIndex {
         self.change(
             key,
             |history| {
-                if planted!(RestoreReplaces) && !tombstone {
-                    *history = KeyHistory::new(revision, created, version);
-                } else if !tombstone {
+                if !tombstone {
                     history.restore(KeyAt { modified: revision, created, version });
                 } else {
                     history.restore_tombstone(revision);

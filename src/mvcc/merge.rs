@@ -5,7 +5,6 @@ use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
 
 use bytes::Bytes;
-use norn_planted::planted;
 
 use crate::range::Found;
 use crate::{RangeRequest, SortOrder, SortTarget};
@@ -41,7 +40,6 @@ impl Order {
     fn number(self, item: &Found) -> i64 {
         let number = match self.target {
             SortTarget::Version => item.at.version,
-            SortTarget::Create if planted!(CreateOrderIsMod) => item.at.modified.main,
             SortTarget::Create => item.at.created,
             SortTarget::Mod => item.at.modified.main,
             SortTarget::Key | SortTarget::Value => 0,

@@ -1,7 +1,6 @@
 //! Reading a range of keys at a revision.
 
 use bytes::Bytes;
-use norn_planted::planted;
 
 use crate::births::Births;
 use crate::history::KeyAt;
@@ -38,9 +37,7 @@ impl Bounds {
     }
 
     fn allows(self, revision: i64) -> bool {
-        let is_left = planted!(MaxBoundExclusive) && revision == self.max;
-        (self.min == 0 || revision >= self.min)
-            && (self.max == 0 || (revision <= self.max && !is_left))
+        (self.min == 0 || revision >= self.min) && (self.max == 0 || revision <= self.max)
     }
 }
 
@@ -82,8 +79,7 @@ impl RangeRequest {
 
     /// Whether bounds may leave out some keys of the range.
     pub(crate) fn has_bounds(&self) -> bool {
-        self.mod_revision.is_set()
-            || (self.create_revision.is_set() && !planted!(CreateBoundForgotten))
+        self.mod_revision.is_set() || self.create_revision.is_set()
     }
 }
 

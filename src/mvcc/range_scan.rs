@@ -10,7 +10,6 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use norn_planted::planted;
 
 use crate::merge::{Merge, Order, shorten};
 use crate::range::{Found, View};
@@ -307,9 +306,6 @@ impl RangeScan {
     where
         F: Fn(&[Revision], &mut Vec<Bytes>) -> Result<(), E>,
     {
-        if planted!(RangePiecesMixed) {
-            self.main = view.current;
-        }
         let mut budget = Budget(records_max);
         self.prepare_view(view, &mut budget)?;
         while self.is_prepared() && !self.is_done() && !budget.is_spent() {
@@ -367,7 +363,7 @@ impl RangeScan {
         let found = match &mut self.keys {
             Keys::InOrder(walk) => {
                 walked = walk.next(index, &self.request, self.main, keys_max);
-                self.more |= walked.len() + usize::from(planted!(MoreAtLimit)) > room;
+                self.more |= walked.len() > room;
                 &walked[..room.min(walked.len())]
             }
             Keys::Sorted { runs, run, at, .. } => {

@@ -5,7 +5,6 @@ use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use norn_planted::planted;
 
 use crate::births::Births;
 use crate::hash::{HashScan, KvHash, keeps_any};
@@ -96,7 +95,7 @@ impl Store {
         let mut store = Store { index, births, current, compacted: finished, ..Store::new() };
         // A finished compaction runs again: the log may still hold revisions that it had forgotten
         // but the collector had not yet removed.
-        let again = if planted!(ScheduledForgotten) { finished } else { scheduled.max(finished) };
+        let again = scheduled.max(finished);
         if again >= 0 {
             store.compacted = again;
             store.forgotten = again;
@@ -121,8 +120,7 @@ impl Store {
     }
 
     pub(crate) fn check_kept<E>(&self, main: i64) -> Result<(), Error<E>> {
-        let is_forgotten = main < self.forgotten && !planted!(CompactionHasty);
-        if is_forgotten { Err(Error::Compacted) } else { Ok(()) }
+        if main < self.forgotten { Err(Error::Compacted) } else { Ok(()) }
     }
 
     pub fn index(&self) -> &KeyIndex {
@@ -151,7 +149,7 @@ impl Store {
         key: &[u8],
         main: i64,
     ) -> Result<Option<Bytes>, V::Error> {
-        if main < self.compacted + i64::from(planted!(PrevAtCompactedLost)) {
+        if main < self.compacted {
             return Ok(None);
         }
         self.index.at(key, main).map(|at| values.read(at.modified)).transpose()
@@ -409,9 +407,7 @@ impl WriteTxn<'_> {
     fn delete_live(&mut self, key: Bytes) {
         let revision = self.next_revision();
         self.store.index.delete(&key, revision);
-        if !planted!(DeathUncounted) {
-            self.store.births.note(revision.main, &key, false);
-        }
+        self.store.births.note(revision.main, &key, false);
         let record = KeyValue { key: key.clone(), ..KeyValue::default() }.encode();
         self.changes.push(Change {
             revision,

@@ -9,7 +9,6 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use norn_planted::planted;
 
 use crate::history::KeyAt;
 use crate::{
@@ -159,7 +158,7 @@ impl PutRequest {
         store: &Store,
         lease_exists: &dyn Fn(i64) -> bool,
     ) -> Result<(), ApplyError<V>> {
-        if self.lease != 0 && !lease_exists(self.lease) && !planted!(PutWithoutLease) {
+        if self.lease != 0 && !lease_exists(self.lease) {
             return Err(ApplyError::LeaseNotFound);
         }
         if (self.ignore_value || self.ignore_lease) && store.index().live(&self.key).is_none() {
@@ -184,7 +183,7 @@ impl PutRequest {
             if self.ignore_value {
                 value = prev.value;
             }
-            if self.ignore_lease && !(self.ignore_value && planted!(LeaseLostBesideValue)) {
+            if self.ignore_lease {
                 lease = prev.lease;
             }
         }
@@ -212,9 +211,7 @@ impl TxnRequest {
     /// Whether both branches have only range operations, and no nested transaction. Such a request
     /// is served without the log.
     pub fn is_read_only(&self) -> bool {
-        let is_seen = |op: &Op| !planted!(FailureBranchUnread) || matches!(op, Op::Txn(_));
-        let failure = self.failure.iter().filter(|op| is_seen(op));
-        self.success.iter().chain(failure).all(|op| matches!(op, Op::Range(_)))
+        self.success.iter().chain(&self.failure).all(|op| matches!(op, Op::Range(_)))
     }
 
     /// Whether the transaction or a nested one has a put.
@@ -268,13 +265,9 @@ impl TxnRequest {
         with_ranges: bool,
     ) -> Result<(TxnResult, Vec<Change>), ApplyError<V::Error>> {
         let path = Path::choose(self, store, values)?;
-        let checks = with_ranges || !planted!(TxnRangeSkipped);
-        if checks && !planted!(TxnHalfApplied) {
-            self.check_state(&path, store, lease_exists)?;
-        }
+        self.check_state(&path, store, lease_exists)?;
         let mut txn = store.write();
-        let run = self.run(&path, &mut txn, values, with_ranges);
-        let responses = if planted!(TxnHalfApplied) { run.unwrap_or_default() } else { run? };
+        let responses = self.run(&path, &mut txn, values, with_ranges)?;
         let revision = txn.revision();
         let result = TxnResult { succeeded: path.succeeded, revision, responses };
         Ok((result, txn.finish()))
@@ -397,9 +390,6 @@ fn holds_one<V: Values>(
             return Ok(false);
         }
         return Ok(compare_with(compare, None, &KeyValue::default()));
-    }
-    if planted!(CompareFirstOnly) {
-        versions.truncate(1);
     }
     for at in versions {
         let mut stored = KeyValue::default();

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use norn_planted::planted;
 use norn_proto::etcdserverpb as pb;
 use norn_storage::revlog::Table;
 use prost::Message;
@@ -65,7 +64,7 @@ impl Alarms {
         if raised(pb::AlarmType::Nospace) {
             let grows = match command {
                 Command::Put(_) | Command::LeaseGrant(_) => true,
-                Command::Txn(r) => txn_cost(r) > 0 && !planted!(TxnDespiteAlarm),
+                Command::Txn(r) => txn_cost(r) > 0,
                 _ => false,
             };
             if grows {
@@ -101,9 +100,7 @@ impl Alarms {
                 shown.push(alarm);
             }
             Ok(AlarmAction::Deactivate) if self.raised.remove(&alarm) => {
-                if !planted!(AlarmReturns) {
-                    backend.unset(Table::Alarm, alarm_key(alarm));
-                }
+                backend.unset(Table::Alarm, alarm_key(alarm));
                 self.count(alarm, -1);
                 shown.push(alarm);
             }

@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use norn_mvcc::{Change, DeleteRequest, Event};
-use norn_planted::planted;
 use norn_proto::etcdserverpb as pb;
 use norn_storage::revlog::Table;
 
@@ -40,9 +39,6 @@ pub(crate) fn put<R: Reader>(
     let request = convert::put_request(r);
     state.check_put(caller, &request)?;
     let fits = charge(turn, state, proposals, put_cost(r));
-    if planted!(QuotaInApply) {
-        fits.clone()?;
-    }
     let lessor = &state.lessor;
     request.check_state::<BackendError>(&state.store, &|id| lessor.contains(id))?;
     let mut txn = state.store.write();
@@ -116,9 +112,7 @@ pub(crate) fn changed<R: Reader>(
     for change in changes {
         assert_eq!(change.revision.main, current, "a request makes one revision");
         if change.tombstone {
-            if !planted!(DeletedStaysLeased) {
-                state.lessor.detach(&change.key);
-            }
+            state.lessor.detach(&change.key);
         } else {
             state.lessor.attach(&change.key, change.lease);
         }

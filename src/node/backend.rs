@@ -5,7 +5,6 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use norn_mvcc::{Change, Revision, Values};
-use norn_planted::planted;
 use norn_storage::DiskOp;
 use norn_storage::revlog::{
     AppendId, Batch, RevLogError, RevisionLog, RevisionRecord, Table, TableRecord,
@@ -86,11 +85,6 @@ impl<R: Reader> Backend<R> {
         assert!(index >= before, "entry {index} is recorded as applied after entry {before}");
         let (bytes, count) = (self.bytes, self.revisions.len());
         assert!(bytes == 0 || count > 0, "{bytes} bytes of no revision");
-        if planted!(AppliedAhead) {
-            self.log
-                .append(&Batch { applied_index: index, term, revisions: &[], tables: &[] }, ops);
-        }
-        let index = index - u64::from(planted!(AppliedBehind) && index > self.log.applied_index());
         let batch =
             Batch { applied_index: index, term, revisions: &self.revisions, tables: &self.tables };
         let id = self.log.append(&batch, ops);

@@ -14,7 +14,6 @@ mod store;
 mod survey;
 mod takeover;
 
-use norn_planted::planted;
 use norn_raft::{Config as RaftConfig, Index, NodeId, Snapshot, Term, codec};
 use norn_storage::identity::Identity as StoreIdentity;
 use norn_storage::snap_file::{self, SnapName};
@@ -194,9 +193,6 @@ fn bootstrap<D: Disk, R: Reader>(
 ) -> Result<(Store<R>, Identity), BootError> {
     files.prepare(false)?;
     let db = files.config.etcd_database_file();
-    if planted!(MissingWalErasesStore) {
-        remove_store(files.disk, files.config)?;
-    }
     // Both are empty, if they exist: a first start was interrupted.
     let store = files.open_or_create()?;
     let is_there = files.disk.len(&db)?.is_some();

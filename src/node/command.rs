@@ -4,7 +4,6 @@
 pub(crate) mod old_request;
 
 use bytes::{Buf, Bytes};
-use norn_planted::planted;
 use norn_proto::{etcdserverpb as pb, membershippb};
 use prost::Message;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
@@ -146,7 +145,7 @@ impl Command {
                 continue;
             }
             let len = decode_varint(&mut data).map_err(malformed)?;
-            if len > data.remaining() as u64 && !planted!(RequestLengthBelieved) {
+            if len > data.remaining() as u64 {
                 return Err(CommandError::Malformed("length beyond the end".into()));
             }
             let body = data.split_to(len as usize);

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use norn_planted::planted;
 use norn_raft::{NodeId, RawNode, Role};
 
 use crate::config::Start;
@@ -136,7 +135,7 @@ impl Contact {
     /// the other members may have closed their connections to it, or elected another leader. A
     /// proposal that is lost that way cannot be sent again, because it could happen twice.
     pub(crate) fn takes_proposals(&self, raft: &RawNode) -> bool {
-        let is_heard = self.doubt.is_none() || planted!(ProposedUnheard);
+        let is_heard = self.doubt.is_none();
         !raft.leader().is_none()
             && raft.leader_transferee().is_none()
             && is_heard

@@ -1,7 +1,6 @@
 //! Images: a whole node as bytes, and a node made from them. With an image, a recording can begin
 //! in the middle of a node's life.
 
-use norn_planted::planted;
 use norn_storage::DiskBatch;
 use norn_storage::revlog::{RevisionLog, Table};
 use norn_words::{Bytes, Damage, Image, Word};
@@ -216,16 +215,7 @@ impl<R: Reader> Node<R> {
                 vouchers,
             },
             stall,
-            calls: Calls {
-                proposals: match planted!(ImageForgetsCalls) {
-                    true => Proposals::default(),
-                    false => proposals,
-                },
-                forwarded,
-                early,
-                transfers,
-                ..Calls::default()
-            },
+            calls: Calls { proposals, forwarded, early, transfers, ..Calls::default() },
             leases: Leases { next_scan, waits },
             reads,
             long_ranges,

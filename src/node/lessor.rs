@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use bytes::Bytes;
-use norn_planted::planted;
 
 use crate::Time;
 
@@ -84,9 +83,7 @@ pub struct Lessor {
 
 /// Moves a lease to the time `next` in the list `all`. `None`: removes it from the list.
 fn schedule(all: &mut BTreeSet<(Time, i64)>, at: &mut Option<Time>, id: i64, next: Option<Time>) {
-    if let Some(old) = std::mem::replace(at, next)
-        && (next.is_some() || !planted!(DueOutlivesLease))
-    {
+    if let Some(old) = std::mem::replace(at, next) {
         assert!(all.remove(&(old, id)), "lease {id} is not listed at {old:?}");
     }
     if let Some(next) = next {
@@ -168,9 +165,7 @@ impl Lessor {
     /// Attaches a key to the lease of its last put, and detaches it from its old lease. `lease` 0:
     /// the key has no lease now.
     pub fn attach(&mut self, key: &Bytes, lease: i64) {
-        if lease == 0 || !planted!(KeyOfTwoLeases) {
-            self.detach(key);
-        }
+        self.detach(key);
         if lease != 0
             && let Some(entry) = self.leases.get_mut(&lease)
         {
@@ -229,9 +224,7 @@ impl Lessor {
                 left_ms = left_ms.max(second * 1000);
             }
             let expires = now + left_ms + extend_ms;
-            if !planted!(LeaseClockStopped) {
-                self.set_expiry(id, expires, now);
-            }
+            self.set_expiry(id, expires, now);
         }
         let (clocks, leases) = (self.due.len(), self.leases.len());
         assert!(clocks == leases, "{clocks} clocks of {leases} leases run on the leader");

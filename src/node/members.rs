@@ -8,7 +8,6 @@ pub(crate) mod recorded;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use norn_planted::planted;
 use norn_raft::{ConfChangeKind, ConfState, NodeId};
 use serde::{Deserialize, Serialize};
 use sha1::{Digest, Sha1};
@@ -223,7 +222,7 @@ impl Members {
                 if !self.members.contains_key(&id) {
                     return Err(Error::MemberNotFound);
                 }
-                if used(Some(id).filter(|_| !planted!(OwnUrlTaken))) {
+                if used(Some(id)) {
                     return Err(Error::PeerUrlExists);
                 }
                 Ok(())

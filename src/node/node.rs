@@ -11,7 +11,6 @@ mod installing;
 
 pub use between_turns::ShortRange;
 
-use norn_planted::planted;
 use norn_raft::{Index, Message, MessageKind, NodeId, Ready as RaftReady, Role};
 use norn_storage::Completion;
 
@@ -273,8 +272,7 @@ impl<R: Reader> Node<R> {
         // A candidate has voted for itself in a new term, and this vote must be durable before it
         // asks for others. Otherwise it could become the leader of a term, forget that in a crash,
         // and lead the same term again, with other entries.
-        let held = !planted!(OwnVoteEarly) && !planted!(VoteAskedEarly);
-        let is_vote = |message: &mut Message| message.kind == MessageKind::Vote && held;
+        let is_vote = |message: &mut Message| message.kind == MessageKind::Vote;
         let mut votes: Vec<Message> = ready.messages.extract_if(.., is_vote).collect();
         votes.retain(|message| !self.state.members.is_removed(message.to.0));
         for mut message in ready.messages {
@@ -496,7 +494,7 @@ impl<R: Reader> Node<R> {
         let current = store.current();
         assert!(last <= current, "the revision log has revision {last}, the index {current}");
         let raft = &self.log.raft;
-        let leads = raft.is_leader() || planted!(RevokeByExLeader);
+        let leads = raft.is_leader();
         assert!(leads || !lessor.is_primary(), "leases end by the clock of a former leader");
         // raft knows the members of a snapshot, and of the founding, before they are applied.
         if *applied == raft.committed() {

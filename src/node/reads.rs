@@ -10,7 +10,6 @@ pub(crate) mod stream;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use norn_planted::planted;
 use norn_raft::{Index, RawNode};
 
 use crate::answer::ReadKind;
@@ -91,9 +90,6 @@ impl Reads {
         let ask_again_at = now + RETRY_MS;
         match &mut self.round {
             Some(round) => {
-                if planted!(ReadJoinsRound) {
-                    round.reads.append(&mut self.waiting);
-                }
                 assert!(!round.contexts.contains(&context), "{context:?} is asked for twice");
                 round.contexts.push(context);
                 round.ask_again_at = ask_again_at;
@@ -202,9 +198,6 @@ impl Reads {
         }
         let context = Bytes::copy_from_slice(&turn.ids.next().to_be_bytes());
         self.asked(context.clone(), turn.now);
-        if planted!(ReadUnconfirmed) && !is_needed {
-            self.confirmed(&context, applied);
-        }
         raft.read_index(context);
     }
 

@@ -6,7 +6,6 @@
 //!
 //! Time is counted in ticks, so that a pause of the whole process does not count.
 
-use norn_planted::planted;
 use norn_raft::{Index, RawNode};
 use norn_storage::BatchId;
 
@@ -70,7 +69,7 @@ impl Stall {
             let fields = vec![took(before)];
             turn.info("disk stall has ended", fields);
         }
-        if is_due(self.apply_ticks, TRANSFER_RETRY_TIMEOUTS) && !planted!(StalledLeaderStays) {
+        if is_due(self.apply_ticks, TRANSFER_RETRY_TIMEOUTS) {
             transfer_leadership(turn, &mut log.raft, contact);
         }
     }
@@ -83,7 +82,7 @@ impl Stall {
     /// Whether lease renewals may be waiting for the disk. One tick does not tell: on a busy leader
     /// an entry often waits across a tick.
     pub(crate) fn delays_renewals(&self) -> bool {
-        self.apply_ticks > 1 && !planted!(StalledLeaderStays)
+        self.apply_ticks > 1
     }
 
     /// Whether requests that need the log are to be rejected, so that clients try another member.

@@ -9,7 +9,6 @@ pub(crate) mod images;
 pub(crate) mod log_memory;
 pub(crate) mod reclaim;
 
-use norn_planted::planted;
 use norn_raft::Index;
 use norn_storage::revlog::RevisionLog;
 
@@ -214,11 +213,9 @@ impl Upkeep {
         long_ranges: &LongRanges,
     ) -> Option<Time> {
         let revision = state.store.next_compaction()?;
-        let others_rest = (!exports.is_busy() || planted!(CompactionBesideExport))
-            && !self.images.is_busy()
-            && !self.checkpoints.is_saving;
-        let is_read = hashes.reads_below(revision)
-            || (long_ranges.reads_below(revision, turn.now) && !planted!(CompactionHasty));
+        let others_rest =
+            !exports.is_busy() && !self.images.is_busy() && !self.checkpoints.is_saving;
+        let is_read = hashes.reads_below(revision) || long_ranges.reads_below(revision, turn.now);
         let may_go_on = !turn.is_failed && others_rest && !is_read;
         may_go_on.then(|| self.compaction.due(turn))
     }

@@ -6,7 +6,6 @@ use std::fmt;
 
 use crate::progress::{Membership, Progress, Tracker};
 use crate::types::{ConfChangeKind, ConfChangeSingle, ConfState, Index, NodeId};
-use norn_planted::planted;
 
 /// The next membership with a progress for each of its members.
 pub type Changed = (Membership, Vec<(NodeId, Progress)>);
@@ -145,9 +144,8 @@ pub fn restore(
         ids.iter().map(move |&node_id| ConfChangeSingle { kind, node_id })
     }
     let learner = ConfChangeKind::AddLearnerNode;
-    let restored = if planted!(LearnerRestoredAsVoter) { ConfChangeKind::AddNode } else { learner };
     let mut changes: Vec<_> = each(&state.voters, ConfChangeKind::AddNode)
-        .chain(each(&state.learners, restored))
+        .chain(each(&state.learners, learner))
         .chain(each(&state.learners_next, ConfChangeKind::AddLearnerNode))
         .collect();
     let mut one_by_one = |changes: &[ConfChangeSingle]| {
@@ -197,7 +195,7 @@ impl Draft<'_> {
     }
 
     fn make_voter(&mut self, id: NodeId) {
-        self.progress_or_new(id).is_learner &= planted!(PromotedNeverLeads);
+        self.progress_or_new(id).is_learner = false;
         take(&mut self.membership.learners, id);
         take(&mut self.membership.learners_next, id);
         insert(&mut self.membership.voters.incoming, id);

@@ -3,7 +3,6 @@
 use std::fmt;
 
 use bytes::Bytes;
-use norn_planted::planted;
 
 use crate::message::{Message, MessageKind};
 use crate::quorum::VoteResult;
@@ -91,9 +90,6 @@ impl Raft {
             if to == self.id {
                 // Our own vote counts once it is durable, like any other.
                 self.send(Message { term, ..Message::new(response, to) });
-                if planted!(OwnVoteEarly) {
-                    self.tracker.record_vote(self.id, true);
-                }
                 continue;
             }
             note!(
@@ -124,8 +120,7 @@ impl Raft {
         let can_vote = self.vote == message.from
             || (self.vote.is_none() && self.leader.is_none())
             // A pre-vote does not bind the voter.
-            || (is_pre_vote && message.term > self.term)
-            || planted!(VoteTwice);
+            || (is_pre_vote && message.term > self.term);
         // Learners vote, too: a candidate may know of a learner's promotion, and need its vote,
         // before the learner knows.
         if can_vote && self.log.is_up_to_date(message.index, message.log_term) {

@@ -13,7 +13,6 @@ use crate::sink::{LogSink, note};
 use crate::storage::{self, MemStorage, StorageError};
 use crate::types::{Entry, EntryKind, Index, Snapshot, Term};
 use crate::unstable::Unstable;
-use norn_planted::planted;
 
 /// Entries with their cursors.
 #[derive(Clone, Debug)]
@@ -95,8 +94,7 @@ impl Log {
     /// Whether a log with this last entry is as up to date as ours: its last term is later, or
     /// equal and the log is no shorter (thesis section 3.6.1).
     pub(crate) fn is_up_to_date(&self, last_index: Index, last_term: Term) -> bool {
-        let own_term = if planted!(LongerLogWins) { last_term } else { self.last_term() };
-        (last_term, last_index) >= (own_term, self.last_index())
+        (last_term, last_index) >= (self.last_term(), self.last_index())
     }
 
     /// The highest index at or below `index` whose term is at most `term`, with its term. A log
@@ -147,7 +145,7 @@ impl Log {
         }
         let last_new = prev.plus(entries.len());
         let last = self.last_index();
-        let news = if prev == last || planted!(AppendTruncates) {
+        let news = if prev == last {
             // The common case: nothing to compare.
             0
         } else {
@@ -176,8 +174,7 @@ impl Log {
             entries.drain(..news);
             self.append(sink, entries);
         }
-        let compared = if planted!(CommitUnverified) { self.last_index() } else { last_new };
-        self.commit_to(leader_commit.min(compared));
+        self.commit_to(leader_commit.min(last_new));
         Some(last_new)
     }
 
@@ -212,7 +209,7 @@ impl Log {
 
     /// Leader: commits up to `index` if that entry is of its own `term` (thesis section 3.6.2).
     pub(crate) fn maybe_commit(&mut self, index: Index, term: Term) -> bool {
-        let is_own = self.matches(index, term) || planted!(OldTermCounted);
+        let is_own = self.matches(index, term);
         if index <= self.committed || !is_own {
             return false;
         }
@@ -351,9 +348,6 @@ impl Log {
         assert!(last <= max, "{last} is handed out, and only {max} may be");
         self.applying = last;
         self.applying_bytes += bytes;
-        if planted!(CommitPaged) && last < self.max_appliable(applies_unstable) {
-            self.committed = last;
-        }
         // A batch that was cut short has reached the bound, even if a small entry would still fit.
         self.applying_paused = self.applying_bytes >= self.applying_bytes_max
             || last < self.max_appliable(applies_unstable);

@@ -6,7 +6,6 @@ use crate::config::Config;
 use crate::inflights::Inflights;
 use crate::quorum::{VoteResult, Voters};
 use crate::types::{ConfState, Index, NodeId};
-use norn_planted::planted;
 
 /// Ways in which a leader sends entries to a follower.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -329,26 +328,12 @@ impl Tracker {
 
     /// The highest index that is durable on a quorum.
     pub(crate) fn committed(&self) -> Index {
-        if planted!(LearnerCounts) {
-            return self.with_learners().committed(|id| self.progress(id).map(|p| p.matched));
-        }
         self.membership.voters.committed(|id| self.progress(id).map(|progress| progress.matched))
-    }
-
-    /// Voters with the learners added, as if they could vote.
-    fn with_learners(&self) -> Voters {
-        let mut voters = self.membership.voters.clone();
-        voters.incoming.extend(&self.membership.learners);
-        voters
     }
 
     /// Whether a quorum was heard from since the last call of [`Tracker::forget_activity`].
     pub(crate) fn is_quorum_active(&self) -> bool {
         let active = |id| Some(self.progress(id).is_some_and(|progress| progress.recent_active));
-        if planted!(LearnerKeepsLeader) {
-            let heard = self.iter().filter(|(_, progress)| progress.recent_active).count();
-            return heard > self.membership.voters.incoming.len() / 2;
-        }
         self.membership.voters.vote(active) == VoteResult::Won
     }
 
@@ -364,7 +349,7 @@ impl Tracker {
 
     /// Notes a vote. Only the first one of each member counts.
     pub(crate) fn record_vote(&mut self, id: NodeId, granted: bool) {
-        if !self.votes.iter().any(|(voter, _)| *voter == id) || planted!(VotesCountedTwice) {
+        if !self.votes.iter().any(|(voter, _)| *voter == id) {
             self.votes.push((id, granted));
         }
     }
@@ -377,10 +362,6 @@ impl Tracker {
         };
         let granted = self.progress.iter().filter(|p| of_voters(p) == Some(true)).count();
         let rejected = self.progress.iter().filter(|p| of_voters(p) == Some(false)).count();
-        let counted = self.votes.iter().filter(|(_, granted)| *granted).count();
-        if planted!(VotesCountedTwice) && 2 * counted > self.membership.voters.incoming.len() {
-            return (counted, rejected, VoteResult::Won);
-        }
         (granted, rejected, self.membership.voters.vote(vote))
     }
 }

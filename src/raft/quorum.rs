@@ -4,7 +4,6 @@
 //! agrees to everything, so that a plain configuration is a joint one whose outgoing half is empty.
 
 use crate::types::{Index, NodeId};
-use norn_planted::planted;
 
 /// The voters: incoming half, and outgoing half while joint. Both sorted, without duplicates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -91,7 +90,7 @@ fn majority_committed(voters: &[NodeId], acked: impl Fn(NodeId) -> Option<Index>
     indexes.sort_unstable();
     // The committed index is the smallest of the `count / 2 + 1` highest.
     let at = count - (count / 2 + 1);
-    indexes[(at + usize::from(planted!(QuorumOffByOne))).min(count - 1)]
+    indexes[at]
 }
 
 fn majority_vote(voters: &[NodeId], votes: impl Fn(NodeId) -> Option<bool>) -> VoteResult {

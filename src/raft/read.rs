@@ -4,7 +4,6 @@
 //! leads then. With `Safe` the leader asks a quorum.
 
 use bytes::Bytes;
-use norn_planted::planted;
 
 use crate::config::ReadOnly;
 use crate::message::{Message, MessageKind};
@@ -19,7 +18,7 @@ impl Raft {
         // Before its first commit a new leader may not know yet what is committed. etcd lets a
         // single voter answer at once. We do not, because the commit index on disk may trail what
         // was acknowledged before a crash.
-        if !self.has_committed_in_term() && !planted!(ReadBeforeCommit) {
+        if !self.has_committed_in_term() {
             if self.reads.waiting().1 < self.config.reads_max {
                 self.reads.postpone(message);
             }
@@ -32,7 +31,7 @@ impl Raft {
         let is_alone = self.tracker.membership.is_sole_voter(self.id);
         // The target of a transfer campaigns in spite of leases. While there is a target, our lease
         // proves nothing.
-        let trusts_clock = self.config.read_only == ReadOnly::LeaseBased || planted!(ReadByLease);
+        let trusts_clock = self.config.read_only == ReadOnly::LeaseBased;
         let has_lease = trusts_clock && self.leader_transferee.is_none();
         if is_alone || has_lease {
             self.answer_read(from, entries, committed);

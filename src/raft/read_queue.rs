@@ -7,7 +7,6 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use norn_planted::planted;
 
 use crate::message::Message;
 use crate::quorum::Voters;
@@ -76,9 +75,6 @@ impl ReadQueue {
         let quorum = voters.committed(acked).0;
         let ready = quorum.saturating_sub(self.confirmed).min(self.queue.len() as u64);
         self.confirmed += ready;
-        if planted!(ReadNumberReused) && ready as usize == self.queue.len() {
-            (self.confirmed, self.acks) = (0, Vec::new());
-        }
         self.queue.drain(..ready as usize).collect()
     }
 

@@ -5,8 +5,6 @@
 //!                 | handed to storage | not handed out yet
 //! ```
 
-use norn_planted::planted;
-
 use crate::blocks::Blocks;
 use crate::sink::{LogSink, note};
 use crate::types::{Entry, Index, Snapshot, Term};
@@ -118,7 +116,7 @@ impl Unstable {
             note!(sink, Info, "entry at index {index} matched unstable snapshot; ignoring");
             return;
         }
-        if own_term != term && !planted!(LogStableWithoutTerm) {
+        if own_term != term {
             note!(
                 sink,
                 Info,
@@ -165,9 +163,7 @@ impl Unstable {
                 self.entries.truncate(from.distance_from(self.offset));
                 // Entries that were handed out are cut off here. Their replacements must be handed
                 // out, too.
-                let kept =
-                    if planted!(ReplacedUnwritten) { from.plus(entries.len()) } else { from };
-                self.offset_in_progress = self.offset_in_progress.min(kept);
+                self.offset_in_progress = self.offset_in_progress.min(from);
             }
         }
         assert!(from == self.end(), "append at {from} to a log that ends before {}", self.end());

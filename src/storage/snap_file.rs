@@ -16,7 +16,6 @@
 use std::fmt;
 
 use bytes::Bytes;
-use norn_planted::planted;
 
 use crate::disk::{Disk, DiskError, DiskOp, DiskRead, FileName};
 use crate::wire::{self, Field, Fields};
@@ -100,7 +99,7 @@ pub fn decode(file: &FileName, body: &Bytes) -> Result<Bytes, SnapError> {
     if crc == 0 || data.is_empty() {
         return Err(corrupt("empty snapshot file"));
     }
-    if crc32c::crc32c(&data) != crc && !planted!(SnapChecksumUnread) {
+    if crc32c::crc32c(&data) != crc {
         return Err(corrupt("checksum mismatch"));
     }
     Ok(data)

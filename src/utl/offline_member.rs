@@ -7,7 +7,6 @@ use bytes::Bytes;
 use norn_node::{
     Config, Credentials, Error, Host, Input, Method, Node, NodeEvent, Ports, StreamId, Time, Token,
 };
-use norn_planted::planted;
 use norn_raft::Message;
 use norn_storage::wal::{Save, Wal, WalOptions, WalPosition, WalState};
 use norn_storage::{Disk as _, FileName};
@@ -86,9 +85,6 @@ impl OfflineMember {
         place: Place,
     ) -> Result<OfflineMember, String> {
         let mut config = Config::offline();
-        if planted!(RestoredWithoutLog) {
-            config.limits.unwritten_bytes = 0;
-        }
         let shown = disk.shown().to_owned();
         let named = |error: String| format!("{}: {error}", shown.display());
         let has_log =

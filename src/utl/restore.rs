@@ -6,7 +6,6 @@ use std::path::Path;
 
 use norn_mvcc::Revision;
 use norn_node::{Member, Members};
-use norn_planted::planted;
 use norn_storage::bbolt::BoltError;
 
 use crate::database::{Database, Edit};
@@ -55,12 +54,8 @@ impl Restore<'_> {
         let all = Members::new(members.clone(), BTreeSet::new());
         let mut edits = membership_edits(&all, beginning.applied);
         let mut meta = edits.remove("meta").unwrap_or_default();
-        if planted!(RestoredIndexKept) {
-            meta.puts.remove(&b"consistent_index"[..]);
-        }
         if self.mark_compacted {
-            let bump = if planted!(RestoredWithoutGap) { 0 } else { self.bump_revision };
-            let bump = i64::try_from(bump).map_err(|error| error.to_string())?;
+            let bump = i64::try_from(self.bump_revision).map_err(|error| error.to_string())?;
             let last = last_revision(from)?;
             let latest = last.checked_add(bump).filter(|latest| *latest <= LATEST_MAX);
             let latest = latest.ok_or_else(|| {

@@ -19,7 +19,7 @@ struct Source {
 }
 
 const SOURCES: [Source; 19] = [
-    Source { root: "src/server", apart: &["planted"], state: "" },
+    Source { root: "src/server", apart: &[], state: "" },
     Source { root: "src/node", apart: &["tests"], state: "" },
     Source { root: "src/command", apart: &[], state: "" },
     Source { root: "src/ctl", apart: &["bench", "tests"], state: "" },

@@ -4,7 +4,6 @@
 use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
 
-use norn_planted::planted;
 use norn_proto::etcdserverpb as pb;
 use pb::watch_request::RequestUnion;
 use prost::Message;
@@ -164,11 +163,10 @@ impl ResumedWatch {
             self.shown_revision = self.shown_revision.max(now);
             return Ok((is_news && self.tells_progress).then_some(reply));
         }
-        reply.events.retain(|event| revision(event) > told || planted!(ClientWatchRepeats));
+        reply.events.retain(|event| revision(event) > told);
         let Some(last) = reply.events.last() else { return Ok(None) };
         self.told_revision = revision(last);
-        let next = if planted!(ClientWatchRepeats) { 0 } else { 1 };
-        self.request.start_revision = self.told_revision.saturating_add(next);
+        self.request.start_revision = self.told_revision.saturating_add(1);
         self.shown_revision = self.shown_revision.max(now);
         if let Some(header) = &mut reply.header {
             header.revision = self.shown_revision;
@@ -194,9 +192,6 @@ impl ResumedWatch {
 
     fn reopen(&mut self, failure: Failure) {
         let (client, mut request) = (self.client.clone(), self.request.clone());
-        if planted!(ClientWatchSkips) {
-            request.start_revision = 0;
-        }
         let ends_without_leader = self.ends_without_leader;
         self.state = State::Opening(Box::pin(async move {
             let question = question(&client, &request)?;

@@ -1,7 +1,6 @@
 //! Messages of a call: each has a head of five bytes, and comes in pieces of any length.
 
 use bytes::{Buf, Bytes, BytesMut};
-use norn_planted::planted;
 
 use super::status::RESOURCE_EXHAUSTED;
 use super::{Compression, Refusal};
@@ -29,8 +28,7 @@ pub fn lengths(mut frames: &[u8]) -> impl Iterator<Item = usize> {
         let (head, rest) = frames.split_first_chunk::<HEAD_BYTES>()?;
         let [_, len @ ..] = *head;
         let len = u32::from_be_bytes(len) as usize;
-        let is_counted = !planted!(JoinedCountAsOne);
-        frames = rest.get(len..).filter(|_| is_counted).unwrap_or_default();
+        frames = rest.get(len..).unwrap_or_default();
         Some(len)
     })
 }

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use norn_planted::planted;
 
 use super::{Change, Connection, Leaving, window_update};
 use crate::frame::{self, FrameHead};
@@ -64,9 +63,7 @@ impl Connection {
         {
             window_update(&mut self.output, id, bytes);
         }
-        if !planted!(WindowKept) {
-            self.give_back(len);
-        }
+        self.give_back(len);
         Inbound::Data(data)
     }
 

@@ -3,7 +3,6 @@
 
 use bytes::Bytes;
 use norn_mvcc::KeyRange;
-use norn_planted::planted;
 use norn_proto::authpb::{Permission, permission};
 
 use super::Access;
@@ -69,7 +68,6 @@ fn joined(mut spans: Vec<Span>) -> Vec<Span> {
         match all.last_mut() {
             Some((_, None)) => break,
             Some((_, Some(end))) if from <= *end => match to {
-                Some(to) if planted!(PermissionShortened) => *end = to,
                 Some(to) => *end = to.max(std::mem::take(end)),
                 None => all.last_mut().expect("it was there").1 = None,
             },

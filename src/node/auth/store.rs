@@ -6,7 +6,6 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use norn_mvcc::KeyRange;
-use norn_planted::planted;
 use norn_proto::authpb::{Permission, Role, User, UserAddOptions, permission};
 use norn_proto::etcdserverpb as pb;
 use norn_raft::Index;
@@ -152,7 +151,7 @@ impl Auth {
         if caller.revision == 0 {
             return Err(Error::UserEmpty);
         }
-        if caller.revision < self.revision && !planted!(OldRightsCount) {
+        if caller.revision < self.revision {
             return Err(Error::AuthOldRevision);
         }
         let user = self.users.get(&caller.name).ok_or(Error::PermissionDenied)?;
@@ -190,9 +189,7 @@ impl Auth {
             return Err(Error::RootRoleNotExist);
         }
         self.is_enabled = true;
-        if !planted!(AuthOnInMemory) {
-            self.set(Table::Auth, ENABLED, vec![1]);
-        }
+        self.set(Table::Auth, ENABLED, vec![1]);
         Ok(())
     }
 
@@ -256,9 +253,7 @@ impl Auth {
         }
         self.users.remove(name).ok_or(Error::UserNotFound)?;
         self.rows.push((Table::AuthUsers, name.to_owned().into(), None));
-        if !planted!(TokenOutlivesUser) {
-            self.tokens.forget_user(name);
-        }
+        self.tokens.forget_user(name);
         self.changed();
         Ok(())
     }
@@ -270,9 +265,7 @@ impl Auth {
         let user = self.users.get(&r.name).ok_or(Error::UserNotFound)?;
         let password = if has_no_password(user) { Bytes::new() } else { hash(&r.hashed_password)? };
         self.put_user(User { password, ..user.clone() });
-        if !planted!(TokenOutlivesPassword) {
-            self.tokens.forget_user(&r.name);
-        }
+        self.tokens.forget_user(&r.name);
         self.changed();
         Ok(())
     }
@@ -351,7 +344,7 @@ impl Auth {
         let holders: Vec<User> =
             self.users.values().filter(|user| has_role(user, name)).cloned().collect();
         for mut user in holders {
-            user.roles.retain(|role| role != name || planted!(RoleOutlivesDeletion));
+            user.roles.retain(|role| role != name);
             self.put_user(user);
         }
         self.changed();
@@ -372,9 +365,7 @@ impl Auth {
         let all = &mut role.key_permission;
         // Only the first permission with the key is looked at, as in etcd.
         let at = all.partition_point(|other| other.key < *key);
-        let is_same = |other: &&mut Permission| {
-            other.key == *key && (other.range_end == *end || planted!(PermissionOfSameKey))
-        };
+        let is_same = |other: &&mut Permission| other.key == *key && other.range_end == *end;
         match all.get_mut(at).filter(is_same) {
             Some(other) => other.perm_type = permission.perm_type,
             None => {
@@ -422,9 +413,7 @@ impl Auth {
     /// Counts a change. Permissions that were worked out before it are forgotten.
     fn changed(&mut self) {
         self.revision += 1;
-        if !planted!(RevokedStillGranted) {
-            self.granted.clear();
-        }
+        self.granted.clear();
         self.set(Table::Auth, REVISION, self.revision.to_be_bytes().to_vec());
     }
 }

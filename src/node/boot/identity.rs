@@ -1,7 +1,6 @@
 //! Identity of a node, and its raft: made at the first start, or read from the disk.
 
 use bytes::Bytes;
-use norn_planted::planted;
 use norn_proto::etcdserverpb as pb;
 use norn_raft::{
     Entry, EntryKind, HardState, Index, LogLevel, MemStorage, NodeId, Peer, RawNode, Snapshot,
@@ -87,14 +86,13 @@ pub(super) fn restart<D: Disk>(
         "entry {applied} is not in {start:?}..={last}"
     );
     // A commit index alone is not synced, so the revision log may have applied more.
-    let saved_commit = if planted!(CommitForgotten) { 0 } else { saved.commit };
     // The first write has a term behind its entries. Without one the write was cut short, and no
     // other member heard of these entries.
     let is_unused = start.index == 0 && saved.term == 0 && applied == 0;
     if is_unused {
         entries.clear();
     }
-    let mut commit = saved_commit.max(applied).max(start.index).max(proven_commit(&entries));
+    let mut commit = saved.commit.max(applied).max(start.index).max(proven_commit(&entries));
     if config.force_new_cluster && !is_unused {
         let members = members.clone();
         let state = WalState { commit, ..saved };
@@ -103,7 +101,7 @@ pub(super) fn restart<D: Disk>(
         (saved, commit) = (state, state.commit);
         notes.extend(forced);
     }
-    let vote = NodeId(if planted!(VoteForgotten) { 0 } else { saved.vote });
+    let vote = NodeId(saved.vote);
     let hard_state = HardState { term: Term(saved.term), vote, commit: Index(commit) };
     let conf_state = members.conf_state();
     let snapshot = Snapshot {

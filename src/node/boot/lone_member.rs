@@ -2,7 +2,6 @@
 //! and with all that it has.
 
 use bytes::Bytes;
-use norn_planted::planted;
 use norn_raft::{ConfChange, ConfChangeKind, Entry, EntryKind, Index, NodeId, Term, codec};
 use norn_storage::Disk;
 use norn_storage::wal::{Save, Wal, WalEntry, WalState};
@@ -34,13 +33,10 @@ impl Survivor<'_> {
         wal: &mut Wal,
         config: &Config,
     ) -> Result<(WalState, Vec<Note>), BootError> {
-        if planted!(SurvivorForgets) {
-            self.entries.retain(|entry| entry.index.0 <= self.state.commit);
-        }
         // The new entries get a new term. If another member comes back, it must not take its old
         // entries for these.
         let term = self.state.term + 1;
-        let changed = if planted!(SurvivorLeaves) { None } else { self.stay_a_member(term) };
+        let changed = self.stay_a_member(term);
         let last = self.entries.last().map_or(0, |entry| entry.index.0);
         let commit = self.state.commit.max(last);
         for entry in self.entries.iter().filter(|entry| entry.kind == EntryKind::ConfChange) {
@@ -52,7 +48,7 @@ impl Survivor<'_> {
         let changes = self.changes(config);
         // The last entries may already remove the other members. To be committed in the usual way,
         // these entries would need those members.
-        let is_settled = commit == self.state.commit || planted!(SurvivorTailLeft);
+        let is_settled = commit == self.state.commit;
         if changes.is_empty() && is_settled && changed.is_none() {
             return Ok((self.state, Vec::new()));
         }
@@ -67,12 +63,9 @@ impl Survivor<'_> {
         let state = WalState { term, vote: 0, commit: commit + changes.len() as u64 };
         let records: Vec<WalEntry> = new.iter().map(wal_entry).collect();
         let mut ops = Vec::new();
-        let sync = !planted!(SurvivorUnsynced);
-        let save = Save { entries: &records, state: Some(state), snapshot: None, sync };
+        let save = Save { entries: &records, state: Some(state), snapshot: None, sync: true };
         wal.append(&save, &mut ops);
-        if !planted!(SurvivorHasCompany) {
-            ops.iter().try_for_each(|op| disk.execute(op))?;
-        }
+        ops.iter().try_for_each(|op| disk.execute(op))?;
         let fields = vec![
             ("local-member-id", format!("{:x}", self.id)),
             ("commit-index", commit.to_string()),

@@ -4,7 +4,6 @@
 //! The WAL holds promises that only this member knows, so nothing can replace it. The store holds
 //! results that every member has, so any state that the WAL continues can replace it.
 
-use norn_planted::planted;
 use norn_storage::FileName;
 use norn_storage::wal::{WalMark, WalPosition};
 
@@ -124,10 +123,8 @@ pub(super) fn decide(findings: &Findings, is_forced: bool) -> Result<Plan, Refus
         return Err(Refusal::Misplaced(file.clone()));
     }
     match wal.clone() {
-        WalFinding::Absent { evidence: Some(evidence) } if !planted!(MissingWalErasesStore) => {
-            Err(Refusal::NoWal { evidence })
-        }
-        WalFinding::Absent { .. } => Ok(Plan::Bootstrap),
+        WalFinding::Absent { evidence: Some(evidence) } => Err(Refusal::NoWal { evidence }),
+        WalFinding::Absent { evidence: None } => Ok(Plan::Bootstrap),
         WalFinding::Damaged(what) => Err(Refusal::DamagedWal(what)),
         WalFinding::LostEntries => Err(Refusal::LostEntries),
         WalFinding::OfOtherMember { wal, store } => Err(Refusal::OtherMember { wal, store }),

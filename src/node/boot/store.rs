@@ -3,7 +3,6 @@
 //! A crash at any step leaves a directory for which the next start makes the same plan. A database
 //! keeps its name until its import is durable, and until then the store has applied nothing.
 
-use norn_planted::planted;
 use norn_storage::identity::{self, Identity};
 use norn_storage::revlog::{InspectedLog, Recovered, RevisionLog};
 use norn_storage::scrub::ScrubTarget;
@@ -125,7 +124,7 @@ impl<D: Disk, R: Reader> Files<'_, D, R> {
     /// Takes the present store out of the way of one from `source`.
     pub(super) fn set_aside(&mut self, store: &State, source: Source) -> Result<(), BootError> {
         let dir = self.config.rev_dir.clone();
-        if planted!(ImportOverLeftovers) || self.disk.list(&dir)?.is_empty() {
+        if self.disk.list(&dir)?.is_empty() {
             return Ok(());
         }
         match store {

@@ -2,7 +2,6 @@
 
 use std::ops::ControlFlow;
 
-use norn_planted::planted;
 use norn_storage::identity::Identity;
 use norn_storage::revlog::{InspectedLog, RevLogError, Table};
 use norn_storage::scrub::ScrubError;
@@ -167,10 +166,10 @@ fn read_wal<R: Reader>(
             return Ok((WalFinding::OfOtherMember { wal: log.owner, store }, None));
         }
         match log.wal.contains(reader, identity.synced) {
-            Ok(false) if !planted!(WalHoleIsTail) => {
+            Ok(false) => {
                 return Ok((WalFinding::Shortened(identity.synced), None));
             }
-            Ok(_) => {}
+            Ok(true) => {}
             Err(error) => return damaged(error),
         }
     }
@@ -236,13 +235,12 @@ impl<R: Reader> Survey<R> {
                 }
             }
         };
-        let is_repeated = planted!(ImportNotRepeated) && self.store.is_some();
         let mut states = States {
             is_data_dir_used: has_placeholder
                 || has_store_files
                 || database != State::Absent
                 || entries::of_a_member(reader, config)?.is_some(),
-            database: if is_repeated { State::Absent } else { database },
+            database,
             ..States::default()
         };
         if !matches!(store, State::Intact { index, .. } if index >= base) {
@@ -288,7 +286,7 @@ impl<R: Reader> Survey<R> {
         let index = store.log().applied_index();
         let is_unfinished =
             index == 0 && has_content(&store) && store.has_batches_after_checkpoint();
-        if is_unfinished && !planted!(ImportNotRepeated) {
+        if is_unfinished {
             return Ok(State::Unfinished);
         }
         let restored = match Restored::read(store.log(), store.recovered().clone(), config) {

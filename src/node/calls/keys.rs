@@ -1,7 +1,6 @@
 //! Calls about keys: those that only read are answered from the state, all others are proposed.
 
 use bytes::Bytes;
-use norn_planted::planted;
 use norn_proto::etcdserverpb as pb;
 
 use super::Proposals;
@@ -29,12 +28,6 @@ pub(crate) fn range<R: Reader>(
         return Ok(Answer::Confirm(ReadKind::Range(request)));
     }
     state.check_range(turn, &request.range)?;
-    if planted!(ReadBehindWatch) && state.store.current() - 1 > state.store.compacted() {
-        let request = norn_mvcc::RangeRequest { revision: state.store.current() - 1, ..request };
-        let result = state.store.range(&state.backend, &request)?;
-        let header = state.view().header_at(request.revision);
-        return Ok(Answer::Now(convert::range_reply(&header, &result)));
-    }
     long_ranges.answer(turn, &state.view(), token, &request)
 }
 

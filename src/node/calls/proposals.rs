@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use norn_planted::planted;
 use norn_raft::{ProposeError, RawNode};
 
 use super::orphaned::Orphaned;
@@ -222,7 +221,7 @@ impl Proposals {
         }
         let mut late = Vec::new();
         while let Some((deadline, id)) = self.deadlines.front().copied() {
-            let waits = deadline > turn.now || planted!(ProposalNeverExpires);
+            let waits = deadline > turn.now;
             let is_known = self.contains(id);
             if waits && is_known {
                 break;
@@ -236,14 +235,11 @@ impl Proposals {
         // A proposal that was never given to a leader was never accepted, and will not be now.
         late.sort_unstable();
         let is_late = |(id, _): &mut (u64, Bytes)| late.binary_search(id).is_ok();
-        let mut held: Vec<u64> = match planted!(HeldAfterDeadline) {
-            false => self.held.extract_if(.., is_late).map(|(id, _)| id).collect(),
-            true => self.held.iter().map(|(id, _)| *id).collect(),
-        };
+        let mut held: Vec<u64> = self.held.extract_if(.., is_late).map(|(id, _)| id).collect();
         held.sort_unstable();
         for id in late {
             let Some(proposal) = self.pending.get(&id) else { continue };
-            let error = if held.binary_search(&id).is_ok() || planted!(AcceptedAsDeadline) {
+            let error = if held.binary_search(&id).is_ok() {
                 Error::DeadlineExceeded
             } else {
                 contact.timeout_cause(turn, raft, &state.members, proposal.started)

@@ -1,7 +1,6 @@
 //! Requests on streams of watchers.
 
 use bytes::Bytes;
-use norn_planted::planted;
 use norn_proto::etcdserverpb as pb;
 use pb::watch_request::RequestUnion;
 use prost::Message;
@@ -44,7 +43,7 @@ fn check<R: Reader>(
     by: Credentials,
     r: &pb::WatchCreateRequest,
 ) -> Result<(), Error> {
-    if !state.auth.is_enabled() || planted!(WatchUnguarded) {
+    if !state.auth.is_enabled() {
         return Ok(());
     }
     turn.asker = by;

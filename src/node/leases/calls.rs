@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use norn_planted::planted;
 use norn_proto::etcdserverpb as pb;
 use norn_raft::RawNode;
 
@@ -64,7 +63,7 @@ impl Leases {
         contact: &Contact,
         proposals: &mut Proposals,
     ) {
-        let leads = raft.is_leader() || planted!(RevokeByExLeader);
+        let leads = raft.is_leader();
         let is_due = turn.now >= self.next_scan && contact.takes_proposals(raft);
         if !state.lessor.is_primary() || !leads || !is_due {
             return;
@@ -99,15 +98,14 @@ impl Leases {
         proposals.drop_own(|command| {
             matches!(command, Command::LeaseRevoke(_) | Command::LeaseCheckpoint(_))
         });
-        if !state.lessor.is_primary() || planted!(RevokeByExLeader) {
+        if !state.lessor.is_primary() {
             let (count, leads) = (self.waiting(), state.lessor.is_primary());
             assert!(leads || count == 0, "{count} renewals wait for a member that does not lead");
             return;
         }
         state.lessor.demote();
         let waits = std::mem::take(&mut self.waits);
-        let is_told = |_: &Token| !planted!(RenewalForgotten);
-        for token in waits.into_values().flatten().filter(is_told) {
+        for token in waits.into_values().flatten() {
             turn.reply(token, Err(Error::NotPrimaryLessor));
         }
     }
@@ -144,9 +142,7 @@ pub(crate) fn keep_alive<R: Reader>(
     if raft.is_leader() && raft.committed() > state.applied {
         // The lease must not expire while its renewal waits. The response comes from a second
         // renewal, after the wait.
-        if !planted!(StalledLeaderStays) {
-            let _ = extend(turn, state, proposals, LeaseId(r.id));
-        }
+        let _ = extend(turn, state, proposals, LeaseId(r.id));
         return Ok(Answer::CatchUp(ReadKind::LeaseRenewApplied(LeaseId(r.id))));
     }
     renew(turn, raft, state, contact, proposals, LeaseId(r.id), true)
@@ -170,7 +166,7 @@ pub(crate) fn renew<R: Reader>(
         return Err(Error::NotPrimaryLessor);
     }
     let is_sure = contact.doubt.is_none() && !contact.stood_still(turn);
-    if !is_sure && !planted!(RenewUnproved) {
+    if !is_sure {
         return Ok(Answer::Confirm(ReadKind::LeaseRenew(id)));
     }
     let header = state.header();

@@ -1,7 +1,6 @@
 //! Applied entries about leases: grants, revocations and checkpoints, the same on every member.
 
 use bytes::Bytes;
-use norn_planted::planted;
 use norn_proto::{etcdserverpb as pb, leasepb};
 use norn_storage::revlog::Table;
 use prost::Message;
@@ -72,9 +71,7 @@ impl Leases {
         assert_eq!(changes.len(), count, "keys that end with {id:?}");
         changed(state, watchers, &changes)?;
         state.lessor.remove(id.0);
-        if !planted!(RevokedLeaseStored) {
-            state.backend.unset(Table::Lease, id.0.to_be_bytes().to_vec());
-        }
+        state.backend.unset(Table::Lease, id.0.to_be_bytes().to_vec());
         let header = state.header();
         for token in self.waits.remove(&id).unwrap_or_default() {
             turn.reply(token, Ok(keep_alive_reply(&header, id, 0)));

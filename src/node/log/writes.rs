@@ -19,7 +19,6 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use norn_planted::planted;
 use norn_raft::{Entry, HardState, Index, Message, MessageKind, Snapshot, codec};
 use norn_storage::identity::Identity;
 use norn_storage::revlog::{AppendId, CheckpointTicket, CollectTicket};
@@ -280,8 +279,7 @@ impl DiskWork {
 /// loss could bring back that sector with zeros at its end, between newer ones: a record that does
 /// not look torn. So the file is first cut back, durably, to where this batch began to write it.
 fn rewind(ops: &mut Vec<DiskOp>, ran: usize) {
-    let failed = ops.get(ran).filter(|_| !planted!(FullWriteContinued));
-    let Some(DiskOp::Write { file, .. }) = failed else {
+    let Some(DiskOp::Write { file, .. }) = ops.get(ran) else {
         ops.drain(..ran);
         return;
     };
@@ -345,8 +343,7 @@ impl Log {
         }
         let is_rewritten = recorded.as_ref().is_some_and(|at| self.rewrite_wal(turn, at, &mut ops));
         let record = record.filter(|_| !is_rewritten);
-        let sync = !planted!(SyncIgnored);
-        let save = Save { entries: &entries, state, snapshot: record, sync };
+        let save = Save { entries: &entries, state, snapshot: record, sync: true };
         self.wal.append(&save, &mut ops);
         let batch = self.work.batch(DiskQueue::Log, ops);
         turn.out.disk.push(batch.clone());
@@ -454,7 +451,7 @@ impl Log {
                 return None;
             }
         }
-        if write.is_synced && !planted!(SyncIgnored) {
+        if write.is_synced {
             self.work.identity.synced = write.mark;
         }
         if let Some(state) = write.state {
@@ -486,9 +483,7 @@ impl Log {
         for response in append.responses {
             if response.to != self.raft.id() {
                 turn.out.messages.push(response);
-            } else if let Some(install) = &mut self.work.install
-                && !planted!(SnapshotAppliedEarly)
-            {
+            } else if let Some(install) = &mut self.work.install {
                 install.for_raft.push(response);
             } else {
                 self.step_self(turn, response);

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use norn_planted::planted;
 use norn_proto::etcdserverpb as pb;
 use norn_raft::{
     ConfChange, ConfChangeKind, ConfChangeV2, Index, Message, MessageKind, NodeId, RawNode, codec,
@@ -292,9 +291,7 @@ fn member_changed<R: Reader>(
     match state.members.apply(change.kind, id, context) {
         Some(member) => {
             let json = member.to_json();
-            if !context.is_promote || !planted!(PromotionInMemory) {
-                state.backend.set(Table::Members, key, json);
-            }
+            state.backend.set(Table::Members, key, json);
         }
         None => {
             state.backend.unset(Table::Members, key.clone());

@@ -1,7 +1,6 @@
 //! The cluster's version: the lowest that any member runs. It decides what members may write.
 
 use bytes::Bytes;
-use norn_planted::planted;
 use norn_proto::membershippb;
 use norn_raft::RawNode;
 use norn_storage::revlog::Table;
@@ -105,9 +104,6 @@ fn decide<R: Reader>(turn: &mut Turn, state: &State<R>, contact: &Contact) -> Op
     }
     let known = state.cluster_version.as_deref().and_then(parse_version);
     let target = state.downgrade_target();
-    if target.is_none() && known.is_some() && planted!(VersionStaysBehind) {
-        return None;
-    }
     let (major, minor) = match (known, lowest, target) {
         (None, None, _) => return Some(VERSION_UNSURE.to_owned()),
         (Some(_), None, _) => return None,

@@ -2,7 +2,6 @@
 //! here.
 
 use bytes::Bytes;
-use norn_planted::planted;
 use norn_raft::{Entry, EntryKind, MessageKind};
 
 use super::Node;
@@ -31,7 +30,7 @@ impl<R: Reader> Node<R> {
                     continue;
                 }
                 let room = self.turn.config.limits.unwritten_bytes;
-                if self.state.backend.unwritten_bytes() >= room && !planted!(UnwrittenUnbounded) {
+                if self.state.backend.unwritten_bytes() >= room {
                     return self.log.work.applies.push_front(message);
                 }
                 self.apply_entry(entry);
@@ -163,9 +162,7 @@ impl<R: Reader> Node<R> {
             Command::Compaction(r) => apply::compaction(state, r.revision),
             Command::LeaseGrant(r) => leases::grant(turn, state, proposals, &r),
             Command::LeaseRevoke(r) => {
-                if !planted!(LeaseEndUnguarded) {
-                    state.check_lease(caller, Access::Write, LeaseId(r.id))?;
-                }
+                state.check_lease(caller, Access::Write, LeaseId(r.id))?;
                 self.leases.revoke(turn, state, watchers, LeaseId(r.id))
             }
             Command::LeaseCheckpoint(r) => Ok(leases::checkpoint(turn, state, &r)),

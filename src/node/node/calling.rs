@@ -2,7 +2,6 @@
 //! before there is an answer.
 
 use bytes::Bytes;
-use norn_planted::planted;
 use norn_proto::etcdserverpb as pb;
 
 use super::Node;
@@ -145,8 +144,7 @@ impl<R: Reader> Node<R> {
 
     /// Answers the reads that may see the present state.
     pub(super) fn release_reads(&mut self) {
-        let applied = self.state.applied.plus(usize::from(planted!(ReadReleasedEarly)));
-        for read in self.reads.take_released(applied) {
+        for read in self.reads.take_released(self.state.applied) {
             let Read { token, by, kind, started: _ } = read;
             self.turn.asker = by;
             let answer = self.read(token, kind);

@@ -4,8 +4,6 @@
 //! client does. So this error is only for requests that have not happened and will not: reads, and
 //! proposals that were never given to a leader.
 
-use norn_planted::planted;
-
 use super::Node;
 use crate::calls::Ended;
 use crate::names::Token;
@@ -14,9 +12,6 @@ use crate::{Error, Reader};
 impl<R: Reader> Node<R> {
     /// Ends a call whose caller has gone. It gets no answer.
     pub(super) fn forget(&mut self, token: Token) {
-        if planted!(ForgottenKept) {
-            return;
-        }
         self.stop_waiting(token);
         self.calls.ended.push((token, false));
     }
@@ -73,10 +68,7 @@ impl<R: Reader> Node<R> {
         let mut accepted = calls.proposals.abandon(is_asked);
         accepted.extend(self.membership.changes.asked().filter(|(token, _)| is_asked(token)));
         for (token, started) in accepted {
-            let error = match planted!(DeadlineEarly) {
-                true => Error::DeadlineExceeded,
-                false => contact.timeout_cause(turn, &log.raft, &state.members, started),
-            };
+            let error = contact.timeout_cause(turn, &log.raft, &state.members, started);
             words.push((token, error));
         }
         let compactions = self.upkeep.compaction.callers().filter(is_asked);

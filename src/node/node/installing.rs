@@ -1,6 +1,5 @@
 //! A received snapshot takes the place of the state.
 
-use norn_planted::planted;
 use norn_storage::Disk;
 
 use super::Node;
@@ -14,7 +13,7 @@ impl<R: Reader> Node<R> {
     /// Whether the host must call [`Node::install`] before anything else.
     pub fn wants_install(&self) -> bool {
         let work = &self.log.work;
-        let is_idle = work.is_idle() || planted!(InstallBesideWrites);
+        let is_idle = work.is_idle();
         let is_ready = work.install.as_ref().is_some_and(|install| install.is_ready);
         is_ready && is_idle && !self.turn.is_failed
     }

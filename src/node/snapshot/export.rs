@@ -11,7 +11,6 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use norn_mvcc::{Revision, Values};
-use norn_planted::planted;
 use norn_raft::{ConfState, Message};
 use norn_storage::bbolt::{BoltError, BoltWriter, PageSink};
 use norn_storage::revlog::{Rows, Table};
@@ -89,10 +88,9 @@ impl Job {
         let (mut count, mut bytes) = (0, 0);
         let mut failed = None;
         let mut next = None;
-        let to_main = if planted!(ExportGoesOn) { state.store.current() } else { self.to_main };
         state
             .backend
-            .scan(self.next, to_main, &mut |revision, tombstone, record| {
+            .scan(self.next, self.to_main, &mut |revision, tombstone, record| {
                 if count == step_records || bytes >= STEP_BYTES {
                     next = Some(revision);
                     return ControlFlow::Break(());

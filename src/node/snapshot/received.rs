@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use norn_planted::planted;
 use norn_raft::{Index, Message};
 use norn_storage::{DiskOp, FileName, snap_file};
 
@@ -95,9 +94,7 @@ impl Received {
 
     /// Removes databases that are not newer than the state.
     pub(crate) fn sweep(&mut self, work: &mut DiskWork, applied: Index) {
-        let newest = self.waiting.keys().next_back().copied().unwrap_or(0);
-        let upto = if planted!(ReceivedSwept) { newest.saturating_sub(1) } else { applied.0 };
-        let stale: Vec<u64> = self.waiting.range(..=upto).map(|(index, _)| *index).collect();
+        let stale: Vec<u64> = self.waiting.range(..=applied.0).map(|(index, _)| *index).collect();
         for index in stale {
             if let Some(file) = self.waiting.remove(&index) {
                 self.remove(work, file);

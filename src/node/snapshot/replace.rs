@@ -15,7 +15,6 @@
 //! still until the new one is there.
 
 use norn_mvcc::Revision;
-use norn_planted::planted;
 use norn_storage::revlog::{AppendId, CheckpointTicket, Recovered, RevisionLog};
 use norn_storage::{Disk, DiskOp, DiskRead, FileName};
 
@@ -208,7 +207,7 @@ fn change_places<D: Disk, R: Reader>(
         DiskOp::Rename { from: next, to: dir.clone() },
         DiskOp::SyncDir { dir: dir.parent() },
     ];
-    run(disk, &ops[..ops.len() - usize::from(planted!(InstalledUnsynced))])?;
+    run(disk, &ops)?;
     log.moved_to(dir.clone());
     let state = Restored::of(&log, keys)?;
     Ok((log, state))

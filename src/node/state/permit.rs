@@ -5,7 +5,6 @@
 use std::sync::Arc;
 
 use norn_mvcc::{DeleteRequest, KeyRange, Op, PutRequest, TxnRequest};
-use norn_planted::planted;
 
 use crate::auth::{Access, Caller, Credentials};
 use crate::input::Method;
@@ -117,8 +116,7 @@ impl<R: Reader> State<R> {
         // Only a user who may revoke a lease may attach keys to it. Revoking needs write access to
         // all keys of the lease, because it deletes them.
         self.check_lease(caller, Access::Write, LeaseId(r.lease))?;
-        let tells = r.prev_kv && !planted!(PreviousValueTold);
-        if tells { self.auth.check_keys(caller, Access::Read, &key) } else { Ok(()) }
+        if r.prev_kv { self.auth.check_keys(caller, Access::Read, &key) } else { Ok(()) }
     }
 
     pub(crate) fn check_delete(&mut self, caller: &Caller, r: &DeleteRequest) -> Result<(), Error> {
@@ -134,8 +132,7 @@ impl<R: Reader> State<R> {
         for compare in &r.compare {
             self.auth.check_keys(caller, Access::Read, &compare.range)?;
         }
-        let failure = r.failure.iter().filter(|_| !planted!(FailureBranchUnguarded));
-        for op in r.success.iter().chain(failure) {
+        for op in r.success.iter().chain(&r.failure) {
             match op {
                 Op::Range(r) => self.auth.check_keys(caller, Access::Read, &r.range)?,
                 Op::Put(r) => self.check_put(caller, r)?,

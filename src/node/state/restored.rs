@@ -5,7 +5,6 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use norn_mvcc::{KeyIndex, KeyValue, Revision, Store};
-use norn_planted::planted;
 use norn_proto::{etcdserverpb as pb, leasepb};
 use norn_raft::{Index, Term};
 use norn_storage::revlog::{Recovered, RevLogError, RevisionLog, Table};
@@ -71,8 +70,7 @@ impl Restored {
         };
         let (finished, scheduled) =
             (revision(b"finishedCompactRev"), revision(b"scheduledCompactRev"));
-        let survivors = planted!(RevisionOfSurvivors);
-        let last = if survivors { keys.last } else { keys.last.max(log.last_main()) };
+        let last = keys.last.max(log.last_main());
         let store = Store::restore(keys.index, last, finished, scheduled);
         let mut alarms = BTreeSet::new();
         for (key, _) in log.table(Table::Alarm).iter() {
@@ -130,18 +128,12 @@ impl<R: Reader> State<R> {
         (self.applied, self.applied_term) = (applied, Term(log.term()));
         self.backend = Backend::new(log, self.backend.reader().clone());
         self.store = new.store;
-        if !planted!(LeasesKept) {
-            self.lessor = new.lessor;
-        }
+        self.lessor = new.lessor;
         self.members = new.members;
-        if !planted!(UsersOutliveSnapshot) {
-            let mut before = std::mem::replace(&mut self.auth, new.auth);
-            self.auth.take_tokens(&mut before);
-        }
+        let mut before = std::mem::replace(&mut self.auth, new.auth);
+        self.auth.take_tokens(&mut before);
         self.alarms.raised = new.alarms;
-        if !planted!(VersionOutlivesSnapshot) {
-            self.cluster_version = new.cluster_version;
-        }
+        self.cluster_version = new.cluster_version;
     }
 }
 
@@ -198,7 +190,7 @@ impl Keys {
             // deleted.
             self.lessor.attach(&kv.key, kv.lease);
         }
-        self.last = if planted!(RevisionOfSurvivors) && dead { self.last } else { revision.main };
+        self.last = revision.main;
         self.bytes += record.len() as u64;
         Ok(())
     }
@@ -210,8 +202,7 @@ impl Keys {
         image: Option<i64>,
     ) -> Result<(), BootError> {
         let mut failed = None;
-        let next = 1 + i64::from(planted!(ImageSkipsNext));
-        let from = (image.map_or(0, |main| main + next), 0);
+        let from = (image.map_or(0, |main| main + 1), 0);
         log.scan(from, i64::MAX, &mut |main, sub, dead, record| match self.take_revision(
             Revision::new(main, sub),
             dead,

@@ -6,7 +6,6 @@
 //!     -> older segments and snapshots go
 //! ```
 
-use norn_planted::planted;
 use norn_raft::{Index, RawNode, codec};
 use norn_storage::snap_file::{self, SnapName};
 use norn_storage::wal::WalSnapshot;
@@ -161,9 +160,6 @@ impl Checkpoints {
         self.taken_at = turn.now;
         let conf_state = codec::encode_conf_state(&conf_state);
         let snapshot = WalSnapshot { index: index.0, term: term.0, conf_state };
-        if planted!(CheckpointRecordedEarly) {
-            self.to_record = Some(snapshot.clone());
-        }
         work.next_bulk.end_part(BulkPart::Checkpoint { ticket, snapshot });
         true
     }

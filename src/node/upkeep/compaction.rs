@@ -3,7 +3,6 @@
 
 use bytes::Bytes;
 use norn_mvcc::CompactProgress;
-use norn_planted::planted;
 use norn_storage::revlog::Table;
 
 use crate::log::writes::DiskWork;
@@ -104,7 +103,7 @@ impl Compaction {
         for (wanted, token, reply) in std::mem::take(&mut self.waiting) {
             if wanted <= main {
                 turn.reply(token, reply);
-            } else if !planted!(LaterCompactionUnanswered) {
+            } else {
                 self.waiting.push((wanted, token, reply));
             }
         }

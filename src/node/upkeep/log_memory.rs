@@ -2,7 +2,6 @@
 //! reach will ask for them.
 
 use bytes::Bytes;
-use norn_planted::planted;
 use norn_raft::{Index, ProgressState};
 
 use crate::contact::Contact;
@@ -104,7 +103,7 @@ impl LogMemory {
         let is_kept =
             applied.since(before) <= turn.config.memory_entries || self.is_awaited(turn.now);
         let (bytes, usual_max) = (log.applied_bytes(applied), turn.config.limits.log_bytes as u64);
-        let is_full = bytes > usual_max && !planted!(LogBytesUnread);
+        let is_full = bytes > usual_max;
         if (is_kept && !is_full) || applied > log.raft.storage().last_index() {
             return;
         }

@@ -10,7 +10,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use norn_mvcc::KeyRange;
-use norn_planted::planted;
 
 /// Watchers `W` by what they watch.
 #[derive(Debug)]
@@ -196,9 +195,7 @@ fn join<W>(left: Tree<W>, right: Tree<W>) -> Tree<W> {
         right.left = join(Some(left), right.left.take());
         right
     };
-    if !planted!(ReachUnmeasured) {
-        root.measure();
-    }
+    root.measure();
     Some(root)
 }
 

@@ -4,7 +4,6 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use norn_mvcc::{Event, KeyValue, Revision, Store, Values};
-use norn_planted::planted;
 
 use crate::Error;
 use crate::watch::limits::WatchLimits;
@@ -43,9 +42,8 @@ impl Told {
         if let Some(bytes) = &self.with_prev {
             return Ok(bytes.clone());
         }
-        let before = i64::from(!planted!(PrevValueIsOwn));
         let prev = store
-            .value_at(values, &event.key, event.revision.main - before)
+            .value_at(values, &event.key, event.revision.main - 1)
             .map_err(|error| Error::Storage(error.to_string()))?;
         // There is no previous value if the key was deleted before: a tombstone is not a value.
         let bytes = encode_event(event, prev.as_ref());

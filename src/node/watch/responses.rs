@@ -1,7 +1,6 @@
 //! Encoding of `WatchResponse`s.
 
 use bytes::Bytes;
-use norn_planted::planted;
 
 use crate::wire::{Header, Writer, varint_len};
 
@@ -51,8 +50,7 @@ impl EventResponses {
             });
             let take = fitting.count().max(1);
             let (piece, left) = rest.split_at(take);
-            let is_split = piece.len() < events.len();
-            let goes_on = !left.is_empty() || (is_split && planted!(LastFragmentOpen));
+            let goes_on = !left.is_empty();
             give(self.response(id, piece, goes_on));
             rest = left;
         }

@@ -16,7 +16,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use norn_mvcc::{Event, KeyRange, Store, Values};
-use norn_planted::planted;
 use norn_proto::etcdserverpb as pb;
 use norn_words::{Damage, Image, Word};
 
@@ -154,14 +153,13 @@ struct Stream {
 
 impl Stream {
     fn has_room(&self, limits: &WatchLimits) -> bool {
-        let fits = self.in_flight.len() + self.backlog.len() < limits.responses_in_flight
-            && self.backlog.has_room(limits.bytes_in_flight.saturating_sub(self.in_flight_bytes));
-        fits || planted!(WatchRoomUnread)
+        self.in_flight.len() + self.backlog.len() < limits.responses_in_flight
+            && self.backlog.has_room(limits.bytes_in_flight.saturating_sub(self.in_flight_bytes))
     }
 
     /// Sends a response behind all events that were told before.
     fn tell(&mut self, id: WatcherId, response: Bytes, out: &mut Vec<(StreamId, Bytes)>) {
-        if self.backlog.is_empty() || planted!(BacklogOvertaken) {
+        if self.backlog.is_empty() {
             self.sent(response.len());
             out.push((id.0, response));
         } else {
@@ -351,7 +349,7 @@ impl Watchers {
         }
         let mut id = r.watch_id;
         if id == 0 {
-            while state.watchers.contains_key(&state.next_id) && !planted!(WatchIdTaken) {
+            while state.watchers.contains_key(&state.next_id) {
                 state.next_id += 1;
             }
             id = state.next_id;
@@ -360,7 +358,6 @@ impl Watchers {
         let filters = |filter| r.filters.contains(&i32::from(filter));
         let current = header.revision;
         let next = if r.start_revision == 0 { current + 1 } else { r.start_revision };
-        let next = next + i64::from(planted!(WatchSkips) && next <= current);
         let watcher = Watcher {
             range: range.clone(),
             start: r.start_revision,
@@ -406,7 +403,7 @@ impl Watchers {
         let Some(state) = self.streams.get(&stream) else { return };
         let current = header.revision;
         let told = |w: &Watcher| w.is_synced && !w.is_dead && w.start <= current;
-        let all_told = state.watchers.values().all(told) || planted!(ProgressUnsynced);
+        let all_told = state.watchers.values().all(told);
         if !state.watchers.is_empty() && all_told && state.has_room(&self.limits) {
             let response = respond(header, WHOLE_STREAM, |_| {});
             self.tell((stream, WHOLE_STREAM), response);
@@ -431,7 +428,7 @@ impl Watchers {
                     && has_room
                     && watcher.is_synced
                     && !watcher.is_dead
-                    && (watcher.start <= current || planted!(FutureProgress))
+                    && watcher.start <= current
                 {
                     quiet.push((*stream, *id));
                 }
@@ -489,9 +486,7 @@ impl Watchers {
                     self.catching_up.insert(id);
                     continue;
                 }
-                if !planted!(CursorLeftBehind) {
-                    watcher.next = main + 1;
-                }
+                watcher.next = main + 1;
                 let share = delivery.share(watcher, wanted.iter().map(|(_, i)| *i))?;
                 self.event_count +=
                     delivery.send(share, (id, state), &mut self.out, &mut self.backlogged);
@@ -523,7 +518,7 @@ impl Watchers {
             let watcher = &state.watchers[&id.1];
             assert!(!watcher.is_synced && !watcher.is_dead, "{id:?} is behind: {watcher:?}");
             let next = watcher.next;
-            if next < compacted && !planted!(CancelSkipped) {
+            if next < compacted {
                 doomed.push(*id);
             } else if batch.len() < CATCH_UP_WATCHERS {
                 from = from.min(next);
@@ -559,19 +554,13 @@ impl Watchers {
                 continue;
             }
             let watcher = state.watchers.get_mut(&id.1).expect("checked above");
-            if planted!(FutureLowered) {
-                watcher.next = watcher.next.min(current + 1);
-            }
             if watcher.next <= upto {
                 let matching = |t: &Told| {
                     t.event.revision.main >= watcher.next && watcher.range.contains(&t.event.key)
                 };
                 let told = &delivery.told;
                 let indexes: Vec<usize> = (0..told.len()).filter(|i| matching(&told[*i])).collect();
-                // The planted mistake is not made with a single revision: it would make no
-                // progress, and fill the memory.
-                let overlaps = planted!(CatchUpOverlaps) && watcher.next < upto;
-                watcher.next = upto + i64::from(!overlaps);
+                watcher.next = upto + 1;
                 let share = delivery.share(watcher, indexes.iter().copied())?;
                 let is_put_off = !share.left.is_empty();
                 self.event_count +=

@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 
 use norn_go::parse_duration_ns;
-use norn_planted::planted;
 use serde_json::{Map, Value};
 
 use super::flags::{Flag, Kind, Values, find};
@@ -230,8 +229,7 @@ fn take(
         (Value::Number(number), Kind::Uint) if number.is_u64() => number.to_string(),
         (Value::Number(number), Kind::Int) if number.is_i64() => number.to_string(),
         (Value::Number(number), Kind::Duration) if number.is_i64() => {
-            let unit = if planted!(FileDurationInMillis) { "ms" } else { "ns" };
-            format!("{number}{unit}")
+            format!("{number}ns")
         }
         (Value::Number(number), Kind::Uint | Kind::Int | Kind::Duration) => {
             match whole(number).filter(|whole| *whole >= 0 || flag.kind != Kind::Uint) {

@@ -8,7 +8,6 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use norn_grpc::Connection;
-use norn_planted::planted;
 
 use crate::connections::tls::Wire;
 use crate::machine::runtime::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -115,9 +114,6 @@ fn poll_write(
     wire: &mut (impl AsyncWrite + Unpin),
     cx: &mut Context<'_>,
 ) -> Poll<io::Result<()>> {
-    if planted!(FlushOnlyAfterWrite) && keeper.with(|connection| connection.output().is_empty()) {
-        return Poll::Ready(Ok(()));
-    }
     ready!(keeper.with(|connection| {
         while !connection.output().is_empty() {
             let mut pieces = [IoSlice::new(&[]); PIECES_MAX];

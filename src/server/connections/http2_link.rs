@@ -8,7 +8,6 @@ use std::task::{Poll, Waker};
 use bytes::Bytes;
 use norn_grpc::connection::Field;
 use norn_grpc::{Change, Connection, Inbound, Reason, Time};
-use norn_planted::planted;
 
 use super::letters::{Fields, Id, News, Order};
 use super::mailbox::Post;
@@ -205,7 +204,7 @@ impl Link {
     pub fn depart(&self, id: Id, post: Rc<Post<(Id, Order)>>) -> Option<Connection> {
         let mut state = self.0.borrow_mut();
         let Place::Here(connection) = &state.place else { return None };
-        let open = connection.open_streams().filter(|_| !planted!(StreamsLeftBehind));
+        let open = connection.open_streams();
         let mut streams: BTreeMap<u32, Mirror> = open.map(|id| (id, Mirror::default())).collect();
         for (stream, inbound) in std::mem::take(&mut state.early) {
             if let Some(mirror) = streams.get_mut(&stream) {

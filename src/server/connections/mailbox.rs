@@ -5,8 +5,6 @@ use std::cell::{Cell, RefCell};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use norn_planted::planted;
-
 use crate::machine::runtime::sync::Notify;
 use crate::machine::runtime::time;
 
@@ -108,7 +106,7 @@ impl<T> Post<T> {
             waiting.append(&mut letters);
             waiting.append(&mut self.later.borrow_mut());
             drop(waiting);
-            if is_first && !planted!(LettersUnannounced) {
+            if is_first {
                 self.mailbox.came.notify_one();
             }
         }

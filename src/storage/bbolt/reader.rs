@@ -4,7 +4,6 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use norn_planted::planted;
 
 use super::{
     BUCKET_BYTES, BoltError, ELEMENT_BYTES, KIND_BRANCH, KIND_LEAF, KIND_META, LEAF_IS_BUCKET,
@@ -265,9 +264,6 @@ fn seek_branch(page: &Page, from: &[u8]) -> Result<usize, BoltError> {
             high = middle;
         }
     }
-    if planted!(PageSkipped) {
-        return Ok(low.min(page.count.saturating_sub(1)));
-    }
     Ok(low.saturating_sub(1))
 }
 
@@ -298,7 +294,7 @@ fn leaf_element_at(page: &Page, at: usize) -> Result<(Leaf, usize, usize), BoltE
     let key_at = element + word(1) as usize;
     let value_at = key_at + word(2) as usize;
     let end = value_at + word(3) as usize;
-    if end > page.bytes.len() && !planted!(BoltElementUnchecked) {
+    if end > page.bytes.len() {
         return Err(corrupt(page.id, "an element reaches beyond the page"));
     }
     let is_bucket = word(0) & LEAF_IS_BUCKET != 0;

@@ -2,7 +2,6 @@
 //! of the tree keeps only the keys and values of the page that is being filled.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use norn_planted::planted;
 
 use super::{
     BUCKET_BYTES, BoltError, ELEMENT_BYTES, KIND_BRANCH, KIND_LEAF, KIND_META, LEAF_IS_BUCKET,
@@ -218,8 +217,7 @@ impl Tree {
                 return pages
                     .write(if at == 0 { KIND_LEAF } else { KIND_BRANCH }, &self.levels[at]);
             }
-            let is_left = planted!(LoneElementLeft) && self.levels[at].elements.len() == 1;
-            if !self.levels[at].elements.is_empty() && !is_left {
+            if !self.levels[at].elements.is_empty() {
                 self.flush(pages, at)?;
             }
             at += 1;

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use norn_planted::planted;
 
 use crate::disk::{DiskOp, DiskRead, FileName};
 
@@ -145,9 +144,7 @@ impl<R: DiskRead> RevisionLog<R> {
         let synced = std::mem::take(&mut self.dirty);
         let active = self.active().uid;
         for segment in self.segments.iter().filter(|segment| synced.contains(&segment.uid)) {
-            if segment.uid == active || !planted!(SealedUnsynced) {
-                ops.push(DiskOp::Sync { file: segment.file.clone() });
-            }
+            ops.push(DiskOp::Sync { file: segment.file.clone() });
         }
         let stale = self.save_deaths(ops);
         ops.push(DiskOp::SyncDir { dir: self.dir.clone() });
@@ -312,8 +309,7 @@ impl<R: DiskRead> RevisionLog<R> {
         let tables: usize = self.tables.iter().map(Rows::len).sum();
         let len = MANIFEST_BYTES + MANIFEST_SEGMENT_BYTES * self.segments.len();
         let mut body = BytesMut::with_capacity(len);
-        let forgets = planted!(CheckpointForgets);
-        body.put_u64_le(if forgets { self.durable_index } else { self.applied_index });
+        body.put_u64_le(self.applied_index);
         body.put_u64_le(self.term);
         body.put_i64_le(self.last.0);
         body.put_i64_le(self.last.1);

@@ -6,7 +6,6 @@
 //! that old data does not end in thousands of files.
 
 use bytes::{BufMut, BytesMut};
-use norn_planted::planted;
 
 use crate::disk::{DiskOp, DiskRead, FileName};
 
@@ -349,7 +348,7 @@ impl<R: DiskRead> RevisionLog<R> {
 
     fn collected_segment(&mut self, run: &mut Collecting) -> Segment {
         let last = run.sources.len() - 1;
-        let (first, _) = run.sources[if planted!(JoinedSegmentLow) { last } else { 0 }];
+        let (first, _) = run.sources[0];
         let low =
             self.segments.iter().find(|segment| segment.uid == first).expect("sources stay").low;
         self.next_uid += 1;
@@ -371,8 +370,7 @@ impl<R: DiskRead> RevisionLog<R> {
             self.segments.iter().position(|segment| is_source(segment.uid)).expect("sources stay");
         // Deaths that came after the rename was emitted; the next checkpoint will save them.
         for source in self.segments.iter().filter(|segment| is_source(segment.uid)) {
-            let is_late = |slot: &&Slot| slot.is_dead() && !planted!(LateDeathsForgotten);
-            for slot in source.slots.iter().filter(is_late) {
+            for slot in source.slots.iter().filter(|slot| slot.is_dead()) {
                 segment.mark_dead(slot.revision());
             }
         }

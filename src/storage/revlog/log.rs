@@ -6,7 +6,6 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use norn_planted::planted;
 use norn_words::{Damage, Image, Word};
 
 use crate::disk::{DiskOp, DiskRead, FileName};
@@ -373,8 +372,7 @@ impl<R: DiskRead> RevisionLog<R> {
         to_main: i64,
         visit: &mut dyn FnMut(i64, i64, bool, &Bytes) -> ControlFlow<()>,
     ) -> Result<(), RevLogError> {
-        let begins_before =
-            |low: (i64, i64)| low < from || (low == from && planted!(ScanSkipsBorder));
+        let begins_before = |low: (i64, i64)| low < from;
         let first = self.segments.partition_point(|segment| begins_before(segment.low));
         let first = first.saturating_sub(1);
         for segment in &self.segments[first..] {
@@ -524,7 +522,7 @@ impl<R: DiskRead> RevisionLog<R> {
         // Read no further than `written`: bytes that are being written may be read in any state,
         // and must not be cached.
         let offset = block * BLOCK_BYTES;
-        let end = if planted!(UnwrittenCached) { segment.bytes } else { segment.written };
+        let end = segment.written;
         let available = (end - offset).min(BLOCK_BYTES) as usize;
         assert!(len <= available, "{}: {len} bytes at {offset} reach beyond {end}", segment.file);
         let bytes = self.bytes(segment, offset, available)?;

@@ -1,7 +1,6 @@
 //! Batches and records as bytes.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use norn_planted::planted;
 
 use super::{Batch, RevisionRecord, Table, TableRecord};
 
@@ -212,7 +211,7 @@ impl BatchHeader {
 /// The chain value after this whole batch, if it continues `chain`.
 pub(super) fn check_chain(chain: u32, batch: &[u8]) -> Option<u32> {
     let found = u32::from_le_bytes(batch[4..8].try_into().expect("four bytes"));
-    let holds = chain_after(chain, batch) == found || planted!(RevlogChainUnread);
+    let holds = chain_after(chain, batch) == found;
     holds.then_some(found)
 }
 

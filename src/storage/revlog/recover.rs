@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use bytes::{Buf, Bytes};
-use norn_planted::planted;
 
 use crate::disk::{Disk, DiskError, DiskOp, DiskRead, FileName};
 use crate::quarantine;
@@ -89,7 +88,7 @@ impl<R: DiskRead> InspectedLog<R> {
     ) -> Result<(RevisionLog<R>, Vec<FileName>), RevLogError> {
         let mut kept = Vec::new();
         // Written again, these bytes are synced by the next checkpoint.
-        for (file, range) in self.unsynced.iter().filter(|_| !planted!(UnsyncedTrusted)) {
+        for (file, range) in &self.unsynced {
             write_again(disk, file, range.clone())?;
         }
         if let Some(dir) = quarantine {

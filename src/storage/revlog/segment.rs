@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::{BufMut, Bytes, BytesMut};
-use norn_planted::planted;
 
 use crate::disk::FileName;
 
@@ -241,7 +240,7 @@ impl Segment {
     /// Whether the next checkpoint needs a new `.live` file for this segment.
     pub(super) fn has_unsaved(&self, active: u64) -> bool {
         let has_grown = self.uid != active && self.live_covers < self.bytes;
-        has_grown || (self.deaths != self.deaths_saved && !planted!(DeathsUnsaved))
+        has_grown || self.deaths != self.deaths_saved
     }
 
     /// Version of the next `.live` file. Collected segments begin with version 0. `NO_VERSION` is

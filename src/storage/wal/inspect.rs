@@ -1,8 +1,6 @@
 //! The read-only half of opening a WAL. A caller can compare the result with its other files, and
 //! refuse to start, before anything is written.
 
-use norn_planted::planted;
-
 use crate::disk::{DiskRead, FileName};
 
 use super::frame::{self, FRAME_HEADER_BYTES, FrameHeader, RecordKind};
@@ -78,8 +76,7 @@ pub(super) fn check_end(disk: &impl DiskRead, tail: &mut Tail) -> Result<(), Wal
     if scan::is_zero(disk, &tail.file, tail.offset, tail.file_bytes)? {
         return Ok(());
     }
-    if !planted!(WalHoleIsTail) && hole::was_synced(disk, &tail.file, tail.offset, tail.file_bytes)?
-    {
+    if hole::was_synced(disk, &tail.file, tail.offset, tail.file_bytes)? {
         let (file, offset) = (tail.file.clone(), tail.offset);
         return Err(WalError::Corrupt { file, offset, what: "a hole that synced records follow" });
     }

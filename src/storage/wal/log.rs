@@ -1,7 +1,6 @@
 //! The running WAL: decides what to write where, and emits operations for the host to run.
 
 use bytes::Bytes;
-use norn_planted::planted;
 
 use crate::disk::{Disk, DiskError, DiskOp, DiskRead, FileName};
 use crate::quarantine;
@@ -182,9 +181,7 @@ impl Wal {
     /// Makes the records that were read durable, and fills the rest of the file with zeros.
     fn settle_tail(&mut self, disk: &mut impl Disk, tail: &Tail) -> Result<(), WalError> {
         let file = tail.file.clone();
-        if !planted!(UnsyncedTrusted) {
-            write_again(disk, &file, tail.unproven_from..tail.offset)?;
-        }
+        write_again(disk, &file, tail.unproven_from..tail.offset)?;
         let mut ops = Vec::new();
         if !tail.saw_metadata {
             // Later starts may begin with this file, so it needs its head.
@@ -193,7 +190,7 @@ impl Wal {
         }
         let is_settled =
             tail.torn.is_none() && tail.file_bytes >= self.opts.segment_bytes && tail.saw_metadata;
-        if !is_settled && !planted!(WalTailUnrepaired) {
+        if !is_settled {
             // The cut must be durable before the zeros are written. Otherwise a power loss may
             // leave zeros over a part of the old bytes, which looks like damage.
             ops.push(DiskOp::SetLen { file: file.clone(), len: self.offset });
@@ -291,7 +288,7 @@ impl Wal {
         }
         if let Some(state) = save.state {
             self.encoder.state(&state);
-            self.state = self.state.filter(|_| planted!(OldStateRepeated)).or(Some(state));
+            self.state = Some(state);
         }
         let data = self.encoder.take();
         let file = self.tail();
@@ -328,9 +325,7 @@ impl Wal {
 
     fn seal_tail(&self, ops: &mut Vec<DiskOp>) {
         ops.push(DiskOp::SetLen { file: self.tail(), len: self.offset });
-        if !planted!(FullSegmentUnsynced) {
-            ops.push(DiskOp::Sync { file: self.tail() });
-        }
+        ops.push(DiskOp::Sync { file: self.tail() });
     }
 
     /// Emits a new tail with the records that the encoder holds. It has all of them, or no name.
@@ -353,9 +348,7 @@ impl Wal {
         ops.push(DiskOp::Write { file: tmp.clone(), offset: 0, data: head });
         ops.push(DiskOp::Sync { file: tmp.clone() });
         ops.push(DiskOp::Rename { from: tmp, to: name.file(&self.dir) });
-        if !planted!(CutUnsynced) {
-            ops.push(DiskOp::SyncDir { dir: self.dir.clone() });
-        }
+        ops.push(DiskOp::SyncDir { dir: self.dir.clone() });
         ops.push(DiskOp::Close { file: old });
         self.segments.push(name);
     }

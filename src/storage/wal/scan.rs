@@ -1,7 +1,6 @@
 //! Reading segments: frames, checksums, and telling a torn tail from corruption.
 
 use bytes::{Buf, Bytes};
-use norn_planted::planted;
 
 use crate::disk::{DiskRead, FileName};
 
@@ -297,9 +296,6 @@ impl Collector {
             reason,
         });
         let Collector { state, mut entries, snapshot_found, .. } = self;
-        if planted!(WalTailUnread) {
-            entries.pop();
-        }
         Ok(Replay { metadata, state, entries, snapshot_found, repaired })
     }
 }
@@ -422,7 +418,7 @@ impl<'a, D: DiskRead> Reader<'a, D> {
             return agrees.then_some((kind, record.crc, record.data)).ok_or(mismatch);
         }
         let crc = crc32c::crc32c_append(self.crc, &record.data);
-        let agrees = crc == record.crc || planted!(WalChecksumUnread);
+        let agrees = crc == record.crc;
         agrees.then_some((kind, crc, record.data)).ok_or(mismatch)
     }
 

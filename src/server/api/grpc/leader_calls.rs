@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use norn_node::{Credentials, Error, Method};
-use norn_planted::planted;
 use norn_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use norn_proto::{etcdserverpb as pb, leasepb};
 use prost::Message;
@@ -109,7 +108,6 @@ async fn at_leader(
                         }
                     }
                     Ok((404, _)) => return Ok(not_found()),
-                    Err(_) if planted!(UnreachableMeansGone) => return Ok(not_found()),
                     _ => {}
                 }
             }

@@ -7,7 +7,6 @@ use std::fmt::Write as _;
 
 use bytes::Bytes;
 use norn_node::{Code, Error, Input, Method, StreamId};
-use norn_planted::planted;
 use norn_proto::etcdserverpb::{compare, range_request, request_op, response_op};
 use norn_proto::{etcdserverpb as pb, mvccpb, v3electionpb as election, v3lockpb as lock};
 use prost::Message;
@@ -205,8 +204,7 @@ impl Inner<'_> {
         loop {
             let reply = self.range(youngest.clone()).await?;
             let Some(before) = reply.kvs.first() else { return Ok(()) };
-            let header = reply.header.filter(|_| !planted!(LockLooksAway));
-            let since = header.map_or(0, |header| header.revision);
+            let since = reply.header.map_or(0, |header| header.revision);
             let mut watcher = Watcher::open(self.0, before.key.clone(), Bytes::new(), since);
             while !watcher.next().await?.events.iter().any(is_delete) {}
         }

@@ -11,7 +11,6 @@ use hyper::body::Incoming;
 use norn_node::{
     CLUSTER_VERSION, Credentials, Error, Input, Method, SERVER_VERSION, parse_version,
 };
-use norn_planted::planted;
 use norn_proto::{etcdserverpb as pb, leasepb};
 use norn_raft::codec;
 use norn_storage::FileName;
@@ -135,8 +134,7 @@ fn check_cluster(core: &Core, headers: &HeaderMap) -> Result<(), Box<Response<Bo
         ("hint", CLUSTER_MISMATCH_HINT.into()),
     ];
     core.log.warn("request cluster ID mismatch", &fields);
-    let status = if planted!(ForeignMemberDismissed) { 410 } else { 412 };
-    Err(Box::new(page(status, PLAIN, "cluster ID mismatch\n")))
+    Err(Box::new(page(412, PLAIN, "cluster ID mismatch\n")))
 }
 
 /// Refuses members whose version does not suit ours.

@@ -9,7 +9,6 @@ use std::task::Waker;
 use bytes::Bytes;
 use norn_grpc::{Change, Connection, Head, Inbound};
 use norn_node::Error;
-use norn_planted::planted;
 
 use super::reads::{Call, Caller, Reads};
 use super::shared_node::SharedNode;
@@ -211,11 +210,6 @@ impl Guest {
             return;
         }
         self.with(|connection| {
-            if let Order::Message { stream, .. } = &mut order
-                && planted!(AnswerAstray)
-            {
-                *stream = connection.open_streams().next().unwrap_or(*stream);
-            }
             if let Some(stream) = order.ends() {
                 self.forget(stream);
             }
@@ -298,10 +292,6 @@ impl Keeper for Guest {
                 false => (head, data),
             };
             let len = data.len();
-            if planted!(RequestTwice) {
-                let (head, data) = (Arc::clone(&head), data.clone());
-                self.tell(News::Request { stream, head, data, is_read });
-            }
             self.tell(News::Request { stream, head, data, is_read });
             if is_read {
                 continue;

@@ -18,7 +18,6 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use norn_grpc::Head;
 use norn_node::{Error, ShortRange};
-use norn_planted::planted;
 
 use super::shared_node::SharedNode;
 use crate::connections::grpc_timeout::{self, GRACE};
@@ -116,7 +115,7 @@ impl Reads {
         let given_up_at =
             timeout.and_then(|timeout| asked_at.checked_add(timeout.saturating_add(GRACE)));
         let question = call.data.slice(FRAME_HEAD_BYTES..);
-        let is_linearizable = range.is_linearizable() && !planted!(ReadBesideUnasked);
+        let is_linearizable = range.is_linearizable();
         let read = Read { call, range, question, asked_at, given_up_at };
         self.waiting.set(self.waiting.get() + 1);
         if is_linearizable {

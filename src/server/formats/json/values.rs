@@ -3,7 +3,6 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 use norn_go::quote_byte;
-use norn_planted::planted;
 
 /// Depth of nested arrays and objects. The limit is Go's. Each level takes one byte of memory.
 const DEPTH_MAX: usize = 10_000;
@@ -164,7 +163,7 @@ impl Scan {
                 b'u' => Expects::Hex(4),
                 _ => return wrong(byte, "in string escape code"),
             },
-            Expects::Hex(_) if !byte.is_ascii_hexdigit() && !planted!(JsonEscapeUnread) => {
+            Expects::Hex(_) if !byte.is_ascii_hexdigit() => {
                 return wrong(byte, "in \\u hexadecimal character escape");
             }
             Expects::Hex(1) => Expects::InString,

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use norn_node::Method;
-use norn_planted::planted;
 use norn_proto::etcdserverpb as pb;
 use pb::alarm_request::AlarmAction;
 use prost::Message;
@@ -99,7 +98,6 @@ async fn compare_newest(core: &Rc<Core>) -> Result<(), String> {
     let second = data_hash::own(core, 0).await?;
     // `second.compacted` may be older: a hash that a compaction left names the compaction before it.
     let compacted = core.with_node(|node| node.store().compacted());
-    let compacted = if planted!(FalseCorruptAlarm) { second.compacted } else { compacted };
     if let Some(id) = offender(core.transport.id(), &first, &second, compacted, &answers) {
         raise(core, id).await?;
     }

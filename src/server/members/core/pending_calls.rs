@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use norn_node::{Error, Time, Token};
-use norn_planted::planted;
 
 use super::answer::Answer;
 pub use crate::connections::grpc_timeout::GRACE;
@@ -19,9 +18,6 @@ const CALLS_MAX: usize = 200_000;
 /// Time at which a client with this timeout has certainly given up. It counts from the start of the
 /// server. It is rounded up, because it is compared with the node's clock, which is rounded down.
 pub fn given_up_at(now: Duration, timeout: Duration) -> Time {
-    if planted!(DeadlineEarly) {
-        return Time::from_ms(millis(now)) + millis(timeout);
-    }
     let at = now.saturating_add(timeout).saturating_add(GRACE);
     Time::from_ms(millis(at).saturating_add(1))
 }
@@ -74,7 +70,7 @@ impl PendingCalls {
                 self.places.len() as u32 - 1
             }
         };
-        self.tokens += u64::from(!planted!(TokenReused));
+        self.tokens += 1;
         let token = Token(self.tokens << PLACE_BITS | u64::from(place));
         self.places[place as usize] =
             Some(Call { token, waiter, asked, deadline, is_overdue: false });

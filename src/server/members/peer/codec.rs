@@ -8,7 +8,6 @@
 //! ```
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use norn_planted::planted;
 use norn_raft::{Index, Message, MessageKind, NodeId, Term, codec};
 
 /// Largest message, which is etcd's limit. Memory grows only as its bytes arrive.
@@ -283,9 +282,7 @@ impl Decoder {
             commit: Index(commit),
             ..Message::default()
         };
-        if !planted!(AppendPositionKept) {
-            self.at.index = last;
-        }
+        self.at.index = last;
         Ok(Some(message))
     }
 }

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::request::Builder;
 use http_body_util::Full;
-use norn_planted::planted;
 
 use super::Transport;
 use crate::connections::dialer::{self, Failure};
@@ -61,9 +60,7 @@ impl Transport {
 
     /// Completes a request with the id of this cluster.
     fn named(&self, mut request: Builder, body: Bytes) -> http::Result<http::Request<Full<Bytes>>> {
-        if !planted!(ForeignAnswerTaken) {
-            request = request.header(dialer::CLUSTER_ID, format!("{:x}", self.cluster_id()));
-        }
+        request = request.header(dialer::CLUSTER_ID, format!("{:x}", self.cluster_id()));
         request.body(Full::new(body))
     }
 
@@ -73,7 +70,7 @@ impl Transport {
         (status, body, other): (u16, Bytes, u64),
     ) -> Result<(u16, Bytes), Failure> {
         // 0: the answer names no cluster. etcd names it only in some answers.
-        if other != 0 && other != self.cluster_id() && !planted!(ForeignAnswerTaken) {
+        if other != 0 && other != self.cluster_id() {
             return Err(format!("{url} belongs to another cluster ({other:x})").into());
         }
         Ok((status, body))

@@ -13,7 +13,6 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::SendRequest;
 use norn_node::{Input, Member, SERVER_VERSION, parse_version};
-use norn_planted::planted;
 use norn_raft::{Message, MessageKind, NodeId, codec};
 use norn_storage::{DiskRead, FileName};
 
@@ -204,8 +203,7 @@ impl Transport {
         self.strangers
             .borrow_mut()
             .retain(|id, _| !wanted.contains_key(id) && !self.is_removed(*id));
-        let is_there =
-            |urls: &Vec<String>, peer: &Peer| *urls == peer.urls || planted!(OldUrlsKept);
+        let is_there = |urls: &Vec<String>, peer: &Peer| *urls == peer.urls;
         peers.retain(|id, peer| wanted.get(id).is_some_and(|urls| is_there(urls, peer)));
         for (id, urls) in wanted {
             if peers.contains_key(&id) {
@@ -247,12 +245,7 @@ impl Transport {
         let mut peers = self.peers.borrow_mut();
         let peer = peers.get_mut(&peer)?;
         let (parts, receiver) = mpsc::channel(QUEUE_MAX);
-        let mut encoder = Encoder::new(kind);
-        if planted!(StreamGoesOn)
-            && let Some(before) = peer.writers.remove(&kind)
-        {
-            encoder = before.encoder;
-        }
+        let encoder = Encoder::new(kind);
         peer.writers.insert(kind, Writer { parts, encoder });
         Some(receiver)
     }
@@ -439,9 +432,7 @@ impl Transport {
                 true => transport.metrics.sent(to, usize::try_from(len).unwrap_or(usize::MAX)),
                 false => transport.metrics.send_failed(to),
             }
-            if ok || !planted!(SnapshotFailureUntold) {
-                local.input(Input::SnapshotSent { to, ok });
-            }
+            local.input(Input::SnapshotSent { to, ok });
             local.input(Input::ExportDone { file });
         });
     }
