@@ -1,0 +1,101 @@
+//! One node: a `RawNode`, its WAL, and a key-value state machine.
+//!
+//! The membership is fixed and the log is never compacted, so there are no configuration changes
+//! and no snapshots to handle.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+
+use bytes::Bytes;
+use norn_raft::{
+    ConfState, Config, Entry, HardState, Index, MemStorage, Message, NodeId, RawNode, Ready,
+    Snapshot, Term, codec,
+};
+use norn_storage::wal::{Save, Wal, WalEntry, WalOptions, WalPosition, WalState};
+use norn_storage::{Disk, DiskError, FileName};
+
+pub const VOTERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+
+pub struct Replica {
+    pub raft: RawNode,
+    /// The state machine. A restart rebuilds it from the committed log.
+    pub values: BTreeMap<String, String>,
+    wal: Wal,
+}
+
+/// What a replica may reveal, now that the state behind it is durable.
+#[derive(Default)]
+pub struct Output {
+    pub messages: Vec<Message>,
+    pub applied: Vec<Entry>,
+}
+
+impl Replica {
+    /// Starts from the WAL on `disk`, or creates one. `seed` randomizes the election timeout.
+    pub fn open(id: NodeId, seed: u64, disk: &mut impl Disk) -> Result<Replica, Box<dyn Error>> {
+        let dir = FileName::new("wal");
+        // Tiny segments, so that crashes also hit the switch from one segment to the next.
+        let options = WalOptions { segment_bytes: 4096, ..WalOptions::default() };
+        if !Wal::exists(disk, &dir)? {
+            Wal::create(disk, dir.clone(), Bytes::new(), options)?;
+        }
+        // This also truncates a write that a crash has torn.
+        let (wal, replay) = Wal::open(disk, dir, WalPosition::default(), options)?;
+        let WalState { term, vote, commit } = replay.state.unwrap_or_default();
+        let hard_state = HardState { term: Term(term), vote: NodeId(vote), commit: Index(commit) };
+        let entries = replay.entries.into_iter().map(|entry| codec::decode_entry(entry.data));
+        let conf_state = ConfState { voters: VOTERS.to_vec(), ..ConfState::default() };
+        let base = Snapshot { conf_state, ..Snapshot::default() };
+        let storage = MemStorage::recovered(base, hard_state, entries.collect::<Result<_, _>>()?);
+        let raft = RawNode::new(Config::new(id, seed), storage)?;
+        Ok(Replica { raft, values: BTreeMap::new(), wal })
+    }
+
+    /// Does the work that ticks, messages and proposals have caused. After an error the replica
+    /// must be dropped and opened again: the state of a failed write is unknown.
+    pub fn handle_ready(&mut self, disk: &mut impl Disk) -> Result<Output, DiskError> {
+        let mut output = Output::default();
+        while self.raft.has_ready() {
+            let ready = self.raft.ready();
+            // Votes and acknowledgements promise that this is on disk, so it goes first.
+            self.persist(&ready, disk)?;
+            if let Some(hard_state) = ready.hard_state {
+                self.raft.storage_mut().set_hard_state(hard_state);
+            }
+            self.raft.storage_mut().append(ready.entries);
+            output.messages.extend(ready.messages);
+            for entry in ready.committed_entries {
+                self.apply(&entry);
+                output.applied.push(entry);
+            }
+            self.raft.advance();
+        }
+        Ok(output)
+    }
+
+    fn persist(&mut self, ready: &Ready, disk: &mut impl Disk) -> Result<(), DiskError> {
+        let encode = |entry: &Entry| WalEntry {
+            term: entry.term.0,
+            index: entry.index.0,
+            data: codec::encode_entry(entry),
+        };
+        let entries: Vec<WalEntry> = ready.entries.iter().map(encode).collect();
+        let state = ready.hard_state.map(|state| WalState {
+            term: state.term.0,
+            vote: state.vote.0,
+            commit: state.commit.0,
+        });
+        // The WAL only lists disk operations. A server would run them on another thread.
+        let mut ops = Vec::new();
+        let save = Save { entries: &entries, state, snapshot: None, sync: ready.must_sync };
+        self.wal.append(&save, &mut ops);
+        ops.iter().try_for_each(|op| disk.execute(op))
+    }
+
+    /// A command is `key=value`. A new leader's first entry is empty.
+    fn apply(&mut self, entry: &Entry) {
+        if let Some((key, value)) = String::from_utf8_lossy(&entry.data).split_once('=') {
+            self.values.insert(key.to_owned(), value.to_owned());
+        }
+    }
+}
