@@ -1,5 +1,7 @@
 //! The only source of randomness: splitmix64, which is small, fast, and the same on every machine.
 
+pub use norn_words::mix64 as mix;
+
 #[derive(Clone, Debug)]
 pub struct Rng(u64);
 
@@ -11,8 +13,7 @@ impl Rng {
     }
 
     pub fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        mix(self.0)
+        norn_words::splitmix64(&mut self.0)
     }
 
     /// A new source. Further draws from it do not change the draws from this one.
@@ -47,10 +48,4 @@ impl Rng {
         let most = typical.max(1) << doublings.saturating_sub(1);
         self.between(typical / 4, most)
     }
-}
-
-pub fn mix(mut z: u64) -> u64 {
-    z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    z ^ (z >> 31)
 }

@@ -1,6 +1,7 @@
 //! `mvccpb.KeyValue`, by hand: the stored form of a change must be byte-identical on all members
 //! (HashKV covers it), and a list must not decode what it only passes on.
 
+pub(crate) use norn_words::put_varint;
 use std::fmt;
 
 use bytes::Bytes;
@@ -135,14 +136,6 @@ fn put_int(out: &mut Vec<u8>, tag: u8, value: i64) {
         out.push(tag);
         put_varint(out, value.cast_unsigned());
     }
-}
-
-pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 //! buffer, and stored `KeyValue` bytes are copied in as they are.
 
 use bytes::Bytes;
+use norn_words::put_varint;
 
 /// The header of every reply: cluster, member, revision and term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -137,14 +138,6 @@ impl Writer {
 
 pub(crate) fn varint_len(value: u64) -> usize {
     (u64::BITS - (value | 1).leading_zeros()).div_ceil(7) as usize
-}
-
-fn put_varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
 }
 
 #[cfg(test)]

@@ -16,6 +16,7 @@
 //! ConfChangeV2  1 transition  2 changes* { 1 type  2 node_id }  3 context
 //! ```
 
+use norn_words::put_varint;
 use std::fmt;
 
 use bytes::Bytes;
@@ -72,14 +73,6 @@ pub const RESPONSES_MAX: usize = 64;
 /// Bytes of `value` as a variable-length integer.
 fn varint_len(value: u64) -> usize {
     ((64 - (value | 1).leading_zeros() as usize) * 9 + 64) / 64
-}
-
-fn put_varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
 }
 
 /// Writes the tag of a field. Fields have numbers up to 14, so every tag is one byte.

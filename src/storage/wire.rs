@@ -3,6 +3,7 @@
 //! pass through as bytes.
 
 use bytes::{BufMut, Bytes};
+pub(crate) use norn_words::put_varint;
 
 /// One field of a message. 32- and 64-bit fixed fields are skipped by the reader: no message here
 /// has them.
@@ -80,14 +81,6 @@ impl Fields {
 pub(crate) fn varint_len(value: u64) -> usize {
     // One byte per started group of seven bits; zero takes one byte too.
     (70 - (value | 1).leading_zeros() as usize) / 7
-}
-
-pub(crate) fn put_varint(out: &mut impl BufMut, mut value: u64) {
-    while value >= 0x80 {
-        out.put_u8(value as u8 | 0x80);
-        value >>= 7;
-    }
-    out.put_u8(value as u8);
 }
 
 pub(crate) fn put_varint_field(out: &mut impl BufMut, number: u8, value: u64) {

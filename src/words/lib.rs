@@ -7,6 +7,7 @@
 
 mod image;
 mod numbers;
+mod primitives;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use std::sync::Arc;
 pub use bytes::Bytes;
 
 pub use image::Image;
+pub use primitives::{mix64, put_varint, splitmix64};
 
 /// Error: the bytes are no such value. Texts and lists may be no longer than the bytes that are
 /// left, so that a damaged length costs no memory.
