@@ -24,13 +24,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
     let out = PathBuf::from(std::env::var_os("OUT_DIR").expect("cargo says where"));
     std::fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
-    if std::env::var_os("CARGO_FEATURE_GRPC").is_some() {
-        tonic_prost_build::configure()
-            .bytes(".")
-            .build_transport(false)
-            .compile_fds(descriptors)?;
-    } else {
-        prost_build::Config::new().bytes(["."]).compile_fds(descriptors)?;
-    }
+    #[cfg(feature = "grpc")]
+    tonic_prost_build::configure().bytes(".").build_transport(false).compile_fds(descriptors)?;
+    #[cfg(not(feature = "grpc"))]
+    prost_build::Config::new().bytes(["."]).compile_fds(descriptors)?;
     Ok(())
 }
