@@ -17,6 +17,10 @@ use crate::tls::Files;
 pub use norn_command::log::line as log;
 pub use norn_command::log::string as log_string;
 
+#[allow(deprecated)]
+#[doc(hidden)]
+pub use crate::compat::old_client::{Repeat, Streaming, rpc_error};
+
 /// Connection options from the global flags.
 #[derive(Debug, Clone)]
 pub struct Config {

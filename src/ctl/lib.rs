@@ -5,6 +5,7 @@
 //! text.
 
 pub mod commands;
+mod compat;
 pub mod connect;
 pub mod context;
 pub mod flag_defaults;
@@ -17,7 +18,7 @@ pub mod typed_line;
 // Old names of moved items, for programs that were written for earlier versions.
 #[doc(hidden)]
 pub use commands::{
-    alarm, auth, endpoint, kv, lease, lock, maintenance, member, snapshot, txn, watch,
+    alarm, auth, endpoint, kv, lease, lock, maintenance, member, session, snapshot, txn, watch,
 };
 #[doc(hidden)]
 pub use norn_command::{completion, exit, flags, log, program};

@@ -5,6 +5,10 @@ use std::io;
 pub use norn_client::Handshakes as Tls;
 pub use norn_client::world::Wire as Socket;
 
+#[allow(deprecated)]
+#[doc(hidden)]
+pub use crate::compat::old_client::over;
+
 #[derive(Debug, Clone, Default)]
 pub struct Files {
     pub cert: String,
@@ -39,6 +43,15 @@ impl Files {
 pub async fn connect(address: &str, tls: Option<&Tls>) -> io::Result<Box<dyn Socket>> {
     let socket = norn_dial::connect(address).await?;
     socket.set_nodelay(true)?;
+    secure(socket, address, tls).await
+}
+
+/// Runs the TLS handshake on `socket`, if there is a connector.
+pub(crate) async fn secure(
+    socket: impl Socket + 'static,
+    address: &str,
+    tls: Option<&Tls>,
+) -> io::Result<Box<dyn Socket>> {
     let Some(tls) = tls else { return Ok(Box::new(socket)) };
     // Certificates name hosts without ports.
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);

@@ -9,6 +9,10 @@ use crate::connect::Failure;
 use crate::context::Context;
 use crate::print::Reply;
 
+#[allow(deprecated)]
+#[doc(hidden)]
+pub use crate::compat::old_client::renew;
+
 fn lease_id(text: &str) -> Outcome<i64> {
     go::parse_i64(text, 16).map_err(|e| {
         Exit::new(exit::BAD_ARGS, format!("bad lease ID arg ({e}), expecting ID in Hex"))

@@ -3,7 +3,7 @@
 
 mod counted;
 pub mod framing;
-mod health;
+pub(crate) mod health;
 mod leader_calls;
 pub mod locks_and_elections;
 mod made_parts;

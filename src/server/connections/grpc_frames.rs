@@ -12,7 +12,7 @@ use crate::connections::http2_stream::Inbound;
 use crate::connections::reply::Status;
 
 /// Cuts a request body into messages.
-pub struct Frames(Messages);
+pub struct Frames(pub(crate) Messages);
 
 impl Frames {
     pub fn with_limit(bytes_max: usize, compression: Compression) -> Frames {

@@ -31,6 +31,10 @@ use crate::machine::runtime::{self, task, time};
 use crate::members::core::Core;
 use crate::telemetry::metrics::StreamFailure;
 
+#[allow(deprecated)]
+#[doc(hidden)]
+pub use crate::compat::health_watch;
+
 /// Parts of a stream that wait for their connection. At this number the producer pauses.
 const PARTS_MAX: usize = 4;
 /// Bytes of a range that are read before other threads read the rest. Most ranges have no more, and waking another thread costs as much as reading a

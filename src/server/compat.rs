@@ -131,3 +131,34 @@ pub mod packing {
 pub mod go_values {
     pub use norn_go::{parse_duration_ns, parse_int, parse_uint};
 }
+
+impl crate::api::grpc::framing::Frames {
+    #[deprecated(note = "use `norn_grpc::call::Messages`")]
+    pub fn push(&mut self, data: bytes::Bytes) {
+        self.0.push(data);
+    }
+
+    #[deprecated(note = "use `norn_grpc::call::Messages`")]
+    pub fn next_message(&mut self) -> Result<Option<bytes::Bytes>, grpc::Status> {
+        self.0.next_message().map_err(grpc::Status::from)
+    }
+}
+
+impl core::Core {
+    #[deprecated(note = "long responses are no longer produced on the node thread")]
+    pub async fn make_piece<T>(&self, piece: impl FnOnce() -> T) -> T {
+        runtime::task::yield_now().await;
+        piece()
+    }
+}
+
+#[deprecated(note = "call the RPC through `api::grpc::call`")]
+pub fn health_watch(core: &std::rc::Rc<core::Core>, message: &[u8]) -> reply::Body {
+    use crate::api::grpc::health::watch;
+
+    // A malformed request used to count as one for an unknown service.
+    const UNKNOWN_SERVICE: &[u8] = b"\x0a\x01?";
+    watch(core, bytes::Bytes::copy_from_slice(message))
+        .or_else(|_| watch(core, bytes::Bytes::from_static(UNKNOWN_SERVICE)))
+        .expect("the second request is well-formed")
+}
