@@ -6,6 +6,7 @@
 //! [`machine::disk`]).
 
 pub mod api;
+mod compat;
 pub mod config;
 pub mod connections;
 pub mod embed;
@@ -15,12 +16,11 @@ pub mod machine;
 pub mod members;
 pub mod panic_hook;
 pub mod proxies;
-mod released_names;
 pub mod serve;
 pub mod telemetry;
 
 #[doc(hidden)]
-pub use released_names::*;
+pub use compat::*;
 
 /// The architecture of this machine as Go names it. Scripts compare the name.
 pub fn go_arch() -> &'static str {
@@ -30,3 +30,7 @@ pub fn go_arch() -> &'static str {
         other => other,
     }
 }
+
+/// The commit that this crate was built from: `NORN_COMMIT` at build time, or else git's `HEAD`,
+/// or `unknown`. Uncommitted changes are not reflected.
+pub const COMMIT: &str = env!("NORN_BUILD_COMMIT");

@@ -5,7 +5,7 @@ use std::net::{Shutdown, TcpStream};
 use std::process::Command;
 use std::time::Duration;
 
-use norn_tests::command::{Output, run, server_path};
+use norn_tests::command::{Output, run, server_is_etcd, server_path};
 use norn_tests::pb::RangeRequest;
 use norn_tests::req::*;
 use norn_tests::{Cluster, Server, Setup};
@@ -112,6 +112,8 @@ fn the_help_and_the_version_end_with_0() {
     let version = run(Command::new(server_path()).arg("--version"), LIMIT);
     assert!(version.status.success());
     assert_eq!(version.stdout.lines().next(), Some("etcd Version: 3.7.1"), "{version:#?}");
+    let commit = format!("Norn Commit: {}", norn_server::COMMIT);
+    assert!(server_is_etcd() || version.stdout.contains(&commit), "{version:#?}");
     for flag in ["--help", "-h"] {
         assert!(run(Command::new(server_path()).arg(flag), LIMIT).status.success());
     }

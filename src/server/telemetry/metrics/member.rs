@@ -96,6 +96,8 @@ fn write_identity<R: Reader>(page: &mut Page, node: &Node<R>, id: &str) {
          version.",
     )
     .sample(&[("server_go_version", "none")], 1.0);
+    page.gauges("norn_build_info", "The version and commit of this Norn build. Always 1.")
+        .sample(&[("commit", crate::COMMIT), ("version", env!("CARGO_PKG_VERSION"))], 1.0);
     page.gauges(
         "etcd_server_id",
         "Server or member ID in hexadecimal format. 1 for 'server_id' label with current ID.",
