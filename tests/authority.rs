@@ -90,7 +90,7 @@ impl Guide {
     /// `None` if openssl is not installed. Prints a line about that.
     pub fn in_folder(dir: &Path) -> Option<Guide> {
         if Command::new("openssl").arg("version").output().is_err() {
-            eprintln!("SKIPPED: openssl is not there");
+            crate::skip::skip("openssl is not installed");
             return None;
         }
         Some(Guide { dir: dir.to_owned() })

@@ -149,7 +149,10 @@ pub fn tool(variable: &str, name: &str) -> Option<PathBuf> {
     if path.exists() {
         return Some(path);
     }
-    eprintln!("SKIPPED: {} is not there (set {variable})", path.display());
+    crate::skip::skip(&format!(
+        "{} is missing: run .ci/etcd-tools, or set {variable}",
+        path.display()
+    ));
     None
 }
 

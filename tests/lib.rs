@@ -17,6 +17,7 @@
 //! | `port` | ports that no other program uses; the file is that of `norn-testing` |
 //! | `poll` | waiting for a condition |
 //! | `program` | options, runtime and end of the programs beside the tests |
+//! | `skip` | visible reports of tests that lack a tool |
 //! | `rng` | seeded numbers |
 
 pub mod authority;
@@ -33,6 +34,7 @@ pub mod program;
 pub mod req;
 pub mod rng;
 pub mod server;
+pub mod skip;
 pub mod websocket;
 
 pub use client::{Client, WatchStream};

@@ -19,7 +19,7 @@ fn repository() -> PathBuf {
 fn libraries(language: &str) -> Option<PathBuf> {
     let folder = repository().join("target/clients").join(language);
     if !folder.exists() {
-        eprintln!("SKIPPED: first steps in {language}, .ci/clients has not fetched its library");
+        norn_tests::skip::skip(&format!("the {language} client is missing: run .ci/clients"));
         return None;
     }
     Some(folder)

@@ -112,7 +112,7 @@ impl Drop for Page {
 /// Path of Chromium. `None`: the page or Chromium is missing, which is printed.
 fn chromium() -> Option<PathBuf> {
     if !PathBuf::from(PAGE).exists() {
-        eprintln!("SKIPPED: {PAGE} is not there (sim/browser/build makes it)");
+        norn_tests::skip::skip(&format!("{PAGE} is missing: run .ci/playground"));
         return None;
     }
     let path = std::env::var_os("PATH").unwrap_or_default();
@@ -120,7 +120,7 @@ fn chromium() -> Option<PathBuf> {
         .map(|folder| folder.join("chromium"))
         .find(|program| program.exists());
     if found.is_none() {
-        eprintln!("SKIPPED: there is no chromium on the path");
+        norn_tests::skip::skip("chromium is not installed");
     }
     found
 }

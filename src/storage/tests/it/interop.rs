@@ -1,8 +1,4 @@
-//! Files that etcd has written, and our files for etcd.
-//!
-//! `NORN_INTEROP_DIR=<dir> cargo test interop` leaves `ours.db` and `ours-wal` there, for programs
-//! around bbolt and etcd's wal package to open. This was done with bbolt 1.4.3 and etcd 3.6.5:
-//! integrity check, read, append, read again.
+//! Files that etcd has written. `tests/it/exchange.rs` covers the other direction.
 
 use std::path::{Path, PathBuf};
 
@@ -10,9 +6,8 @@ use bytes::Bytes;
 use norn_storage::wal::{
     Replay, Save, Wal, WalEntry, WalOptions, WalPosition, WalSnapshot, WalState,
 };
-use norn_storage::{Disk, DiskOp, DiskRead, MemDisk};
+use norn_storage::{Disk, DiskOp, MemDisk};
 
-use crate::bolt;
 use crate::support::{name, run};
 use crate::wal_workload::entry;
 
@@ -68,30 +63,4 @@ fn a_wal_of_etcds_own_is_read_and_continued() {
 
 fn zeros(term: u64, index: u64) -> WalEntry {
     entry(term, index, &vec![0; index as usize * 5])
-}
-
-#[test]
-fn interop_files_are_left_for_etcd() {
-    let Some(out) = std::env::var_os("NORN_INTEROP_DIR").map(PathBuf::from) else {
-        return;
-    };
-    std::fs::write(out.join("ours.db"), bolt::write(&bolt::large(), 4096)).unwrap();
-
-    let mut disk = MemDisk::new();
-    let mut wal = Wal::create(&mut disk, name("wal"), Bytes::from_static(b"meta"), OPTS).unwrap();
-    for index in 1..=70 {
-        let mut ops = Vec::new();
-        let state = Some(WalState { term: 1, vote: 1, commit: index - 1 });
-        let conf_state = Bytes::from_static(&[8, 1]);
-        let snapshot = (index == 41).then_some(WalSnapshot { index: 40, term: 1, conf_state });
-        let entries = [zeros(1, index)];
-        wal.append(&Save { entries: &entries, state, snapshot, sync: true }, &mut ops);
-        run(&mut disk, &ops).unwrap();
-    }
-    let dir = out.join("ours-wal");
-    std::fs::create_dir_all(&dir).unwrap();
-    for file in disk.list(&name("wal")).unwrap() {
-        let bytes = disk.read_at(&name(&format!("wal/{file}")), 0, 1 << 20).unwrap();
-        std::fs::write(dir.join(file), bytes).unwrap();
-    }
 }
