@@ -41,7 +41,6 @@ use crate::reads::Reads;
 use crate::reads::long::LongRanges;
 use crate::snapshot::Snapshots;
 use crate::snapshot::import::{Summary, run};
-use crate::snapshot::replace::remove_store;
 use crate::stall::Stall;
 use crate::state::State;
 use crate::turn::Turn;

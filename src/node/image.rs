@@ -7,7 +7,7 @@ use norn_words::{Bytes, Damage, Image, Word};
 
 use crate::auth::Auth;
 use crate::backend::Backend;
-use crate::calls::{Calls, Proposals};
+use crate::calls::Calls;
 use crate::contact::Contact;
 use crate::counters::Counters;
 use crate::input::Ready;

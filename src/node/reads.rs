@@ -180,13 +180,7 @@ impl Reads {
 
     /// Asks the leader for a read index, if a round is due. `is_needed`: one is due even without a
     /// read.
-    pub(crate) fn ask(
-        &mut self,
-        turn: &mut Turn,
-        raft: &mut RawNode,
-        applied: Index,
-        is_needed: bool,
-    ) {
+    pub(crate) fn ask(&mut self, turn: &mut Turn, raft: &mut RawNode, is_needed: bool) {
         if !self.wants_round(turn.now, is_needed) {
             return;
         }

@@ -84,7 +84,7 @@ impl OfflineMember {
         entries: Entries,
         place: Place,
     ) -> Result<OfflineMember, String> {
-        let mut config = Config::offline();
+        let config = Config::offline();
         let shown = disk.shown().to_owned();
         let named = |error: String| format!("{}: {error}", shown.display());
         let has_log =

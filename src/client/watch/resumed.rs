@@ -191,7 +191,7 @@ impl ResumedWatch {
     }
 
     fn reopen(&mut self, failure: Failure) {
-        let (client, mut request) = (self.client.clone(), self.request.clone());
+        let (client, request) = (self.client.clone(), self.request.clone());
         let ends_without_leader = self.ends_without_leader;
         self.state = State::Opening(Box::pin(async move {
             let question = question(&client, &request)?;

@@ -347,7 +347,6 @@ impl<R: DiskRead> RevisionLog<R> {
     }
 
     fn collected_segment(&mut self, run: &mut Collecting) -> Segment {
-        let last = run.sources.len() - 1;
         let (first, _) = run.sources[0];
         let low =
             self.segments.iter().find(|segment| segment.uid == first).expect("sources stay").low;

@@ -295,7 +295,7 @@ impl Collector {
             copy: FileName::new(format!("{}.broken", tail.file)),
             reason,
         });
-        let Collector { state, mut entries, snapshot_found, .. } = self;
+        let Collector { state, entries, snapshot_found, .. } = self;
         Ok(Replay { metadata, state, entries, snapshot_found, repaired })
     }
 }

@@ -202,7 +202,7 @@ impl Guest {
         }
     }
 
-    fn obey(&self, mut order: Order) {
+    fn obey(&self, order: Order) {
         if let Order::Return = order {
             self.is_called_away.set(true);
             // The task that drives the connection must notice.
