@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use crate::etcd_error::EtcdError;
 use crate::status::{Code, Status};
 
 /// Reason why a call has no result.
@@ -39,6 +40,14 @@ impl Error {
             _ => None,
         }
     }
+
+    /// Identifies a well-known error of the etcd API, so that callers need not compare messages.
+    pub fn etcd_error(&self) -> Option<EtcdError> {
+        match self {
+            Error::Compacted { .. } => Some(EtcdError::Compacted),
+            _ => self.status()?.etcd_error(),
+        }
+    }
 }
 
 impl fmt::Display for Error {
@@ -58,7 +67,11 @@ impl fmt::Display for Error {
     }
 }
 
-impl std::error::Error for Error {}
+impl std::error::Error for Error {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        self.status().map(|status| status as _)
+    }
+}
 
 /// One attempt that failed.
 #[derive(Clone, Debug)]
@@ -118,18 +131,21 @@ impl Failure {
     /// Whether the member refused the call because it has no leader. It checks this before it looks
     /// at a call.
     pub fn is_leaderless(&self) -> bool {
-        self.status.message == "etcdserver: no leader"
+        self.status.etcd_error() == Some(EtcdError::NoLeader)
     }
 
     pub fn is_learner(&self) -> bool {
-        self.status.message == "etcdserver: rpc not supported for learner"
+        self.status.etcd_error() == Some(EtcdError::NotSupportedForLearner)
     }
 
     /// Whether a new token helps. `has_password`: the client can get one.
     pub fn wants_token(&self, has_password: bool) -> bool {
-        let texts = ["etcdserver: invalid auth token", "etcdserver: revision of auth store is old"];
-        let text = self.status.message.as_str();
-        has_password && (texts.contains(&text) || text == "etcdserver: user name is empty")
+        use EtcdError::{AuthOldRevision, InvalidAuthToken, UserEmpty};
+        has_password
+            && matches!(
+                self.status.etcd_error(),
+                Some(InvalidAuthToken | AuthOldRevision | UserEmpty)
+            )
     }
 }
 

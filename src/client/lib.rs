@@ -27,6 +27,7 @@ mod cluster;
 mod connection;
 mod election;
 mod error;
+mod etcd_error;
 mod frames;
 mod keys;
 mod kv;
@@ -57,6 +58,7 @@ pub use self::client::Client;
 pub use self::cluster::Member;
 pub use self::election::{Leaders, Leadership};
 pub use self::error::Error;
+pub use self::etcd_error::EtcdError;
 pub use self::keys::{Binary, Keys, prefix};
 pub use self::kv::{
     Delete, Deleted, Found, Get, KeyStream, KeyValue, Pages, Put, Range, SortBy, Written,

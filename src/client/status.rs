@@ -89,6 +89,8 @@ impl Status {
 }
 
 /// The text is that of Go's gRPC.
+impl std::error::Error for Status {}
+
 impl fmt::Display for Status {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "rpc error: code = {:?} desc = {}", self.code, self.message)

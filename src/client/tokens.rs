@@ -5,6 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use http::HeaderValue;
 
 use crate::error::Failure;
+use crate::etcd_error::EtcdError;
 
 #[derive(Clone, Debug)]
 enum Known {
@@ -68,7 +69,7 @@ impl Tokens {
                 Known::Token(token)
             }
             // The cluster does not check users, so credentials do no harm.
-            Err(failure) if failure.status.message.contains("authentication is not enabled") => {
+            Err(failure) if failure.status.etcd_error() == Some(EtcdError::AuthNotEnabled) => {
                 Known::NotNeeded
             }
             Err(failure) => return Err(failure),

@@ -55,7 +55,14 @@ impl fmt::Display for LockError {
     }
 }
 
-impl std::error::Error for LockError {}
+impl std::error::Error for LockError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match self {
+            LockError::Held(_) => None,
+            LockError::Io(_, error) => Some(error),
+        }
+    }
+}
 
 impl From<LockError> for String {
     fn from(error: LockError) -> String {

@@ -43,7 +43,14 @@ impl std::fmt::Display for BackendError {
     }
 }
 
-impl std::error::Error for BackendError {}
+impl std::error::Error for BackendError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match self {
+            BackendError::Log(error) => Some(error),
+            BackendError::Missing(_) => None,
+        }
+    }
+}
 
 impl<R: Reader> Backend<R> {
     pub(crate) fn new(log: RevisionLog<R>, reader: R) -> Backend<R> {

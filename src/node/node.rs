@@ -245,21 +245,17 @@ impl<R: Reader> Node<R> {
     /// If this member stood still, it asks even without a read: its proposals wait until the leader
     /// has answered it.
     fn ask_read_index(&mut self) {
-        let Node { turn, log, state, contact, calls, membership, .. } = self;
+        let Node { turn, log, contact, calls, membership, .. } = self;
         let holds = calls.proposals.held() > 0
             || !membership.changes.held.is_empty()
             || !calls.forwarded.is_empty();
         let must_hear_leader = contact.doubt.is_some() && log.has_leader() && holds;
-        self.reads.ask(turn, &mut log.raft, state.applied, must_hear_leader);
+        self.reads.ask(turn, &mut log.raft, must_hear_leader);
     }
 
     fn obey_raft(&mut self, mut ready: RaftReady) {
-        for line in self.log.raft.drain_log() {
-            // Acknowledgements repeat each other when writes are merged. They are not worth a line
-            // each.
-            if !line.text.starts_with("entry at index") {
-                self.turn.tell(NodeEvent::Raft(line));
-            }
+        for line in self.log.raft.drain_log_without_stale_acks() {
+            self.turn.tell(NodeEvent::Raft(line));
         }
         if let Some(soft) = ready.soft_state {
             self.leader_changed(soft.leader, soft.role);

@@ -43,6 +43,8 @@ const LINES_MAX: usize = 65_536;
 pub(crate) struct LogSink {
     threshold: LogLevel,
     lines: Vec<LogLine>,
+    /// Positions in `lines` of those about stale storage acknowledgements, ascending.
+    stale_acks: Vec<usize>,
 }
 
 impl LogSink {
@@ -60,7 +62,25 @@ impl LogSink {
         self.lines.push(LogLine { level, text });
     }
 
+    /// Logs that storage acknowledged an entry that is stable already.
+    pub(crate) fn push_stale_ack(&mut self, text: std::fmt::Arguments<'_>) {
+        if self.accepts(LogLevel::Info) {
+            self.stale_acks.push(self.lines.len());
+            self.push(LogLevel::Info, text.to_string());
+        }
+    }
+
+    pub(crate) fn drain_without_stale_acks(&mut self) -> Vec<LogLine> {
+        let stale_acks = std::mem::take(&mut self.stale_acks);
+        let lines = self.drain().into_iter().enumerate();
+        lines
+            .filter(|(at, _)| stale_acks.binary_search(at).is_err())
+            .map(|(_, line)| line)
+            .collect()
+    }
+
     pub(crate) fn drain(&mut self) -> Vec<LogLine> {
+        self.stale_acks.clear();
         std::mem::take(&mut self.lines)
     }
 }
@@ -84,4 +104,4 @@ norn_words::variants! { LogLevel:
     4 Off;
 }
 norn_words::fields! { LogLine { level, text } }
-norn_words::fields! { LogSink { threshold, lines } }
+norn_words::fields! { LogSink { threshold, lines } else { stale_acks = Vec::new() } }

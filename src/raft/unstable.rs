@@ -109,11 +109,15 @@ impl Unstable {
     /// written.
     pub(crate) fn stable_to(&mut self, sink: &mut LogSink, index: Index, term: Term) {
         let Some(own_term) = self.term(index) else {
-            note!(sink, Info, "entry at index {index} missing from unstable log; ignoring");
+            sink.push_stale_ack(format_args!(
+                "entry at index {index} missing from unstable log; ignoring"
+            ));
             return;
         };
         if index < self.offset {
-            note!(sink, Info, "entry at index {index} matched unstable snapshot; ignoring");
+            sink.push_stale_ack(format_args!(
+                "entry at index {index} matched unstable snapshot; ignoring"
+            ));
             return;
         }
         if own_term != term {

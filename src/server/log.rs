@@ -105,6 +105,18 @@ impl From<bool> for Value<'_> {
     }
 }
 
+/// Why a [`Log`] could not be opened. The messages are etcd's.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum LogError {
+    /// `--log-level` names no level.
+    #[error("unrecognized level: \"{0}\"")]
+    UnknownLevel(String),
+    /// The format, the outputs or their rotation cannot be used.
+    #[error("{0}")]
+    Output(String),
+}
+
 impl Log {
     /// # Errors
     /// The text with which etcd refuses the options.
@@ -123,9 +135,31 @@ impl Log {
         outputs: &str,
         rotation: Option<&str>,
     ) -> Result<Log, String> {
-        let rotation = rotation.map(Rotation::read).transpose()?;
+        Log::open(level, format, outputs, rotation).map_err(|error| error.to_string())
+    }
+
+    /// Like [`rotating`](Self::rotating), with a typed error.
+    ///
+    /// # Errors
+    /// An option is invalid, or an output cannot be opened.
+    pub fn open(
+        level: &str,
+        format: &str,
+        outputs: &str,
+        rotation: Option<&str>,
+    ) -> Result<Log, LogError> {
+        let rotation = rotation.map(Rotation::read).transpose().map_err(LogError::Output)?;
         let threshold =
-            Level::parse(level).ok_or_else(|| format!("unrecognized level: \"{level}\""))?;
+            Level::parse(level).ok_or_else(|| LogError::UnknownLevel(level.to_owned()))?;
+        Log::with_threshold(threshold, format, outputs, rotation).map_err(LogError::Output)
+    }
+
+    fn with_threshold(
+        threshold: Level,
+        format: &str,
+        outputs: &str,
+        rotation: Option<Rotation>,
+    ) -> Result<Log, String> {
         let is_console = match format {
             "json" => false,
             "console" => true,

@@ -2,10 +2,10 @@
 
 use norn_go as go;
 use norn_server::config::file::{self as config_file, Problem};
-use norn_server::config::flags::{self, Refusal};
+use norn_server::config::flags::{self, FlagError, Refusal};
 use norn_server::config::removed_flags::removed;
 use norn_server::config::{ServerConfig, default_host};
-use norn_server::log::{Level, Log, Value};
+use norn_server::log::{Level, Log, LogError, Value};
 use norn_server::machine::open_files;
 use norn_server::panic_hook;
 use norn_server::proxies::{grpc_proxy, tcp_gateway};
@@ -16,7 +16,7 @@ use norn_server::serve::{self, End};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-pub fn main() {
+fn main() {
     // In this order, so that a closed pipe is recognized before it counts as a panic.
     panic_hook::install();
     go::end_when_unread();
@@ -55,30 +55,26 @@ fn run(all: &[String], variables: Vec<(String, String)>) -> End {
             _ => {}
         }
     }
-    let values = match flags::parse(&all[1..], variables) {
+    let values = match flags::parse_args(&all[1..], variables) {
         Ok(values) => values,
-        Err(Refusal::Usage(text)) => {
-            eprintln!("{text}");
-            let unknown = text.strip_prefix("flag provided but not defined: -");
-            if let Some(what) = unknown.and_then(removed) {
-                eprintln!("{what}");
-            } else if let Some(meant) = unknown.and_then(flags::nearest) {
-                eprintln!("Did you mean --{meant}?");
-            }
-            eprintln!("All flags are listed by --help.");
-            return End::Code(2);
-        }
-        Err(Refusal::Help) => {
+        Err(FlagError::Invalid(Refusal::Usage(text))) => return usage_error(&text, None),
+        Err(FlagError::Invalid(Refusal::Help)) => {
             print!("{}", flags::usage());
             return End::Code(0);
         }
-        Err(refusal) => return refused(&refusal, all),
+        Err(FlagError::Invalid(refusal)) => return refused(&refusal, all),
+        Err(ref error @ FlagError::Unknown { ref name }) => {
+            let suggestion = || flags::nearest(name).map(|flag| format!("Did you mean --{flag}?"));
+            return usage_error(&error.to_string(), removed(name).or_else(suggestion));
+        }
+        Err(error) => return usage_error(&error.to_string(), None),
     };
     if values.bool("version") {
         println!("etcd Version: {}", norn_node::SERVER_VERSION);
         println!("Git SHA: norn-{}", env!("CARGO_PKG_VERSION"));
         println!("Go Version: none (Norn {}, Rust)", env!("CARGO_PKG_VERSION"));
         println!("Go OS/Arch: {}/{}", std::env::consts::OS, norn_server::go_arch());
+        println!("Norn Commit: {}", norn_server::COMMIT);
         return End::Code(0);
     }
     let (values, file) = match values.text("config-file") {
@@ -94,12 +90,12 @@ fn run(all: &[String], variables: Vec<(String, String)>) -> End {
     };
     let text = |name| values.text(name);
     let rotation = values.bool("enable-log-rotation").then(|| text("log-rotation-config-json"));
-    let log = Log::rotating(text("log-level"), text("log-format"), text("log-outputs"), rotation);
+    let log = Log::open(text("log-level"), text("log-format"), text("log-outputs"), rotation);
     let log = match log {
         Ok(log) => log,
         Err(error) => {
             eprintln!("{error}");
-            return End::Code(if error.starts_with("unrecognized level") { 2 } else { 1 });
+            return End::Code(if matches!(error, LogError::UnknownLevel(_)) { 2 } else { 1 });
         }
     };
     panic_hook::log_to(&log);
@@ -159,4 +155,13 @@ fn refused(refusal: &Refusal, all: &[String]) -> End {
         Refusal::Help => {}
     }
     End::Code(1)
+}
+
+fn usage_error(message: &str, hint: Option<String>) -> End {
+    eprintln!("{message}");
+    if let Some(hint) = hint {
+        eprintln!("{hint}");
+    }
+    eprintln!("All flags are listed by --help.");
+    End::Code(2)
 }

@@ -138,11 +138,7 @@ pub async fn serve(config: Rc<ServerConfig>, log: Rc<Log>) -> End {
 
 fn fatal(log: &Log, error: &str) -> End {
     let fields = [("error", error.into()), ("stacktrace", "".into())];
-    if error.contains("include") && error.contains("--initial-cluster") {
-        log.warn("failed to start", &fields[..1]);
-    } else {
-        log.line(Level::Fatal, None, "discovery failed", &fields);
-    }
+    log.line(Level::Fatal, None, "discovery failed", &fields);
     End::Code(1)
 }
 

@@ -62,7 +62,14 @@ impl fmt::Display for ScrubError {
     }
 }
 
-impl std::error::Error for ScrubError {}
+impl std::error::Error for ScrubError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match self {
+            ScrubError::Disk(error) => Some(error),
+            ScrubError::Corrupt { .. } => None,
+        }
+    }
+}
 
 impl From<DiskError> for ScrubError {
     fn from(error: DiskError) -> ScrubError {

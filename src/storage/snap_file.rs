@@ -66,7 +66,14 @@ impl fmt::Display for SnapError {
     }
 }
 
-impl std::error::Error for SnapError {}
+impl std::error::Error for SnapError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match self {
+            SnapError::Disk(error) => Some(error),
+            _ => None,
+        }
+    }
+}
 
 impl From<DiskError> for SnapError {
     fn from(error: DiskError) -> SnapError {

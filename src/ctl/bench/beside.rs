@@ -283,6 +283,6 @@ fn ask(options: &Options, path: &'static str, message: &[u8]) -> Result {
     block_on(async {
         let mut wire = shared.connect(0).await.map_err(|e| e.to_string())?;
         let answer = call(&mut wire, path, message).await.map_err(|e| e.to_string())?;
-        answer.map(drop).map_err(|failure| failure.0)
+        answer.map(drop).map_err(|failure| failure.message)
     })
 }

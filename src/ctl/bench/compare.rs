@@ -115,8 +115,8 @@ impl Side<'_> {
             report.errors
         );
         // An older server may lack this call. Its row stays empty.
-        let is_unknown = |error: &String| error.starts_with("Unimplemented");
-        let lacks = !report.errors.is_empty() && report.errors.keys().all(is_unknown);
+        let lacks =
+            report.unimplemented > 0 && report.unimplemented == report.errors.values().sum::<u64>();
         if report.operations == 0 && lacks {
             return Ok(report);
         }

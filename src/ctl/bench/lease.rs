@@ -117,12 +117,12 @@ pub async fn expire(options: &Options, count: u64) -> Result<Expiry, String> {
     wire.keeps_messages = true;
     loop {
         let start = Instant::now();
-        call(&mut wire, PUT, &message).await.map_err(text)?.map_err(|failure| failure.0)?;
+        call(&mut wire, PUT, &message).await.map_err(text)?.map_err(|failure| failure.message)?;
         latencies.record(start.elapsed());
         if looked.elapsed() > EXPIRY_LOOK {
             looked = Instant::now();
             let answer = call(&mut wire, RANGE, &left).await.map_err(text)?;
-            let answer = pb::RangeResponse::decode(&*answer.map_err(|failure| failure.0)?);
+            let answer = pb::RangeResponse::decode(&*answer.map_err(|failure| failure.message)?);
             if answer.map_err(|e| e.to_string())?.count == 0 {
                 break;
             }

@@ -234,8 +234,9 @@ async fn put_all(wire: &mut Wire, objects: &mut [Object], value: &[u8]) -> io::R
         let success =
             some.iter().map(|object| requests::op_put(object.key.as_bytes(), value)).collect();
         let request = pb::TxnRequest { success, ..Default::default() }.encode_to_vec();
-        let answer =
-            call(wire, TXN, &request).await?.map_err(|failure| io::Error::other(failure.0))?;
+        let answer = call(wire, TXN, &request)
+            .await?
+            .map_err(|failure| io::Error::other(failure.message))?;
         let revision = revision(&answer)?;
         some.iter_mut().for_each(|object| object.revision = revision);
     }
@@ -273,9 +274,9 @@ fn conditional(object: &Object, request: Request) -> Vec<u8> {
 /// Notes the new revision of an object. Each object has only one writer, so its transactions always
 /// succeed.
 fn learn(object: &mut Object, answer: &[u8]) -> Result<(), Failure> {
-    let answer = pb::TxnResponse::decode(answer).map_err(|e| Failure(e.to_string()))?;
+    let answer = pb::TxnResponse::decode(answer).map_err(|e| Failure::new(e.to_string()))?;
     if !answer.succeeded {
-        return Err(Failure(format!("{} has changed, and nobody did it", object.key)));
+        return Err(Failure::new(format!("{} has changed, and nobody did it", object.key)));
     }
     object.revision = answer.header.map_or(0, |header| header.revision);
     Ok(())
@@ -310,8 +311,9 @@ async fn watch(shared: Rc<Shared>, index: usize, resource: &'static str) -> io::
         for event in events.drain(..) {
             match event {
                 Event::Messages { count, .. } => shared.heard(u64::from(count)),
-                Event::End { outcome, .. } => shared
-                    .fail(outcome.err().unwrap_or_else(|| Failure("a watch has ended".to_owned()))),
+                Event::End { outcome, .. } => shared.fail(
+                    outcome.err().unwrap_or_else(|| Failure::new("a watch has ended".to_owned())),
+                ),
             }
         }
     }

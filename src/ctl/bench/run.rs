@@ -28,6 +28,8 @@ pub struct Report {
     pub events: u64,
     pub elapsed: Duration,
     pub errors: BTreeMap<String, u64>,
+    /// How many of the errors had the code `Unimplemented`.
+    pub unimplemented: u64,
     pub server_cpu: Duration,
     /// Processor time of the servers' busiest thread.
     pub busiest_cpu: Duration,
@@ -131,6 +133,7 @@ pub async fn workload(options: &Options) -> Result<Report, String> {
         events: shared.events.get(),
         elapsed: start.elapsed(),
         errors: shared.errors.borrow().clone(),
+        unimplemented: shared.unimplemented.get(),
         server_cpu: process::cpu_sum(pids) - server,
         busiest_cpu: process::busiest(pids, &threads),
         own_cpu: process::cpu_sum(&own) - loader,

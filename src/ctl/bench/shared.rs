@@ -23,6 +23,8 @@ pub struct Shared {
     /// Number of calls without an answer yet.
     pub open: Cell<u64>,
     pub errors: RefCell<BTreeMap<String, u64>>,
+    /// How many of the errors had the code `Unimplemented`.
+    pub unimplemented: Cell<u64>,
     pub leases: RefCell<Vec<i64>>,
 }
 
@@ -38,6 +40,7 @@ impl Shared {
             events: Cell::new(0),
             open: Cell::new(0),
             errors: RefCell::default(),
+            unimplemented: Cell::new(0),
             leases: RefCell::default(),
             options: options.clone(),
         };
@@ -62,7 +65,9 @@ impl Shared {
 
     pub fn fail(&self, failure: Failure) {
         if self.measuring.get() {
-            *self.errors.borrow_mut().entry(failure.0).or_default() += 1;
+            let is_unimplemented = failure.code == Some(norn_client::Code::Unimplemented);
+            self.unimplemented.update(|count| count + u64::from(is_unimplemented));
+            *self.errors.borrow_mut().entry(failure.message).or_default() += 1;
         }
     }
 

@@ -3,11 +3,25 @@
 //! again.
 
 use loona_hpack::Decoder;
-use tonic::Code;
+use norn_client::Code;
 
 /// An error for the table of errors: the name of the code, and the beginning of the message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Failure(pub String);
+pub struct Failure {
+    pub message: String,
+    /// `None` if the server sent no gRPC status.
+    pub code: Option<Code>,
+}
+
+impl Failure {
+    pub fn new(message: String) -> Failure {
+        Failure { message, code: None }
+    }
+
+    fn from_status(code: Code, message: &str) -> Failure {
+        Failure { message: format!("{code:?}: {message}"), code: Some(code) }
+    }
+}
 
 type Ended = Result<(), Failure>;
 
@@ -54,15 +68,15 @@ impl Statuses {
             _ => {}
         });
         if read.is_err() {
-            return Some(Err(Failure("headers that cannot be read".to_owned())));
+            return Some(Err(Failure::new("headers that cannot be read".to_owned())));
         }
         match (code, http) {
             (Some(0), _) => Some(Ok(())),
             (Some(code), _) => {
                 let text: String = text.chars().take(TEXT_CHARS_MAX).collect();
-                Some(Err(Failure(format!("{:?}: {text}", Code::from_i32(code)))))
+                Some(Err(Failure::from_status(Code::from_number(code), &text)))
             }
-            (None, Some(http)) if http != "200" => Some(Err(Failure(format!("HTTP {http}")))),
+            (None, Some(http)) if http != "200" => Some(Err(Failure::new(format!("HTTP {http}")))),
             (None, _) => None,
         }
     }
@@ -98,7 +112,7 @@ mod tests {
         let mut bad = Vec::new();
         field(&mut bad, "grpc-status", "14");
         field(&mut bad, "grpc-message", "etcdserver: no leader");
-        let failure = Some(Err(Failure("Unavailable: etcdserver: no leader".to_owned())));
+        let failure = Some(Err(Failure::from_status(Code::Unavailable, "etcdserver: no leader")));
         assert_eq!(statuses.read(&bad), failure);
         assert_eq!(statuses.read(&[0xbf, 0xbe]), failure);
         assert_eq!(statuses.read(&[0xc0]), Some(Ok(())));

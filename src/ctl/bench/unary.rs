@@ -141,7 +141,7 @@ pub async fn pipeline(
         wire.turn(&mut events).await.map_err(|e| e.to_string())?;
         for event in events.drain(..) {
             if let Event::End { outcome, .. } = event {
-                outcome.map_err(|failure| failure.0)?;
+                outcome.map_err(|failure| failure.message)?;
                 in_flight -= 1;
             }
         }

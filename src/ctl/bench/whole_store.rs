@@ -67,14 +67,14 @@ pub async fn read_as_apiserver(options: &Options) -> Result<(), String> {
     let streamed = call(&mut wire, requests::RANGE_STREAM, &all.encode_to_vec()).await;
     match streamed.map_err(|e| e.to_string())? {
         Ok(_) => return Ok(()),
-        Err(failure) if failure.0.starts_with("Unimplemented") => {}
-        Err(failure) => return Err(failure.0),
+        Err(failure) if failure.code == Some(norn_client::Code::Unimplemented) => {}
+        Err(failure) => return Err(failure.message),
     }
     wire.keeps_messages = true;
     let mut page = pb::RangeRequest { limit: PAGE, ..all };
     loop {
         let answer = call(&mut wire, RANGE, &page.encode_to_vec()).await;
-        let answer = answer.map_err(|e| e.to_string())?.map_err(|failure| failure.0)?;
+        let answer = answer.map_err(|e| e.to_string())?.map_err(|failure| failure.message)?;
         let answer = pb::RangeResponse::decode(&*answer).map_err(|e| e.to_string())?;
         // All pages show the revision of the first one.
         page.revision = page.revision.max(answer.header.map_or(0, |header| header.revision));
@@ -93,12 +93,12 @@ pub async fn compact(options: &Options) -> Result<(), String> {
     let look = pb::RangeRequest { key: "k".into(), ..Default::default() }.encode_to_vec();
     let answer = call(&mut wire, RANGE, &look).await.map_err(|e| e.to_string())?;
     let answer =
-        pb::RangeResponse::decode(&*answer.map_err(|f| f.0)?).map_err(|e| e.to_string())?;
+        pb::RangeResponse::decode(&*answer.map_err(|f| f.message)?).map_err(|e| e.to_string())?;
     let revision = answer.header.map_or(0, |header| header.revision);
     let compact = pb::CompactionRequest { revision, physical: false }.encode_to_vec();
     let compacted =
         call(&mut wire, requests::COMPACT, &compact).await.map_err(|e| e.to_string())?;
-    compacted.map(|_| ()).map_err(|failure| failure.0)
+    compacted.map(|_| ()).map_err(|failure| failure.message)
 }
 
 /// Adds a learner with the peer URL `peer`.
@@ -107,7 +107,7 @@ pub async fn add_learner(options: &Options, peer: &str) -> Result<(), String> {
     let mut wire = shared.connect(0).await.map_err(|e| e.to_string())?;
     let add = pb::MemberAddRequest { peer_ur_ls: vec![peer.to_owned()], is_learner: true };
     let added = call(&mut wire, requests::MEMBER_ADD, &add.encode_to_vec()).await;
-    added.map_err(|e| e.to_string())?.map(|_| ()).map_err(|failure| failure.0)
+    added.map_err(|e| e.to_string())?.map(|_| ()).map_err(|failure| failure.message)
 }
 
 pub struct Snapshot {
@@ -128,7 +128,7 @@ pub async fn snapshot(options: &Options) -> Result<Snapshot, String> {
         wire.turn(&mut events).await.map_err(|e| e.to_string())?;
         for event in events.drain(..) {
             let Event::End { outcome, .. } = event else { continue };
-            outcome.map_err(|failure| failure.0)?;
+            outcome.map_err(|failure| failure.message)?;
             let bytes = wire.received_bytes() - before;
             let server_cpu = process::cpu_sum(&options.pids) - cpu;
             return Ok(Snapshot { bytes, took: start.elapsed(), server_cpu });
@@ -155,10 +155,10 @@ pub async fn defragment(options: &Options) -> Result<Histogram, String> {
         let mut put = std::pin::pin!(put);
         tokio::select! {
             biased;
-            answer = &mut put => answer.map_err(|e| e.to_string())?.map_err(|f| f.0)?,
+            answer = &mut put => answer.map_err(|e| e.to_string())?.map_err(|f| f.message)?,
             ended = &mut defragment => {
-                ended.map_err(|e| e.to_string())?.map_err(|f| f.0)?;
-                put.await.map_err(|e| e.to_string())?.map_err(|f| f.0)?;
+                ended.map_err(|e| e.to_string())?.map_err(|f| f.message)?;
+                put.await.map_err(|e| e.to_string())?.map_err(|f| f.message)?;
                 puts.record(start.elapsed());
                 return Ok(puts);
             }

@@ -282,20 +282,24 @@ impl Wire {
                     events.push(Event::Messages { stream, count, last });
                 }
                 if flags & END_STREAM != 0 {
-                    let outcome = Err(Failure("an end without a status".to_owned()));
+                    let outcome = Err(Failure::new("an end without a status".to_owned()));
                     self.end(stream, outcome, events);
                 }
             }
             HEADERS => {
                 let ended = statuses.read(body);
                 if flags & END_STREAM != 0 {
-                    let none = || Err(Failure("no status".to_owned()));
+                    let none = || Err(Failure::new("no status".to_owned()));
                     self.end(stream, ended.unwrap_or_else(none), events);
                 }
             }
             RST_STREAM => {
                 let code = body.last().copied().unwrap_or_default();
-                self.end(stream, Err(Failure(format!("reset with HTTP/2 code {code}"))), events);
+                self.end(
+                    stream,
+                    Err(Failure::new(format!("reset with HTTP/2 code {code}"))),
+                    events,
+                );
             }
             SETTINGS if flags & ACK == 0 => {
                 frame_head(output, 0, SETTINGS, ACK, 0);

@@ -11,7 +11,7 @@ use norn_proto::etcdserverpb as pb;
 use crate::context::Context;
 pub use crate::password_prompt::ask_password;
 use crate::print::{Reply, prefix_end};
-use norn_client::method;
+use norn_client::{EtcdError, method};
 
 pub async fn auth(c: &Context, action: &str) -> Outcome {
     if !c.line.args.is_empty() {
@@ -29,12 +29,12 @@ pub async fn auth(c: &Context, action: &str) -> Outcome {
                 let result = client.call(&method::AUTH_ENABLE, &enable).await;
                 match result {
                     Ok(_) => break,
-                    Err(e) if e.0.message == "etcdserver: root user does not have root role" => {
+                    Err(e) if e.0.etcd_error() == Some(EtcdError::RootRoleNotGranted) => {
                         let role = pb::AuthRoleAddRequest { name: "root".into() };
                         let added: Result<pb::AuthRoleAddResponse, _> =
                             client.call(&method::ROLE_ADD, &role).await;
                         if let Err(e) = added
-                            && e.0.message != "etcdserver: role name already exists"
+                            && e.0.etcd_error() != Some(EtcdError::RoleAlreadyExists)
                         {
                             return Err(e.into());
                         }

@@ -10,7 +10,7 @@ use super::member::list_members;
 use crate::connect::{Client, Failure};
 use crate::context::Context;
 use crate::print::{Format, Health, Reply};
-use norn_client::method;
+use norn_client::{EtcdError, method};
 
 /// The endpoints given, or with `--cluster` the client URLs of all members.
 pub async fn endpoints(c: &Context) -> Outcome<Vec<String>> {
@@ -55,7 +55,9 @@ async fn probe(c: &Context, endpoint: &str) -> Health {
         let took = start.elapsed();
         match get {
             // A refusal for lack of permission has gone through consensus, too.
-            Err(e) if e.to_string() != "etcdserver: permission denied" => return Err(e.to_string()),
+            Err(e) if e.0.etcd_error() != Some(EtcdError::PermissionDenied) => {
+                return Err(e.to_string());
+            }
             _ => {}
         }
         let request = pb::AlarmRequest::default();

@@ -124,27 +124,52 @@ pub fn parse(
     args: &[String],
     env: impl IntoIterator<Item = (String, String)>,
 ) -> Result<Values, Refusal> {
+    parse_args(args, env).map_err(|error| match error {
+        FlagError::Unknown { .. } => Refusal::Usage(error.to_string()),
+        FlagError::Invalid(refusal) => refusal,
+    })
+}
+
+/// Why [`parse_args`] returned no values.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum FlagError {
+    /// There is no flag with this name. The message is that of Go's `flag` package.
+    #[error("flag provided but not defined: -{name}")]
+    Unknown { name: String },
+    /// Any other reason.
+    #[error("{0:?}")]
+    Invalid(Refusal),
+}
+
+/// Like [`parse`], but distinguishes an unknown flag, for which the caller can suggest another.
+pub fn parse_args(
+    args: &[String],
+    env: impl IntoIterator<Item = (String, String)>,
+) -> Result<Values, FlagError> {
     let mut values = Values::default();
     let mut rest = args.iter();
     while let Some(arg) = rest.next() {
         let Some(body) = arg.strip_prefix("--").or_else(|| arg.strip_prefix('-')) else {
-            return Err(Refusal::Verify(format!("\"{arg}\" is not a valid flag")));
+            return Err(FlagError::Invalid(Refusal::Verify(format!(
+                "\"{arg}\" is not a valid flag"
+            ))));
         };
         if body.is_empty() || body.starts_with('-') || body.starts_with('=') {
-            return Err(Refusal::Usage(format!("bad flag syntax: {arg}")));
+            return Err(FlagError::Invalid(Refusal::Usage(format!("bad flag syntax: {arg}"))));
         }
         let (name, inline) = match body.split_once('=') {
             Some((name, value)) => (name, Some(value.to_owned())),
             None => (body, None),
         };
         if name == "help" || name == "h" {
-            return Err(Refusal::Help);
+            return Err(FlagError::Invalid(Refusal::Help));
         }
         if IGNORED.contains(&name) {
             continue;
         }
         let Some(flag) = find(name) else {
-            return Err(Refusal::Usage(format!("flag provided but not defined: -{name}")));
+            return Err(FlagError::Unknown { name: name.to_owned() });
         };
         let value = match (flag.kind, inline) {
             (_, Some(value)) => value,
@@ -152,7 +177,9 @@ pub fn parse(
             (_, None) => match rest.next() {
                 Some(value) => value.clone(),
                 None => {
-                    return Err(Refusal::Usage(format!("flag needs an argument: -{name}")));
+                    return Err(FlagError::Invalid(Refusal::Usage(format!(
+                        "flag needs an argument: -{name}"
+                    ))));
                 }
             },
         };
@@ -162,7 +189,7 @@ pub fn parse(
                 Kind::Bool => format!("invalid boolean value {said} for -{name}: {reason}"),
                 _ => format!("invalid value {said} for flag -{name}: {reason}"),
             };
-            return Err(Refusal::Usage(text));
+            return Err(FlagError::Invalid(Refusal::Usage(text)));
         }
         values.say(flag, value);
     }
@@ -180,7 +207,7 @@ pub fn parse(
         return Ok(values);
     }
     for (variable, value) in env {
-        read_variable(&mut values, &variable, value)?;
+        read_variable(&mut values, &variable, value).map_err(FlagError::Invalid)?;
     }
     Ok(values)
 }

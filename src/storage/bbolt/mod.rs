@@ -92,7 +92,14 @@ impl fmt::Display for BoltError {
     }
 }
 
-impl std::error::Error for BoltError {}
+impl std::error::Error for BoltError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match self {
+            BoltError::Disk(error) => Some(error),
+            _ => None,
+        }
+    }
+}
 
 impl From<DiskError> for BoltError {
     fn from(error: DiskError) -> BoltError {

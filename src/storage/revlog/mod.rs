@@ -310,7 +310,14 @@ impl fmt::Display for RevLogError {
     }
 }
 
-impl std::error::Error for RevLogError {}
+impl std::error::Error for RevLogError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match self {
+            RevLogError::Disk(error) => Some(error),
+            _ => None,
+        }
+    }
+}
 
 impl RevLogError {
     /// Whether the log has lost bytes. Otherwise its files are only out of reach, for example for

@@ -243,7 +243,14 @@ impl fmt::Display for WalError {
     }
 }
 
-impl std::error::Error for WalError {}
+impl std::error::Error for WalError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match self {
+            WalError::Disk(error) => Some(error),
+            _ => None,
+        }
+    }
+}
 
 impl From<DiskError> for WalError {
     fn from(error: DiskError) -> WalError {

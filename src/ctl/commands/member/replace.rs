@@ -9,7 +9,7 @@ mod probe;
 
 use std::time::{Duration, Instant};
 
-use norn_client::{Client, Code, Error, Member, method};
+use norn_client::{Client, Code, Error, EtcdError, Member, method};
 use norn_command::exit::{self, Exit, Outcome, bad_args, failed};
 use norn_go as go;
 use norn_proto::etcdserverpb as pb;
@@ -146,9 +146,9 @@ impl From<Error> for Failure {
                 "{message}: use --user with a user that has the role root"
             )),
             Code::InvalidArgument | Code::Unimplemented => Failure::Permanent(message),
-            _ if message.contains("too many learner members") => Failure::Permanent(format!(
-                "{message}: promote or remove another learner (nornctl member list)"
-            )),
+            _ if status.etcd_error() == Some(EtcdError::TooManyLearners) => Failure::Permanent(
+                format!("{message}: promote or remove another learner (nornctl member list)"),
+            ),
             // For example an unhealthy cluster, a learner that is not in sync, or a lost response.
             _ => Failure::Transient(message),
         }

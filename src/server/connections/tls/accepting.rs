@@ -1,10 +1,12 @@
 //! Handshakes with clients and members that connect to us.
 
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use norn_trust::{Authorities, Certificate, Judge, Renewed, Rule};
+use rustls::AlertDescription;
 use rustls::crypto::CryptoProvider;
 use rustls::server::{Acceptor as Hello, NoServerSessionStorage};
 use rustls::{ServerConfig, SupportedProtocolVersion};
@@ -52,11 +54,45 @@ struct Rejected {
     server_name: String,
     names: Option<Names>,
     error: String,
+    cause: Cause,
+}
+
+/// The causes of a failed handshake that are logged in a special way.
+#[derive(Clone, Copy, PartialEq)]
+enum Cause {
+    /// The peer closed the connection.
+    Eof,
+    /// The peer sent an alert about our certificate.
+    CertificateRejected,
+    Other,
 }
 
 impl Rejected {
     fn new(server_name: &str, error: impl Into<String>) -> Rejected {
-        Rejected { server_name: server_name.to_owned(), names: None, error: error.into() }
+        Rejected {
+            server_name: server_name.to_owned(),
+            names: None,
+            error: error.into(),
+            cause: Cause::Other,
+        }
+    }
+
+    fn from_io(server_name: &str, error: &io::Error, verifier: &Judge) -> Rejected {
+        use AlertDescription as Alert;
+        let cause = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+            Some(rustls::Error::AlertReceived(
+                Alert::BadCertificate
+                | Alert::UnsupportedCertificate
+                | Alert::CertificateRevoked
+                | Alert::CertificateExpired
+                | Alert::CertificateUnknown
+                | Alert::CertificateRequired
+                | Alert::UnknownCA,
+            )) => Cause::CertificateRejected,
+            None if error.kind() == io::ErrorKind::UnexpectedEof => Cause::Eof,
+            _ => Cause::Other,
+        };
+        Rejected { cause, ..Rejected::new(server_name, verifier.why(error)) }
     }
 }
 
@@ -114,7 +150,12 @@ impl Acceptor {
             if let (true, Some(address)) = (self.checks_origin, address)
                 && let Err(error) = member_address::check(&names, address.ip()).await
             {
-                return Err(Rejected { server_name, names: Some(names), error });
+                return Err(Rejected {
+                    server_name,
+                    names: Some(names),
+                    error,
+                    cause: Cause::Other,
+                });
             }
             let common_name = names.common_name.filter(|name| !name.is_empty()).map(Arc::from);
             Ok((Wire::tls(stream), Secured { common_name }))
@@ -137,7 +178,7 @@ impl Acceptor {
         log: &Log,
     ) {
         // A connection that ends at once is often only a check whether the port is open.
-        let level = if rejected.error == "EOF" { Level::Debug } else { Level::Warn };
+        let level = if rejected.cause == Cause::Eof { Level::Debug } else { Level::Warn };
         let host = from.map(|from| from.ip().to_string()).unwrap_or_default();
         let Some(untold) = self.troubles.count(&host, &rejected.error) else { return };
         let from = from.map(|from| from.to_string()).unwrap_or_default();
@@ -145,7 +186,7 @@ impl Acceptor {
         let ip_addresses: Vec<String> =
             names.iter().flat_map(|n| &n.ip_addresses).map(ToString::to_string).collect();
         let dns_names = names.map(|names| names.dns_names.as_slice()).unwrap_or_default();
-        let reason = self.refused(&rejected.error, own_address);
+        let reason = self.refused(rejected.cause, own_address);
         let mut fields = vec![
             ("remote-addr", Value::Text(&from)),
             ("server-name", Value::Text(&rejected.server_name)),
@@ -162,8 +203,8 @@ impl Acceptor {
 
     /// Advice for the operator when the other side refuses our certificate. That side does not say
     /// why.
-    fn refused(&self, error: &str, own_address: Option<SocketAddr>) -> Option<String> {
-        if !error.starts_with("remote error: tls: ") || !error.contains("certificate") {
+    fn refused(&self, cause: Cause, own_address: Option<SocketAddr>) -> Option<String> {
+        if cause != Cause::CertificateRejected {
             return None;
         }
         let (certificate, file) = self.handshakes.own.certificate().ok()?;
@@ -187,14 +228,14 @@ impl Handshakes {
         stream: Stream,
     ) -> Result<(TlsStream<Stream>, String), Rejected> {
         let hello = LazyConfigAcceptor::new(Hello::default(), stream).await;
-        let hello = hello.map_err(|error| Rejected::new("", Judge::default().why(&error)))?;
+        let hello = hello.map_err(|error| Rejected::from_io("", &error, &Judge::default()))?;
         let name = hello.client_hello().server_name().unwrap_or_default().to_owned();
         let asks = self.asks.clone();
         let judge = asks.map(|(who, rule)| Arc::new(Judge::new(Some(who), Some(rule))));
         let config = self.config(judge.clone()).map_err(|error| Rejected::new(&name, error))?;
         match hello.into_stream(config.into()).await {
             Ok(stream) => Ok((stream.into(), name)),
-            Err(error) => Err(Rejected::new(&name, judge.unwrap_or_default().why(&error))),
+            Err(error) => Err(Rejected::from_io(&name, &error, &judge.unwrap_or_default())),
         }
     }
 

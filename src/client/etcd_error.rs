@@ -1,0 +1,60 @@
+//! The errors of etcd that callers handle specially.
+//!
+//! The gRPC code alone does not identify an error: etcd's API defines each by its exact message.
+//! This is the only place that compares those messages.
+
+use crate::status::Status;
+
+/// A well-known error of the etcd API. See [`Error::etcd_error`](crate::Error::etcd_error).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum EtcdError {
+    /// The member has no leader, and did not process the request.
+    NoLeader,
+    /// The member is a learner, which does not serve this RPC.
+    NotSupportedForLearner,
+    /// The cluster has as many learners as `--max-learners` allows.
+    TooManyLearners,
+    /// The requested revision has been compacted.
+    Compacted,
+    /// The lease has expired, was revoked, or never existed.
+    LeaseNotFound,
+    /// The quota is exceeded, and the NOSPACE alarm is active.
+    NoSpace,
+    /// The user's roles do not permit the request.
+    PermissionDenied,
+    /// The auth token has expired or is unknown.
+    InvalidAuthToken,
+    /// Users or roles have changed since the auth token was issued.
+    AuthOldRevision,
+    /// Authentication is enabled, and the request has no user.
+    UserEmpty,
+    /// Authentication is not enabled.
+    AuthNotEnabled,
+    /// Authentication cannot be enabled until the user `root` has the role `root`.
+    RootRoleNotGranted,
+    /// A role with this name exists.
+    RoleAlreadyExists,
+}
+
+impl Status {
+    /// Identifies a well-known error. `None` for any other status.
+    pub fn etcd_error(&self) -> Option<EtcdError> {
+        Some(match self.message.strip_prefix("etcdserver: ")? {
+            "no leader" => EtcdError::NoLeader,
+            "rpc not supported for learner" => EtcdError::NotSupportedForLearner,
+            "too many learner members in cluster" => EtcdError::TooManyLearners,
+            "mvcc: required revision has been compacted" => EtcdError::Compacted,
+            "requested lease not found" => EtcdError::LeaseNotFound,
+            "mvcc: database space exceeded" => EtcdError::NoSpace,
+            "permission denied" => EtcdError::PermissionDenied,
+            "invalid auth token" => EtcdError::InvalidAuthToken,
+            "revision of auth store is old" => EtcdError::AuthOldRevision,
+            "user name is empty" => EtcdError::UserEmpty,
+            "authentication is not enabled" => EtcdError::AuthNotEnabled,
+            "root user does not have root role" => EtcdError::RootRoleNotGranted,
+            "role name already exists" => EtcdError::RoleAlreadyExists,
+            _ => return None,
+        })
+    }
+}
