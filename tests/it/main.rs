@@ -15,6 +15,7 @@ mod deprecated_api;
 mod descriptors;
 mod discovery;
 mod downgrade;
+mod etcd_errors;
 mod exchange;
 mod faulty_network;
 mod first_steps;
