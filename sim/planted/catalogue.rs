@@ -1,6 +1,6 @@
-//! The catalogue: what each mistake breaks, who made it before, and which program should find it.
+//! The catalogue of mutants: what each one breaks, its origin, and what must detect it.
 
-/// Program that looks for a bug, with its faults.
+/// The program that must detect a mutant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Detector {
     /// The simulator's core tier, with this profile.
@@ -15,7 +15,7 @@ pub enum Detector {
 
 macro_rules! catalogue {
     ($($(#[doc = $cause:literal])+ $mutant:ident: $origin:literal, $detector:expr;)*) => {
-        /// The planted bugs. The text of each says what is wrong.
+        /// All mutants. Their patches are in `sim/mutants`.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Mutant {
             $($(#[doc = $cause])+ $mutant,)*
@@ -33,8 +33,8 @@ macro_rules! catalogue {
                 match self { $(Mutant::$mutant => concat!($($cause),+).trim_ascii(),)* }
             }
 
-            /// Source of this mistake, or of one like it: an issue or pull request of etcd unless
-            /// it says otherwise, or a section of the Raft thesis.
+            /// Where this bug or a similar one is known from: an etcd issue or pull request unless
+            /// stated otherwise, or a section of the Raft thesis.
             pub fn origin(self) -> &'static str {
                 match self { $(Mutant::$mutant => $origin,)* }
             }
@@ -52,61 +52,61 @@ catalogue! {
     // Raft: votes.
     /// The vote is not read back after a restart.
     VoteForgotten: "thesis 3.8", Core("storm");
-    /// A candidate counts its own vote before it is durable, and asks for others.
+    /// A candidate counts its own vote and requests others before the vote is durable.
     OwnVoteEarly: "thesis 3.8", Core("storm");
-    /// A candidate asks for votes before its own is durable.
+    /// A candidate requests votes before its own is durable.
     VoteAskedEarly: "found by this simulator (storm 732); etcd-io/raft with asynchronous writes", Core("storm");
-    /// A second answer of the same voter counts as a second vote.
+    /// A duplicate response from one voter counts as a second vote.
     VotesCountedTwice: "thesis 3.4", Core("storm");
-    /// A node votes for whoever asks, also twice in a term.
+    /// A node grants every vote request, even twice in one term.
     VoteTwice: "thesis 3.4", Core("storm");
-    /// Votes and acknowledgements of an older term count in this one.
+    /// Votes and acknowledgements from an older term count in the current one.
     StaleReplies: "thesis 3.3", Core("storm");
-    /// Messages of an older term are ignored without telling the sender of the new one.
+    /// A message from an older term is dropped without notifying the sender of the new term.
     LowerTermSilent: "8501, PR 8525", Core("storm");
-    /// A member votes for whoever has the longer log, whatever its last term.
+    /// A member votes for a candidate with a longer log, regardless of its last term.
     LongerLogWins: "constructed", Core("storm");
-    /// A leader whose successor does not take over goes on refusing proposals.
+    /// A leader keeps dropping proposals after a leadership transfer has timed out.
     TransfereeKept: "constructed", Core("storm");
 
     // Raft: the log.
     /// A leader counts its own entries before they are durable.
     OwnAppendEarly: "thesis 10.2.1", Core("storm");
-    /// A single voter applies and answers what is not durable yet.
+    /// A single voter applies and acknowledges entries before they are durable.
     SoleVoterHasty: "14370", Core("storm");
-    /// Entries and votes count as saved when they were written, without a sync.
+    /// Entries and votes count as persisted after the write, without an fsync.
     SyncIgnored: "14143 (Jepsen)", Core("storm");
-    /// The index that a majority has is looked for one place too high.
+    /// The quorum index is taken from one position too high.
     QuorumOffByOne: "databendlabs/openraft 1802", Core("storm");
-    /// A leader commits entries of older terms by counting who has them.
+    /// A leader commits entries of older terms by counting replicas.
     OldTermCounted: "logcabin 44; thesis 3.6.2", Core("storm");
-    /// A follower commits what it has, also where that was not compared with the leader's log.
+    /// A follower commits entries that were not matched against the leader's log.
     CommitUnverified: "thesis 3.5", Core("storm");
-    /// An append replaces everything behind its predecessor, also entries that match.
+    /// An append truncates everything after its previous entry, even entries that match.
     AppendTruncates: "thesis 3.5", Core("storm");
-    /// A snapshot replaces the log even if that goes on beyond it.
+    /// A snapshot replaces a log that extends beyond it.
     SnapshotOverwrites: "thesis 5.1", Core("storm");
-    /// A write that was acknowledged counts for whatever entry has that index now.
+    /// A storage acknowledgement marks an index as stable without checking its term.
     LogStableWithoutTerm: "etcd-io/raft, append ABA race", Core("storm");
-    /// Handing out committed entries in pages takes the commit index back to the page.
+    /// Paginating committed entries moves the commit index back to the end of the page.
     CommitPaged: "etcd-io/raft PR 10063", Core("storm");
-    /// A leader that looks for the place where two logs part waits for ever if one message gets lost.
+    /// A leader stops probing a follower if one probe is lost.
     LostProbeAwaited: "constructed", Core("storm");
-    /// A leader that hears that its snapshot got lost goes on waiting for it to arrive.
+    /// A leader keeps waiting for a snapshot that was reported as failed.
     LostSnapshotAwaited: "constructed", Core("storm");
-    /// Entries that replace others which are on their way to the disk are not written.
+    /// Entries that replace in-flight unstable entries are not written.
     ReplacedUnwritten: "constructed", Core("storm");
 
     // Raft: reads.
-    /// A linearizable read is answered without asking whether the leader still leads.
+    /// A linearizable read is served without confirming the leadership.
     ReadUnconfirmed: "thesis 6.4", Core("storm");
-    /// A new leader answers reads before it has committed anything.
+    /// A new leader serves reads before it has committed an entry of its term.
     ReadBeforeCommit: "7331, 12680", Core("storm");
-    /// Rounds of reads share their numbers, so that a late echo of one confirms the next.
+    /// ReadIndex rounds reuse their numbers, so a late acknowledgement confirms the next round.
     ReadNumberReused: "20418, PR 21399", Core("storm");
-    /// A leader trusts its clock instead of asking for echoes.
+    /// A leader relies on its clock instead of heartbeat acknowledgements for reads.
     ReadByLease: "thesis 6.4.1", Core("storm");
-    /// A read is released one entry before what it must see is applied.
+    /// A read is released one entry before its read index is applied.
     ReadReleasedEarly: "constructed", Core("storm");
 
     // Raft: membership.
@@ -114,372 +114,372 @@ catalogue! {
     ChangeBeforeCommit: "raft-dev 2015, single-server changes", Core("storm");
     /// A membership change is accepted while another is not applied.
     TwoChangesPending: "thesis 4.1", Core("storm");
-    /// A restart makes voters of learners.
+    /// A restart turns learners into voters.
     LearnerRestoredAsVoter: "etcd-io/raft e515a67, bd3c759", Core("storm");
-    /// What a learner has counts towards the majority that commits.
+    /// Learners count towards the commit quorum.
     LearnerCounts: "thesis 4.2.1", Core("storm");
-    /// A leader goes on leading while enough learners answer it.
+    /// Learners count towards CheckQuorum, so a leader without a quorum stays.
     LearnerKeepsLeader: "thesis 6.2", Core("storm");
-    /// A snapshot replaces the log, but not who may vote.
+    /// A snapshot replaces the log, but not the membership.
     SnapshotKeepsVoters: "constructed", Core("storm");
-    /// After a member has left, nobody looks whether a majority of the others has what is not committed yet.
+    /// After a member is removed, the commit index is not recomputed for the smaller quorum.
     SmallerQuorumUnseen: "constructed", Core("storm");
-    /// A learner that was promoted neither campaigns nor is handed the lead until it starts anew.
+    /// A promoted learner neither campaigns nor accepts a leadership transfer until it restarts.
     PromotedNeverLeads: "constructed", Core("storm");
 
     // Storage.
-    /// The applied index is stored in a batch of its own, before what was applied.
+    /// The applied index is stored in its own batch, before the changes that it covers.
     AppliedAhead: "13766", Core("storm");
-    /// The applied index that is stored trails what was applied.
+    /// The stored applied index lags the applied state.
     AppliedBehind: "11651, PR 11652", Core("storm");
-    /// A checkpoint has the applied index of the one before.
+    /// A checkpoint records the applied index of the previous one.
     CheckpointForgets: "14685, PR 14733", Core("storm");
-    /// The WAL knows of a checkpoint before that is durable.
+    /// The WAL records a checkpoint before the checkpoint is durable.
     CheckpointRecordedEarly: "10219, PR 11888", Core("storm");
-    /// A restart after a failed sync counts on what only the page cache holds.
+    /// A restart after a failed fsync trusts data that is only in the page cache.
     UnsyncedTrusted: "PostgreSQL's fsync surprise, 2018; etcd", Core("storm");
-    /// The name of a new WAL segment is not synced.
+    /// The directory is not synced after a new WAL segment is created.
     CutUnsynced: "14098", Core("storm");
     /// The commit index is not read back after a restart.
     CommitForgotten: "constructed", Core("storm");
-    /// The WAL reader takes a record whose checksum does not hold.
+    /// The WAL reader accepts a record with a wrong checksum.
     WalChecksumUnread: "11918, PR 11924", Core("storm");
-    /// A restart leaves out the last entry of the WAL.
+    /// A restart drops the last entry of the WAL.
     WalTailUnread: "14098 (Jepsen)", Core("storm");
-    /// A received database is read into whatever the last attempt left behind.
+    /// A received database is imported over the remains of an earlier attempt.
     ImportOverLeftovers: "PR 11613", Core("storm");
-    /// Cleaning up keeps the newest received database instead of the one that is about to be read.
+    /// Cleanup keeps the newest received database instead of the one about to be imported.
     ReceivedSwept: "18055, 20133, 20657", Core("storm");
-    /// A snapshot replaces the state while writes of the old one are under way.
+    /// A snapshot is installed while writes of the old state are in flight.
     InstallBesideWrites: "20271, PR 20553", Core("storm");
-    /// raft hears that a snapshot is there before it is the state.
+    /// Raft is notified of a snapshot before it is installed.
     SnapshotAppliedEarly: "constructed", Core("storm");
     /// A snapshot replaces the state, but not the leases in memory.
     LeasesKept: "14571", Core("storm");
-    /// A new segment of the WAL repeats the first state since the start, and not the last one.
+    /// A new WAL segment repeats the first hard state since startup instead of the latest.
     OldStateRepeated: "constructed", Core("storm");
-    /// When a segment of the WAL has become full, its end is not synced, only the next one.
+    /// A full WAL segment is not synced; only the next one is.
     FullSegmentUnsynced: "constructed", Core("storm");
-    /// A write of the WAL that met a full disk is repeated, and the file is not cut back first.
+    /// A WAL write is retried after ENOSPC without truncating the file first.
     FullWriteContinued: "constructed", Core("storm");
-    /// A checkpoint syncs the segment that is appended to, and none that became full since the last one.
+    /// A checkpoint syncs the active segment, but not those sealed since the last checkpoint.
     SealedUnsynced: "constructed", Core("storm");
-    /// Whoever reads history from the last revision of a segment on begins with the next segment.
+    /// A history scan from the last revision of a segment starts at the next segment.
     ScanSkipsBorder: "constructed", Core("storm");
-    /// A block is read from the disk although its end is still being written.
+    /// A block is read and cached while its end is still being written.
     UnwrittenCached: "constructed", Core("storm");
-    /// What dies while its segment is being replaced lives again in the new one.
+    /// Records that die while their segment is rewritten are live in the new segment.
     LateDeathsForgotten: "constructed", Core("storm");
-    /// A segment that replaces several says that it begins where the last of them did.
+    /// A segment that merges several records the lower bound of the last one.
     JoinedSegmentLow: "constructed", Core("storm");
-    /// A checkpoint does not say what died in a segment that an earlier one has listed.
+    /// A checkpoint omits newly dead records of a segment that an earlier checkpoint listed.
     DeathsUnsaved: "constructed", Core("storm");
-    /// Whoever goes on reading a received database in the middle of a page begins with the next page.
+    /// An import that resumes in the middle of a bbolt page skips to the next page.
     PageSkipped: "constructed", Core("storm");
-    /// The last page of a database that is sent is left out if it has a single element.
+    /// The last page of an exported database is omitted if it has a single element.
     LoneElementLeft: "constructed", Core("storm");
 
     // The key space.
-    /// A restart takes the highest revision of a live key for the current one.
+    /// A restart takes the highest revision of a live key as the current revision.
     RevisionOfSurvivors: "17780", Core("storm");
-    /// A restart knows only the newest revision of a key.
+    /// A restart restores only the newest revision of each key.
     RestoreReplaces: "PR 8127", Core("storm");
     /// Compaction at the revision of a deletion drops the tombstone.
     TombstoneDropped: "18089", Core("storm");
-    /// Compaction at the revision of a deletion drops the tombstone if a restart found nothing else of the key.
+    /// Compaction at the revision of a deletion drops the tombstone if it is the key's only record.
     TombstoneAloneDropped: "19179, PR 19188", Core("storm");
-    /// Compaction takes the revision that a reader at its own revision needs.
+    /// Compaction removes the version that a read at the compacted revision needs.
     CompactionTakesLive: "constructed", Core("storm");
-    /// A put may name a lease that is gone.
+    /// A put may refer to a lease that does not exist.
     PutWithoutLease: "Jepsen etcd 3.4.3", Core("storm");
-    /// Members that have nobody to answer skip the ranges of a transaction, and the errors these make.
+    /// Members with no client to respond to skip a transaction's ranges, and their errors.
     TxnRangeSkipped: "18667", Core("storm");
-    /// A transaction that fails in the middle leaves its first half behind.
+    /// A transaction that fails midway leaves its first operations applied.
     TxnHalfApplied: "PR 18799", Core("storm");
-    /// Whether a put fits the quota is decided when it is applied, by the member's own size.
+    /// The quota is enforced at apply time, using each member's own size.
     QuotaInApply: "constructed", Core("storm");
-    /// The highest revision that a range may show is left out.
+    /// The maximum revision filter of a range is exclusive.
     MaxBoundExclusive: "constructed", Core("storm");
-    /// A range with a limit looks at no more keys than that, although bounds on when they were made leave some out.
+    /// A range applies its limit before its create-revision filter.
     CreateBoundForgotten: "constructed", Core("storm");
-    /// Keys sorted by when they were made come in the order of their last changes.
+    /// Sorting by create revision sorts by mod revision.
     CreateOrderIsMod: "constructed", Core("storm");
-    /// A key that is read at an older revision has the version that came after it.
+    /// A key read at an older revision reports a version that is one too high.
     OldVersionOneHigh: "constructed", Core("storm");
-    /// A key whose first versions were compacted counts from one again after a restart.
+    /// After a restart, the version of a key whose first versions were compacted restarts at one.
     VersionsCountedAnew: "constructed", Core("storm");
-    /// Of a range that a transaction compares, only the first key counts.
+    /// A transaction's range comparison checks only the first key.
     CompareFirstOnly: "constructed", Core("storm");
-    /// A transaction that writes only if its comparisons fail is taken for one that reads.
+    /// A transaction that writes only in its failure branch is treated as read-only.
     FailureBranchUnread: "constructed", Core("storm");
-    /// A put that is to keep value and lease keeps the value only.
+    /// A put with both `ignore_value` and `ignore_lease` loses the lease.
     LeaseLostBesideValue: "constructed", Core("storm");
-    /// Where the keys of an older revision are counted, those that were deleted since are left out.
+    /// A count at an older revision omits keys that were deleted since.
     DeathUncounted: "constructed", Core("storm");
-    /// A restart forgets a compaction that was accepted and not finished.
+    /// A restart forgets a compaction that was scheduled but not finished.
     ScheduledForgotten: "constructed", Core("storm");
     /// The first change of a key after a compaction has no previous value.
     PrevAtCompactedLost: "constructed", Core("storm");
-    /// A range that has just as many keys as its limit says that there are more.
+    /// A range with exactly as many keys as its limit sets `more`.
     MoreAtLimit: "constructed", Core("storm");
 
     // Watching.
-    /// A request for progress is answered with the current revision although events are waiting.
+    /// A progress request returns the current revision although events are pending.
     ProgressUnsynced: "15220", Core("storm");
-    /// The cursor of a watcher that is up to date stays behind; a snapshot sends it back there.
+    /// A synced watcher's cursor does not advance, so a snapshot rewinds the watcher.
     CursorLeftBehind: "15271", Core("storm");
-    /// A watcher that catches up is told the last revision of each step twice.
+    /// A watcher that catches up receives the last revision of each batch twice.
     CatchUpOverlaps: "17247, PR 17228", Core("storm");
-    /// A slow watcher whose revisions were compacted goes on behind them, and is not told.
+    /// A slow watcher whose revisions were compacted skips them instead of being canceled.
     CancelSkipped: "17529, PR 17555", Core("storm");
-    /// A watch of the future begins now once a snapshot was received.
+    /// A watch from a future revision starts at once after a snapshot is installed.
     FutureLowered: "20221, PR 20281", Core("storm");
-    /// A watch that resumes at a revision begins with the one after it.
+    /// A watch that resumes at a revision starts one revision later.
     WatchSkips: "constructed", Core("storm");
-    /// Watchers are told of a transaction before reads at that member show it.
+    /// Watchers receive a transaction's events before reads on that member reflect it.
     ReadBehindWatch: "constructed", Core("storm");
-    /// The previous value of an event is the one it has itself.
+    /// An event's previous value is its own value.
     PrevValueIsOwn: "constructed", Core("storm");
-    /// A watch is given a number that the client has chosen for another one, which then hears nothing.
+    /// A watch is assigned an ID that the client chose for another, which then receives nothing.
     WatchIdTaken: "constructed", Core("storm");
-    /// A watch of the future is told of progress before that has come.
+    /// A watch from a future revision receives progress notifications before that revision.
     FutureProgress: "constructed", Core("storm");
     /// A response overtakes an earlier one whose previous values are still being read.
     BacklogOvertaken: "constructed", Core("storm");
-    /// The last piece of a response that was split says that another one follows.
+    /// The last fragment of a split response is marked as a fragment.
     LastFragmentOpen: "constructed", Core("storm");
-    /// When a watch ends, those of long ranges may not hear of keys at their ends any more.
+    /// After a watch is canceled, watches of wide ranges may miss keys near their ends.
     ReachUnmeasured: "constructed", Core("storm");
 
-    // What is read in pieces.
-    /// Each piece of a long range shows the newest revision.
+    // Chunked reads.
+    /// Each chunk of a long range is read at the newest revision.
     RangePiecesMixed: "constructed", Core("storm");
-    /// A compaction removes what a long range has still to read.
+    /// A compaction removes revisions that a long range has yet to read.
     CompactionHasty: "constructed", Core("storm");
-    /// A hash goes on with what was written since it began.
+    /// A hash includes revisions written after it started.
     HashMixed: "constructed", Core("storm");
-    /// A read that comes later joins a round of reads that is asked for again, and takes its first answer.
+    /// A later read joins a ReadIndex round that is being retried, and uses its first response.
     ReadJoinsRound: "constructed", Core("storm");
 
     // Limits.
-    /// A watch stream has room however many responses are on their way.
+    /// A watch stream has no limit on responses in flight.
     WatchRoomUnread: "constructed", Core("storm");
-    /// The log in memory is kept for members that are behind, whatever its size.
+    /// The in-memory log is kept for lagging members regardless of its size.
     LogBytesUnread: "constructed", Core("storm");
-    /// Applying goes on, however far the disk of the revision log is behind.
+    /// Entries are applied without backpressure from the revision log's disk.
     UnwrittenUnbounded: "constructed", Core("storm");
-    /// A call whose caller is gone is kept until it can be answered.
+    /// A canceled call is kept until it completes.
     ForgottenKept: "constructed", Core("storm");
 
-    // What clients make of an answer.
-    /// The server ends a call a moment before its client's time is over.
+    // Timeouts and errors.
+    /// The server times out a call just before its client's deadline.
     DeadlineEarly: "found with etcd's Go client", Cluster("storm");
-    /// A write that was accepted is answered with the words for one that was not.
+    /// An accepted write that times out gets the error of one that was never proposed.
     AcceptedAsDeadline: "constructed", Core("storm");
-    /// A member that stood still passes writes on to a leader that no longer reads from it.
+    /// A member that was paused forwards writes to a leader that no longer reads from it.
     ProposedUnheard: "found with a paused process", Cluster("swarm");
-    /// A write whose caller was told that it will not happen still waits for a leader, and happens.
+    /// A write that was reported as not proposed still waits for a leader, and is applied.
     HeldAfterDeadline: "constructed", Core("storm");
 
     // Leases.
-    /// A leader that was replaced keeps its clocks, and revokes what the new one renews.
+    /// A deposed leader keeps its lease timers, and revokes leases that the new leader renews.
     RevokeByExLeader: "12528, 15247", Core("storm");
-    /// A leader that stood still renews leases without proving that it leads.
+    /// A leader that was paused renews leases without confirming its leadership.
     RenewUnproved: "PR 20615", Core("storm");
-    /// A new leader starts no clocks for the leases that there are.
+    /// A new leader starts no timers for the existing leases.
     LeaseClockStopped: "9888, PR 13508", Core("storm");
-    /// A key that was deleted is still listed with its lease.
+    /// A deleted key stays attached to its lease.
     DeletedStaysLeased: "constructed", Core("storm");
-    /// A lease that was revoked is there again after a restart.
+    /// A revoked lease reappears after a restart.
     RevokedLeaseStored: "constructed", Core("storm");
-    /// A key that gets another lease still goes with the first one.
+    /// A key that moves to another lease stays attached to the first one.
     KeyOfTwoLeases: "constructed", Core("storm");
-    /// A lease that was revoked takes the next one of the same number with it when its time would have been over.
+    /// The timer of a revoked lease expires a later lease with the same ID.
     DueOutlivesLease: "constructed", Core("storm");
-    /// Whoever renews a lease that has just run out is never answered if the leader changes.
+    /// A renewal of a lease that has just expired gets no response if the leader changes.
     RenewalForgotten: "constructed", Core("storm");
 
     // Versions.
-    /// A snapshot replaces the state, but not the version of the cluster.
+    /// A snapshot replaces the state, but not the cluster version.
     VersionOutlivesSnapshot: "constructed", Core("storm");
-    /// A cluster that went back, and is not to any more, keeps the lower version.
+    /// The cluster version stays low after a downgrade is canceled.
     VersionStaysBehind: "constructed", Core("storm");
 
     // Recordings.
-    /// A member that goes on from its image has forgotten who waits for an answer.
+    /// A member restored from its recorded image forgets its pending proposals.
     ImageForgetsCalls: "constructed", Core("storm");
 
-    // The last survivor of a cluster.
-    /// `--force-new-cluster` drops what the member did not know to be committed.
+    // --force-new-cluster.
+    /// `--force-new-cluster` drops entries that the member did not know to be committed.
     SurvivorForgets: "etcd's own --force-new-cluster", Core("storm");
-    /// It leaves a removal of the others uncommitted that the log ends with.
+    /// `--force-new-cluster` leaves a trailing removal of the other members uncommitted.
     SurvivorTailLeft: "found by this simulator (storm 100295)", Core("storm");
-    /// It carries out its own removal, to which no majority had agreed.
+    /// `--force-new-cluster` applies an uncommitted removal of the member itself.
     SurvivorLeaves: "found by this simulator (storm 2011261)", Core("storm");
-    /// The others are back after the next start.
+    /// The members that `--force-new-cluster` removed are back after the next start.
     SurvivorHasCompany: "constructed", Core("storm");
 
-    // A cluster that is restored.
-    /// The new members count on from what the lost cluster had applied, and leave out their own first entries.
+    // Restores.
+    /// Restored members keep the old applied index, and skip their own first entries.
     RestoredIndexKept: "constructed", Restored;
-    /// What only the log of the lost member has is left out.
+    /// A restore omits what is only in the lost member's WAL.
     RestoredWithoutLog: "constructed", Restored;
-    /// Revisions are not raised, so that clients take new ones for old.
+    /// A restore does not bump the revision, so clients mistake new revisions for old ones.
     RestoredWithoutGap: "constructed", Restored;
 
     // Users.
-    /// What a user was allowed once is remembered when it is allowed no more.
+    /// Cached permissions survive their revocation.
     RevokedStillGranted: "constructed", Core("storm");
     /// A snapshot replaces the state, but not the users.
     UsersOutliveSnapshot: "14571", Core("storm");
-    /// Whoever may write a key is also told what stood there.
+    /// A user with write-only permission receives the previous value.
     PreviousValueTold: "constructed", Core("storm");
-    /// Anybody may end a lease, and the keys with it.
+    /// Any user may revoke a lease, and so delete its keys.
     LeaseEndUnguarded: "constructed", Core("storm");
-    /// Anybody may watch.
+    /// Watches are not authorized.
     WatchUnguarded: "constructed", Core("storm");
-    /// Who was given a token keeps it when the password changes.
+    /// A token stays valid after its user's password changes.
     TokenOutlivesPassword: "constructed", Core("storm");
-    /// The token of a deleted user is that of the next one with the same name.
+    /// A deleted user's token is valid for the next user with that name.
     TokenOutlivesUser: "constructed", Core("storm");
-    /// A request counts, although rights have changed since somebody looked who asks.
+    /// A request is applied although its auth revision is stale.
     OldRightsCount: "constructed", Core("storm");
-    /// What is granted for one range changes what was granted for another that begins with the same key.
+    /// Granting a permission changes that of another range with the same start key.
     PermissionOfSameKey: "constructed", Core("storm");
-    /// Who had a deleted role has the next one of the same name.
+    /// Users of a deleted role get the next role with that name.
     RoleOutlivesDeletion: "constructed", Core("storm");
-    /// Authentication is off again after a restart.
+    /// Authentication is disabled again after a restart.
     AuthOnInMemory: "constructed", Core("storm");
-    /// Whoever may read a range, and also a part of it, may not read what follows that part.
+    /// A permission for a subrange truncates the permission for the enclosing range.
     PermissionShortened: "constructed", Core("storm");
-    /// Nobody looks whether a user may do what a transaction does if its comparisons fail.
+    /// A transaction's failure branch is not authorized.
     FailureBranchUnguarded: "constructed", Core("storm");
 
     // Alarms.
-    /// An alarm that an operator took back is there again after a restart.
+    /// A disarmed alarm reappears after a restart.
     AlarmReturns: "constructed", Core("storm");
-    /// Transactions go on writing although there is no space.
+    /// Transactions still write during a NOSPACE alarm.
     TxnDespiteAlarm: "constructed", Core("storm");
 
     // Members.
-    /// Who was promoted is a learner again after a restart.
+    /// A promoted member is a learner again after a restart.
     PromotionInMemory: "constructed", Core("storm");
-    /// A member that gets another peer URL cannot keep one that it had.
+    /// A member update fails if it keeps one of the member's own peer URLs.
     OwnUrlTaken: "constructed", Core("storm");
 
     // Snapshots and checkpoints.
-    /// A database that is sent has revisions of after its applied index.
+    /// An exported database includes revisions after its applied index.
     ExportGoesOn: "constructed", Core("storm");
-    /// The state that a snapshot brought gets its name, but not durably.
+    /// The rename that installs a snapshot's state is not synced.
     InstalledUnsynced: "constructed", Core("storm");
-    /// A compaction removes what a database that is being written has still to get.
+    /// A compaction removes revisions that a running export has yet to write.
     CompactionBesideExport: "constructed", Core("storm");
-    /// A start that finds an image of the index beside its checkpoint leaves out the first revision behind it.
+    /// A start from an index image skips the first revision after the image.
     ImageSkipsNext: "constructed", Core("storm");
-    /// Whoever waits for the end of a compaction is forgotten when an earlier one ends.
+    /// A caller waiting for a compaction is dropped when an earlier compaction finishes.
     LaterCompactionUnanswered: "constructed", Core("storm");
 
     // The server around the node.
-    /// A new stream of appends to a member goes on with the positions of the one before.
+    /// A new append stream to a member continues from the previous stream's position.
     StreamGoesOn: "constructed", Cluster("storm");
-    /// A call may get the answer of one that was given up before.
+    /// A call may receive the response of an earlier, canceled call.
     TokenReused: "constructed", Cluster("storm");
-    /// Events that reach a connection together count as one that it has taken, until there is no room for more.
+    /// Responses that are sent together are acknowledged as one, until the watch stream stalls.
     JoinedCountAsOne: "constructed", Cluster("storm");
-    /// A member that cannot reach the leader says that a lease is gone.
+    /// A member that cannot reach the leader reports a lease as not found.
     UnreachableMeansGone: "constructed", Cluster("storm");
-    /// Whoever waits for a lock does not hear of it if that is released before the watch begins.
+    /// A lock waiter misses a release that happens before its watch starts.
     LockLooksAway: "constructed", Cluster("storm");
-    /// The leader never hears that a snapshot could not be sent.
+    /// A failure to send a snapshot is not reported to Raft.
     SnapshotFailureUntold: "constructed", Cluster("storm");
-    /// A member is looked for at the peer URLs that it had before they were changed.
+    /// A member is still dialed at its old peer URLs after an update.
     OldUrlsKept: "constructed", Cluster("storm");
 
-    /// The answer of another cluster's member at an old address counts.
+    /// A response from a member of another cluster at an old address is accepted.
     ForeignAnswerTaken: "found while a cluster was replaced in place", Cluster("storm");
 
     // Connections on other threads.
-    /// An answer goes to the oldest call of its connection, whichever call it is for.
+    /// A response goes to the oldest stream of its connection instead of its own.
     AnswerAstray: "constructed", Cluster("storm");
-    /// The window of a connection does not grow again when the server has taken data.
+    /// The connection's flow-control window is not replenished after data is consumed.
     WindowKept: "constructed", Cluster("storm");
-    /// A thread that reads by itself does not ask the node from when on it may.
+    /// An I/O thread serves a linearizable read without a read barrier.
     ReadBesideUnasked: "constructed", Cluster("storm");
-    /// A thread is not woken for the letters of another one. They lie until it wakes for another reason.
+    /// A thread is not woken for messages from another, so they wait for an unrelated wakeup.
     LettersUnannounced: "constructed", Cluster("calm");
     /// A request reaches the node twice when its connection is on another thread.
     RequestTwice: "constructed", Cluster("storm");
-    /// A connection that moves leaves its open calls behind.
+    /// A connection that migrates to another thread loses its open streams.
     StreamsLeftBehind: "constructed", Cluster("calm");
 
     // The client (`norn-client`).
-    /// A write is sent again although the last attempt may have happened.
+    /// A write is retried although the previous attempt may have been applied.
     ClientRepeatsWrites: "etcd's Go client: context deadline of an attempt", Cluster("client");
-    /// A call whose connection broke counts as one that did not happen.
+    /// A call whose connection broke is reported as not sent.
     ClientForgetsDoubt: "constructed", Cluster("client");
-    /// A watch goes on with the last revision that it told.
+    /// A resumed watch delivers its last revision again.
     ClientWatchRepeats: "constructed", Cluster("client");
-    /// A watch whose connection broke goes on with what comes next, and not after its last event.
+    /// A watch resumes at the current revision instead of after its last event.
     ClientWatchSkips: "constructed", Cluster("client");
-    /// A client takes a lock when the one right before it has left the queue. Others may still be there.
+    /// A client takes a lock when its direct predecessor leaves, although others may be ahead.
     ClientLooksOnce: "constructed", Cluster("client");
 
-    // What only the fuzz targets are examined with.
-    /// Padding of a frame is taken for data.
+    // For the fuzz targets only.
+    /// Frame padding is treated as data.
     PaddingKept: "constructed", Fuzz;
-    /// A torn tail of the WAL is reported and left in the file.
+    /// A torn WAL tail is reported, but left in the file.
     WalTailUnrepaired: "14140", Fuzz;
-    /// The revision log takes a batch that does not continue the chain.
+    /// The revision log accepts a batch that breaks the checksum chain.
     RevlogChainUnread: "constructed", Fuzz;
-    /// Elements of a bbolt page are not checked to end within it.
+    /// The elements of a bbolt page are not bounds-checked.
     BoltElementUnchecked: "constructed", Fuzz;
-    /// A snapshot file is taken whatever its checksum says.
+    /// A snapshot file's checksum is not verified.
     SnapChecksumUnread: "constructed", Fuzz;
-    /// A proposal that was lost is never answered.
+    /// A lost proposal never times out.
     ProposalNeverExpires: "constructed", Fuzz;
     /// A stream decoder forgets where the last append ended.
     AppendPositionKept: "constructed", Fuzz;
-    /// The length of a field is believed, although the request ends before.
+    /// A field's length is trusted although the request is shorter.
     RequestLengthBelieved: "constructed", Fuzz;
     /// A duration without a unit means seconds.
     DurationWithoutUnit: "constructed", Fuzz;
-    /// The digits of an escape in JSON are not looked at.
+    /// The hex digits of a JSON escape are not validated.
     JsonEscapeUnread: "constructed", Fuzz;
-    /// A duration in a configuration file is taken for milliseconds.
+    /// A duration in a configuration file is read as milliseconds.
     FileDurationInMillis: "constructed", Fuzz;
 
     // The flight recorder.
-    /// A new part of a recording numbers its received databases on from the part before.
+    /// A new part of a recording continues the previous part's numbering of received databases.
     ReceivedCountedOn: "constructed", Cluster("storm");
-    /// A later part of a recording begins with the checksum of the member's start.
+    /// A later part of a recording starts with the checksum from the member's startup.
     PartSumStale: "constructed", Cluster("storm");
-    /// A recording does not say that the reader of a long answer has gone.
+    /// A recording omits that the reader of a long response has gone.
     GoneReadersUnrecorded: "constructed", Cluster("storm");
-    /// A recording leaves out the snapshots and databases that a member finds at its start.
+    /// A recording omits the snapshots and databases that a member finds at startup.
     SnapFolderUnkept: "constructed", Cluster("storm");
 
     // Clients that read slowly.
-    /// A connection is flushed only right after a write, so TLS keeps the last records for ever.
+    /// A connection is flushed only right after a write, so TLS may buffer the last records forever.
     FlushOnlyAfterWrite: "found with a slow client", Cluster("storm");
-    /// The bytes of a short write are sent again if a large piece is queued behind the rest.
+    /// The bytes of a short write are sent again if a large chunk is queued after the remainder.
     ShortWriteRepeated: "constructed", Cluster("storm");
 
     // Faults during disaster recovery.
     /// `--force-new-cluster` does not sync the entries that remove the other members.
     SurvivorUnsynced: "constructed", Core("storm");
-    /// A restored member that crashed while it read its database never reads it again.
+    /// A restored member that crashed while importing its database never repeats the import.
     ImportNotRepeated: "constructed", Cluster("storm");
-    /// A member of another cluster is refused like a removed one, so an old member stops a restored one.
+    /// A member of another cluster is rejected as removed, so an old member stops a restored one.
     ForeignMemberDismissed: "constructed", Cluster("storm");
 
     // Checks for corrupt data.
-    /// A compaction of the newest revision raises the alarm CORRUPT for a member that has no hash of it.
+    /// Compacting the newest revision raises a CORRUPT alarm for a member that has no hash of it.
     FalseCorruptAlarm: "found by the simulator", Cluster("swarm");
 
     // Damaged and stalled disks.
     /// A start that finds no WAL removes the revision log, and bootstraps an empty member.
     MissingWalErasesStore: "3065, 7287, 11726", Core("storm");
-    /// A hole in the synced records of the WAL is taken for its end.
+    /// A hole in the synced records of the WAL is mistaken for its end.
     WalHoleIsTail: "found with real processes", Core("storm");
     /// A leader whose disk hangs stays leader, and revokes leases whose renewals wait for it.
     StalledLeaderStays: "13527, 15247", Core("storm");
