@@ -4,11 +4,12 @@ use std::path::PathBuf;
 
 use crate::error::Error;
 
-/// Place at which a server listens.
+/// The transport address of an endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Place {
     /// `host:port`. The host is a name or an IP address.
     Tcp(String),
+    /// The path of a Unix domain socket.
     Unix(PathBuf),
 }
 
@@ -56,20 +57,21 @@ impl Address {
     }
 }
 
-/// Endpoints of a cluster: one text with commas, or several texts.
+/// The endpoints of a cluster, built from a comma-separated string or a list of strings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Endpoints(pub(crate) Vec<String>);
 
 impl Endpoints {
+    /// Iterates over the endpoints in the order given.
     pub fn iter(&self) -> impl Iterator<Item = &str> {
         self.0.iter().map(String::as_str)
     }
 
-    /// Finds endpoints by the SRV records `_etcd-client-ssl._tcp` and `_etcd-client._tcp` of a
-    /// domain.
+    /// Discovers endpoints from the domain's `_etcd-client-ssl._tcp` and `_etcd-client._tcp` SRV
+    /// records.
     ///
     /// # Errors
-    /// No DNS server answers, or the domain has neither record.
+    /// No DNS server responds, or the domain has neither record.
     pub async fn of_domain(domain: &str) -> Result<Endpoints, Error> {
         let domain = domain.to_owned();
         let found = tokio::task::spawn_blocking(move || of_domain("", &domain)).await;
@@ -78,11 +80,10 @@ impl Endpoints {
     }
 }
 
-/// Finds endpoints as [`Endpoints::of_domain`] does, but blocks meanwhile. `suffix` is added to the
-/// name of the service.
+/// Blocking version of [`Endpoints::discover_srv`]. `suffix` is appended to the service name.
 ///
 /// # Errors
-/// No DNS server answers, or the domain has neither record. The text is that of Go's resolver.
+/// No DNS server responds, or the domain has neither record. The message matches Go's resolver.
 pub fn of_domain(suffix: &str, domain: &str) -> Result<Endpoints, String> {
     let url = |(scheme, target): (&str, norn_dns::Target)| {
         let is_ipv6 = target.host.contains(':');

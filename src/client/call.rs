@@ -1,4 +1,5 @@
-//! One call, from the first attempt to an answer or an error that says what may have happened.
+//! The retry loop of an RPC. It ends in a response, or in an error that tells whether the request
+//! may have taken effect.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -17,29 +18,30 @@ use crate::frames::framed;
 use crate::method::{AUTHENTICATE, LEASE_KEEP_ALIVE, Method, Repeat, WATCH};
 use crate::status::{Code, Status};
 
-/// Pause after all members were tried. It doubles with every round up to the longest one. An
-/// election takes about a second.
+/// Exponential backoff between rounds over all endpoints. The cap is below the second that an
+/// election takes.
 const FIRST_PAUSE: Duration = Duration::from_millis(25);
 const LONGEST_PAUSE: Duration = Duration::from_millis(400);
-/// Most tokens that one call may need. Each change of users and roles ends all tokens.
+/// Maximum number of auth tokens fetched for one call. Every change to users or roles invalidates
+/// all tokens.
 const TOKENS_MAX: usize = 100;
 
-/// A stream that has had its first answer.
+/// A stream that has received its first response.
 pub(crate) struct Opened {
     pub exchange: Exchange,
     pub first: Bytes,
     pub connection: Arc<Connection>,
 }
 
-/// A request in the form in which it is sent.
+/// A request, encoded and ready to send.
 pub(crate) struct Question {
     pub path: PathAndQuery,
-    /// Headers besides those of every call.
+    /// Headers in addition to the client's default headers.
     pub headers: HeaderMap,
     pub repeat: Repeat,
     pub needs_leader: bool,
     pub length: Length,
-    /// Whether no further message follows.
+    /// Whether this message ends the request stream.
     pub is_whole: bool,
     pub framed: Bytes,
 }
@@ -55,7 +57,8 @@ impl Question {
     ) -> Result<Question, Error> {
         let Method { path, repeat, needs_leader, .. } = *method;
         let framed = framed(message, bytes_max).map_err(Error::Refused)?;
-        // A stream of renewals must not end before its answer: some servers would not send one.
+        // Keep a keep-alive stream open until its response arrives: some servers do not respond on
+        // a half-closed stream.
         let is_whole = path != WATCH.path && path != LEASE_KEEP_ALIVE.path;
         let (path, headers) = (PathAndQuery::from_static(path), HeaderMap::new());
         Ok(Question { path, headers, repeat, needs_leader, length, is_whole, framed })
@@ -63,20 +66,20 @@ impl Question {
 }
 
 impl Client {
-    /// Makes a call with messages of the protocol. The other methods of the client do this, too.
+    /// Makes a unary RPC with raw protobuf messages. The typed methods are built on this.
     ///
     /// ```
     /// # norn_testing::with_client(async |client| {
     /// use norn_client::{method, proto::etcdserverpb::RangeRequest};
     ///
-    /// let question = RangeRequest { key: "a".into(), ..Default::default() };
-    /// let answer = client.call(&method::RANGE, &question).await?;
-    /// assert_eq!(answer.count, 0);
+    /// let request = RangeRequest { key: "a".into(), ..Default::default() };
+    /// let response = client.call(&method::RANGE, &request).await?;
+    /// assert_eq!(response.count, 0);
     /// # Ok(()) });
     /// ```
     ///
     /// # Errors
-    /// The server refuses, or no member answers in time.
+    /// The server rejects the request, or the timeout expires.
     pub async fn call<Q: Message, R: Message + Default>(
         &self,
         method: &Method<Q, R>,
@@ -87,21 +90,21 @@ impl Client {
         decoded(answer)
     }
 
-    /// Asks a question that has many answers, and waits for the first of them.
+    /// Starts a server-streaming RPC and waits for its first response.
     ///
     /// ```
     /// # norn_testing::with_client(async |client| {
     /// use norn_client::{method, proto::etcdserverpb::SnapshotRequest};
     ///
-    /// let mut answers = client.stream(&method::SNAPSHOT, &SnapshotRequest {}).await?;
-    /// while let Some(answer) = answers.next().await? {
-    ///     println!("{} bytes", answer.blob.len());
+    /// let mut responses = client.stream(&method::SNAPSHOT, &SnapshotRequest {}).await?;
+    /// while let Some(response) = responses.next().await? {
+    ///     println!("{} bytes", response.blob.len());
     /// }
     /// # Ok(()) });
     /// ```
     ///
     /// # Errors
-    /// The server refuses, or no member answers in time.
+    /// The server rejects the request, or the timeout expires.
     pub async fn stream<Q: Message, R: Message + Default>(
         &self,
         method: &Method<Q, R>,
@@ -113,10 +116,10 @@ impl Client {
         Ok(Answers { exchange, first: Some(first), answers: PhantomData })
     }
 
-    /// Fetches a token now, if the client has a password. Otherwise the first call does that.
+    /// Fetches an auth token now, if the client has credentials. Otherwise the first call does so.
     ///
     /// # Errors
-    /// The password is wrong, or no member answers in time.
+    /// The credentials are wrong, or the timeout expires.
     pub async fn sign_in(&self) -> Result<(), Error> {
         if self.core.tokens.credentials.is_none() {
             return Ok(());
@@ -131,7 +134,7 @@ impl Client {
         in_time.unwrap_or_else(|| Err(tries.timed_out()))
     }
 
-    /// The answer to a call of one question. `limit`: time for all attempts together.
+    /// Makes a unary call and returns the encoded response. The timeout covers all attempts.
     pub(crate) async fn answer(
         &self,
         question: &Question,
@@ -142,7 +145,7 @@ impl Client {
         Ok(opened.first)
     }
 
-    /// Opens a stream: sends the first question, and waits for the first answer.
+    /// Opens a stream: sends the first request and waits for the first response.
     pub(crate) async fn open(
         &self,
         question: &Question,
@@ -153,7 +156,7 @@ impl Client {
     }
 }
 
-/// The answers to one question. Dropping this cancels the rest on the server.
+/// The responses of a server-streaming RPC. Dropping it cancels the RPC.
 pub struct Answers<R> {
     exchange: Exchange,
     first: Option<Bytes>,
@@ -161,7 +164,7 @@ pub struct Answers<R> {
 }
 
 impl<R: Message + Default> Answers<R> {
-    /// The next answer. `None`: there are no more.
+    /// Returns the next response, or `None` at the end of the stream.
     ///
     /// # Errors
     /// The stream broke, or the server ended it with an error.
@@ -176,7 +179,7 @@ impl<R: Message + Default> Answers<R> {
 
 fn decoded<R: Message + Default>(answer: Bytes) -> Result<R, Error> {
     R::decode(answer).map_err(|error| {
-        let text = format!("the answer cannot be read: {error}");
+        let text = format!("cannot decode the response: {error}");
         Error::Unanswered(Status::new(Code::Internal, text))
     })
 }
@@ -198,7 +201,7 @@ async fn within(
         () = world.sleep(limit) => None,
     };
     in_time.unwrap_or_else(|| {
-        // The member may be cut off from the others, or too busy.
+        // The member may be partitioned or overloaded.
         if let Some(connection) = &tries.connection {
             core.pool.leave(connection);
         }
@@ -206,22 +209,22 @@ async fn within(
     })
 }
 
-/// The attempts of one call.
+/// The retry state of one call.
 pub(crate) struct Tries {
     repeat: Repeat,
-    /// Time of the first attempt that no member took.
+    /// Time of the first attempt that could not be sent.
     began: Option<Duration>,
     /// Time of the first failed attempt, and for how long after it the call is retried.
     first_failure: Option<Duration>,
     retry_timeout: Option<Duration>,
     count: u32,
     tokens: usize,
-    /// Whether an attempt may have happened.
+    /// Whether an earlier attempt may have taken effect.
     is_doubtful: bool,
     last: Option<Status>,
     /// Token of the last attempt.
     token: Option<HeaderValue>,
-    /// Connection of the attempt that is on its way.
+    /// Connection of the attempt in flight.
     connection: Option<Arc<Connection>>,
     /// Whether the call fails when no member has a leader, instead of waiting for one.
     pub ends_without_leader: bool,
@@ -312,7 +315,7 @@ impl Tries {
         for name in question.headers.keys() {
             headers.remove(name);
         }
-        // A relayed call has the headers of another client, which may not fit beside ours.
+        // A forwarded call carries another client's headers, which may overflow the header map.
         for (name, value) in &question.headers {
             headers.try_append(name, value.clone()).map_err(|_| {
                 Failure::answered(Status::new(Code::ResourceExhausted, "too many header names"))
@@ -325,7 +328,7 @@ impl Tries {
             select! {
                 biased;
                 result = exchange => result,
-                () = connection.pulse.silence() => Err(Failure::lost("the member is silent")),
+                () = connection.pulse.silence() => Err(Failure::lost("the member is not responding")),
             }
         } else {
             exchange.await
@@ -335,17 +338,18 @@ impl Tries {
         Ok(Opened { exchange, first, connection: Arc::clone(connection) })
     }
 
-    /// Decides what follows a failed attempt, and waits if it must.
+    /// Decides whether to retry a failed attempt, and backs off after each round over the
+    /// endpoints.
     ///
     /// # Errors
-    /// The call must not be tried again.
+    /// The call must not be retried.
     pub async fn failed(&mut self, core: &Core, path: &str, failure: Failure) -> Result<(), Error> {
         tracing::warn!(
             target: "norn_client",
             method = path,
             attempt = self.count,
             error = %failure.status,
-            "an attempt failed"
+            "attempt failed"
         );
         self.count += 1;
         let is_certain = failure.is_certain();
@@ -363,7 +367,7 @@ impl Tries {
                 let began = *self.began.get_or_insert(now);
                 core.options.reach.is_none_or(|reach| now.saturating_sub(began) < reach)
             }
-            // Other members may be down now, and take the call later.
+            // The other members may be down now and accept the call later.
             _ if failure.is_learner() => members > 1,
             _ => {
                 use Code::{Canceled, DeadlineExceeded, Unavailable};
@@ -421,7 +425,7 @@ async fn exchange(
     let no_answer = || {
         Failure::answered(Status::new(
             Code::Internal,
-            "the server ended the call without an answer",
+            "the server ended the call without a response",
         ))
     };
     let first = exchange.next().await?.ok_or_else(no_answer)?;
@@ -429,7 +433,7 @@ async fn exchange(
         if !is_whole {
             exchange.say(Bytes::new(), true)?;
         }
-        // The status comes behind the answer.
+        // The status follows the response.
         exchange.next().await?;
     }
     Ok((exchange, first))
@@ -457,7 +461,7 @@ impl Core {
             .map_err(|_| Failure::untouched("the password is too long"))?;
         let headers = self.headers(None, true, None);
         let answer = exchange(self, connection, &question, headers).await;
-        // The call that needs the token has not begun, so nothing has happened yet.
+        // The call that needs the token has not been sent, so it cannot have taken effect.
         let (_, answer) = answer.map_err(|failure| match failure.fate {
             Fate::Lost => Failure { fate: Fate::Untouched, ..failure },
             _ => failure,

@@ -1,4 +1,4 @@
-//! The client: a handle that is cheap to clone.
+//! The client handle, which is cheap to clone.
 
 use std::fmt;
 use std::sync::Arc;
@@ -17,14 +17,13 @@ use crate::world::{Tokio, World};
 
 impl Options {
     /// # Errors
-    /// There is no endpoint, a file for TLS cannot be used, or the caller runs outside of a tokio
-    /// runtime.
+    /// There is no endpoint, a TLS file is unusable, or there is no tokio runtime.
     pub fn client(self) -> Result<Client, Error> {
         let world = match &self.world {
             Some(world) => Arc::clone(world),
             None => {
                 let outside =
-                    || Error::Setup("the client needs a tokio runtime around it".to_owned());
+                    || Error::Setup("the client must be created inside a tokio runtime".to_owned());
                 Arc::new(Tokio::current().ok_or_else(outside)?)
             }
         };
@@ -36,17 +35,17 @@ impl Options {
 #[derive(Clone)]
 pub struct Client {
     pub(crate) core: Arc<Core>,
-    /// Time limit of a call, with all attempts. `None`: no limit.
+    /// Timeout of a call, covering all attempts. `None`: no timeout.
     pub(crate) limit: Option<Duration>,
-    /// Time from the first failed attempt of a call after which it is not retried. `None`: only
-    /// `limit` ends the retries.
+    /// How long a call is retried after its first failed attempt. `None`: only `timeout` ends the
+    /// retries.
     pub(crate) retry_timeout: Option<Duration>,
 }
 
 pub(crate) struct Core {
     pub pool: Pool,
     pub tokens: Tokens,
-    /// Headers of every call.
+    /// Headers sent with every call.
     pub headers: HeaderMap,
     pub send_bytes_max: usize,
     pub answer_bytes_max: usize,
@@ -60,7 +59,7 @@ impl fmt::Debug for Client {
 }
 
 impl Client {
-    /// A client with default [`Options`]. It connects at the first call.
+    /// Creates a client with default [`Options`]. It connects lazily, on the first call.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -81,7 +80,7 @@ impl Client {
         let first = if options.begins_with_first { 0 } else { dialler.world.random() as usize };
         let pool = Pool::new(dialler, &options.endpoints.0, first)?;
         let token = options.token.as_ref().map(|token| token.parse()).transpose();
-        let token = token.map_err(|_| Error::Setup("the token has odd characters".to_owned()))?;
+        let token = token.map_err(|_| Error::Setup("the token contains invalid characters".to_owned()))?;
         let mut headers = HeaderMap::new();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         headers.insert(TE, HeaderValue::from_static("trailers"));
@@ -105,14 +104,13 @@ impl Client {
         &self.core.options.endpoints.0
     }
 
-    /// The same client with another time limit for its calls. It counts for all attempts of a call
-    /// together.
+    /// Returns a clone with a different timeout, which covers all attempts of a call.
     ///
     /// ```
     /// # norn_testing::with_client(async |client| {
     /// use std::time::Duration;
     ///
-    /// client.within(Duration::from_secs(2)).put("a", "1").await?;
+    /// client.with_timeout(Duration::from_secs(2)).put("a", "1").await?;
     /// # Ok(()) });
     /// ```
     #[must_use]
@@ -120,38 +118,38 @@ impl Client {
         Client { limit: Some(limit), retry_timeout: None, ..self.clone() }
     }
 
-    /// The same client without a time limit for its calls.
+    /// Returns a clone whose calls have no timeout.
     #[must_use]
     pub fn patient(&self) -> Client {
         Client { limit: None, retry_timeout: None, ..self.clone() }
     }
 
-    /// The same client for requests that keep a member busy for long, such as a snapshot. It waits
-    /// for the response as long as the member is alive. Unlike [`Client::patient`], it stops
-    /// retrying when its timeout has passed since the first failed attempt.
+    /// Returns a clone for long-running requests, such as a snapshot. It waits for the response as
+    /// long as the member is alive. Unlike [`Client::without_timeout`], it stops retrying once its
+    /// timeout has passed since the first failed attempt.
     #[must_use]
     pub fn without_response_timeout(&self) -> Client {
         Client { limit: None, retry_timeout: self.limit.or(self.retry_timeout), ..self.clone() }
     }
 
-    /// A client with the same options for other endpoints, one member for example.
+    /// Creates a client with the same options for other endpoints, such as a single member.
     ///
     /// ```
     /// # norn_testing::with_client(async |client| {
-    /// let member = client.at(client.endpoints()[0].as_str())?;
+    /// let member = client.with_endpoints(client.endpoints()[0].as_str())?;
     /// println!("{}", member.status().await?.version);
     /// # Ok(()) });
     /// ```
     ///
     /// # Errors
-    /// There is no endpoint, or a file for TLS cannot be used.
+    /// There is no endpoint, or a TLS file is unusable.
     pub fn at(&self, endpoints: impl Into<Endpoints>) -> Result<Client, Error> {
         let options = Options { endpoints: endpoints.into(), ..self.core.options.clone() };
         let client = Client::with(options, Arc::clone(self.world()))?;
         Ok(Client { limit: self.limit, retry_timeout: self.retry_timeout, ..client })
     }
 
-    /// Lets later calls go to another member, if there is one.
+    /// Sends later calls to the next endpoint, if there is one.
     pub fn move_on(&self) {
         self.core.pool.move_on();
     }
@@ -160,7 +158,8 @@ impl Client {
         &self.core.pool.dialler.world
     }
 
-    /// The first endpoint's answer over HTTP, at `/metrics` or `/health` for example.
+    /// Sends an HTTP GET, for example for `/metrics` or `/health`, to the first endpoint and
+    /// returns the body.
     ///
     /// ```
     /// # norn_testing::with_client(async |client| {
@@ -169,11 +168,11 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// The endpoint cannot be reached, or its answer has another status than 200.
+    /// The endpoint is unreachable, or the status is not 200.
     pub async fn http_get(&self, path: &str) -> std::io::Result<String> {
         let address = &self.core.pool.addresses[0];
         let mut wire = self.core.pool.dialler.wire(address, &["http/1.1"]).await?;
-        // HTTP/1.0 ends the answer with the connection.
+        // With HTTP/1.0, the server closes the connection after the response.
         let question = format!("GET {path} HTTP/1.0\r\nHost: {}\r\n\r\n", address.authority());
         wire.write_all(question.as_bytes()).await?;
         let mut answer = Vec::new();

@@ -1,4 +1,4 @@
-//! The members of a cluster.
+//! Cluster membership.
 
 use norn_proto::etcdserverpb as pb;
 
@@ -9,12 +9,15 @@ use crate::method;
 /// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
+    /// The member ID.
     pub id: u64,
     /// Empty: the member has not started yet.
     pub name: String,
+    /// The URLs on which the member serves its peers.
     pub peer_urls: Vec<String>,
+    /// The URLs on which the member serves clients. Empty until it has started.
     pub client_urls: Vec<String>,
-    /// A learner copies the data and does not vote.
+    /// A learner replicates the log but does not vote.
     pub is_learner: bool,
 }
 
@@ -26,7 +29,7 @@ impl From<pb::Member> for Member {
 }
 
 impl Client {
-    /// All members.
+    /// Lists the members, with a linearizable read.
     ///
     /// ```
     /// # norn_testing::with_client(async |client| {
@@ -40,7 +43,7 @@ impl Client {
         Ok(reply.members.into_iter().map(Member::from).collect())
     }
 
-    /// Adds a member that votes at once. Start it afterwards, with these URLs.
+    /// Adds a voting member. Start it afterwards with these peer URLs.
     ///
     /// # Errors
     /// The cluster would lose its quorum.
@@ -48,7 +51,7 @@ impl Client {
         self.add(peer_urls, false).await
     }
 
-    /// Adds a member that first copies the data. [`Client::promote_member`] lets it vote.
+    /// Adds a learner, which does not vote until [`Client::promote_member`] is called.
     ///
     /// ```
     /// # norn_testing::with_client(async |client| {
@@ -66,23 +69,23 @@ impl Client {
         Ok(self.call(&method::MEMBER_ADD, &request).await?.member.unwrap_or_default().into())
     }
 
-    /// Lets a learner vote.
+    /// Promotes a learner to a voting member.
     ///
     /// ```
     /// # norn_testing::with_client(async |client| {
     /// let learner = client.add_learner(&["http://10.0.0.4:2380"]).await?;
     /// let refused = client.promote_member(learner.id).await;
-    /// assert!(refused.is_err(), "it has not copied the data yet");
+    /// assert!(refused.is_err(), "the learner has not caught up yet");
     /// # Ok(()) });
     /// ```
     ///
     /// # Errors
-    /// The learner has not copied all data yet.
+    /// The learner has not caught up with the leader.
     pub async fn promote_member(&self, id: u64) -> Result<(), Error> {
         self.call(&method::MEMBER_PROMOTE, &pb::MemberPromoteRequest { id }).await.map(drop)
     }
 
-    /// Removes a member for good.
+    /// Removes a member permanently.
     ///
     /// ```
     /// # norn_testing::with_client(async |client| {
@@ -98,7 +101,7 @@ impl Client {
         self.call(&method::MEMBER_REMOVE, &pb::MemberRemoveRequest { id }).await.map(drop)
     }
 
-    /// Tells the cluster that a member has other peer URLs.
+    /// Updates a member's peer URLs.
     ///
     /// ```
     /// # norn_testing::with_client(async |client| {
@@ -112,7 +115,7 @@ impl Client {
         self.call(&method::MEMBER_UPDATE, &request).await.map(drop)
     }
 
-    /// Uses the client URLs of all members as endpoints from now on.
+    /// Creates a client whose endpoints are the client URLs of all voting members.
     ///
     /// ```
     /// # norn_testing::with_client(async |client| {
@@ -122,7 +125,7 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// No member tells where it serves clients.
+    /// No member advertises a client URL.
     pub async fn with_all_members(&self) -> Result<Client, Error> {
         let members = self.members().await?;
         let voting = members.into_iter().filter(|member| !member.is_learner);

@@ -20,16 +20,16 @@ use crate::pulse::{Counted, KeepAlive, Pulse};
 use crate::status::{Code, Status};
 use crate::world::{Wire, World};
 
-/// Bytes that a server may send before they are read, for one call and for all calls of a
-/// connection. They are high, so that large lists do not wait for window updates.
+/// Flow-control windows per stream and per connection. They are large so that big range responses
+/// do not wait for window updates.
 const STREAM_WINDOW: u32 = 4 << 20;
 const CONNECTION_WINDOW: u32 = 16 << 20;
-/// Limits of `h2` for small frames that are not read yet, and for streams that it ends on its own.
-/// Its defaults end connections that a slow reader of many watches needs.
+/// `h2`'s limits on unread small frames and on locally reset streams. Its defaults would close the
+/// connection of a slow reader with many watches.
 const SMALL_FRAMES_COST_MAX: usize = 64 << 20;
 const BROKEN_STREAMS_MAX: usize = 1_000_000;
 
-/// Target of a connection, in the terms of HTTP/2.
+/// The `:scheme` and `:authority` of a connection's requests.
 #[derive(Clone, Debug)]
 pub(crate) struct Origin {
     pub scheme: Scheme,
@@ -40,25 +40,25 @@ pub(crate) struct Connection {
     sender: SendRequest<Bytes>,
     origin: Origin,
     pub pulse: Arc<Pulse>,
-    /// Place of the endpoint in the client's list.
+    /// Index of the endpoint in the client's list.
     pub endpoint: usize,
 }
 
-/// Kind of a call, by the time that its answers may take.
+/// Whether a call is unary or a long-lived stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Length {
-    /// One question and one answer.
+    /// One request and one response.
     Call,
-    /// A stream that may be quiet for hours.
+    /// A stream that may be idle for hours.
     Stream,
 }
 
 impl Connection {
-    /// Begins HTTP/2, and waits until the other end answers. An accepted connection is not enough:
-    /// a process that stands still accepts them, too.
+    /// Performs the HTTP/2 handshake and waits for a PING ack. An accepted TCP connection proves
+    /// nothing: the kernel accepts connections for a paused process, too.
     ///
     /// # Errors
-    /// The other end hangs up, or does not speak HTTP/2.
+    /// The peer closes the connection or does not speak HTTP/2.
     pub async fn begin(
         world: &Arc<dyn World>,
         wire: Box<dyn Wire>,
@@ -84,15 +84,15 @@ impl Connection {
                 biased;
                 answer = &mut hello => answer.map(|_| ()).map_err(io::Error::other)?,
                 ended = &mut connection => {
-                    let hung_up = || io::Error::new(io::ErrorKind::ConnectionReset, "the server hung up");
+                    let hung_up = || io::Error::new(io::ErrorKind::ConnectionReset, "the server closed the connection");
                     return Err(ended.err().map_or_else(hung_up, io::Error::other));
                 }
             }
         }
         let (tasks, watched) = (Arc::clone(world), Arc::clone(&pulse));
         world.spawn(Box::pin(async move {
-            // The calls of the connection learn how it ended. Without handles and calls it ends by
-            // itself.
+            // Calls on the connection see the error themselves. The task ends once no handle or
+            // call is left.
             select! {
                 _ = connection => {}
                 () = watched.end(&*tasks, pings, keep_alive) => {}
@@ -101,7 +101,7 @@ impl Connection {
         Ok(Connection { sender, origin, pulse, endpoint })
     }
 
-    /// Whether the server takes no further stream on this connection.
+    /// Whether the server's limit on concurrent streams is reached.
     pub fn is_full(&self) -> bool {
         let open = self.pulse.calls.load(Relaxed) + self.pulse.streams.load(Relaxed);
         open >= self.sender.current_max_send_streams()
@@ -132,7 +132,7 @@ impl Connection {
     }
 }
 
-/// Counts a call as long as it is open.
+/// Counts a call as open until dropped.
 struct Open {
     pulse: Arc<Pulse>,
     length: Length,
@@ -167,7 +167,7 @@ enum Answers {
     Over,
 }
 
-/// One call: questions go out, answers come in. Dropping this cancels the rest on the server.
+/// The HTTP/2 stream of one RPC. Dropping it cancels the RPC.
 pub(crate) struct Exchange {
     questions: SendStream<Bytes>,
     answers: Answers,
@@ -176,12 +176,12 @@ pub(crate) struct Exchange {
 }
 
 impl Exchange {
-    /// Sends a message with its frame.
+    /// Sends a length-prefixed message.
     pub fn say(&mut self, framed: Bytes, is_last: bool) -> Result<(), Failure> {
         self.questions.send_data(framed, is_last).map_err(Failure::from)
     }
 
-    /// The next answer. `None`: the call ended well.
+    /// Returns the next response, or `None` if the call ended with status OK.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Failure> {
         poll_fn(|cx| self.poll_next(cx)).await
     }
@@ -210,7 +210,7 @@ impl Exchange {
                     }
                     match ready!(body.poll_data(cx)) {
                         Some(Ok(data)) => {
-                            // This fails only if more is given back than was received.
+                            // This fails only if more capacity is released than was received.
                             let _ = body.flow_control().release_capacity(data.len());
                             self.frames.push(data);
                         }
@@ -219,7 +219,7 @@ impl Exchange {
                             let Answers::Coming(body) =
                                 std::mem::replace(&mut self.answers, Answers::Over)
                             else {
-                                unreachable!("it was that a moment ago")
+                                unreachable!("the state was matched above")
                             };
                             self.answers = Answers::Read(body);
                         }
@@ -255,8 +255,8 @@ impl Exchange {
         Poll::Ready(Err(error.into()))
     }
 
-    /// Ends a call whose answer we cannot read. The server has answered, so the request has
-    /// happened.
+    /// Fails a call whose response cannot be decoded. The server did respond, so the request has
+    /// taken effect.
     fn misread(&mut self, status: Status) -> Poll<Result<Option<Bytes>, Failure>> {
         self.answers = Answers::Over;
         Poll::Ready(Err(Failure { status, fate: crate::error::Fate::Lost }))

@@ -1,4 +1,4 @@
-//! Elections: one of many clients leads, and all can see which one.
+//! Leader election among clients.
 
 use std::fmt;
 
@@ -16,8 +16,8 @@ use crate::txn::Compare;
 use crate::watch::Watch;
 
 impl Session {
-    /// Waits until this session leads. `value`: bytes that others see of the leader, for example
-    /// its address.
+    /// Campaigns until this session is elected. `value` is published as the leader's value, for
+    /// example its address.
     ///
     /// ```
     /// # norn_testing::with_client(async |client| {
@@ -32,7 +32,7 @@ impl Session {
     /// ```
     ///
     /// # Errors
-    /// The session is lost, or the server refuses.
+    /// The session is lost, or the server rejects a request.
     pub async fn campaign(
         &self,
         election: impl Binary,
@@ -44,7 +44,7 @@ impl Session {
     }
 }
 
-/// A won election. Dropping this lets the next candidate lead.
+/// Leadership of an election. Dropping it resigns.
 pub struct Leadership(Place);
 
 impl fmt::Debug for Leadership {
@@ -57,22 +57,22 @@ impl fmt::Debug for Leadership {
 }
 
 impl Leadership {
-    /// A number that is higher than those of all earlier leaders.
+    /// The fencing token: greater than that of every earlier leader.
     pub fn fence(&self) -> i64 {
         self.0.fence
     }
 
-    /// The key that others see.
+    /// The leader key.
     pub fn key(&self) -> &Bytes {
         &self.0.key
     }
 
-    /// Whether this session certainly leads now.
+    /// Whether this session is certain to be the leader now.
     pub fn is_held(&self) -> bool {
         self.0.session.is_alive()
     }
 
-    /// Changes the value that others see.
+    /// Updates the leader's value without a new election.
     ///
     /// ```
     /// # norn_testing::with_client(async |client| {
@@ -85,7 +85,7 @@ impl Leadership {
     /// ```
     ///
     /// # Errors
-    /// [`Error::SessionLost`]: this session leads no more.
+    /// [`Error::SessionLost`]: this session is no longer the leader.
     pub async fn proclaim(&self, value: impl Binary) -> Result<(), Error> {
         let (client, key) = (self.0.session.client(), &self.0.key);
         let proclaimed = client
@@ -97,16 +97,17 @@ impl Leadership {
         if proclaimed.succeeded { Ok(()) } else { Err(Error::SessionLost) }
     }
 
-    /// Waits until the election is lost, or may be lost. This ends before another client can win
-    /// the election, unless a client deletes the leader's key.
+    /// Waits until leadership is lost or may be lost. Returns before another client can be elected,
+    /// unless a client deletes the leader key.
     pub async fn lost(&self) {
         self.0.lost().await;
     }
 
-    /// Lets the next candidate lead.
+    /// Gives up leadership, so that the next candidate is elected.
     ///
     /// # Errors
-    /// The leader's key cannot be deleted. The next candidate then leads when the session ends.
+    /// The leader key cannot be deleted. The next candidate is then elected when the session
+    /// expires.
     pub async fn resign(self) -> Result<(), Error> {
         self.0.leave().await
     }
@@ -119,7 +120,7 @@ async fn first(client: &Client, election: &Bytes) -> Result<pb::RangeResponse, E
 }
 
 impl Client {
-    /// The key of the current leader. `None`: no client leads.
+    /// Returns the current leader's key, or `None` if there is no leader.
     ///
     /// ```
     /// # norn_testing::with_client(async |client| {
@@ -130,7 +131,7 @@ impl Client {
         Ok(first(self, &election.into_bytes()).await?.kvs.pop().map(KeyValue::from))
     }
 
-    /// Follows the leaders of an election.
+    /// Observes the leader changes of an election.
     ///
     /// ```
     /// # norn_testing::with_client(async |client| {
@@ -152,23 +153,23 @@ impl Client {
     }
 }
 
-/// The leaders of an election, one after the other.
+/// A stream of the successive leaders of an election.
 pub struct Leaders {
     client: Client,
     election: Bytes,
-    /// The answer with the last leader.
+    /// The response that contained the last leader.
     told: pb::RangeResponse,
     watch: Option<Watch>,
 }
 
 impl Leaders {
-    /// The server's answer with the last leader, in a message of the protocol.
+    /// The raw response that contained the last leader.
     pub fn answer(&self) -> &pb::RangeResponse {
         &self.told
     }
 
-    /// Waits for another leader, or for another value of the same one. Leaders that are gone by the
-    /// time of the call are left out.
+    /// Waits for a new leader, or a new value from the same one. Skips leaders that are already
+    /// gone.
     pub async fn next(&mut self) -> Result<KeyValue, Error> {
         loop {
             let found = first(&self.client, &self.election).await?;
@@ -181,7 +182,7 @@ impl Leaders {
                 self.told = found;
                 return Ok(leader);
             }
-            // Any change in the queue may bring another leader.
+            // Any change under the prefix may change the leader.
             let queue = [&self.election[..], b"/"].concat();
             if self.watch.is_none() {
                 let watch = self.client.watch(prefix(queue)).from(revision.saturating_add(1)).await;

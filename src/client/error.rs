@@ -1,37 +1,38 @@
-//! Errors of calls. Each says whether the call may have happened.
+//! Client errors. Each tells whether the request may have taken effect.
 
 use std::fmt;
 
 use crate::etcd_error::EtcdError;
 use crate::status::{Code, Status};
 
-/// Reason why a call has no result.
+/// Why a call failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Error {
-    /// The server refused the call. It changed nothing.
+    /// The server rejected the request. It had no effect.
     Refused(Status),
-    /// No member took the call. It changed nothing.
+    /// No member accepted the request. It had no effect.
     NotSent(Status),
-    /// A member had the call, and no answer came. The call may have happened, or may still happen.
+    /// The request was sent, but the outcome is indeterminate: it may have taken effect, or may
+    /// still do so.
     Unanswered(Status),
-    /// The revisions before `revision` are compacted: a watch cannot tell what happened in them.
-    /// Read the keys, and watch again from there.
+    /// The revisions before `revision` are compacted, so a watch cannot deliver their events. Read
+    /// the keys again, and watch from the revision of that read.
     Compacted { revision: i64 },
-    /// The lease of a session is over or may be over: another client may hold its locks and
+    /// The session's lease has expired or may have: another client may hold its locks and
     /// elections.
     SessionLost,
-    /// Options that cannot work: a certificate that cannot be read, for example.
+    /// Invalid configuration, such as an unreadable certificate.
     Setup(String),
 }
 
 impl Error {
-    /// Whether the call may have changed something. `false` is certain.
+    /// Whether the request may have taken effect. If `false`, it certainly did not.
     pub fn may_have_happened(&self) -> bool {
         matches!(self, Error::Unanswered(_))
     }
 
-    /// The server's status, or one that the client has made because there was none.
+    /// The gRPC status: the server's, or one that the client made up if it received none.
     pub fn status(&self) -> Option<&Status> {
         match self {
             Error::Refused(status) | Error::NotSent(status) | Error::Unanswered(status) => {
@@ -54,14 +55,14 @@ impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Error::Refused(status) => f.write_str(&status.message),
-            Error::NotSent(status) => write!(f, "no member took the call: {}", status.message),
+            Error::NotSent(status) => write!(f, "no member accepted the request: {}", status.message),
             Error::Unanswered(status) => {
-                write!(f, "no answer, the call may have happened: {}", status.message)
+                write!(f, "no response, the request may have taken effect: {}", status.message)
             }
             Error::Compacted { revision } => {
                 write!(f, "the revisions before {revision} are compacted")
             }
-            Error::SessionLost => f.write_str("the lease of the session is over or may be over"),
+            Error::SessionLost => f.write_str("the session's lease has expired or may have expired"),
             Error::Setup(text) => f.write_str(text),
         }
     }
@@ -80,14 +81,14 @@ pub(crate) struct Failure {
     pub fate: Fate,
 }
 
-/// The end of an attempt.
+/// How far a failed attempt got.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
-    /// No server has begun the call, and none will.
+    /// No server has started to process the request, and none will.
     Untouched,
     /// A server ended the call with a status.
     Answered,
-    /// The connection broke, or the member was silent.
+    /// The connection broke, or the member stopped responding.
     Lost,
 }
 
@@ -104,7 +105,7 @@ impl Failure {
         Failure { status: Status::new(Code::Unavailable, message), fate: Fate::Lost }
     }
 
-    /// Whether the attempt certainly changed nothing.
+    /// Whether the attempt certainly had no effect.
     pub fn is_certain(&self) -> bool {
         match self.fate {
             Fate::Untouched => true,
@@ -128,8 +129,8 @@ impl Failure {
         }
     }
 
-    /// Whether the member refused the call because it has no leader. It checks this before it looks
-    /// at a call.
+    /// Whether the member rejected the call for lack of a leader. It checks this before processing
+    /// the request.
     pub fn is_leaderless(&self) -> bool {
         self.status.etcd_error() == Some(EtcdError::NoLeader)
     }
@@ -138,7 +139,7 @@ impl Failure {
         self.status.etcd_error() == Some(EtcdError::NotSupportedForLearner)
     }
 
-    /// Whether a new token helps. `has_password`: the client can get one.
+    /// Whether a new auth token would help. `has_password`: the client can fetch one.
     pub fn wants_token(&self, has_password: bool) -> bool {
         use EtcdError::{AuthOldRevision, InvalidAuthToken, UserEmpty};
         has_password
@@ -161,7 +162,7 @@ impl From<Failure> for Error {
 
 impl From<h2::Error> for Failure {
     fn from(error: h2::Error) -> Failure {
-        // A server sends these two only for streams that it has not looked at, and never will.
+        // A server sends these two only for streams that it has not processed and never will.
         let is_untouched = error.is_remote()
             && (error.reason() == Some(h2::Reason::REFUSED_STREAM)
                 || error.is_go_away() && error.reason() == Some(h2::Reason::NO_ERROR));

@@ -1,5 +1,4 @@
-//! gRPC's framing: each message has a byte that says whether it is compressed, four bytes of
-//! length, and its content.
+//! gRPC message framing: a compressed flag byte, a four-byte length, and the payload.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message;
@@ -8,10 +7,10 @@ use crate::status::{Code, Status};
 
 const HEAD_BYTES: usize = 5;
 
-/// A message with its frame.
+/// Encodes a message with its length prefix.
 ///
 /// # Errors
-/// The message is longer than `bytes_max`. The text is the one of Go's gRPC.
+/// The message exceeds `bytes_max`. The error text matches grpc-go.
 pub(crate) fn framed(message: &impl Message, bytes_max: usize) -> Result<Bytes, Status> {
     let len = message.encoded_len();
     if len > bytes_max || u32::try_from(len).is_err() {
@@ -25,12 +24,12 @@ pub(crate) fn framed(message: &impl Message, bytes_max: usize) -> Result<Bytes, 
     Ok(frame.freeze())
 }
 
-/// Cuts what arrives into messages.
+/// Splits received bytes into messages.
 #[derive(Debug)]
 pub(crate) struct Frames {
-    /// The bytes that arrived last, if nothing was left before them. They are not copied.
+    /// The latest chunk, if the buffer was empty when it arrived. This avoids a copy.
     whole: Bytes,
-    /// Pieces of a message that came in several parts.
+    /// Reassembly buffer for a message that spans several chunks.
     joined: BytesMut,
     bytes_max: usize,
 }
@@ -51,10 +50,10 @@ impl Frames {
         self.joined.extend_from_slice(&data);
     }
 
-    /// The next complete message. `None`: more must arrive first.
+    /// Returns the next complete message, or `None` if more bytes are needed.
     ///
     /// # Errors
-    /// The message is too long, or compressed, which we never ask for.
+    /// The message is too large, or is compressed although the client never offers compression.
     pub fn next(&mut self) -> Result<Option<Bytes>, Status> {
         let head = if self.joined.is_empty() { &self.whole[..] } else { &self.joined[..] };
         let Some(([is_compressed, length @ ..], rest)) = head.split_first_chunk::<HEAD_BYTES>()
@@ -63,7 +62,7 @@ impl Frames {
         };
         let len = u32::from_be_bytes(*length) as usize;
         if *is_compressed != 0 {
-            return Err(Status::new(Code::Internal, "the server compressed a message unasked"));
+            return Err(Status::new(Code::Internal, "the server sent an unexpected compressed message"));
         }
         if len > self.bytes_max {
             let text =

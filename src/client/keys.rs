@@ -1,11 +1,12 @@
-//! Keys and values as programs have them, and ranges of keys.
+//! Conversions to keys and values, and key ranges.
 
 use std::ops::{Range, RangeFrom};
 
 use bytes::Bytes;
 
-/// Anything that is a key or a value: texts and bytes.
+/// A string or byte type that can be used as a key or value.
 pub trait Binary {
+    /// Converts the value to bytes, copying it if it is borrowed.
     fn into_bytes(self) -> Bytes;
 }
 
@@ -49,7 +50,8 @@ impl<const N: usize> Binary for &[u8; N] {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Keys {
     pub(crate) first: Bytes,
-    /// The first key behind the range. Empty: only `first`. A zero byte: all keys from `first` on.
+    /// The exclusive end, as etcd's `range_end`. Empty: only `first`. A zero byte: all keys from
+    /// `first` on.
     pub(crate) end: Bytes,
 }
 
@@ -68,7 +70,7 @@ pub fn prefix(prefix: impl Binary) -> Keys {
     if first.is_empty() {
         return Keys::all();
     }
-    // The next key of the same length, or of a shorter one if the last bytes cannot grow.
+    // Increment the last byte that is below 0xff, and drop the bytes after it.
     let kept = first.iter().rposition(|byte| *byte < u8::MAX);
     let end = kept.map_or(NO_END, |last| {
         let mut end = first[..=last].to_vec();

@@ -15,18 +15,20 @@ use crate::keys::{Binary, Keys};
 use crate::method;
 use crate::world::Boxed;
 
-/// A key with its value and its history.
+/// A key with its value and metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyValue {
+    /// The key.
     pub key: Bytes,
+    /// The value. Empty for a keys-only read.
     pub value: Bytes,
-    /// Revision in which the key came into being.
+    /// Revision at which the key was created.
     pub create_revision: i64,
     /// Revision of the last change.
     pub mod_revision: i64,
-    /// Changes since the key came into being, beginning with 1.
+    /// Number of writes since the key was created, starting at 1.
     pub version: i64,
-    /// The lease that the key ends with. 0: none.
+    /// The ID of the attached lease, or 0 for none.
     pub lease: i64,
 }
 
@@ -95,7 +97,7 @@ impl Client {
     /// ```
     /// # norn_testing::with_client(async |client| {
     /// client.put("a", "1").await?;
-    /// let written = client.put("a", "2").previous().await?;
+    /// let written = client.put("a", "2").prev_kv().await?;
     /// assert_eq!(written.previous.expect("it was there").value_text(), "1");
     /// # Ok(()) });
     /// ```
@@ -120,7 +122,7 @@ impl Client {
         Delete { client: self.clone(), request }
     }
 
-    /// Forgets everything before a revision. Each key keeps its newest value.
+    /// Discards the history before a revision. Each key keeps its latest value.
     ///
     /// ```
     /// # norn_testing::with_client(async |client| {
@@ -137,17 +139,22 @@ impl Client {
     }
 }
 
-/// The part of a key that ranges are sorted by.
+/// The field by which a range is sorted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SortBy {
+    /// The key, in byte order.
     Key,
+    /// The number of writes since creation.
     Version,
+    /// The revision of creation.
     CreateRevision,
+    /// The revision of the last modification.
     ModRevision,
+    /// The value, in byte order.
     Value,
 }
 
-/// A read of one key, until it is awaited.
+/// A request to read one key. Await it to send it.
 #[derive(Clone, Debug)]
 #[must_use = "it is sent when it is awaited"]
 pub struct Get(pub(crate) Range);
@@ -158,7 +165,8 @@ impl Get {
         Get(self.0.at(revision))
     }
 
-    /// Takes any member's answer, which may be old. It is quicker, and works without a leader.
+    /// Reads from the member's local state, which may be stale. This is faster and works without a
+    /// leader.
     pub fn serializable(self) -> Get {
         Get(self.0.serializable())
     }
@@ -173,7 +181,7 @@ impl IntoFuture for Get {
     }
 }
 
-/// A read of many keys, until it is awaited.
+/// A request to read a range of keys. Await it to send it.
 #[derive(Clone, Debug)]
 #[must_use = "it is sent when it is awaited"]
 pub struct Range {
@@ -181,13 +189,14 @@ pub struct Range {
     pub(crate) request: pb::RangeRequest,
 }
 
-/// Keys that were found.
+/// The result of a range request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Found {
     /// Revision of the store when it was read.
     pub revision: i64,
+    /// The keys that were returned.
     pub kvs: Vec<KeyValue>,
-    /// Number of keys in the whole range, also those beyond a limit.
+    /// Number of keys in the whole range, regardless of the limit.
     pub count: i64,
     /// Whether the limit left keys out.
     pub has_more: bool,
@@ -206,7 +215,8 @@ impl Range {
         self
     }
 
-    /// Takes any member's answer, which may be old. It is quicker, and works without a leader.
+    /// Reads from the member's local state, which may be stale. This is faster and works without a
+    /// leader.
     pub fn serializable(mut self) -> Range {
         self.request.serializable = true;
         self
@@ -247,8 +257,8 @@ impl Range {
         self
     }
 
-    /// Reads the range in pages of `size` keys, all of the same revision. Limits and sorting do not
-    /// apply. Nothing is left out or repeated when a member fails meanwhile.
+    /// Reads the range in pages of `size` keys, all at the same revision. Ignores any limit and
+    /// sort order. A failover neither skips nor repeats keys.
     ///
     /// ```
     /// # norn_testing::with_client(async |client| {
@@ -302,7 +312,7 @@ impl IntoFuture for Range {
     }
 }
 
-/// A range in pages.
+/// A paginated range read.
 pub struct Pages {
     /// The rest of the range.
     range: Range,
@@ -351,7 +361,7 @@ impl Stream for Pages {
     }
 }
 
-/// A range, key by key.
+/// A range read that yields one key at a time.
 pub struct KeyStream {
     pages: Pages,
     ready: VecDeque<KeyValue>,
@@ -381,7 +391,7 @@ impl Stream for KeyStream {
     }
 }
 
-/// A write, until it is awaited.
+/// A put request. Await it to send it.
 #[derive(Clone, Debug)]
 #[must_use = "it is sent when it is awaited"]
 pub struct Put {
@@ -389,23 +399,23 @@ pub struct Put {
     pub(crate) request: pb::PutRequest,
 }
 
-/// The outcome of a write.
+/// The result of a put.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Written {
-    /// Revision that the write made.
+    /// The revision of the write.
     pub revision: i64,
-    /// The key before the write, if [`Put::previous`] asked for it and the key was there.
+    /// The previous key-value pair, if [`Put::prev_kv`] requested it and the key existed.
     pub previous: Option<KeyValue>,
 }
 
 impl Put {
-    /// Attaches the key to a lease: it is deleted when the lease ends.
+    /// Attaches the key to a lease: it is deleted when the lease expires or is revoked.
     pub fn lease(mut self, lease: i64) -> Put {
         self.request.lease = lease;
         self
     }
 
-    /// Returns the key as it was before.
+    /// Requests the previous key-value pair.
     pub fn previous(mut self) -> Put {
         self.request.prev_kv = true;
         self
@@ -435,7 +445,7 @@ impl IntoFuture for Put {
     }
 }
 
-/// A deletion, until it is awaited.
+/// A delete request. Await it to send it.
 #[derive(Clone, Debug)]
 #[must_use = "it is sent when it is awaited"]
 pub struct Delete {
@@ -443,13 +453,14 @@ pub struct Delete {
     pub(crate) request: pb::DeleteRangeRequest,
 }
 
-/// The outcome of a deletion.
+/// The result of a delete.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Deleted {
+    /// The store's revision after the delete.
     pub revision: i64,
     /// Number of deleted keys.
     pub count: i64,
-    /// The keys as they were, if [`Delete::previous`] asked for them.
+    /// The deleted key-value pairs, if [`Delete::prev_kv`] requested them.
     pub previous: Vec<KeyValue>,
 }
 

@@ -1,5 +1,5 @@
-//! Leases: a key that is attached to a lease is deleted when the lease ends. A kept lease is
-//! renewed by whichever member answers.
+//! Leases. Keys attached to a lease are deleted when it expires. Keep-alives fail over between
+//! members.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,24 +14,24 @@ use crate::error::Error;
 use crate::method;
 use crate::world::World;
 
-/// Divisor: a renewal begins after this part of a lease's time.
+/// A lease is renewed after its TTL divided by this.
 const RENEW_AFTER: u32 = 3;
-/// Time that one member may take for a renewal: the lease's time divided by this, but at least the
-/// minimum. Then another member is asked.
+/// A renewal times out after the TTL divided by this, but no sooner than the minimum. It is then
+/// retried on another member.
 const ANSWER_WITHIN: u32 = 6;
 const ANSWER_WITHIN_MIN: Duration = Duration::from_millis(300);
 const PAUSE: Duration = Duration::from_millis(100);
-/// Divisor for the end of a lease's time that is not counted on, because clocks differ a little.
+/// The TTL divided by this is the safety margin for clock drift.
 const CLOCK_MARGIN: u32 = 20;
 
 /// A lease as the cluster sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaseInfo {
-    /// Time left.
+    /// The remaining TTL.
     pub left: Duration,
-    /// Time that each renewal gives.
+    /// The granted TTL, which each renewal restores.
     pub granted: Duration,
-    /// Keys that end with the lease.
+    /// The attached keys.
     pub keys: Vec<bytes::Bytes>,
 }
 
@@ -40,8 +40,8 @@ pub(crate) fn seconds(seconds: i64) -> Duration {
 }
 
 impl Client {
-    /// Makes a lease, and returns its number. It ends after `time` (whole seconds) unless it is
-    /// renewed.
+    /// Grants a lease and returns its ID. It expires after the given TTL, rounded up to seconds,
+    /// unless it is renewed.
     ///
     /// ```
     /// # norn_testing::with_client(async |client| {
@@ -59,7 +59,7 @@ impl Client {
         Ok(self.call(&method::LEASE_GRANT, &request).await?.id)
     }
 
-    /// Ends a lease and deletes its keys.
+    /// Revokes a lease and deletes its keys.
     ///
     /// ```
     /// # norn_testing::with_client(async |client| {
@@ -76,7 +76,7 @@ impl Client {
         self.call(&method::LEASE_REVOKE, &request).await.map(drop)
     }
 
-    /// Looks at a lease. `None`: it is over.
+    /// Returns a lease's TTL and keys, or `None` if it has expired or was revoked.
     ///
     /// ```
     /// # norn_testing::with_client(async |client| {
@@ -98,7 +98,7 @@ impl Client {
         Ok((reply.ttl >= 0).then(|| info(reply)))
     }
 
-    /// The numbers of all leases.
+    /// Lists the IDs of all leases.
     ///
     /// ```
     /// # norn_testing::with_client(async |client| {
@@ -111,7 +111,7 @@ impl Client {
         Ok(reply.leases.into_iter().map(|lease| lease.id).collect())
     }
 
-    /// Renews a lease once, and returns its time. `None`: it is over.
+    /// Renews a lease once. Returns its TTL, or `None` if it has expired or was revoked.
     ///
     /// ```
     /// # norn_testing::with_client(async |client| {
@@ -129,7 +129,7 @@ impl Client {
         self.call(&method::LEASE_KEEP_ALIVE, &pb::LeaseKeepAliveRequest { id }).await
     }
 
-    /// Renews a lease until it is dropped, also while members fail.
+    /// Renews a lease in the background, across member failures, until the handle is dropped.
     ///
     /// ```
     /// # norn_testing::with_client(async |client| {
@@ -144,8 +144,8 @@ impl Client {
         self.keep(lease, None)
     }
 
-    /// Renews a lease in the background. `known`: time at which the lease began, by the client's
-    /// clock, and its length.
+    /// Spawns the keep-alive task. `known`: when the lease was granted, by the client's clock, and
+    /// its TTL.
     pub(crate) fn keep(&self, lease: i64, known: Option<(Duration, Duration)>) -> KeptLease {
         let sure_until = known.map(|(began, time)| began + sure(time));
         let (tell, state) = watch::channel(State {
@@ -181,8 +181,8 @@ async fn renew_for_ever(
     let mut next = known.map_or(world.now(), |(began, time)| began + time / RENEW_AFTER);
     loop {
         world.sleep(next.saturating_sub(world.now())).await;
-        // Count the lease's time from here. The member gets the request later, so the lease lasts
-        // at least that long.
+        // Count the TTL from the send time. The member receives the request later, so the lease
+        // lasts at least that long.
         let sent = world.now();
         let limit = match time.is_zero() {
             true => client.limit.unwrap_or(ANSWER_WITHIN_MIN.saturating_mul(10)),
@@ -212,41 +212,41 @@ fn end(tell: &watch::Sender<State>, error: Error) {
 #[derive(Clone, Debug)]
 struct State {
     renewals: u64,
-    /// Answer to the last renewal.
+    /// Response to the last renewal.
     answer: pb::LeaseKeepAliveResponse,
-    /// Time until which the lease certainly lives, by the client's clock. `None`: no member has
-    /// answered yet.
+    /// Time until which the lease is certainly alive, by the client's clock. `None`: no response
+    /// yet.
     sure_until: Option<Duration>,
     end: Option<Error>,
 }
 
-/// A lease that is renewed in the background. Renewals end when this and its clones are dropped,
-/// and the lease ends some time later.
+/// A handle to a lease that is renewed in the background. When all clones are dropped, renewals
+/// stop and the lease expires after its TTL.
 #[derive(Clone)]
 pub struct KeptLease {
     id: i64,
     world: Arc<dyn World>,
     state: watch::Receiver<State>,
-    /// Renewals that [`KeptLease::renewed`] has returned.
+    /// Number of renewals that [`LeaseKeepAlive::renewed`] has reported.
     seen: u64,
 }
 
 impl fmt::Debug for KeptLease {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("KeptLease").field("id", &self.id).finish_non_exhaustive()
+        f.debug_struct("LeaseKeepAlive").field("id", &self.id).finish_non_exhaustive()
     }
 }
 
 impl KeptLease {
-    /// The lease's number.
+    /// The lease ID.
     pub fn id(&self) -> i64 {
         self.id
     }
 
-    /// Waits for the next renewal, and returns the time that it gave.
+    /// Waits for the next renewal and returns the new TTL.
     ///
     /// # Errors
-    /// The lease is over. While no member answers, this waits.
+    /// The lease has expired or was revoked. While no member responds, this keeps waiting.
     pub async fn renewed(&mut self) -> Result<Duration, Error> {
         loop {
             {
@@ -265,19 +265,19 @@ impl KeptLease {
         }
     }
 
-    /// The server's answer to the last renewal, in a message of the protocol.
+    /// The raw response to the last renewal.
     pub fn answer(&self) -> pb::LeaseKeepAliveResponse {
         self.state.borrow().answer
     }
 
-    /// Whether the lease certainly lives now.
+    /// Whether the lease is certainly alive now.
     pub fn is_sure(&self) -> bool {
         let state = self.state.borrow();
         state.end.is_none() && state.sure_until.is_none_or(|until| self.world.now() < until)
     }
 
-    /// Waits until the lease is over, or may be over. This ends before the lease's time has passed:
-    /// after that, another client may take what the lease held.
+    /// Waits until the lease has expired or may have. Returns before the TTL runs out, after which
+    /// another client may acquire what the lease protected.
     pub async fn in_doubt(&self) {
         let mut state = self.state.clone();
         loop {

@@ -1,4 +1,4 @@
-//! A client for etcd (3.4 to 3.7) and Norn that goes on when members fail.
+//! A client for etcd (3.4 to 3.7) and Norn with automatic failover.
 //!
 //! ```
 //! # norn_testing::with_client(async |client| {
@@ -9,16 +9,16 @@
 //! # Ok(()) });
 //! ```
 //!
-//! # What it does for you
+//! # Failure handling
 //!
-//! - **Members fail**: a call goes to another member when one is dead, silent, cut off from the
-//!   others, a learner, or about to stop.
-//! - **Repeats**: reads are sent again until an answer comes or the time is over. Writes are sent
-//!   again only if they certainly did not happen. [`Error::may_have_happened`] tells what is known
-//!   about a call that failed.
-//! - **Watches** go on after every failure, and tell each event once and in order.
-//! - **Leases** are renewed by whichever member answers. Holders of locks and winners of elections
-//!   learn in time that they may have lost them.
+//! - **Failover**: a call moves to another member when one is down, unresponsive, partitioned, a
+//!   learner, or shutting down.
+//! - **Retries**: reads are retried until they succeed or time out. Writes are retried only if they
+//!   certainly had no effect. [`Error::may_have_happened`] tells whether a failed call may have
+//!   taken effect.
+//! - **Watches** resume after every failure and deliver each event exactly once, in order.
+//! - **Leases** are renewed through any available member. Lock holders and elected leaders learn
+//!   that they may have lost their lease before anyone else can take over.
 
 mod address;
 mod call;

@@ -1,4 +1,4 @@
-//! Locks that all clients of a cluster share.
+//! Distributed locks.
 
 use std::fmt;
 
@@ -10,12 +10,12 @@ use crate::queue::Place;
 use crate::session::Session;
 
 impl Session {
-    /// Waits for a lock. Programs in Go take the same locks with the package `concurrency`, and
-    /// operators with `etcdctl lock`.
+    /// Acquires a lock, waiting if it is held. Compatible with Go's `concurrency` package and with
+    /// `etcdctl lock`.
     ///
-    /// A lock cannot stop a holder whose machine stood still and who does not know yet that its
-    /// time is over. Storage can: give it the number of [`Lock::fence`] with each write, and let it
-    /// refuse a lower number than the highest one that it has seen.
+    /// A lock cannot stop a holder that was paused and has not noticed that its lease expired.
+    /// Fencing can: send [`Lock::fencing_token`] with each write, and have the resource reject
+    /// tokens lower than the highest that it has seen.
     ///
     /// ```
     /// # norn_testing::with_client(async |client| {
@@ -25,7 +25,7 @@ impl Session {
     /// let lock = session.lock("jobs/nightly").await?;
     /// let work = async { /* ... */ };
     /// tokio::select! {
-    ///     () = work => println!("done, as number {}", lock.fence()),
+    ///     () = work => println!("done, with token {}", lock.fencing_token()),
     ///     () = lock.lost() => println!("stopped: another client may have the lock"),
     /// }
     /// lock.unlock().await?;
@@ -33,7 +33,7 @@ impl Session {
     /// ```
     ///
     /// # Errors
-    /// The session is lost, or the server refuses.
+    /// The session is lost, or the server rejects a request.
     pub async fn lock(&self, name: impl Binary) -> Result<Lock, Error> {
         let mut place = Place::enter(self, name.into_bytes(), Bytes::new()).await?;
         place.wait().await?;
@@ -41,7 +41,7 @@ impl Session {
     }
 }
 
-/// A lock that is held. Dropping it gives it back.
+/// A held lock. Dropping it releases the lock.
 pub struct Lock(Place);
 
 impl fmt::Debug for Lock {
@@ -51,17 +51,18 @@ impl fmt::Debug for Lock {
 }
 
 impl Lock {
-    /// A number that is higher than those of all earlier holders.
+    /// The fencing token: greater than that of every earlier holder. Send it with each write, so
+    /// that the resource can reject a stale holder.
     pub fn fence(&self) -> i64 {
         self.0.fence
     }
 
-    /// The key that stands for the lock.
+    /// The lock's key.
     pub fn key(&self) -> &Bytes {
         &self.0.key
     }
 
-    /// Revision at which the lock was found to be ours.
+    /// The revision at which ownership was confirmed.
     pub fn revision(&self) -> i64 {
         self.0.revision
     }
@@ -71,16 +72,16 @@ impl Lock {
         self.0.session.is_alive()
     }
 
-    /// Waits until the lock is lost, or may be lost. This ends before another client can get the
-    /// lock, unless a client deletes the lock's key.
+    /// Waits until the lock is lost or may be lost. Returns before another client can acquire it,
+    /// unless a client deletes the lock's key.
     pub async fn lost(&self) {
         self.0.lost().await;
     }
 
-    /// Gives the lock back.
+    /// Releases the lock.
     ///
     /// # Errors
-    /// The lock's key cannot be deleted. The lock is then free when the session ends.
+    /// The lock's key cannot be deleted. The lock is then released when the session expires.
     pub async fn unlock(self) -> Result<(), Error> {
         self.0.leave().await
     }

@@ -1,4 +1,5 @@
-//! Calls to single members: status, defragmentation, leadership and snapshots.
+//! Maintenance RPCs, which address one member: status, defragmentation, leadership transfer and
+//! snapshots.
 
 use norn_proto::etcdserverpb as pb;
 
@@ -11,28 +12,34 @@ use crate::status::{Code, Status};
 /// The state of one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberStatus {
+    /// The member's ID.
     pub member_id: u64,
-    /// Member that leads. 0: none.
+    /// The leader's ID, or 0 if there is none.
     pub leader: u64,
-    /// Version of the server program.
+    /// The server's version.
     pub version: String,
+    /// The member's current revision.
     pub revision: i64,
+    /// The member's current Raft term.
     pub raft_term: u64,
-    /// Size of the data on disk, and how much of it is in use, in bytes.
+    /// Size of the data on disk, in bytes.
     pub db_size: i64,
+    /// Bytes of `db_size` that are in use. Defragmentation frees the rest.
     pub db_size_in_use: i64,
+    /// Whether the member is a learner.
     pub is_learner: bool,
-    /// Troubles such as a full disk, in the server's words.
+    /// The errors that the server reports, such as active alarms.
     pub errors: Vec<String>,
 }
 
 impl Client {
-    /// The state of the member that answers. For a certain member use [`Client::at`] first.
+    /// Returns the status of the connected member. Use [`Client::with_endpoints`] to choose the
+    /// member.
     ///
     /// ```
     /// # norn_testing::with_client(async |client| {
     /// for endpoint in client.endpoints() {
-    ///     let status = client.at(endpoint.as_str())?.status().await?;
+    ///     let status = client.with_endpoints(endpoint.as_str())?.status().await?;
     ///     println!("{endpoint} runs {}", status.version);
     /// }
     /// # Ok(()) });
@@ -53,8 +60,8 @@ impl Client {
         })
     }
 
-    /// Frees disk space that is not in use, on the member that answers. An etcd stands still
-    /// meanwhile. There is no timeout while the member is alive.
+    /// Frees unused disk space on the connected member. etcd blocks all requests meanwhile. There
+    /// is no timeout while the member is alive.
     ///
     /// ```
     /// # norn_testing::with_client(async |client| {
@@ -68,7 +75,7 @@ impl Client {
             .map(drop)
     }
 
-    /// Hands leadership to another member. Only the leader accepts this call.
+    /// Transfers leadership to another member. Only the leader accepts this call.
     ///
     /// ```
     /// # norn_testing::with_client(async |client| {
@@ -78,13 +85,13 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// The member that answers does not lead.
+    /// The connected member is not the leader.
     pub async fn move_leader(&self, to: u64) -> Result<(), Error> {
         let request = pb::MoveLeaderRequest { target_id: to };
         self.call(&method::MOVE_LEADER, &request).await.map(drop)
     }
 
-    /// Copies the whole store of the member that answers.
+    /// Streams a snapshot of the connected member's store.
     ///
     /// ```
     /// # norn_testing::with_client(async |client| {
@@ -92,15 +99,15 @@ impl Client {
     ///
     /// let mut file = tempfile::tempfile()?;
     /// let mut snapshot = client.snapshot().await?;
-    /// while let Some(piece) = snapshot.next().await? {
-    ///     file.write_all(&piece)?;
+    /// while let Some(chunk) = snapshot.next().await? {
+    ///     file.write_all(&chunk)?;
     /// }
     /// # Ok(()) });
     /// ```
     ///
-    /// There is no time limit for a member that is there: it makes a copy before it sends the first
-    /// piece, which takes minutes if the store is large. If the member exits meanwhile, the request
-    /// is retried for the client's timeout, and then fails.
+    /// There is no timeout while the member is alive: it copies its store before it sends the first
+    /// chunk, which can take minutes. If the member exits meanwhile, the request is retried for the
+    /// client's timeout, and then fails.
     pub async fn snapshot(&self) -> Result<Snapshot, Error> {
         if let Err(absent @ (Error::NotSent(_) | Error::Unanswered(_))) = self.status().await {
             return Err(absent);
@@ -111,8 +118,8 @@ impl Client {
     }
 }
 
-/// A snapshot on its way. Its last 32 bytes are the SHA-256 of those before them, as in every
-/// snapshot file of etcd.
+/// A snapshot download. As in every etcd snapshot file, the last 32 bytes are the SHA-256 of the
+/// rest.
 pub struct Snapshot {
     answers: Answers<pb::SnapshotResponse>,
     version: String,
@@ -120,10 +127,10 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// The next piece. `None`: the snapshot is complete.
+    /// Returns the next chunk, or `None` when the snapshot is complete.
     ///
     /// # Errors
-    /// The connection broke. A snapshot cannot go on with another member: begin a new one.
+    /// The connection broke. A snapshot cannot be resumed: request a new one.
     pub async fn next(&mut self) -> Result<Option<bytes::Bytes>, Error> {
         let Some(reply) = self.answers.next().await? else {
             let is_whole = self.remaining == 0;
@@ -140,12 +147,12 @@ impl Snapshot {
         Ok(Some(reply.blob))
     }
 
-    /// Bytes that are still to come after the last piece.
+    /// Bytes remaining after the last chunk returned.
     pub fn remaining(&self) -> u64 {
         self.remaining
     }
 
-    /// Version of the stored data. Empty: the server is too old to say.
+    /// The storage version. Empty if the server is too old to report it.
     pub fn version(&self) -> &str {
         &self.version
     }

@@ -1,27 +1,27 @@
-//! The methods of etcd's API, and which of them may be sent twice.
+//! The methods of etcd's API, and whether each is safe to retry.
 
 use std::marker::PhantomData;
 
 use norn_proto::{etcdserverpb as pb, nornpb};
 
-/// Whether a call is sent again after an attempt that may have happened. An attempt that certainly
-/// did not is always repeated.
+/// Whether a call is retried after an attempt that may have taken effect. An attempt that certainly
+/// had no effect is always retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Repeat {
     /// The call changes nothing.
     Read,
-    /// The call changes something, and does no harm if it happens twice.
+    /// The call is idempotent: it writes, but is safe to apply twice.
     Harmless,
-    /// The call must not happen twice.
+    /// The call is not idempotent and must not be applied twice.
     Never,
 }
 
-/// A method: its path, question and answer.
+/// A gRPC method with request type `Q` and response type `R`.
 #[derive(Debug)]
 pub struct Method<Q, R> {
     pub(crate) path: &'static str,
     pub(crate) repeat: Repeat,
-    /// Whether members without a leader refuse the call. It then goes to another member.
+    /// Whether a member without a leader rejects the call, which then fails over.
     pub(crate) needs_leader: bool,
     types: PhantomData<fn(Q) -> R>,
 }
@@ -35,22 +35,24 @@ impl<Q, R> Clone for Method<Q, R> {
 impl<Q, R> Copy for Method<Q, R> {}
 
 impl<Q, R> Method<Q, R> {
+    /// Describes the method at `path`, such as `/etcdserverpb.KV/Range`. It requires a leader.
     pub const fn new(path: &'static str, repeat: Repeat) -> Method<Q, R> {
         Method { path, repeat, needs_leader: true, types: PhantomData }
     }
 
-    /// The path of the method in HTTP/2.
+    /// The method's `:path`.
     pub const fn path(&self) -> &'static str {
         self.path
     }
 
-    /// Lets members without a leader answer, too: they know enough.
+    /// Lets a member serve the call even if it has no leader.
     #[must_use]
     pub const fn without_leader(mut self) -> Method<Q, R> {
         self.needs_leader = false;
         self
     }
 
+    /// Overrides whether the call is safe to retry.
     #[must_use]
     pub const fn repeated(mut self, repeat: Repeat) -> Method<Q, R> {
         self.repeat = repeat;
@@ -58,19 +60,20 @@ impl<Q, R> Method<Q, R> {
     }
 }
 
-/// Norn's own method: verifies and repairs the files of a member. An etcd does not implement it.
+/// Norn's own method, which verifies and repairs a member's files. etcd does not implement it.
 pub const SCRUB: Method<nornpb::ScrubRequest, nornpb::ScrubResponse> =
     Method::new("/nornpb.Maintenance/Scrub", Repeat::Harmless).without_leader();
 
 macro_rules! methods {
     ($($name:ident: $path:literal, $question:ident => $answer:ident, $repeat:ident $(, $without:ident)?;)*) => {
+        /// A method of etcd's `etcdserverpb` API.
         $(pub const $name: Method<pb::$question, pb::$answer> =
             Method::new(concat!("/etcdserverpb.", $path), Repeat::$repeat)$(.$without())?;)*
     };
 }
 
-// Grants and revocations of leases are repeated as etcd's Go client does it. A lease that was
-// granted twice ends by itself.
+// Lease grants and revocations are retried, as in etcd's Go client. A duplicate lease simply
+// expires.
 methods! {
     RANGE: "KV/Range", RangeRequest => RangeResponse, Read;
     RANGE_STREAM: "KV/RangeStream", RangeRequest => RangeStreamResponse, Read;

@@ -1,4 +1,4 @@
-//! Options of a client.
+//! Client options.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,26 +12,26 @@ use crate::pulse::KeepAlive;
 use crate::tls::Tls;
 use crate::world::World;
 
-/// Time limit of a call. An election and a slow disk take some seconds.
+/// Default timeout of a call. An election or a slow disk can take several seconds.
 const LIMIT: Duration = Duration::from_secs(30);
-/// Time for connecting to any of the endpoints, and for the handshakes.
+/// Timeout for connecting to any endpoint, including the handshakes.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
-/// The longest request: a little more than what etcd takes by default (1.5 MiB).
+/// Maximum request size: slightly above etcd's default limit of 1.5 MiB.
 const SEND_BYTES_MAX: usize = 2 << 20;
-/// The longest answer. The protocol allows no longer one.
+/// Maximum response size, which is also the protocol's limit.
 const ANSWER_BYTES_MAX: usize = i32::MAX as usize;
-/// Shortest time between two pings on a quiet connection. etcd ends connections with more than one
-/// in 5 seconds.
+/// Minimum ping interval on an idle connection. etcd closes connections that ping more than once in
+/// 5 seconds.
 const KEEP_ALIVE_MIN: Duration = Duration::from_secs(10);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// Options of a client: how it connects, and how long it tries.
+/// Client options: endpoints, TLS, credentials and timeouts.
 ///
 /// ```no_run
 /// # fn main() -> Result<(), norn_client::Error> {
 /// use norn_client::{Options, Tls};
 ///
-/// let tls = Tls::new().authorities("ca.crt");
+/// let tls = Tls::new().ca_file("ca.crt");
 /// let client = Options::new("https://etcd.example.com:2379").tls(tls).user("ann", "secret").client()?;
 /// # Ok(())
 /// # }
@@ -53,13 +53,14 @@ pub struct Options {
 }
 
 impl fmt::Debug for Options {
-    /// The password is left out.
+    /// Omits the password.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Options").field("endpoints", &self.endpoints.0).finish_non_exhaustive()
     }
 }
 
 impl Options {
+    /// Creates default options for these endpoints.
     pub fn new(endpoints: impl Into<Endpoints>) -> Options {
         Options {
             endpoints: endpoints.into(),
@@ -88,46 +89,46 @@ impl Options {
         self
     }
 
-    /// Name and password of a user. The client fetches a token, and a new one whenever it ends.
+    /// Sets a user name and password. The client fetches an auth token, and refreshes it when it
+    /// expires.
     #[must_use]
     pub fn user(mut self, name: impl Into<String>, password: impl Into<String>) -> Options {
         self.credentials = Some((name.into(), password.into()));
         self
     }
 
-    /// A signed token (JWT) that was made elsewhere.
+    /// Sets an auth token, such as a JWT, that was issued elsewhere.
     #[must_use]
     pub fn token(mut self, token: impl Into<String>) -> Options {
         self.token = Some(token.into());
         self
     }
 
-    /// Sets the time limit of a call, with all attempts. The default is 30 seconds. `None`: no
-    /// limit.
+    /// Sets the timeout of a call, covering all attempts. The default is 30 seconds. `None`
+    /// disables it.
     #[must_use]
     pub fn limit(mut self, limit: Option<Duration>) -> Options {
         self.limit = limit;
         self
     }
 
-    /// Sets the time limit for finding a member that takes a call. By default this is the time
-    /// limit of the call.
+    /// Sets how long a call waits for a member that accepts it. The default is the call's timeout.
     #[must_use]
     pub fn reach(mut self, limit: Duration) -> Options {
         self.reach = Some(limit);
         self
     }
 
-    /// Sets the time limit for one round of connecting to all endpoints. The default is 5 seconds.
+    /// Sets the timeout for one round of dialing all endpoints. The default is 5 seconds.
     #[must_use]
     pub fn dial_timeout(mut self, timeout: Duration) -> Options {
         self.dial_timeout = timeout;
         self
     }
 
-    /// Sets when a quiet connection with watches is tested with a ping: after `time` without data,
-    /// which is at least 10 seconds, the default. Without an answer within `timeout` the watches go
-    /// on with another member.
+    /// Configures keepalive pings on a connection with watches. A ping is sent after `time` without
+    /// data; the default and minimum is 10 seconds. If no ack arrives within `timeout`, the watches
+    /// resume on another member.
     #[must_use]
     pub fn keep_alive(mut self, time: Duration, timeout: Duration) -> Options {
         let time = time.max(KEEP_ALIVE_MIN);
@@ -135,29 +136,29 @@ impl Options {
         self
     }
 
-    /// Sends pings also while there is neither a call nor a watch.
+    /// Sends keepalive pings even when there are no calls or watches.
     #[must_use]
     pub fn keep_alive_always(mut self) -> Options {
         self.keep_alive.without_calls = true;
         self
     }
 
-    /// Sets the longest request and the longest answer, in bytes. The defaults are 2 MiB and 2 GiB.
+    /// Sets the maximum request and response sizes, in bytes. The defaults are 2 MiB and 2 GiB.
     #[must_use]
     pub fn message_limits(mut self, request: usize, answer: usize) -> Options {
         (self.send_bytes_max, self.answer_bytes_max) = (request, answer);
         self
     }
 
-    /// Begins with the first endpoint. By default each client begins with a random one, so that
-    /// members share the work.
+    /// Starts with the first endpoint. By default each client starts with a random one, to spread
+    /// the load.
     #[must_use]
     pub fn begin_with_first(mut self) -> Options {
         self.begins_with_first = true;
         self
     }
 
-    /// Replaces tokio's world by another one: a simulation.
+    /// Replaces the tokio runtime, for example with a simulated one.
     #[must_use]
     pub fn world(mut self, world: Arc<dyn World>) -> Options {
         self.world = Some(world);

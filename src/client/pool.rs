@@ -1,5 +1,5 @@
-//! Choice of the member that a call goes to. The client stays with one member as long as it is
-//! well, and then takes the one that it has left longest ago.
+//! Endpoint selection. The client sticks to one member while it is healthy, and then fails over to
+//! the one that it abandoned longest ago.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -29,7 +29,7 @@ pub(crate) struct Dialler {
 }
 
 impl Dialler {
-    /// Connects, with TLS if the endpoint wants it. `protocols`: protocols that we speak, for ALPN.
+    /// Opens a transport, with TLS if the endpoint uses it. `protocols` are offered through ALPN.
     pub async fn wire(&self, address: &Address, protocols: &[&str]) -> io::Result<Box<dyn Wire>> {
         let tls = self.tls.as_ref().filter(|_| self.uses_tls(address));
         let wire = match (&address.place, &self.proxy) {
@@ -63,14 +63,15 @@ pub(crate) struct Pool {
     pub dialler: Dialler,
     pub addresses: Vec<Address>,
     state: Mutex<State>,
-    /// Lock for making a connection. It holds start and reason of the last failed try, for callers
-    /// that waited meanwhile.
+    /// Serializes dialing. Holds the start time and error of the last failed dial, for callers that
+    /// waited.
     dialling: tokio::sync::Mutex<Option<(Duration, Failure)>>,
 }
 
 struct State {
     current: Option<Arc<Connection>>,
-    /// Running number of the moment at which each endpoint was left. The lowest is tried first.
+    /// For each endpoint, a sequence number of when it was last abandoned. The lowest is tried
+    /// first.
     left: Vec<usize>,
     next_number: usize,
 }
@@ -92,7 +93,7 @@ impl Pool {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // No holder of the lock panics half way through a change.
+        // No lock holder panics in the middle of an update.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -107,8 +108,8 @@ impl Pool {
         if let Some(connection) = self.current() {
             return Ok(connection);
         }
-        // Callers that waited share this failure. Otherwise they would try one after the other, and
-        // the last of them would wait for all.
+        // Waiting callers share this failure. Otherwise each would dial in turn, and the last would
+        // wait for all of them.
         if let Some((_, failure)) = last.as_ref().filter(|(began, _)| *began >= asked_at) {
             return Err(failure.clone());
         }
@@ -132,7 +133,7 @@ impl Pool {
         }
     }
 
-    /// The connection there is, if it can take a call.
+    /// The current connection, if it can take another call.
     fn current(&self) -> Option<Arc<Connection>> {
         let mut state = self.state();
         let current = state.current.as_ref()?;
@@ -147,8 +148,7 @@ impl Pool {
         state.current.clone()
     }
 
-    /// Tries all endpoints, each with a head start before the next, and takes the first that
-    /// answers.
+    /// Dials all endpoints with staggered starts, and takes the first that connects.
     async fn dial(&self) -> io::Result<Connection> {
         let mut order: Vec<usize> = (0..self.addresses.len()).collect();
         {
@@ -158,7 +158,7 @@ impl Pool {
         let dial = |endpoint: usize| self.dialler.connection(&self.addresses[endpoint], endpoint);
         let sleep = |length| self.dialler.world.sleep(length);
         let connection = norn_dial::race::first(order.clone(), dial, sleep).await?;
-        // The endpoints that were tried before this one did not answer.
+        // The endpoints before this one did not respond.
         let mut state = self.state();
         for endpoint in order.into_iter().take_while(|endpoint| *endpoint != connection.endpoint) {
             state.leave(endpoint);
@@ -178,7 +178,7 @@ impl Pool {
         )
     }
 
-    /// Leaves the current member.
+    /// Abandons the current endpoint.
     pub fn move_on(&self) {
         let mut state = self.state();
         if let Some(endpoint) = state.current.as_ref().map(|current| current.endpoint) {
@@ -186,8 +186,8 @@ impl Pool {
         }
     }
 
-    /// Lets later calls go to another member, if there is one and this connection is still the
-    /// current one.
+    /// Abandons this connection's endpoint if it is still the current one, so that later calls fail
+    /// over.
     pub fn leave(&self, connection: &Arc<Connection>) {
         let mut state = self.state();
         if state.current.as_ref().is_some_and(|current| Arc::ptr_eq(current, connection)) {

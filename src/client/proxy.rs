@@ -1,5 +1,5 @@
-//! Proxies that the environment names, by the rules of Go's `http.ProxyFromEnvironment`. etcd's Go
-//! client uses them for every endpoint.
+//! HTTP proxy configuration from the environment, following Go's `http.ProxyFromEnvironment`.
+//! etcd's Go client applies it to every endpoint.
 
 use std::io;
 use std::net::IpAddr;
@@ -10,21 +10,21 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::world::Wire;
 
-/// The longest answer to `CONNECT`. Proxies send some headers at most.
+/// Maximum size of the response to `CONNECT`, which has only a few headers.
 const ANSWER_BYTES_MAX: usize = 16 << 10;
 
-/// An HTTP proxy, and the hosts that are reached without it.
+/// An HTTP proxy and its `NO_PROXY` list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Proxy {
     /// `host:port`
     pub address: String,
-    /// Name and password for the proxy, encoded for its header.
+    /// Base64-encoded credentials for `Proxy-Authorization`.
     credentials: Option<String>,
     exceptions: Vec<String>,
 }
 
 impl Proxy {
-    /// Reads `HTTPS_PROXY` and `NO_PROXY`, in capitals or not.
+    /// Reads `HTTPS_PROXY` and `NO_PROXY`, in upper or lower case.
     pub fn of_environment() -> Option<Proxy> {
         let variable = |names: [&str; 2]| {
             names.iter().filter_map(|name| std::env::var(name).ok()).find(|text| !text.is_empty())
@@ -48,7 +48,7 @@ impl Proxy {
         Proxy { address, credentials, exceptions }
     }
 
-    /// Whether `host:port` is reached through the proxy. This machine itself never is.
+    /// Whether `host:port` is reached through the proxy. Loopback addresses never are.
     pub fn is_for(&self, address: &str) -> bool {
         let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
         let host = host.trim_matches(['[', ']']).trim_end_matches('.').to_lowercase();
@@ -59,7 +59,7 @@ impl Proxy {
         !self.exceptions.iter().any(|exception| excepts(exception, &host, ip, port))
     }
 
-    /// Asks the proxy for a connection to `host:port`.
+    /// Opens a `CONNECT` tunnel to `host:port`.
     ///
     /// # Errors
     /// The proxy refuses.
@@ -71,11 +71,11 @@ impl Proxy {
         wire.write_all(question.as_bytes()).await?;
         wire.flush().await?;
         let mut answer = Vec::new();
-        // Read nothing behind the empty line: it belongs to the server.
+        // Do not read past the empty line: what follows comes from the server.
         while !answer.ends_with(b"\r\n\r\n") {
             answer.push(wire.read_u8().await?);
             if answer.len() > ANSWER_BYTES_MAX {
-                return Err(io::Error::other("the proxy's answer has no end"));
+                return Err(io::Error::other("the proxy's response is too long"));
             }
         }
         let answer = String::from_utf8_lossy(&answer);
@@ -83,14 +83,14 @@ impl Proxy {
         match first.split(' ').nth(1) {
             Some("200") => Ok(()),
             _ => Err(io::Error::other(format!(
-                "failed to do connect handshake, the proxy {} answers: {first}",
+                "failed to do connect handshake, the proxy {} responded: {first}",
                 self.address
             ))),
         }
     }
 }
 
-/// Name and password as the proxy's header wants them.
+/// Encodes URL credentials for Basic authentication.
 fn encoded(credentials: &str) -> String {
     STANDARD.encode(norn_go::urls::unescaped(credentials).as_deref().unwrap_or(credentials))
 }
@@ -116,13 +116,13 @@ fn excepts(entry: &str, host: &str, ip: Option<IpAddr>, port: &str) -> bool {
     }
     let name = name.strip_prefix('*').filter(|rest| rest.starts_with('.')).unwrap_or(name);
     match name.strip_prefix('.') {
-        // The entry matches only hosts below the domain.
+        // A leading dot matches only subdomains.
         Some(_) => host.ends_with(name),
         None => host == name || host.strip_suffix(name).is_some_and(|rest| rest.ends_with('.')),
     }
 }
 
-/// Whether an address is in a network such as `10.0.0.0/8`. `None`: the text is no network.
+/// Whether an address is in a CIDR block such as `10.0.0.0/8`. `None`: the block is malformed.
 fn is_in(ip: IpAddr, network: &str, length: &str) -> Option<bool> {
     let bits = |ip: IpAddr| match ip {
         IpAddr::V4(ip) => (u128::from(ip.to_bits()) << 96, 32),

@@ -1,5 +1,4 @@
-//! Finds out that the other end of a connection is silent: a process that stands still, or a
-//! network that drops what is sent.
+//! HTTP/2 keepalive pings, which detect a paused server or a network that drops packets.
 
 use std::future::pending;
 use std::io;
@@ -16,35 +15,34 @@ use tokio::sync::Notify;
 
 use crate::world::{Wire, World};
 
-/// Time between two looks at a connection.
+/// How often a connection is checked for activity.
 const LOOK: Duration = Duration::from_secs(1);
-/// Time that a ping may take before calls go to another member. The connection stays: the member
-/// may come back, and answer what it was asked.
+/// How long a ping may go unacknowledged before calls fail over. The connection stays open: the
+/// member may recover and respond to the requests in flight.
 const SILENT: Duration = Duration::from_secs(2);
-/// The shortest time between two pings. etcd ends connections that send one more often than every 5
-/// seconds.
+/// Minimum ping interval. etcd closes connections that ping more often than every 5 seconds.
 const PING_PAUSE: Duration = Duration::from_secs(6);
 
-/// Rules for the pings that ask whether the other end is there.
+/// Keepalive settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KeepAlive {
-    /// Time of silence before a ping, for a connection with watches only. A connection with other
-    /// calls gets a ping after a second.
+    /// Idle time before a ping on a connection with only watches. With unary calls in flight, it is
+    /// one second.
     pub time: Duration,
-    /// Time that the answer may take before the connection is given up.
+    /// How long to wait for the ack before closing the connection.
     pub timeout: Duration,
     /// Whether connections without calls and watches get pings, too.
     pub without_calls: bool,
 }
 
-/// Signs of life of one connection.
+/// The liveness of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct Pulse {
-    /// Number of reads that brought data.
+    /// Number of completed reads.
     reads: AtomicUsize,
-    /// Number of calls that wait for an answer.
+    /// Number of unary calls in flight.
     pub calls: AtomicUsize,
-    /// Number of streams that may be quiet for long, such as watches.
+    /// Number of long-lived streams, such as watches.
     pub streams: AtomicUsize,
     is_silent: AtomicBool,
     turned_silent: Notify,
@@ -55,7 +53,7 @@ impl Pulse {
         self.is_silent.load(Relaxed)
     }
 
-    /// Waits until the other end is silent.
+    /// Waits until the peer is unresponsive.
     pub async fn silence(&self) {
         let turned = self.turned_silent.notified();
         if !self.is_silent() {
@@ -63,7 +61,7 @@ impl Pulse {
         }
     }
 
-    /// Waits until the other end has been silent for too long.
+    /// Sends pings as needed. Returns when one times out and the connection must be closed.
     pub async fn end(&self, world: &dyn World, pings: Option<PingPong>, keep_alive: KeepAlive) {
         let Some(mut pings) = pings else { return pending().await };
         let (mut reads, mut quiet_since, mut pinged) = (0, world.now(), None);
@@ -102,7 +100,7 @@ impl Pulse {
     }
 }
 
-/// A connection whose reads are counted.
+/// A transport that counts its reads as signs of liveness.
 pub(crate) struct Counted {
     pub wire: Box<dyn Wire>,
     pub pulse: Arc<Pulse>,

@@ -1,6 +1,6 @@
-//! Queues of sessions under a prefix: locks and elections are both such a queue. The key that came
-//! into being first is at the head. Go's package `concurrency` keeps the same keys, so programs in
-//! both languages can share a queue.
+//! Queues of waiters under a key prefix, on which locks and elections are built. The key with the
+//! lowest create revision is at the head. The key layout matches Go's `concurrency` package, so
+//! Rust and Go programs can share a queue.
 
 use bytes::Bytes;
 use tokio::select;
@@ -13,32 +13,32 @@ use crate::session::{FAREWELL, Session};
 use crate::txn::{Answer, Compare};
 use crate::watch::EventKind;
 
-/// A place in a queue. Dropping it leaves the queue.
+/// A session's key in a queue. Dropping it leaves the queue.
 pub(crate) struct Place {
     pub session: Session,
     pub key: Bytes,
-    /// Revision in which the key came into being. Later holders have a higher one.
+    /// The key's create revision. Later holders have a higher one.
     pub fence: i64,
-    /// Revision at which the place was last seen.
+    /// Revision at which the key was last seen.
     pub revision: i64,
     queue: Bytes,
     is_held: bool,
 }
 
 impl Place {
-    /// Takes the last place of a queue.
+    /// Joins the end of a queue.
     pub async fn enter(session: &Session, name: Bytes, value: Bytes) -> Result<Place, Error> {
         let queue: Bytes = [&name[..], b"/"].concat().into();
-        // Go's package has one place for each session. A further place of the same session needs a
-        // name of its own.
+        // Go's package uses one key per session. Further waiters of the same session need a unique
+        // suffix.
         let suffix = match session.next_place() {
             0 => format!("{:x}", session.lease()),
             place => format!("{:x}-{place}", session.lease()),
         };
         let key: Bytes = [&queue[..], suffix.as_bytes()].concat().into();
         let client = session.client();
-        // From here on the key may exist, even if this future is dropped. So there must be a
-        // `Place`, which deletes the key when it is dropped.
+        // From here on the key may exist even if this future is dropped, so create the `Waiter`
+        // now: it deletes the key on drop.
         let (session, key) = (session.clone(), key);
         let mut place = Place { session, key, fence: 0, revision: 0, queue, is_held: true };
         let enter = client
@@ -58,7 +58,7 @@ impl Place {
         Ok(place)
     }
 
-    /// Waits until all places before this one are gone.
+    /// Waits until all earlier waiters are gone.
     pub async fn wait(&mut self) -> Result<(), Error> {
         let client = self.session.client().patient();
         let mut has_waited = false;
@@ -67,7 +67,7 @@ impl Place {
             has_waited = true;
         }
         if has_waited {
-            // The session may have ended meanwhile, and with it this place.
+            // The session may have expired meanwhile, deleting this key.
             let found = self.unless_lost(async { client.range(&self.key).await }).await?;
             if found.kvs.first().is_none_or(|kv| kv.create_revision != self.fence) {
                 return Err(Error::SessionLost);
@@ -77,7 +77,7 @@ impl Place {
         Ok(())
     }
 
-    /// The place right before this one, and the revision at which it was seen.
+    /// Returns the preceding waiter's key, and the revision of the read.
     async fn before(&self, client: &Client) -> Result<Option<(KeyValue, i64)>, Error> {
         let mut range = client.range(prefix(&self.queue)).limit(1);
         range = range.descending(crate::kv::SortBy::CreateRevision);
@@ -97,7 +97,7 @@ impl Place {
         }
     }
 
-    /// Waits until the place is lost, or may be lost: the session ends, or the key is deleted.
+    /// Waits until the key is lost or may be lost: the session expires, or the key is deleted.
     pub async fn lost(&self) {
         let client = self.session.client().patient();
         let own =
@@ -105,7 +105,7 @@ impl Place {
         select! {
             biased;
             () = self.session.lost() => {}
-            // An error ends this, too: after it we would not learn that the key is gone.
+            // Return on an error, too: after it we would miss the deletion.
             _ = gone(&client, &own, self.revision) => {}
         }
     }
@@ -123,22 +123,22 @@ impl Drop for Place {
         if !self.is_held {
             return;
         }
-        // The task gets the client, not the session: a session without other handles must end here.
-        // Its lease then deletes the key.
+        // The task holds the client, not the session: a session with no other handle must end here,
+        // and revoking its lease deletes the key.
         let (client, key) = (self.session.client().within(FAREWELL), self.key.clone());
         self.session.client().world().spawn(Box::pin(async move {
-            // Without an answer the key ends with its lease.
+            // If this fails, the key expires with its lease.
             let _ = delete(&client, &key).await;
         }));
     }
 }
 
-/// Deletes the key of a place. Its name is never used again, so deleting it twice does no harm.
+/// Deletes a waiter's key. Keys are never reused, so this is idempotent.
 async fn delete(client: &Client, key: &Bytes) -> Result<(), Error> {
     client.txn().then(client.delete(key)).repeatable().await.map(drop)
 }
 
-/// Waits until a key is gone that was there in `revision`.
+/// Waits for the deletion of a key that existed at `revision`.
 async fn gone(client: &Client, place: &KeyValue, mut revision: i64) -> Result<(), Error> {
     loop {
         let watch = client.watch(&place.key).from(revision.saturating_add(1)).without_puts().await;

@@ -1,4 +1,4 @@
-//! Calls that a proxy passes on as they are: bytes, and the headers of the original caller.
+//! Calls that a proxy forwards unchanged: the encoded messages and the original caller's headers.
 
 use std::collections::VecDeque;
 use std::task::{Context, Poll, ready};
@@ -14,12 +14,14 @@ use crate::error::Error;
 use crate::method::Repeat;
 use crate::world::Boxed;
 
-/// A call as a proxy got it.
+/// A call as received by a proxy.
 #[derive(Clone, Debug)]
 pub struct RelayedCall {
+    /// The gRPC method's path.
     pub path: PathAndQuery,
-    /// Headers that are sent besides the client's own ones: a token, for example.
+    /// Headers in addition to the client's own, such as an auth token.
     pub headers: HeaderMap,
+    /// Whether the call is safe to retry.
     pub repeat: Repeat,
 }
 
@@ -40,26 +42,26 @@ fn framed(message: &[u8]) -> Bytes {
 }
 
 impl Client {
-    /// Passes on a call of one question and one answer.
+    /// Forwards a unary call.
     ///
     /// # Errors
-    /// The server refuses, or no member answers in time.
+    /// The server rejects the request, or the timeout expires.
     pub async fn relay(&self, call: &RelayedCall, message: &[u8]) -> Result<Bytes, Error> {
         self.answer(&call.question(message, Length::Call, true), self.limit).await
     }
 
-    /// Passes on a call of many questions or answers. It begins with the first question.
+    /// Forwards a streaming call. The stream opens when the first request is sent.
     pub fn relay_stream(&self, call: RelayedCall) -> RelayedStream {
         let state = State::Waiting;
         RelayedStream { client: self.clone(), call, said: VecDeque::new(), state }
     }
 }
 
-/// A stream that is passed on. Dropping it cancels the rest on the server.
+/// A forwarded stream. Dropping it cancels the RPC.
 pub struct RelayedStream {
     client: Client,
     call: RelayedCall,
-    /// Questions that are not sent yet, and whether each is the last one.
+    /// Unsent requests, each with its end-of-stream flag.
     said: VecDeque<(Bytes, bool)>,
     state: State,
 }
@@ -72,11 +74,13 @@ enum State {
 }
 
 impl RelayedStream {
+    /// Queues an encoded request, which is sent when [`RelayedStream::next`] is polled. `is_last`
+    /// ends the request stream.
     pub fn say(&mut self, message: &[u8], is_last: bool) {
         self.said.push_back((Bytes::copy_from_slice(message), is_last));
     }
 
-    /// The next answer. `None`: the call ended well. Dropping the future loses nothing.
+    /// Returns the next response, or `None` if the call ended with status OK. Cancel safe.
     ///
     /// # Errors
     /// The call ended with this error.

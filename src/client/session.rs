@@ -1,4 +1,4 @@
-//! Sessions: a lease that is kept alive, and that locks and elections depend on.
+//! Sessions: a lease that is kept alive, for locks and elections.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,13 +9,12 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::lease::KeptLease;
 
-/// Time for which a dropped session or lock tries to reach the cluster. After that the lease ends
-/// by itself.
+/// How long a dropped session or lock tries to clean up. After that, the lease is left to expire.
 pub(crate) const FAREWELL: Duration = Duration::from_secs(5);
 
 impl Client {
-    /// Begins a session. If this program dies, everything that the session holds is free after
-    /// `time`.
+    /// Starts a session with the given TTL. If this program dies, everything that the session holds
+    /// is released after the TTL.
     ///
     /// ```
     /// # norn_testing::with_client(async |client| {
@@ -35,15 +34,15 @@ impl Client {
     }
 }
 
-/// A session. Clones are the same session. It ends when it is closed, or when the last clone and
-/// everything that it holds is dropped.
+/// A session, shared by its clones. It ends when it is closed, or when all clones, locks and
+/// leaderships are dropped.
 #[derive(Clone)]
 pub struct Session(Arc<Shared>);
 
 struct Shared {
     client: Client,
     kept: KeptLease,
-    /// Number of places that were taken in queues.
+    /// Number of waiters that this session has created.
     places: AtomicUsize,
     is_closed: AtomicBool,
 }
@@ -55,37 +54,38 @@ impl fmt::Debug for Session {
 }
 
 impl Session {
-    /// The lease of the session, for keys that end with it.
+    /// The session's lease ID, for keys that should expire with it.
     pub fn lease(&self) -> i64 {
         self.0.kept.id()
     }
 
+    /// The client that created this session.
     pub fn client(&self) -> &Client {
         &self.0.client
     }
 
-    /// Whether the session certainly lives now. Check this before every step that needs a lock.
+    /// Whether the session is certainly alive now. Check this before every step that needs a lock.
     pub fn is_alive(&self) -> bool {
         self.0.kept.is_sure()
     }
 
-    /// Waits until the session is lost, or may be lost. This ends before another client can get
+    /// Waits until the session is lost or may be lost. Returns before another client can acquire
     /// what the session holds.
     pub async fn lost(&self) {
         self.0.kept.in_doubt().await;
     }
 
-    /// Ends the session: its keys, locks and elections are free at once.
+    /// Revokes the lease, which releases the session's keys, locks and elections at once.
     ///
     /// # Errors
-    /// The lease cannot be revoked. It then ends by itself.
+    /// The lease cannot be revoked. It then expires after its TTL.
     pub async fn close(self) -> Result<(), Error> {
         self.client().revoke(self.lease()).await?;
         self.0.is_closed.store(true, Relaxed);
         Ok(())
     }
 
-    /// A number for each place that the session takes in a queue.
+    /// Returns a number that distinguishes this session's waiters.
     pub(crate) fn next_place(&self) -> usize {
         self.0.places.fetch_add(1, Relaxed)
     }
@@ -98,7 +98,7 @@ impl Drop for Shared {
         }
         let (client, lease) = (self.client.within(FAREWELL), self.kept.id());
         self.client.world().spawn(Box::pin(async move {
-            // Without an answer the lease ends by itself.
+            // If this fails, the lease expires after its TTL.
             let _ = client.revoke(lease).await;
         }));
     }

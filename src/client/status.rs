@@ -1,29 +1,46 @@
-//! Status of a gRPC call: a code and a text.
+//! The status of a gRPC call: a code and a message.
 
 use std::fmt;
 
 use http::{HeaderMap, StatusCode};
 
-/// Codes of gRPC.
+/// gRPC status codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum Code {
+    /// Success.
     Ok = 0,
+    /// The call was canceled.
     Canceled = 1,
+    /// An error that fits no other code.
     Unknown = 2,
+    /// The request is invalid, whatever the server's state.
     InvalidArgument = 3,
+    /// The deadline expired. The request may still have taken effect.
     DeadlineExceeded = 4,
+    /// A lease, member or other entity does not exist.
     NotFound = 5,
+    /// The entity to create exists already.
     AlreadyExists = 6,
+    /// The user lacks the permission.
     PermissionDenied = 7,
+    /// A quota, size limit or rate limit is exceeded.
     ResourceExhausted = 8,
+    /// The server's state does not allow the request.
     FailedPrecondition = 9,
+    /// The call was aborted, typically by a conflict.
     Aborted = 10,
+    /// A value is out of range, such as a compacted or future revision.
     OutOfRange = 11,
+    /// The server does not implement the method.
     Unimplemented = 12,
+    /// An internal or protocol error.
     Internal = 13,
+    /// A transient failure, such as a missing leader or a broken connection.
     Unavailable = 14,
+    /// Data is corrupt or lost.
     DataLoss = 15,
+    /// The credentials or the auth token are invalid.
     Unauthenticated = 16,
 }
 
@@ -48,32 +65,35 @@ impl Code {
         Code::Unauthenticated,
     ];
 
-    /// Codes that gRPC does not know count as [`Code::Unknown`].
+    /// Converts a numeric code. Unrecognized numbers become [`Code::Unknown`].
     pub fn from_number(number: usize) -> Code {
         Code::ALL.get(number).copied().unwrap_or(Code::Unknown)
     }
 }
 
-/// The end of a call, in the server's words or in ours.
+/// The status of a call, received from the server or produced by the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
+    /// The gRPC status code.
     pub code: Code,
+    /// The error message, such as `etcdserver: no leader`.
     pub message: String,
 }
 
 impl Status {
+    /// Creates a status.
     pub fn new(code: Code, message: impl Into<String>) -> Status {
         Status { code, message: message.into() }
     }
 
-    /// The status in headers or trailers. `None`: there is none.
+    /// Parses the status from headers or trailers, if they have one.
     pub(crate) fn said_in(headers: &HeaderMap) -> Option<Status> {
         let number = headers.get("grpc-status")?.to_str().ok().and_then(|text| text.parse().ok());
         let message = headers.get("grpc-message").map_or(&b""[..], |text| text.as_bytes());
         Some(Status::new(number.map_or(Code::Unknown, Code::from_number), unescaped(message)))
     }
 
-    /// The status of an answer that is not gRPC: a proxy on the way, or a port of something else.
+    /// Maps a non-gRPC response, such as a proxy's, to a status.
     pub(crate) fn of_http(status: StatusCode) -> Status {
         let code = match status.as_u16() {
             400 => Code::Internal,
@@ -88,7 +108,7 @@ impl Status {
     }
 }
 
-/// The text is that of Go's gRPC.
+/// Matches grpc-go's format.
 impl std::error::Error for Status {}
 
 impl fmt::Display for Status {
@@ -97,7 +117,7 @@ impl fmt::Display for Status {
     }
 }
 
-/// Decodes a message. gRPC writes bytes beyond printable ASCII as URLs do.
+/// Decodes a `grpc-message` header, which is percent-encoded.
 fn unescaped(text: &[u8]) -> String {
     let text = String::from_utf8_lossy(text);
     norn_go::urls::unescaped(&text).unwrap_or_else(|| text.into_owned())

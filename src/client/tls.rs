@@ -1,4 +1,4 @@
-//! TLS towards servers: trusted certificate authorities, and the client's own certificate.
+//! Client-side TLS: trusted CAs and the client certificate.
 
 use std::io;
 use std::sync::Arc;
@@ -10,11 +10,10 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-/// Options for TLS. Without any, the system's certificate authorities are trusted, and no
-/// certificate is shown.
+/// TLS options. By default, the system's CAs are trusted and no client certificate is presented.
 ///
 /// ```
-/// let tls = norn_client::Tls::new().authorities("ca.crt").certificate("client.crt", "client.key");
+/// let tls = norn_client::Tls::new().ca_file("ca.crt").certificate("client.crt", "client.key");
 /// ```
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tls {
@@ -24,36 +23,37 @@ pub struct Tls {
 }
 
 impl Tls {
+    /// Creates the default options.
     pub fn new() -> Tls {
         Tls::default()
     }
 
-    /// Trusts the certificate authorities in a PEM file, and no others.
+    /// Trusts only the CAs in this PEM file.
     #[must_use]
     pub fn authorities(mut self, file: impl Into<String>) -> Tls {
         self.authorities = file.into();
         self
     }
 
-    /// Shows a certificate to servers that ask for one. Both files are PEM. They are read again
-    /// when they change.
+    /// Sets the client certificate for mutual TLS. Both files are PEM, and are reloaded when they
+    /// change.
     #[must_use]
     pub fn certificate(mut self, certificate: impl Into<String>, key: impl Into<String>) -> Tls {
         self.pair = (certificate.into(), key.into());
         self
     }
 
-    /// Trusts any server, also an attacker's. For tests only.
+    /// Disables verification of the server's certificate. This is insecure: use it only in tests.
     #[must_use]
     pub fn trust_everybody(mut self) -> Tls {
         self.trusts_everybody = true;
         self
     }
 
-    /// Reads the files.
+    /// Loads the files.
     ///
     /// # Errors
-    /// A file cannot be used. The text names the file and what is wrong with it.
+    /// A file is unusable. The message names the file and the problem.
     pub fn load(&self) -> Result<Handshakes, String> {
         let authorities = match (self.trusts_everybody, self.authorities.as_str()) {
             (true, _) => None,
@@ -72,20 +72,20 @@ impl Tls {
     }
 }
 
-/// Begins TLS on connections, as [`Tls`] says.
+/// Performs TLS handshakes with the options of a [`Tls`].
 #[derive(Debug)]
 pub struct Handshakes {
-    /// The client's certificate, read again when its file changes.
+    /// The client certificate, reloaded when its file changes.
     own: Option<Renewed>,
-    /// `None`: every server is trusted.
+    /// `None`: the server's certificate is not verified.
     authorities: Option<Arc<Authorities>>,
 }
 
 impl Handshakes {
-    /// Shakes hands with the server at a host. `protocols`: protocols that we speak, for ALPN.
+    /// Performs the handshake with `host`. `protocols` are offered through ALPN.
     ///
     /// # Errors
-    /// One side does not trust the other. The text is Go's.
+    /// One side rejects the other's certificate. The message matches Go's.
     pub async fn shake<S>(
         &self,
         host: &str,

@@ -1,4 +1,5 @@
-//! The token that a server gives for a name and password. A new one is fetched when it ends.
+//! Caches the auth token issued for a user name and password, and fetches a new one when it
+//! expires.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -9,9 +10,9 @@ use crate::etcd_error::EtcdError;
 
 #[derive(Clone, Debug)]
 enum Known {
-    /// The server was not asked yet, or the token has ended.
+    /// No token has been fetched yet, or it has expired.
     Nothing,
-    /// The cluster asks for no token.
+    /// Authentication is not in use.
     NotNeeded,
     Token(HeaderValue),
 }
@@ -20,12 +21,12 @@ pub(crate) struct Tokens {
     /// Name and password.
     pub credentials: Option<(String, String)>,
     known: Mutex<Known>,
-    /// Lock for fetching a token. All other calls wait for it.
+    /// Held while fetching a token, so that concurrent calls share one fetch.
     fetching: tokio::sync::Mutex<()>,
 }
 
 impl Tokens {
-    /// `token`: one that was made elsewhere. It is never replaced.
+    /// `token`: a token issued elsewhere, which is never refreshed.
     pub fn new(credentials: Option<(String, String)>, token: Option<HeaderValue>) -> Tokens {
         let known = match (&credentials, token) {
             (_, Some(token)) => Known::Token(token),
@@ -36,7 +37,7 @@ impl Tokens {
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {
-        // No holder of the lock panics half way through a change.
+        // No lock holder panics in the middle of an update.
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -48,7 +49,7 @@ impl Tokens {
         }
     }
 
-    /// The token for a call. `fetch`: asks a member for a new one.
+    /// Returns the token for a call, using `fetch` if a new one is needed.
     pub async fn get(
         &self,
         fetch: impl AsyncFnOnce(&str, &str) -> Result<String, Failure>,
@@ -65,10 +66,10 @@ impl Tokens {
             Ok(token) => {
                 let token = token
                     .parse()
-                    .map_err(|_| Failure::untouched("the token has odd characters"))?;
+                    .map_err(|_| Failure::untouched("the token contains invalid characters"))?;
                 Known::Token(token)
             }
-            // The cluster does not check users, so credentials do no harm.
+            // Authentication is disabled, so the credentials are ignored.
             Err(failure) if failure.status.etcd_error() == Some(EtcdError::AuthNotEnabled) => {
                 Known::NotNeeded
             }
@@ -78,7 +79,7 @@ impl Tokens {
         Ok(self.current().flatten())
     }
 
-    /// Forgets a token that a member has refused, unless there is a newer one already.
+    /// Discards a token that a member rejected, unless it has been replaced already.
     pub fn forget(&self, refused: Option<&HeaderValue>) {
         if self.credentials.is_none() {
             return;

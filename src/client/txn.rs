@@ -1,5 +1,4 @@
-//! Transactions: comparisons, operations for the case that all of them hold, and operations for the
-//! other case.
+//! Transactions: comparisons, with operations for the success and the failure branch.
 
 use std::future::IntoFuture;
 
@@ -16,7 +15,7 @@ use crate::method::{self, Repeat};
 use crate::world::Boxed;
 
 impl Client {
-    /// Begins a transaction. All of it happens at one moment, or nothing.
+    /// Starts building an atomic transaction.
     ///
     /// ```
     /// # norn_testing::with_client(async |client| {
@@ -37,7 +36,7 @@ impl Client {
     }
 }
 
-/// A transaction, until it is awaited.
+/// A transaction request. Await it to send it.
 #[derive(Clone, Debug)]
 #[must_use = "it is sent when it is awaited"]
 pub struct Txn {
@@ -53,20 +52,19 @@ impl Txn {
         self
     }
 
-    /// Adds something to do if all comparisons hold.
+    /// Adds an operation to run if all comparisons hold.
     pub fn then(mut self, operation: impl Into<Operation>) -> Txn {
         self.request.success.push(operation.into().0);
         self
     }
 
-    /// Adds something to do if a comparison does not hold.
+    /// Adds an operation to run if any comparison fails.
     pub fn or_else(mut self, operation: impl Into<Operation>) -> Txn {
         self.request.failure.push(operation.into().0);
         self
     }
 
-    /// Says that the transaction may happen twice without harm. It is sent again when an answer is
-    /// lost.
+    /// Marks the transaction as safe to apply twice, so that it is retried when a response is lost.
     pub fn repeatable(mut self) -> Txn {
         self.repeat = Repeat::Harmless;
         self
@@ -85,7 +83,7 @@ impl IntoFuture for Txn {
     }
 }
 
-/// One thing that a transaction does: a read, a write, a deletion, or another transaction.
+/// An operation in a transaction: a read, a put, a delete, or a nested transaction.
 #[derive(Clone, Debug)]
 pub struct Operation(pb::RequestOp);
 
@@ -107,7 +105,7 @@ operations! {
     Txn: txn => RequestTxn(txn.request);
 }
 
-/// A comparison with what the store holds.
+/// A condition of a transaction.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Compare(pb::Compare);
 
@@ -129,17 +127,17 @@ impl Compare {
         })
     }
 
-    /// Compares how often a key was changed since it came into being. 0: there is no such key.
+    /// Compares a key's version: the number of writes since its creation. A missing key has 0.
     pub fn version(keys: impl Into<Keys>) -> Comparing<i64> {
         Comparing::new(keys, CompareTarget::Version, TargetUnion::Version)
     }
 
-    /// Compares the revision in which a key came into being. 0: there is no such key.
+    /// Compares a key's create revision. A missing key has 0.
     pub fn create_revision(keys: impl Into<Keys>) -> Comparing<i64> {
         Comparing::new(keys, CompareTarget::Create, TargetUnion::CreateRevision)
     }
 
-    /// Compares the revision of the last change of a key. 0: there is no such key.
+    /// Compares the revision of a key's last modification. A missing key has 0.
     pub fn mod_revision(keys: impl Into<Keys>) -> Comparing<i64> {
         Comparing::new(keys, CompareTarget::Mod, TargetUnion::ModRevision)
     }
@@ -150,7 +148,7 @@ impl Compare {
     }
 }
 
-/// The first half of a comparison.
+/// A comparison that still needs its operator and operand.
 #[derive(Clone, Debug)]
 #[must_use = "it needs something to compare with"]
 pub struct Comparing<V> {
@@ -168,18 +166,22 @@ impl<V> Comparing<V> {
         Comparing { keys: keys.into(), target, union }
     }
 
+    /// Holds if the target equals `other`.
     pub fn is(self, other: V) -> Compare {
         self.with(CompareResult::Equal, other)
     }
 
+    /// Holds if the target differs from `other`.
     pub fn is_not(self, other: V) -> Compare {
         self.with(CompareResult::NotEqual, other)
     }
 
+    /// Holds if the target is greater than `other`.
     pub fn above(self, other: V) -> Compare {
         self.with(CompareResult::Greater, other)
     }
 
+    /// Holds if the target is less than `other`.
     pub fn below(self, other: V) -> Compare {
         self.with(CompareResult::Less, other)
     }
@@ -196,22 +198,27 @@ impl<V> Comparing<V> {
     }
 }
 
-/// The outcome of a transaction.
+/// The result of a transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outcome {
     /// Whether all comparisons held.
     pub succeeded: bool,
+    /// The store's revision after the transaction.
     pub revision: i64,
-    /// An answer for each operation, in order.
+    /// The response to each operation of the branch that ran, in order.
     pub answers: Vec<Answer>,
 }
 
-/// The answer to one operation of a transaction.
+/// The response to one operation of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
+    /// The response to a get or a range.
     Found(Found),
+    /// The response to a put.
     Written(Written),
+    /// The response to a delete.
     Deleted(Deleted),
+    /// The response to a nested transaction.
     Outcome(Outcome),
 }
 

@@ -1,4 +1,4 @@
-//! Users, roles, and what roles may do.
+//! Users, roles and permissions.
 
 use norn_proto::{authpb, etcdserverpb as pb};
 
@@ -7,18 +7,23 @@ use crate::error::Error;
 use crate::keys::Keys;
 use crate::method;
 
-/// The use that a role may make of its keys.
+/// The kind of access that a permission grants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
+    /// Read and watch.
     Read,
+    /// Put and delete.
     Write,
+    /// Both.
     ReadWrite,
 }
 
-/// Keys that a role may use.
+/// A role's permission on a key range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Permission {
+    /// The kind of access.
     pub access: Access,
+    /// The keys that it covers.
     pub keys: Keys,
 }
 
@@ -102,7 +107,7 @@ impl Client {
         self.call(&method::USER_DELETE, &request).await.map(drop)
     }
 
-    /// Changes a user's password. The user's tokens end.
+    /// Changes a user's password, which invalidates the user's tokens.
     ///
     /// ```
     /// # norn_testing::with_client(async |client| {
@@ -119,7 +124,7 @@ impl Client {
         self.call(&method::USER_CHANGE_PASSWORD, &request).await.map(drop)
     }
 
-    /// Gives a role to a user.
+    /// Grants a role to a user.
     ///
     /// # Errors
     /// There is no such user or role.
@@ -130,7 +135,7 @@ impl Client {
             .map(drop)
     }
 
-    /// Takes a role from a user.
+    /// Revokes a role from a user.
     ///
     /// ```
     /// # norn_testing::with_client(async |client| {
@@ -151,7 +156,7 @@ impl Client {
             .map(drop)
     }
 
-    /// Adds a role. It may do nothing yet.
+    /// Adds a role without permissions.
     ///
     /// # Errors
     /// The role exists already.
@@ -209,7 +214,7 @@ impl Client {
         self.call(&method::ROLE_DELETE, &request).await.map(drop)
     }
 
-    /// Lets a role use keys.
+    /// Grants a role access to keys.
     ///
     /// # Errors
     /// There is no such role.
@@ -232,7 +237,7 @@ impl Client {
         self.call(&method::ROLE_GRANT_PERMISSION, &request).await.map(drop)
     }
 
-    /// Takes back what [`Client::grant_permission`] gave, for exactly the same keys.
+    /// Revokes a permission. The keys must be exactly those given to [`Client::grant_permission`].
     ///
     /// ```
     /// # norn_testing::with_client(async |client| {
@@ -244,7 +249,7 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// The role may not use these keys.
+    /// The role has no permission for exactly these keys.
     pub async fn revoke_permission(&self, role: &str, keys: impl Into<Keys>) -> Result<(), Error> {
         let Keys { first, end } = keys.into();
         let request = pb::AuthRoleRevokePermissionRequest {
@@ -255,8 +260,8 @@ impl Client {
         self.call(&method::ROLE_REVOKE_PERMISSION, &request).await.map(drop)
     }
 
-    /// Turns authentication on: only users with a password or certificate are let in. A user `root`
-    /// with the role `root` must exist.
+    /// Enables authentication: clients then need a password or a certificate. A user `root` with
+    /// the role `root` must exist.
     ///
     /// ```
     /// # norn_testing::with_client(async |client| {
@@ -264,7 +269,7 @@ impl Client {
     /// client.add_role("root").await?;
     /// client.grant_role("root", "root").await?;
     /// client.enable_auth().await?;
-    /// assert!(client.get("a").await.is_err(), "this client has no name");
+    /// assert!(client.get("a").await.is_err(), "this client has no credentials");
     /// # Ok(()) });
     /// ```
     ///
@@ -274,7 +279,7 @@ impl Client {
         self.call(&method::AUTH_ENABLE, &pb::AuthEnableRequest {}).await.map(drop)
     }
 
-    /// Turns authentication off: every client is let in.
+    /// Disables authentication.
     ///
     /// ```
     /// # norn_testing::with_client(async |client| {

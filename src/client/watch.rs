@@ -1,4 +1,4 @@
-//! Watches that go on when members fail: each event once, and in order.
+//! Watches that resume after failures and deliver each event exactly once, in order.
 
 mod resumed;
 
@@ -18,8 +18,8 @@ use crate::kv::{KeyValue, revision_of};
 use crate::world::Boxed;
 
 impl Client {
-    /// Watches a key or a range of keys. The watch tells all changes after the call has returned,
-    /// until it is dropped.
+    /// Watches a key or a range of keys. The watch delivers every change from its creation until it
+    /// is dropped.
     ///
     /// ```
     /// # norn_testing::with_client(async |client| {
@@ -38,7 +38,7 @@ impl Client {
     }
 }
 
-/// A watch, until it is awaited.
+/// A request to create a watch. Await it to send it.
 #[derive(Clone, Debug)]
 #[must_use = "it is sent when it is awaited"]
 pub struct WatchRequest {
@@ -47,26 +47,26 @@ pub struct WatchRequest {
 }
 
 impl WatchRequest {
-    /// Begins with the changes of this revision. To go on after a read, take the read's revision
+    /// Starts at this revision, inclusive. To continue from a read, pass the read's revision
     /// plus 1.
     pub fn from(mut self, revision: i64) -> WatchRequest {
         self.request.start_revision = revision;
         self
     }
 
-    /// Adds to each event the key as it was before.
+    /// Includes the previous key-value pair in each event.
     pub fn previous(mut self) -> WatchRequest {
         self.request.prev_kv = true;
         self
     }
 
-    /// Leaves out writes.
+    /// Filters out put events.
     pub fn without_puts(mut self) -> WatchRequest {
         self.request.filters.push(FilterType::Noput.into());
         self
     }
 
-    /// Leaves out deletions.
+    /// Filters out delete events.
     pub fn without_deletes(mut self) -> WatchRequest {
         self.request.filters.push(FilterType::Nodelete.into());
         self
@@ -82,32 +82,37 @@ impl IntoFuture for WatchRequest {
     }
 }
 
-/// A watch. It survives every failure of members and connections. It ends with an error if the
-/// missing revisions are compacted or the user may not read the keys any more.
+/// A watch that resumes after member and connection failures. It ends with an error if the
+/// revisions that it needs are compacted, or the user loses read permission.
 pub struct Watch(ResumedWatch);
 
-/// Changes that were told together. All changes of one revision are in one message.
+/// A batch of events. The events of one revision are never split across batches.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Changes {
     /// Revision of the store when the message was sent.
     pub revision: i64,
+    /// The events, in revision order.
     pub events: Vec<Event>,
 }
 
 /// One change of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
+    /// Whether the key was put or deleted.
     pub kind: EventKind,
-    /// The key after the change. A deleted key has no value, and its `mod_revision` says when it
-    /// went.
+    /// The key after the change. A deleted key has no value, and its `mod_revision` is the revision
+    /// of the delete.
     pub kv: KeyValue,
-    /// The key before the change, if [`WatchRequest::previous`] asked for it and it was there.
+    /// The previous key-value pair, if [`WatchRequest::prev_kv`] requested it and the key existed.
     pub previous: Option<KeyValue>,
 }
 
+/// The type of a watch event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum EventKind {
+    /// The key was created or updated.
     Put,
+    /// The key was deleted, by a request or with its lease.
     Delete,
 }
 
@@ -123,7 +128,7 @@ impl From<mvccpb::Event> for Event {
 }
 
 impl Watch {
-    /// The next changes. `None`: the watch has ended with an error before.
+    /// Returns the next batch of events, or `None` after the watch has ended with an error.
     pub async fn next(&mut self) -> Option<Result<Changes, Error>> {
         std::future::poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }

@@ -1,5 +1,5 @@
-//! The ground under the client: time, tasks, chance and connections. Programs use [`Tokio`]; a
-//! simulation brings its own.
+//! The runtime abstraction: time, tasks, randomness and connections. Programs use [`Tokio`]; the
+//! simulator has its own implementation.
 
 use std::future::Future;
 use std::io;
@@ -13,28 +13,29 @@ use tokio::time::Instant;
 
 use crate::address::Place;
 
-/// A future in a box. It may move between threads.
+/// A boxed, `Send` future.
 pub type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// A connection that carries bytes.
+/// A bidirectional byte stream.
 pub trait Wire: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Wire for T {}
 
 /// Services that the client needs from the system.
 pub trait World: Send + Sync + 'static {
-    /// Time since a fixed moment. It never goes back.
+    /// Monotonic time since an arbitrary epoch.
     fn now(&self) -> Duration;
+    /// Returns a future that completes after the given time.
     fn sleep(&self, length: Duration) -> Boxed<()>;
-    /// Runs a task beside the caller. All tasks of the client end soon after its last handle is
+    /// Spawns a background task. All of the client's tasks end soon after its last handle is
     /// dropped.
     fn spawn(&self, task: Boxed<()>);
-    /// A random number. If all clients had the same one, they would all ask the same member first.
+    /// A random number, which spreads clients over the endpoints.
     fn random(&self) -> u64;
     /// Connects without TLS.
     fn connect(&self, place: Place) -> Boxed<io::Result<Box<dyn Wire>>>;
 }
 
-/// The real world, on tokio's runtime.
+/// The tokio implementation of the runtime.
 #[derive(Debug)]
 pub struct Tokio {
     runtime: Handle,
@@ -42,7 +43,7 @@ pub struct Tokio {
 }
 
 impl Tokio {
-    /// `None`: the caller runs outside of a tokio runtime.
+    /// Uses the current tokio runtime. Returns `None` outside of one.
     pub fn current() -> Option<Tokio> {
         Some(Tokio { runtime: Handle::try_current().ok()?, began: Instant::now() })
     }
@@ -70,7 +71,7 @@ impl World for Tokio {
             match place {
                 Place::Tcp(address) => {
                     let socket = norn_dial::connect(&address).await?;
-                    // Small requests must not wait for more bytes.
+                    // Disable Nagle's algorithm, which would delay small requests.
                     socket.set_nodelay(true)?;
                     Ok(Box::new(socket) as Box<dyn Wire>)
                 }

@@ -1,10 +1,10 @@
-//! Short tests with a server of one member.
+//! A helper for short tests against a single-member cluster.
 
 use norn_client::Client;
 
 use crate::{Cluster, Error};
 
-/// Runs a test with a client of a new server. The server is gone afterwards.
+/// Runs a test with a client of a fresh server, which is stopped afterwards.
 ///
 /// ```
 /// norn_testing::with_client(async |client| {

@@ -5,7 +5,7 @@
 //! nornctl put config/colour blue                      # in another one
 //! ```
 //!
-//! `ENDPOINTS` says where the servers are, if not at 127.0.0.1:2379.
+//! Set `ENDPOINTS` if the servers are not at 127.0.0.1:2379.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ async fn main() -> Result<(), Error> {
     let endpoints = std::env::var("ENDPOINTS").unwrap_or("127.0.0.1:2379".to_owned());
     let client = Client::new(endpoints)?;
     loop {
-        // All values as they were at one revision. The watch tells what came after it.
+        // A consistent snapshot at one revision. The watch delivers everything after it.
         let found = client.range(prefix(PREFIX)).await?;
         let mut values = BTreeMap::new();
         for kv in &found.kvs {
@@ -29,8 +29,7 @@ async fn main() -> Result<(), Error> {
         while let Some(told) = watch.next().await {
             let changes = match told {
                 Ok(changes) => changes,
-                // This program was cut off for so long that changes are forgotten: it reads
-                // everything again.
+                // The events since our revision are compacted: read everything again.
                 Err(Error::Compacted { .. }) => break,
                 Err(error) => return Err(error),
             };

@@ -1,4 +1,4 @@
-//! Writes a key, reads it, and is told of a change.
+//! Writes a key, reads it, and watches it for a change.
 
 use norn_client::{Client, Error};
 

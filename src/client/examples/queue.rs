@@ -1,12 +1,13 @@
-//! A queue that survives its consumers: an item that a dead consumer had is done by another one.
+//! A work queue that tolerates consumer failures: another consumer takes over a dead consumer's
+//! item.
 //!
 //! ```sh
 //! cargo run -p norn-client --example queue work               # in as many terminals as you like
 //! cargo run -p norn-client --example queue add "mail to ann"
 //! ```
 //!
-//! An item can be done twice, if its consumer stands still for longer than its session lasts. The
-//! work must allow for that.
+//! Delivery is at least once: an item is processed twice if its consumer pauses for longer than the
+//! session TTL. The work must be idempotent.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -14,7 +15,7 @@ use norn_client::{Client, Compare, Error, KeyValue, Session, SortBy, prefix};
 
 const ITEMS: &str = "queue/items/";
 const CLAIMS: &str = "queue/claims/";
-/// Time for which the items of a dead consumer stay claimed.
+/// How long the items of a dead consumer stay claimed.
 const SESSION: Duration = Duration::from_secs(10);
 
 #[tokio::main(flavor = "current_thread")]
@@ -47,8 +48,7 @@ async fn main() -> Result<(), Error> {
 async fn add(client: &Client, text: &str) -> Result<(), Error> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let key = format!("{ITEMS}{}-{}", now.as_nanos(), std::process::id());
-    // The key is chosen first. So the item is there only once, even if the request must be sent
-    // twice.
+    // The key is chosen up front, so a retry does not add the item twice.
     let add = client.txn().when(Compare::missing(&key)).then(client.put(&key, text));
     add.repeatable().await?;
     Ok(())
@@ -85,7 +85,7 @@ async fn next_item(session: &Session) -> Result<(KeyValue, String), Error> {
                 return Ok((item, claim));
             }
         }
-        // A new item, or the end of a claim.
+        // Wait for a new item or a released claim.
         let mut watch = client.watch(prefix("queue/")).from(items.revision + 1).await?;
         tokio::select! {
             told = watch.next() => match told {

@@ -1,4 +1,4 @@
-//! A pool of workers. One of them leads: it gives jobs to the others, and again when a worker dies.
+//! A worker pool. The elected leader assigns jobs, and reassigns those of a dead worker.
 //!
 //! ```sh
 //! cargo run -p norn-client --example worker_pool ann    # a worker in each terminal, by its name
@@ -14,7 +14,7 @@ const WORKERS: &str = "pool/workers/";
 const JOBS: &str = "pool/jobs/";
 /// `pool/given/WORKER/JOB`
 const GIVEN: &str = "pool/given/";
-/// Time for which the jobs of a dead worker wait.
+/// How long a dead worker's jobs wait for reassignment.
 const SESSION: Duration = Duration::from_secs(10);
 
 #[tokio::main(flavor = "current_thread")]
@@ -38,7 +38,7 @@ async fn main() -> Result<(), Error> {
     }
 }
 
-/// Gives out jobs, as soon as this worker leads.
+/// Assigns jobs once this worker is elected.
 async fn lead(session: &Session, name: &str) -> Result<(), Error> {
     let leadership = session.campaign("pool/leader", name).await?;
     println!("{name} leads");
@@ -65,7 +65,7 @@ async fn lead(session: &Session, name: &str) -> Result<(), Error> {
             };
             *jobs += 1;
             let give = client.put(format!("{GIVEN}{worker}/{job}"), "");
-            // A leader that has lost the lead and does not know it yet must change nothing.
+            // Fencing: a deposed leader that has not noticed yet must not change anything.
             let still = Compare::create_revision(leadership.key()).is(leadership.fence());
             let job = Compare::exists(format!("{JOBS}{job}"));
             client.txn().when(still).when(job).then(give).repeatable().await?;
@@ -86,7 +86,7 @@ async fn take_back(client: &Client, leadership: &Leadership, given: &str) -> Res
     client.txn().when(still).then(client.delete(given)).repeatable().await.map(drop)
 }
 
-/// Does what the leader gives to this worker.
+/// Runs the jobs that are assigned to this worker.
 async fn work(client: &Client, name: &str) -> Result<(), Error> {
     let own = format!("{GIVEN}{name}/");
     loop {

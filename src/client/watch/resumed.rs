@@ -1,5 +1,5 @@
-//! A watch with messages of the protocol. It opens its stream again when that breaks, after the
-//! last revision that it told.
+//! A watch on raw protobuf messages. When its stream breaks, it resumes after the last revision
+//! delivered.
 
 use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
@@ -17,19 +17,19 @@ use crate::method::{Repeat, WATCH};
 use crate::status::{Code, Status};
 use crate::world::Boxed;
 
-/// One watch on a stream of its own. While the caller takes no events, HTTP/2 holds the server
-/// back, so that none are kept here.
+/// A watch on a dedicated stream. Nothing is buffered here: HTTP/2 flow control applies
+/// backpressure to the server while the caller does not read.
 pub struct ResumedWatch {
     client: Client,
-    /// Request for opening the stream again. Its `start_revision` says where the watch goes on if
-    /// the stream breaks now.
+    /// The request for reopening the stream. Its `start_revision` is always the point to resume
+    /// from.
     request: pb::WatchCreateRequest,
-    /// The last revision whose events were told. 0: none.
+    /// The last revision whose events were delivered. 0: none.
     told_revision: i64,
-    /// The highest revision in a header that was passed on. It never goes back.
+    /// The highest header revision delivered, which keeps headers monotonic.
     shown_revision: i64,
     ends_without_leader: bool,
-    /// Whether messages without events are passed on, too.
+    /// Whether progress notifications are delivered to the caller.
     tells_progress: bool,
     last_message: pb::WatchResponse,
     state: State,
@@ -42,8 +42,10 @@ enum State {
 }
 
 impl ResumedWatch {
+    /// Opens a watch and waits until the server has created it.
     /// # Errors
-    /// The server refuses the watch, or no member answers within the client's limit.
+    ///
+    /// The server rejects the watch, or the client's timeout expires.
     pub async fn open(
         client: &Client,
         request: pb::WatchCreateRequest,
@@ -51,11 +53,11 @@ impl ResumedWatch {
         ResumedWatch::begin(client, request, false).await
     }
 
-    /// Opens a watch that ends with "etcdserver: no leader" when no member has one, as that of
-    /// etcd's command line does.
+    /// Opens a watch that fails with "etcdserver: no leader" when no member has a leader, as
+    /// `etcdctl watch` does.
     ///
     /// # Errors
-    /// The server refuses the watch, or no member answers within the client's limit.
+    /// The server rejects the watch, or the client's timeout expires.
     pub async fn open_with_leader(
         client: &Client,
         request: pb::WatchCreateRequest,
@@ -69,8 +71,8 @@ impl ResumedWatch {
         ends_without_leader: bool,
     ) -> Result<ResumedWatch, Error> {
         let tells_progress = request.progress_notify;
-        // Ask for progress messages. Otherwise a quiet watch could only go on from a revision that
-        // may be compacted by then.
+        // Always request progress notifications. Otherwise an idle watch would resume from a
+        // revision that may be compacted by then.
         request.progress_notify = true;
         let question = question(client, &request)?;
         let mut tries = Tries::new(Repeat::Read);
@@ -98,12 +100,13 @@ impl ResumedWatch {
         Ok(watch)
     }
 
-    /// The next message with events, or with a revision up to which there are none. `None`: the
-    /// watch has ended with an error before.
+    /// Returns the next events or progress notification, or `None` after the watch has ended with
+    /// an error.
     pub async fn next(&mut self) -> Option<Result<pb::WatchResponse, Error>> {
         poll_fn(|cx| self.poll_next(cx)).await
     }
 
+    /// The polling form of [`ResumedWatch::next`].
     pub fn poll_next(
         &mut self,
         cx: &mut Context<'_>,
@@ -140,7 +143,7 @@ impl ResumedWatch {
         }
     }
 
-    /// The new part of a message. `None`: there is none.
+    /// Drops events that were already delivered. Returns `None` if nothing is left to deliver.
     fn take(&mut self, mut reply: pb::WatchResponse) -> Result<Option<pb::WatchResponse>, Error> {
         if reply.canceled {
             let ended = self.cancelled(&reply);
@@ -155,10 +158,10 @@ impl ResumedWatch {
             |event: &norn_proto::mvccpb::Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
         let now = reply.header.as_ref().map_or(0, |header| header.revision);
         if reply.events.is_empty() {
-            // The events of this very revision may still be on their way: some versions of etcd
-            // tell this too early.
+            // Resume at this revision, not after it: some etcd versions send a progress
+            // notification before the revision's events.
             self.request.start_revision = self.request.start_revision.max(now);
-            // A member that the watch goes on with may be behind the last one.
+            // After a failover, the new member may lag behind the previous one.
             let is_news = now >= self.shown_revision;
             self.shown_revision = self.shown_revision.max(now);
             return Ok((is_news && self.tells_progress).then_some(reply));
@@ -175,7 +178,7 @@ impl ResumedWatch {
     }
 
     /// # Errors
-    /// The watch cannot go on.
+    /// The watch cannot be resumed.
     fn cancelled(&mut self, reply: &pb::WatchResponse) -> Result<(), Error> {
         if reply.compact_revision != 0 {
             return Err(Error::Compacted { revision: reply.compact_revision });
@@ -204,17 +207,17 @@ impl ResumedWatch {
         }));
     }
 
-    /// The last message that was not passed on: the one that the watch began with, or the one that
-    /// ended it.
+    /// The last response that was not delivered: the one that created the watch, or the one that
+    /// canceled it.
     pub fn last_message(&self) -> &pb::WatchResponse {
         &self.last_message
     }
 
-    /// Asks the server up to which revision all events have been told. The answer is a message
-    /// without events.
+    /// Requests a progress notification: a response without events, whose revision says how far the
+    /// watch has been delivered.
     ///
     /// # Errors
-    /// The connection is broken. The watch goes on anyway.
+    /// The connection is broken. The watch still resumes.
     pub fn request_progress(&mut self) -> Result<(), Error> {
         self.tells_progress = true;
         let State::Open(opened) = &mut self.state else { return Ok(()) };
@@ -233,6 +236,6 @@ fn question(client: &Client, request: &pb::WatchCreateRequest) -> Result<Questio
 
 fn read(message: &bytes::Bytes) -> Result<pb::WatchResponse, Error> {
     pb::WatchResponse::decode(message.clone()).map_err(|error| {
-        Error::Refused(Status::new(Code::Internal, format!("the answer cannot be read: {error}")))
+        Error::Refused(Status::new(Code::Internal, format!("cannot decode the response: {error}")))
     })
 }
