@@ -1,16 +1,16 @@
-//! Keys that were created or deleted lately. With them, the keys of a recent revision can be
-//! counted from the keys of today. Otherwise each page of a list at that revision would walk
-//! through the whole index, as soon as another client writes.
+//! Recent key creations and deletions, which derive the key count at a recent revision from the
+//! current count. Otherwise every page of a list at that revision would walk the whole index as
+//! soon as another client writes.
 
 use std::collections::VecDeque;
 
 use crate::KeyRange;
 
-/// Limit for remembered changes. A cluster with 100,000 nodes creates and deletes a thousand
-/// objects a second, so these changes last for half a minute, in which kube-apiserver lists a
-/// million objects. Looking through all of them takes a third of a millisecond.
+/// Maximum number of changes kept. A Kubernetes cluster with 100,000 nodes creates and deletes a
+/// thousand objects a second, so this covers half a minute, in which kube-apiserver lists a million
+/// objects. Scanning all changes takes a third of a millisecond.
 const CHANGES_MAX: usize = 32_768;
-/// Limit for the bytes of the remembered keys, which may be long.
+/// Maximum total size of the keys kept.
 const KEY_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Clone, Debug, Default)]
@@ -18,7 +18,7 @@ pub(crate) struct Births {
     /// Changes, oldest first.
     changes: VecDeque<Change>,
     key_bytes: usize,
-    /// Main revision after which every change is remembered.
+    /// All changes after this main revision are recorded.
     since: i64,
 }
 
@@ -30,7 +30,7 @@ struct Change {
 }
 
 impl Births {
-    /// No changes yet, and nothing known of those up to this main revision.
+    /// Starts recording after this main revision.
     pub(crate) fn after(main: i64) -> Births {
         Births { since: main, ..Births::default() }
     }
@@ -52,8 +52,8 @@ impl Births {
         );
     }
 
-    /// Number of live keys of the range now, less the number at this main revision. `None`: too
-    /// long ago.
+    /// The number of live keys in the range now, minus the number at this main revision. `None`:
+    /// the revision is too old.
     pub(crate) fn growth(&self, range: &KeyRange, main: i64) -> Option<i64> {
         if main < self.since {
             return None;

@@ -1,4 +1,4 @@
-//! A run of neighbouring keys, sorted, with their common prefix stored once.
+//! A leaf of the index: a sorted run of adjacent keys, with their common prefix stored once.
 //!
 //! ```text
 //!   prefix    "/registry/pods/"
@@ -13,8 +13,8 @@ use std::cmp::Ordering;
 use crate::branch::Live;
 use crate::history::KeyHistory;
 
-/// Keys per block. Larger blocks save memory (fewer prefixes, fuller vectors) and cost inserts; 128
-/// keys of 16 to 60 bytes were the best of 32..512 measured.
+/// Keys per block. Larger blocks save memory (fewer prefixes, fuller vectors) but slow down
+/// inserts. For keys of 16 to 60 bytes, 128 measured best among 32 to 512.
 pub(crate) const KEYS_MAX: usize = 128;
 
 #[derive(Clone, Debug)]
@@ -63,7 +63,7 @@ impl Block {
         out.extend_from_slice(self.suffix(i));
     }
 
-    /// Position of `key`: `Ok` where it is, `Err` where it belongs.
+    /// Binary search for `key`: `Ok` with its index, or `Err` with its insertion point.
     pub(crate) fn find(&self, key: &[u8]) -> Result<usize, usize> {
         let shared = key.len().min(self.prefix.len());
         match key[..shared].cmp(&self.prefix[..shared]) {
@@ -147,7 +147,7 @@ impl Block {
         }
     }
 
-    /// Frees memory that growing has left unused. For blocks that will not grow soon.
+    /// Extends the common prefix and frees unused capacity. For blocks that will not grow soon.
     pub(crate) fn tighten(&mut self) {
         let common = match self.len() {
             0 => return,

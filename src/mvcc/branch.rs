@@ -1,5 +1,5 @@
-//! An inner node of the index: its children in the order of their keys, and beside them the facts
-//! that a search needs.
+//! An inner node of the index: its children in key order, with separator keys (fences) and live
+//! counts stored alongside.
 //!
 //! ```text
 //!   children      [a .. f]   [g .. p]   [q .. z]
@@ -7,15 +7,15 @@
 //!   live_counts       6         10         9
 //! ```
 //!
-//! A search for a key, or a count, never looks at a child that it passes by. Each look would touch
-//! several places in memory that are in no cache, and in a large index that is the cost of a read.
+//! A search or count never dereferences a child that it skips. Each dereference would cost several
+//! cache misses, which dominate a read in a large index.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use norn_words::{Damage, Word};
 
-/// A child of a branch, with the number that the branch keeps of it.
+/// A child of a branch, whose live-key count the branch caches.
 pub(crate) trait Live {
     /// Number of keys that are live now.
     fn live_count(&self) -> usize;
@@ -28,8 +28,8 @@ pub(crate) struct Branch<T> {
     fences: Fences,
 }
 
-/// Keys between the children, one after the other in memory. Each is greater than all keys before
-/// it, and not greater than any behind it.
+/// Separator keys, stored contiguously. Each is greater than all keys to its left, and not greater
+/// than any key to its right.
 #[derive(Clone, Debug, Default)]
 struct Fences {
     bytes: Vec<u8>,
@@ -59,8 +59,8 @@ impl<T: Clone + Live> Branch<T> {
         self.children.get(i).map(|child| &**child)
     }
 
-    /// Child `i`, to be changed. Call [`Branch::recount`] afterwards if its number of live keys may
-    /// have changed. A child that is shared with a copy of the index is copied first.
+    /// Mutable access to child `i`, copy-on-write if a clone of the index shares it. Call
+    /// [`Branch::recount`] afterwards if its live count may have changed.
     pub(crate) fn get_mut(&mut self, i: usize) -> &mut T {
         Arc::make_mut(&mut self.children[i])
     }
@@ -69,12 +69,12 @@ impl<T: Clone + Live> Branch<T> {
         self.live_counts[i] = self.children[i].live_count() as u32;
     }
 
-    /// Place of the child that has `key`, or would have it. 0 if there are no children.
+    /// Index of the child that contains `key`, or would contain it. 0 if there are no children.
     pub(crate) fn find(&self, key: &[u8]) -> usize {
         self.fences.up_to(key)
     }
 
-    /// Inserts a child behind others. All of its keys are `fence` or greater.
+    /// Inserts a child at `i`, which must not be 0. All of its keys are at least `fence`.
     pub(crate) fn insert(&mut self, i: usize, fence: &[u8], child: T) {
         debug_assert_eq!(self.find(fence), i - 1, "place of the fence {}", fence.escape_ascii());
         self.fences.insert(i - 1, fence);
@@ -107,7 +107,7 @@ impl<T: Clone + Live> Branch<T> {
         (fence, upper)
     }
 
-    /// Checks that each child has a count, and that one fence stands between neighbours.
+    /// Checks that each child has a count, and that there is one fence between neighbours.
     fn assert_lengths(&self) {
         let (children, fences) = (self.len(), self.fences.ends.len());
         assert_eq!(self.live_counts.len(), children, "counts and children of a branch");
@@ -129,7 +129,7 @@ impl<T> Branch<T> {
         self.children.iter().map(|child| &**child)
     }
 
-    /// Children from `i` on, with their places.
+    /// The children from `i` on, with their indexes.
     pub(crate) fn iter_from(&self, i: usize) -> impl Iterator<Item = (usize, &T)> {
         let children = self.children.get(i..).unwrap_or_default();
         children.iter().enumerate().map(move |(n, child)| (i + n, &**child))

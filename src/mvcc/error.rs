@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// Reason why a read or compaction was refused. `V` is the error of the [`crate::Values`] port.
+/// Why a read or compaction failed. `V` is the error type of the [`crate::Values`] implementation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Error<V> {
     /// The requested revision is below the compacted one, or, for a compaction, not above it.

@@ -14,25 +14,27 @@ use std::ops::ControlFlow;
 use crate::history::Tombstones;
 use crate::{Error, KeyIndex, KeyRange, KeyValue, Revision, Values};
 
-/// Bytes of a record that count as one more record in a step.
+/// Every this many bytes of a record count as one more record against a step's budget.
 const LONG_BYTES: usize = 1 << 10;
 
 /// A hash, with the two revisions it depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KvHash {
+    /// The CRC-32C checksum.
     pub hash: u32,
     /// Compacted revision. -1 when nothing was ever compacted.
     pub compact_revision: i64,
+    /// The revision up to which records were hashed.
     pub hash_revision: i64,
 }
 
-/// A hash being computed, a bounded number of records at a time.
+/// An incremental HashKV computation that handles a bounded number of records per step.
 #[derive(Clone, Debug)]
 pub struct HashScan {
     main: i64,
     compacted: i64,
     tombstones: Tombstones,
-    /// Whether a compaction at `main` would keep anything; asked of the index at the first step.
+    /// Whether a compaction at `main` would keep anything. Computed at the first step.
     keeps_any: Option<bool>,
     next: Revision,
     crc: u32,
@@ -88,9 +90,8 @@ impl HashScan {
                             return ControlFlow::Break(());
                         }
                     };
-                    // If nothing would be kept, etcd hashes all records there are. Records that a
-                    // compaction has still to remove must not count, because members differ in
-                    // them.
+                    // If nothing would be kept, etcd hashes all records. Records that a compaction
+                    // has yet to remove must not count, because they differ between members.
                     let at = if keeps_any { self.main } else { self.compacted };
                     let kept = index.history(&key).and_then(|h| h.kept(at, self.tombstones));
                     if kept != Some(revision) {

@@ -1,7 +1,7 @@
 //! The revisions of one key, in generations.
 //!
-//! A generation is one life of the key: it begins with a put and ends with a tombstone. Example,
-//! with compactions (the kept revision at or below the compacted one is marked `*`):
+//! A generation is one lifetime of the key: it starts with a put and ends with a tombstone. In this
+//! example, `*` marks the revision kept at or below the compacted one:
 //!
 //! ```text
 //!   put 2, put 4, delete 6, put 8, put 9.1, delete 11     [2 4 6t] [8 9.1 11t] []
@@ -17,45 +17,48 @@ use std::sync::Arc;
 
 use crate::Revision;
 
-/// Facts that the index has of a key at some revision: enough for `keys_only`, counts, filters and
-/// sorts by anything but the value.
+/// A key's metadata at some revision. It suffices for `keys_only`, counts, filters, and sorting by
+/// anything but the value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyAt {
+    /// The revision of the last put.
     pub modified: Revision,
     /// Main revision of the put that created the key.
     pub created: i64,
+    /// The number of puts since the key was created, starting at 1.
     pub version: i64,
 }
 
-/// Whether a tombstone at the very revision of a compaction counts as kept. The compaction itself
-/// keeps it, but HashKV leaves it out.
+/// Whether a tombstone at exactly the compacted revision counts as kept. Compaction keeps it, but
+/// HashKV omits it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tombstones {
+    /// The tombstone counts as kept.
     Kept,
+    /// The tombstone is omitted.
     Left,
 }
 
-/// All kept revisions of a key. The newest one, which is asked for most, is stored inline: reading
-/// the present never goes to the heap, however long the past is.
+/// All retained revisions of a key. The newest is stored inline, so a read at the current revision
+/// never follows a pointer, however long the history is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyHistory {
     /// The live version. If the key is deleted, the tombstone, with version 0.
     newest: KeyAt,
-    /// Older revisions. Most keys have one live revision and nothing else. The older ones are
-    /// shared: when a block of the index is copied during a long read, the pasts of its keys are
-    /// not.
+    /// Older revisions, which most keys do not have. They are reference-counted, so copying a block
+    /// during a long read does not copy them.
     older: Option<Arc<Older>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Older {
-    /// Finished lives, oldest first.
+    /// Finished generations, oldest first.
     finished: Vec<Generation>,
-    /// Revisions of the current life, ascending, without the newest.
+    /// Revisions of the current generation, ascending, without the newest.
     current: Vec<Revision>,
 }
 
-/// One life of a key.
+/// One lifetime of a key, from its creation to its deletion.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Generation {
     pub(crate) created: i64,
@@ -65,11 +68,11 @@ pub(crate) struct Generation {
     pub(crate) revisions: Vec<Revision>,
 }
 
-/// A history as of some revision.
+/// A view of a key's history as of some revision.
 pub(crate) struct Lives<'a> {
-    /// Finished lives, oldest first.
+    /// Finished generations, oldest first.
     pub(crate) finished: &'a [Generation],
-    /// Revisions of the current life, ascending, without the newest.
+    /// Revisions of the current generation, ascending, without the newest.
     pub(crate) older: &'a [Revision],
     /// Version at that revision. `None`: the key was deleted.
     pub(crate) now: Option<KeyAt>,
@@ -88,7 +91,7 @@ impl Generation {
     }
 }
 
-/// Drops the first `count` revisions, and gives each to `dead`.
+/// Removes the first `count` revisions and passes each to `dead`.
 fn drop_first(revisions: &mut Vec<Revision>, count: usize, dead: &mut dyn FnMut(Revision)) {
     if count > 0 {
         revisions.drain(..count).for_each(&mut *dead);
@@ -97,14 +100,15 @@ fn drop_first(revisions: &mut Vec<Revision>, count: usize, dead: &mut dyn FnMut(
 }
 
 impl KeyHistory {
-    /// A history that begins with this put. When the log is read after a restart, older revisions
-    /// of the key may have been compacted away, so creation and version come from the record.
+    /// Creates a history that starts with this put. The create revision and version come from the
+    /// record, because older revisions may have been compacted before the log is replayed.
     pub fn new(modified: Revision, created: i64, version: i64) -> KeyHistory {
         let version = version.max(1);
         KeyHistory { newest: KeyAt { modified, created, version }, older: None }
     }
 
-    /// A history that begins with a tombstone, because the rest of that life was compacted away.
+    /// Creates a history that starts with a tombstone, because the rest of its generation was
+    /// compacted.
     pub fn from_tombstone(revision: Revision) -> KeyHistory {
         let generation =
             Generation { created: revision.main, version: 1, revisions: vec![revision] };
@@ -114,8 +118,8 @@ impl KeyHistory {
         }
     }
 
-    /// A history made of finished lives and the current one, which has no revisions if the key is
-    /// deleted. `None`: the lives do not fit together.
+    /// Assembles a history from finished generations and the current one, which is empty if the key
+    /// is deleted. `None`: they are inconsistent.
     pub(crate) fn from_lives(
         finished: Vec<Generation>,
         mut current: Generation,
@@ -138,23 +142,24 @@ impl KeyHistory {
         Some(KeyHistory { newest, older: has_past.then(|| Arc::new(Older { finished, current })) })
     }
 
-    /// The finished lives, oldest first.
+    /// The finished generations, oldest first.
     fn finished(&self) -> &[Generation] {
         self.older.as_ref().map_or(&[], |older| &older.finished)
     }
 
-    /// Revisions of the current life, ascending.
+    /// Revisions of the current generation, ascending.
     fn current(&self) -> impl ExactSizeIterator<Item = Revision> + '_ {
         let older: &[Revision] = self.older.as_ref().map_or(&[], |older| &older.current);
         let count = older.len() + usize::from(self.is_live());
         (0..count).map(|i| older.get(i).copied().unwrap_or(self.newest.modified))
     }
 
-    /// Whether a compaction may find something to forget.
+    /// Whether there are older revisions that a compaction could remove.
     pub(crate) fn has_past(&self) -> bool {
         self.older.is_some()
     }
 
+    /// Whether the key exists at the newest revision.
     pub fn is_live(&self) -> bool {
         self.newest.version > 0
     }
@@ -178,12 +183,12 @@ impl KeyHistory {
         if older.current.first().is_some_and(|first| first.main <= main) {
             return self.current_at(main);
         }
-        // The first life that ends behind `main`.
+        // The first generation that ends after `main`.
         let next = older.finished.partition_point(|g| g.tombstone().main <= main);
         older.finished.get(next)?.at(main)
     }
 
-    /// The version of the current life as of `main`.
+    /// The version in the current generation as of `main`.
     fn current_at(&self, main: i64) -> Option<KeyAt> {
         if self.newest.modified.main <= main {
             return self.live();
@@ -220,13 +225,14 @@ impl KeyHistory {
         (now.is_some() || !finished.is_empty()).then_some(Lives { finished, older, now })
     }
 
+    /// Records a put. Panics unless `revision` is newer than all others.
     pub fn put(&mut self, revision: Revision) -> KeyAt {
         assert!(revision > self.last(), "put {revision} after {}", self.last());
         if self.is_live() {
             let older = Arc::make_mut(self.older.get_or_insert_default());
             older.current.push(self.newest.modified);
         } else {
-            debug_assert_eq!(self.current().len(), 0, "a deleted key has a current life: {self:?}");
+            debug_assert_eq!(self.current().len(), 0, "a deleted key has a current generation: {self:?}");
             self.newest.created = revision.main;
         }
         self.newest.modified = revision;
@@ -234,8 +240,8 @@ impl KeyHistory {
         self.newest
     }
 
-    /// Adds a put from its record in the log. Creation and version come from the record, because
-    /// compaction may have dropped earlier puts of this life.
+    /// Adds a put from its log record. The create revision and version come from the record,
+    /// because compaction may have dropped earlier puts of this generation.
     pub fn restore(&mut self, at: KeyAt) {
         self.put(at.modified);
         self.newest = KeyAt { version: at.version.max(1), ..at };
@@ -253,7 +259,7 @@ impl KeyHistory {
         self.newest = tombstone(revision);
     }
 
-    /// Ends the current life of the key, which must be live.
+    /// Ends the current generation with a tombstone. The key must be live.
     pub fn delete(&mut self, revision: Revision) {
         assert!(self.is_live() && revision > self.last(), "delete {revision} of {self:?}");
         let KeyAt { modified, created, version } = self.newest;
@@ -264,8 +270,8 @@ impl KeyHistory {
         self.newest = tombstone(revision);
     }
 
-    /// Forgets revisions that no reader at `main` or above can see, and gives each to `dead`.
-    /// Returns true when nothing is left of the key.
+    /// Removes the revisions that no read at or above `main` can see, and passes each to `dead`.
+    /// Returns true if nothing is left of the key.
     pub fn compact(&mut self, main: i64, dead: &mut dyn FnMut(Revision)) -> bool {
         let Some(older) = &mut self.older else {
             return false;
@@ -275,8 +281,8 @@ impl KeyHistory {
         for generation in older.finished.drain(..gone) {
             generation.revisions.into_iter().for_each(&mut *dead);
         }
-        // Usually only the first life has revisions up to `main`. The next ones do only if one
-        // transaction deleted the key and put it again.
+        // Usually only the first generation has revisions up to `main`. Later ones do only if a
+        // single transaction deleted the key and put it again.
         for generation in &mut older.finished {
             let after = generation.revisions.partition_point(|r| r.main <= main);
             if after == 0 {
@@ -285,7 +291,7 @@ impl KeyHistory {
             drop_first(&mut generation.revisions, after - 1, dead);
             debug_assert!(
                 !generation.revisions.is_empty(),
-                "compaction {main} leaves an empty life"
+                "compaction {main} leaves an empty generation"
             );
         }
         let after = older.current.partition_point(|r| r.main <= main);
@@ -298,8 +304,8 @@ impl KeyHistory {
         !self.is_live()
     }
 
-    /// The revision that a compaction at `main` would keep at or below `main`. `Tombstones::Left`
-    /// is how HashKV counts: without a tombstone that ends a finished generation.
+    /// The revision at or below `main` that a compaction at `main` would keep. HashKV passes
+    /// `Left`, which omits a tombstone that ends a generation.
     pub fn kept(&self, main: i64, tombstones: Tombstones) -> Option<Revision> {
         match self.finished().iter().find(|g| g.tombstone().main >= main) {
             Some(generation) => {

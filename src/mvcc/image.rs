@@ -1,4 +1,4 @@
-//! Images of the index: bytes that a restart loads instead of reading every revision.
+//! The index image: a serialized index, which a restart loads instead of replaying every revision.
 //!
 //! Entries in ascending order of keys, each:
 //!
@@ -6,11 +6,11 @@
 //! |---|---|
 //! | shared | varint: bytes the key has in common with the one before |
 //! | rest | varint length, then bytes: what follows them |
-//! | lives | varint: 0: a key with one live revision and nothing else; else finished generations plus 1 |
+//! | generations | varint: 0: a key with one live revision and nothing else; else finished generations plus 1 |
 //! | history | one revision: main, sub, main - created, version; else per generation, the current one last: created, version, number of revisions, each as distance of the main from the one before (the first: from created) and sub |
 //!
-//! All numbers are varints. The caller that stores the bytes guards them with a checksum. Decoding
-//! checks everything all the same.
+//! All numbers are varints. The caller protects the stored bytes with a checksum, but decoding
+//! validates everything anyway.
 
 use std::ops::ControlFlow;
 
@@ -19,12 +19,10 @@ use crate::history::{Generation, KeyHistory, Lives};
 use crate::key_value::put_varint;
 use crate::{KeyIndex, KeyRange, Revision};
 
-/// Encodes an index a bounded piece at a time, as it was at one main revision: changes meanwhile
-/// are not in the image.
+/// Encodes an index incrementally, as of one main revision. Later changes are not in the image.
 ///
-/// Nothing is copied, neither by the encoder nor when the index changes meanwhile: a history tells
-/// what it was at an older revision, as long as no compaction takes that away. So there must be no
-/// compaction between the first piece and the last.
+/// Nothing is copied, even while the index changes: each history can be read as of an older
+/// revision until it is compacted. So no compaction may run between the first step and the last.
 #[derive(Debug)]
 pub struct IndexEncoder {
     main: i64,
@@ -33,7 +31,7 @@ pub struct IndexEncoder {
 }
 
 impl IndexEncoder {
-    /// `main`: the newest main revision of the index now.
+    /// Starts an image at `main`, the index's current main revision.
     pub fn new(main: i64) -> IndexEncoder {
         IndexEncoder { main, last: None }
     }
@@ -66,7 +64,7 @@ impl IndexEncoder {
 }
 
 impl KeyIndex {
-    /// The index of which these bytes are an image. `None` if they are no image.
+    /// Decodes an index image. Returns `None` if the bytes are malformed.
     pub fn decode(mut bytes: &[u8]) -> Option<KeyIndex> {
         let mut index = KeyIndex::new();
         let mut key: Vec<u8> = Vec::new();
@@ -150,7 +148,7 @@ fn decode_life(from: &mut &[u8]) -> Option<Generation> {
     let (created, version) = (number(from)?, number(from)?);
     let mut life = Generation { created, version, revisions: Vec::new() };
     let (count, mut main) = (take(from)?, created);
-    // Each revision takes two bytes. A greater count is damage, and must not be allocated.
+    // Each revision takes at least two bytes. A larger count is corrupt and must not be allocated.
     if count > from.len() as u64 / 2 {
         return None;
     }
@@ -218,7 +216,7 @@ mod tests {
         content
     }
 
-    /// An index with a past, made from random operations.
+    /// Builds an index with history from random operations.
     fn index(ops: &[(u8, u16)]) -> KeyIndex {
         let mut index = KeyIndex::new();
         for (main, (kind, n)) in (2i64..).zip(ops) {
@@ -278,7 +276,7 @@ mod tests {
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(200))]
-        /// Between the pieces, keys are put and deleted, but nothing is compacted.
+        /// Keys are put and deleted between the steps, but nothing is compacted.
         #[test]
         fn an_image_is_of_the_moment_it_was_begun(
             before in proptest::collection::vec((0u8..10, 0u16..1000), 0..300),

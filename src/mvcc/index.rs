@@ -1,9 +1,9 @@
-//! All keys in order, each with its history; counts and positions in logarithmic time.
+//! The key index: all keys in order, each with its history. Lookups and counts take logarithmic
+//! time.
 //!
-//! The index has three levels: groups of blocks of keys. Groups and blocks know how many live keys
-//! they hold, so that counting a range looks only at its two edges. Both are shared by reference
-//! counting and copied when changed, so a clone of the index is a consistent view for a long read,
-//! at the price of a few pointers.
+//! The index has three levels: groups, blocks and keys. Groups and blocks track their number of
+//! live keys, so counting a range touches only its two ends. Both are reference-counted and
+//! copy-on-write, so a clone of the index is a cheap, consistent snapshot for a long read.
 
 use std::ops::ControlFlow;
 
@@ -14,9 +14,10 @@ use crate::{KeyRange, Revision};
 
 /// Blocks per group: the square root of 16 thousand, the blocks that a million keys need.
 const BLOCKS_MAX: usize = 128;
-/// A block left with fewer keys than this joins its neighbour when both fit into one.
+/// A block with fewer keys than this is merged with its neighbour if both fit into one.
 const KEYS_FEW: usize = KEYS_MAX / 4;
 
+/// An ordered map from keys to their histories. Clones are cheap, copy-on-write snapshots.
 #[derive(Clone, Debug, Default)]
 pub struct KeyIndex {
     groups: Branch<Branch<Block>>,
@@ -24,7 +25,7 @@ pub struct KeyIndex {
     key_count: usize,
 }
 
-/// Place at which a key is, or would be.
+/// A key's position in the index, or its insertion point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Place {
     group: usize,
@@ -33,6 +34,7 @@ struct Place {
 }
 
 impl KeyIndex {
+    /// Creates an empty index.
     pub fn new() -> KeyIndex {
         KeyIndex::default()
     }
@@ -47,6 +49,7 @@ impl KeyIndex {
         self.key_count
     }
 
+    /// The history of `key`, if any of its revisions is retained.
     pub fn history(&self, key: &[u8]) -> Option<&KeyHistory> {
         let (place, found) = self.locate(key)?;
         found.then(|| self.block(place).slot(place.slot))
@@ -62,6 +65,7 @@ impl KeyIndex {
         self.history(key)?.at(main)
     }
 
+    /// Records a put at `revision`, which must be newer than the key's other revisions.
     pub fn put(&mut self, key: &[u8], revision: Revision) -> KeyAt {
         let mut after = None;
         self.change(
@@ -137,9 +141,9 @@ impl KeyIndex {
         });
     }
 
-    /// Does the same as [`KeyIndex::visit`], but looks at no more than `keys_max` keys, whether
-    /// they exist or not. `each` gets the key itself only if `is_spelled`. Returns the key to go on
-    /// with. `None`: there are no more keys, or `each` has stopped the visit.
+    /// Like [`KeyIndex::visit`], but examines at most `keys_max` keys, live or not. `each` receives
+    /// the key bytes only if `needs_key`. Returns the key to resume from, or `None` if the range is
+    /// exhausted or `each` stopped.
     pub(crate) fn visit_some(
         &self,
         range: &KeyRange,
@@ -164,7 +168,7 @@ impl KeyIndex {
         next
     }
 
-    /// Does the same as [`KeyIndex::visit`], for callers that do not need the key itself.
+    /// Like [`KeyIndex::visit`], for callers that do not need the key bytes.
     pub fn visit_versions(
         &self,
         range: &KeyRange,
@@ -208,9 +212,9 @@ impl KeyIndex {
         count
     }
 
-    /// Compacts blocks of keys from `from` on (`None`: from the first key), until keys seen and
-    /// revisions that died are `records_max` together. Returns the key to go on with. `None`: all
-    /// is done.
+    /// Compacts blocks starting at `from` (`None`: the first key), until the keys examined and the
+    /// revisions removed add up to `records_max`. Returns the key to resume from, or `None` when
+    /// done.
     pub fn compact(
         &mut self,
         main: i64,
@@ -230,8 +234,7 @@ impl KeyIndex {
             place = Place { slot: 0, ..found };
             let block_len = self.block(place).len();
             let mut slot = found.slot;
-            // Most blocks have nothing to forget: they must not be copied or even marked as
-            // changed.
+            // Most blocks have nothing to compact, and must not trigger a copy-on-write.
             let busy = (slot..block_len).any(|i| self.block(place).slot(i).has_past());
             if busy {
                 let before = self.block(place).live_count();
@@ -279,7 +282,7 @@ impl KeyIndex {
         self.groups.get_mut(place.group).get_mut(place.block)
     }
 
-    /// Place of a key, and whether it is there. `None` only when the index is empty.
+    /// The position of a key, and whether it is present. `None` only if the index is empty.
     fn locate(&self, key: &[u8]) -> Option<(Place, bool)> {
         let group = self.groups.find(key);
         let blocks = self.groups.get(group)?;
@@ -291,7 +294,7 @@ impl KeyIndex {
         Some((Place { group, block, slot }, found))
     }
 
-    /// Moves a place behind the end of a block to the start of the next one; `None` at the end of
+    /// Advances a position past the end of a block to the start of the next. `None` at the end of
     /// the index.
     fn normalize(&self, mut place: Place) -> Option<Place> {
         loop {
@@ -343,7 +346,7 @@ impl KeyIndex {
         if block.len() < KEYS_MAX {
             block.insert(place.slot, key, history);
         } else if place.slot == KEYS_MAX {
-            // Keys in ascending order fill blocks to the brim instead of leaving them half full.
+            // Ascending inserts fill blocks completely instead of leaving them half full.
             block.tighten();
             group.insert(next, key, Block::new(key, history));
         } else {
@@ -386,9 +389,8 @@ impl KeyIndex {
         );
     }
 
-    /// Tidies up after keys left the block at `place`: removes the block if it is empty, and joins
-    /// it with the next if both are small. Returns the place at which the walk goes on, behind the
-    /// last slot seen.
+    /// Rebalances after keys were removed from a block: drops it if it is empty, or merges it with
+    /// the next if both are small. Returns the position after the last slot visited.
     fn tidy(&mut self, place: Place) -> Place {
         let group = self.groups.get_mut(place.group);
         let len = group.get_mut(place.block).len();
@@ -410,7 +412,7 @@ impl KeyIndex {
         Place { slot: len, ..place }
     }
 
-    /// Places of the first key in the range and of the first behind it.
+    /// The positions of the first key in the range and of the first key after it.
     fn bounds(&self, range: &KeyRange) -> Option<(Place, Place)> {
         let (start, found) = self.locate(range.start())?;
         let end = match range {
@@ -559,7 +561,7 @@ mod tests {
         loop {
             let before = died;
             next = index.compact(40_002, next.as_deref(), 1000, &mut |_| died += 1);
-            // Blocks are compacted whole, so a piece may exceed the limit.
+            // Blocks are compacted whole, so a step may exceed the limit.
             assert!(died - before < 1000 + KEYS_MAX * 100);
             pieces += 1;
             if next.is_none() {

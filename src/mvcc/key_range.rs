@@ -1,4 +1,4 @@
-//! Ranges of neighbouring keys.
+//! Key ranges.
 
 use bytes::Bytes;
 
@@ -25,16 +25,19 @@ impl KeyRange {
         }
     }
 
+    /// The range of all keys.
     pub fn all() -> KeyRange {
         KeyRange::From(Bytes::new())
     }
 
+    /// The inclusive lower bound.
     pub fn start(&self) -> &Bytes {
         match self {
             KeyRange::Key(key) | KeyRange::Between(key, _) | KeyRange::From(key) => key,
         }
     }
 
+    /// Whether the key is in the range.
     pub fn contains(&self, other: &[u8]) -> bool {
         match self {
             KeyRange::Key(key) => other == key,
@@ -53,7 +56,7 @@ impl KeyRange {
         }
     }
 
-    /// Whether the range has room for no key.
+    /// Whether the range cannot contain any key.
     pub fn is_empty(&self) -> bool {
         matches!(self, KeyRange::Between(start, end) if end <= start)
     }

@@ -1,5 +1,5 @@
-//! `mvccpb.KeyValue`, by hand: the stored form of a change must be byte-identical on all members
-//! (HashKV covers it), and a list must not decode what it only passes on.
+//! A hand-written codec for `mvccpb.KeyValue`. The stored form must be byte-identical on all
+//! members, because HashKV covers it, and a range read must be able to pass it on without decoding.
 
 pub(crate) use norn_words::put_varint;
 use std::fmt;
@@ -9,21 +9,24 @@ use bytes::Bytes;
 /// One version of a key. A tombstone has only the key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyValue {
+    /// The key.
     pub key: Bytes,
-    /// Main revision of the put that began this life of the key.
+    /// Main revision of the put that created this generation of the key.
     pub create_revision: i64,
     /// Main revision of this put.
     pub mod_revision: i64,
     /// Puts since the creation, from 1.
     pub version: i64,
+    /// The value.
     pub value: Bytes,
     /// The attached lease. 0: none.
     pub lease: i64,
 }
 
-/// Bytes that are not a `KeyValue`.
+/// The error for bytes that are not a valid `KeyValue`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CodecError {
+    /// The byte offset of the malformed field.
     pub offset: usize,
 }
 

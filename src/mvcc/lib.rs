@@ -6,11 +6,10 @@
 //!   change     empty    put a=1     put b=1      delete a     put a=2 (5.0), put c=1 (5.1)
 //! ```
 //!
-//! A [`Store`] holds the *key index* (for every key its revisions, in generations: lives between a
-//! put and a delete) and the current and compacted revision. The values are elsewhere, behind the
-//! [`Values`] port, addressed by [`Revision`]; their stored form is etcd's `mvccpb.KeyValue`, which
-//! is also their form on the wire, so a list is copied from the log into the reply without being
-//! decoded.
+//! A [`Store`] holds the *key index* (each key's revisions, grouped into generations from creation
+//! to deletion) and the current and compacted revisions. Values live behind the [`Values`] trait,
+//! addressed by [`Revision`]. They are stored as etcd's `mvccpb.KeyValue`, which is also the wire
+//! format, so a range response is copied from the log without decoding.
 //!
 //! Invariants
 //! - A pure function of its inputs: no clock, no thread, no file; the same operations give the same

@@ -1,5 +1,5 @@
-//! Merges sorted runs of keys into one, a piece at a time. No step takes long, so even memory is
-//! freed run by run.
+//! An incremental k-way merge of sorted runs. Every step is short, so even memory is freed run by
+//! run.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
@@ -9,21 +9,20 @@ use bytes::Bytes;
 use crate::range::Found;
 use crate::{RangeRequest, SortOrder, SortTarget};
 
-/// Drops the last `by` runs. Returns true when nothing is left.
+/// Drops the last `by` runs. Returns true when none is left.
 pub(crate) fn shorten<T>(runs: &mut Vec<T>, by: usize) -> bool {
     runs.truncate(runs.len().saturating_sub(by));
     runs.is_empty()
 }
 
-/// Order of the answer. Keys that compare as equal stay in the order of the index, even in a
-/// descending answer.
+/// The sort order of a response. Ties keep index order, even when descending.
 #[derive(Clone, Copy)]
 pub(crate) struct Order {
     pub(crate) target: SortTarget,
     is_descending: bool,
 }
 
-/// Rank of a key in the order of the answer.
+/// A key's sort key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
     Number(i64),
@@ -67,14 +66,14 @@ impl Order {
     }
 }
 
-/// A merge under way: it takes the first key of all runs again and again.
+/// A merge in progress, with a heap of each run's first key.
 #[derive(Clone, Debug)]
 pub(crate) struct Merge {
     runs: Vec<std::vec::IntoIter<Found>>,
     /// First key of each run.
     heads: BinaryHeap<Reverse<Head>>,
     merged: Vec<Vec<Found>>,
-    /// Number of keys that the answer still has room for.
+    /// Number of keys that the limit still allows.
     room: usize,
 }
 
@@ -132,7 +131,7 @@ impl Merge {
             self.refill(order, first.run);
             debug_assert!(
                 self.heads.peek().is_none_or(|Reverse(next)| *next >= first),
-                "run {} is not sorted behind {}",
+                "run {} is not sorted after {}",
                 first.run,
                 first.item.at.modified
             );

@@ -6,28 +6,42 @@ use crate::births::Births;
 use crate::history::KeyAt;
 use crate::{Error, KeyIndex, KeyRange, KeyValue, Revision};
 
+/// The sort direction of a range request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SortOrder {
+    /// No explicit order. With a target other than the key, the keys within the limit are sorted
+    /// ascending.
     #[default]
     None,
+    /// Lowest first.
     Ascend,
+    /// Highest first.
     Descend,
 }
 
+/// The field by which a range is sorted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SortTarget {
+    /// The key.
     #[default]
     Key,
+    /// The version.
     Version,
+    /// The create revision.
     Create,
+    /// The mod revision.
     Mod,
+    /// The value.
     Value,
 }
 
-/// Inclusive limits on a revision; 0 is no limit, anything else (negative too) is one.
+/// Inclusive bounds on a revision. 0 means unbounded; any other value, even a negative one, is a
+/// bound.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Bounds {
+    /// The lower bound, or 0.
     pub min: i64,
+    /// The upper bound, or 0.
     pub max: i64,
 }
 
@@ -41,23 +55,31 @@ impl Bounds {
     }
 }
 
+/// A range read, as etcd's `RangeRequest`.
 #[derive(Clone, Debug)]
 pub struct RangeRequest {
+    /// The keys to read.
     pub range: KeyRange,
     /// Revision to read. 0 or below: the current one.
     pub revision: i64,
-    /// Most keys to return; 0 or below: all.
+    /// Maximum number of keys to return. 0 or below: no limit.
     pub limit: i64,
+    /// The sort direction.
     pub sort_order: SortOrder,
+    /// The field to sort by.
     pub sort_target: SortTarget,
+    /// Omit the values.
     pub keys_only: bool,
+    /// Return only the count.
     pub count_only: bool,
+    /// Filter on the mod revision.
     pub mod_revision: Bounds,
+    /// Filter on the create revision.
     pub create_revision: Bounds,
 }
 
 impl RangeRequest {
-    /// A request for everything in `range`, now.
+    /// A request for all keys in `range` at the current revision.
     pub fn all_of(range: KeyRange) -> RangeRequest {
         RangeRequest {
             range,
@@ -83,15 +105,16 @@ impl RangeRequest {
     }
 }
 
+/// The result of a range read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RangeResult {
     /// Encoded `KeyValue`s, as stored.
     pub kvs: Vec<Bytes>,
-    /// Whether more keys matched than the limit let through.
+    /// Whether more keys matched than the limit allowed.
     pub more: bool,
-    /// Number of keys in the range, whatever limit and filters say.
+    /// Number of keys in the range, regardless of limit and filters.
     pub count: i64,
-    /// The newest revision of the view that was read, also when an older one was asked for.
+    /// The store's current revision, even if an older one was read.
     pub revision: i64,
 }
 
@@ -105,12 +128,12 @@ pub(crate) struct View<'a, F> {
     pub(crate) fetch: F,
 }
 
-/// A key of the answer.
+/// A key that is part of the response.
 #[derive(Clone, Debug)]
 pub(crate) struct Found {
     pub(crate) at: KeyAt,
-    /// The key, but only for `keys_only`, which does not read values. The value, if it decides the
-    /// order.
+    /// The key bytes for `keys_only`, which reads no values; or the value, if the range is sorted
+    /// by value.
     pub(crate) text: Bytes,
 }
 
@@ -130,7 +153,7 @@ where
         Ok(main)
     }
 
-    /// Number of keys of the range that exist at a main revision, if it is known without a walk.
+    /// Number of keys in the range at a main revision, if it is known without walking the index.
     pub(crate) fn count(&self, range: &KeyRange, main: i64) -> Option<usize> {
         let growth = self.births.growth(range, main)?;
         let now = self.index.count_live(range) as i64;
@@ -162,8 +185,8 @@ where
             return self.fetch(found, out);
         }
         if request.sort_target == SortTarget::Value {
-            // This is the only keys-only read for which etcd reads the records, so its answer has
-            // the leases.
+            // This is the only keys-only read for which etcd reads the records, so its response
+            // includes the leases.
             let mut records = Vec::new();
             self.fetch(found, &mut records)?;
             for record in &records {

@@ -1,9 +1,9 @@
-//! A range that is read a piece at a time. Other requests are served in between, but whatever they
-//! write, the answer shows one revision.
+//! Incremental range reads. Other requests are served between the steps, but the response is
+//! consistent at one revision.
 //!
 //! ```text
 //!   in the order of keys    walk the index ───────────────────────────────────> read values
-//!   in another order        walk the index, sort each piece ──> merge them ──> read values
+//!   in another order        walk the index, sort each run   ──> merge them ──> read values
 //! ```
 
 use std::ops::ControlFlow;
@@ -18,15 +18,15 @@ use crate::{
     SortTarget, Store, Values,
 };
 
-/// Bytes of a record that count as one more record in the budget of a piece.
+/// Every this many bytes of a record count as one more record against a step's budget.
 const LONG_BYTES: usize = 1 << 10;
-/// Number of keys whose values are read at once: at first, when their length is not known yet, and
-/// at most.
+/// Initial and maximum number of values read at once. The first batch is small because value sizes
+/// are still unknown.
 const BATCH_FIRST: usize = 16;
 const BATCH_MAX: usize = 64;
 
-/// A range that is being read. Until it is done, nothing that exists at [`RangeScan::main`] may be
-/// forgotten: see [`Store::forgotten`].
+/// A range read in progress. Until it is done, no record visible at [`RangeScan::main`] may be
+/// removed: see [`Store::purged`].
 #[derive(Clone, Debug)]
 pub struct RangeScan {
     request: RangeRequest,
@@ -35,7 +35,7 @@ pub struct RangeScan {
     revision: i64,
     limit: usize,
     keys: Keys,
-    /// Number of keys of the answer so far.
+    /// Number of keys returned so far.
     given: usize,
     more: bool,
     /// Number of keys in the range, if it was known without walking through all of them.
@@ -43,7 +43,7 @@ pub struct RangeScan {
     batch: usize,
 }
 
-/// Number of records that the present piece may still cost. `usize::MAX` is never used up.
+/// Number of records that the current step may still process. `usize::MAX` is unlimited.
 struct Budget(usize);
 
 impl Budget {
@@ -65,17 +65,17 @@ impl Budget {
 
 #[derive(Clone, Debug)]
 enum Keys {
-    /// The answer is in the order of the index.
+    /// The response is in index order.
     InOrder(Walk),
-    /// Pieces of the walk, each in the order asked for.
+    /// The walk, and the sorted runs that it has produced.
     Sorting(Walk, Vec<Vec<Found>>),
-    /// The merge, and the number of keys that were passed.
+    /// The merge, and the number of keys that the walk visited.
     Merging(Merge, usize),
-    /// The sorted answer. It is shared, because a caller that measures the answer first goes
-    /// through a copy of the scan.
+    /// The sorted response. It is shared, because measuring the response size runs on a clone of
+    /// the scan.
     Sorted {
         runs: Arc<Vec<Vec<Found>>>,
-        /// Place of the next key.
+        /// Position of the next key.
         run: usize,
         at: usize,
         passed: usize,
@@ -85,18 +85,18 @@ enum Keys {
 /// A walk through the index.
 #[derive(Clone, Debug)]
 struct Walk {
-    /// Part of the range that is left. `None`: all that matters was seen.
+    /// The rest of the range. `None`: the walk is done.
     left: Option<KeyRange>,
-    /// Number of keys seen that exist at the revision.
+    /// Number of visited keys that exist at the revision.
     passed: usize,
     passed_max: usize,
-    /// Number of keys seen that the answer may have.
+    /// Number of visited keys that match the filters.
     found: usize,
     found_max: usize,
 }
 
 impl Walk {
-    /// Looks at up to `keys_max` more keys. Returns those that the answer may have.
+    /// Examines up to `keys_max` more keys, and returns those that match.
     fn next(
         &mut self,
         index: &KeyIndex,
@@ -104,7 +104,7 @@ impl Walk {
         main: i64,
         keys_max: usize,
     ) -> Vec<Found> {
-        assert!(keys_max > 0, "a walk stands still after {} keys", self.passed);
+        assert!(keys_max > 0, "a walk makes no progress after {} keys", self.passed);
         let mut found = Vec::new();
         let Some(range) = self.left.take() else { return found };
         let next = index.visit_some(&range, main, keys_max, request.keys_only, |key, at| {
@@ -136,7 +136,7 @@ where
         let mut kvs = Vec::new();
         let is_done = scan.read_view(self, usize::MAX, &mut kvs)?;
         assert!(is_done, "a read without a budget stops after {} keys", kvs.len());
-        assert_eq!(kvs.len(), scan.given, "records and keys of an answer");
+        assert_eq!(kvs.len(), scan.given, "records and keys of a response");
         let (more, count, revision) = (scan.more(), scan.count(), scan.revision());
         Ok(RangeResult { kvs, more, count, revision })
     }
@@ -169,9 +169,9 @@ impl RangeScan {
         let one_more = limit.map_or(usize::MAX, |limit| limit.saturating_add(1));
         let is_in_order =
             request.sort_target == SortTarget::Key && request.sort_order != SortOrder::Descend;
-        // All keys must be found if an order is requested that is not the index's, or if bounds
-        // leave keys out of an answer that is not in the index's order. A sort target without an
-        // order sorts only the keys that the limit let through, as in etcd.
+        // All keys must be collected if an explicit order differs from the index's, or if filters
+        // apply to a response that is not in index order. As in etcd, a sort target without an
+        // order sorts only the keys within the limit.
         let (has_bounds, is_sorted) =
             (request.has_bounds(), !is_in_order && request.sort_order != SortOrder::None);
         let mut walk = Walk {
@@ -223,13 +223,13 @@ impl RangeScan {
         self.revision
     }
 
-    /// Whether more keys matched than the limit let through. Known when all is read or measured, as
-    /// is the count.
+    /// Whether more keys matched than the limit allowed. Like the count, valid once the scan is
+    /// read or measured.
     pub fn more(&self) -> bool {
         self.more
     }
 
-    /// Number of keys in the range, whatever limit and bounds say.
+    /// Number of keys in the range, regardless of limit and filters.
     pub fn count(&self) -> i64 {
         let passed = match &self.keys {
             Keys::InOrder(walk) | Keys::Sorting(walk, _) => walk.passed,
@@ -238,8 +238,7 @@ impl RangeScan {
         self.counted.unwrap_or(passed) as i64
     }
 
-    /// Brings the keys into their order, looking at about `records_max` of them. Returns `true`
-    /// when that is done.
+    /// Advances the sorting by about `records_max` keys. Returns `true` when it is complete.
     pub fn prepare<V: Values>(
         &mut self,
         store: &Store,
@@ -252,8 +251,8 @@ impl RangeScan {
         Ok(self.is_prepared())
     }
 
-    /// Gives `tell` the length of about `records_max` more records of the answer. Returns `true`
-    /// when that was all. To be called on a copy of a prepared scan.
+    /// Reports the encoded lengths of about `records_max` more records to the callback. Returns
+    /// `true` when there are no more. Call it on a clone of a prepared scan.
     pub fn measure<V: Values>(
         &mut self,
         store: &Store,
@@ -319,14 +318,14 @@ impl RangeScan {
         Ok(self.is_done())
     }
 
-    /// Adapts the number of keys read at once: fewer while their values are long.
+    /// Adapts the batch size: smaller while values are large.
     fn learn(&mut self, keys: usize, long: usize) {
         let is_long = long > keys;
         self.batch = if is_long { self.batch.div_ceil(2) } else { BATCH_MAX.min(self.batch * 2) };
     }
 
-    /// Frees the memory of about `runs_max` sorted pieces. Returns `true` when little is left.
-    /// Dropping millions of keys at once takes as long as a hundred puts.
+    /// Frees about `runs_max` sorted runs. Returns `true` when the rest is cheap to drop. Dropping
+    /// millions of keys at once would take as long as a hundred puts.
     pub fn let_go(&mut self, runs_max: usize) -> bool {
         match &mut self.keys {
             Keys::InOrder(_) => true,
@@ -351,7 +350,7 @@ impl RangeScan {
         }
     }
 
-    /// Takes the next keys of the answer, if there are any. The scan must be prepared.
+    /// Passes the next keys of the response to `take`. The scan must be prepared.
     fn next<T>(
         &mut self,
         index: &KeyIndex,
@@ -367,7 +366,7 @@ impl RangeScan {
                 &walked[..room.min(walked.len())]
             }
             Keys::Sorted { runs, run, at, .. } => {
-                // Free the keys that were read run by run: all of them at once would take long.
+                // Free each run once it is consumed: freeing all at once would stall.
                 if *at == 0
                     && let Some(read) = run.checked_sub(1)
                     && let Some(runs) = Arc::get_mut(runs)
@@ -376,7 +375,7 @@ impl RangeScan {
                 }
                 let found = &runs[*run][*at..];
                 let found = &found[..found.len().min(keys_max).min(room)];
-                assert!(!found.is_empty(), "a sorted answer stands still at key {at} of run {run}");
+                assert!(!found.is_empty(), "a sorted response makes no progress at key {at} of run {run}");
                 *at += found.len();
                 if *at >= runs[*run].len() {
                     (*run, *at) = (*run + 1, 0);
@@ -407,8 +406,8 @@ impl RangeScan {
                     let is_read = order.target == SortTarget::Value;
                     let keys_max = budget.keys(if is_read { self.batch } else { usize::MAX });
                     let mut run = walk.next(view.index, &self.request, self.main, keys_max);
-                    // The last piece of a walk may be a few keys. Then the rest of the budget is
-                    // for the work that follows.
+                    // The walk's last run may be short. The rest of the budget then goes to the
+                    // next phase.
                     budget.spend(if walk.left.is_some() { keys_max } else { run.len() });
                     let mut long = 0;
                     if is_read {
@@ -416,7 +415,7 @@ impl RangeScan {
                         budget.spend(long);
                     }
                     order.sort(&mut run);
-                    // No more keys of one run can be in the answer.
+                    // No run can contribute more keys than the limit.
                     run.truncate(self.limit);
                     run.shrink_to_fit();
                     runs.push(run);
@@ -446,7 +445,7 @@ fn sorted(mut runs: Vec<Vec<Found>>, passed: usize) -> Keys {
     Keys::Sorted { runs: Arc::new(runs), run: 0, at: 0, passed }
 }
 
-/// The next phase after sorting: the runs are merged, unless their order is known.
+/// The phase after sorting: a merge, unless the order of the runs is already known.
 fn join(order: Order, mut runs: Vec<Vec<Found>>, passed: usize, limit: usize) -> Keys {
     if order.target == SortTarget::Key {
         runs.reverse();
@@ -456,7 +455,7 @@ fn join(order: Order, mut runs: Vec<Vec<Found>>, passed: usize, limit: usize) ->
     sorted(runs, passed)
 }
 
-/// Replaces the text of each key by its value. Returns the length of all records together.
+/// Loads each key's value for sorting. Returns the total length of the records.
 fn read_values<F, E>(view: &View<'_, F>, run: &mut [Found]) -> Result<usize, Error<E>>
 where
     F: Fn(&[Revision], &mut Vec<Bytes>) -> Result<(), E>,

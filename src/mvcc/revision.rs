@@ -1,5 +1,5 @@
-//! The address of one change: a main revision (a transaction) and a sub revision (its change
-//! number).
+//! The revision of a change: a main revision (the transaction) and a sub revision (the change
+//! within it).
 
 use std::fmt;
 
@@ -7,15 +7,18 @@ use std::fmt;
 /// the changes within one transaction, from 0. Ordered by time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Revision {
+    /// The transaction's revision, which is what clients see.
     pub main: i64,
+    /// The index of the change within the transaction.
     pub sub: i64,
 }
 
 impl Revision {
-    /// Highest main revision and version that are accepted in data from elsewhere. A million writes
-    /// a second do not get there in a hundred thousand years, and one more does not overflow.
+    /// Highest main revision and version accepted from external data. A million writes a second
+    /// take over a hundred thousand years to reach it, and incrementing it cannot overflow.
     pub const MAIN_MAX: i64 = 1 << 62;
 
+    /// Creates a revision from its two parts.
     pub const fn new(main: i64, sub: i64) -> Revision {
         Revision { main, sub }
     }

@@ -14,11 +14,11 @@ use crate::{
     Error, KeyIndex, KeyRange, KeyValue, RangeRequest, RangeResult, RangeScan, Revision, Values,
 };
 
-/// Number of hashes of compactions that are remembered, the same as in etcd.
+/// Number of compaction hashes kept, as in etcd.
 pub const COMPACTION_HASHES_MAX: usize = 10;
 
-/// The revisioned key space: see the crate's page. Methods that need values are given the
-/// [`Values`] port.
+/// The MVCC key space; see the crate documentation. Methods that need values take a [`Values`]
+/// implementation.
 #[derive(Clone, Debug)]
 pub struct Store {
     index: KeyIndex,
@@ -26,15 +26,15 @@ pub struct Store {
     current: i64,
     /// Compacted revision. -1 until the first compaction.
     compacted: i64,
-    /// See [`Store::forgotten`].
+    /// See [`Store::purged`].
     forgotten: i64,
-    /// Accepted compactions whose removal goes on in the background, oldest first.
+    /// Accepted compactions that are still removing revisions in the background, oldest first.
     compactions: VecDeque<Compaction>,
     hashes: VecDeque<KvHash>,
 }
 
-/// An accepted compaction under way. The hash comes first, because it reads records that are about
-/// to go, then the index.
+/// A compaction in progress. It first computes its hash, which reads records that are about to be
+/// removed, and then compacts the index.
 #[derive(Clone, Debug)]
 struct Compaction {
     main: i64,
@@ -53,17 +53,20 @@ pub enum CompactProgress {
     Finished(i64),
 }
 
-/// One change of a transaction, to be logged and told to watchers.
+/// One change of a transaction, to be logged and sent to watchers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
+    /// The revision of the change.
     pub revision: Revision,
+    /// Whether the change is a delete.
     pub tombstone: bool,
+    /// The changed key.
     pub key: Bytes,
-    /// The encoded `KeyValue`. Of a tombstone it has only the key.
+    /// The encoded `KeyValue`. A tombstone has only the key.
     pub record: Bytes,
     /// The lease of a put. 0: none.
     pub lease: i64,
-    /// Whether this is a put that began the key's life.
+    /// Whether this put created the key.
     pub is_create: bool,
 }
 
@@ -74,6 +77,7 @@ impl Default for Store {
 }
 
 impl Store {
+    /// Creates an empty store at revision 1.
     pub fn new() -> Store {
         Store {
             index: KeyIndex::new(),
@@ -86,15 +90,15 @@ impl Store {
         }
     }
 
-    /// A store around an index that was rebuilt from the log. `finished` and `scheduled` are the
-    /// last finished and the last accepted compaction (-1 for none); one that was interrupted goes
-    /// on.
+    /// Creates a store from an index that was rebuilt from the log. `finished` and `scheduled` are
+    /// the last finished and the last accepted compaction, or -1. An interrupted compaction
+    /// resumes.
     pub fn restore(index: KeyIndex, last: i64, finished: i64, scheduled: i64) -> Store {
         let current = last.max(finished).max(scheduled).max(1);
         let births = Births::after(current);
         let mut store = Store { index, births, current, compacted: finished, ..Store::new() };
-        // A finished compaction runs again: the log may still hold revisions that it had forgotten
-        // but the collector had not yet removed.
+        // Rerun even a finished compaction: the log may still hold compacted revisions that garbage
+        // collection had not removed yet.
         let again = scheduled.max(finished);
         if again >= 0 {
             store.compacted = again;
@@ -104,6 +108,7 @@ impl Store {
         store
     }
 
+    /// The current main revision.
     pub fn current(&self) -> i64 {
         self.current
     }
@@ -113,8 +118,9 @@ impl Store {
         self.compacted
     }
 
-    /// Revision below which nothing can be read any more, because records are gone or about to go.
-    /// Lower than [`Store::compacted`] while the last compaction has not removed anything yet.
+    /// The revision below which records are gone or being removed. It is lower than
+    /// [`Store::compacted`] until the last compaction starts removing, so that scans in progress
+    /// can finish.
     pub fn forgotten(&self) -> i64 {
         self.forgotten
     }
@@ -123,15 +129,17 @@ impl Store {
         if main < self.forgotten { Err(Error::Compacted) } else { Ok(()) }
     }
 
+    /// The key index.
     pub fn index(&self) -> &KeyIndex {
         &self.index
     }
 
-    /// Prepares a range to be read a piece at a time.
+    /// Starts an incremental range read.
     pub fn range_scan<E>(&self, request: &RangeRequest) -> Result<RangeScan, Error<E>> {
         RangeScan::new(&self.view(|_: &[Revision], _: &mut Vec<Bytes>| Ok(())), request)
     }
 
+    /// Reads a whole range at once. Fails if the revision is compacted or in the future.
     pub fn range<V: Values>(
         &self,
         values: &V,
@@ -141,8 +149,8 @@ impl Store {
             .range(request)
     }
 
-    /// The encoded `KeyValue` of `key` at main revision `main`, if it existed and that is still
-    /// known.
+    /// The encoded `KeyValue` of `key` at main revision `main`, if it existed then and that
+    /// revision is not compacted.
     pub fn value_at<V: Values>(
         &self,
         values: &V,
@@ -171,13 +179,14 @@ impl Store {
             return Err(Error::Future);
         }
         let before = self.compactions.back().map(|compaction| compaction.main);
-        assert!(before < Some(main), "compaction {main} is queued behind {before:?}");
+        assert!(before < Some(main), "compaction {main} is queued after {before:?}");
         let hash = HashScan::new(main, self.compacted, Tombstones::Kept);
         self.compactions.push_back(Compaction { main, hash: Some(hash), next_key: None });
         self.compacted = main;
         Ok(())
     }
 
+    /// Whether an accepted compaction is not complete yet.
     pub fn is_compacting(&self) -> bool {
         !self.compactions.is_empty()
     }
@@ -187,8 +196,8 @@ impl Store {
         self.compactions.front().map(|compaction| compaction.main)
     }
 
-    /// Does a bounded piece of the oldest accepted compaction: reads or forgets about `records_max`
-    /// revisions or keys. Each revision that died goes to `dead`.
+    /// Advances the oldest accepted compaction by about `records_max` revisions or keys. Each
+    /// removed revision is passed to `dead`.
     pub fn compact_step<V: Values>(
         &mut self,
         values: &V,
@@ -229,31 +238,32 @@ impl Store {
         Ok(CompactProgress::Finished(main))
     }
 
+    /// Number of compaction hashes kept.
     pub fn compaction_hash_count(&self) -> usize {
         self.hashes.len()
     }
 
-    /// Hashes that the last compactions have left, newest first.
+    /// The hashes computed by recent compactions, newest first.
     pub fn compaction_hashes(&self) -> impl Iterator<Item = &KvHash> {
         self.hashes.iter().rev()
     }
 
-    /// The hash that a finished compaction left, if this revision had one.
+    /// The hash computed by the compaction at this revision, if it is still kept.
     pub fn compaction_hash(&self, main: i64) -> Option<KvHash> {
         self.hashes.iter().rev().find(|hash| hash.hash_revision == main).copied()
     }
 
-    /// Whether equal data can have two hashes at `main`, both with the compacted revision
-    /// `compacted`. That is so, as in etcd, if `main` deleted the last key. A compaction there keeps
-    /// the tombstone and a scan keeps nothing, so they leave out different compacted records.
+    /// Whether identical data can have two different hashes at `main` with the same compacted
+    /// revision. As in etcd, this happens if `main` deleted the last key: a compaction there keeps
+    /// the tombstone while a scan keeps nothing, so they omit different compacted records.
     pub fn has_two_hashes(&self, main: i64, compacted: i64) -> bool {
         (1..main).contains(&compacted)
             && !keeps_any(&self.index, main, Tombstones::Left)
             && keeps_any(&self.index, main, Tombstones::Kept)
     }
 
-    /// Prepares HashKV at `revision` (0: the current one): either a remembered hash or a scan to
-    /// run.
+    /// Prepares HashKV at `revision` (0: the current one). Returns either a cached hash or a scan
+    /// to run.
     pub fn hash<E>(&self, revision: i64) -> Result<Result<KvHash, HashScan>, Error<E>> {
         // As in etcd, revision 0 means the current one, unless a compaction at 0 has left a hash:
         // then it means that hash.
@@ -276,7 +286,7 @@ impl Store {
     }
 }
 
-/// A transaction under way: one main revision, a sub revision per change.
+/// A write transaction in progress: one main revision, with a sub revision per change.
 #[derive(Debug)]
 pub struct WriteTxn<'a> {
     store: &'a mut Store,
@@ -294,11 +304,12 @@ impl WriteTxn<'_> {
         self.store.current + i64::from(!self.changes.is_empty())
     }
 
+    /// The store, whose index already includes this transaction's changes.
     pub fn store(&self) -> &Store {
         self.store
     }
 
-    /// Puts a key; returns the version it replaced.
+    /// Puts a key and returns its new metadata.
     pub fn put(&mut self, key: Bytes, value: Bytes, lease: i64) -> KeyAt {
         let revision = self.next_revision();
         let at = self.store.index.put(&key, revision);

@@ -1,9 +1,8 @@
 //! Transactions: comparisons, then one of two lists of operations, in one revision.
 //!
-//! [`check_txn`] refuses everything that can be refused by looking at the request alone.
-//! [`TxnRequest::apply`] and [`TxnRequest::read`] decide against the state. All comparisons of the
-//! tree, nested ones included, see the state before the transaction; operations see what earlier
-//! operations did.
+//! [`check_txn`] does the validation that needs only the request. [`TxnRequest::apply`] and
+//! [`TxnRequest::read`] evaluate it against the store. All comparisons, including nested ones, see
+//! the state before the transaction; each operation sees the effects of earlier ones.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -15,40 +14,59 @@ use crate::{
     Change, Error, KeyRange, KeyValue, RangeRequest, RangeResult, Store, Values, WriteTxn,
 };
 
+/// The operator of a comparison, with the stored value on the left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CompareOp {
+    /// `==`
     Equal,
+    /// `>`
     Greater,
+    /// `<`
     Less,
+    /// `!=`
     NotEqual,
     /// A number outside the enum: the comparison holds, as in etcd.
     Unknown,
 }
 
+/// The field that a comparison tests, with the operand.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CompareTarget {
+    /// The key's version.
     Version(i64),
+    /// The create revision.
     Create(i64),
+    /// The mod revision.
     Mod(i64),
+    /// The value. Never holds for a missing key.
     Value(Bytes),
+    /// The lease ID.
     Lease(i64),
     /// A number outside the enum compares as equal.
     Unknown,
 }
 
+/// A condition that must hold for every key in a range.
 #[derive(Clone, Debug)]
 pub struct Compare {
+    /// The keys to test.
     pub range: KeyRange,
+    /// The operator.
     pub op: CompareOp,
+    /// The field and the operand.
     pub target: CompareTarget,
 }
 
+/// A put, as etcd's `PutRequest`.
 #[derive(Clone, Debug, Default)]
 pub struct PutRequest {
+    /// The key, which must not be empty.
     pub key: Bytes,
+    /// The new value.
     pub value: Bytes,
     /// The lease to attach. 0: none.
     pub lease: i64,
+    /// Return the previous key-value pair.
     pub prev_kv: bool,
     /// Keep the stored value; the key must exist.
     pub ignore_value: bool,
@@ -56,79 +74,113 @@ pub struct PutRequest {
     pub ignore_lease: bool,
 }
 
+/// A delete, as etcd's `DeleteRangeRequest`.
 #[derive(Clone, Debug)]
 pub struct DeleteRequest {
+    /// The keys to delete.
     pub range: KeyRange,
+    /// Return the deleted key-value pairs.
     pub prev_kv: bool,
 }
 
+/// An operation of a transaction.
 #[derive(Clone, Debug)]
 pub enum Op {
+    /// A read.
     Range(RangeRequest),
+    /// A put.
     Put(PutRequest),
+    /// A delete.
     Delete(DeleteRequest),
+    /// A nested transaction.
     Txn(TxnRequest),
-    /// An operation that [`check_txn`] refuses for this reason, when its turn comes: it is empty,
-    /// or has an unknown sort order.
+    /// An invalid operation: empty, or with an unknown sort order. [`check_txn`] reports this error
+    /// when it reaches it.
     Bad(CheckError),
 }
 
+/// A transaction, as etcd's `TxnRequest`.
 #[derive(Clone, Debug, Default)]
 pub struct TxnRequest {
+    /// The conditions, all of which must hold.
     pub compare: Vec<Compare>,
+    /// The operations to run if they do.
     pub success: Vec<Op>,
+    /// The operations to run otherwise.
     pub failure: Vec<Op>,
 }
 
+/// The result of a put.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PutResult {
+    /// The revision of the put.
     pub revision: i64,
-    /// Encoded `KeyValue`.
+    /// The previous encoded `KeyValue`, if requested.
     pub prev_kv: Option<Bytes>,
 }
 
+/// The result of a delete.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeleteResult {
+    /// The store's revision after the delete.
     pub revision: i64,
+    /// Number of keys deleted.
     pub deleted: i64,
+    /// The deleted, encoded `KeyValue`s, if requested.
     pub prev_kvs: Vec<Bytes>,
 }
 
+/// The result of one operation of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OpResult {
+    /// The result of a read.
     Range(RangeResult),
+    /// The result of a put.
     Put(PutResult),
+    /// The result of a delete.
     Delete(DeleteResult),
+    /// The result of a nested transaction.
     Txn(TxnResult),
 }
 
+/// The result of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TxnResult {
+    /// Whether all comparisons held.
     pub succeeded: bool,
     /// The transaction's own revision if it changed something, else the current one.
     pub revision: i64,
+    /// The result of each operation of the branch that ran.
     pub responses: Vec<OpResult>,
 }
 
-/// Reason why [`check_txn`] refuses a request.
+/// Why [`check_txn`] rejects a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CheckError {
+    /// A key is empty.
     EmptyKey,
     /// An operation without content.
     KeyNotFound,
+    /// The transaction exceeds the operation limit.
     TooManyOps,
+    /// A key is put twice, or both put and deleted.
     DuplicateKey,
+    /// A put has both `ignore_value` and a value.
     ValueProvided,
+    /// A put has both `ignore_lease` and a lease.
     LeaseProvided,
+    /// A range has an unknown sort order or target.
     InvalidSortOption,
 }
 
-/// Reason why the state does not allow a request. Nothing was changed.
+/// Why a request cannot be applied to the current state. Nothing was changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ApplyError<V> {
     /// `ignore_value` or `ignore_lease` of a key that does not exist.
     KeyNotFound,
+    /// A put names a lease that does not exist.
     LeaseNotFound,
+    /// A read failed.
     Read(Error<V>),
 }
 
@@ -139,6 +191,7 @@ impl<V> From<Error<V>> for ApplyError<V> {
 }
 
 impl PutRequest {
+    /// Validates the put without looking at the store.
     pub fn check(&self) -> Result<(), CheckError> {
         if self.key.is_empty() {
             return Err(CheckError::EmptyKey);
@@ -193,6 +246,7 @@ impl PutRequest {
 }
 
 impl DeleteRequest {
+    /// Deletes the keys within `txn`.
     pub fn apply<V: Values>(
         &self,
         txn: &mut WriteTxn<'_>,
@@ -255,8 +309,8 @@ impl TxnRequest {
         Ok((succeeded, ranges.collect()))
     }
 
-    /// Runs the transaction. Without `with_ranges`, each range operation gives an empty result: a
-    /// member that has no caller to answer need not read.
+    /// Applies the transaction. Without `with_ranges`, range operations return empty results: a
+    /// member with no waiting client need not read.
     pub fn apply<V: Values>(
         &self,
         store: &mut Store,
@@ -467,7 +521,7 @@ struct Touched {
 impl Touched {
     fn deletes(&self, key: &[u8]) -> bool {
         self.deletes.iter().any(|range| match range {
-            // etcd's interval for "this key and all after it" is inside out and meets nothing.
+            // etcd's interval for "this key and all after it" is inverted and intersects nothing.
             KeyRange::From(_) => false,
             range => range.contains(key),
         })

@@ -1,4 +1,4 @@
-//! The port to the storage of values.
+//! The interface to value storage.
 
 use std::ops::ControlFlow;
 
@@ -8,13 +8,14 @@ use crate::Revision;
 
 /// Storage of values, by revision.
 pub trait Values {
+    /// The error of a failed read.
     type Error;
 
     /// The encoded `KeyValue` of a kept revision.
     fn read(&self, revision: Revision) -> Result<Bytes, Self::Error>;
 
-    /// Appends the encoded `KeyValue`s of kept revisions, in the order of `revisions`. If reading
-    /// one means waiting, even for memory, an implementation can wait for all of them at once.
+    /// Appends the encoded `KeyValue`s of retained revisions, in the given order. An implementation
+    /// can overlap the reads, or even their cache misses.
     fn read_all(&self, revisions: &[Revision], out: &mut Vec<Bytes>) -> Result<(), Self::Error> {
         for revision in revisions {
             out.push(self.read(*revision)?);
@@ -27,8 +28,8 @@ pub trait Values {
         self.read(revision).map(|record| record.len())
     }
 
-    /// Visits the kept revisions from `from` on with `main <= to_main`, in order, until told to
-    /// stop. The flag says whether the record is a tombstone.
+    /// Visits the retained revisions from `from` up to `to_main`, in order, until `visit` breaks.
+    /// The flag marks tombstones.
     fn scan(
         &self,
         from: Revision,

@@ -9,16 +9,20 @@ use crate::{Change, CodecError, Error, KeyRange, KeyValue, Revision, Values};
 /// One change as a watcher sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
+    /// The revision of the change.
     pub revision: Revision,
+    /// Whether the event is a delete.
     pub tombstone: bool,
-    /// Whether this is a put that began the key's life: the only event that has no previous value.
+    /// Whether this put created the key. Only such events have no previous value.
     pub is_create: bool,
+    /// The changed key.
     pub key: Bytes,
-    /// Encoded `KeyValue`. Of a deletion it has only key and mod revision.
+    /// The encoded `KeyValue`. For a delete it has only the key and the mod revision.
     pub kv: Bytes,
 }
 
 impl Event {
+    /// The event for a change that was just applied.
     pub fn from_change(change: &Change) -> Event {
         let kv = if change.tombstone {
             deleted(&change.key, change.revision)
@@ -51,9 +55,9 @@ fn deleted(key: &Bytes, revision: Revision) -> Bytes {
     KeyValue { key: key.clone(), mod_revision: revision.main, ..KeyValue::default() }.encode()
 }
 
-/// Events of keys in `range` with `from_main <= main <= to_main`, in order, ending with the
-/// transaction in which `events_max` was reached (a transaction is never split). Returns the main
-/// revision to go on from.
+/// Returns the events in `range` with `from_main <= main <= to_main`, in order, and the main
+/// revision to resume from. Stops after the transaction that reaches `events_max`: a transaction is
+/// never split.
 pub fn events_between<V: Values>(
     values: &V,
     range: &KeyRange,

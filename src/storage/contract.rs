@@ -1,5 +1,5 @@
-//! Conformance suite that each implementation of [`Disk`] has to pass, so that the simulator's disk
-//! behaves like the real one.
+//! A conformance suite for every implementation of [`Disk`], so that the simulated disk behaves
+//! like the real one.
 //!
 //! The suite is built for tests only (feature `contract`). Each case begins with an empty disk.
 
@@ -31,7 +31,7 @@ fn remove(file: &str) -> DiskOp {
     DiskOp::Remove { file: name(file) }
 }
 
-/// A disk as it is before each case: a directory with a file, an empty directory, and a file.
+/// The fixture for each case: a directory with a file, an empty directory, and a file.
 fn furnished<D: Disk>(open: &mut impl FnMut() -> D) -> D {
     let mut disk = open();
     for op in [
@@ -62,10 +62,10 @@ fn shown(disk: &impl Disk) -> Vec<String> {
 
 const FURNITURE: [&str; 4] = ["d/empty", "d/file 4", "d/full", "d/full/f 6"];
 
-/// Tests operations that run at once, without a batch.
+/// Tests operations that are executed synchronously, outside a batch.
 ///
 /// # Panics
-/// If the disk does something else.
+/// If the disk violates the contract.
 pub fn operations<D: Disk>(mut open: impl FnMut() -> D) {
     let after = |ops: &[DiskOp], open: &mut dyn FnMut() -> D| {
         let mut disk = furnished(&mut || open());
@@ -115,7 +115,7 @@ pub fn operations<D: Disk>(mut open: impl FnMut() -> D) {
         let disk = after(std::slice::from_ref(&op), &mut open);
         assert_eq!(read(&disk, "d/file"), content, "{op:?}");
     }
-    // Bytes that were cut off do not come back.
+    // Truncated bytes do not reappear.
     let cut = [DiskOp::SetLen { file: file(), len: 1 }, DiskOp::SetLen { file: file(), len: 3 }];
     assert_eq!(read(&after(&cut, &mut open), "d/file"), &b"t\0\0"[..]);
 
@@ -135,7 +135,7 @@ pub fn operations<D: Disk>(mut open: impl FnMut() -> D) {
     refusals(&mut open);
 }
 
-/// Tests operations that must be refused, and must change nothing.
+/// Tests operations that must fail and change nothing.
 fn refusals<D: Disk>(open: &mut impl FnMut() -> D) {
     for op in [
         create("d/nowhere/f"),
@@ -153,8 +153,8 @@ fn refusals<D: Disk>(open: &mut impl FnMut() -> D) {
     ] {
         let mut disk = furnished(open);
         let refused = disk.execute(&op);
-        assert!(refused.is_err(), "{op:?} takes place");
-        // A disk may stop after an error. Then only the next start can read it.
+        assert!(refused.is_err(), "{op:?} succeeded");
+        // A disk may latch after an error, and then cannot be read until it is reopened.
         if let Ok(names) = disk.list(&name("d")) {
             assert_eq!(names, ["empty", "file", "full"], "{op:?}");
             assert_eq!(shown(&disk), FURNITURE, "{op:?}");
@@ -165,7 +165,7 @@ fn refusals<D: Disk>(open: &mut impl FnMut() -> D) {
 /// Tests batches. `next` waits for the next completion.
 ///
 /// # Panics
-/// If the disk does something else.
+/// If the disk violates the contract.
 pub fn batches<D: Disk>(mut open: impl FnMut() -> D, next: impl Fn(&mut D) -> Completion) {
     let batch =
         |id: u64, ops: Vec<DiskOp>| DiskBatch { id: BatchId(id), queue: DiskQueue::Log, ops };
@@ -181,7 +181,7 @@ pub fn batches<D: Disk>(mut open: impl FnMut() -> D, next: impl Fn(&mut D) -> Co
     }
     assert_eq!(disk.read_at(&name("d/new"), 0, 9).expect("a file"), "TExt");
 
-    // A failure says how far the batch got. The operations and batches behind it do not run.
+    // A failure reports how far the batch got. Later operations and batches do not run.
     let mut disk = furnished(&mut open);
     disk.submit(batch(1, vec![write("d/file", 0, "T"), write("d/nothing", 0, "x"), create("d/a")]));
     disk.submit(batch(2, vec![create("d/b")]));
@@ -190,7 +190,7 @@ pub fn batches<D: Disk>(mut open: impl FnMut() -> D, next: impl Fn(&mut D) -> Co
     assert_eq!(first, Completion { result: Err(DiskError::NotFound { file }), ..done(1, 1) });
     let second = next(&mut disk);
     assert_eq!((second.id, second.ran), (BatchId(2), 0));
-    assert!(second.result.is_err(), "a batch goes on behind one that failed");
+    assert!(second.result.is_err(), "a batch ran after one that failed");
     if let Ok(names) = disk.list(&name("d")) {
         assert_eq!(names, ["empty", "file", "full"]);
     }

@@ -1,10 +1,10 @@
-//! The Disk port: everything the core asks of a disk, as data.
+//! The disk interface: everything that the core needs from a disk, expressed as data.
 //!
-//! Changes to files are [`DiskOp`]s. They are collected into a [`DiskBatch`], submitted, and their
-//! completion comes back later as an input of the node; nothing in the core waits for a disk. Reads
-//! are small and synchronous. The server uses real files. The simulator uses `MemDisk` of this
-//! crate, which crashes, tears, flips, fills and delays by seed. The suite in `contract.rs` defines
-//! what each operation does and refuses, and every implementation passes it.
+//! Changes to files are [`DiskOp`]s, submitted in a [`DiskBatch`]. The completion comes back later
+//! as an input of the node, so the core never blocks on a write. Reads are small and synchronous.
+//! The server uses real files. The simulator uses this crate's `MemDisk`, which injects crashes,
+//! torn writes, bit flips, full disks and delays from a seed. The suite in `contract.rs` specifies
+//! each operation, and every implementation passes it.
 //!
 //! Order: batches of one [`DiskQueue`] run one after the other, the operations of a batch in their
 //! order. The two queues do not wait for each other, so a long sync of the revision log does not
@@ -22,10 +22,12 @@ pub use bytes::Bytes;
 pub struct FileName(Arc<str>);
 
 impl FileName {
+    /// Wraps a relative path. It is not validated.
     pub fn new(path: impl AsRef<str>) -> FileName {
         FileName(Arc::from(path.as_ref()))
     }
 
+    /// The path as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -78,21 +80,19 @@ pub enum DiskOp {
     Create { file: FileName },
     /// Writes at an offset of an existing file; the file grows when needed, a gap reads as zeros.
     Write { file: FileName, offset: u64, data: Bytes },
-    /// Writes `len` zero bytes: space that is really there, so that a later write and sync need no
-    /// allocation.
+    /// Writes `len` zero bytes, so that a later write and sync there need no allocation.
     Zero { file: FileName, offset: u64, len: u64 },
-    /// Cuts or extends (with zeros) the file.
+    /// Truncates the file, or extends it with zeros.
     SetLen { file: FileName, len: u64 },
-    /// Makes the file at least `len` bytes long, with zeros, and reserves that much space for it.
-    /// This is quick, because nothing is written, and a later write there never finds the disk
-    /// full. Such a write still costs more than one into space that was written before, because the
-    /// system has to note which of the zeros are gone.
+    /// Preallocates the file to at least `len` bytes, like `fallocate`. This is fast because
+    /// nothing is written, and a later write there cannot run out of space. Such a write still
+    /// costs more than an overwrite, because the file system must convert unwritten extents.
     Reserve { file: FileName, len: u64 },
     /// Makes the file's bytes and length durable (fdatasync).
     Sync { file: FileName },
-    /// Renames a file or directory. Atomically replaces an existing file, but of directories only
-    /// an empty one. An absent source is fine if the target exists: then the same operation of a
-    /// batch that was submitted again has renamed it before.
+    /// Renames a file or directory. Atomically replaces an existing file or an empty directory. A
+    /// missing source is not an error if the target exists, so that a resubmitted rename is
+    /// idempotent.
     Rename { from: FileName, to: FileName },
     /// Removes a file, or a directory that is empty; an absent one is fine.
     Remove { file: FileName },
@@ -143,27 +143,32 @@ pub struct BatchId(pub u64);
 /// Operations submitted together and completed together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskBatch {
+    /// Returned in the batch's [`Completion`].
     pub id: BatchId,
+    /// The queue that runs the batch.
     pub queue: DiskQueue,
+    /// The operations, run in order.
     pub ops: Vec<DiskOp>,
 }
 
-/// The end of a batch. On `Err` the first `ran` of its operations have taken place, the next one
-/// perhaps in part, and the batches that were queued behind it in its queue fail with it: they were
-/// built upon it. After `NoSpace` the operations that did not run may be submitted again, in order,
-/// and only those: a rename happens once.
+/// The result of a batch. On `Err`, the first `ran` operations took effect and the next one may
+/// have in part. All later batches in the same queue fail too, because they depend on it. After
+/// `NoSpace`, exactly the operations that did not run may be resubmitted, in order: a rename must
+/// happen only once.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Completion {
+    /// The batch's ID.
     pub id: BatchId,
-    /// Operations that have taken place.
+    /// Number of operations that took effect.
     pub ran: usize,
+    /// The error that stopped the batch, if any.
     pub result: Result<(), DiskError>,
 }
 
 /// Error of the disk, with the file that it concerns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DiskError {
-    /// The disk or quota is full. The one error after which going on is possible.
+    /// The disk or quota is full. This is the only recoverable error.
     NoSpace { file: FileName },
     /// The file or directory is not there.
     NotFound { file: FileName },
@@ -198,8 +203,8 @@ impl DiskError {
     }
 }
 
-/// Reading: synchronous, shared, and allowed at any time beside submitted writes. A read sees every
-/// operation of a completed batch; of a batch under way it may see any part.
+/// Synchronous reads, allowed concurrently with submitted writes. A read sees all of a completed
+/// batch, and any part of one in flight.
 pub trait DiskRead {
     /// Names (not paths) of the entries of a directory, in byte order; an absent directory has
     /// none.
@@ -210,7 +215,7 @@ pub trait DiskRead {
     fn read_at(&self, file: &FileName, offset: u64, len: usize) -> Result<Bytes, DiskError>;
 }
 
-/// Makes a disk read through another disk, which is in one of its fields.
+/// Implements [`DiskRead`] for a type by delegating to one of its fields.
 #[macro_export]
 macro_rules! reads_through {
     ($disk:ty, $field:ident) => {
@@ -235,8 +240,8 @@ macro_rules! reads_through {
     };
 }
 
-/// Writing. [`Disk::execute`] is for opening and closing, when there is nothing else to do
-/// meanwhile; a running node only submits.
+/// Writes. [`Disk::execute`] blocks, and is for startup and shutdown; a running node only submits
+/// batches.
 pub trait Disk: DiskRead {
     /// Runs one operation now. Must not be mixed with submitted batches that have not completed.
     fn execute(&mut self, op: &DiskOp) -> Result<(), DiskError>;

@@ -1,5 +1,6 @@
 //! The `identity` file of a revision log: its member, its cluster, and the newest synced record of
-//! its WAL. It lets a start notice a WAL that is missing, shortened, older or another member's.
+//! its WAL. With it, startup detects a WAL that is missing, truncated, outdated or another
+//! member's.
 //!
 //! | offset | bytes | field |
 //! |---|---|---|
@@ -29,12 +30,16 @@ const BYTES: usize = 48;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Identity {
+    /// The member that owns the revision log.
     pub member_id: u64,
+    /// That member's cluster.
     pub cluster_id: u64,
+    /// A WAL record that is known to be synced.
     pub synced: WalMark,
 }
 
 impl Identity {
+    /// Creates the contents of an identity file.
     pub fn new(member_id: u64, cluster_id: u64, synced: WalMark) -> Identity {
         Identity { member_id, cluster_id, synced }
     }

@@ -1,13 +1,14 @@
-//! Bytes on disk behind the Disk port: WAL, snapshot files, revision log, bbolt files.
+//! On-disk formats on top of the [`Disk`] trait: the WAL, snapshot files, the revision log and
+//! bbolt files.
 //!
-//! This crate never waits, and knows no clock, no thread and no real file. Opening and scanning go
-//! through [`Disk::execute`] and [`DiskRead`]. What runs afterwards only *produces* [`DiskOp`]s:
-//! the host submits them, and reports when they have completed.
+//! This crate has no clock, thread or real file of its own. Opening and scanning use
+//! [`Disk::execute`] and [`DiskRead`]. At run time it only *produces* [`DiskOp`]s: the host submits
+//! them and reports their completion.
 //!
 //! | module | what it keeps | format |
 //! |---|---|---|
-//! | [`disk`] | the port | |
-//! | [`mem_disk`] | a disk that crashes, tears, flips, fills and delays | |
+//! | [`disk`] | the disk interface | |
+//! | [`mem_disk`] | an in-memory disk with fault injection | |
 //! | [`wal`] | raft's log | etcd's, byte for byte |
 //! | [`snap_file`] | `<term>-<index>.snap` | etcd's, byte for byte |
 //! | [`revlog`] | revisions and small tables, instead of a bbolt backend | our own |
@@ -19,10 +20,9 @@
 //!
 //! # Resubmission
 //!
-//! [`DiskError::NoSpace`] is the only failure that can be survived. Every list of operations this
-//! crate emits may then be submitted again, unchanged and in the same order, together with
-//! everything that was queued behind it: operations that took place the first time are harmless the
-//! second time. Any other failure is final.
+//! [`DiskError::NoSpace`] is the only recoverable failure. Every list of operations that this crate
+//! emits is idempotent: it may then be resubmitted unchanged, in the same order, with everything
+//! that was queued after it. Any other failure is fatal.
 
 pub mod bbolt;
 #[cfg(any(test, feature = "contract"))]
@@ -45,12 +45,12 @@ pub use disk::{
 };
 pub use mem_disk::{MemDisk, Stray};
 
-/// Advice for the operator of a member whose files are out of reach.
+/// Advice for the operator when a member cannot access its files.
 pub const ACCESS_REMEDY: &str = "Check that the disk is mounted and works, and that the user of this process owns the whole data \
      directory (chown -R)";
 
-/// Advice for the operator of a member whose data cannot be used. An older copy of the data
-/// directory would be no remedy: it lacks what the member has promised to the others since.
+/// Advice for the operator when a member's data is unusable. Restoring an older copy of the data
+/// directory is unsafe: it lacks the votes and acknowledgements that the member has sent since.
 pub const REMEDY: &str = "remove this member from the cluster and add it again (nornctl member replace), and start it with an empty data \
      directory (and --wal-dir) and --initial-cluster-state=existing. Without a quorum of other members, restore a snapshot (nornutl snapshot restore), \
      or recover what is readable (nornutl salvage)";

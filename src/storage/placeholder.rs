@@ -1,4 +1,4 @@
-//! The file that stands where etcd keeps its database.
+//! A placeholder file at the path of etcd's database.
 //!
 //! Without it, an etcd that is started on Norn's directory would create an empty database and
 //! serve it. It is a regular file, because start scripts use `test -f member/snap/db` to ask whether

@@ -6,12 +6,12 @@
 
 use crate::disk::{Disk, DiskError, DiskOp, DiskRead, FileName};
 
-/// Bytes of earlier entries that stay when a new one is added: half of the default quota. The
+/// Maximum size of the earlier entries kept when a new one is added: half the default quota. The
 /// newest entry is kept whatever its size.
 pub const BYTES_MAX: u64 = 1 << 30;
-/// Entries of a quarantine directory. Most are the few unsynced bytes that a power failure leaves.
+/// Maximum number of entries. Most are the few unsynced bytes left by a power failure.
 pub const ENTRIES_MAX: usize = 32;
-/// Copies of WAL segments. Each has up to 64 MB, on a disk that may be small.
+/// Maximum number of WAL segment copies. Each has up to 64 MB, on a disk that may be small.
 pub const WAL_COPIES_MAX: usize = 4;
 
 const COPY_CHUNK_BYTES: usize = 1 << 20;

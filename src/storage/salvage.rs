@@ -1,5 +1,5 @@
-//! What the salvage of the WAL and of the revision log share: reading a file that may have
-//! unreadable sectors, and describing damage.
+//! Helpers for salvaging the WAL and the revision log: reading files with unreadable sectors, and
+//! describing damage.
 
 use std::fmt;
 
@@ -9,7 +9,7 @@ use crate::disk::{DiskRead, FileName};
 
 /// Longest file that is read. Offsets in a segment have 32 bits, so no longer file is a segment.
 const FILE_BYTES_MAX: u64 = u32::MAX as u64;
-/// Bytes per read, and per retry after a read has failed: a page, the unit in which reads fail.
+/// Bytes per read, and per retry after a failed read. Reads fail in units of a page.
 const CHUNK_BYTES: usize = 1 << 20;
 const PAGE_BYTES: usize = 4096;
 
@@ -17,13 +17,16 @@ const PAGE_BYTES: usize = 4096;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Damage {
+    /// The affected file or directory.
     pub file: FileName,
     /// Where the damage begins. `None`: the whole file is affected.
     pub offset: Option<u64>,
+    /// A description for the operator.
     pub what: String,
 }
 
 impl Damage {
+    /// Damage that affects a whole file.
     pub fn of_file(file: &FileName, what: impl fmt::Display) -> Damage {
         Damage { file: file.clone(), offset: None, what: what.to_string() }
     }

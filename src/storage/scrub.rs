@@ -28,7 +28,7 @@ enum Check {
     Identity,
 }
 
-/// Reason why a file fails its verification.
+/// Why a file fails verification.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ScrubError {
@@ -38,6 +38,7 @@ pub enum ScrubError {
         offset: u64,
         what: &'static str,
     },
+    /// The file could not be read.
     Disk(DiskError),
 }
 
@@ -103,6 +104,7 @@ impl ScrubTarget {
         checks.map(|(file, check)| ScrubTarget { file, check: Check::RevisionLog(check) })
     }
 
+    /// A Raft snapshot file.
     pub fn of_snap_file(file: FileName) -> ScrubTarget {
         ScrubTarget { file, check: Check::Snap }
     }
@@ -112,10 +114,12 @@ impl ScrubTarget {
         ScrubTarget { file: dir.join(identity::FILE), check: Check::Identity }
     }
 
+    /// The file to verify.
     pub fn file(&self) -> &FileName {
         &self.file
     }
 
+    /// Whether the file is a WAL segment.
     pub fn is_wal(&self) -> bool {
         matches!(self.check, Check::Wal(_))
     }

@@ -1,5 +1,5 @@
-//! `.snap` files in etcd's format: the membership at a snapshot, kept for etcd's own tools and for
-//! a way back.
+//! `.snap` files in etcd's format. They hold the membership at a snapshot, for etcd's own tools and
+//! for migrating back.
 //!
 //! Name `<term>-<index>.snap`, 16 hex digits each (the other way round than WAL names). Body
 //! (protobuf):
@@ -23,11 +23,14 @@ use crate::wire::{self, Field, Fields};
 /// Name of a `.snap` file; the order of names is that of (term, index).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SnapName {
+    /// Term of the snapshot's last entry.
     pub term: u64,
+    /// Index of the snapshot's last entry.
     pub index: u64,
 }
 
 impl SnapName {
+    /// Parses a file name. Returns `None` for any other name.
     pub fn parse(name: &str) -> Option<SnapName> {
         let (term, index) = name.strip_suffix(".snap")?.split_once('-')?;
         let hex = |digits: &str| {
@@ -37,6 +40,7 @@ impl SnapName {
         Some(SnapName { term: hex(term)?, index: hex(index)? })
     }
 
+    /// The file's path in `dir`.
     pub fn file(self, dir: &FileName) -> FileName {
         FileName::new(format!("{dir}/{self}"))
     }
@@ -48,10 +52,12 @@ impl fmt::Display for SnapName {
     }
 }
 
-/// Reason why a `.snap` file cannot be read.
+/// Why a `.snap` file cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SnapError {
+    /// The disk failed.
     Disk(DiskError),
+    /// The file is malformed, or its checksum does not match.
     Corrupt { file: FileName, what: &'static str },
 }
 
@@ -165,8 +171,8 @@ pub fn purge(
     purge_up_to(disk, dir, u64::MAX, max, is_wanted, ops)
 }
 
-/// Like [`purge`], but files beyond the log index `last` stay and do not count. Their writes may be
-/// under way, and the result must not depend on how far the disk has got.
+/// Like [`purge`], but files beyond the log index `last` are kept and not counted. Their writes may
+/// be in flight, and the result must not depend on the disk's progress.
 pub fn purge_up_to(
     disk: &impl DiskRead,
     dir: &FileName,

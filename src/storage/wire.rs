@@ -12,11 +12,11 @@ pub(crate) enum Field {
     Bytes(u32, Bytes),
 }
 
-/// Error: the bytes are no protobuf message.
+/// The bytes are not a valid protobuf message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Malformed;
 
-/// Fields of a message in the order they stand in it.
+/// Iterates over the fields of a message in wire order.
 pub(crate) struct Fields {
     rest: Bytes,
 }

@@ -1,8 +1,8 @@
 //! Rewrites bytes that a failed sync has left in the page cache only.
 //!
-//! When a sync fails, Linux marks the pages as clean. Reads still show the bytes, later syncs leave
-//! them out, and a power loss takes them. A process that reads such bytes at its start cannot tell
-//! them from durable ones. So it writes them again, and the next sync covers them.
+//! When a sync fails, Linux marks the pages clean. Reads still return the bytes, later syncs skip
+//! them, and a power loss drops them. A restarted process cannot tell such bytes from durable ones,
+//! so it rewrites them for the next sync to cover.
 
 use std::ops::Range;
 

@@ -1,5 +1,5 @@
-//! A cluster of real servers inside a test, whose members can be killed, paused and cut off from
-//! each other.
+//! An in-process cluster of real servers for tests. Its members can be killed, paused and
+//! partitioned.
 //!
 //! ```
 //! # #[tokio::main(flavor = "current_thread")]
@@ -29,28 +29,27 @@ use tempfile::TempDir;
 pub use self::example::with_client;
 use self::port::Port;
 
+/// The error type of this crate: any boxed error.
 pub type Error = Box<dyn std::error::Error + Send + Sync>;
 
-/// Folder for files in memory, if the system has it: tests then wait for no disk.
+/// A tmpfs directory, used if it exists so that tests do not wait for a disk.
 const MEMORY: &str = "/dev/shm";
-/// Time limit for a start: longer than any server needs, also on a busy machine.
+/// Startup timeout, generous enough for a busy machine.
 const START_LIMIT: Duration = Duration::from_secs(60);
-/// Time after which [`Cluster::wait_for`] gives up: many elections long.
+/// Timeout of [`Cluster::wait_for`], long enough for many elections.
 const WAIT_LIMIT: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// Time limit for an answer about a member's state, which takes a millisecond.
+/// Timeout of a status request, which normally takes a millisecond.
 const STATUS_LIMIT: Duration = Duration::from_secs(2);
-/// Heartbeats and elections are quick, since the members are on one machine: a test waits for
-/// elections.
+/// Short timers, because the members share a machine and tests wait for elections.
 const HEARTBEAT_MS: u32 = 50;
 const ELECTION_MS: u32 = 500;
 
-/// A cluster of servers. Members are counted from 0. Dropping it removes the servers and their
-/// data.
+/// A cluster of servers, indexed from 0. Dropping it stops the servers and removes their data.
 #[derive(Debug)]
 pub struct Cluster {
     members: Vec<Member>,
-    /// Pairs of members that do not reach each other, the smaller number first.
+    /// Partitioned pairs of members, the lower index first.
     cut: BTreeSet<(usize, usize)>,
     dir: TempDir,
 }
@@ -68,7 +67,7 @@ impl Cluster {
     /// Starts `count` members, and waits until they serve clients.
     ///
     /// # Errors
-    /// The system has no port, memory or thread left.
+    /// The system is out of ports, memory or threads.
     pub fn start(count: usize) -> Result<Cluster, Error> {
         let memory = Path::new(MEMORY);
         let dir = match memory
@@ -93,17 +92,17 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// URLs at which clients are served, member by member. They stay the same.
+    /// The client URL of each member. They are stable across restarts.
     pub fn endpoints(&self) -> Vec<String> {
         self.members.iter().map(|member| member.client_port.url()).collect()
     }
 
-    /// Log of a member.
+    /// Returns a member's log output.
     pub fn log(&self, member: usize) -> String {
         std::fs::read_to_string(self.dir.path().join(format!("n{member}.log"))).unwrap_or_default()
     }
 
-    /// Ends a member as `kill -9` does. Everything that it has acknowledged is there after
+    /// Kills a member, like `kill -9`. Everything that it acknowledged survives
     /// [`Cluster::restart`].
     pub fn kill(&mut self, member: usize) {
         if let Some(server) = self.members[member].server.take() {
@@ -112,8 +111,7 @@ impl Cluster {
         self.members[member].is_paused = false;
     }
 
-    /// Starts a member that was killed, and waits until it serves clients. That needs a majority of
-    /// members.
+    /// Restarts a member, and waits until it serves clients, which needs a quorum.
     pub fn restart(&mut self, member: usize) -> Result<(), Error> {
         self.kill(member);
         self.launch(member)?;
@@ -121,7 +119,7 @@ impl Cluster {
         self.members[member].wait_ready()
     }
 
-    /// Makes a member stand still. Its connections stay open, but nothing answers.
+    /// Pauses a member, like `SIGSTOP`. Its connections stay open, but it does not respond.
     pub fn pause(&mut self, member: usize) {
         let member = &mut self.members[member];
         if let Some(server) = &mut member.server {
@@ -130,6 +128,7 @@ impl Cluster {
         }
     }
 
+    /// Resumes a paused member.
     pub fn resume(&mut self, member: usize) {
         let member = &mut self.members[member];
         if let Some(server) = &mut member.server {
@@ -138,27 +137,27 @@ impl Cluster {
         member.is_paused = false;
     }
 
-    /// Cuts the connections between two members. Clients still reach both.
+    /// Partitions two members from each other. Clients still reach both.
     pub fn cut(&mut self, one: usize, other: usize) {
         self.cut.insert((one.min(other), one.max(other)));
         self.cut_links();
     }
 
-    /// Cuts a member off from all others.
+    /// Partitions a member from all others.
     pub fn isolate(&mut self, member: usize) {
         let others = (0..self.members.len()).filter(|other| *other != member);
         self.cut.extend(others.map(|other| (member.min(other), member.max(other))));
         self.cut_links();
     }
 
-    /// Lets all members reach each other again.
+    /// Removes all partitions.
     pub fn heal(&mut self) {
         self.cut.clear();
         self.cut_links();
     }
 
-    /// The leader. If several members believe that they lead, the one that was elected last.
-    /// Members that were killed or paused are not asked.
+    /// Returns the leader's index. If several members claim to lead, it picks the highest term.
+    /// Killed and paused members are skipped.
     pub async fn leader(&self) -> Option<usize> {
         let mut leader = None;
         for (place, member) in self.members.iter().enumerate() {
@@ -170,20 +169,20 @@ impl Cluster {
         leader.map(|(_, place)| place)
     }
 
-    /// Makes another member take over, without an election that others would notice.
+    /// Transfers leadership to another member.
     ///
     /// # Errors
-    /// No member leads, the new leader does not run, or the present one refuses.
+    /// There is no leader, the target is not running, or the leader rejects the transfer.
     pub async fn move_leader(&self, to: usize) -> Result<(), Error> {
         let leader = self.leader().await.ok_or("no member leads")?;
         if leader == to {
             return Ok(());
         }
-        let status = self.members[to].status().await.ok_or("the new leader does not answer")?;
+        let status = self.members[to].status().await.ok_or("the new leader does not respond")?;
         Ok(self.members[leader].client()?.move_leader(status.member_id).await?)
     }
 
-    /// Calls `look` again and again until it returns something.
+    /// Polls the closure until it returns `Some`.
     ///
     /// # Panics
     /// After a minute, with `what` and the end of each member's log.
@@ -200,7 +199,7 @@ impl Cluster {
             if began.elapsed() >= WAIT_LIMIT {
                 let ends: Vec<String> =
                     (0..self.members.len()).map(|member| self.end_of_log(member)).collect();
-                panic!("not within {WAIT_LIMIT:?}: {what}\n{}", ends.join("\n"));
+                panic!("timed out after {WAIT_LIMIT:?} waiting for {what}\n{}", ends.join("\n"));
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }
@@ -210,7 +209,7 @@ impl Cluster {
         let log = self.log(member);
         let lines: Vec<&str> = log.lines().collect();
         format!(
-            "the log of member {member} ends so:\n{}",
+            "last log lines of member {member}:\n{}",
             lines[lines.len().saturating_sub(5)..].join("\n")
         )
     }
@@ -237,7 +236,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Tells every server which members it does not reach.
+    /// Applies the current partitions to every running server.
     fn cut_links(&self) {
         for (place, member) in self.members.iter().enumerate() {
             let Some(server) = &member.server else { continue };
@@ -263,7 +262,7 @@ impl Member {
         Ok(Options::new(self.client_port.url()).limit(Some(STATUS_LIMIT)).client()?)
     }
 
-    /// Status of the member. `None`: it does not run, or does not answer.
+    /// The member's status, or `None` if it is not running or does not respond.
     async fn status(&self) -> Option<MemberStatus> {
         if self.server.is_none() || self.is_paused {
             return None;

@@ -1,4 +1,5 @@
-//! Ports that stay taken while their server is down. The tests of this repository use this file, too.
+//! Ports that stay reserved while their server is down. This repository's own tests include this
+//! file, too.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -9,9 +10,9 @@ use rustix::net::{
     AddressFamily, SocketFlags, SocketType, bind, getsockname, socket_with, sockopt,
 };
 
-/// A port of 127.0.0.1. Its socket does not listen. So connections are refused, the system gives
-/// the port to no other program, and a server that allows it to be reused can listen there. The port
-/// is free again when this value and all its clones are dropped.
+/// A reserved port on 127.0.0.1. Its socket is bound but not listening: connections are refused,
+/// the kernel gives the port to no other program, and a server with `SO_REUSEADDR` can listen on
+/// it. The port is released when all clones are dropped.
 #[derive(Clone, Debug)]
 pub struct Port {
     pub number: u16,

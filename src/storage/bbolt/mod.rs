@@ -1,5 +1,5 @@
-//! etcd's `db` file: reading any that bbolt wrote, and writing one that bbolt accepts, in one
-//! sequential pass.
+//! Reads any `db` file that bbolt wrote, and writes one that bbolt accepts in a single sequential
+//! pass.
 //!
 //! # File (little endian)
 //!
@@ -64,9 +64,10 @@ const VERSION: u32 = 2;
 const NO_FREELIST: u64 = u64::MAX;
 const LEAF_IS_BUCKET: u32 = 1;
 
-/// Reason why a file cannot be read or written.
+/// Why a bbolt file cannot be read or written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BoltError {
+    /// The disk failed.
     Disk(DiskError),
     /// The sink failed for a reason of its own.
     Sink(String),
@@ -129,7 +130,9 @@ impl PageSource for Bytes {
 
 /// A file of a disk.
 pub struct FileSource<'a, D> {
+    /// The disk that holds the file.
     pub disk: &'a D,
+    /// The file's path.
     pub file: FileName,
 }
 
@@ -144,9 +147,10 @@ impl<D: DiskRead> PageSource for FileSource<'_, D> {
     }
 }
 
-/// Target of the writer's bytes. They come at ascending offsets, except for the first two pages,
-/// which come last.
+/// Destination of the writer's bytes. Offsets ascend, except that the two meta pages are written
+/// last.
 pub trait PageSink {
+    /// Writes all of `bytes` at `offset`, extending the file if needed.
     fn write_at(&mut self, offset: u64, bytes: &[u8]) -> Result<(), BoltError>;
 }
 

@@ -1,5 +1,5 @@
-//! Reading: every length and position is checked against what is there, so arbitrary bytes give an
-//! error at worst.
+//! The bbolt reader. Every length and offset is bounds-checked, so arbitrary input yields at worst
+//! an error.
 
 use std::ops::ControlFlow;
 
@@ -29,7 +29,7 @@ pub struct Bucket {
     pub sequence: u64,
 }
 
-/// Limit for the depth of a tree. No number of keys needs a deeper one, so a deeper one has a loop.
+/// Maximum tree depth. No valid tree is deeper, so a deeper one has a cycle.
 const DEPTH_MAX: usize = 32;
 
 struct Page {
@@ -52,8 +52,8 @@ impl<S: PageSource> BoltReader<S> {
     pub fn open(source: S) -> Result<BoltReader<S>, BoltError> {
         let mut best: Option<BoltReader<()>> = None;
         let first = parse_meta(&source, 0, 0)?;
-        // The second meta page comes after the first page, whose size only the first meta page
-        // tells. If that one is damaged, all sizes are tried.
+        // The second meta page's offset is the page size, which the first meta page records. If
+        // that one is corrupt, try all sizes.
         let sizes = match &first {
             Some(meta) => vec![u64::from(meta.page_bytes)],
             None => (0..15).map(|i| 1024 << i).collect(),
@@ -74,6 +74,7 @@ impl<S: PageSource> BoltReader<S> {
         Ok(BoltReader { source, page_bytes, root, pages, txid })
     }
 
+    /// The file's page size in bytes.
     pub fn page_bytes(&self) -> u32 {
         self.page_bytes
     }
@@ -162,10 +163,10 @@ impl<S: PageSource> BoltReader<S> {
             id.checked_mul(size as u64).ok_or_else(|| corrupt(id, "page number out of range"))?;
         let first = self.source.read_at(offset, size)?;
         if first.len() < size {
-            return Err(corrupt(id, "the file ends before"));
+            return Err(corrupt(id, "the file is truncated"));
         }
         if u64_at(&first, 0) != id {
-            return Err(corrupt(id, "the page has another number"));
+            return Err(corrupt(id, "the page number does not match"));
         }
         let overflow = u64::from(u32_at(&first, 12));
         if overflow == 0 {
@@ -226,7 +227,7 @@ impl<S: PageSource> BoltReader<S> {
 /// Visits the elements of a leaf from the first key >= `from` on.
 fn walk_leaf(page: &Page, from: &[u8], visit: Visit<'_>) -> Result<ControlFlow<()>, BoltError> {
     if !page.is_leaf {
-        return Err(corrupt(page.id, "a leaf was due"));
+        return Err(corrupt(page.id, "expected a leaf"));
     }
     let (mut low, mut high) = (0, page.count);
     while low < high {

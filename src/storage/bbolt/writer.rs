@@ -1,5 +1,5 @@
-//! Writing: sorted keys in, pages out, one pass. Memory does not grow with the database: each level
-//! of the tree keeps only the keys and values of the page that is being filled.
+//! The bbolt writer: sorted keys in, pages out, in one pass. Memory use is independent of the
+//! database size, because each tree level buffers only the page being filled.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -12,11 +12,11 @@ use super::{
 const KEY_BYTES_MAX: usize = 32768;
 const VALUE_BYTES_MAX: usize = (1 << 31) - 2;
 
-/// Most elements of a page; 0xFFFF means something else in a freelist.
+/// Maximum elements per page. 0xFFFF has a special meaning in a freelist.
 const ELEMENTS_MAX: usize = 65534;
 
-/// Most pages that a leaf may take. A leaf of several pages leaves less space empty, but bbolt
-/// reads all of a leaf to change one element.
+/// Maximum pages per leaf. A multi-page leaf wastes less space, but bbolt reads a whole leaf to
+/// change one element.
 const PAGES_MAX: usize = 8;
 
 /// Writes a bbolt file. The page size is that of the machine the file is for: 4096 nearly
@@ -38,11 +38,11 @@ struct Pages<K> {
     sink: K,
     page_bytes: usize,
     next: u64,
-    /// Buffer for the page that is being put together. It is kept so that its memory is used again.
+    /// Reusable buffer for the page being assembled.
     buffer: BytesMut,
 }
 
-/// A tree that is built from the left. It has one unfinished page for each level, leaves first.
+/// A B+tree built bottom-up from left to right. It has one unfinished page per level, leaves first.
 struct Tree {
     levels: Vec<Level>,
     last_key: Option<Bytes>,
@@ -51,7 +51,7 @@ struct Tree {
 #[derive(Default)]
 struct Level {
     elements: Vec<Element>,
-    /// Keys and values in the order of the page. The elements tell where each ends.
+    /// Keys and values in page order. `elements` has their lengths.
     packed: Vec<u8>,
     /// Number of pages written of this level.
     written: u64,
@@ -77,10 +77,10 @@ impl Level {
         )
     }
 
-    /// Whether an element of `len` bytes must go to a new page. bbolt wants at least two elements
-    /// on every page but the last, and etcd fills nine tenths. Where elements are long, a page
-    /// extends over several, so that less than an eighth of them is empty. Otherwise two records of
-    /// 2 kB would leave half of two pages empty.
+    /// Whether an element of `len` bytes must start a new page. bbolt needs at least two elements
+    /// on every page but the last, and etcd fills pages to 90%. With large elements, a page
+    /// overflows into several so that less than an eighth is wasted. Otherwise two 2 kB records
+    /// would leave two pages half empty.
     fn is_full_for(&self, len: usize, page_bytes: usize) -> bool {
         if self.elements.len() < 2 {
             return false;

@@ -1,5 +1,4 @@
-//! Damage of the simulated disk: bits that flip at rest, sectors that cannot be read, and a write
-//! that lands in the wrong place.
+//! Media faults of the simulated disk: bit rot, unreadable sectors and misdirected writes.
 
 use crate::disk::{DiskError, DiskOp, FileName};
 
@@ -7,15 +6,17 @@ use super::{MemDisk, io, pages::Pages, tree::Tree};
 
 const SECTOR: u64 = 512;
 
-/// A write that will land in the wrong place.
+/// A planned misdirected write.
 #[derive(Clone, Debug)]
 pub struct Stray {
     /// Number of the write, among those to files below `dir`. 1 is the next one.
     pub nth: u64,
+    /// Only writes to files under this directory are counted.
     pub dir: FileName,
-    /// File that gets the write instead, and the sector in it, modulo the number of sectors there.
-    /// If this file is gone, the write stays in its own file, in the wrong sector.
+    /// The file that receives the write instead. If it is gone, the write hits a wrong sector of
+    /// its own file.
     pub to: FileName,
+    /// The target sector, modulo the file's number of sectors.
     pub sector: u64,
 }
 
@@ -29,7 +30,7 @@ pub(super) struct Damage {
 }
 
 impl Damage {
-    /// Drops all faults, planned or present. The report of a write that went astray stays.
+    /// Clears all planned and active faults. The report of a misdirected write is kept.
     pub(super) fn forget(&mut self) {
         *self = Damage { reads: self.reads, strayed: self.strayed.take(), ..Damage::default() };
     }
@@ -42,7 +43,7 @@ impl Damage {
         if self.unreadable.as_ref() == Some(file) { Err(io(file, "read")) } else { Ok(()) }
     }
 
-    /// The operation that the disk runs instead, if this is the write that goes astray.
+    /// The operation to run instead, if this is the write to misdirect.
     pub(super) fn misdirect(&mut self, op: &DiskOp, tree: &Tree) -> Option<DiskOp> {
         let DiskOp::Write { file, offset, data } = op else { return None };
         let stray = self.stray.as_mut().filter(|stray| {
@@ -86,31 +87,31 @@ impl MemDisk {
         is_changed
     }
 
-    /// Lets the n-th read from now fail (1 is the next one), and from then on every read of the
-    /// same file, until the disk crashes or is killed.
+    /// Fails the n-th read from now (1 is the next one), and all later reads of that file, until
+    /// the next crash or kill.
     pub fn fail_read(&self, nth: u64) {
         let damage = &mut self.state().damage;
         damage.fail_read_at = Some(damage.reads + nth);
     }
 
-    /// The file of which a read has failed, and fails from then on.
+    /// The file whose reads are failing.
     pub fn unreadable(&self) -> Option<FileName> {
         self.state().damage.unreadable.clone()
     }
 
-    /// Lets one write land in the wrong place, and count as done. Its right place keeps the old
+    /// Misdirects one write, which still reports success. Its intended location keeps the old
     /// bytes.
     pub fn stray(&self, stray: Stray) {
         assert!(stray.nth > 0, "writes are counted from one");
         self.state().damage.stray = Some(stray);
     }
 
-    /// Description of the write that went astray. Returned only once.
+    /// Takes the description of the misdirected write, once it has happened.
     pub fn take_strayed(&self) -> Option<String> {
         self.state().damage.strayed.take()
     }
 
-    /// Repairs the disk: everything can be read again, and no write will go astray.
+    /// Clears read faults and any planned misdirected write.
     pub fn mend(&self) {
         self.state().damage.forget();
     }

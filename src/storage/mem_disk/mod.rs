@@ -1,6 +1,6 @@
-//! A disk in memory that fails on request.
+//! An in-memory disk with fault injection.
 //!
-//! By itself it behaves like a good disk: batches run at once, in order. On request it
+//! By default it is a healthy disk: batches run immediately, in order. On request it
 //!
 //! - loses power ([`MemDisk::crash`]): synced bytes and names stay; every unsynced change is kept,
 //!   dropped or torn, by seed. Tears fall between 512-byte sectors; the last unsynced write of a
@@ -9,16 +9,15 @@
 //!   seeded part runs;
 //! - stops at the k-th sync ([`MemDisk::freeze_at_sync`]) and shows every torn variant of the last
 //!   write;
-//! - holds batches back ([`MemDisk::defer`]), fills up, fails an operation, a sync or a read, flips
-//!   bits, writes in the wrong place.
+//! - defers batches ([`MemDisk::defer`]), fills up, fails an operation, a sync or a read, flips
+//!   bits, or misdirects a write.
 //!
-//! The handle is cheap to clone and shared. A crash starts a new incarnation, to which only the
-//! handle that crashed the disk belongs: calls through clones made before fail, so a dead node
-//! cannot write on.
+//! Clones of the handle share the disk. A crash starts a new incarnation, and only the handle that
+//! crashed the disk moves to it. Calls through older clones fail, so a dead node cannot keep
+//! writing.
 //!
-//! A batch that fails takes the batches queued behind it in its queue with it: after `NoSpace` the
-//! submitter submits them again, in order (see the crate's page). Any other failure latches the
-//! disk.
+//! A failed batch also fails the later batches in its queue. After `NoSpace` they can be
+//! resubmitted in order (see the crate documentation). Any other failure latches the disk.
 
 mod damage;
 mod pages;
@@ -39,6 +38,7 @@ pub use damage::Stray;
 use rng::Rng;
 use tree::{Keep, KeepNames, Tree};
 
+/// A handle to an in-memory disk with fault injection. See the module documentation.
 #[derive(Clone)]
 pub struct MemDisk {
     shared: Arc<Mutex<State>>,
@@ -83,6 +83,7 @@ impl fmt::Debug for MemDisk {
 }
 
 impl MemDisk {
+    /// Creates an empty disk without faults.
     pub fn new() -> MemDisk {
         MemDisk::with_tree(Tree::new())
     }
@@ -112,9 +113,9 @@ impl MemDisk {
         self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Power loss: all that was synced stays, and a seeded share of the rest. Batches not yet run
-    /// may have run in part. This handle goes over to the next incarnation; all other clones are
-    /// dead.
+    /// Simulates power loss: everything synced survives, with a seeded part of the rest. Queued
+    /// batches may have run in part. This handle moves to the next incarnation, and all other
+    /// clones stop working.
     pub fn crash(&mut self, seed: u64) {
         let mut rng = Rng::new(seed);
         let mut state = self.state();
@@ -125,9 +126,8 @@ impl MemDisk {
         self.incarnation = incarnation;
     }
 
-    /// The process dies, but not the machine: everything written stays, and a seeded part of the
-    /// submitted batches runs. This handle goes over to the next incarnation; all other clones are
-    /// dead.
+    /// Simulates a process crash: everything written survives, and a seeded part of the queued
+    /// batches runs. This handle moves to the next incarnation, and all other clones stop working.
     pub fn kill(&mut self, seed: u64) {
         let mut state = self.state();
         state.run_some(&mut Rng::new(seed));
@@ -153,10 +153,10 @@ impl MemDisk {
         self.state().frozen
     }
 
-    /// Disks that a power loss now may leave. Their files have none or all of the unsynced bytes,
-    /// or the last write torn at a byte, with or without everything else. A short write is torn at
-    /// every byte, a long one mostly near its edges. Each of these disks comes with all unsynced
-    /// names, with none, and with only the newest.
+    /// The disk images that a power loss now could leave. Their files have none or all of the
+    /// unsynced bytes, or the last write torn, with or without the other unsynced writes. A short
+    /// write is torn at every byte, a long one mostly near its edges. Each image comes with all,
+    /// none, and only the newest of the unsynced directory changes.
     pub fn crash_images(&self) -> Vec<MemDisk> {
         let tree = &self.state().tree;
         let mut keeps = vec![Keep::None, Keep::All];
@@ -188,14 +188,14 @@ impl MemDisk {
         self.state().tree.used
     }
 
-    /// Lets the n-th sync from now fail (1 is the next one). The bytes that it should cover are
-    /// lost, and the disk latches.
+    /// Fails the n-th sync from now (1 is the next one). The bytes that it covers are lost, and the
+    /// disk latches.
     pub fn fail_sync(&self, nth: u64) {
         let mut state = self.state();
         state.fail_sync_at = Some(state.syncs + nth);
     }
 
-    /// Lets the n-th operation from now fail (1 is the next one); the disk latches.
+    /// Fails the n-th operation from now (1 is the next one). The disk latches.
     pub fn fail_op(&self, nth: u64) {
         let mut state = self.state();
         state.fail_op_at = Some(state.ops + nth);
@@ -287,7 +287,7 @@ impl State {
                 self.done.push_back(Completion { id, ran, result: Ok(()) });
             }
             Err(error) => {
-                // The batches behind this one were built upon it, and fail with it.
+                // Later batches depend on this one, and fail with it.
                 for waiting in std::mem::take(&mut self.queues[queue as usize]) {
                     let (id, result) = (waiting.batch.id, Err(error.clone()));
                     let ran = waiting.ran.saturating_sub(1);
@@ -327,7 +327,7 @@ impl State {
         }
         let room = self.capacity.map_or(u64::MAX, |most| most.saturating_sub(self.tree.used));
         let result = match self.damage.misdirect(op, &self.tree) {
-            // The limit of the disk does not apply to a write to the wrong place.
+            // The capacity limit does not apply to a misdirected write.
             Some(stray) => self.tree.run(&stray, u64::MAX),
             None => self.tree.run(op, room),
         };

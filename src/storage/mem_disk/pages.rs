@@ -11,7 +11,7 @@ type Page = [u8; PAGE];
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Pages {
-    /// As many pages as `len` needs. `None` is a page of zeros. All bytes behind `len` are zeros.
+    /// As many pages as `len` needs. `None` is a page of zeros. All bytes past `len` are zero.
     pages: Vec<Option<Arc<Page>>>,
     len: usize,
 }
@@ -21,7 +21,7 @@ impl Pages {
         self.len as u64
     }
 
-    /// Cuts the file, or extends it with zeros.
+    /// Truncates the file, or extends it with zeros.
     pub(super) fn resize(&mut self, len: u64) {
         let len = usize::try_from(len).expect("a disk in memory has addresses for its bytes");
         if len < self.len {

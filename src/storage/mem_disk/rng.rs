@@ -1,4 +1,5 @@
-//! The dice of a simulated disk: splitmix64, so that a seed means the same everywhere and for ever.
+//! The simulated disk's RNG: SplitMix64, so that a seed is reproducible on every platform and
+//! version.
 
 #[derive(Clone, Debug)]
 pub(super) struct Rng(u64);
@@ -12,7 +13,7 @@ impl Rng {
         norn_words::splitmix64(&mut self.0)
     }
 
-    /// A number in `0..n`, or 0 for n == 0. The bias of the remainder does not matter to dice.
+    /// A number in `0..n`, or 0 if `n` is 0. The modulo bias does not matter here.
     pub(super) fn below(&mut self, n: u64) -> u64 {
         if n == 0 { 0 } else { self.draw() % n }
     }

@@ -1,6 +1,6 @@
-//! Contents of a disk: a tree of names, and the bytes of files. Both are kept as programs see them
-//! now (`live`), and as they would be after a power loss that takes everything unsynced
-//! (`durable`), with the changes in between.
+//! The contents of a disk: a directory tree and file data. Each is kept as programs see it (`live`)
+//! and as it would be after losing everything unsynced (`durable`), with the pending changes in
+//! between.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,11 +10,11 @@ use super::pages::Pages;
 use super::rng::Rng;
 use crate::disk::{DiskError, DiskOp, FileName};
 
-/// The unit in which a device keeps or loses what was written.
+/// The unit of atomic writes.
 const SECTOR: u64 = 512;
-/// Limit for changes of names that wait for a sync. Beyond it the oldest become durable, as a file
-/// system writes them back by itself. A program may make and remove files for ever without a sync,
-/// if it does not matter which of them are there after a crash.
+/// Maximum number of unsynced directory changes. Beyond it the oldest become durable, like a file
+/// system's background writeback. A program may create and remove files forever without a sync, if
+/// it does not care which survive a crash.
 const NAME_CHANGES_MAX: usize = 256;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,7 +25,7 @@ enum Node {
 
 type Names = BTreeMap<u64, BTreeMap<String, Node>>;
 
-/// A change of names that no directory sync has covered yet.
+/// A directory change that no directory sync has covered yet.
 #[derive(Clone, Debug)]
 enum NameChange {
     Link {
@@ -85,7 +85,7 @@ impl DataChange {
         }
     }
 
-    /// The first `len` bytes of a write. If the change is a new length, nothing of it.
+    /// The first `len` bytes of a write. For a length change, a no-op.
     fn first(&self, len: u64) -> DataChange {
         match self {
             DataChange::Write { offset, data } => {
@@ -147,9 +147,8 @@ impl DataChange {
     }
 }
 
-/// Sectors of a file that an unsynced write did not reach on the disk. Later writes did not reach
-/// them, either, because the page cache writes a sector back with everything that was written to
-/// it.
+/// The sectors of a file in which an unsynced write was lost. Later writes to them are lost too,
+/// because the page cache writes a sector back as a whole.
 #[derive(Default)]
 struct Lost(Vec<bool>);
 
@@ -164,7 +163,7 @@ impl Lost {
         self.0[sector] = true;
     }
 
-    /// Forgets lost sectors behind a new end of the file: writes there begin anew.
+    /// Clears the marks past a new end of the file: writes there start afresh.
     fn forget_from(&mut self, len: u64) {
         self.0.truncate(len.div_ceil(SECTOR) as usize);
     }
@@ -320,7 +319,7 @@ impl Tree {
         live || durable
     }
 
-    /// Runs one operation. `room`: bytes by which files may still grow.
+    /// Runs one operation. `room`: free space in bytes.
     pub(super) fn run(&mut self, op: &DiskOp, room: u64) -> Result<(), DiskError> {
         match op {
             DiskOp::MakeDir { dir } => self.make_dir(dir),
@@ -477,9 +476,8 @@ impl Tree {
         }
     }
 
-    /// Frees the bytes of files that have no name any more, neither now nor after any crash. A file
-    /// with unsynced changes keeps these until the next crash, which draws random numbers for each
-    /// of them.
+    /// Frees the data of files that no name refers to, now or after any crash. A file keeps its
+    /// unsynced changes until the next crash, which draws random numbers for each of them.
     fn forget_nameless(&mut self) {
         let mut named = BTreeSet::new();
         let mut name = |node: &Node| {
@@ -563,7 +561,8 @@ impl Tree {
 
     /// Power loss: `rng` chooses the changes that stay.
     pub(super) fn crash(&mut self, rng: &mut Rng) {
-        // Whole-disk moods, so that "nothing was written back" and "everything was" are not rare.
+        // Pick one mode for the whole disk, so that "nothing was written back" and "everything was"
+        // are not rare.
         let mood = rng.below(6);
         for file in self.files.values_mut() {
             let pending = std::mem::take(&mut file.pending);

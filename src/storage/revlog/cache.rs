@@ -8,7 +8,7 @@ use super::record::RECORD_HEADER_BYTES;
 
 pub(super) const BLOCK_BYTES: u64 = 8192;
 
-/// Length of a line of the processor's cache.
+/// The CPU's cache line size.
 pub(super) const LINE_BYTES: usize = 64;
 
 /// Key of a block: its segment's `uid`, and its number in the segment.
@@ -18,12 +18,12 @@ struct Frame {
     key: BlockKey,
     bytes: Bytes,
     checked: Checked,
-    /// Whether the block was used since the clock's hand last passed it.
+    /// CLOCK's reference bit.
     recent: bool,
 }
 
-/// Records of a block that have been verified since the block was read. There is one bit for each
-/// 24 bytes: no two records begin in the same 24 bytes.
+/// A bitmap of the records verified since the block was read. One bit per 24 bytes suffices,
+/// because no record is shorter.
 #[derive(Default)]
 struct Checked([u64; (BLOCK_BYTES as usize / RECORD_HEADER_BYTES).div_ceil(64)]);
 
@@ -46,8 +46,7 @@ impl Checked {
 
 pub(super) struct BlockCache {
     frames: Vec<Frame>,
-    /// Place of each block in `frames` plus one, by segment and then by number of the block. 0: not
-    /// cached.
+    /// Each block's index in `frames` plus one, by segment and block number. 0: not cached.
     places: BTreeMap<u64, Vec<u32>>,
     hand: usize,
     frames_max: usize,
@@ -59,7 +58,7 @@ impl BlockCache {
         BlockCache { frames: Vec::new(), places: BTreeMap::new(), hand: 0, frames_max }
     }
 
-    /// Most bytes that the cached blocks can take now.
+    /// An upper bound on the memory that cached blocks use now.
     pub(super) fn bytes(&self) -> usize {
         self.frames.len() * BLOCK_BYTES as usize
     }
@@ -73,8 +72,7 @@ impl BlockCache {
         (frame.bytes.len() >= len).then(|| frame.bytes.clone())
     }
 
-    /// The cached part of a record, for loading it into the processor's cache. The block does not
-    /// count as used.
+    /// The cached part of a record, for prefetching. Does not set the reference bit.
     pub(super) fn peek(&self, key: BlockKey, start: usize, len: usize) -> &[u8] {
         let Some(place) = self.place(key) else { return &[] };
         let bytes = &self.frames[place].bytes;
@@ -90,7 +88,7 @@ impl BlockCache {
     ) -> Option<(Bytes, bool)> {
         debug_assert!(
             start + RECORD_HEADER_BYTES <= end && end <= BLOCK_BYTES as usize,
-            "{start}..{end} is no record within block {key:?}"
+            "{start}..{end} is not a record within block {key:?}"
         );
         let place = self.place(key)?;
         let frame = &mut self.frames[place];
@@ -99,7 +97,7 @@ impl BlockCache {
             .then(|| (frame.bytes.slice(start..end), frame.checked.has(start)))
     }
 
-    /// Notes that the record at `start` of this block has been verified.
+    /// Marks the record at `start` of this block as verified.
     pub(super) fn is_good(&mut self, key: BlockKey, start: usize) {
         if let Some(place) = self.place(key) {
             self.frames[place].checked.add(start);

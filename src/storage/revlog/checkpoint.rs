@@ -20,7 +20,7 @@ pub(super) struct Manifest {
     pub(super) term: u64,
     pub(super) last: (i64, i64),
     pub(super) deaths: u64,
-    /// Number of the active segment, the bytes of it that count, and the chain value there.
+    /// The active segment's number, its durable length, and the chained CRC at that offset.
     pub(super) segment: u64,
     pub(super) offset: u64,
     pub(super) chain: u32,
@@ -40,7 +40,7 @@ const MANIFEST_BYTES: usize = 72;
 const MANIFEST_SEGMENT_BYTES: usize = 48;
 
 impl Manifest {
-    /// Decodes a checkpoint. `None` if the bytes are none.
+    /// Decodes a checkpoint. `None` if the bytes are malformed.
     pub(super) fn decode(mut body: Bytes) -> Option<Manifest> {
         if body.len() < MANIFEST_BYTES {
             return None;
@@ -97,11 +97,11 @@ struct PendingSegment {
     live_records: u64,
 }
 
-/// A `.live` file that is being written in pieces, for the next checkpoint.
+/// A `.live` file that is being written incrementally, ahead of the next checkpoint.
 pub(super) struct Saving {
     uid: u64,
     version: u32,
-    /// State of the segment that the file describes: number of slots, bytes covered, and deaths.
+    /// The segment state that the file describes: slot count, bytes covered, and dead-record count.
     slots: usize,
     covers: u64,
     deaths: u64,
@@ -116,7 +116,7 @@ pub(super) struct IndexImages {
     /// Oldest first; all but the last are removed with the next checkpoint.
     pub(super) files: Vec<FileName>,
     pub(super) bytes: u64,
-    /// Number of deaths that the newest image accounts for.
+    /// The dead-record count at the time of the newest image.
     pub(super) deaths: Option<u64>,
 }
 
@@ -124,7 +124,7 @@ pub(super) fn checkpoint_file(dir: &FileName) -> FileName {
     FileName::new(format!("{dir}/checkpoint"))
 }
 
-/// The number of deaths as an index image has it. The image of another log does not match.
+/// The dead-record count as stored in an index image. The salt makes another log's image mismatch.
 pub(super) fn salted(deaths: u64, salt: u32) -> u64 {
     deaths ^ u64::from(salt) << 32
 }
@@ -134,9 +134,9 @@ pub(super) fn index_file(dir: &FileName, main: i64) -> FileName {
 }
 
 impl<R: DiskRead> RevisionLog<R> {
-    /// Emits a durable checkpoint of everything appended and every death marked so far. Returns
-    /// `None` while another checkpoint or the collector's last step is under way: try again when it
-    /// has been acknowledged.
+    /// Emits a durable checkpoint of everything appended or marked dead so far. Returns `None`
+    /// while another checkpoint or the last step of a garbage collection is in flight: retry once
+    /// that is acknowledged.
     pub fn checkpoint(&mut self, ops: &mut Vec<DiskOp>) -> Option<CheckpointTicket> {
         if self.pending.is_some() || self.collecting.as_ref().is_some_and(|c| c.is_finishing()) {
             return None;
@@ -155,7 +155,7 @@ impl<R: DiskRead> RevisionLog<R> {
         ops.push(DiskOp::Rename { from: tmp, to: file });
         ops.push(DiskOp::SyncDir { dir: self.dir.clone() });
 
-        // Remove stale files last: only now does nothing durable refer to them.
+        // Remove stale files last, when nothing durable refers to them any more.
         let images = self.images.files.len().saturating_sub(1);
         let stale = stale
             .into_iter()
@@ -167,7 +167,7 @@ impl<R: DiskRead> RevisionLog<R> {
         let segments = self.segments.iter().map(|segment| {
             assert!(
                 !segment.has_unsaved(active),
-                "{}: the checkpoint has an old list",
+                "{}: the checkpoint has an outdated .live file",
                 segment.file
             );
             let then = PendingSegment {
@@ -188,22 +188,22 @@ impl<R: DiskRead> RevisionLog<R> {
         Some(CheckpointTicket(self.tickets))
     }
 
-    /// Whether deaths or new records wait to be written to a `.live` file. False while a checkpoint
-    /// is under way: nothing is written for the one after it.
+    /// Whether a `.live` file is out of date. Always false while a checkpoint is in flight.
     pub fn has_unsaved(&self) -> bool {
         let active = self.active().uid;
         self.pending.is_none() && self.segments.iter().any(|segment| segment.has_unsaved(active))
     }
 
-    /// Writes about `bytes` of the `.live` files now, so that the next checkpoint has less to write
-    /// at once. Returns whether there is more to write. If records of a segment die afterwards, the
-    /// checkpoint writes all of that segment's file again.
+    /// Writes about `bytes` of `.live` files now, to shorten the next checkpoint. Returns whether
+    /// more remains. If more records of a segment are marked dead afterwards, the checkpoint
+    /// rewrites that segment's file in full.
     pub fn save_some(&mut self, bytes: usize, ops: &mut Vec<DiskOp>) -> bool {
         if !self.has_unsaved() {
             self.give_up_saving(ops);
             return false;
         }
-        // Saving drops dead slots, among which the collector's last step must find late deaths.
+        // Writing a `.live` file drops dead slots, which the last GC step needs to find records
+        // that died late.
         if self.collecting.as_ref().is_some_and(|collecting| collecting.is_finishing()) {
             return true;
         }
@@ -218,7 +218,7 @@ impl<R: DiskRead> RevisionLog<R> {
         let Some(mut saving) = self.saving.take() else { return false };
         let segment = self.segments.iter_mut().find(|segment| segment.uid == saving.uid);
         let segment = segment.expect("looked for above");
-        assert_eq!(saving.version, segment.next_live_version(), "{}: two lists", segment.file);
+        assert_eq!(saving.version, segment.next_live_version(), "{}: two .live files are being written", segment.file);
         assert!(
             saving.slots <= segment.slots.len(),
             "{}: {} slots are being saved, and only {} are left",
@@ -241,9 +241,9 @@ impl<R: DiskRead> RevisionLog<R> {
     }
 
     fn begin_saving(&mut self, ops: &mut Vec<DiskOp>) {
-        assert_eq!(self.saving.as_ref().map(|saving| saving.uid), None, "a list is left open");
+        assert_eq!(self.saving.as_ref().map(|saving| saving.uid), None, "a .live file is still open");
         let pending = self.pending.as_ref().map(|pending| pending.ticket);
-        assert_eq!(pending, None, "a list is begun while a checkpoint is under way");
+        assert_eq!(pending, None, "a .live file is started during a checkpoint");
         let active = self.active().uid;
         let Some(segment) = self.segments.iter_mut().find(|segment| segment.has_unsaved(active))
         else {
@@ -263,8 +263,8 @@ impl<R: DiskRead> RevisionLog<R> {
         });
     }
 
-    /// Gives up the `.live` file that is being written. The next checkpoint removes it, and its
-    /// version is not used again.
+    /// Abandons the `.live` file being written. The next checkpoint removes it, and its version is
+    /// not reused.
     fn give_up_saving(&mut self, ops: &mut Vec<DiskOp>) {
         let Some(saving) = self.saving.take() else { return };
         let file = saving.file.give_up(ops);
@@ -291,7 +291,7 @@ impl<R: DiskRead> RevisionLog<R> {
                 segment.live_covers = segment.bytes;
                 segment.deaths_saved = segment.deaths;
             }
-            // Several versions may have been written in pieces since the durable one.
+            // Several versions may have been written incrementally since the durable one.
             let versions = match (segment.live_version, segment.live_version_emitted) {
                 (_, NO_VERSION) => continue,
                 (NO_VERSION, newest) => 1..newest,
@@ -302,8 +302,8 @@ impl<R: DiskRead> RevisionLog<R> {
         stale
     }
 
-    /// Body of the `checkpoint` file, in pieces. Most of them are pieces of the tables, which need
-    /// no copy.
+    /// The body of the `checkpoint` file, as buffers. Most are the tables' own chunks, which are
+    /// not copied.
     fn manifest(&self) -> Vec<Bytes> {
         let active = self.active();
         let tables: usize = self.tables.iter().map(Rows::len).sum();
@@ -334,11 +334,11 @@ impl<R: DiskRead> RevisionLog<R> {
         std::iter::once(body.freeze()).chain(rows.cloned()).collect()
     }
 
-    /// Reports that the checkpoint's operations have completed (`ok`), or have failed for want of
-    /// space and will not be submitted again. Returns [`RevisionLog::durable_index`].
+    /// Reports that the checkpoint's operations completed (`ok`), or ran out of space and will not
+    /// be resubmitted. Returns [`RevisionLog::durable_index`].
     pub fn checkpointed(&mut self, ticket: CheckpointTicket, ok: bool) -> u64 {
-        let pending = self.pending.take().expect("a checkpoint is under way");
-        assert_eq!(pending.ticket, ticket.0, "the ticket is of another checkpoint");
+        let pending = self.pending.take().expect("a checkpoint is in flight");
+        assert_eq!(pending.ticket, ticket.0, "the ticket belongs to another checkpoint");
         if ok {
             self.durable_index = pending.applied_index;
             self.durable_segment = pending.active;
@@ -352,14 +352,14 @@ impl<R: DiskRead> RevisionLog<R> {
             };
             assert_eq!(
                 then.live_version, segment.live_version_emitted,
-                "{}: a list was written during the checkpoint",
+                "{}: a .live file was written during the checkpoint",
                 segment.file
             );
             if ok {
                 let possible = segment.deaths_durable..=segment.deaths;
                 assert!(
                     possible.contains(&then.deaths),
-                    "{}: {} deaths become durable, outside {possible:?}",
+                    "{}: {} dead marks become durable, outside {possible:?}",
                     segment.file,
                     then.deaths
                 );
@@ -375,10 +375,9 @@ impl<R: DiskRead> RevisionLog<R> {
         self.durable_index
     }
 
-    /// Begins an index image of the state now, with the deaths marked so far accounted for. It
-    /// counts at the next open only if the durable checkpoint was taken at the same number of
-    /// deaths: mark none between this and the checkpoint that follows it. An older image stays
-    /// until that checkpoint.
+    /// Starts an index image of the current state. The next open accepts it only if the durable
+    /// checkpoint has the same dead-record count, so mark nothing dead between this call and the
+    /// next checkpoint. An older image is kept until that checkpoint.
     pub fn begin_index(&self, ops: &mut Vec<DiskOp>) -> IndexWriter {
         let main = self.last.0;
         let name = index_file(&self.dir, main);
@@ -403,8 +402,8 @@ impl<R: DiskRead> RevisionLog<R> {
         self.images.files.push(name);
     }
 
-    /// Bytes of the newest index image, if a restart would accept its number of deaths. The image
-    /// may be old.
+    /// Size of the newest index image, if its dead-record count is still current, so that a restart
+    /// would accept it. The image may be old.
     pub fn index_bytes(&self) -> Option<u64> {
         (self.images.deaths == Some(self.deaths)).then_some(self.images.bytes)
     }
@@ -415,7 +414,7 @@ impl<R: DiskRead> RevisionLog<R> {
     }
 }
 
-/// An index image under way, written piece by piece under a name that the next opening removes.
+/// An index image being written incrementally, under a temporary name that the next open removes.
 #[derive(Debug)]
 pub struct IndexWriter {
     name: FileName,
@@ -424,7 +423,7 @@ pub struct IndexWriter {
 }
 
 impl IndexWriter {
-    /// Emits the write of the next piece of the caller's bytes.
+    /// Emits the write of the next chunk.
     pub fn write(&mut self, data: Bytes, ops: &mut Vec<DiskOp>) {
         self.file.write(data, ops);
     }

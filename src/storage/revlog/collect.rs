@@ -1,9 +1,9 @@
-//! The background collector: gives back the space of dead revisions, a bounded piece at a time.
+//! Garbage collection: reclaims the space of dead revisions in bounded steps.
 //!
-//! A run takes one or more neighbouring sealed segments, copies their live records into a new file,
-//! and puts it in their place. It starts where more than half is dead, takes along neighbours that
-//! are sparse or small as long as the result stays within a segment, and joins small neighbours so
-//! that old data does not end in thousands of files.
+//! A run copies the live records of one or more adjacent sealed segments into a new file, which
+//! replaces them. It starts at a segment that is more than half dead, and includes sparse or small
+//! neighbours while the result fits into one segment. It also merges small neighbours, so that old
+//! data does not end up in thousands of files.
 
 use bytes::{BufMut, BytesMut};
 
@@ -16,20 +16,20 @@ use super::segment::{
 };
 use super::{CollectProgress, CollectTicket, RevLogError, sealed};
 
-/// With [`RevisionLog::collect_all`], a segment is copied if more than one byte in this many is
-/// dead.
+/// With [`RevisionLog::set_aggressive_gc`], a segment is rewritten if more than one byte in this
+/// many is dead.
 const DEAD_SHARE_OF_ALL: u64 = 16;
 
-/// A run of the collector.
+/// A garbage collection run in progress.
 pub(super) struct Collecting {
-    /// Uids of the segments being replaced, and their deaths when the run began.
+    /// Uids of the segments being replaced, with their dead-record counts at the start of the run.
     sources: Vec<(u64, u64)>,
     target: SegmentName,
     tmp: FileName,
     /// Next record to copy: source, and slot in it.
     source: usize,
     slot: usize,
-    /// Places of the copied records in the target.
+    /// Locations of the copied records in the target.
     slots: Vec<Slot>,
     bytes: u64,
     stage: Stage,
@@ -42,11 +42,11 @@ pub(super) struct Collecting {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Copying,
-    /// All records are copied. The list of their places is being written.
+    /// All records are copied. The target's `.live` file is being written.
     Listing,
     /// The rename is emitted.
     Finishing,
-    /// No target: only removals are under way.
+    /// There is no target: the step only removes files.
     Removing,
 }
 
@@ -77,9 +77,9 @@ impl Collecting {
 }
 
 impl<R: DiskRead> RevisionLog<R> {
-    /// Runs one bounded step: reads about `budget_bytes` of live records, or removes files. The log
-    /// can be read meanwhile. A damaged record ends the run with an error, and its segment is left
-    /// as it is.
+    /// Runs one bounded GC step: copies about `budget_bytes` of live records, or removes files. The
+    /// log stays readable. A corrupt record ends the run with an error, and its segment is left
+    /// alone.
     pub fn collect(
         &mut self,
         budget_bytes: u64,
@@ -92,7 +92,7 @@ impl<R: DiskRead> RevisionLog<R> {
         if self.collecting.is_none() {
             self.drop_dead_segments();
         }
-        // Remove old files first: a new run may take the name of one that was given up.
+        // Remove old files first: a new run may reuse the name of an aborted one.
         let removals = self.garbage.len();
         ops.extend(self.garbage.drain(..).map(|file| DiskOp::Remove { file }));
         let run = self.collecting.take().or_else(|| self.choose_run(ops));
@@ -125,11 +125,11 @@ impl<R: DiskRead> RevisionLog<R> {
         Ok(CollectProgress::Step(CollectTicket(self.tickets)))
     }
 
-    /// Reports that the step's operations have completed (`ok`), or have failed for want of space
-    /// and will not be submitted again. After a failure the run is given up.
+    /// Reports that the step's operations completed (`ok`), or ran out of space and will not be
+    /// resubmitted. A failure aborts the run.
     pub fn collected(&mut self, ticket: CollectTicket, ok: bool) {
-        let mut run = self.collecting.take().expect("a step is under way");
-        assert_eq!(run.waiting.take(), Some(ticket.0), "the ticket is of another step");
+        let mut run = self.collecting.take().expect("a step is in flight");
+        assert_eq!(run.waiting.take(), Some(ticket.0), "the ticket belongs to another step");
         match (run.stage, ok) {
             (Stage::Removing, _) => {}
             // The run has failed. Its unfinished files are removed, and the sources are still
@@ -143,13 +143,13 @@ impl<R: DiskRead> RevisionLog<R> {
         }
     }
 
-    /// Gives up the run if a source has new deaths. The copy would keep dead records alive, or
-    /// remove them before the checkpoint does.
+    /// Aborts the run if more records of a source were marked dead. The copy would otherwise revive
+    /// them, or remove them before a checkpoint records that they are dead.
     fn give_up_if_overtaken(&mut self) {
         let Some(run) = &self.collecting else { return };
         assert!(
             matches!(run.stage, Stage::Copying | Stage::Listing),
-            "{}: a run goes on after {:?}",
+            "{}: a run continues after {:?}",
             run.tmp,
             run.stage
         );
@@ -165,7 +165,7 @@ impl<R: DiskRead> RevisionLog<R> {
         }
     }
 
-    /// Whether the collector may touch a segment: all about it is in the durable checkpoint.
+    /// Whether GC may touch a segment: its whole state is in the durable checkpoint.
     fn is_settled(&self, segment: &Segment) -> bool {
         segment.name.last < self.durable_segment
             && segment.deaths == segment.deaths_durable
@@ -176,7 +176,7 @@ impl<R: DiskRead> RevisionLog<R> {
             && !segment.spoilt
     }
 
-    /// Removes segments without a live record. The checkpoint says that they may be missing.
+    /// Removes segments without live records. The checkpoint allows them to be missing.
     fn drop_dead_segments(&mut self) {
         let dead =
             |log: &Self, segment: &Segment| segment.live_records == 0 && log.is_settled(segment);
@@ -278,7 +278,7 @@ impl<R: DiskRead> RevisionLog<R> {
         while let Some((uid, deaths)) = run.sources.get(run.source) {
             let segment = self.segments.iter().find(|segment| segment.uid == *uid);
             let segment = segment.expect("sources stay while a run is not overtaken");
-            debug_assert_eq!(segment.deaths, *deaths, "{}: deaths during the copy", segment.file);
+            debug_assert_eq!(segment.deaths, *deaths, "{}: records died during the copy", segment.file);
             let Some(slot) = segment.slots.get(run.slot) else {
                 (run.source, run.slot) = (run.source + 1, 0);
                 chunk = Chunk::default();
@@ -317,7 +317,7 @@ impl<R: DiskRead> RevisionLog<R> {
         assert_eq!(run.bytes, bytes, "{}: copied and live bytes", run.tmp);
     }
 
-    /// Emits about `budget_bytes` of the list of what was copied; true when all of it is.
+    /// Emits about `budget_bytes` of the target's `.live` file. Returns true when it is complete.
     fn list(&self, run: &mut Collecting, budget_bytes: u64, ops: &mut Vec<DiskOp>) -> bool {
         let (mut file, next) = run.list.take().unwrap_or_else(|| {
             let name = run.target.live_file(&self.dir, 0);
@@ -332,7 +332,7 @@ impl<R: DiskRead> RevisionLog<R> {
         to == run.slots.len()
     }
 
-    /// Emits the end of a run: from the rename on, the new file counts.
+    /// Emits the end of a run. The rename is its commit point.
     fn finish(dir: &FileName, run: &mut Collecting, ops: &mut Vec<DiskOp>) {
         ops.push(DiskOp::Sync { file: run.tmp.clone() });
         ops.push(DiskOp::Close { file: run.tmp.clone() });
@@ -367,7 +367,7 @@ impl<R: DiskRead> RevisionLog<R> {
         let is_source = |uid: u64| run.sources.iter().any(|(source, _)| *source == uid);
         let at =
             self.segments.iter().position(|segment| is_source(segment.uid)).expect("sources stay");
-        // Deaths that came after the rename was emitted; the next checkpoint will save them.
+        // Records marked dead after the rename was emitted. The next checkpoint persists them.
         for source in self.segments.iter().filter(|segment| is_source(segment.uid)) {
             for slot in source.slots.iter().filter(|slot| slot.is_dead()) {
                 segment.mark_dead(slot.revision());

@@ -1,4 +1,4 @@
-//! The running log: appends, reads, scans, deaths.
+//! The open log: appends, reads, scans, and marking records dead.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::hint::black_box;
@@ -17,8 +17,8 @@ use super::record::{self, RECORD_HEADER_BYTES, Slot};
 use super::segment::{Chunk, Segment, SegmentName};
 use super::{AppendId, Batch, RevLogError, RevLogOptions, Rows, Table, TableRecord};
 
-/// Records that [`RevisionLog::read_all`] looks for at a time: about as many loads as a processor
-/// keeps in flight, and few enough that the first is still in its cache when it is read.
+/// Records that [`RevisionLog::read_all`] prefetches at a time: about as many loads as a CPU keeps
+/// in flight, and few enough that the first is still cached when it is read.
 const SIDE_BY_SIDE: usize = 32;
 
 /// The revision log. `R` is a handle of the disk for reads.
@@ -36,8 +36,8 @@ pub struct RevisionLog<R> {
     pub(super) reader: R,
     pub(super) dir: FileName,
     pub(super) opts: RevLogOptions,
-    /// A number that tells this log's files from those of another log. 0: it has none, because an
-    /// older version has written its checkpoint.
+    /// A random number that distinguishes this log's files from another log's. 0: none, because an
+    /// older version wrote the checkpoint.
     pub(super) salt: u32,
     /// Segments by number, without overlap. Revisions ascend through them. The last segment is
     /// active.
@@ -47,7 +47,7 @@ pub struct RevisionLog<R> {
     pub(super) term: u64,
     /// Last revision appended, dead or not.
     pub(super) last: (i64, i64),
-    /// Deaths marked since the log was made.
+    /// Number of records marked dead since the log was created.
     pub(super) deaths: u64,
     pub(super) next_uid: u64,
     /// Emitted writes that are not known to have completed, oldest first.
@@ -74,7 +74,7 @@ pub struct RevisionLog<R> {
     /// Whether the next batch begins a new segment.
     is_cut: bool,
     pub(super) collects_all: bool,
-    /// The first damage that a read has met.
+    /// The first corruption that a read has found.
     damage: OnceLock<RevLogError>,
 }
 
@@ -193,8 +193,8 @@ impl<R: DiskRead> RevisionLog<R> {
         AppendId(self.appends)
     }
 
-    /// Reports that the operations of all appends up to and including this one have completed.
-    /// Their memory is released.
+    /// Reports that all appends up to and including this one have been written, which releases
+    /// their buffers.
     pub fn written(&mut self, up_to: AppendId) {
         while let Some(first) = self.tail.front().filter(|first| first.id <= up_to.0) {
             let (uid, end) = (first.uid, first.offset + first.bytes.len() as u64);
@@ -209,7 +209,7 @@ impl<R: DiskRead> RevisionLog<R> {
             self.tail.pop_front();
         }
         let (writes, bytes) = (self.tail.len(), self.tail_bytes);
-        assert_eq!(writes == 0, bytes == 0, "{writes} writes under way have {bytes} bytes");
+        assert_eq!(writes == 0, bytes == 0, "{writes} writes in flight have {bytes} bytes");
     }
 
     /// Bytes appended whose write has not completed: they are in memory.
@@ -217,7 +217,7 @@ impl<R: DiskRead> RevisionLog<R> {
         self.tail_bytes
     }
 
-    /// Most bytes that the cached blocks can take now.
+    /// An upper bound on the memory that cached blocks use now.
     pub fn cached_bytes(&self) -> usize {
         self.cache().bytes()
     }
@@ -232,6 +232,7 @@ impl<R: DiskRead> RevisionLog<R> {
         self.applied_index
     }
 
+    /// Term of the last batch appended.
     pub fn term(&self) -> u64 {
         self.term
     }
@@ -251,18 +252,18 @@ impl<R: DiskRead> RevisionLog<R> {
         self.appended_bytes
     }
 
-    /// Makes the next batch begin a new segment, however small the present one is. The collector
-    /// never touches the segment that is appended to.
+    /// Makes the next batch start a new segment, however small the active one is. GC never touches
+    /// the active segment.
     pub fn begin_segment(&mut self) {
         self.is_cut = true;
     }
 
-    /// Sets whether the collector takes all dead bytes that it can, not only where a copy is cheap.
+    /// Sets whether GC reclaims all the space that it can, not only where copying is cheap.
     pub fn collect_all(&mut self, all: bool) {
         self.collects_all = all;
     }
 
-    /// Deaths marked since the log was made.
+    /// Number of records marked dead since the log was created.
     pub fn deaths(&self) -> u64 {
         self.deaths
     }
@@ -317,8 +318,8 @@ impl<R: DiskRead> RevisionLog<R> {
     /// Appends the values of many revisions to `out`, in their order. Stops at a revision that was
     /// never written or is dead, and returns it.
     ///
-    /// Records of a large log are rarely in the processor's cache. So several are looked up at a
-    /// time, and the processor waits for their memory once, not for each in turn.
+    /// Records of a large log are rarely in the CPU cache, so they are prefetched in batches to
+    /// overlap the cache misses.
     pub fn read_all(
         &self,
         revisions: impl IntoIterator<Item = (i64, i64)>,
@@ -363,9 +364,9 @@ impl<R: DiskRead> RevisionLog<R> {
         }
     }
 
-    /// Visits live revisions with `from <= (main, sub)` and `main <= to_main` (inclusive), in
-    /// order, until `visit` breaks. Reads past the cache, in big pieces. Values are slices of these
-    /// pieces, so copy a value to keep it for long.
+    /// Visits live revisions with `from <= (main, sub)` and `main <= to_main`, in order, until
+    /// `visit` breaks. Bypasses the cache and reads large chunks. Values are slices of those
+    /// chunks, so copy any that you keep for long.
     pub fn scan(
         &self,
         from: (i64, i64),
@@ -395,10 +396,10 @@ impl<R: DiskRead> RevisionLog<R> {
 
     /// Marks a revision that a compaction made unreachable. Returns `false` if it was not there.
     ///
-    /// The mark is not durable by itself: after a crash before the next checkpoint the revision
-    /// lives again, and replaying the compaction marks it again. A checkpoint taken in the middle
-    /// of a compaction makes the deaths so far durable: mark in ascending order, as etcd deletes,
-    /// or take no checkpoint before the compaction has been marked to its end.
+    /// The mark is not durable by itself: a crash before the next checkpoint revives the revision,
+    /// and replaying the compaction marks it again. A checkpoint in the middle of a compaction
+    /// persists the marks so far. So either mark in ascending order, as etcd deletes, or take no
+    /// checkpoint until the compaction is fully marked.
     pub fn mark_dead(&mut self, main: i64, sub: i64) -> bool {
         let at = self.segments.partition_point(|segment| segment.low < (main, sub));
         let died = at > 0 && self.segments[at - 1].mark_dead((main, sub));
@@ -410,10 +411,9 @@ impl<R: DiskRead> RevisionLog<R> {
         self.segments.last().expect("there is an active segment")
     }
 
-    /// A new segment behind the existing ones, above the last revision. Its list of slots has room
-    /// for about as many revisions as the segment before it got. A list of megabytes that grows
-    /// would be copied, all at once, into memory that the system has to clear first. Room that is
-    /// not needed is never touched.
+    /// Creates a segment after the existing ones. Its slot vector is preallocated for about as many
+    /// revisions as the previous segment held, because growing a vector of megabytes copies it at
+    /// once into freshly zeroed pages. Unused capacity is never touched.
     pub(super) fn new_segment(&mut self, name: SegmentName, chain: u32) -> Segment {
         self.next_uid += 1;
         let mut segment = Segment::new(&self.dir, name, self.next_uid, self.last, chain);
@@ -447,7 +447,8 @@ impl<R: DiskRead> RevisionLog<R> {
         })
     }
 
-    /// The first damage that a read has met, on any thread. The log cannot repair it by itself.
+    /// The first corruption that a read has found, on any thread. The log cannot repair it by
+    /// itself.
     pub fn damage(&self) -> Option<&RevLogError> {
         self.damage.get()
     }
@@ -495,7 +496,7 @@ impl<R: DiskRead> RevisionLog<R> {
         Ok(value)
     }
 
-    /// Reads a record that goes on in the next block or blocks.
+    /// Reads a record that spans several blocks.
     fn pieces(
         &self,
         segment: &Segment,
@@ -591,8 +592,8 @@ impl<R: DiskRead> RevisionLog<R> {
 norn_words::fields! { Unwritten { id, uid, offset, bytes } }
 
 impl<R: DiskRead> RevisionLog<R> {
-    /// Writes the whole state of the log into an image, from which another log can go on with a
-    /// copy of the same files.
+    /// Serializes the log's in-memory state, so that another log can resume from it with a copy of
+    /// the same files.
     pub fn image(&self, image: &mut Image) {
         let RevisionLog {
             reader: _,
@@ -650,10 +651,10 @@ impl<R: DiskRead> RevisionLog<R> {
         image.now(&(*tickets, *is_cut, *collects_all));
     }
 
-    /// Goes on from an image that [`RevisionLog::image`] has written.
+    /// Restores a log from the state that [`RevisionLog::save_state`] wrote.
     ///
     /// # Errors
-    /// If the bytes are no such image.
+    /// If the bytes are malformed.
     pub fn resume(reader: R, from: &mut Bytes) -> Result<RevisionLog<R>, Damage> {
         let (dir, opts) = Word::take(from)?;
         let mut log = RevisionLog::empty(reader, dir, opts);

@@ -8,10 +8,10 @@
 //!
 //! | name | what it is | written |
 //! |---|---|---|
-//! | `<first>-<last>-<generation>.seg` | segment: the records of segments first..=last | appended to (generation 0); aside + rename (others) |
-//! | `<first>-<last>-<generation>.<version>.live` | which records of a segment live, and where | in pieces, synced before anything names it |
-//! | `checkpoint` | where the log was durable, the tables, the list of segments | aside + rename |
-//! | `index-<main>.idx` | the caller's index image at a revision | aside + rename |
+//! | `<first>-<last>-<generation>.seg` | segment: the records of segments first..=last | appended to (generation 0); temporary file + rename (others) |
+//! | `<first>-<last>-<generation>.<version>.live` | the live records of a segment, with their offsets | incrementally, synced before anything refers to it |
+//! | `checkpoint` | where the log was durable, the tables, the list of segments | temporary file + rename |
+//! | `index-<main>.idx` | the caller's index image at a revision | temporary file + rename |
 //! | `identity` | see [`crate::identity`] | in place, by the caller |
 //! | `*.tmp` | unfinished; removed when the log is opened | |
 //!
@@ -73,36 +73,36 @@
 //! | 24 | n | body |
 //!
 //! Body of `.live`: u64 first, u64 last, u32 generation, u32 version, u64 covered (the bytes of the
-//! segment it speaks of), u32 chain there, u32 count; then per live record, in order, u32 main
+//! segment that it describes), u32 chain there, u32 count; then per live record, in order, u32 main
 //! (high half), u32 main (low half), u32 sub, u32 offset, u32 length with tombstone in bit 31.
 //!
-//! Body of `checkpoint`: u64 applied index, u64 term, i64 last main, i64 last sub, u64 deaths, u64
-//! segment and u64 offset of the position, u32 chain there, u32 segments, u32 table records, u32
-//! salt; per segment u64 first, u64 last, u32 generation, u32 version of its `.live` (all ones:
-//! none), u64 live records, i64 main and i64 sub of the last revision before it; then the table
-//! records.
+//! Body of `checkpoint`: u64 applied index, u64 term, i64 last main, i64 last sub, u64 dead-record
+//! count, u64 segment and u64 offset of the position, u32 chain there, u32 segments, u32 table
+//! records, u32 salt; per segment u64 first, u64 last, u32 generation, u32 version of its `.live`
+//! (all ones: none), u64 live records, i64 main and i64 sub of the last revision before it; then
+//! the table records.
 //!
-//! Body of `.idx`: i64 main, u64 deaths (the salt xored into its high half), then the caller's bytes.
+//! Body of `.idx`: i64 main, u64 dead-record count (the salt xored into its high half), then the
+//! caller's bytes.
 //!
-//! # Why a recovered log is right
+//! # Why recovery is correct
 //!
-//! 1. The checkpoint gets its name after everything it lists has been synced, names included. So
-//!    whatever is wrong before its position is damage, reported with file and offset; it is not cut
-//!    off.
-//! 2. Behind the position counts the longest chain of whole batches. The chain value goes through
-//!    every byte of every batch before, over segments too: a batch behind a hole, or one left over
-//!    from before an earlier cut, does not continue it. So a prefix of what was appended is found,
-//!    in whole batches, and the applied index says which.
-//! 3. Deaths take effect on disk only as a set: all that had been marked when a checkpoint was
-//!    taken, or none since the one before. Otherwise an index rebuilt by scanning would see a key
-//!    without the revisions that explain it. Hence a `.live` file counts only in the version its
-//!    checkpoint names, the collector touches only segments whose deaths are all in the durable
-//!    checkpoint, and gives up when there is a new one.
-//! 4. A collected segment has the same live records as the ones it replaces, so it does not matter
-//!    whether a crash leaves the old ones, the new one or both: the highest generation wins. It
-//!    gets its name after it and its `.live` file (version 0) were synced.
-//! 5. An index image is believed only if the log reaches its revision and the checkpoint knows
-//!    exactly the deaths that it knew.
+//! 1. The checkpoint is renamed into place after everything that it lists is synced, including
+//!    directory entries. So any error before its position is corruption: it is reported with file
+//!    and offset, and never truncated.
+//! 2. After that position, recovery accepts the longest chain of complete batches. The chained CRC
+//!    covers every byte of all earlier batches, across segments, so a batch after a hole, or one
+//!    left over from before a truncation, does not continue it. Recovery thus yields a prefix of
+//!    the appended batches, and the applied index says which.
+//! 3. Dead marks become durable atomically: all that existed when a checkpoint was taken, or none
+//!    since the previous one. Otherwise an index rebuilt by scanning could see an inconsistent key
+//!    history. So a `.live` file is valid only in the version that the checkpoint names, and GC
+//!    touches only segments whose dead marks are all durable, and aborts on a new one.
+//! 4. A collected segment has the same live records as the ones that it replaces, so a crash may
+//!    leave the old ones, the new one or both: the highest generation wins. It is renamed into
+//!    place after it and its `.live` file (version 0) are synced.
+//! 5. An index image is used only if the log reaches its revision and the checkpoint has the same
+//!    dead-record count.
 //!
 //! The log is deterministic: the same calls emit the same operations.
 
@@ -136,18 +136,28 @@ pub(crate) use verify::FileCheck;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Table {
+    /// Store metadata, such as the compacted revision.
     Meta = 0,
+    /// Leases.
     Lease = 1,
+    /// Active alarms.
     Alarm = 2,
+    /// The cluster version and downgrade state.
     Cluster = 3,
+    /// Members.
     Members = 4,
+    /// IDs of removed members.
     MembersRemoved = 5,
+    /// Whether authentication is enabled, and its revision.
     Auth = 6,
+    /// Users.
     AuthUsers = 7,
+    /// Roles.
     AuthRoles = 8,
 }
 
 impl Table {
+    /// All tables, indexed by their discriminant.
     pub const ALL: [Table; 9] = [
         Table::Meta,
         Table::Lease,
@@ -184,17 +194,24 @@ impl Table {
 /// `0..2^32`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RevisionRecord {
+    /// The main revision.
     pub main: i64,
+    /// The sub revision.
     pub sub: i64,
+    /// Whether the record is a delete.
     pub tombstone: bool,
+    /// The encoded `KeyValue`, at most [`VALUE_BYTES_MAX`] long.
     pub value: Bytes,
 }
 
 /// One change of a table; `value: None` removes the key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TableRecord {
+    /// The table to change.
     pub table: Table,
+    /// The row's key.
     pub key: Bytes,
+    /// The new value, or `None` to remove the row.
     pub value: Option<Bytes>,
 }
 
@@ -202,7 +219,9 @@ pub struct TableRecord {
 /// the state to.
 #[derive(Clone, Copy, Debug)]
 pub struct Batch<'a> {
+    /// Raft index of the last entry in the batch. It must not decrease.
     pub applied_index: u64,
+    /// Raft term of that entry.
     pub term: u64,
     /// Revisions in ascending order, above every revision appended before.
     pub revisions: &'a [RevisionRecord],
@@ -210,6 +229,7 @@ pub struct Batch<'a> {
     pub tables: &'a [TableRecord],
 }
 
+/// Size limits of a revision log.
 #[derive(Clone, Copy, Debug)]
 pub struct RevLogOptions {
     /// A segment takes no more batches once it has this length. At most 1 GiB.
@@ -232,6 +252,7 @@ pub struct Recovered {
     /// Index and term of the last batch that survived; 0 in an empty log. WAL replay goes on after
     /// it.
     pub applied_index: u64,
+    /// Term of the last batch that survived.
     pub term: u64,
     /// Main part of the last revision ever appended; 0 when there was none.
     pub last_main: i64,
@@ -242,49 +263,53 @@ pub struct Recovered {
     pub index_image: Option<(i64, Bytes)>,
     /// Error of an index image that could not be read. It costs a longer scan and nothing else.
     pub index_damage: Option<RevLogError>,
-    /// The unfinished end that was cut off, if any: normal after a power loss.
+    /// The torn tail that was truncated, if any. This is normal after a power loss.
     pub cut: Option<Cut>,
 }
 
-/// The unfinished end that was cut off a log.
+/// The torn tail that recovery truncates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cut {
+    /// The segment that is truncated.
     pub file: FileName,
+    /// Its new length.
     pub offset: u64,
     /// Bytes of this file that were dropped; later files were dropped whole.
     pub bytes: u64,
 }
 
-/// Number of an append. Numbers ascend. Give the newest one whose operations have completed to
-/// [`RevisionLog::written`].
+/// Identifies an append. IDs ascend. Pass the newest completed one to
+/// [`RevisionLog::mark_written`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AppendId(pub u64);
 
-/// A checkpoint under way.
+/// Identifies a checkpoint in flight.
 #[must_use]
 #[derive(Debug, PartialEq, Eq)]
 pub struct CheckpointTicket(u64);
 
-/// A step of the collector under way.
+/// Identifies a GC step in flight.
 #[must_use]
 #[derive(Debug, PartialEq, Eq)]
 pub struct CollectTicket(u64);
 
+/// The result of [`RevisionLog::collect_garbage`].
 #[derive(Debug, PartialEq, Eq)]
 pub enum CollectProgress {
-    /// There is nothing worth collecting. Deaths count only once a checkpoint after them is
-    /// durable.
+    /// There is nothing worth collecting. Dead records count only once a checkpoint has made their
+    /// marks durable.
     Idle,
-    /// A step was emitted. Once its operations have completed, call [`RevisionLog::collected`],
-    /// then `collect` again.
+    /// A step was emitted. When its operations complete, call [`RevisionLog::complete_gc_step`],
+    /// then `collect_garbage` again.
     Step(CollectTicket),
     /// The previous step has not been acknowledged.
     Waiting,
 }
 
-/// Reason why the log cannot be opened or read.
+/// Why the log cannot be opened or read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RevLogError {
+    /// A disk operation failed.
     Disk(DiskError),
     /// The bytes in the file are not those that were written.
     Corrupt {
@@ -320,8 +345,8 @@ impl std::error::Error for RevLogError {
 }
 
 impl RevLogError {
-    /// Whether the log has lost bytes. Otherwise its files are only out of reach, for example for
-    /// want of permissions.
+    /// Whether data is corrupt or lost, as opposed to merely inaccessible, for example because of
+    /// permissions.
     pub fn is_damage(&self) -> bool {
         match self {
             RevLogError::Corrupt { .. }

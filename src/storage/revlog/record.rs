@@ -1,4 +1,4 @@
-//! Batches and records as bytes.
+//! Encoding of batches and records.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -13,7 +13,8 @@ const DEAD: u32 = 1 << 30;
 /// Longest value: two bits of the length are flags in memory.
 pub const VALUE_BYTES_MAX: usize = DEAD as usize - 1;
 
-/// Place of a revision in its segment. Only 20 bytes long, because there is one for every revision.
+/// The location of a revision in its segment. It is packed into 20 bytes, because every revision
+/// has one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Slot {
     main_high: u32,
@@ -66,7 +67,7 @@ impl Slot {
         self.len |= DEAD;
     }
 
-    /// The same record at another place.
+    /// The same record at another offset.
     pub(super) fn moved(self, offset: u64) -> Slot {
         let offset = u32::try_from(offset).expect("segments are shorter than 4 GiB");
         debug_assert!(!self.is_dead(), "the dead revision {:?} is copied", self.revision());
@@ -91,8 +92,8 @@ impl Slot {
     }
 }
 
-/// Appends an encoded batch to `out`, whose contents begin at offset `base` of the segment. Calls
-/// `place` for every revision. Returns the chain value after the batch.
+/// Appends an encoded batch to `out`, whose contents start at offset `base` of the segment. Calls
+/// `on_slot` for every revision. Returns the chained CRC after the batch.
 pub(super) fn encode_batch(
     batch: &Batch<'_>,
     chain: u32,
@@ -215,8 +216,8 @@ pub(super) fn check_chain(chain: u32, batch: &[u8]) -> Option<u32> {
     holds.then_some(found)
 }
 
-/// Takes the records of a whole batch that begins at `at` of its segment; `None` if they are not
-/// what the header says.
+/// Decodes the records of a complete batch at offset `at` of its segment. `None` if they do not
+/// match the header.
 pub(super) fn decode_batch(
     mut batch: Bytes,
     at: u64,

@@ -1,5 +1,5 @@
-//! Opening: the durable checkpoint, then the longest chain of whole batches behind it. Everything
-//! is read and checked before anything is written.
+//! Recovery: loads the durable checkpoint, then the longest chain of complete batches after it.
+//! Everything is read and verified before anything is written.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -65,10 +65,12 @@ impl<R: DiskRead> InspectedLog<R> {
         Ok(Some(InspectedLog { log, recovered, names, unsynced, damaged_images }))
     }
 
+    /// The log, for reads.
     pub fn log(&self) -> &RevisionLog<R> {
         &self.log
     }
 
+    /// What recovery found.
     pub fn recovered(&self) -> &Recovered {
         &self.recovered
     }
@@ -78,16 +80,16 @@ impl<R: DiskRead> InspectedLog<R> {
         self.unsynced.iter().any(|(_, range)| range.end > range.start.max(SEGMENT_HEADER_BYTES))
     }
 
-    /// Prepares the log for appending: cuts off its torn end, and removes files that nothing refers
-    /// to. Torn and damaged bytes are kept in the directory `quarantine`; their new names are
-    /// returned. The files must not have changed since they were read.
+    /// Prepares the log for appending: truncates its torn tail and removes unreferenced files. Torn
+    /// and corrupt bytes are kept in the directory `quarantine`; their new names are returned. The
+    /// files must not have changed since they were read.
     pub fn open(
         self,
         disk: &mut impl Disk,
         quarantine: Option<&FileName>,
     ) -> Result<(RevisionLog<R>, Vec<FileName>), RevLogError> {
         let mut kept = Vec::new();
-        // Written again, these bytes are synced by the next checkpoint.
+        // Rewrite these bytes, so that the next checkpoint's sync covers them.
         for (file, range) in &self.unsynced {
             write_again(disk, file, range.clone())?;
         }
@@ -99,9 +101,9 @@ impl<R: DiskRead> InspectedLog<R> {
             }
         }
         if let Some(Cut { file, offset, .. }) = self.recovered.cut {
-            // The new length must be durable. Otherwise a power loss may keep the batch that is
-            // written here next, but not the new length. The old bytes behind that batch would
-            // then come back, with a chain that holds if it is the same batch as the lost one.
+            // The truncation must be durable. Otherwise a power loss could keep the next batch
+            // written here, but not the new length. The stale bytes after it would then reappear,
+            // with a valid chain if that batch equals the lost one.
             disk.execute(&DiskOp::SetLen { file: file.clone(), len: offset })?;
             disk.execute(&DiskOp::Sync { file })?;
         }
@@ -109,7 +111,7 @@ impl<R: DiskRead> InspectedLog<R> {
         Ok((self.log, kept))
     }
 
-    /// Quarantines the torn end, the segments after it, and damaged index images.
+    /// Quarantines the torn tail, the segments after it, and corrupt index images.
     fn keep_discarded(
         &self,
         disk: &mut impl Disk,
@@ -152,8 +154,8 @@ impl<R: DiskRead> RevisionLog<R> {
         Ok((inspected.open(disk, None)?.0, recovered))
     }
 
-    /// Makes an empty log with a durable checkpoint in `dir`, which must not hold one. `salt` tells its
-    /// files from those of another log, so it should be random.
+    /// Creates an empty log with a durable checkpoint in `dir`, which must not hold one. `salt`
+    /// distinguishes its files from another log's, so it should be random.
     pub fn create(
         disk: &mut impl Disk,
         reader: R,
@@ -173,8 +175,9 @@ impl<R: DiskRead> RevisionLog<R> {
         Ok(log)
     }
 
-    /// Emits an empty log in the new directory `dir`. It can be appended to at once. When the
-    /// operations have completed, the ticket goes to [`RevisionLog::checkpointed`].
+    /// Emits the creation of an empty log in the new directory `dir`. It accepts appends
+    /// immediately. When the operations complete, pass the ticket to
+    /// [`RevisionLog::complete_checkpoint`].
     pub fn begin_in(
         reader: R,
         dir: FileName,
@@ -184,7 +187,7 @@ impl<R: DiskRead> RevisionLog<R> {
         RevisionLog::begin_salted(reader, dir, opts, 0, ops)
     }
 
-    /// Like [`RevisionLog::begin_in`], with the `salt` of [`RevisionLog::create`].
+    /// Like [`RevisionLog::begin_create`], with the `salt` of [`RevisionLog::create`].
     pub fn begin_salted(
         reader: R,
         dir: FileName,
@@ -209,11 +212,11 @@ impl<R: DiskRead> RevisionLog<R> {
         ops.push(DiskOp::Create { file: file.clone() });
         ops.push(DiskOp::Write { file, offset: 0, data: first.header(chain) });
         ops.push(DiskOp::SyncDir { dir: self.dir.parent() });
-        self.checkpoint(ops).expect("no checkpoint is under way")
+        self.checkpoint(ops).expect("no checkpoint is in flight")
     }
 
-    /// Reports that the directory of this log has a new name. No step of the collector may be under
-    /// way, because it knows files by their names.
+    /// Reports that the log's directory was renamed. No GC run may be in progress, because it
+    /// refers to files by name.
     pub fn moved_to(&mut self, dir: FileName) {
         assert!(self.collecting.is_none() && self.saving.is_none(), "files are being written");
         for segment in &mut self.segments {
@@ -316,8 +319,8 @@ impl<R: DiskRead> RevisionLog<R> {
         self.last = manifest.last;
     }
 
-    /// Reads the active segment to the checkpoint's position, where everything must be right, and
-    /// on from there as far as the chain holds. Returns the rest, which is to be cut off.
+    /// Replays the active segment up to the checkpoint's position, where any error is corruption,
+    /// and then as far as the chain is valid. Returns the torn tail to truncate.
     fn read_on(
         &mut self,
         disk: &impl DiskRead,
@@ -404,7 +407,7 @@ impl<R: DiskRead> RevisionLog<R> {
             let mut body = match sealed::read(disk, &file, INDEX_MAGIC) {
                 Ok(body) => body,
                 Err(error) if !error.is_damage() => return Err(error),
-                // An image can be made anew; a damaged one only costs a scan.
+                // A corrupt image only costs a scan to rebuild the index.
                 Err(error) => {
                     recovered.index_damage = Some(error);
                     damaged.push(file);
@@ -529,7 +532,7 @@ pub(super) fn corrupt(file: &FileName, offset: u64, what: &'static str) -> RevLo
     RevLogError::Corrupt { file: file.clone(), offset, what }
 }
 
-/// Whole batches of a segment, as far as the chain holds.
+/// Reads the complete batches of a segment, as far as the chain is valid.
 struct Batches {
     file: FileName,
     file_bytes: u64,

@@ -1,8 +1,8 @@
-//! The rows of one of the small tables, kept as a checkpoint writes them.
+//! The rows of one small table, kept in the encoding that a checkpoint writes.
 //!
-//! Most tables are small, but there may be a million leases. A checkpoint of them must not hold the
-//! server up. So rows are kept encoded, with some four kilobytes of neighbours in a piece: to copy
-//! a table is to take one more reference to each piece. To change a row is to write its piece anew.
+//! Most tables are small, but there may be a million leases, and checkpointing them must not stall
+//! the server. So rows are kept encoded, in chunks of about 4 KiB. Cloning a table only takes a
+//! reference to each chunk, and changing a row rewrites its chunk.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -12,21 +12,22 @@ use bytes::{Bytes, BytesMut};
 use super::Table;
 use super::record::{TABLE_HEADER_BYTES, decode_table_record, encode_table_record};
 
-/// Length above which a piece is divided, if it has at least two rows.
+/// A chunk with at least two rows is split above this size.
 const PIECE_BYTES: usize = 4096;
 
+/// The contents of one table: an ordered map that is cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Rows {
     table: Table,
-    /// Encoded rows, in pieces. The key of a piece is not greater than any key in it, and greater
-    /// than all keys in the pieces before. The first piece has the empty key.
+    /// Chunks of encoded rows. A chunk's key is not greater than any key in it, and greater than
+    /// all keys in earlier chunks. The first chunk has the empty key.
     pieces: BTreeMap<Bytes, Bytes>,
     len: usize,
     /// Length of all keys and values together.
     bytes: u64,
 }
 
-/// Place of a row in its piece, or the place where it would be.
+/// The byte range of a row in its chunk, or its insertion point.
 struct Place {
     start: usize,
     /// End of the row. Equal to `start` if there is no such row.
@@ -39,14 +40,17 @@ impl Rows {
         Rows { table, pieces: BTreeMap::new(), len: 0, bytes: 0 }
     }
 
+    /// Number of rows.
     pub fn len(&self) -> usize {
         self.len
     }
 
+    /// Whether there are no rows.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
+    /// The value of `key`, if present.
     pub fn get(&self, key: &[u8]) -> Option<Bytes> {
         let (_, piece) = self.pieces.range::<[u8], _>(up_to(key)).next_back()?;
         Some(piece.slice(find(piece, key).value?))
@@ -108,7 +112,7 @@ impl Rows {
             self.bytes += (key.len() + value.len()) as u64;
         }
         new.extend_from_slice(&piece[place.end..]);
-        assert_eq!(new.len(), new_len, "length of a piece of {:?}", self.table);
+        assert_eq!(new.len(), new_len, "length of a chunk of {:?}", self.table);
         assert!(
             self.len > 0 || self.bytes == 0,
             "{:?}: {} bytes in no rows",
@@ -122,12 +126,12 @@ impl Rows {
         } else if piece.len() > PIECE_BYTES
             && let Some(middle) = middle(piece)
         {
-            // Both halves are copied, so that neither keeps the whole piece in memory.
+            // Copy both halves, so that neither keeps the whole chunk alive.
             let upper = Bytes::copy_from_slice(&piece[middle..]);
             *piece = Bytes::copy_from_slice(&piece[..middle]);
             let fence = Bytes::copy_from_slice(row(&upper, 0).0);
             let replaced = self.pieces.insert(fence, upper).map(|piece| piece.len());
-            assert_eq!(replaced, None, "two pieces of {:?} have the same key", self.table);
+            assert_eq!(replaced, None, "two chunks of {:?} have the same key", self.table);
         }
     }
 }
@@ -162,7 +166,7 @@ fn find(piece: &[u8], key: &[u8]) -> Place {
     Place { start, end: start, value: None }
 }
 
-/// Offset at which the second half of a piece begins. `None` if the piece has a single row.
+/// Offset at which to split a chunk. `None` if it has a single row.
 fn middle(piece: &[u8]) -> Option<usize> {
     let mut at = row(piece, 0).1.end;
     while at < piece.len() / 2 {

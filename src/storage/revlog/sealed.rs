@@ -1,4 +1,4 @@
-//! Small files written whole: magic, length, checksum, body.
+//! Sealed files: a magic, a length and a checksum, followed by the body.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -50,7 +50,7 @@ pub(super) fn write(
     offset
 }
 
-/// A sealed file that is written a piece at a time, its header last.
+/// Writes a sealed file incrementally, with the header last.
 #[derive(Debug)]
 pub(super) struct Pieces {
     file: FileName,
@@ -66,7 +66,7 @@ impl Pieces {
         Pieces { file, bytes: 0, crc: 0 }
     }
 
-    /// Emits the write of the next piece.
+    /// Emits the write of the next chunk.
     pub(super) fn write(&mut self, data: Bytes, ops: &mut Vec<DiskOp>) {
         let offset = HEADER_BYTES as u64 + self.bytes;
         self.bytes += data.len() as u64;

@@ -1,4 +1,4 @@
-//! One segment: its name, its header, and the places of its live records.
+//! One segment: its name, its header, and the locations of its live records.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -77,11 +77,11 @@ impl SegmentName {
     }
 }
 
-/// Slots in one part of a `.live` file, which has 60 kB. Memory of this size is soon used again.
-/// Megabytes at once would be fresh pages each time, which the kernel has to clear.
+/// Slots per 60 kB buffer of a `.live` file. The allocator reuses buffers of this size, whereas
+/// megabytes at once would be fresh pages that the kernel must zero.
 const LIVE_PART_SLOTS: usize = 3_000;
 
-/// Version of a `.live` file that means: none has been written.
+/// The version that means that no `.live` file has been written.
 pub(super) const NO_VERSION: u32 = u32::MAX;
 
 pub(super) struct Segment {
@@ -102,8 +102,7 @@ pub(super) struct Segment {
     pub(super) slots: Arc<Vec<Slot>>,
     pub(super) live_records: u64,
     pub(super) live_bytes: u64,
-    /// Numbers of deaths: all that were marked here, those in the newest `.live` file, and those in
-    /// the durable checkpoint.
+    /// Dead-record counts: in total, in the newest `.live` file, and in the durable checkpoint.
     pub(super) deaths: u64,
     pub(super) deaths_saved: u64,
     pub(super) deaths_durable: u64,
@@ -115,11 +114,11 @@ pub(super) struct Segment {
     /// Live records in the durable checkpoint; `None` before the first one that lists this segment
     /// as sealed.
     pub(super) live_durable: Option<u64>,
-    /// Whether the collector has met a damaged record here. It then leaves the segment alone.
+    /// Whether GC found a corrupt record here, and so leaves the segment alone.
     pub(super) spoilt: bool,
     /// Whether the file is damaged outside its live records, so that the collector must copy it.
     pub(super) needs_rewrite: bool,
-    /// Place of the slot that was found last. Callers often ask for the next one after it.
+    /// Index of the slot found last. Callers often want the next one.
     found: AtomicU32,
 }
 
@@ -169,7 +168,7 @@ impl Segment {
         self.slots = Arc::new(slots);
     }
 
-    /// The place of a revision that is not dead.
+    /// The slot index of a live revision.
     pub(super) fn find(&self, revision: (i64, i64)) -> Option<usize> {
         let next = self.found.load(Ordering::Relaxed) as usize + 1;
         let at = match self.slots.get(next) {
@@ -181,10 +180,9 @@ impl Segment {
         (!self.slots[at].is_dead()).then_some(at)
     }
 
-    /// Finds the place of a revision. Revisions are nearly evenly spaced, so a guess by proportion
-    /// lands close. From there the range to search is widened by doubling. Near the guess
-    /// everything is in the processor's cache, which is never so with a plain bisection of a large
-    /// segment.
+    /// Finds a revision's slot by interpolation followed by galloping search. Revisions are nearly
+    /// evenly spaced, so the first guess lands close, and the probes around it hit the CPU cache,
+    /// unlike a binary search of a large segment.
     fn search(&self, revision: (i64, i64)) -> Option<usize> {
         let (guess, last) = self.guess(revision)?;
         let (mut from, mut to, mut step) = (guess, guess, 4);
@@ -201,8 +199,7 @@ impl Segment {
         Some(from + found)
     }
 
-    /// Place that a revision has if all are evenly spaced, and the last place. `None`: not in this
-    /// segment.
+    /// The interpolated slot index of a revision, and the last index. `None`: not in this segment.
     fn guess(&self, revision: (i64, i64)) -> Option<(usize, usize)> {
         let last = self.slots.len().checked_sub(1)?;
         let (low, high) = (self.slots[0].revision().0, self.slots[last].revision().0);
@@ -213,8 +210,7 @@ impl Segment {
         Some((((share * last as f64) as usize).min(last), last))
     }
 
-    /// Loads the slot that [`Segment::find`] looks at first into the processor's cache. The result
-    /// has no meaning.
+    /// Prefetches the slot that [`Segment::find`] probes first. The result is meaningless.
     pub(super) fn touch(&self, revision: (i64, i64)) -> u32 {
         self.guess(revision).map_or(0, |(guess, _)| self.slots[guess].offset)
     }
@@ -252,7 +248,7 @@ impl Segment {
         }
     }
 
-    /// Drops dead slots, and returns the beginning of a `.live` file about all the others.
+    /// Drops dead slots, and returns the header of a `.live` file for the rest.
     pub(super) fn live_head(&mut self, version: u32) -> Bytes {
         let slots = Arc::make_mut(&mut self.slots);
         slots.retain(|slot| !slot.is_dead());
@@ -271,7 +267,7 @@ impl Segment {
         live_slots(&self.slots[slots])
     }
 
-    /// A whole `.live` file, in parts.
+    /// A whole `.live` file, in chunks.
     pub(super) fn live_body(&mut self, version: u32) -> Vec<Bytes> {
         let head = self.live_head(version);
         let count = self.slots.len();
@@ -323,8 +319,8 @@ fn records_bytes(slots: &[Slot]) -> u64 {
     slots.iter().map(|slot| slot.record_len() as u64).sum()
 }
 
-/// The beginning of a `.live` file about so many slots in so many bytes of a segment, with the
-/// chain value there.
+/// The header of a `.live` file that lists `slots` records in the first `bytes` bytes of a segment,
+/// with the chained CRC at that offset.
 pub(super) fn live_head(
     name: SegmentName,
     version: u32,

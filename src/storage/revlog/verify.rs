@@ -1,4 +1,4 @@
-//! Checks of whole files for a scrub, and the repair of what the log has in memory.
+//! Whole-file verification for the scrub, and repair from the log's in-memory state.
 
 use std::sync::Arc;
 

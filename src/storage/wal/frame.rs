@@ -1,4 +1,4 @@
-//! One record as bytes: frame, protobuf and running checksum, out and in.
+//! Encoding and decoding of one WAL record: frame, protobuf and running checksum.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -9,14 +9,20 @@ use super::{WalSnapshot, WalState};
 /// Type of a record. The numbers are those on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordKind {
+    /// The member and cluster IDs, repeated in every segment.
     Metadata = 1,
+    /// A Raft entry.
     Entry = 2,
+    /// A Raft hard state.
     State = 3,
+    /// The running checksum, carried over from the previous segment.
     Crc = 4,
+    /// A snapshot marker.
     Snapshot = 5,
 }
 
 impl RecordKind {
+    /// Converts the on-disk number. Returns `None` for an unknown type.
     pub fn parse(kind: u64) -> Option<RecordKind> {
         Some(match kind {
             1 => RecordKind::Metadata,
@@ -136,7 +142,7 @@ impl FrameHeader {
     }
 }
 
-/// A record taken apart; nothing about it has been checked.
+/// A parsed but unverified record.
 pub(super) struct RawRecord {
     pub(super) kind: u64,
     pub(super) crc: u32,
@@ -161,8 +167,8 @@ pub(super) fn parse_record(record: Bytes) -> Option<RawRecord> {
     Some(RawRecord { kind: kind?, crc: crc?, data })
 }
 
-/// Length of the record that begins here, told from its own fields instead of its frame; `None` if
-/// this is neither how a record with data begins nor a crc record.
+/// The length of the record that starts here, derived from its own fields instead of its frame
+/// header. `None` if this is not the start of a data record or a CRC record.
 pub(super) fn self_described_len(start: &Bytes) -> Option<u64> {
     let (mut at, mut kind) = (0, 0);
     for tag in [0x08, 0x10, 0x1a] {

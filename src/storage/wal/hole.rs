@@ -1,4 +1,4 @@
-//! Tells a hole in synced records from a torn write, by the records that follow it.
+//! Distinguishes a hole in synced records from a torn write, using the records that follow it.
 //!
 //! A crash may persist any sectors of the writes since the last sync, so records after a hole prove
 //! nothing by themselves. But writes are issued one at a time, and one with entries, a snapshot or a

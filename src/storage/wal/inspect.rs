@@ -40,6 +40,7 @@ impl InspectedWal {
         Ok(InspectedWal { dir, segments, first, tail, last_index, replay, later_snapshots })
     }
 
+    /// The metadata, hard state and entries that were read.
     pub fn replay(&self) -> &Replay {
         &self.replay
     }

@@ -22,12 +22,11 @@ use super::{
 ///                them away    from `release_to`'s index
 /// ```
 ///
-/// The next spare is made from a purged segment. Its blocks are written already, so a log in its
-/// steady state asks the disk for no space at all.
+/// The next spare is a recycled, purged segment. Its blocks are already allocated, so in steady
+/// state the log needs no new space.
 ///
 /// The operations of `append` go to the Log queue, those of `prepare` and `purge` to the Bulk
-/// queue, each in the order they were emitted. Operations that failed for want of space are
-/// submitted again, unchanged.
+/// queue, each in the order emitted. Operations that ran out of space are resubmitted unchanged.
 pub struct Wal {
     dir: FileName,
     opts: WalOptions,
@@ -54,20 +53,19 @@ enum Spare {
     Absent,
     /// Making the spare failed. The next attempt takes the same name, and empties the file first.
     Failed(FileName),
-    /// `prepare` has emitted a piece up to this offset, which is not acknowledged yet.
+    /// `prepare` has emitted zeroing up to this offset, which is not acknowledged yet.
     Preparing(FileName, u64),
     /// Zeroed up to this offset.
     Partial(FileName, u64),
-    /// Zeroed through and synced.
+    /// Fully zeroed and synced.
     Ready(FileName),
 }
 
-/// Divisor for the part of the first segment that is written with zeros before it is used. A start
-/// waits for this segment, and zeroing all of it takes a third of a second. The rest is reserved,
-/// so that no append finds the disk full, but it is hardly used: once the zeroed part is full and
-/// the spare is ready, the log goes on in the spare, which was zeroed in the background. Zeroing
-/// the rest while entries are appended would need an order between the two disk queues; this needs
-/// none.
+/// Only the segment size divided by this is zeroed in the first segment: startup waits for it, and
+/// zeroing all of it takes a third of a second. The rest is preallocated, so that no append runs
+/// out of space, but is rarely used: once the zeroed part is full and the spare is ready, the log
+/// cuts over to the spare, which was zeroed in the background. Zeroing the rest during appends
+/// would need ordering between the two disk queues.
 const FIRST_SEGMENT_SHARE: u64 = 16;
 
 /// A single zeroing must not hold up the queue for long.
@@ -79,8 +77,8 @@ impl Wal {
         Ok(disk.list(dir)?.iter().any(|name| name.ends_with(".wal")))
     }
 
-    /// Makes a WAL that holds `metadata` and the empty snapshot. After a crash it is whole or
-    /// absent: the segment is renamed when it is synced. Other files in `dir` stay as they are.
+    /// Creates a WAL that holds `metadata` and the empty snapshot. Creation is atomic: the segment
+    /// is renamed into place after it is synced. Other files in `dir` are left alone.
     pub fn create(
         disk: &mut impl Disk,
         dir: FileName,
@@ -129,8 +127,8 @@ impl Wal {
         })
     }
 
-    /// Opens for appending and replays the entries after `start`. A torn tail is copied to another
-    /// file and cut off.
+    /// Opens the WAL for appending and replays the entries after `start`. A torn tail is backed up
+    /// and truncated.
     pub fn open(
         disk: &mut impl Disk,
         dir: FileName,
@@ -191,8 +189,8 @@ impl Wal {
         let is_settled =
             tail.torn.is_none() && tail.file_bytes >= self.opts.segment_bytes && tail.saw_metadata;
         if !is_settled {
-            // The cut must be durable before the zeros are written. Otherwise a power loss may
-            // leave zeros over a part of the old bytes, which looks like damage.
+            // The truncation must be durable before the zeros are written. Otherwise a power loss
+            // could leave the old bytes partly zeroed, which looks like corruption.
             ops.push(DiskOp::SetLen { file: file.clone(), len: self.offset });
             ops.push(DiskOp::Sync { file: file.clone() });
             zero(&file, self.offset, self.opts.segment_bytes, &mut ops);
@@ -328,8 +326,8 @@ impl Wal {
         ops.push(DiskOp::Sync { file: self.tail() });
     }
 
-    /// Emits a new tail with the records that the encoder holds. It has all of them, or no name.
-    /// `index`: the first raft index that may be in it.
+    /// Emits a new tail segment with the records in the encoder. It appears atomically, by rename.
+    /// `index`: the first Raft index that may be in it.
     fn begin_segment(&mut self, index: u64, ops: &mut Vec<DiskOp>) {
         let old = self.tail();
         let sequence = self.segments.last().expect("there is a tail").sequence + 1;
@@ -353,7 +351,7 @@ impl Wal {
         self.segments.push(name);
     }
 
-    /// Emits a segment from which a start needs no earlier one.
+    /// Emits a self-contained segment: recovery needs no earlier one.
     fn begin_at(
         &mut self,
         snapshot: &WalSnapshot,
@@ -425,9 +423,9 @@ impl Wal {
         }
     }
 
-    /// Emits the next piece of work on the next segment. Returns false if that segment is ready, if
-    /// a piece is under way, or if the tail is not full enough for another piece. All pieces are
-    /// done when four fifths of the tail are filled.
+    /// Emits the next step of zeroing the spare segment. Returns false if the spare is ready, a
+    /// step is in flight, or the tail is not full enough for another. The spare is complete when
+    /// the tail is four fifths full.
     pub fn prepare(&mut self, ops: &mut Vec<DiskOp>) -> bool {
         let segment_bytes = self.opts.segment_bytes;
         let (file, zeroed) = match std::mem::replace(&mut self.spare, Spare::Absent) {
@@ -469,8 +467,8 @@ impl Wal {
         true
     }
 
-    /// Whether the next piece of the spare is due. The spare is zeroed a little faster than the
-    /// tail fills: it is ready in time, and other users of the disk or a core do not wait for long.
+    /// Whether the next zeroing step is due. The spare is zeroed slightly faster than the tail
+    /// fills, so it is ready in time without starving other users of the disk or CPU.
     fn spare_is_due(&self, zeroed: u64) -> bool {
         let filled = u128::from(self.offset) * u128::from(self.opts.segment_bytes);
         4 * u128::from(zeroed) * u128::from(self.written_bytes()) <= 5 * filled
@@ -489,9 +487,8 @@ impl Wal {
         };
     }
 
-    /// Gives up the next segment, finished or not, and the purged one that was kept to become a
-    /// spare, because their space is needed for something else. The caller removes the returned
-    /// files, and does not run operations that [`Wal::prepare`] has emitted for them.
+    /// Gives up the spare and the recycled segment to free their space. The caller removes the
+    /// returned files, and must not run operations that [`Wal::prepare`] emitted for them.
     pub fn give_up_spare(&mut self) -> Vec<FileName> {
         let spare = match std::mem::replace(&mut self.spare, Spare::Absent) {
             Spare::Absent => None,

@@ -25,27 +25,26 @@
 //!
 //! A file begins with crc, metadata and (after a cut) state.
 //!
-//! # Why promised records are found again
+//! # Why acknowledged records are recovered
 //!
-//! 1. Nothing is promised before a sync of the tail has completed; the replay stops at the first
-//!    frame that the sync did not cover. Unsynced sectors are zero, because segments are zeroed
-//!    through before use, so a torn record has a sector of zeros (etcd's rule) or ends in zeros and
-//!    is followed by nothing else (a write cut short).
-//! 2. A file other than the last was synced whole before the next one got its name, so anything
-//!    wrong in it is corruption, never a torn tail. The next file was synced before the rename that
-//!    gave it its name.
-//! 3. Opening syncs the tail and the directory: what a killed process had left in the page cache
-//!    and we have read must not vanish after we have acted upon it. After a failed sync, Linux
-//!    takes pages for clean that are not on the disk, and the next sync leaves them out. So opening
-//!    first writes again what the last sync may have missed.
-//! 4. A purged segment may become a spare. It loses its name durably before a byte of it is
-//!    touched, and is zeroed whole and synced before a cut may give it a new one; under the name it
-//!    has in between it is removed by the next opening. So its old records, whose checksums are
-//!    good, are never where a replay looks.
-//! 5. The tail is zeroed behind the last record before the first append: what a torn write left
-//!    there must never be read as a successor of a new record.
-//! 6. A synced sector that reads as zeros looks like the end, or like a torn record. The records
-//!    after it tell the difference (`hole.rs`), and so does a [`WalMark`] kept outside the WAL.
+//! 1. Nothing is acknowledged before a sync of the tail has completed, and replay stops at the
+//!    first frame that the sync did not cover. Segments are zeroed before use, so unsynced sectors
+//!    are zero: a torn record either has a sector of zeros (etcd's rule), or ends in zeros with
+//!    nothing after it (a short write).
+//! 2. Every file but the last was fully synced before the next one was renamed into place, so any
+//!    error in it is corruption, never a torn tail. The next file was synced before that rename.
+//! 3. Opening syncs the tail and the directory: data that a killed process left in the page cache
+//!    must not vanish after we have acted on it. After a failed sync, Linux marks pages clean that
+//!    are not on disk, and the next sync skips them. So opening first rewrites what the last sync
+//!    may have missed.
+//! 4. A purged segment may be recycled as a spare. It is durably renamed before it is modified, and
+//!    fully zeroed and synced before a cut can use it. The next open removes files with the
+//!    intermediate name. So replay never sees its old records, whose checksums are valid.
+//! 5. The tail is zeroed after the last record before the first append, so that leftovers of a torn
+//!    write are never read as the successor of a new record.
+//! 6. A synced sector that reads as zeros looks like the end of the log, or like a torn record. The
+//!    records after it reveal the difference (`hole.rs`), and so does a [`WalMark`] kept outside
+//!    the WAL.
 
 mod frame;
 mod hole;
@@ -68,18 +67,18 @@ pub use log::Wal;
 pub use scan::Record;
 pub(crate) use scan::verify_segment;
 
+/// Segment size and preallocation of a WAL.
 #[derive(Clone, Copy, Debug)]
 pub struct WalOptions {
     /// A segment is cut once this many bytes are written to it.
     pub segment_bytes: u64,
-    /// Number of pieces in which the next segment is prepared, one after the other as the present
-    /// one fills.
+    /// Number of steps in which the spare segment is zeroed while the tail fills.
     pub spare_pieces: u64,
 }
 
 impl Default for WalOptions {
-    /// Segments of etcd's size, 64 000 000 bytes. So many zeros written at once would hold up the
-    /// log's syncs for a third of a second, so they are written in pieces.
+    /// etcd's segment size of 64,000,000 bytes. Zeroing that at once would block the log's syncs
+    /// for a third of a second, so it is done in steps.
     fn default() -> WalOptions {
         WalOptions { segment_bytes: 64_000_000, spare_pieces: 64 }
     }
@@ -89,7 +88,9 @@ impl Default for WalOptions {
 /// beginning.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WalPosition {
+    /// The snapshot's index.
     pub index: u64,
+    /// The snapshot's term.
     pub term: u64,
 }
 
@@ -112,33 +113,44 @@ impl fmt::Display for WalMark {
 /// raftpb.HardState.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WalState {
+    /// The current term.
     pub term: u64,
+    /// The member voted for in that term, or 0.
     pub vote: u64,
+    /// The commit index.
     pub commit: u64,
 }
 
 /// An entry; `data` is the whole encoded raftpb.Entry, written as it is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WalEntry {
+    /// The entry's term.
     pub term: u64,
+    /// The entry's index.
     pub index: u64,
+    /// The encoded `raftpb.Entry`.
     pub data: Bytes,
 }
 
 /// walpb.Snapshot; `conf_state` is an encoded raftpb.ConfState.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WalSnapshot {
+    /// Index of the snapshot's last entry.
     pub index: u64,
+    /// Term of that entry.
     pub term: u64,
+    /// The encoded membership.
     pub conf_state: Bytes,
 }
 
 /// One append. Its parts are written in the order snapshot, entries, state.
 #[derive(Clone, Debug, Default)]
 pub struct Save<'a> {
+    /// The entries to append. They replace any at the same or a higher index.
     pub entries: &'a [WalEntry],
     /// The state, if it has changed.
     pub state: Option<WalState>,
+    /// A snapshot marker to record.
     pub snapshot: Option<WalSnapshot>,
     /// Must be true for entries, a changed term or vote, and snapshots; a commit-only change needs
     /// no sync. A start relies on this to tell a torn write from damage.
@@ -148,7 +160,9 @@ pub struct Save<'a> {
 /// Contents of the WAL as they were found when it was opened.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replay {
+    /// The metadata record's contents.
     pub metadata: Bytes,
+    /// The last hard state written, if any.
     pub state: Option<WalState>,
     /// Entries after the start position: contiguous, later writes have replaced earlier ones.
     pub entries: Vec<WalEntry>,
@@ -162,18 +176,21 @@ pub struct Replay {
 /// A torn tail.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Repair {
+    /// The segment with the torn tail.
     pub file: FileName,
     /// End of the last whole record.
     pub offset: u64,
     /// Copy of the file as it was.
     pub copy: FileName,
+    /// Why the record counts as torn.
     pub reason: &'static str,
 }
 
-/// Reason why a WAL cannot be opened.
+/// Why a WAL cannot be opened.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum WalError {
+    /// A disk operation failed.
     Disk(DiskError),
     /// No segment covers the start position.
     NotFound {
@@ -190,7 +207,7 @@ pub enum WalError {
         before: u64,
         after: u64,
     },
-    /// The bytes at `offset` are damaged, and are no torn tail.
+    /// The bytes at `offset` are corrupt, and not a torn tail.
     Corrupt {
         file: FileName,
         offset: u64,

@@ -21,12 +21,15 @@ const ALIGNMENT: usize = FRAME_HEADER_BYTES as usize;
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct SalvagedWal {
+    /// The metadata record, if one is intact.
     pub metadata: Option<Bytes>,
     /// Entries by index. Later writes have replaced earlier ones. Damage leaves gaps.
     pub entries: BTreeMap<u64, WalEntry>,
     /// The highest commit index that was recorded.
     pub commit: u64,
+    /// The intact snapshot markers, in the order written.
     pub snapshots: Vec<WalPosition>,
+    /// Every failure that the scan met.
     pub damage: Vec<Damage>,
     /// Whether no intact record follows the last damage, so that the end of the log is unknown.
     pub is_end_damaged: bool,
@@ -164,8 +167,8 @@ impl Scanner {
         index <= self.wal.commit && self.wal.entries.contains_key(&index)
     }
 
-    /// Handles the first term that is read after damage. If it is a new one, its leader may have
-    /// replaced the uncommitted entries in the records that are lost.
+    /// Handles the first term read after damage. If it is a new term, its leader may have replaced
+    /// uncommitted entries in the lost records.
     fn resume_in(&mut self, term: u64) {
         if let Some(commit) = self.commit_before_damage.take()
             && self.wal.entries.last_key_value().is_some_and(|(_, last)| last.term != term)
@@ -180,7 +183,7 @@ fn frame_at(bytes: &Bytes, at: usize) -> Option<(RawRecord, usize)> {
     let start = at + ALIGNMENT;
     let header = FrameHeader::parse(bytes.get(at..start)?.get_u64_le());
     let rest = bytes.slice(start..);
-    // A record tells its own length, so it survives the loss of its frame header.
+    // A record encodes its own length, so it survives the loss of its frame header.
     let own = frame::self_described_len(&rest);
     let len = own.filter(|own| !header.well_formed || header.len == 0 || header.len == *own)?;
     let len = usize::try_from(len).ok().filter(|len| *len <= rest.len())?;

@@ -1,4 +1,4 @@
-//! Reading segments: frames, checksums, and telling a torn tail from corruption.
+//! Reads segments: frames, checksums, and distinguishing a torn tail from corruption.
 
 use bytes::{Buf, Bytes};
 
@@ -8,12 +8,16 @@ use super::frame::{self, FRAME_HEADER_BYTES, FrameHeader, RecordKind};
 use super::segment::SegmentName;
 use super::{Repair, Replay, WalEntry, WalError, WalMark, WalPosition, WalState};
 
-/// A record with a good checksum, and its place.
+/// A record with a valid checksum, and its location.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
+    /// The segment that holds it.
     pub file: FileName,
+    /// Offset of its frame.
     pub offset: u64,
+    /// The record type.
     pub kind: RecordKind,
+    /// The payload.
     pub data: Bytes,
 }
 
@@ -35,8 +39,7 @@ pub(super) struct Tail {
     pub(super) crc: u32,
     pub(super) crc_at_start: u32,
     pub(super) saw_metadata: bool,
-    /// Offset from which on no later record proves that the records are on the disk: see
-    /// [`Unproven`].
+    /// The offset from which no later record proves that the data is durable: see [`UnprovenTail`].
     pub(super) unproven_from: u64,
     /// Reason why the record at `offset` is torn. `None`: there is no torn record.
     pub(super) torn: Option<&'static str>,
@@ -50,13 +53,14 @@ pub(super) struct Tail {
 ///                                    ^ from
 /// ```
 ///
-/// A save with entries, votes or snapshots is synced before the next save is written. So only
-/// states and the last save can be missing on the disk. Where one save ends and the next begins
-/// cannot be seen: saves with no state between them are taken for one.
+/// A save with entries, votes or snapshots is synced before the next is written. So only states and
+/// the last save can be missing from the disk. Save boundaries are not visible: saves with no state
+/// between them count as one.
 #[derive(Default)]
 struct Unproven {
     from: u64,
-    /// Offset of the first of the states read last; `None`: the last record was no state.
+    /// Offset of the first state in the current run of states. `None`: the last record was not a
+    /// state.
     states_from: Option<u64>,
 }
 
@@ -162,7 +166,7 @@ pub(crate) fn verify_segment(
 /// The metadata record follows the checksum record, whose frame is shorter than this.
 const HEAD_BYTES_MAX: u64 = 32;
 
-/// Collects what a start needs from the records after a position.
+/// Builds a [`Replay`] from the records after a position.
 pub(super) struct Collector {
     start: WalPosition,
     metadata: Option<Bytes>,
@@ -212,8 +216,8 @@ impl Collector {
                         });
                     }
                     self.snapshot_found = true;
-                    // Terms never fall in a log. These entries were left behind when a leader's
-                    // snapshot replaced everything.
+                    // Terms never decrease in a log. These entries are left over from before a
+                    // leader's snapshot replaced the log.
                     if self.entries.first().is_some_and(|entry| entry.term < snapshot.term) {
                         self.entries.clear();
                     }
@@ -229,10 +233,10 @@ impl Collector {
         Ok(())
     }
 
-    /// Checks and takes a state. Neither term nor commit index ever falls. A checksum does not
-    /// cover the type of its record: an entry without data whose type has a flipped bit looks like
-    /// a state, and a state like an entry. An entry may be of a later term than the state behind
-    /// it, because they are written in this order, and a crash may come between them.
+    /// Validates and records a hard state. Neither term nor commit index may decrease. The checksum
+    /// does not cover a record's type, so with a flipped type bit an empty entry looks like a
+    /// state, and vice versa. An entry may have a higher term than the last state, because entries
+    /// are written first and a crash can come in between.
     fn take_state(&mut self, record: &Record) -> Result<(), WalError> {
         let state = frame::parse_state(record.data.clone());
         let state = state.ok_or_else(|| record.corrupt("unreadable state"))?;
@@ -273,8 +277,8 @@ impl Collector {
             );
             self.entries.push(WalEntry { term, index, data: record.data });
         } else {
-            // This entry is not after the start, and replaces everything behind it. etcd keeps the
-            // old entries, with terms that fall.
+            // This entry is at or before the start, and replaces everything after it. etcd keeps
+            // the old entries, even though their terms then decrease.
             self.entries.clear();
         }
         Ok(())
@@ -318,8 +322,8 @@ struct Reader<'a, D> {
     chunk_at: u64,
 }
 
-/// Entries are slices of the chunk they came with; a chunk is small enough that one forgotten entry
-/// pins little.
+/// Entries are slices of their chunk, which is small enough that one long-lived entry pins little
+/// memory.
 const CHUNK_BYTES: usize = 256 << 10;
 
 const SECTOR_BYTES: u64 = 512;
@@ -439,14 +443,14 @@ impl<'a, D: DiskRead> Reader<'a, D> {
                 return Ok(true);
             }
         }
-        // etcd has no such check: a write cut short within a sector leaves a record that ends in
-        // zeros, and only zeros behind.
+        // etcd has no such check: a short write within a sector leaves a record that ends in zeros,
+        // followed only by zeros.
         let cut_short = body[..header.len as usize].last() == Some(&0);
         Ok(cut_short && is_zero(self.disk, &self.file, at, self.file_bytes)?)
     }
 
-    /// Length of an intact record behind a damaged frame header, if there is one. The record's own
-    /// fields tell the length, and its checksum must be good.
+    /// Length of an intact record after a corrupt frame header, if there is one. The record's own
+    /// fields give the length, and its checksum must be valid.
     fn intact_record_len(&mut self) -> Result<Option<u64>, WalError> {
         let body_at = self.offset + FRAME_HEADER_BYTES;
         let left = self.file_bytes - body_at;

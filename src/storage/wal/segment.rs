@@ -35,8 +35,8 @@ pub(super) fn list(disk: &impl DiskRead, dir: &FileName) -> Result<Vec<SegmentNa
     Ok(names)
 }
 
-/// Place of the segment at which to begin reading for entries after `index`: the last one that may
-/// hold the next entry. Checks that sequences are consecutive from there on.
+/// Index of the first segment to read for entries after `index`: the last one that may hold the
+/// next entry. Checks that sequences are consecutive from there on.
 pub(super) fn covering(
     names: &[SegmentName],
     dir: &FileName,

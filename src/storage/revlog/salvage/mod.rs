@@ -29,7 +29,9 @@ pub type Tables = BTreeMap<(Table, Bytes), Bytes>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Liveness {
+    /// The record was not compacted.
     Live,
+    /// A compaction marked the record dead.
     Dead,
     /// The `.live` file that would tell is lost.
     Unknown,
@@ -38,16 +40,19 @@ pub enum Liveness {
 /// A record with a good checksum. [`SalvagedLog::read`] reads its value.
 #[derive(Clone, Copy, Debug)]
 pub struct IntactRecord {
+    /// Whether the record was compacted.
     pub liveness: Liveness,
     file: u32,
     slot: Slot,
 }
 
 impl IntactRecord {
+    /// The main and sub revision.
     pub fn revision(&self) -> (i64, i64) {
         self.slot.revision()
     }
 
+    /// Whether the record is a delete.
     pub fn is_tombstone(&self) -> bool {
         self.slot.is_tombstone()
     }
@@ -59,12 +64,13 @@ impl IntactRecord {
 pub struct Gap {
     /// The bounds, both inclusive. `i64::MAX` stands for an unknown end.
     pub first: (i64, i64),
+    /// The last revision of the gap, inclusive.
     pub last: (i64, i64),
     /// Set if a `.live` file names the one record that is lost: whether it is a tombstone.
     pub is_tombstone: Option<bool>,
     /// The first bytes of the first damaged value. They are unverified, and may be empty.
     pub remnant: Bytes,
-    /// Position in [`SalvagedLog::points`] of the last point before the gap.
+    /// Index in [`SalvagedLog::points`] of the last point before the gap.
     pub point: usize,
 }
 
@@ -73,7 +79,9 @@ pub struct Gap {
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Point {
+    /// The applied Raft index of this state.
     pub applied_index: u64,
+    /// The term at that index.
     pub term: u64,
     /// The highest main revision that is known to have been written up to here.
     pub last_main: i64,
@@ -91,6 +99,7 @@ pub struct Point {
 pub struct SalvagedLog {
     /// In the order of their revisions.
     pub records: Vec<IntactRecord>,
+    /// The revisions that could not be read, in order.
     pub gaps: Vec<Gap>,
     /// Oldest first. The first one is the empty state.
     pub points: Vec<Point>,
@@ -98,6 +107,7 @@ pub struct SalvagedLog {
     pub index_image: Option<(i64, Bytes)>,
     /// Records above this main revision are all still in their segments, even if they are dead.
     pub collected_up_to: i64,
+    /// Every failure that the scan met.
     pub damage: Vec<Damage>,
     files: Vec<FileName>,
 }
@@ -153,7 +163,7 @@ impl SalvagedLog {
         let bytes = disk.read_at(file, at as u64, slot.record_len());
         let bytes = bytes.map_err(|error| Damage::at(file, at, error))?;
         record::check_record(slot, &bytes)
-            .ok_or_else(|| Damage::at(file, at, "a second read returns other bytes"))
+            .ok_or_else(|| Damage::at(file, at, "a second read returned different bytes"))
     }
 
     /// The tables at the point with this position, as far as they are known.
@@ -176,7 +186,7 @@ impl SalvagedLog {
 enum Deaths {
     None,
     All,
-    /// These records live. All others in the first `covers` bytes are dead.
+    /// These records are live. All others in the first `covers` bytes are dead.
     Listed {
         live: Vec<Slot>,
         covers: usize,

@@ -18,8 +18,8 @@ pub(super) enum Item {
     Record(Slot),
     /// A record that is known to be lost, with the first bytes of its damaged value.
     LostRecord(Slot, Bytes),
-    /// An unknown number of records may be lost here. The bytes are what follows a record header
-    /// at that place.
+    /// An unknown number of records may be lost here. The bytes are those that would follow a
+    /// record header at this offset.
     LostRecords(Bytes),
     /// Changes of tables may be lost here.
     LostTables,
@@ -181,7 +181,7 @@ pub(super) fn is_intact_record(bytes: &Bytes, slot: &Slot) -> bool {
 /// The first bytes of the value of the damaged record at `at`.
 pub(super) fn remnant(bytes: &[u8], at: usize) -> Bytes {
     let value = bytes.get(at + RECORD_HEADER_BYTES..).unwrap_or_default();
-    // A value begins with the tag of its key. Anything else says nothing, and need not be kept.
+    // A value starts with the tag of its key field. Anything else is useless and is not kept.
     let len = if value.first() == Some(&0x0a) { value.len().min(REMNANT_BYTES_MAX) } else { 0 };
     Bytes::copy_from_slice(&value[..len])
 }
