@@ -1,5 +1,5 @@
-//! A queue that grows without moving its elements. A leader that keeps a million entries for a
-//! member that joins must not copy all of them because one more comes.
+//! A deque that grows without moving its elements. A leader that keeps a million entries for a
+//! joining member must not copy them all to append one more.
 //!
 //! ```text
 //!   [. . c d]  [e f g h]  [i j]      the first and the last block may be short, those between are full
@@ -41,7 +41,7 @@ impl<T> Blocks<T> {
         self.blocks.get(block)?.get(within)
     }
 
-    /// Block in which the element `at` is, or would be, and its place in that block.
+    /// The block index and the offset in that block of element `at`.
     fn place(&self, at: usize) -> (usize, usize) {
         let first = self.blocks.front().map_or(0, VecDeque::len);
         match at.checked_sub(first) {
@@ -101,7 +101,7 @@ impl<T> Blocks<T> {
         self.assert_shape();
     }
 
-    /// Checks that the blocks are as drawn above, because places are computed from that.
+    /// Checks the layout shown in the module documentation, on which index arithmetic relies.
     fn assert_shape(&self) {
         let lens = self.blocks.iter().map(VecDeque::len);
         debug_assert_eq!(lens.clone().sum::<usize>(), self.len, "elements in all blocks");
@@ -113,8 +113,7 @@ impl<T> Blocks<T> {
         *self = Blocks::default();
     }
 
-    /// Number of elements before the first one for which `is_before` does not hold. It must not
-    /// hold for any element behind that one.
+    /// Like [`slice::partition_point`].
     pub(crate) fn partition_point(&self, is_before: impl Fn(&T) -> bool) -> usize {
         let (mut low, mut high) = (0, self.len);
         while low < high {

@@ -27,7 +27,7 @@ use crate::types::{
     Entry, EntryKind, HardState, Index, NodeId, Snapshot, Term,
 };
 
-/// Reason why bytes cannot be decoded.
+/// Why bytes cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CodecError {
@@ -117,6 +117,7 @@ pub fn entry_len(entry: &Entry) -> usize {
     2 + u64_len(entry.term.0) + u64_len(entry.index.0) + bytes_len(&entry.data)
 }
 
+/// Appends the encoded `raftpb.Entry` to `out`.
 pub fn encode_entry_into(entry: &Entry, out: &mut Vec<u8>) {
     put_u64(out, 1, entry.kind as u64);
     put_u64(out, 2, entry.term.0);
@@ -124,10 +125,12 @@ pub fn encode_entry_into(entry: &Entry, out: &mut Vec<u8>) {
     put_bytes(out, 4, &entry.data);
 }
 
+/// Encoded size of a hard state, in bytes.
 pub fn hard_state_len(state: &HardState) -> usize {
     u64_len(state.term.0) + u64_len(state.vote.0) + u64_len(state.commit.0)
 }
 
+/// Appends the encoded `raftpb.HardState` to `out`.
 pub fn encode_hard_state_into(state: &HardState, out: &mut Vec<u8>) {
     put_u64(out, 1, state.term.0);
     put_u64(out, 2, state.vote.0);
@@ -138,10 +141,12 @@ fn id_lists(state: &ConfState) -> [&[NodeId]; 4] {
     [&state.voters, &state.learners, &state.voters_outgoing, &state.learners_next]
 }
 
+/// Encoded size of a membership, in bytes.
 pub fn conf_state_len(state: &ConfState) -> usize {
     2 + id_lists(state).into_iter().flatten().map(|id| u64_len(id.0)).sum::<usize>()
 }
 
+/// Appends the encoded `raftpb.ConfState` to `out`.
 pub fn encode_conf_state_into(state: &ConfState, out: &mut Vec<u8>) {
     for (field, ids) in (1u8..).zip(id_lists(state)) {
         for id in ids {
@@ -157,10 +162,12 @@ fn metadata_len(snapshot: &Snapshot) -> usize {
         + u64_len(snapshot.term.0)
 }
 
+/// Encoded size of a snapshot, in bytes.
 pub fn snapshot_len(snapshot: &Snapshot) -> usize {
     bytes_len(&snapshot.data) + block_len(metadata_len(snapshot))
 }
 
+/// Appends the encoded `raftpb.Snapshot` to `out`.
 pub fn encode_snapshot_into(snapshot: &Snapshot, out: &mut Vec<u8>) {
     put_bytes(out, 1, &snapshot.data);
     put_header(out, 2, metadata_len(snapshot));
@@ -170,6 +177,7 @@ pub fn encode_snapshot_into(snapshot: &Snapshot, out: &mut Vec<u8>) {
     put_u64(out, 3, snapshot.term.0);
 }
 
+/// Encoded size of a message, in bytes.
 pub fn message_len(message: &Message) -> usize {
     let scalars = [
         message.kind as u64,
@@ -190,6 +198,7 @@ pub fn message_len(message: &Message) -> usize {
         + message.responses.iter().map(|response| block_len(message_len(response))).sum::<usize>()
 }
 
+/// Appends the encoded `raftpb.Message` to `out`.
 pub fn encode_message_into(message: &Message, out: &mut Vec<u8>) {
     put_u64(out, 1, message.kind as u64);
     put_u64(out, 2, message.to.0);
@@ -216,10 +225,12 @@ pub fn encode_message_into(message: &Message, out: &mut Vec<u8>) {
     }
 }
 
+/// Encoded size of a configuration change, in bytes.
 pub fn conf_change_len(change: &ConfChange) -> usize {
     2 + u64_len(change.id) + u64_len(change.node_id.0) + bytes_len(&change.context)
 }
 
+/// Appends the encoded `raftpb.ConfChange` to `out`.
 pub fn encode_conf_change_into(change: &ConfChange, out: &mut Vec<u8>) {
     put_u64(out, 1, change.id);
     put_u64(out, 2, change.kind as u64);
@@ -231,11 +242,13 @@ fn single_len(change: &ConfChangeSingle) -> usize {
     2 + u64_len(change.node_id.0)
 }
 
+/// Encoded size of a V2 configuration change, in bytes.
 pub fn conf_change_v2_len(change: &ConfChangeV2) -> usize {
     let changes: usize = change.changes.iter().map(|single| block_len(single_len(single))).sum();
     2 + changes + bytes_len(&change.context)
 }
 
+/// Appends the encoded `raftpb.ConfChangeV2` to `out`.
 pub fn encode_conf_change_v2_into(change: &ConfChangeV2, out: &mut Vec<u8>) {
     put_u64(out, 1, change.transition as u64);
     for single in &change.changes {
@@ -389,6 +402,7 @@ fn each_field(
     Ok(())
 }
 
+/// Decodes a `raftpb.Entry`. Its payload shares the input's memory.
 pub fn decode_entry(bytes: Bytes) -> Result<Entry, CodecError> {
     let mut entry = Entry::default();
     each_field(bytes, |number, value| {
@@ -413,6 +427,7 @@ pub fn decode_entry(bytes: Bytes) -> Result<Entry, CodecError> {
     Ok(entry)
 }
 
+/// Decodes a `raftpb.HardState`.
 pub fn decode_hard_state(bytes: Bytes) -> Result<HardState, CodecError> {
     let mut state = HardState::default();
     each_field(bytes, |number, value| {
@@ -427,6 +442,7 @@ pub fn decode_hard_state(bytes: Bytes) -> Result<HardState, CodecError> {
     Ok(state)
 }
 
+/// Decodes a `raftpb.ConfState`.
 pub fn decode_conf_state(bytes: Bytes) -> Result<ConfState, CodecError> {
     let mut state = ConfState::default();
     each_field(bytes, |number, value| {
@@ -443,6 +459,7 @@ pub fn decode_conf_state(bytes: Bytes) -> Result<ConfState, CodecError> {
     Ok(state)
 }
 
+/// Decodes a `raftpb.Snapshot`.
 pub fn decode_snapshot(bytes: Bytes) -> Result<Snapshot, CodecError> {
     let mut snapshot = Snapshot::default();
     each_field(bytes, |number, value| {
@@ -464,6 +481,8 @@ pub fn decode_snapshot(bytes: Bytes) -> Result<Snapshot, CodecError> {
     Ok(snapshot)
 }
 
+/// Decodes a `raftpb.Message`. Fails if it has more than [`RESPONSES_MAX`] responses, or nests them
+/// too deeply.
 pub fn decode_message(bytes: Bytes) -> Result<Message, CodecError> {
     let mut left = RESPONSES_MAX;
     decode_message_at(bytes, 0, &mut left)
@@ -519,6 +538,7 @@ fn conf_change_kind(value: u64) -> Result<ConfChangeKind, CodecError> {
     })
 }
 
+/// Decodes a `raftpb.ConfChange`.
 pub fn decode_conf_change(bytes: Bytes) -> Result<ConfChange, CodecError> {
     let mut change = ConfChange::default();
     each_field(bytes, |number, value| {
@@ -534,6 +554,7 @@ pub fn decode_conf_change(bytes: Bytes) -> Result<ConfChange, CodecError> {
     Ok(change)
 }
 
+/// Decodes a `raftpb.ConfChangeV2`.
 pub fn decode_conf_change_v2(bytes: Bytes) -> Result<ConfChangeV2, CodecError> {
     let mut change = ConfChangeV2::default();
     each_field(bytes, |number, value| {
@@ -568,7 +589,7 @@ pub fn decode_conf_change_v2(bytes: Bytes) -> Result<ConfChangeV2, CodecError> {
     Ok(change)
 }
 
-/// The message as it goes to another member, followed by its responses. Here they may be more than
+/// The message in its wire format, followed by its responses, which here may exceed
 /// [`RESPONSES_MAX`].
 impl norn_words::Word for Message {
     fn put(&self, out: &mut Vec<u8>) {
@@ -585,7 +606,7 @@ impl norn_words::Word for Message {
 
     fn take(from: &mut Bytes) -> Result<Message, norn_words::Damage> {
         let message = decode_message(norn_words::Word::take(from)?)
-            .map_err(|error| norn_words::Damage(format!("no message: {error:?}")))?;
+            .map_err(|error| norn_words::Damage(format!("invalid message: {error:?}")))?;
         Ok(Message { responses: norn_words::Word::take(from)?, ..message })
     }
 }

@@ -10,15 +10,21 @@ use crate::types::{ConfChangeKind, ConfChangeSingle, ConfState, Index, NodeId};
 /// The next membership with a progress for each of its members.
 pub type Changed = (Membership, Vec<(NodeId, Progress)>);
 
-/// Reason why a change is not possible in the current membership.
+/// Why a change is not possible in the current membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ChangeError {
+    /// There is no joint configuration to leave.
     NotJoint,
+    /// The configuration is already joint.
     AlreadyJoint,
+    /// A configuration without voters cannot become joint.
     NoVotersToJoin,
+    /// A simple change was attempted in a joint configuration.
     SimpleWhileJoint,
+    /// A simple change would alter more than one voter.
     ManyVotersAtOnce,
+    /// The change would remove all voters.
     NoVotersLeft,
     /// An invariant is broken before or after the change.
     Broken(&'static str),
@@ -51,6 +57,7 @@ impl std::error::Error for ChangeError {}
 /// Computes changes of the membership in `tracker`.
 #[derive(Debug)]
 pub struct Changer<'a> {
+    /// The current membership and progress.
     pub tracker: &'a Tracker,
     /// Index at which new members are probed first. Too high costs a round trip; too low would send
     /// the whole log.
@@ -177,7 +184,7 @@ struct Draft<'a> {
 impl Draft<'_> {
     fn apply(&mut self, changes: &[ConfChangeSingle]) -> Result<(), ChangeError> {
         for change in changes {
-            // The application refused the change by clearing its node.
+            // The application rejected the change by clearing its node ID.
             if change.node_id.is_none() {
                 continue;
             }

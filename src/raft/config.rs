@@ -4,10 +4,10 @@ use std::fmt;
 
 use crate::types::{Index, NodeId};
 
-/// Method by which a leader makes sure, before it answers a read, that it still leads.
+/// How a leader confirms its leadership before it serves a read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ReadOnly {
-    /// Ask a quorum. Needs no clock.
+    /// ReadIndex: confirm with a quorum. Needs no clock.
     #[default]
     Safe,
     /// Trust the lease that `check_quorum` gives. Needs bounded clock drift.
@@ -48,8 +48,9 @@ pub struct Config {
     /// A leader that does not hear from a quorum for `election_ticks` steps down, and followers
     /// that do hear from a leader refuse to vote.
     pub check_quorum: bool,
-    /// Whether a node asks, before it campaigns, if it could win (thesis section 9.6).
+    /// Enables the PreVote phase (thesis section 9.6).
     pub pre_vote: bool,
+    /// How linearizable reads are confirmed.
     pub read_only: ReadOnly,
     /// Storage work is handed out as messages, so that the next Ready need not wait for the disk.
     pub async_storage_writes: bool,
@@ -133,22 +134,29 @@ impl Config {
     }
 }
 
-/// Reason why a node cannot be built.
+/// Why a node cannot be created.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ConfigError {
+    /// The ID is 0 or reserved for a storage thread.
     BadId(NodeId),
+    /// `heartbeat_ticks` is 0.
     NoHeartbeat,
+    /// `election_ticks` does not exceed `heartbeat_ticks`.
     ElectionTooShort {
         election_ticks: u32,
         heartbeat_ticks: u32,
     },
+    /// `inflight_messages_max` is 0.
     NoInflight,
+    /// `reads_max` is 0.
     NoReads,
+    /// `inflight_bytes_max` is below `message_bytes_max`.
     InflightBytesTooSmall {
         inflight_bytes_max: u64,
         message_bytes_max: u64,
     },
+    /// Lease-based reads need `check_quorum`.
     LeaseWithoutCheckQuorum,
     /// The stored membership contradicts itself.
     BadConfState(&'static str),

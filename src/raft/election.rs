@@ -1,4 +1,4 @@
-//! Elections, votes, leases and handing over (thesis sections 3.4, 3.10, 6.2, 9.6).
+//! Elections, votes, leader leases and leadership transfer (thesis sections 3.4, 3.10, 6.2, 9.6).
 
 use std::fmt;
 
@@ -10,8 +10,8 @@ use crate::raft::Raft;
 use crate::sink::{LogLevel, note};
 use crate::types::{Index, NodeId, Role, Term};
 
-/// Context of a vote request after a transfer of leadership. The leader wants this election, so its
-/// lease does not forbid to vote.
+/// Context of a vote request during a leadership transfer. The leader asked for this election, so
+/// voters ignore its lease.
 const CAMPAIGN_TRANSFER: &[u8] = b"CampaignTransfer";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,8 +30,7 @@ impl Raft {
         }
     }
 
-    /// Whether this node may lead. Not with a pending snapshot: it does not know yet what it would
-    /// lead.
+    /// Whether this node may become leader. It may not while a snapshot is pending.
     fn is_promotable(&self) -> bool {
         self.has_vote() && !self.log.has_unstable_snapshot()
     }
@@ -55,8 +54,8 @@ impl Raft {
             note!(self.sink, Warn, "{} is unpromotable and can not campaign", self.id);
             return;
         }
-        // With a committed membership change that is not applied yet, we could count votes in a
-        // membership that the other members have left behind.
+        // With a committed but unapplied membership change, we could count votes in an outdated
+        // configuration.
         if self.log.has_unapplied_conf_change() {
             note!(
                 self.sink,
@@ -105,8 +104,8 @@ impl Raft {
         }
     }
 
-    /// Whether the leader's lease forbids us to vote: we have heard from a leader within the
-    /// election timeout.
+    /// Whether the leader lease prevents voting: we have heard from a leader within the election
+    /// timeout.
     pub(crate) fn is_lease_in_force(&self, request: &Message) -> bool {
         self.config.check_quorum
             && !self.leader.is_none()
@@ -125,8 +124,8 @@ impl Raft {
         // before the learner knows.
         if can_vote && self.log.is_up_to_date(message.index, message.log_term) {
             self.note_vote(message, format_args!("cast {} for", message.kind.name()), None);
-            // Answer with the term of the request, which the candidate compares. For a pre-vote it
-            // is ahead of ours.
+            // Respond with the request's term, which the candidate compares. For a pre-vote it is
+            // ahead of ours.
             self.send(Message { term: message.term, ..Message::new(response, message.from) });
             if !is_pre_vote {
                 let (from, term, before) = (message.from, self.term, self.vote);
@@ -145,13 +144,14 @@ impl Raft {
         }
     }
 
-    /// Delays our next campaign if the candidate is no voter in our membership, but its log is up
-    /// to date. Then our membership is outdated, and the candidate needs time for another try.
+    /// Delays our next campaign if the candidate is not a voter in our membership, but its log is
+    /// up to date. Our membership is then outdated, and the candidate needs time for another
+    /// attempt.
     ///
-    /// We do not ask such a candidate for its vote, so it hears of our terms only when it asks for
-    /// ours. While both of us campaign, each of its terms would be one in which we have already
-    /// voted for ourselves. It would never get a term ahead, because no drawn timeout is twice as
-    /// long as another. So the timeout set here is twice the shortest one. etcd does not do this.
+    /// We never request such a candidate's vote, so it learns our term only from our responses.
+    /// While both campaign, we would already have voted for ourselves in each of its terms. It
+    /// would never get a term ahead, because no randomized timeout is twice as long as another. So
+    /// this sets twice the minimum timeout. etcd does not do this.
     fn step_aside_for(&mut self, candidate: &Message) {
         if !self.asks_for_vote(candidate.from)
             && self.log.is_up_to_date(candidate.index, candidate.log_term)
@@ -161,21 +161,19 @@ impl Raft {
         }
     }
 
-    /// Whether `member` is a voter of the membership that this node has applied. Such voters hear
-    /// of our term when we campaign.
+    /// Whether `member` is a voter in the membership that this node has applied. Only such voters
+    /// learn our term when we campaign.
     pub(crate) fn asks_for_vote(&self, member: NodeId) -> bool {
         self.tracker.progress(member).is_some_and(|progress| !progress.is_learner)
     }
 
-    /// Commit index, with the term there, that a member without a vote adds to a refusal. Zeros on
-    /// voters.
+    /// The commit index and its term, which a non-voter adds to a vote rejection. Zeros on a voter.
     ///
-    /// An example: the leader of two voters removes itself. The other voter may not know that the
-    /// removal is committed, and needs the vote of the removed member. The removed member may have
-    /// the longer log. It must refuse, because its entries may have been committed in the old
-    /// configuration, and it may not lead itself. But it can tell what is committed, so that the
-    /// other voter applies the removal and no longer needs the vote. The same holds for a voter
-    /// that became a learner. etcd sends nothing here, and reads nothing.
+    /// For example, the leader of two voters removes itself. The other voter may not know that the
+    /// removal is committed, so it needs the removed member's vote. If the removed member has the
+    /// longer log, it must reject, because its entries may be committed in the old configuration,
+    /// yet it cannot lead either. The hint lets the other voter apply the removal and win alone.
+    /// The same holds for a voter demoted to learner. etcd neither sends nor reads this.
     fn last_word(&self) -> (Index, Term) {
         if self.has_vote() {
             return (Index::ZERO, Term(0));
@@ -223,8 +221,8 @@ impl Raft {
             message.from,
             self.term
         );
-        // A member without a vote adds its commit index, see `last_word`. If our log has the same
-        // entry there, it is committed here, too.
+        // A non-voter adds its commit index: see `commit_hint`. If our log has the same entry
+        // there, it is committed here too.
         if message.log_term != Term(0) && self.log.matches(message.commit, message.log_term) {
             self.log.commit_to(message.commit);
         }
@@ -282,7 +280,7 @@ impl Raft {
         }
     }
 
-    // ---- handing over ----
+    // ---- leadership transfer ----
 
     pub(crate) fn forward_transfer(&mut self, message: Message) {
         if self.leader.is_none() {
@@ -295,7 +293,7 @@ impl Raft {
             );
             return;
         }
-        // `from` stays: it names the member to hand over to. `send` fills in our own term.
+        // Keep `from`, which names the transferee. `send` fills in our own term.
         self.send(Message { to: self.leader, term: Term(0), ..message });
     }
 

@@ -1,11 +1,10 @@
-//! Errors of refused calls. A call that returns one of them has changed nothing, except
-//! [`StepError::Broken`].
+//! Errors of rejected calls. Such a call has changed nothing, except with [`StepError::Broken`].
 
 use std::fmt;
 
 use crate::types::{Index, NodeId, Term};
 
-/// Reason why a proposal was dropped. The caller may try again, here or at the leader.
+/// Why a proposal was dropped. The caller may retry, here or at the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DropReason {
@@ -13,7 +12,7 @@ pub enum DropReason {
     NoLeader,
     /// This node is a follower, and must not forward proposals.
     ForwardingDisabled,
-    /// The leader is handing over to another member.
+    /// A leadership transfer is in progress.
     Transferring,
     /// The leader is no longer a member.
     NotMember,
@@ -66,14 +65,13 @@ pub enum StepError {
     Broken(Breach),
 }
 
-/// Proof that acknowledged entries were lost. While this member and a majority keep what they have
-/// acknowledged, no leader sends a message that leads to it.
+/// Evidence that acknowledged entries were lost. It cannot occur while this member and a majority
+/// keep what they have acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Breach {
     /// The entry at `index` is committed here, but the leader's log has another entry there.
     Conflict { leader: NodeId, index: Index, own_term: Term, leader_term: Term },
-    /// The leader was told that this member has entries up to `acknowledged`; its log ends at
-    /// `last`.
+    /// This member acknowledged entries up to `acknowledged`, but its log ends at `last`.
     Lost { leader: NodeId, acknowledged: Index, last: Index },
 }
 

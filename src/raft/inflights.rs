@@ -1,4 +1,4 @@
-//! The window of appends that are under way to one follower.
+//! The window of in-flight appends to one follower.
 
 use std::collections::VecDeque;
 
@@ -17,10 +17,12 @@ pub struct Inflights {
 }
 
 impl Inflights {
+    /// Creates an empty window. A `bytes_max` of 0 means no byte limit.
     pub fn new(count_max: usize, bytes_max: u64) -> Inflights {
         Inflights { window: VecDeque::new(), bytes: 0, count_max, bytes_max }
     }
 
+    /// Number of appends in flight.
     pub fn count(&self) -> usize {
         self.window.len()
     }
@@ -30,12 +32,13 @@ impl Inflights {
         self.bytes
     }
 
+    /// Whether either limit is reached, so that no more entries may be sent.
     pub fn is_full(&self) -> bool {
         self.window.len() >= self.count_max || (self.bytes_max != 0 && self.bytes >= self.bytes_max)
     }
 
     /// # Panics
-    /// If the window is full: the sender must ask first.
+    /// If the window is full: the sender must check first.
     pub(crate) fn add(&mut self, last: Index, bytes: u64) {
         assert!(!self.is_full(), "append up to {last} exceeds a full window of {}", self.count());
         let before = self.window.back().map(|(before, _)| *before);
@@ -44,7 +47,7 @@ impl Inflights {
         self.bytes += bytes;
     }
 
-    /// Forgets every append that ends at or before `acked`.
+    /// Frees every append that ends at or before `acked`.
     pub(crate) fn free_to(&mut self, acked: Index) {
         while let Some(&(last, bytes)) = self.window.front() {
             if last > acked {
@@ -57,7 +60,7 @@ impl Inflights {
         assert!(bytes == 0 || !self.window.is_empty(), "{bytes} bytes of no append");
     }
 
-    /// Forgets everything, the byte count included.
+    /// Clears the window and its byte count.
     pub(crate) fn reset(&mut self) {
         self.window.clear();
         self.bytes = 0;

@@ -1,4 +1,4 @@
-//! The whole log of a node, stable and unstable, and how far each part of it has got.
+//! A node's whole log, stable and unstable, with its commit and apply cursors.
 //!
 //! ```text
 //!   first ......... applied <= applying <= committed <= last
@@ -98,10 +98,10 @@ impl Log {
     }
 
     /// The highest index at or below `index` whose term is at most `term`, with its term. A log
-    /// that has `term` at `index` cannot match ours behind it, so the leader probes once per term
+    /// that has `term` at `index` cannot match ours after it, so the leader probes once per term
     /// instead of once per entry.
     ///
-    /// The returned term is 0 if it is not known, or no longer.
+    /// The returned term is 0 if it is unknown or compacted.
     pub(crate) fn find_conflict_by_term(&self, index: Index, term: Term) -> (Index, Term) {
         match self.term(index) {
             Err(_) => return (index, Term(0)),
@@ -261,8 +261,7 @@ impl Log {
 
     /// Whether a membership change is committed and not yet applied.
     pub(crate) fn has_unapplied_conf_change(&self) -> bool {
-        // The log is read in pieces, so that a node that is far behind does not hold all of it
-        // twice.
+        // Scan in batches, so that a node far behind does not copy its whole backlog.
         const PIECE_BYTES: u64 = 1 << 20;
         let mut low = self.applied.next();
         while low <= self.committed {

@@ -19,11 +19,17 @@ pub enum MessageKind {
     Prop = 2,
     /// Append `entries` after (`index`, `log_term`); `commit` is the leader's.
     App = 3,
+    /// Response to `App` or `Snap`: the last matching `index`, or a rejection with a hint.
     AppResp = 4,
+    /// RequestVote, with the candidate's last `index` and `log_term`.
     Vote = 5,
+    /// Grants or rejects a vote.
     VoteResp = 6,
+    /// InstallSnapshot.
     Snap = 7,
+    /// The leader's heartbeat, with a commit index and the ReadIndex `context`.
     Heartbeat = 8,
+    /// Response to `Heartbeat`, echoing its `context`.
     HeartbeatResp = 9,
     /// Local: the transport could not reach `from`.
     Unreachable = 10,
@@ -31,20 +37,26 @@ pub enum MessageKind {
     SnapStatus = 11,
     /// Local: step down unless a quorum was heard from since the last check.
     CheckQuorum = 12,
-    /// Hand leadership to `from`.
+    /// Transfer leadership to `from`.
     TransferLeader = 13,
-    /// Campaign at once: the leader wants this follower in its place.
+    /// Campaign immediately: the leader is transferring leadership to this follower.
     TimeoutNow = 14,
+    /// Requests a read index. The caller's context is in `entries`.
     ReadIndex = 15,
+    /// The leader's response to `ReadIndex`, with the read `index`.
     ReadIndexResp = 16,
+    /// Like `Vote`, for a term that the sender has not entered yet.
     PreVote = 17,
+    /// Grants or rejects a pre-vote.
     PreVoteResp = 18,
     /// To the append thread: make `entries`, hard state and snapshot durable, then deliver
     /// `responses`.
     StorageAppend = 19,
+    /// From the append thread: the log is durable up to `index` and `log_term`.
     StorageAppendResp = 20,
     /// To the apply thread: apply `entries`, then deliver `responses`.
     StorageApply = 21,
+    /// From the apply thread: `entries` were applied.
     StorageApplyResp = 22,
     /// Local: a follower forgets its leader and may vote again.
     ForgetLeader = 23,
@@ -79,7 +91,7 @@ impl MessageKind {
         MessageKind::ForgetLeader,
     ];
 
-    /// Whether each kind stands in [`MessageKind::ALL`] at the place of its number.
+    /// Whether [`MessageKind::ALL`] is indexed by wire number.
     const fn are_in_order() -> bool {
         let mut at = 0;
         while at < MessageKind::ALL.len() && MessageKind::ALL[at] as usize == at {
@@ -140,7 +152,7 @@ impl MessageKind {
         )
     }
 
-    /// Whether messages of this kind answer something. They are refused if the sender is not a
+    /// Whether messages of this kind are responses. They are rejected if the sender is not a
     /// member.
     pub fn is_response(self) -> bool {
         use MessageKind::*;
@@ -163,8 +175,11 @@ const _: () = assert!(MessageKind::are_in_order(), "a number would be read as an
 /// One message. Cloning shares payloads.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Message {
+    /// The message type, which decides what the other fields mean.
     pub kind: MessageKind,
+    /// The recipient.
     pub to: NodeId,
+    /// The sender.
     pub from: NodeId,
     /// The sender's term; for (pre-)votes the term asked for or granted. 0: none attached.
     pub term: Term,
@@ -173,11 +188,15 @@ pub struct Message {
     /// In `App`, the index before `entries`. In `AppResp`, the last matching index, or the `index`
     /// that was refused.
     pub index: Index,
+    /// Entries to propose, append or apply.
     pub entries: Vec<Entry>,
+    /// The sender's commit index.
     pub commit: Index,
+    /// The snapshot of a `Snap` or `StorageAppend`.
     pub snapshot: Option<Box<Snapshot>>,
     /// Only in `StorageAppend`: the vote to make durable, with `term` and `commit`.
     pub vote: NodeId,
+    /// In a response: the request was rejected.
     pub reject: bool,
     /// With `reject` in `AppResp`: where the leader should probe next.
     pub reject_hint: Index,
@@ -188,6 +207,7 @@ pub struct Message {
 }
 
 impl Message {
+    /// Creates a message with all other fields zero.
     pub fn new(kind: MessageKind, to: NodeId) -> Message {
         Message { kind, to, ..Message::default() }
     }

@@ -10,10 +10,10 @@ use crate::types::{ConfState, Index, NodeId};
 /// Ways in which a leader sends entries to a follower.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ProgressState {
-    /// The leader does not know where the logs part. It sends one append at a time.
+    /// The leader does not know where the logs diverge. It sends one append at a time.
     #[default]
     Probe,
-    /// The leader knows where the logs match, and sends ahead of the acknowledgements.
+    /// The leader knows where the logs match, and pipelines appends.
     Replicate,
     /// The leader waits for a snapshot to arrive.
     Snapshot,
@@ -40,14 +40,17 @@ pub struct Progress {
     pub next: Index,
     /// Highest commit index sent to the member. The message may have been lost.
     pub sent_commit: Index,
+    /// How the leader sends entries to the member.
     pub state: ProgressState,
-    /// Index of the snapshot under way, in state Snapshot.
+    /// Index of the snapshot in flight, in state Snapshot.
     pub pending_snapshot: Index,
     /// Whether the member was heard from since the last quorum check.
     pub recent_active: bool,
     /// Whether the next append waits for a heartbeat response or an acknowledgement.
     pub flow_paused: bool,
+    /// The unacknowledged appends, in state Replicate.
     pub inflights: Inflights,
+    /// Whether the member is a learner.
     pub is_learner: bool,
 }
 
@@ -66,6 +69,7 @@ impl Progress {
         }
     }
 
+    /// Whether flow control or a snapshot in flight blocks further appends.
     pub fn is_paused(&self) -> bool {
         self.flow_paused || self.state == ProgressState::Snapshot
     }
@@ -78,7 +82,7 @@ impl Progress {
     }
 
     pub(crate) fn become_probe(&mut self) {
-        // A snapshot that was sent may have arrived: probe behind it, not below it.
+        // The snapshot may have arrived: probe after it, not below it.
         let behind_snapshot = self.pending_snapshot.next();
         let was_snapshot = self.state == ProgressState::Snapshot;
         self.reset_state(ProgressState::Probe);
@@ -105,7 +109,7 @@ impl Progress {
         self.sent_commit = index;
     }
 
-    /// Notes that an append of `count` entries with `bytes` of payload is on its way.
+    /// Records that an append of `count` entries with `bytes` of payload was sent.
     pub(crate) fn on_sent(&mut self, count: usize, bytes: u64) {
         assert!(!self.flow_paused, "an append is sent, and the last one is not answered: {self}");
         match self.state {
@@ -117,16 +121,16 @@ impl Progress {
                 self.flow_paused = self.inflights.is_full();
             }
             ProgressState::Probe => self.flow_paused |= count > 0,
-            ProgressState::Snapshot => panic!("an append is sent while a snapshot is under way"),
+            ProgressState::Snapshot => panic!("an append is sent while a snapshot is in flight"),
         }
     }
 
-    /// Whether `commit` would be news for a follower that has entries to commit.
+    /// Whether sending `commit` could advance the follower's commit index.
     pub(crate) fn can_bump_commit(&self, commit: Index) -> bool {
         commit > self.sent_commit && self.sent_commit < self.next.prev()
     }
 
-    /// Notes an acknowledgement up to `index`. Returns whether it was news.
+    /// Records an acknowledgement up to `index`. Returns whether it advanced `matched`.
     pub(crate) fn on_acked(&mut self, index: Index) -> bool {
         if index <= self.matched {
             return false;
@@ -138,8 +142,8 @@ impl Progress {
         true
     }
 
-    /// Notes that the append after `rejected` was refused, and that `probe` is the place to try
-    /// instead. Returns whether it was news: refusals arrive late, twice and out of order.
+    /// Records that the append after `rejected` was rejected, and that `probe` is the index to try
+    /// next. Returns false for a stale rejection: they can be late, duplicated or reordered.
     pub(crate) fn on_rejected(&mut self, rejected: Index, probe: Index) -> bool {
         if self.state == ProgressState::Replicate {
             if rejected <= self.matched {
@@ -149,7 +153,7 @@ impl Progress {
             self.sent_commit = self.sent_commit.min(self.next.prev());
             return true;
         }
-        // Only one probe is under way; anything else answers an older one.
+        // Only one probe is in flight; any other rejection is stale.
         if self.next.prev() != rejected {
             return false;
         }
@@ -160,8 +164,7 @@ impl Progress {
         true
     }
 
-    /// Checks that nothing is sent again that the member has, and that only a snapshot under way
-    /// has an index.
+    /// Checks that `matched < next`, and that only state Snapshot has a pending snapshot.
     fn assert_order(&self) {
         assert!(self.matched < self.next, "{} is sent, and {} matches", self.next, self.matched);
         let is_snapshot = self.state == ProgressState::Snapshot;
@@ -201,13 +204,18 @@ impl fmt::Display for Progress {
 /// only.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {
+    /// The voters, with both halves if the configuration is joint.
     pub voters: Voters,
+    /// Members that replicate the log but do not vote.
     pub learners: Vec<NodeId>,
+    /// Outgoing voters that become learners when the joint configuration is left.
     pub learners_next: Vec<NodeId>,
+    /// Whether the leader leaves the joint configuration automatically.
     pub auto_leave: bool,
 }
 
 impl Membership {
+    /// Converts to the form that is stored in snapshots.
     pub fn to_conf_state(&self) -> ConfState {
         ConfState {
             voters: self.voters.incoming.clone(),
@@ -254,9 +262,10 @@ impl fmt::Display for Membership {
     }
 }
 
-/// The members with their progress, and the ballot under way.
+/// The members with their progress, and the votes of the current election.
 #[derive(Clone, Debug)]
 pub struct Tracker {
+    /// The membership in force.
     pub membership: Membership,
     /// One entry for every member, by ascending id: groups are small, so a sorted list beats a
     /// tree.
@@ -308,6 +317,7 @@ impl Tracker {
         self.progress[position].0
     }
 
+    /// Iterates over the members' progress, by ascending ID.
     pub fn iter(&self) -> impl Iterator<Item = (NodeId, &Progress)> {
         self.progress.iter().map(|(id, progress)| (*id, progress))
     }
@@ -316,6 +326,7 @@ impl Tracker {
         self.progress.iter_mut().map(|(id, progress)| (*id, progress))
     }
 
+    /// The progress of `id`, if it is a member.
     pub fn progress(&self, id: NodeId) -> Option<&Progress> {
         let at = self.progress.binary_search_by_key(&id, |(id, _)| *id).ok()?;
         Some(&self.progress[at].1)
@@ -331,7 +342,7 @@ impl Tracker {
         self.membership.voters.committed(|id| self.progress(id).map(|progress| progress.matched))
     }
 
-    /// Whether a quorum was heard from since the last call of [`Tracker::forget_activity`].
+    /// Whether a quorum was heard from since the last call of [`Tracker::reset_activity`].
     pub(crate) fn is_quorum_active(&self) -> bool {
         let active = |id| Some(self.progress(id).is_some_and(|progress| progress.recent_active));
         self.membership.voters.vote(active) == VoteResult::Won

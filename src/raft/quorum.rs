@@ -8,16 +8,20 @@ use crate::types::{Index, NodeId};
 /// The voters: incoming half, and outgoing half while joint. Both sorted, without duplicates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Voters {
+    /// The voters of the new, or only, configuration.
     pub incoming: Vec<NodeId>,
+    /// The voters of the old configuration. Empty unless joint.
     pub outgoing: Vec<NodeId>,
 }
 
-/// Outcome of a ballot, as far as it is known.
+/// The outcome of a vote so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VoteResult {
     /// Either outcome is still possible.
     Pending,
+    /// A quorum can no longer be reached.
     Lost,
+    /// A quorum has granted its votes.
     Won,
 }
 
@@ -36,10 +40,12 @@ impl VoteResult {
 pub const UNBOUNDED: Index = Index(u64::MAX);
 
 impl Voters {
+    /// Whether this is a joint configuration.
     pub fn is_joint(&self) -> bool {
         !self.outgoing.is_empty()
     }
 
+    /// Whether `id` is a voter in either half.
     pub fn contains(&self, id: NodeId) -> bool {
         self.incoming.binary_search(&id).is_ok() || self.outgoing.binary_search(&id).is_ok()
     }
@@ -57,7 +63,7 @@ impl Voters {
         majority_committed(&self.incoming, &acked).min(majority_committed(&self.outgoing, &acked))
     }
 
-    /// The outcome of a ballot. `None` from `votes` stands for "not voted yet".
+    /// The outcome of a vote. `None` from `votes` means "not voted yet".
     pub fn vote(&self, votes: impl Fn(NodeId) -> Option<bool>) -> VoteResult {
         use VoteResult::*;
         match (majority_vote(&self.incoming, &votes), majority_vote(&self.outgoing, &votes)) {

@@ -15,9 +15,9 @@ use crate::types::{Entry, Index, NodeId, ReadState};
 impl Raft {
     /// Leader: handles a read request, its own or that of a follower.
     pub(crate) fn on_read_index(&mut self, message: Message) {
-        // Before its first commit a new leader may not know yet what is committed. etcd lets a
-        // single voter answer at once. We do not, because the commit index on disk may trail what
-        // was acknowledged before a crash.
+        // Before its first commit, a new leader may not know what is committed. etcd lets a sole
+        // voter respond immediately. We do not, because the commit index on disk may trail what was
+        // acknowledged before a crash.
         if !self.has_committed_in_term() {
             if self.reads.waiting().1 < self.config.reads_max {
                 self.reads.postpone(message);
@@ -29,8 +29,8 @@ impl Raft {
         let committed = self.log.committed();
         let Message { from, entries, .. } = message;
         let is_alone = self.tracker.membership.is_sole_voter(self.id);
-        // The target of a transfer campaigns in spite of leases. While there is a target, our lease
-        // proves nothing.
+        // A transferee campaigns regardless of leases, so our lease proves nothing during a
+        // transfer.
         let trusts_clock = self.config.read_only == ReadOnly::LeaseBased;
         let has_lease = trusts_clock && self.leader_transferee.is_none();
         if is_alone || has_lease {
@@ -44,7 +44,7 @@ impl Raft {
         self.broadcast_heartbeat();
     }
 
-    /// Leader: handles the echo of a heartbeat by `from`.
+    /// Leader: handles the heartbeat context echoed by `from`.
     pub(crate) fn on_read_ack(&mut self, from: NodeId, context: &Bytes) {
         // Contexts of any other length are not ours.
         let Ok(number) = <[u8; 8]>::try_from(context.as_ref()) else {
@@ -54,8 +54,8 @@ impl Raft {
         self.release_reads();
     }
 
-    /// Answers the reads that a quorum has confirmed. Also called after a membership change, which
-    /// changes the quorum.
+    /// Responds to the reads that a quorum has confirmed. Also called after a membership change,
+    /// which changes the quorum.
     pub(crate) fn release_reads(&mut self) {
         for read in self.reads.release(&self.tracker.membership.voters) {
             self.answer_read(read.from, read.entries, read.index);
@@ -97,7 +97,7 @@ impl Raft {
         self.send(Message { to: self.leader, ..message });
     }
 
-    /// Follower: handles the leader's answer to a read request.
+    /// Follower: handles the leader's response to a read request.
     pub(crate) fn on_read_index_resp(&mut self, message: Message) {
         let Ok([entry]) = <[Entry; 1]>::try_from(message.entries) else {
             note!(

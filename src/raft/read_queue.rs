@@ -12,7 +12,7 @@ use crate::message::Message;
 use crate::quorum::Voters;
 use crate::types::{Entry, Index, NodeId};
 
-/// Reads that wait for an answer. The queue is discarded when its leader stops leading.
+/// Pending ReadIndex requests. The queue is discarded when the leader steps down.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReadQueue {
     /// Number of reads released so far. Read number n (from 1) is at `queue[n - 1 - confirmed]`.
@@ -54,7 +54,7 @@ impl ReadQueue {
     /// Adds a read, which the leader `id` itself confirms at once.
     pub(crate) fn push(&mut self, id: NodeId, read: PendingRead) {
         let last = self.queue.back().map_or(Index::ZERO, |last| last.index);
-        assert!(last <= read.index, "a read at {} behind one at {last}", read.index);
+        assert!(last <= read.index, "a read at {} after one at {last}", read.index);
         self.queue.push_back(read);
         self.ack(id, self.newest());
     }

@@ -9,8 +9,8 @@ use crate::types::{Entry, HardState, Index, NodeId, ReadState, Snapshot, SoftSta
 /// them into the storage, then send `messages`, apply `snapshot` and `committed_entries`, and call
 /// `advance`.
 ///
-/// *Async mode*: send `messages`; those to the storage threads carry the same entries and say what
-/// to deliver when the work is done. The other fields only inform.
+/// *Async mode*: send `messages`. Those to the storage threads carry the same entries, and the
+/// responses to deliver when the work is done. The other fields are informational.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ready {
     /// Present if changed since the previous Ready.
@@ -25,6 +25,7 @@ pub struct Ready {
     pub snapshot: Option<Snapshot>,
     /// Entries to apply, in this order.
     pub committed_entries: Vec<Entry>,
+    /// Messages to send. See above for when they may leave.
     pub messages: Vec<Message>,
     /// Whether the write must reach the disk: entries, or a changed term or vote. A commit index
     /// alone may be lost.
@@ -32,6 +33,7 @@ pub struct Ready {
 }
 
 impl Ready {
+    /// Whether there is no work at all.
     pub fn is_empty(&self) -> bool {
         *self == Ready::default()
     }
@@ -70,7 +72,7 @@ pub(crate) fn payload_bytes(entries: &[Entry]) -> u64 {
     entries.iter().map(|entry| entry.data.len() as u64).sum()
 }
 
-/// The work order for the apply thread.
+/// The message for the apply thread.
 pub(crate) fn storage_apply(id: NodeId, entries: &[Entry]) -> Message {
     let done = Message {
         kind: MessageKind::StorageApplyResp,

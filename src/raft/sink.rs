@@ -6,9 +6,13 @@
 /// Severity of a [`LogLine`], and threshold below which lines are not collected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LogLevel {
+    /// Replication details.
     Debug,
+    /// Elections, role changes and membership changes.
     Info,
+    /// Unexpected but recoverable conditions.
     Warn,
+    /// Invalid input from a peer or the application.
     Error,
     /// Threshold only: nothing is collected.
     #[default]
@@ -16,6 +20,7 @@ pub enum LogLevel {
 }
 
 impl LogLevel {
+    /// The level in upper case, as etcd prints it.
     pub fn name(self) -> &'static str {
         match self {
             LogLevel::Debug => "DEBUG",
@@ -30,7 +35,9 @@ impl LogLevel {
 /// One line, in etcd's wording where etcd has one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogLine {
+    /// The severity.
     pub level: LogLevel,
+    /// The message, without a trailing newline.
     pub text: String,
 }
 

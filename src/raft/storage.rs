@@ -61,6 +61,7 @@ impl MemStorage {
         storage
     }
 
+    /// The last hard state that was made durable.
     pub fn hard_state(&self) -> HardState {
         self.hard_state
     }
@@ -68,7 +69,7 @@ impl MemStorage {
     /// Notes the durable state.
     ///
     /// # Panics
-    /// If the term falls: the application writes in another order than it was asked to.
+    /// If the term decreases, which means that the application reordered its writes.
     pub fn set_hard_state(&mut self, hard_state: HardState) {
         let before = self.hard_state;
         assert!(before.term <= hard_state.term, "{hard_state:?} is written after {before:?}");
@@ -91,6 +92,7 @@ impl MemStorage {
         self.base_index.next()
     }
 
+    /// Index of the newest entry, or of the snapshot if there is none.
     pub fn last_index(&self) -> Index {
         self.base_index.plus(self.entries.len())
     }
@@ -296,13 +298,17 @@ pub(crate) fn take_limited<'a>(
     bytes
 }
 
-/// Reason why the log cannot answer.
+/// Why the log cannot serve a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StorageError {
+    /// The index precedes the compaction point.
     Compacted,
+    /// The index is beyond the end of the log.
     Unavailable,
+    /// The snapshot is not newer than the existing one.
     SnapshotOutOfDate,
+    /// No snapshot can be sent now. Retry later.
     SnapshotTemporarilyUnavailable,
 }
 

@@ -1,4 +1,4 @@
-//! The nouns of the log: ids, terms, indexes, entries, snapshots and membership changes.
+//! Raft's data types: IDs, terms, indexes, entries, snapshots and membership changes.
 //!
 //! All types here are plain data that travels or is stored; behaviour lives elsewhere. Field
 //! meanings follow etcd's `raftpb`, so that [`crate::codec`] can write them byte for byte.
@@ -21,6 +21,7 @@ impl NodeId {
     /// acknowledgement.
     pub const LOCAL_APPLY_THREAD: NodeId = NodeId(u64::MAX - 1);
 
+    /// Whether this is [`NodeId::NONE`].
     pub fn is_none(self) -> bool {
         self == NodeId::NONE
     }
@@ -52,8 +53,10 @@ impl fmt::Display for Term {
 pub struct Index(pub u64);
 
 impl Index {
+    /// The index before the first entry.
     pub const ZERO: Index = Index(0);
 
+    /// The index after this one.
     #[must_use]
     pub fn next(self) -> Index {
         Index(self.0 + 1)
@@ -76,6 +79,7 @@ impl Index {
         self.0.saturating_sub(earlier.0)
     }
 
+    /// The index `count` entries later.
     #[must_use]
     pub fn plus(self, count: usize) -> Index {
         Index(self.0 + count as u64)
@@ -97,6 +101,7 @@ impl fmt::Display for Index {
 /// Kind of an [`Entry`]: tells how to read its payload.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum EntryKind {
+    /// Application data, or empty for a new leader's first entry.
     #[default]
     Normal,
     /// Payload is an encoded [`ConfChange`].
@@ -108,14 +113,18 @@ pub enum EntryKind {
 /// One log entry. Cloning costs a reference count, never a copy of the payload.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Entry {
+    /// How to interpret `data`.
     pub kind: EntryKind,
+    /// The term in which the leader appended the entry.
     pub term: Term,
+    /// The entry's position in the log.
     pub index: Index,
+    /// The payload.
     pub data: Bytes,
 }
 
 impl Entry {
-    /// A normal entry that has not been given a place in the log yet.
+    /// A normal entry that has no term or index yet.
     pub fn proposal(data: Bytes) -> Entry {
         Entry { data, ..Entry::default() }
     }
@@ -124,13 +133,16 @@ impl Entry {
 /// State that must survive a crash besides the log itself.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HardState {
+    /// The current term.
     pub term: Term,
+    /// The member voted for in this term, or [`NodeId::NONE`].
     pub vote: NodeId,
     /// Commit index. After a crash it may trail the true one: changes of it alone are not synced.
     pub commit: Index,
 }
 
 impl HardState {
+    /// Whether all fields are zero.
     pub fn is_empty(&self) -> bool {
         *self == HardState::default()
     }
@@ -141,18 +153,22 @@ impl HardState {
 pub struct SoftState {
     /// The leader of the current term, or [`NodeId::NONE`] while unknown.
     pub leader: NodeId,
+    /// This node's role.
     pub role: Role,
 }
 
-/// The part a node plays in its current term.
+/// A node's role in its current term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Role {
+    /// Replicates the leader's log.
     #[default]
     Follower,
     /// A node that asks whether it could win an election, without changing its term (thesis section
     /// 9.6).
     PreCandidate,
+    /// Requests votes in a new term.
     Candidate,
+    /// Accepts proposals and replicates them.
     Leader,
 }
 
@@ -171,7 +187,9 @@ impl Role {
 /// Membership at some index. Lists are sorted when produced by this crate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConfState {
+    /// The voters; the incoming half when joint.
     pub voters: Vec<NodeId>,
+    /// Members that replicate the log but do not vote.
     pub learners: Vec<NodeId>,
     /// The outgoing half of a joint configuration; empty when not joint.
     pub voters_outgoing: Vec<NodeId>,
@@ -200,9 +218,13 @@ impl ConfState {
 /// The state machine up to and including `index`, opaque to this crate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Snapshot {
+    /// The application's state.
     pub data: Bytes,
+    /// Index of the last entry included.
     pub index: Index,
+    /// Term of that entry.
     pub term: Term,
+    /// The membership at `index`.
     pub conf_state: ConfState,
 }
 
@@ -220,6 +242,7 @@ pub enum ConfChangeKind {
     /// Add a voter, or promote a learner.
     #[default]
     AddNode,
+    /// Remove a voter or a learner.
     RemoveNode,
     /// No change for raft: carries a context to the application.
     UpdateNode,
@@ -267,8 +290,11 @@ impl ConfChangeTransition {
 pub struct ConfChange {
     /// Id by which the application recognises its own change. Raft ignores it.
     pub id: u64,
+    /// What to do with the member.
     pub kind: ConfChangeKind,
+    /// The member. [`NodeId::NONE`] makes the change a no-op.
     pub node_id: NodeId,
+    /// Application data, opaque to Raft.
     pub context: Bytes,
 }
 
@@ -286,15 +312,20 @@ impl ConfChange {
 /// One step of a [`ConfChangeV2`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ConfChangeSingle {
+    /// What to do with the member.
     pub kind: ConfChangeKind,
+    /// The member. [`NodeId::NONE`] makes the step a no-op.
     pub node_id: NodeId,
 }
 
 /// A change of any number of members. No changes at all: leave the joint configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConfChangeV2 {
+    /// Whether and how to use a joint configuration.
     pub transition: ConfChangeTransition,
+    /// The steps, applied in order.
     pub changes: Vec<ConfChangeSingle>,
+    /// Application data, opaque to Raft.
     pub context: Bytes,
 }
 
@@ -317,7 +348,9 @@ impl ConfChangeV2 {
 /// A change in either form, on its way into the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AnyConfChange {
+    /// A single-member change.
     V1(ConfChange),
+    /// A change of any number of members.
     V2(ConfChangeV2),
 }
 
@@ -333,9 +366,10 @@ impl From<ConfChangeV2> for AnyConfChange {
     }
 }
 
-/// A first member of a new group, for [`crate::RawNode::bootstrap`].
+/// An initial member of a new group, for [`crate::RawNode::bootstrap`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Peer {
+    /// The member's ID.
     pub id: NodeId,
     /// Context of the entry that adds the member.
     pub context: Bytes,
@@ -344,6 +378,7 @@ pub struct Peer {
 /// A linearizable read that may be served once the state machine has applied `index`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReadState {
+    /// The read index.
     pub index: Index,
     /// Context that the caller passed to [`crate::RawNode::read_index`].
     pub context: Bytes,

@@ -226,7 +226,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Lets a storage thread of node `at` do one piece of work.
+    /// Lets a storage thread of node `at` process one message.
     pub fn process_thread(&mut self, at: usize, thread: NodeId) -> Result<(), String> {
         let member = &mut self.members[at];
         let (work, name) = if thread == NodeId::LOCAL_APPEND_THREAD {
@@ -271,7 +271,7 @@ impl Cluster {
         self.messages.iter().any(|message| message.to == to)
     }
 
-    /// Delivers the messages that are under way to `to`, or drops them. Returns their number.
+    /// Delivers or drops the messages in flight to `to`. Returns their number.
     pub fn deliver(&mut self, to: NodeId, kind: Option<MessageKind>, is_dropped: bool) -> usize {
         let (taken, left): (Vec<Message>, Vec<Message>) = std::mem::take(&mut self.messages)
             .into_iter()
