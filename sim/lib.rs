@@ -1,5 +1,5 @@
-//! Simulator: whole clusters of `norn-node` in one thread, under one queue of events. A 64-bit seed
-//! decides everything.
+//! A deterministic simulator: whole clusters of `norn-node` in one thread, driven by one event
+//! queue. A 64-bit seed decides everything.
 //!
 //! ```text
 //!   seed ──> options ──> faults, clients, watchers ──> world ──> history, log, hashes ──> checks
@@ -7,8 +7,8 @@
 //!              members: Host<Node, SimDisk>, own clocks ─┴─ network: delay, loss, cuts
 //! ```
 //!
-//! No fault goes beyond what a cluster must survive: a crash keeps all synced writes, disks do not
-//! rot on a majority, links heal. So every broken promise is a bug, in the node or in the
+//! No fault exceeds what a cluster must survive: a crash keeps all synced writes, a majority of
+//! disks stays intact, and links heal. So every invariant violation is a bug, in the node or in the
 //! simulator.
 
 #[cfg(madsim)]

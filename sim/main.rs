@@ -1,4 +1,4 @@
-//! `norn-sim`: runs seeds, and reports broken promises with the command that repeats them.
+//! `norn-sim`: runs seeds, and reports invariant violations with the command that reproduces them.
 
 use std::process::ExitCode;
 
@@ -18,7 +18,7 @@ fn main() -> ExitCode {
     // Half of the checks in a run are the debug assertions of the server's own code.
     if !cfg!(debug_assertions) {
         eprintln!(
-            "built without debug assertions, so fewer mistakes are found: use `cargo sim` in a checkout, or `cargo install --profile sim`"
+            "built without debug assertions, so fewer bugs are found: use `cargo sim` in a checkout, or `cargo install --profile sim`"
         );
     }
     let done = match args::parse(std::env::args().skip(1)) {

@@ -1,4 +1,4 @@
-//! The only source of randomness: splitmix64, which is small, fast, and the same on every machine.
+//! The only source of randomness: SplitMix64, which is small, fast, and the same on every machine.
 
 pub use norn_words::mix64 as mix;
 
@@ -16,7 +16,7 @@ impl Rng {
         norn_words::splitmix64(&mut self.0)
     }
 
-    /// A new source. Further draws from it do not change the draws from this one.
+    /// Forks an independent RNG: draws from it do not affect this one.
     pub fn fork(&mut self, name: u64) -> Rng {
         Rng::new(self.next() ^ mix(name))
     }
@@ -41,8 +41,8 @@ impl Rng {
         &from[self.below(from.len() as u64) as usize]
     }
 
-    /// A number that is mostly near `typical`, and sometimes many times that: each doubling has
-    /// half the chance of the one before.
+    /// A heavy-tailed number: mostly near `typical`, with each doubling half as likely as the one
+    /// before.
     pub fn heavy(&mut self, typical: u64) -> u64 {
         let doublings = self.next().leading_zeros().min(6);
         let most = typical.max(1) << doublings.saturating_sub(1);

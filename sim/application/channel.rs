@@ -1,5 +1,4 @@
-//! The connection of an application's gRPC clients to a member. It connects again after it was
-//! lost.
+//! The connection of an application's gRPC clients to a member. It reconnects after a failure.
 
 use std::cell::RefCell;
 use std::error::Error;
@@ -15,7 +14,7 @@ use tower_service::Service;
 
 use crate::cluster::grpc::{self, Answer};
 
-/// Time to wait for a connection.
+/// Timeout for connecting.
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 
 /// A channel for the generated clients, as in `KvClient::new(channel)`. Its clones share one
@@ -26,7 +25,7 @@ pub struct Channel {
     connection: Rc<RefCell<Option<grpc::Channel>>>,
 }
 
-/// Error: a member, by its number, accepts no connection.
+/// The member with this index does not accept connections.
 #[derive(Debug)]
 pub struct Unreachable(usize);
 

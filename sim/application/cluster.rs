@@ -1,4 +1,4 @@
-//! The simulated cluster beside an application, and the faults that can be caused in it.
+//! The simulated cluster that an application runs against, and its fault injection.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -16,7 +16,7 @@ use super::{Instant, sleep};
 use crate::cluster::{grpc, members};
 use crate::rng::Rng;
 
-/// Simulated time after which [`Cluster::wait_for`] gives up. It has room for many elections.
+/// Timeout of [`Cluster::wait_for`] in simulated time, long enough for many elections.
 const WAIT_LIMIT: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// Start of the wall clocks, in seconds since 1970 (2023-11-14).
@@ -29,7 +29,7 @@ pub struct Cluster(Rc<Inner>);
 struct Inner {
     count: usize,
     seen: Rc<RefCell<Seen>>,
-    /// Pairs of members that do not reach each other, each in both orders.
+    /// Partitioned pairs of members, each in both orders.
     cut: RefCell<BTreeSet<(usize, usize)>>,
     paused: RefCell<BTreeSet<usize>>,
     troubles: RefCell<Rng>,
@@ -75,7 +75,7 @@ impl Cluster {
         Channel::new(member)
     }
 
-    /// Ends a member as `kill -9` does. All writes that it has acknowledged are there after
+    /// Kills a member, like `kill -9`. All writes that it acknowledged survive
     /// [`Cluster::restart`].
     pub fn kill(&self, member: usize) {
         self.end(member, Death::Process);
@@ -101,7 +101,7 @@ impl Cluster {
         self.launch(member);
     }
 
-    /// Pauses a member. Its connections stay open, and it does not answer.
+    /// Pauses a member. Its connections stay open, but it does not respond.
     pub fn pause(&self, member: usize) {
         self.0.paused.borrow_mut().insert(member);
         world::pause(member);
@@ -112,13 +112,13 @@ impl Cluster {
         world::resume(member);
     }
 
-    /// Cuts the link between two members. The application still reaches both.
+    /// Partitions two members from each other. The application still reaches both.
     pub fn cut(&self, one: usize, other: usize) {
         self.0.cut.borrow_mut().extend([(one, other), (other, one)]);
         world::cut([(one, other), (other, one)]);
     }
 
-    /// Cuts a member off from all others.
+    /// Partitions a member from all others.
     pub fn isolate(&self, member: usize) {
         (0..self.0.count)
             .filter(|other| *other != member)
@@ -142,10 +142,10 @@ impl Cluster {
         seen.standings.iter().filter_map(leads).max().map(|(_, member)| member)
     }
 
-    /// Moves the leadership to another member, without an election that clients would notice.
+    /// Transfers leadership to another member.
     ///
     /// # Errors
-    /// There is no leader, the other member does not run, or the leader refuses.
+    /// There is no leader, the target is not running, or the leader rejects the transfer.
     pub async fn move_leader(&self, to: usize) -> Result<(), Box<dyn std::error::Error>> {
         let leader = self.leader().ok_or("no member leads")?;
         let target = self.0.seen.borrow().standings.get(&to).map(|standing| standing.id);
@@ -160,10 +160,10 @@ impl Cluster {
         self.0.seen.borrow().logs.get(&member).map(|log| log.join("\n")).unwrap_or_default()
     }
 
-    /// Calls `look` again and again until it returns a value.
+    /// Polls the closure until it returns `Some`.
     ///
     /// # Panics
-    /// `look` returned nothing for a simulated minute.
+    /// The closure returned `None` for a simulated minute.
     pub async fn wait_for<T>(
         &self,
         what: &str,
@@ -174,13 +174,13 @@ impl Cluster {
             if let Some(found) = look(self).await {
                 return found;
             }
-            assert!(began.elapsed() < WAIT_LIMIT, "not within {WAIT_LIMIT:?}: {what}");
+            assert!(began.elapsed() < WAIT_LIMIT, "timed out after {WAIT_LIMIT:?} waiting for {what}");
             sleep(LOOK_EVERY).await;
         }
     }
 
-    /// Causes one fault after the other for this time: members are isolated, cut from another one,
-    /// paused and killed, as the seed decides. Afterwards, all members run and reach each other.
+    /// Injects one random fault after another for this long: members are isolated, partitioned,
+    /// paused or killed. Afterwards all members are running and connected.
     pub async fn trouble(&self, lasting: Duration) {
         let began = Instant::now();
         while began.elapsed() < lasting {

@@ -1,5 +1,4 @@
-//! Delays on the simulated machines, drawn from the seed, and a record of the members' states and
-//! logs.
+//! Seeded delays for the simulated machines, and a record of the members' states and logs.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -13,11 +12,10 @@ use norn_server::machine::runtime::simulated::{Fate, Host};
 
 use crate::rng::Rng;
 
-/// Typical delay of a message, in microseconds. This and the delay of a disk are those of machines
-/// in one data centre.
+/// Typical network and disk latency within one data centre, in microseconds.
 const LINK_US: u64 = 200;
 const DISK_US: u64 = 1_000;
-/// Typical time until a message that was lost on a cut link is sent again, in microseconds.
+/// Typical retransmission delay for a message lost on a partitioned link, in microseconds.
 const RESEND_US: u64 = 100_000;
 /// Lines kept of each member's log. Later lines are dropped.
 const LINES_MAX: usize = 10_000;

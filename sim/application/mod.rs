@@ -2,7 +2,7 @@
 //! everything else.
 //!
 //! ```text
-//!   seed ──> order of tasks, delays, troubles ──> the application ── gRPC ──> three members ──> does it keep its promise?
+//!   seed ──> task order, delays, faults ──> application ── gRPC ──> members ──> invariants
 //! ```
 //!
 //! `norn-testing` has the same interface for servers with real clocks and connections.
@@ -22,10 +22,10 @@ pub use norn_server::machine::runtime::time::{Instant, sleep, timeout};
 pub use self::channel::{Channel, Unreachable};
 pub use self::cluster::Cluster;
 
-/// Environment variable that names a single seed, which is then tried instead of all.
+/// Environment variable that selects a single seed to run instead of the whole range.
 pub const SEED: &str = "NORN_SEED";
 
-/// Runs an application beside a cluster. Runs with the same seed are identical.
+/// Runs an application against a simulated cluster. Runs with the same seed are identical.
 ///
 /// # Panics
 /// The application or a member panics.
@@ -34,20 +34,20 @@ pub fn run<T>(seed: u64, members: usize, application: impl AsyncFnOnce(Cluster) 
     let result = catch_unwind(AssertUnwindSafe(|| {
         runtime.block_on(async { application(Cluster::start(seed, members)).await })
     }));
-    // Tasks that are left over must not run any more, not even to be dropped.
+    // Leftover tasks must not run again, not even their destructors.
     std::mem::forget(runtime);
     drop(world::end());
     result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-/// Runs an application with one seed after the other, each on a thread of its own.
+/// Runs an application once per seed, each run on its own thread.
 ///
 /// # Panics
 /// A run fails. The message names its seed.
 pub fn seeds(seeds: Range<u64>, members: usize, application: impl AsyncFn(Cluster) + Send + Sync) {
     let only = std::env::var(SEED)
         .ok()
-        .map(|text| text.parse::<u64>().unwrap_or_else(|_| panic!("{SEED}={text} is no number")));
+        .map(|text| text.parse::<u64>().unwrap_or_else(|_| panic!("{SEED}={text} is not a number")));
     for seed in only.map_or(seeds, |seed| seed..seed + 1) {
         let tried = std::thread::scope(|scope| {
             scope.spawn(|| run(seed, members, async |cluster| application(cluster).await)).join()
@@ -60,5 +60,5 @@ pub fn seeds(seeds: Range<u64>, members: usize, application: impl AsyncFn(Cluste
 
 fn text_of(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<String>().map(String::as_str);
-    text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("for no reason it tells")
+    text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("no panic message")
 }

@@ -1,4 +1,4 @@
-//! Functions that the page of the playground calls. They pass only numbers; the view is JSON text
+//! The WebAssembly exports that the playground page calls. They pass only numbers; the view is JSON
 //! in the module's memory.
 
 use std::cell::RefCell;
@@ -10,8 +10,7 @@ thread_local! {
     static VIEW: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
-/// Actions in the order in which the page numbers them, with the number of members that each
-/// concerns.
+/// The actions in the page's numbering, each with its number of member arguments.
 const DEEDS: [(&str, usize); 8] = [
     ("kill", 1),
     ("start", 1),

@@ -1,5 +1,4 @@
-//! Checks of a run: a file per promise, and a second, simpler implementation to compare answers
-//! with.
+//! Checkers: one file per invariant, and a reference model to compare responses with.
 
 pub mod model;
 pub mod promises;

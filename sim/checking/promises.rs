@@ -1,4 +1,4 @@
-//! Checks of promises, one file per promise.
+//! Invariant checkers, one per file.
 
 pub mod bounds;
 pub mod convergence;

@@ -1,4 +1,4 @@
-//! The verdict on a whole run: all checks that need the complete history.
+//! The final checks of a run, which need its complete history.
 
 use crate::checking::promises::lease::Times;
 use crate::checking::promises::linearizable::{self, Effort};
@@ -19,7 +19,7 @@ pub struct Record<'a> {
     pub visits: &'a [Visit],
     pub raft: &'a RaftCheck,
     pub times: &'a Times,
-    /// How much faster than true time members' clocks may run, in millionths. `None`: clocks jump.
+    /// How much faster than real time the members' clocks may run, in ppm. `None`: clocks jump.
     pub drift_ppm: Option<u64>,
     /// Revision at which the cluster had converged. `None`: the run ended without waiting for that.
     pub quiet_revision: Option<i64>,
@@ -39,7 +39,7 @@ pub fn judge(record: &Record<'_>, effort: &mut Effort) -> Verdict {
     lease::check(record.ops, model, record.times, record.drift_ppm)?;
     stories::check(record.ops, model)?;
     for (at, span) in record.spans.iter().enumerate() {
-        // The last events may still be on their way, unless the cluster has converged.
+        // The last events may still be in flight, unless the cluster has converged.
         let until = record.quiet_revision.filter(|_| record.open.contains(&at));
         watch::check(span, model, until)?;
     }

@@ -10,7 +10,7 @@ pub fn url(host: usize, port: u16) -> String {
     format!("{scheme}://{}:{port}", address(host))
 }
 
-/// The URL at which the other members find one.
+/// The peer URL of a member.
 pub fn peer_url(host: usize) -> String {
     url(host, state().members.borrow()[host].peer_port)
 }

@@ -1,6 +1,6 @@
-//! Tries on a cluster that is well: one thing goes wrong, and clients notice nothing of it.
+//! Scenarios on a recovered cluster: one thing goes wrong, and clients must not notice.
 //!
-//! During the faults before, a client may be told that its request failed. Here it may not.
+//! During the fault phase, a client's request may fail. Here it must not.
 
 mod crowd;
 mod json_gateway;
@@ -33,14 +33,14 @@ use crate::rng::Rng;
 use crate::tracing::history::Failure;
 use crate::workload;
 
-/// More than a member takes to give a request up.
+/// Longer than a member's own request timeout.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// Responses that a watch stream may have on their way, unless the seed has chosen fewer.
+/// The default limit on in-flight responses per watch stream. A seed may choose fewer.
 const USUAL_RESPONSES: usize = 128;
-/// Between two looks at the visitor.
+/// How often the scenario's client is checked for completion.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// Tries on the cluster whose log is followed. `visitor`: machine of their client.
+/// Runs the scenarios that use the checked cluster. `client_host`: the machine of their client.
 pub async fn in_the_same_cluster(state: &Rc<State>, rng: &mut Rng, visitor: usize) {
     paused_member::wait_in_a_paused_member(state, visitor).await;
     locks::lock_in_turn(state, visitor).await;
@@ -52,7 +52,7 @@ pub async fn in_the_same_cluster(state: &Rc<State>, rng: &mut Rng, visitor: usiz
     versions::return_to_newest(state, rng).await;
 }
 
-/// Tries on clusters that take the place of this one. Each is the last of its run.
+/// Runs the scenarios that replace the cluster. Each ends its run.
 pub async fn in_new_clusters(state: &Rc<State>, rng: &mut Rng, visitor: usize) {
     if !state.has_failed() {
         replaced_in_place::replace_in_place(state, rng, visitor).await;
@@ -61,8 +61,8 @@ pub async fn in_new_clusters(state: &Rc<State>, rng: &mut Rng, visitor: usize) {
     }
 }
 
-/// Whether the operator replaces the cluster in the middle of its faults, without waiting for it to
-/// recover. A move and an exchange of certificates are finished first.
+/// Whether the operator replaces the cluster during the fault phase, without waiting for it to
+/// recover. An address change or certificate rotation finishes first.
 pub fn is_given_up(state: &State) -> bool {
     let options = &state.options;
     // Holders of locks would go on in the new cluster, and a larger quota takes a restart.
@@ -78,19 +78,20 @@ fn voters(state: &State) -> Vec<usize> {
     (0..state.options.machines()).filter(runs).collect()
 }
 
-/// Members with little patience give up before they have found each other again, and those that may hold little take their time.
+/// Whether the members have default limits. With short timeouts they give up before they reconnect,
+/// and with small buffers they are slow.
 fn is_patient(options: &Options) -> bool {
     let default = norn_node::Limits::default();
     let limits = options.limits;
     limits.request_ms == default.request_ms && limits.unapplied_bytes == default.unapplied_bytes
 }
 
-/// Whether a seed makes a try that one in so many makes.
+/// Whether this seed is in the one-in-`one_in` share that runs a scenario.
 fn is_due(options: &Options, one_in: u64, part: u64) -> bool {
     options.seed % one_in == part
 }
 
-/// Runs a client on a machine of its own, to its end.
+/// Runs a client to completion on its own machine.
 async fn visit<F>(visitor: usize, act: impl FnOnce() -> F + Send + 'static)
 where
     F: Future<Output = ()> + 'static,
@@ -106,7 +107,7 @@ where
     world::kill(visitor, Death::Process, 0);
 }
 
-/// `value`: one that is written once.
+/// Writes the probe key. `value` must be unique in the run.
 async fn write(channel: &Channel, value: &str) -> Result<(), Broken> {
     let (key, value) = (Bytes::from_static(b"probe"), Bytes::from(value.to_owned()));
     let body = workload::put(&key, &value, 0).encode_to_vec();
@@ -117,7 +118,7 @@ fn fail(promise: &'static str, detail: String) {
     state().fail(Failure::new(promise, detail));
 }
 
-/// Fails, but for a run in which a member has ended meanwhile. (It may, because a sync was to fail.)
+/// Fails the run, unless a member has exited meanwhile, which an injected sync failure can cause.
 fn fail_if_all_run(promise: &'static str, detail: String) {
     let has_ended = |event: &Event| matches!(event, Event::Ended { .. });
     let is_ending = |member: &Member| {

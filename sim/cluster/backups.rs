@@ -20,7 +20,7 @@ use super::state::{Backup, State, state};
 use crate::rng::Rng;
 use crate::tracing::history::{Failure, Verdict};
 
-/// Time that a snapshot may take.
+/// Timeout for saving a snapshot.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// Token of the restored cluster.
 pub const TOKEN: &str = "restored";
@@ -33,7 +33,7 @@ pub async fn save(mut rng: Rng) {
         madsim::time::sleep(Duration::from_micros(rng.between(500_000, 6_000_000))).await;
         let node = state.member(rng.below(1 << 32) as usize);
         let Ok(channel) = Channel::open(node, PATIENCE).await else { continue };
-        // (A member that ends meanwhile breaks the stream, and the next try asks another one.)
+        // A member that exits meanwhile breaks the stream, and the next attempt picks another.
         let Ok(Ok(saved)) = timeout(PATIENCE, channel.snapshot()).await else { continue };
         let file = state.folder().join(format!("{}.db", state.moment().1));
         fs::write(&file, saved).expect("a file for a snapshot");
@@ -101,7 +101,7 @@ fn copy(from: &Path, to: &str, disk: &mut impl Disk) -> Result<(), Box<dyn std::
 }
 
 impl Channel {
-    /// The whole answer to a request for a snapshot.
+    /// Downloads a whole snapshot.
     async fn snapshot(&self) -> Result<Vec<u8>, Broken> {
         let mut client = self.maintenance();
         let mut parts = client.snapshot(pb::SnapshotRequest {}).await?.into_inner();

@@ -1,7 +1,8 @@
 //! The certificate authority of a simulated cluster, and the certificate that all of its machines share.
 //!
-//! The files are real ones: the server reads them as it always does. Keys are not drawn from the seed, so what is said over TLS
-//! differs from run to run. Its length does not, and only that is part of the trace: Ed25519 signatures have one length.
+//! The files are real, and the server reads them as usual. Keys are not derived from the seed, so
+//! the TLS bytes differ between runs. Their length does not, since Ed25519 signatures have a fixed
+//! size, and only the length enters the trace.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -23,7 +24,8 @@ pub struct Certificates {
 }
 
 impl Certificates {
-    /// `folder`: place of the files. `machines`: the certificate is good for the addresses of so many. `user`: the user that members take its owner for; empty: none.
+    /// `folder`: where the files go. `machines`: the certificate covers the addresses of this many.
+    /// `user`: its common name, or empty for none.
     pub fn new(folder: &Path, machines: usize, user: &'static str) -> Certificates {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, "simulation");
@@ -66,7 +68,7 @@ impl Certificates {
         if !self.user.is_empty() {
             params.distinguished_name.push(DnType::CommonName, self.user);
         }
-        // (All numbers have one length.)
+        // All serial numbers have the same length.
         params.serial_number = Some((0x0100_0000 + self.issued).into());
         let key = key();
         let certificate = params.signed_by(&key, &self.issuer).expect("a certificate");
@@ -99,7 +101,7 @@ impl Certificates {
         ]
     }
 
-    /// The client's side of handshakes.
+    /// The TLS configuration for clients.
     pub fn dialling(&self) -> Dialling {
         let options = Options {
             own: Pair { cert: self.text("node.crt"), key: self.text("node.key") },

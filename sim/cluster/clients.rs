@@ -1,4 +1,5 @@
-//! Clients: each on a machine of its own, one question at a time over real gRPC, like those of the core tier.
+//! Clients, each on its own machine, with one request at a time over real gRPC, like those of the
+//! core tier.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,10 +17,10 @@ use crate::tracing::history::{Ask, Op, Outcome};
 use crate::tracing::record::What;
 use crate::workload::{self, Client, attempts};
 
-/// What a client thinks longer after its share of operations.
+/// Extra think time once the clients have used up their operations.
 const SLOW_THINK_US: u64 = 400_000;
 
-/// Who thinks less does not think at all: madsim's timers have steps of a millisecond.
+/// Shorter think times are skipped: madsim's timers have millisecond resolution.
 const NO_THINK_US: u64 = 100;
 
 /// Starts a client on its machine.
@@ -31,7 +32,7 @@ async fn pause(us: u64) {
     madsim::time::sleep(Duration::from_micros(us)).await;
 }
 
-/// To each machine at most one connection, with the life of the member that it leads to.
+/// At most one connection per machine, with the incarnation of the member that it leads to.
 type Channels = BTreeMap<usize, (Channel, u64)>;
 
 async fn run(number: usize, mut rng: Rng) {
@@ -79,7 +80,7 @@ async fn reach(
     Some((channel, incarnation))
 }
 
-/// Asks until there is an answer that etcd's client would give its caller.
+/// Runs one operation, retrying as etcd's client would.
 async fn ask(
     state: &State,
     (number, client): (usize, &mut Client),
@@ -110,7 +111,7 @@ async fn ask(
     let tells_server = rng.permille(500);
     let sticks = client.sticks_to.is_some();
     if library.is_some() || proxy.is_some() {
-        // (Nobody knows which member answers: what is true of one member cannot be judged.)
+        // It is unknown which member responds, so per-member invariants cannot be checked.
         state.ops.borrow_mut()[at].incarnation = u64::MAX - at as u64;
     }
     let tries = Tries { at, ask: &ask, node, proxy, sticks, within, tells_server };
@@ -133,12 +134,12 @@ async fn ask(
 
 /// The attempts of one call.
 struct Tries<'a> {
-    /// Its place among the operations.
+    /// The operation's index in the history.
     at: usize,
     ask: &'a Ask,
-    /// Whom it asks first, and whether it knows nobody else.
+    /// The member to try first. With `sticks`, the only one.
     node: usize,
-    /// The machine that it asks instead.
+    /// The proxy to call instead.
     proxy: Option<usize>,
     sticks: bool,
     within: Duration,
@@ -146,7 +147,7 @@ struct Tries<'a> {
 }
 
 impl Tries<'_> {
-    /// How many there were, and how the last one ended.
+    /// Returns the number of attempts and the result of the last.
     async fn run(self, state: &State, channels: &mut Channels) -> (usize, Result<Bytes, Broken>) {
         let (began, mut node, mut made, mut turns) = (Instant::now(), self.node, 0, 0);
         let (method, body) = workload::encode(self.ask);

@@ -1,4 +1,4 @@
-//! How a member is started.
+//! The command line of a member.
 
 use super::addresses::{peer_url, url};
 use super::certificates::Certificates;
@@ -6,9 +6,9 @@ use super::state::State;
 use super::{recordings, users};
 use crate::rng::Rng;
 
-/// Number of entries that members keep of their log in runs where one of them is to miss more.
+/// Log entries that members retain in runs where one of them must need a snapshot.
 const SHORT_LOG: u64 = 20;
-/// Milliseconds between two heartbeats when a long time is to pass: so there is less to simulate.
+/// Heartbeat interval during a long idle period, in milliseconds. It leaves less to simulate.
 const UNHURRIED_TICK_MS: u64 = 500;
 
 /// The command line of a member.
@@ -43,7 +43,7 @@ pub fn of(state: &State, host: usize) -> Vec<String> {
     let mut args: Vec<String> =
         flags.map(|(name, value)| format!("--{name}={value}")).into_iter().collect();
     if options.quota_bytes > 0 {
-        // (Once all is healed, the operator gives them as much room as they want.)
+        // Once the faults have ended, the operator lifts the quota.
         let room = if state.is_healed.get() { -1 } else { options.quota_bytes.cast_signed() };
         args.push(format!("--quota-backend-bytes={room}"));
     }
@@ -65,7 +65,7 @@ pub fn of(state: &State, host: usize) -> Vec<String> {
     args
 }
 
-/// Flags that need not be the same on all members. (Those about elections must: etcd says so, and so does Norn.)
+/// Flags that may differ between members. Election timing must not, in etcd as in Norn.
 struct Own {
     pre_vote: bool,
     snapshot_count: u64,
@@ -103,7 +103,7 @@ impl Own {
                 lease_checkpoint: options.lease_checkpoint,
             };
         }
-        // As in a cluster whose members are changed one after the other: every start has flags of its own.
+        // As in a rolling reconfiguration, every start gets its own flags.
         let life = state.members.borrow()[host].incarnation;
         let mut rng = Rng::new(options.seed ^ 0x466c_6167_7300 ^ ((host as u64) << 48 | life));
         Own {

@@ -1,4 +1,4 @@
-//! The user that every simulated client is, where members ask for users.
+//! The credentials of every simulated client when authentication is enabled.
 
 pub const ROOT: &str = "root";
 pub const PASSWORD: &str = "runes";

@@ -1,4 +1,4 @@
-//! The passing of time, and what machines ask for meanwhile.
+//! Advances simulated time and handles the machines' events.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use super::members;
 use super::state::{Event, State};
 use crate::rng::Rng;
 
-/// Lets time pass until a moment or a failure, and does what the machines ask for meanwhile.
+/// Advances time until `until_us` or a failure, handling the machines' events meanwhile.
 pub async fn pass(state: &Rc<State>, rng: &mut Rng, until_us: u64) {
     loop {
         let events = std::mem::take(&mut *state.events.borrow_mut());
@@ -29,7 +29,7 @@ pub async fn pass(state: &Rc<State>, rng: &mut Rng, until_us: u64) {
                 Event::Moment { fault } => members::moment(state, rng, fault),
             }
         }
-        // (It forgets the tasks that are over, too.)
+        // This also frees finished tasks.
         let _ = madsim::runtime::Handle::current().metrics().num_tasks();
         let now = State::now_us();
         if state.has_failed() || now >= until_us {

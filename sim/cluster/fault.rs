@@ -1,4 +1,4 @@
-//! The misfortunes of a cluster: those of the core tier, and what only whole machines have.
+//! The faults of the cluster tier: those of the core tier, plus those that need whole machines.
 
 use crate::planning::fault::{self, Fault, Kind};
 use crate::planning::less::Less;
@@ -6,9 +6,10 @@ use crate::planning::options::Options;
 use crate::planning::profile::Profile;
 use crate::rng::Rng;
 
-/// Bytes that a narrow link carries in a second: from a bad mobile connection to a busy one between two data centres.
+/// Bandwidths of a throttled link in bytes per second, from a bad mobile connection to a busy link
+/// between data centres.
 const RATES: [u64; 3] = [20_000, 200_000, 2_000_000];
-/// Wall clocks are set back by seconds, now and then by minutes.
+/// Wall clocks are set back by seconds, occasionally by minutes.
 const SET_BACK_US: u64 = 5_000_000;
 
 #[derive(Clone, Copy, Debug)]
@@ -30,18 +31,18 @@ pub enum Strike {
         node: usize,
         by_us: u64,
     },
-    /// From here on it runs at another rate.
+    /// A clock runs at another rate from now on.
     Drift {
         node: usize,
         ppm: i64,
     },
-    /// What one member sends another makes no sense, once.
+    /// One chunk that a member sends to another is replaced with garbage.
     Nonsense {
         from: usize,
         to: usize,
         draw: u64,
     },
-    /// All members are told to end and started again, one after the other.
+    /// A rolling restart of all members, with graceful shutdowns.
     Rolling {
         rest_us: u64,
     },
@@ -49,13 +50,13 @@ pub enum Strike {
         node: usize,
         for_us: u64,
     },
-    /// The links of a partition, but what they carry does arrive.
+    /// The links of a random partition get extra latency instead of being cut.
     SlowLinks {
         draw: u64,
         by_us: u64,
         for_us: u64,
     },
-    /// The same links, which carry so many bytes in a second.
+    /// The links of a random partition are throttled to `rate` bytes per second.
     NarrowLinks {
         draw: u64,
         rate: u64,
@@ -92,7 +93,7 @@ impl Strike {
         }
     }
 
-    /// The member it strikes, if it is one.
+    /// The member that it affects, if there is one.
     pub fn node(&self) -> Option<usize> {
         match *self {
             Strike::Shared(fault) => fault.node(),
@@ -111,12 +112,13 @@ impl Strike {
     }
 }
 
-/// An explicit list, drawn before the run, in the order of time; and how many were drawn.
+/// Draws the run's fault schedule, in time order. Also returns how many faults were drawn before
+/// shrinking.
 pub fn draw(options: &Options, shared: &mut Rng, own: &mut Rng) -> (Vec<(u64, Strike)>, usize) {
     let whole = options.drawn();
     let mut list = all(&whole, shared, own);
     for (_, strike) in &mut list {
-        // (Clients' machines come after the members'.)
+        // Client machines are numbered after the members'.
         if let Strike::Sever { b, .. } = strike
             && *b >= whole.nodes
         {
@@ -128,7 +130,7 @@ pub fn draw(options: &Options, shared: &mut Rng, own: &mut Rng) -> (Vec<(u64, St
 }
 
 fn all(options: &Options, shared: &mut Rng, own: &mut Rng) -> Vec<(u64, Strike)> {
-    // (Of bad disks there is one kind here, and one program to run.)
+    // This tier has only one kind of bad disk, and only one build to run.
     let drawn = fault::draw(options, shared).into_iter();
     let drawn = drawn.filter(|(_, fault)| fault.kind().is_of(true));
     let mut list: Vec<_> = drawn.map(|(at, fault)| (at, Strike::Shared(fault))).collect();
@@ -147,7 +149,8 @@ fn all(options: &Options, shared: &mut Rng, own: &mut Rng) -> Vec<(u64, Strike)>
             list.push((at, make(rng)));
         }
     };
-    // Streams lose nothing but themselves: what is a loss rate of messages there is a rate of resets here.
+    // Streams do not lose single messages, so the core tier's loss rate becomes a rate of
+    // connection resets.
     let sever = 200_000_000_u64.checked_div(options.loss_permille).unwrap_or(0);
     every(sever.min(8_000_000), own, &mut |rng| Strike::Sever {
         a: rng.below(nodes) as usize,
@@ -160,7 +163,7 @@ fn all(options: &Options, shared: &mut Rng, own: &mut Rng) -> Vec<(u64, Strike)>
         for_us: rng.heavy(700_000),
     });
     let off = if options.drift_ppm == 0 { 0 } else { 4_000_000 };
-    // (A lease may end before its time when the leader's clock jumps. No client can know.)
+    // A jump of the leader's clock may expire a lease early, which no client can detect.
     let jump = if options.profile == Profile::Client { 0 } else { off };
     every(jump, own, &mut |rng| Strike::Jump {
         node: rng.below(nodes) as usize,
@@ -177,7 +180,7 @@ fn all(options: &Options, shared: &mut Rng, own: &mut Rng) -> Vec<(u64, Strike)>
 
 type Every<'a> = &'a mut dyn FnMut(u64, &mut Rng, &mut dyn FnMut(&mut Rng) -> Strike);
 
-/// (From a source of their own: what was drawn before there were these remains what it was.)
+/// Uses a separate RNG, so that these faults do not change the other draws of a seed.
 fn hardships(options: &Options, every: Every<'_>) {
     let (hardships, nodes) = (&options.hardships, options.nodes as u64);
     let mut rng = Rng::new(options.seed ^ 0x4e6f_6e73_656e);

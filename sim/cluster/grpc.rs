@@ -1,5 +1,5 @@
-//! The generated gRPC clients on simulated connections. (tonic's own transport wants tokio's runtime: here HTTP/2 is driven by the
-//! machine that the client runs on.)
+//! The generated gRPC clients on simulated connections. tonic's transport needs tokio's runtime, so
+//! HTTP/2 is driven by the client's simulated machine instead.
 
 use std::cell::RefCell;
 use std::error::Error as _;
@@ -38,25 +38,25 @@ use super::state::under_way;
 use crate::workload::attempts::Failed;
 
 pub const CLIENT_PORT: u16 = 2379;
-/// Limit of `h2` for small frames that are not read yet. By default it hangs up after about 200, and
-/// a member that may have only one response on its way sends each event in a frame of its own.
+/// `h2`'s limit on unread small frames. By default it closes the connection after about 200, and a
+/// member limited to one response in flight sends each event in its own frame.
 const SMALL_FRAMES_COST_MAX: usize = 64 << 20;
 
-/// Why there is no answer.
+/// Why a call failed.
 #[derive(Clone, Debug)]
 pub enum Broken {
-    /// The server said so, in these words.
+    /// The server returned an error status with this message.
     Status(String),
-    /// The server ended the stream without a word.
+    /// The server reset the stream without a status.
     Canceled,
-    /// The server says that it never looked at the question.
+    /// The server guarantees that it did not process the request.
     Untouched,
-    /// The connection broke, or nobody said anything in time.
+    /// The connection broke, or the call timed out.
     Silence,
 }
 
 impl From<&h2::Error> for Broken {
-    /// As grpc-go reads it: what a `GOAWAY` leaves out, or a stream that is refused, was not begun.
+    /// As in grpc-go: a stream that is refused, or that a `GOAWAY` excludes, was not processed.
     fn from(error: &h2::Error) -> Broken {
         let (is_theirs, reason) = (error.is_remote(), error.reason());
         match reason {
@@ -75,7 +75,7 @@ impl From<h2::Error> for Broken {
 }
 
 impl From<Status> for Broken {
-    /// What has a cause was made up on this side.
+    /// A status with a source error was produced on the client side.
     fn from(status: Status) -> Broken {
         let mut cause = status.source();
         if cause.is_none() {
@@ -92,29 +92,29 @@ impl From<Status> for Broken {
 }
 
 impl Broken {
-    /// As the error that the node had given directly, if it was the node.
+    /// The node's error, if the status carries one. Otherwise a timeout.
     pub fn error(&self) -> Error {
         let Broken::Status(text) = self else { return Error::Timeout };
         let known = Error::FIXED.iter().find(|error| error.to_string() == *text);
         known.cloned().unwrap_or(Error::Timeout)
     }
 
-    /// The server gave the request up, and nobody knows what became of it.
+    /// Whether the server timed the request out, so that its outcome is unknown.
     pub fn is_timeout(&self) -> bool {
         matches!(self, Broken::Status(text) if text.contains("request timed out"))
     }
 
-    /// Whether the caller was refused because of its token, so that nothing was done.
+    /// Whether the request was rejected because of its token, and so had no effect.
     fn wants_token(&self) -> bool {
         let refusals = [Error::InvalidAuthToken, Error::UserEmpty, Error::AuthOldRevision];
         matches!(self, Broken::Status(_)) && refusals.contains(&self.error())
     }
 
-    /// As the client's rules know it.
+    /// Classifies the error for the client's retry rules.
     pub fn failed(&self) -> Failed {
         match self {
             Broken::Status(_) => Failed::Said(self.error()),
-            // (The one error with this code.)
+            // The only error with this code.
             Broken::Canceled => Failed::Said(Error::WatchCanceled),
             Broken::Untouched | Broken::Silence => Failed::Broken,
         }
@@ -125,14 +125,14 @@ impl Broken {
 #[derive(Clone)]
 pub struct Channel {
     sender: SendRequest<Bytes>,
-    /// The caller's token, where members ask for one.
+    /// The caller's auth token, if the members require one.
     token: Rc<RefCell<Option<HeaderValue>>>,
     shows_tokens: bool,
 }
 
 impl Channel {
     /// # Errors
-    /// Nobody is there.
+    /// The member is unreachable.
     pub async fn open(host: usize, within: Duration) -> Result<Channel, Broken> {
         let opened = async {
             let address = address(host).to_string();
@@ -150,7 +150,7 @@ impl Channel {
                 .handshake(wire)
                 .await?;
             spawn_local(async move {
-                // (Whoever uses the connection sees its end.)
+                // Users of the connection see the error themselves.
                 let _ = connection.await;
             });
             let shows_tokens = state.is_some_and(|state| state.shows_tokens());
@@ -173,16 +173,17 @@ impl Channel {
                 self.token.replace(Some(token.expect("a token is plain text")));
                 Ok(())
             }
-            // The cluster does not know users yet.
+            // Authentication is not enabled yet.
             Err(broken) if broken.error() == Error::NotEnabledAuth => Ok(()),
             Err(broken) => Err(broken),
         }
     }
 
-    /// One question, one answer, as bytes. A member that wants another token gets one, and the question again.
+    /// Makes a unary call with encoded messages. If the token is rejected, it fetches a new one and
+    /// retries once.
     ///
     /// # Errors
-    /// There is none.
+    /// There is no successful response.
     pub async fn call(
         &self,
         method: Method,
@@ -212,7 +213,7 @@ impl Channel {
     ) -> Result<Bytes, Broken> {
         macro_rules! ask {
             ($client:ident, $call:ident) => {{
-                let message = Message::decode(body).expect("a client's own question");
+                let message = Message::decode(body).expect("a valid request");
                 let mut request = tonic::Request::new(message);
                 if tells_server {
                     request.set_timeout(within);
@@ -247,9 +248,9 @@ impl Channel {
         }
     }
 
-    /// A stream of one question.
+    /// Makes a keep-alive call with a single request.
     async fn keep_alive(&self, body: Bytes) -> Result<Bytes, Broken> {
-        let message = pb::LeaseKeepAliveRequest::decode(body).expect("a client's own question");
+        let message = pb::LeaseKeepAliveRequest::decode(body).expect("a valid request");
         let mut client = LeaseClient::with_origin(self.clone(), origin());
         let mut answers = client.lease_keep_alive(tokio_stream::once(message)).await?.into_inner();
         match (answers.message().await?, answers.message().await?) {
@@ -262,7 +263,7 @@ impl Channel {
         MaintenanceClient::with_origin(self.clone(), origin()).max_decoding_message_size(usize::MAX)
     }
 
-    /// A stream of watches. It begins when somebody listens.
+    /// Creates a watch stream, which opens on the first receive.
     pub fn watch(&self) -> Watch {
         let (questions, receiver) = unbounded_channel();
         let client = WatchClient::with_origin(self.clone(), origin());
@@ -303,7 +304,7 @@ impl tower_service::Service<Request<tonic::body::Body>> for Channel {
     }
 }
 
-/// Sends what a client says, to its end. (Who hears of a broken connection is the other half.)
+/// Sends the whole request body. A broken connection is reported by the response half.
 async fn say(mut body: tonic::body::Body, mut out: SendStream<Bytes>) -> Result<(), h2::Error> {
     while let Some(Ok(frame)) = body.frame().await {
         if let Ok(data) = frame.into_data() {
@@ -313,7 +314,7 @@ async fn say(mut body: tonic::body::Body, mut out: SendStream<Bytes>) -> Result<
     out.send_data(Bytes::new(), true)
 }
 
-/// What a server says.
+/// The body of a gRPC response.
 pub struct Answer {
     body: RecvStream,
     is_over: bool,
@@ -341,7 +342,7 @@ impl Body for Answer {
     }
 }
 
-/// A stream of watches.
+/// A bidirectional watch stream.
 pub struct Watch {
     questions: UnboundedSender<pb::WatchRequest>,
     answers: Answers,
@@ -356,13 +357,13 @@ enum Answers {
 
 impl Watch {
     /// # Errors
-    /// The stream is over.
+    /// The stream is closed.
     pub fn say(&self, message: &Bytes) -> Result<(), Broken> {
-        let message = pb::WatchRequest::decode(message.clone()).expect("a watcher's own question");
+        let message = pb::WatchRequest::decode(message.clone()).expect("a valid watch request");
         self.questions.send(message).map_err(|_| Broken::Silence)
     }
 
-    /// The next message; `None` when the server ended the stream as it should.
+    /// Receives the next response, or `None` if the server ended the stream with status OK.
     ///
     /// # Errors
     /// The server ended it with another status, or the connection broke.

@@ -1,13 +1,13 @@
-//! Holders of locks who have been told of no loss. Two of them at a time are a broken promise.
+//! Tracks the clients that believe they hold a lock. Two at a time violate mutual exclusion.
 
 use std::collections::BTreeMap;
 
 use crate::tracing::history::Failure;
 
-/// Holders of locks and winners of elections, who have been told of no loss.
+/// Lock holders and elected leaders that have not been notified of a loss.
 #[derive(Default)]
 pub struct Holders {
-    /// The holder's machine and number.
+    /// Per lock: the holder's machine and fencing token.
     held: BTreeMap<u64, (usize, i64)>,
     highest: BTreeMap<u64, i64>,
     pub taken: u64,

@@ -8,8 +8,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::grpc::CLIENT_PORT;
 
-/// Sends a request to a member, and returns the answer. `token`: that of a user, if the members want
-/// one.
+/// Sends a request to a member and returns the response. `token`: an auth token, if the members
+/// require one.
 pub async fn post(host: usize, path: &str, token: &str, body: &Value) -> io::Result<Value> {
     let address = address(host);
     let mut stream = Stream::connect(&format!("{address}:{CLIENT_PORT}")).await?;

@@ -1,7 +1,8 @@
-//! The crate `norn-client` on simulated machines: the same code that programs use.
+//! `norn-client` on simulated machines: the same code that programs use.
 //!
-//! In the profile `client` it makes the calls and the watches of the workload, which are judged as always: what it says did not happen must not
-//! have happened, and a watch misses and repeats nothing however often its members die. Besides, machines take locks and win elections with it.
+//! In the profile `client` it runs the workload's calls and watches, which are checked as usual: a
+//! call reported as having no effect must have none, and a watch neither misses nor repeats events,
+//! however often members die. Other machines use it for locks and elections.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,10 +26,10 @@ use crate::tracing::span::Span;
 use crate::workload;
 use crate::workload::lock::HELD;
 
-/// Machines that take locks. Enough for a queue behind each of them.
+/// Machines that take locks: enough for a queue on each lock.
 pub const HOLDERS: usize = 4;
 const LOCKS: u64 = 2;
-/// Time of a session. Members make short ones longer: by their election time.
+/// The session TTL. Members round short TTLs up, according to their election timeout.
 const SESSION: Duration = Duration::from_secs(4);
 
 /// A client that knows every machine on which a member may run.
@@ -40,7 +41,7 @@ pub fn client(state: &State, rng: &mut Rng) -> Client {
     options.client().expect("there are endpoints")
 }
 
-/// Asks one question of the workload.
+/// Runs one operation of the workload.
 pub async fn ask(client: &Client, ask: &Ask, within: Duration) -> Outcome {
     let client = client.within(within);
     let (asked, body) = workload::encode(ask);
@@ -70,11 +71,12 @@ where
     Q: Message + Default,
     R: Message + Default,
 {
-    let question = Q::decode(body).expect("a client's own question");
+    let question = Q::decode(body).expect("a valid request");
     Ok(client.call(method, &question).await?.encode_to_vec().into())
 }
 
-/// A watch that is opened once. It ends when its revisions are compacted, and now and then because nobody wants it any more.
+/// Runs a watcher that relies on the client to resume. A watch ends when its revisions are
+/// compacted, or is dropped at random.
 pub async fn watch(number: usize, mut rng: Rng) {
     let state = state();
     madsim::time::sleep(Duration::from_micros(rng.below(5_000_000))).await;
@@ -87,7 +89,7 @@ pub async fn watch(number: usize, mut rng: Rng) {
         let node = 0;
         let span = Span { node, incarnation, key: key.clone(), start, ..Span::default() };
         let request = workload::watch(&span, rng.permille(500), 0, false);
-        let request = pb::WatchRequest::decode(request).expect("our own question");
+        let request = pb::WatchRequest::decode(request).expect("a valid request");
         let Some(pb::watch_request::RequestUnion::CreateRequest(request)) = request.request_union
         else {
             unreachable!("it creates a watch")
@@ -127,7 +129,7 @@ async fn hear(
         state.spans.borrow_mut()[at].tell(moment, response);
     };
     tell(watch.last_message().clone());
-    // (In the end everybody must have been told everything, on the watch that is open then.)
+    // After healing, keep the watch open: it must receive every event by the end.
     while state.is_healed.get() || !rng.permille(10) {
         let told = watch.next().await.expect("it has not ended before");
         let response = told.inspect_err(|_| tell(watch.last_message().clone()))?;
@@ -173,7 +175,7 @@ async fn take(state: &State, host: usize, session: &Session, rng: &mut Rng) -> R
         }
     };
     let left = || state.holders.borrow_mut().leave(lock, host);
-    // Half of them are elections: the same queue by another name.
+    // Half of them are elections, which use the same queue.
     if lock < LOCKS {
         let Ok(held) = madsim::time::timeout(patience, session.lock(name)).await else {
             return Ok(());

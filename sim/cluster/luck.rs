@@ -1,4 +1,4 @@
-//! Luck, drawn from the seed: a source of its own for each matter, so that one does not shift the other.
+//! One seeded RNG per subsystem, so that an extra draw in one does not change the others.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -24,12 +24,13 @@ pub struct Norns {
     disk: Rng,
     seeds: Rng,
     slow: Rng,
-    /// Messages so far, and those that have not arrived yet: streams number nothing, so what looks the same is the same.
+    /// The number of messages sent, and the IDs of those in flight. Streams carry no IDs, so
+    /// messages are matched by content.
     sent: u64,
     on_way: BTreeMap<Mark, VecDeque<u64>>,
 }
 
-/// More that look the same are not on their way at a time.
+/// Maximum number of identical messages in flight.
 const MARKS_MAX: usize = 4;
 
 /// From, to, kind, term, index, number of entries, context.
@@ -47,9 +48,10 @@ fn index(message: &Message) -> u64 {
     message.snapshot.as_ref().map_or(message.index.0, |snapshot| snapshot.index.0)
 }
 
-/// Records in a piece of long work of a recorded member. So it has long answers, whose ends must be recorded.
+/// Records per step of background work on a recorded member. The low value makes responses
+/// multi-step, and their ends must be recorded.
 const RECORDED_PIECE: usize = 8;
-/// Until somebody has seen that a disk has stopped.
+/// Downtime of a member whose disk has stopped.
 const STOPPED_DOWN_US: u64 = 100_000;
 
 impl Norns {
@@ -61,7 +63,7 @@ impl Norns {
 }
 
 impl Norns {
-    /// What a slow link takes longer.
+    /// The extra latency of a slow link.
     fn slowness(&mut self, from: Host, to: Host) -> u64 {
         let slow = self.state.slow_links.borrow().get(&(from, to)).copied();
         match slow {
@@ -114,7 +116,7 @@ impl Fate for Norns {
     }
 
     fn disk_stopped(&mut self, host: Host) {
-        // (With the power gone, it comes back with what is on the disk, and not in the page cache.)
+        // After a power loss it restarts with what is on disk, not in the page cache.
         let point = CrashPoint { batches: 0, power: true, sends: false, down_us: STOPPED_DOWN_US };
         self.state.happened(Event::CrashPoint { host, point });
     }
@@ -210,7 +212,7 @@ impl Fate for Norns {
         counts.pieces += 1;
         counts.bytes += bytes;
         drop(counts);
-        // (Keys of TLS are not drawn from the seed: only lengths are the same in every run.)
+        // TLS keys are not derived from the seed, so only the lengths are reproducible.
         let is_secret = self.state.options.setting.has_tls;
         let sum = if is_secret { 0 } else { crc32c::crc32c(data).into() };
         self.state.note(What::Data { from, to, bytes, sum });
@@ -261,7 +263,7 @@ impl Fate for Norns {
             };
             let Some(from) = self.state.raft.borrow().host_of(message.from.0) else { continue };
             let mark = Mark::of(from, host, message);
-            // (What a broken connection lost leaves its mark behind: only the last few can be this one.)
+            // Messages lost with a connection leave their IDs behind: only the last few can match.
             let Some(mut marks) = self.on_way.remove(&mark) else { continue };
             while marks.len() > MARKS_MAX {
                 marks.pop_front();

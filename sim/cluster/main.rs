@@ -1,7 +1,7 @@
-//! The cluster tier's own program: one seed per process, so that nothing of one run can reach into another.
-//! `norn-sim --tier cluster` builds and calls it.
+//! The cluster tier's binary. It runs one seed per process, so that runs cannot affect each other.
+//! `norn-sim --tier cluster` builds and runs it.
 
-/// A seed is made of millions of small allocations.
+/// A run makes millions of small allocations.
 #[cfg(madsim)]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -1,4 +1,4 @@
-//! The members' machines: what is started on them, how they die, and what else happens to them.
+//! The members' machines: starting and crashing processes, and injecting faults.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::running::network::Network;
 use crate::tracing::history::Failure;
 use crate::tracing::record::What;
 
-/// What `nornd` does, from its command line on.
+/// Runs `nornd` with a command line.
 pub async fn nornd(args: Vec<String>) -> Result<End, String> {
     let values = flags::parse(&args, []).map_err(|refusal| format!("{refusal:?}"))?;
     let log = Log::new(values.text("log-level"), "json", "default")?;
@@ -65,7 +65,7 @@ pub fn start_later(host: usize, after_us: u64) {
     });
 }
 
-/// Ends the process, and starts it again after a while.
+/// Kills the process, and restarts it after `down_us`.
 pub fn crash(state: &Rc<State>, rng: &mut Rng, host: usize, death: Death, down_us: u64) {
     let mut members = state.members.borrow_mut();
     state.note(What::Crash { node: host, power: matches!(death, Death::Power) });
@@ -78,7 +78,7 @@ pub fn crash(state: &Rc<State>, rng: &mut Rng, host: usize, death: Death, down_u
     start_later(host, down_us);
 }
 
-/// A process ended by itself.
+/// Handles a process that exited by itself.
 pub fn ended(state: &Rc<State>, rng: &mut Rng, host: usize, how: End) {
     let is_frozen = world::disk_of(host).is_frozen();
     let what = match is_frozen {
@@ -91,13 +91,14 @@ pub fn ended(state: &Rc<State>, rng: &mut Rng, host: usize, how: End) {
     counts.boot_crashes += u64::from(is_frozen);
     drop(counts);
     let mut members = state.members.borrow_mut();
-    // A removed member ends for good; one that is to join ends when it cannot ask the others, and is started again.
+    // A removed member exits for good. A joining one exits when it cannot reach the others, and is
+    // restarted.
     if members[host].is_leaving {
         members[host].is_leaving = false;
         drop(members);
         return world::kill(host, Death::Power, rng.next());
     }
-    // A member with a damaged WAL is replaced. Other damage it repairs at its next start.
+    // A member with a corrupt WAL is replaced. It repairs other corruption at its next start.
     if members[host].has_damaged_wal {
         members[host].is_replaced = true;
         members[host].place = None;
@@ -118,7 +119,8 @@ pub fn ended(state: &Rc<State>, rng: &mut Rng, host: usize, how: End) {
     let last = members[host].log.iter().rev().take(5).rev().cloned().collect::<Vec<_>>();
     drop(members);
     if may_end {
-        // (After a failed sync only the process starts anew, and finds in the page cache what the disk has not got.)
+        // After a failed sync only the process restarts, and finds data in the page cache that is
+        // not on disk.
         let death = if is_frozen || has_no_room { Death::Power } else { Death::Process };
         return crash(state, rng, host, death, 100_000);
     }
@@ -129,7 +131,7 @@ pub fn ended(state: &Rc<State>, rng: &mut Rng, host: usize, how: End) {
     ));
 }
 
-/// Cuts links, and makes them whole after a while if nobody cut others since.
+/// Cuts links, and heals them after `for_us` unless another partition has started since.
 pub fn cut(state: &Rc<State>, links: Vec<(usize, usize)>, for_us: u64) {
     for (from, to) in &links {
         state.note(What::Cut { from: *from, to: *to });
@@ -194,7 +196,7 @@ pub fn strike(state: &Rc<State>, rng: &mut Rng, strike: Strike) {
     }
 }
 
-/// The links that a partition would cut, each with a number and the time until which that holds.
+/// The links of a random partition, each with a parameter and an expiry time.
 fn some_links(
     state: &State,
     draw: u64,
@@ -206,7 +208,7 @@ fn some_links(
     links.into_iter().map(move |link| (link, (number, until)))
 }
 
-/// Lets members stand still while their turns take time.
+/// Pauses members for the duration of their slow turns.
 pub async fn take_turns(state: Rc<State>) {
     loop {
         state.turn_bell.notified().await;
@@ -216,7 +218,7 @@ pub async fn take_turns(state: Rc<State>) {
     }
 }
 
-/// A member stands still. It goes on when the last of its pauses is over.
+/// Pauses a member. It resumes when the last of its overlapping pauses ends.
 fn pause(state: &Rc<State>, host: usize, for_us: u64) {
     let until = State::now_us() + for_us;
     let mut members = state.members.borrow_mut();
@@ -229,7 +231,7 @@ fn pause(state: &Rc<State>, host: usize, for_us: u64) {
     let state = Rc::clone(state);
     spawn_local(async move {
         madsim::time::sleep(Duration::from_micros(for_us)).await;
-        // (Another pause may have begun, or all of them were ended.)
+        // Another pause may have started, or all may have been ended.
         let is_last = state.members.borrow()[host].still_until_us == until;
         if is_last {
             world::resume(host);
@@ -314,9 +316,9 @@ fn shared(state: &Rc<State>, rng: &mut Rng, fault: Fault) {
                 rot::damage_disk(state, node, draw);
             }
         }
-        // (Not of this tier.)
+        // These do not occur in this tier.
         Fault::Unreadable { .. } | Fault::Stray { .. } | Fault::Upgrade { .. } => {}
-        // Asked to end, a leader hands over.
+        // On SIGTERM, a leader transfers its leadership.
         Fault::Transfer { node } => {
             let node = state.member(node);
             if world::is_running(node) {
@@ -326,7 +328,8 @@ fn shared(state: &Rc<State>, rng: &mut Rng, fault: Fault) {
     }
 }
 
-/// A database is on its way from one member to another: one in three does not get there in one piece, and none as long as they are to get lost.
+/// Called when a snapshot transfer starts. Breaks it with a chance of 30%, or always while
+/// snapshots are to be lost.
 pub fn interrupt(state: &Rc<State>, from: usize, to: usize) {
     let mut rng = Rng::new(state.options.seed ^ State::now_us());
     let lost = state.loses_databases.get();
@@ -343,11 +346,11 @@ pub fn interrupt(state: &Rc<State>, from: usize, to: usize) {
     });
 }
 
-/// A leader was elected: the moment that some faults wait for.
+/// Called when a leader is elected, which triggers some faults.
 pub fn elected(state: &Rc<State>, host: usize) {
     let Some((act, after_us, for_us)) = state.at_election.borrow_mut().take() else { return };
     if state.options.member_every_us > 0 {
-        // (What the leader before left unfinished may be a change, too.)
+        // The previous leader may have left a membership change unfinished, too.
         spawn_local(operator::change_at(host, after_us / 2));
     }
     let state = Rc::clone(state);
@@ -358,16 +361,16 @@ pub fn elected(state: &Rc<State>, host: usize) {
     });
 }
 
-/// The moment has come.
+/// Injects a fault whose trigger has fired.
 pub fn moment(state: &Rc<State>, rng: &mut Rng, fault: Fault) {
     if !state.is_healed.get() {
         shared(state, rng, fault);
     }
 }
 
-/// Between two looks whether a member is back.
+/// How often a restarting member is polled.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// So often it is looked for; then it is the next one's turn all the same.
+/// After this many polls, the next member is restarted regardless.
 const LOOKS: usize = 60;
 
 /// Restarts one member after the other.
@@ -404,7 +407,7 @@ pub fn crash_point(state: &Rc<State>, rng: &mut Rng, host: usize, point: CrashPo
     }
 }
 
-/// The end of all faults.
+/// Ends all faults.
 pub fn heal(state: &Rc<State>, rng: &mut Rng) {
     state.is_healed.set(true);
     state.note(What::Heal);
@@ -422,7 +425,7 @@ pub fn heal(state: &Rc<State>, rng: &mut Rng) {
             world::spoil(host, other, None);
         }
         start(state, host);
-        // (A larger quota takes a restart.)
+        // A larger quota needs a restart.
         if state.options.quota_bytes > 0 && world::is_running(host) {
             crash(state, rng, host, Death::Process, 1_000);
         }

@@ -1,4 +1,4 @@
-//! Who belongs to the cluster, by whichever member has applied most.
+//! The cluster's membership, according to the member that has applied most.
 
 use norn_server::runtime::net::address;
 
@@ -8,7 +8,7 @@ pub struct Membership {
     pub members: Vec<norn_node::Member>,
 }
 
-/// Port at which members listen for each other at first.
+/// The initial peer port of every member.
 pub const PEER_PORT: u16 = 2380;
 
 impl Membership {

@@ -1,5 +1,5 @@
-//! An operator who moves members to other addresses: the cluster is told the new peer URL, and the
-//! member starts again where it says.
+//! An operator who moves members to other addresses: it updates the peer URL, and restarts the
+//! member there.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use crate::tracing::record::What;
 
 /// The other port at which a member can be.
 const OTHER_PORT: u16 = 2480;
-/// Time for one request, and the pause before the next one.
+/// The timeout of a request, and the delay before a retry.
 const PATIENCE: Duration = Duration::from_secs(3);
 const ASK_EVERY: Duration = Duration::from_millis(200);
 /// Microseconds from the end of the member to its next start.
@@ -39,7 +39,7 @@ pub async fn run(mut rng: Rng) {
     }
 }
 
-/// Once the cluster knows the new URL, the member moves: nobody would find it before.
+/// Moves the member once the cluster knows the new URL: before that, it could not be found.
 async fn move_one(host: usize, rng: &mut Rng) {
     let state = state();
     if tell_new_address(host).await && world::is_running(host) {
@@ -47,8 +47,8 @@ async fn move_one(host: usize, rng: &mut Rng) {
     }
 }
 
-/// Asks for another peer URL of a member until the cluster knows it. Returns whether it does: from its next start on, the
-/// member is there.
+/// Retries updating a member's peer URL until the cluster has it. Returns whether it does; the
+/// member then uses it from its next start.
 pub async fn tell_new_address(host: usize) -> bool {
     let state = state();
     let port = match state.members.borrow()[host].peer_port {
@@ -59,7 +59,7 @@ pub async fn tell_new_address(host: usize) -> bool {
     while !state.has_failed() && !state.is_over.get() {
         let Some(known) = state.membership.borrow().on(host).cloned() else { return false };
         let body = pb::MemberUpdateRequest { id: known.id, peer_ur_ls: vec![url(host, port)] };
-        // The answer may have got lost. Another one may need this member for the quorum.
+        // The response may have been lost, and another request may need this member for a quorum.
         if known.peer_urls == body.peer_ur_ls {
             state.members.borrow_mut()[host].peer_port = port;
             return true;

@@ -1,5 +1,5 @@
-//! Membership: who belongs to the cluster, by whichever member has applied most, and an operator who adds members on spare machines,
-//! promotes and removes them, over the same API as everybody.
+//! An operator who adds members on spare machines, promotes and removes them, through the public
+//! API. Also tracks the membership, according to the member that has applied most.
 
 use std::time::Duration;
 
@@ -16,15 +16,15 @@ use crate::planning::fault::Kind;
 use crate::rng::Rng;
 use crate::tracing::record::What;
 
-/// How long the operator waits for an answer.
+/// The timeout of the operator's requests.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// Between two looks for alarms.
+/// How often alarms are checked.
 const TIDY_EVERY: Duration = Duration::from_millis(700);
-/// So many that have started, and none of them is removed: whoever leads a cluster of two and is removed ends before the other one can be told
-/// for sure, and so does the leader of three to which a fourth was added that has not started.
+/// No voter is removed with this few started voters. A removed leader of two exits before the other
+/// is sure to learn of it, and so does the leader of three with a fourth that has not started.
 const VOTERS_MIN: usize = 3;
 
-/// After every turn of a member.
+/// Updates the known membership after a member's turn.
 pub fn observe(state: &State, node: &Node<Reader>) {
     let mut known = state.membership.borrow_mut();
     if node.applied() <= known.applied {
@@ -45,7 +45,7 @@ pub fn observe(state: &State, node: &Node<Reader>) {
             (false, true) if !machine.is_retired => {
                 machine.is_member = true;
                 state.counts.borrow_mut().joins += 1;
-                // (What a member's own turn starts would end with it.)
+                // A task spawned from a member's own turn would die with that member.
                 state.happened(Event::Joined { host });
             }
             (true, false) => {
@@ -57,7 +57,7 @@ pub fn observe(state: &State, node: &Node<Reader>) {
     }
 }
 
-/// Changes something now and then, as long as there are faults.
+/// Changes the membership at random intervals during the fault phase.
 pub async fn run(mut rng: Rng) {
     let state = state();
     let mean = state.options.member_every_us;
@@ -68,13 +68,13 @@ pub async fn run(mut rng: Rng) {
         let node = state.member(rng.below(1 << 32) as usize);
         state.tell(What::Operate { node }, || format!("{method:?}"));
         if let Ok(channel) = Channel::open(node, PATIENCE).await {
-            // (What became of it shows in the membership.)
+            // The outcome shows in the membership.
             let _ = channel.call(method, body, PATIENCE, false).await;
         }
     }
 }
 
-/// Asks a member that has just become the leader for some change.
+/// Requests a membership change from a newly elected leader.
 pub async fn change_at(host: usize, after_us: u64) {
     let state = state();
     madsim::time::sleep(Duration::from_micros(after_us)).await;
@@ -86,7 +86,7 @@ pub async fn change_at(host: usize, after_us: u64) {
     }
 }
 
-/// Calls off alarms, which come from disks that were full and from quotas, after making room.
+/// Disarms the alarms raised by full disks and quotas, after freeing space.
 pub async fn tidy_up() {
     let state = state();
     let has_limits = state.options.full_every_us > 0 || state.options.quota_bytes > 0;
@@ -95,7 +95,7 @@ pub async fn tidy_up() {
         madsim::time::sleep(TIDY_EVERY).await;
         turn += 1;
         if let Ok(channel) = Channel::open(state.member(turn), PATIENCE).await {
-            // (It will be tried again.)
+            // It is retried in the next round.
             let _ = call_off(&state, &channel).await;
         }
     }
@@ -109,7 +109,7 @@ async fn call_off(state: &State, channel: &Channel) -> Result<(), Broken> {
         state.note(What::Fault { kind: Kind::Quota, node: None });
         let revision = listed.header.map_or(0, |header| header.revision);
         let compact = pb::CompactionRequest { revision, physical: true }.encode_to_vec().into();
-        // (It may be compacted already.)
+        // It may be compacted already.
         let _ = channel.call(Method::Compact, compact, PATIENCE, false).await;
         let defragment = pb::DefragmentRequest::default().encode_to_vec().into();
         channel.call(Method::Defragment, defragment, PATIENCE, false).await?;
@@ -125,7 +125,7 @@ async fn call_off(state: &State, channel: &Channel) -> Result<(), Broken> {
 fn choose(state: &State, rng: &mut Rng) -> Option<(Method, Bytes)> {
     let known = state.membership.borrow();
     let learner = known.members.iter().find(|member| member.is_learner);
-    // (Who has started has told its name.)
+    // A member has a name once it has started.
     let votes = |member: &&norn_node::Member| !member.is_learner && !member.name.is_empty();
     let voters = known.members.iter().filter(votes).count();
     let (method, body) = match (rng.below(10), learner) {

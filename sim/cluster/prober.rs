@@ -1,4 +1,4 @@
-//! Whoever looks in from outside: does every member serve, and do all show the same?
+//! An external prober: does every member serve, and do all have the same data?
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use crate::tracing::record::What;
 use crate::workload;
 
 const PATIENCE: Duration = Duration::from_secs(2);
-/// Between two looks.
+/// The time between probes, normally and during a long idle period.
 const LOOK_EVERY: Duration = Duration::from_millis(700);
 const LOOK_RARELY: Duration = Duration::from_secs(30);
 
@@ -62,7 +62,7 @@ async fn look(node: usize) {
     }
 }
 
-/// Whether it has to show that it serves writes, which a learner does not.
+/// Whether the member still has to prove that it serves writes. A learner never does.
 fn is_probed(state: &State, node: usize) -> bool {
     let member = &state.members.borrow()[node];
     state.is_healed.get() && member.is_member && !member.is_learner && !member.served
@@ -77,13 +77,13 @@ async fn probe(state: &State, channel: &Channel, node: usize, number: u64) -> Re
     Ok(())
 }
 
-/// Hash and content of the member's own state.
+/// Checks the hash and contents of the member's own state.
 async fn compare(state: &State, channel: &Channel, node: usize) -> Result<(), Broken> {
     let body = pb::HashKvRequest { revision: 0 }.encode_to_vec().into();
     let hashed = channel.call(Method::HashKv, body, PATIENCE, false).await?;
     let r = pb::HashKvResponse::decode(hashed).expect("a hash");
     state.tell(What::Hash { node, hash: r.hash }, || format!("{r:?}"));
-    // (At the revision of a compaction etcd's hash depends on whether the compaction left it.)
+    // At a compaction's revision, etcd's hash depends on whether that compaction cached one.
     if r.hash_revision > r.compact_revision {
         let hashed = (r.hash_revision, r.compact_revision, false);
         let verdict = state.hashes.borrow_mut().hash(node, hashed, r.hash);

@@ -1,4 +1,5 @@
-//! The program of the cluster tier: one case, for [`crate::hunting::launch::Launcher`]. People use `norn-sim`; this is its tool.
+//! The cluster tier's entry point: runs one case for [`crate::hunting::launch::Launcher`]. It is
+//! invoked by `norn-sim`, not by users.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! `nornd grpc-proxy` in front of the members. Every other client and watcher knows only the proxy.
+//! `nornd grpc-proxy` in front of the members. Every second client and watcher uses only the proxy.
 
 use std::rc::Rc;
 
@@ -15,7 +15,7 @@ use crate::tracing::history::Failure;
 
 /// Starts the proxy on its machine.
 pub fn start(state: &State, host: usize) {
-    // (Founders may be removed: the proxy asks now and then who the members are.)
+    // Initial members may be removed, so the proxy syncs its endpoints periodically.
     let members = (0..state.options.nodes).map(|member| url(member, CLIENT_PORT));
     let mut flags = vec![
         format!("--listen-addr={}:{CLIENT_PORT}", address(host)),
@@ -34,7 +34,7 @@ pub fn start(state: &State, host: usize) {
     });
 }
 
-/// The machine through which a client or a watcher of this number reaches the members, if it does not know them.
+/// The proxy's machine, if the client or watcher with this number uses it.
 pub fn of(state: &State, number: usize) -> Option<usize> {
     state.proxy.get().filter(|_| number % 2 == 1)
 }

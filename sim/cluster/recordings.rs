@@ -10,7 +10,8 @@ use super::state::State;
 use crate::flight::member::{Member, Step};
 use crate::tracing::history::{Failure, Verdict};
 
-/// Space for the recording of a member. A part has a 64th of it, so most lives have several parts.
+/// Size limit of a member's recording. A part is a 64th of it, so most incarnations have several
+/// parts.
 const BYTES_MAX: u64 = 8 << 20;
 const PROMISE: &str = "A recorded member does the same when it is replayed.";
 
@@ -25,7 +26,7 @@ pub fn flags(state: &State) -> [String; 2] {
     ]
 }
 
-/// Checks a line of a member's log. Nothing in a run is a reason for a recorder to give up.
+/// Checks a member's log line. Nothing in a run may make the recorder give up.
 pub fn check_line(host: usize, line: &str) -> Verdict {
     match line.contains("the flight recorder has ended") {
         true => Err(Failure::new(PROMISE, format!("n{}: {line}", host + 1))),
@@ -33,8 +34,8 @@ pub fn check_line(host: usize, line: &str) -> Verdict {
     }
 }
 
-/// Replays each member from its first start. Then every second part is removed, so that the others
-/// must do without what came before them.
+/// Replays each member from its first start. Then removes every second part and replays again, so
+/// that the remaining parts must stand alone.
 pub fn check(state: &State) -> Verdict {
     if !state.options.setting.has_recorder {
         return Ok(());

@@ -1,4 +1,4 @@
-//! An operator who exchanges the certificate while members run.
+//! An operator who rotates the certificate while members run.
 
 use std::time::Duration;
 
@@ -6,11 +6,11 @@ use super::certificates::Certificates;
 use super::state::{State, state};
 use crate::rng::Rng;
 
-/// Time in which a member reads its certificate and says that it is no use.
+/// Time in which a starting member reads its certificate and reports that it is unusable.
 const STARTS_WITHIN_US: u64 = 1_000_000;
 
-/// An operator exchanges the certificate now and then while members run, as scripts do it: one file
-/// after the other. In between, the certificate and the key do not fit, and no handshake succeeds.
+/// Rotates the certificate at random intervals, one file after the other, as scripts do. In
+/// between, the certificate and key do not match, and no handshake succeeds.
 pub async fn run(mut rng: Rng) {
     let state = state();
     while state.options.setting.has_tls && !state.has_failed() {

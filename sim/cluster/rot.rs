@@ -1,6 +1,7 @@
-//! Disks that do not keep what was written, and what an operator does about a member that noticed.
+//! Bit rot, and how the operator replaces a member that detects it.
 //!
-//! As in the core tier: one in a run, of at least three voters, and only a damaged WAL is a reason to replace a member.
+//! As in the core tier: at most one member per run, with at least three voters, and only a corrupt
+//! WAL is a reason to replace it.
 
 use std::time::Duration;
 
@@ -16,12 +17,12 @@ use crate::planning::profile::Profile;
 use crate::running::damage;
 use crate::tracing::record::What;
 
-/// Between two tries to have a member replaced, and how long each may take.
+/// The interval and timeout of attempts to replace a member.
 const REPLACE_EVERY: Duration = Duration::from_secs(1);
 const PATIENCE: Duration = Duration::from_secs(3);
 const VOTERS_MIN: usize = 3;
 
-/// Whether this member's disk may rot now: the others must be able to go on without it.
+/// Whether this member's disk may be corrupted now: the others must be able to continue without it.
 pub fn may_rot(state: &State, node: usize) -> bool {
     let members = state.members.borrow();
     let voters = members.iter().filter(|member| member.is_member && !member.is_learner).count();
@@ -42,7 +43,7 @@ pub fn damage_disk(state: &State, node: usize, draw: u64) {
     state.tell(What::Log { node }, || damage.text);
 }
 
-/// A member whose disk is not what it was is removed, and a new one is added, as the error of such a member advises.
+/// Removes a member with a corrupt disk and adds a new one, as its error message advises.
 pub async fn replace(host: usize) {
     let state = state();
     let is_spare = |host: &usize| {
@@ -71,7 +72,7 @@ pub async fn replace(host: usize) {
         if node != host {
             state.tell(What::Operate { node }, || format!("{method:?}"));
             if let Ok(channel) = Channel::open(node, PATIENCE).await {
-                // (What became of it shows in the membership.)
+                // The outcome shows in the membership.
                 let _ = channel.call(method, body.into(), PATIENCE, false).await;
             }
         }

@@ -1,4 +1,4 @@
-//! One seed from beginning to end: a phase of faults, a phase of recovery, and the verdict.
+//! One seed from start to finish: a fault phase, a recovery phase, and the final checks.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
@@ -25,7 +25,7 @@ use crate::tracing::history::Failure;
 
 /// How long a healed cluster may take until every member serves and all are equal.
 const CONVERGENCE_US: u64 = 60_000_000;
-/// What comes after it, to see that nothing else happens.
+/// A quiet period afterwards, to check that nothing else happens.
 const QUIET_US: u64 = 1_500_000;
 /// The wall clocks begin here (2023-11-14), in seconds since 1970.
 const WALL: u64 = 1_700_000_000;
@@ -39,8 +39,8 @@ pub struct Report {
 /// Runs a seed, in a process that ran none before.
 pub fn run(options: Options, keeps_records: bool) -> Report {
     let seed = options.seed;
-    // The runtime comes first: it gives this thread the seed of its hash maps, which cannot change
-    // after the first one was made.
+    // Create the runtime first: it seeds this thread's hash maps, which is impossible once one
+    // exists.
     let runtime = madsim::runtime::Runtime::with_seed_and_config(seed, madsim::Config::default());
     let state = State::begin(options, keeps_records);
     let (inner, mut effort, mut simulated_us) = (Rc::clone(&state), Effort::default(), 0);
@@ -56,7 +56,7 @@ pub fn run(options: Options, keeps_records: bool) -> Report {
         Ok(at) => simulated_us = at,
         Err(_) => state.fail(Failure::new("A member never panics.", panics::take())),
     }
-    // (What the panic or the end left behind must not run.)
+    // Leftover tasks must not run, not even their destructors.
     std::mem::forget(runtime);
     if !state.has_failed()
         && let Err(failure) = recordings::check(&state)
@@ -73,7 +73,7 @@ pub fn run(options: Options, keeps_records: bool) -> Report {
             open: &open,
             raft: &state.raft.borrow(),
             times: &state.times.borrow(),
-            // (Where clocks have rates of their own, they also jump.)
+            // Clocks that drift also jump.
             drift_ppm: (state.options.drift_ppm == 0).then_some(0),
             quiet_revision: state.quiet_revision.get(),
         };
@@ -98,7 +98,7 @@ async fn live(state: &Rc<State>) {
             clocks.below(2 * options.drift_ppm + 1).cast_signed() - options.drift_ppm.cast_signed();
         let shown = Duration::from_millis(1 + clocks.below(3_600_000));
         let wall = Duration::from_secs(WALL);
-        // (Clients keep true time: what they were promised is judged by it.)
+        // Clients keep real time, by which their guarantees are checked.
         let ppm = if host < options.machines() { ppm } else { 0 };
         world::add_machine(Clock::new(shown, ppm, wall));
     }
@@ -146,7 +146,7 @@ async fn live(state: &Rc<State>) {
     }
 }
 
-/// Faults, until their time is over.
+/// Runs the fault phase.
 async fn safety(state: &Rc<State>, rng: &mut Rng, strikes: Vec<(u64, Strike)>) {
     for (at, strike) in strikes {
         pass(state, rng, at).await;
@@ -169,7 +169,7 @@ async fn recover(state: &Rc<State>, rng: &mut Rng, visitor: usize) {
         let members = state.members.borrow();
         let standing = Standing {
             waited_us: State::now_us() - from,
-            // (A learner serves no writes.)
+            // A learner serves no writes.
             members: members
                 .iter()
                 .filter(|m| m.is_member)
@@ -190,8 +190,9 @@ async fn recover(state: &Rc<State>, rng: &mut Rng, visitor: usize) {
     afterwards::in_the_same_cluster(state, rng, visitor).await;
     leases_end(state, rng).await;
     state.quiet_revision.set(Some(state.raft.borrow().model.revision));
-    // Watchers get what is left of the bound; the verdict says what one of them still misses then. (One whose machine went without a
-    // word knew everything, asks in the quiet, and begins anew.)
+    // Watchers get the rest of the convergence bound; the final check reports what one still
+    // misses. A watcher whose machine vanished silently notices only when it requests progress in
+    // the quiet period, and then reconnects.
     let has_time = || State::now_us() < from + CONVERGENCE_US && !state.has_failed();
     loop {
         while !are_told(state) && has_time() {
@@ -204,7 +205,7 @@ async fn recover(state: &Rc<State>, rng: &mut Rng, visitor: usize) {
     }
 }
 
-/// Nobody renews a lease any more: all of them run out.
+/// Waits for all leases to expire, now that nobody renews them.
 async fn leases_end(state: &Rc<State>, rng: &mut Rng) {
     let from = State::now_us();
     while has_leases(state) && !state.has_failed() {
@@ -223,7 +224,7 @@ fn has_leases(state: &State) -> bool {
     raft.lost_at.is_none() && !raft.model.leases.is_empty()
 }
 
-/// Whether every watcher that there is knows everything.
+/// Whether every watcher has received every event.
 fn are_told(state: &State) -> bool {
     let (raft, spans) = (state.raft.borrow(), state.spans.borrow());
     let until = state.quiet_revision.get();

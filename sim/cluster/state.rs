@@ -1,4 +1,4 @@
-//! What is known about a run: to what decides about the machines, to the clients and to whoever judges.
+//! The state of a run, shared by the fault injector, the clients and the checkers.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -29,38 +29,38 @@ use crate::tracing::trace::Trace;
 
 /// Lines of a member's log that are kept for a report.
 const LOG_LINES: usize = 40;
-/// Machines that are neither members nor their clients.
+/// Maximum number of machines that are neither members nor workload clients.
 const CHORES_MAX: usize = 16;
 
 #[derive(Default)]
 pub struct Member {
-    /// Where it was after its last turn.
+    /// Its progress after its last turn.
     pub place: Option<Place>,
     /// Responses that its fullest watch stream has not handed to the connection.
     pub held_responses: usize,
-    /// Grows with every start.
+    /// Incremented at every start.
     pub incarnation: u64,
     pub served: bool,
-    /// The cluster counts it.
+    /// It is in the cluster's membership.
     pub is_member: bool,
     pub is_learner: bool,
     /// It was removed, and does not know it yet.
     pub is_leaving: bool,
     /// It was removed, and never comes back.
     pub is_retired: bool,
-    /// It has come so far as to take a turn.
+    /// It has taken at least one turn.
     pub was_open: bool,
-    /// A sync was made to fail, or it was told to end: its process may end by itself.
+    /// A sync failure was injected or it got SIGTERM, so its process may exit.
     pub may_end: bool,
-    /// The last life that got SIGTERM. A member that is starting ends only when it has a quorum.
+    /// The last incarnation that got SIGTERM. A starting member exits only once it has a quorum.
     pub asked_to_end: Option<u64>,
-    /// A file on its disk was damaged: it may stop, but must give no wrong response.
+    /// A file on its disk was corrupted: it may stop, but must give no wrong response.
     pub is_rotten: bool,
     /// That file was part of the WAL: it may refuse to start, and is replaced then.
     pub has_damaged_wal: bool,
     /// It is not started again.
     pub is_replaced: bool,
-    /// Time until which the member stands still.
+    /// Time until which the member is paused.
     pub still_until_us: u64,
     /// The cluster's version, as it knows it.
     pub cluster_version: Option<String>,
@@ -70,7 +70,7 @@ pub struct Member {
     pub slow_turns: Option<(u64, u64)>,
     /// Disk batches until it crashes, and how.
     pub crash_in: Option<CrashPoint>,
-    /// The next start is to be cut short after this many syncs.
+    /// The next startup crashes after this many syncs.
     pub boot_syncs: u64,
     pub peer_port: u16,
     pub log: Vec<String>,
@@ -86,9 +86,9 @@ pub struct Backup {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Counts {
     pub turns: u64,
-    /// Drawn, whether or not they struck.
+    /// Faults drawn, whether or not they were injected.
     pub faults: usize,
-    /// Beyond the number of every operation that a client drew, asked or not.
+    /// One more than the highest operation number that a client drew, whether or not it was sent.
     pub drawn: usize,
     pub crashes: u64,
     pub boot_crashes: u64,
@@ -103,11 +103,11 @@ pub struct Counts {
     pub leaves: u64,
     pub flipped_bits: u64,
     pub replaced: u64,
-    /// Pieces of nonsense that were sent.
+    /// Chunks of garbage that were sent.
     pub spoilt: u64,
 }
 
-/// Something a machine asks of whoever decides about it.
+/// An event that a machine reports to the run's main loop.
 #[derive(Clone, Debug)]
 pub enum Event {
     /// Its process ended by itself.
@@ -118,9 +118,9 @@ pub enum Event {
     Elected { host: usize },
     /// It became a member.
     Joined { host: usize },
-    /// A member begins to send another one a database.
+    /// A member starts sending a snapshot to another.
     SendsDatabase { from: usize, to: usize },
-    /// What waited for its moment.
+    /// A fault whose trigger has fired.
     Moment { fault: Fault },
 }
 
@@ -139,18 +139,18 @@ pub struct State {
     pub counts: RefCell<Counts>,
     pub failure: RefCell<Option<Failure>>,
     pub events: RefCell<Vec<Event>>,
-    /// There is an event, or a failure.
+    /// Notified on every event or failure.
     pub bell: Notify,
     pub is_healed: Cell<bool>,
-    /// A long time is to pass, in which everybody does little.
+    /// A long idle period is in progress.
     pub is_unhurried: Cell<bool>,
     /// The operator has enabled authentication.
     pub is_auth_enabled: Cell<bool>,
-    /// A client makes one of the tries that come after all faults.
+    /// A client is running one of the scenarios after the fault phase.
     pub is_visited: Cell<bool>,
-    /// The members that run are no longer those that are judged.
+    /// The running members are no longer the checked cluster.
     pub is_over: Cell<bool>,
-    /// What befalls the next leader: after how long, and for how long.
+    /// The fault for the next elected leader, with its delay and duration.
     pub at_election: RefCell<Option<(Act, u64, u64)>>,
     /// By how much links are slower, and until when.
     pub slow_links: RefCell<BTreeMap<(usize, usize), (u64, u64)>>,
@@ -161,7 +161,7 @@ pub struct State {
     pub narrow_links: RefCell<BTreeMap<(usize, usize), (u64, u64)>>,
     /// The machine of a client that reads slowly, and the bytes that its sockets hold.
     pub slow_reader: Cell<Option<(usize, usize)>>,
-    /// So many databases that members send each other get lost.
+    /// Number of upcoming snapshot transfers to break.
     pub loses_databases: Cell<u32>,
     pub holders: RefCell<Holders>,
     /// The machine of the `grpc-proxy`.
@@ -169,31 +169,31 @@ pub struct State {
     /// Real files of the run: certificates and snapshots. They are removed at its end.
     pub files: RefCell<Option<TempDir>>,
     pub backup: RefCell<Option<Backup>>,
-    /// Where members speak TLS: their files, and the client's side of handshakes.
+    /// With TLS: the certificate files, and the clients' TLS configuration.
     pub certificates: RefCell<Option<Certificates>>,
     pub dialling: Option<Dialling>,
-    /// Time until which a member that starts may find a certificate and a key that do not fit.
+    /// Time until which a starting member may find a mismatched certificate and key.
     pub misfit_until_us: Cell<u64>,
-    /// A member is about to move. The others may not reach it until it has.
+    /// A member's address is changing. The others may not reach it until it has restarted.
     pub is_moving: Cell<bool>,
     /// The revision when the cluster had converged. `None`: it has not.
     pub quiet_revision: Cell<Option<i64>>,
-    /// The number of the last moment: moments at the same time have an order.
+    /// The sequence number of the last timestamp, which orders simultaneous events.
     number: Cell<u64>,
 }
 
 thread_local! {
-    /// Programs of machines start with nothing but their number; here they find the rest.
+    /// A machine's program starts with only its index, and finds the rest here.
     static STATE: RefCell<Option<Rc<State>>> = const { RefCell::new(None) };
 }
 
 /// # Panics
 /// Outside of a run.
 pub fn state() -> Rc<State> {
-    under_way().expect("a run is under way")
+    under_way().expect("a run is in progress")
 }
 
-/// `None` in the simulation of an application, which has no state of this kind.
+/// `None` when simulating an application, which has no such state.
 pub fn under_way() -> Option<Rc<State>> {
     STATE.with_borrow(Option::clone)
 }
@@ -207,9 +207,10 @@ impl State {
                 ..Member::default()
             })
             .collect();
-        // (Members, their clients, and a few machines for chores.)
+        // Members, their clients, and a few auxiliary machines.
         let machines = options.machines() + options.clients + options.watchers + CHORES_MAX;
-        // (A proxy takes no certificate with a name: all of its clients would be that user.)
+        // A proxy must not use a certificate with a common name: all its clients would be that
+        // user.
         let user = if options.setting.has_proxy { "" } else { ROOT };
         let files = TempDir::new().expect("a folder for temporary files");
         let certificates =
@@ -256,12 +257,12 @@ impl State {
         state
     }
 
-    /// True time, in microseconds.
+    /// Real (undrifted) simulated time, in microseconds.
     pub fn now_us() -> u64 {
         world::now().as_micros() as u64
     }
 
-    /// This moment, later than all before.
+    /// A timestamp that is later than all earlier ones.
     pub fn moment(&self) -> (u64, u64) {
         self.number.set(self.number.get() + 1);
         (State::now_us(), self.number.get())
@@ -270,10 +271,10 @@ impl State {
     /// # Panics
     /// After the end of the run.
     pub fn folder(&self) -> PathBuf {
-        self.files.borrow().as_ref().expect("a run is under way").path().to_owned()
+        self.files.borrow().as_ref().expect("a run is in progress").path().to_owned()
     }
 
-    /// Whether clients show tokens. Where their certificates name a user, they need none.
+    /// Whether clients send auth tokens. They need none if their certificate names a user.
     pub fn shows_tokens(&self) -> bool {
         let Setting { has_users, has_tls, has_proxy, .. } = self.options.setting;
         has_users && (!has_tls || has_proxy)
@@ -315,7 +316,7 @@ impl State {
         member.log.push(line.to_owned());
     }
 
-    /// A member, for a number drawn.
+    /// Picks a current member by a random number.
     pub fn member(&self, drawn: usize) -> usize {
         let members = self.members.borrow();
         let hosts: Vec<usize> =
@@ -323,13 +324,13 @@ impl State {
         if hosts.is_empty() { 0 } else { hosts[drawn % hosts.len()] }
     }
 
-    /// A client drew the operation of this number, asked or not.
+    /// Records that a client drew the operation with this number, whether or not it was sent.
     pub fn drew(&self, number: usize) {
         let mut counts = self.counts.borrow_mut();
         counts.drawn = counts.drawn.max(number + 1);
     }
 
-    /// Who leads, as far as its members know.
+    /// The leader of the highest term that any member is in.
     pub fn leader(&self) -> Option<usize> {
         let members = self.members.borrow();
         let (_, term, _) =

@@ -1,7 +1,7 @@
-//! Users and passwords: an operator turns authentication on while clients work, and every client shows its token.
+//! Authentication: an operator enables it while clients work, and every client then sends a token.
 //!
-//! Each client is the user `root`, because what others may not do is the core tier's matter. Here tokens end, members forget
-//! them when they start anew, and clients get others: as etcd's own clients do.
+//! Every client is `root`, because permissions are tested in the core tier. Here tokens expire,
+//! members lose them on restart, and clients fetch new ones, as etcd's clients do.
 
 use std::time::Duration;
 
@@ -16,13 +16,13 @@ use super::grpc::{Broken, Channel, origin};
 use super::state::state;
 use crate::rng::Rng;
 
-/// Seconds that a token lives when nobody uses it.
+/// TTL of an unused token, in seconds.
 const TOKEN_LIVES_S: u64 = 2;
 const PATIENCE: Duration = Duration::from_secs(3);
 /// Time between two tries to turn authentication on.
 const TRY_EVERY: Duration = Duration::from_millis(500);
 
-/// Flags of `nornd`. The cheapest hash is enough for a password that stands above.
+/// Flags of `nornd`. The cheapest hash suffices for a hard-coded password.
 pub fn flags() -> [String; 2] {
     [format!("--auth-token-ttl={TOKEN_LIVES_S}"), "--bcrypt-cost=4".to_owned()]
 }
@@ -51,7 +51,7 @@ async fn turn_on(channel: &Channel) -> Result<(), Broken> {
     let (name, password) = (ROOT.to_owned(), PASSWORD.to_owned());
     let user = AuthUserAddRequest { name: name.clone(), password, ..Default::default() };
     let grant = AuthUserGrantRoleRequest { user: name.clone(), role: name.clone() };
-    // (The try before may have got so far.)
+    // An earlier attempt may have done these steps.
     let _ = client.user_add(user).await;
     let _ = client.role_add(AuthRoleAddRequest { name }).await;
     let _ = client.user_grant_role(grant).await;

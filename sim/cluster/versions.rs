@@ -1,4 +1,4 @@
-//! An operator who wants the cluster to go back to the version before, and changes his mind. Members are started anew meanwhile.
+//! An operator who alternately enables and cancels a downgrade, while members restart.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -18,17 +18,19 @@ use crate::tracing::record::What;
 const PATIENCE: Duration = Duration::from_secs(3);
 /// Typical time between two decisions, in microseconds.
 const DECIDES_EVERY_US: u64 = 1_500_000;
-/// Time in which the cluster gets the version of its members. They ask each other for their versions now and then.
+/// Timeout for the cluster to return to its members' version. They poll each other's versions
+/// periodically.
 const RETURNS_WITHIN_US: u64 = 60_000_000;
 const LOOK_EVERY_US: u64 = 1_000_000;
 
-/// Changes his mind now and then, as long as there are faults. In the end nobody wants to go back: a member that joins would have to wait.
+/// Toggles the downgrade during the fault phase. Afterwards it is cancelled, because it would block
+/// joining members.
 pub async fn run(mut rng: Rng) {
     let state = state();
     let mut action = DowngradeAction::Enable;
     while state.options.goes_back && !state.has_failed() {
         madsim::time::sleep(Duration::from_micros(rng.heavy(DECIDES_EVERY_US))).await;
-        // A request that has timed out may still take effect, so he keeps looking.
+        // A request that timed out may still take effect, so keep checking.
         if state.is_healed.get() && behind(&state).is_none() {
             continue;
         }
@@ -41,7 +43,7 @@ pub async fn run(mut rng: Rng) {
     }
 }
 
-/// A member for which the cluster has not got the newest version for good.
+/// A member that still sees a downgrade or an old cluster version.
 fn behind(state: &State) -> Option<(usize, Option<String>)> {
     let members = state.members.borrow();
     let members = members.iter().enumerate().filter(|(_, member)| member.is_member);
@@ -55,7 +57,7 @@ async fn ask(node: usize, action: DowngradeAction) {
     let wish = pb::DowngradeRequest { action: action.into(), version };
     state().tell(What::Operate { node }, || format!("{wish:?}"));
     if let Ok(channel) = Channel::open(node, PATIENCE).await {
-        // (What became of it shows in the cluster's version.)
+        // The outcome shows in the cluster version.
         let _ = channel.call(Method::Downgrade, wish.encode_to_vec().into(), PATIENCE, false).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Watchers: each on a machine of its own, resuming at some member where the stream before was cut off.
+//! Watchers, each on its own machine. When a stream breaks, they resume on a random member.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::tracing::record::What;
 use crate::tracing::span::Span;
 use crate::workload;
 
-/// How long a watcher waits for a connection, and for the answer to its creation.
+/// Timeout for connecting, and for the response to a create request.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 pub fn start(host: usize, number: usize, rng: Rng) {
@@ -34,7 +34,7 @@ async fn run(number: usize, mut rng: Rng) {
         let node = state.member(rng.below(state.options.machines() as u64) as usize);
         let place = proxy::of(&state, number).unwrap_or(node);
         if let Ok(channel) = Channel::open(place, PATIENCE).await {
-            // (Why a stream ended matters to nobody: what was told on it does.)
+            // Why a stream ended does not matter, only what it delivered.
             let _ = watch(&state, number, node, &channel, &mut last, &mut rng).await;
             state.note(What::Unwatch { watcher: number });
             state.open.borrow_mut()[number] = None;
@@ -65,7 +65,7 @@ async fn watch(
     };
     let incarnation = match proxy::of(state, number) {
         None => state.members.borrow()[node].incarnation,
-        // (Nobody knows which member answers.)
+        // It is unknown which member responds.
         Some(_) => u64::MAX - state.spans.borrow().len() as u64,
     };
     let mut stream = channel.watch();
@@ -95,7 +95,7 @@ async fn hear(
     let heard = if is_new { None } else { madsim::time::timeout(quiet, stream.hear()).await.ok() };
     let heard = match heard {
         Some(heard) => heard?,
-        // Quiet is no fault of a watch, but its machine may have gone without a word: it is asked.
+        // A quiet watch is normal, but its machine may have vanished silently: request progress.
         None => {
             if !is_new {
                 stream.say(&workload::watch_progress())?;

@@ -1,14 +1,13 @@
-//! An application with a mistake that only shows when a link is cut, and the seed that finds it.
+//! An application with a bug that shows only under a partition, and the seed that finds it.
 //!
-//! Workers take turns at a job. The worker that takes it writes the key `job` with its lease.
-//! Before each piece of work, it asks whether it still has the job. The mistake: it asks the
-//! nearest member with a serializable read, which needs no quorum. A member that is cut off does
-//! not know what the others have decided.
+//! Workers take turns at a job. The worker that takes it writes the key `job` with its lease, and
+//! checks that it still has the job before each step. The bug: it checks with a serializable read,
+//! which needs no quorum, so a partitioned member returns stale data.
 //!
 //! ```sh
 //! RUSTFLAGS="--cfg madsim" cargo run --target-dir target/madsim -p norn-sim --example jobs               # prints a seed that shows it
-//! RUSTFLAGS="--cfg madsim" cargo run --target-dir target/madsim -p norn-sim --example jobs -- --mended   # a linearizable read mends it
-//! RUSTFLAGS="--cfg madsim" cargo run --target-dir target/madsim -p norn-sim --example jobs -- --calm     # and without a cut nobody notices
+//! RUSTFLAGS="--cfg madsim" cargo run --target-dir target/madsim -p norn-sim --example jobs -- --mended   # a linearizable read fixes it
+//! RUSTFLAGS="--cfg madsim" cargo run --target-dir target/madsim -p norn-sim --example jobs -- --calm     # without partitions it passes
 //! ```
 
 #[cfg(not(madsim))]
@@ -48,7 +47,7 @@ mod jobs {
     /// Time from taking the job to the first work. Without faults, no member lags that much.
     const SETUP: Duration = Duration::from_millis(150);
 
-    /// Id of the lease on the job. It differs for each turn, so that a worker recognises its own.
+    /// ID of the lease on the job. It differs each time, so that a worker recognises its own.
     type Turn = i64;
 
     struct Worker {
@@ -108,7 +107,7 @@ mod jobs {
                 true => sleep(DAY).await,
                 false => cluster.trouble(DAY).await,
             }
-            assert!(turns.borrow().len() > 2, "the job goes from hand to hand");
+            assert!(turns.borrow().len() > 2, "the job changes hands");
         }
     }
 

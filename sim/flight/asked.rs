@@ -1,5 +1,5 @@
-//! Calls of the recorded members' clients, with their answers, in the form that the simulator's own
-//! clients use.
+//! The calls of the recorded members' clients, with their responses, converted to the simulator's
+//! history format.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -18,8 +18,8 @@ use crate::tracing::span::Span;
 use crate::tracing::trace::Trace;
 use crate::workload;
 
-/// Limit for the calls, and for the watches, that are remembered. They take a few gigabytes. Later
-/// ones are replayed, but their answers are not checked.
+/// Maximum number of calls, and of watches, that are kept. They take a few gigabytes. Later ones
+/// are replayed, but not checked.
 const REMEMBERED_MAX: usize = 1_000_000;
 
 /// Time of an event: microseconds since the first start, and the number of the turn.
@@ -52,7 +52,7 @@ struct Stream {
     lane: usize,
 }
 
-/// Calls and watches of clients, with their answers.
+/// The clients' calls and watches, with their responses.
 #[derive(Default)]
 pub struct Answers {
     ops: Vec<Op>,
@@ -104,7 +104,7 @@ impl Asked {
         self.watchers.count
     }
 
-    /// Takes in an input of a member. `node`: the member and the number of its life.
+    /// Records an input of a member. `node`: the member and its incarnation.
     pub fn given(&mut self, at: Moment, node: (usize, u64), input: &Input, trace: &mut Trace) {
         match input {
             Input::Call { token, method, body, by } if *by != Credentials::Server => {
@@ -195,8 +195,8 @@ impl Asked {
         self.clients.free.insert(told.client);
     }
 
-    /// Takes in the end of a call whose answer was not recorded. `revision`: the member's, if it
-    /// carried out the call. `None`: it refused.
+    /// Records the end of a call whose response was not recorded. `revision`: the member's, if the
+    /// call succeeded.
     pub fn heard(
         &mut self,
         at: Moment,
@@ -237,7 +237,7 @@ impl Asked {
         }
     }
 
-    /// Takes in the end of a member's process, which ends all its connections.
+    /// Records the exit of a member's process, which closes all its connections.
     pub fn ended(&mut self, at: Moment, node: usize, trace: &mut Trace) {
         self.open.retain(|(of, _), op| {
             let is_gone = *of == node;
@@ -256,8 +256,8 @@ impl Asked {
         });
     }
 
-    /// Returns everything that was answered since the last time. Calls and watches that are still
-    /// open are not checked later.
+    /// Takes the history since the last call. Calls and watches that are still open are not checked
+    /// later.
     pub fn take_answers(&mut self) -> Answers {
         let open = std::mem::take(&mut self.open);
         self.clients.free.extend(open.into_values().map(|op| self.answers.ops[op].client));
@@ -274,8 +274,8 @@ impl Answers {
         self.ops.len()
     }
 
-    /// Compares every answer and every event with the log. `doubt_us`: largest difference between
-    /// the members' clocks, in microseconds.
+    /// Checks every response and event against the model. `clock_skew_us`: the largest difference
+    /// between the members' clocks.
     pub fn judge(mut self, model: &Model, doubt_us: u64) -> Verdict {
         for op in &mut self.ops {
             if let Some((at, _)) = &mut op.returned {

@@ -13,7 +13,7 @@ pub struct RecordedDisk {
     /// before it.
     script: Vec<(u32, Completion)>,
     looked: u32,
-    /// True once the member differs from its recording. All work is then done at the next poll.
+    /// Set once the member diverges from its recording. All work then completes at the next poll.
     pub is_free: bool,
 }
 
@@ -23,7 +23,7 @@ impl RecordedDisk {
         RecordedDisk { files, waiting, script, looked: 0, is_free: false }
     }
 
-    /// Adds batches that were submitted before the recording begins, and were not done then.
+    /// Adds batches that were in flight when the recording started.
     pub fn owes(&mut self, batches: impl Iterator<Item = DiskBatch>) {
         self.waiting.extend(batches.map(|batch| (batch.id, batch)));
     }

@@ -1,4 +1,4 @@
-//! A recorded member: its lives, one after the other, and the node that repeats them.
+//! A recorded member: its successive incarnations, and the node that replays them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
@@ -20,7 +20,7 @@ use tempfile::TempDir;
 use super::disk::RecordedDisk;
 use crate::running::panics;
 
-/// Size of the pieces in which received databases are written to the replayed disk.
+/// Chunk size for copying received snapshots to the replayed disk.
 const PIECE_BYTES: usize = 1 << 20;
 
 /// Outputs of the member's last turn.
@@ -30,10 +30,9 @@ pub struct Seen {
     pub replies: Vec<(Token, Result<Bytes, Error>)>,
     pub watch: Vec<(StreamId, Bytes)>,
     pub events: Vec<NodeEvent>,
-    /// Long answers, as long as their clients read them.
+    /// Streamed range responses that clients are still reading.
     ranges: BTreeMap<Token, RangePieces>,
-    /// Long answers that clients were reading already when the replay began in the middle of the
-    /// member's life.
+    /// Streamed range responses that were in progress when the replay started mid-incarnation.
     readers: Readers,
     witness: Witness,
 }
@@ -79,8 +78,8 @@ fn heads(config: &Config, files: &LayeredReader) -> Result<Heads, String> {
     Ok(heads)
 }
 
-/// Whether the files found at the next start are those that were left, perhaps with more in them.
-/// The last moments before the end may not be recorded.
+/// Whether the files found at the next start continue those that were left. They may have more in
+/// them, because the last moments may be unrecorded.
 fn goes_on(left: &Heads, found: &Heads) -> bool {
     let written =
         |head: &Bytes| head.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
@@ -100,7 +99,7 @@ struct Cursor {
 struct Running {
     host: Host<RecordedDisk, LayeredReader>,
     reader: LayeredReader,
-    /// Number of databases received so far in this part of the recording.
+    /// Number of snapshots received so far in this part of the recording.
     received: usize,
     part: Part,
     is_free: bool,
@@ -109,19 +108,19 @@ struct Running {
 
 pub struct Member {
     lives: VecDeque<Life>,
-    /// Position in the recording of the current life. `None`: the member is down.
+    /// Position in the current incarnation's recording. `None`: the member is down.
     cursor: Option<Cursor>,
     /// The running node. `None`: the member is down, or its recording has only digests, which
     /// cannot be replayed.
     running: Option<Running>,
     seen: Seen,
-    /// Whether the next life continues the same history: it begins with the files that the last one
-    /// left, and without `--force-new-cluster`.
+    /// Whether the next incarnation continues the same history: it starts with the files that the
+    /// last one left, and without `--force-new-cluster`.
     goes_on: bool,
-    /// Number of lives that have begun.
+    /// Number of incarnations started.
     pub life: u64,
     pub turns: u64,
-    /// Whether there was a turn in this life.
+    /// Whether this incarnation has taken a turn.
     pub has_turned: bool,
 }
 
@@ -136,21 +135,21 @@ pub enum Step {
     },
     /// The member's files did not open, neither now nor when they were recorded.
     Refused(String),
-    /// A turn that was only recorded as a digest, so that it cannot be repeated.
+    /// A turn that was recorded only as a digest, and cannot be replayed.
     Shown(Given, Course),
-    /// A turn was repeated, with these inputs.
+    /// A turn was replayed with these inputs.
     Turned(Given),
     /// The next part of the recording begins. `agrees`: whether the member's state is the recorded
     /// one, byte for byte. `None`: it was not recorded.
     Part {
         agrees: Option<bool>,
     },
-    /// The recording of a life ended. `is_known`: its last moments are complete.
+    /// An incarnation's recording ended. `is_known`: its last moments are complete.
     Ended {
         is_known: bool,
     },
-    /// The turn gave another result than the recorded one. Until the end of this life, the member
-    /// is no longer compared with its recording.
+    /// The turn diverged from the recording. The member is not compared with it again in this
+    /// incarnation.
     Differs {
         given: Given,
         recorded: Standing,
@@ -197,7 +196,7 @@ impl Member {
         std::mem::replace(&mut self.seen, kept)
     }
 
-    /// The member's name, from its next life. `None`: there is no other life.
+    /// The member's name, from its next incarnation, if there is one.
     pub fn name(&self) -> Option<&str> {
         self.lives.front().map(|life| life.begin.config.name.as_str())
     }
@@ -206,8 +205,8 @@ impl Member {
         self.lives.front().map(|life| life.build.as_str())
     }
 
-    /// Time of the member's next step, in microseconds since 1970. 0: at once. `None`: there is no
-    /// other step.
+    /// Time of the member's next step, in Unix microseconds. 0: immediately. `None`: there are no
+    /// more steps.
     pub fn due(&self) -> Option<u64> {
         if let Some(cursor) = &self.cursor {
             let zero = cursor.zero_unix_us;
@@ -218,12 +217,12 @@ impl Member {
             };
         }
         let next = self.lives.front()?;
-        // The next life is opened as soon as the member is down: its files show what was not
-        // recorded of the last moments.
+        // Open the next incarnation as soon as the member is down: its files show what the
+        // recording missed.
         Some(if self.life > 0 && self.goes_on { 0 } else { next.begin.unix_us() })
     }
 
-    /// The inputs of the next turn. `None`: the next step is no turn.
+    /// The inputs of the next step, if it is a turn.
     pub fn next_given(&self) -> Option<&Given> {
         match self.cursor.as_ref()?.next.as_ref()? {
             Ok(Event::Turn(given, _)) => Some(given),
@@ -235,7 +234,7 @@ impl Member {
     /// The recording is damaged, or its files do not open as they did.
     pub fn step(&mut self) -> Result<Step, String> {
         let Some(cursor) = &mut self.cursor else {
-            let life = self.lives.pop_front().ok_or("there is no other life")?;
+            let life = self.lives.pop_front().ok_or("there is no further incarnation")?;
             return self.start(life);
         };
         let next = cursor.turns.next();
@@ -277,7 +276,7 @@ impl Member {
         }
     }
 
-    /// Ends a life, and compares the files that it left with those of the next one.
+    /// Ends an incarnation, and compares the files that it left with those of the next.
     fn end(&mut self) -> Result<(), String> {
         let Some(running) = self.running.take() else { return Ok(()) };
         let left = heads(running.host.node().config(), &running.reader)?;
@@ -347,8 +346,8 @@ impl Member {
 }
 
 impl Running {
-    /// Goes on with the next part of the recording. Returns whether the member's state is the
-    /// recorded one. `None`: it was not recorded.
+    /// Moves to the next part of the recording. Returns whether the member's state matches the
+    /// recorded one, if there is one.
     fn go_on_in(&mut self, part: Part) -> Result<Option<bool>, String> {
         self.received = 0;
         self.part = part;
@@ -373,7 +372,7 @@ impl Running {
         }
     }
 
-    /// Repeats a turn. False if the result differs from the recorded one for the first time.
+    /// Replays a turn. Returns false the first time that the result diverges from the recording.
     fn turn(
         &mut self,
         given: &Given,
@@ -410,7 +409,7 @@ impl Running {
     }
 }
 
-/// Copies a received database to the file that the node reads it from.
+/// Copies a received snapshot to the file that the node reads it from.
 fn copy(from: &Path, disk: &mut RecordedDisk, file: &FileName) -> Result<(), String> {
     let bytes = std::fs::read(from).map_err(|error| format!("{}: {error}", from.display()))?;
     let told = |error| format!("{file}: {error}");

@@ -36,9 +36,9 @@ pub struct Window {
     pub until_us: u64,
 }
 
-/// A turn whose result differs from the recorded one. It shows how another build behaves. From then
-/// on, no promise between members or to clients is checked: the member still gets the recorded
-/// messages, which answer what it did then and not what it does now.
+/// A turn whose result diverges from the recording, which shows how another build behaves. After
+/// it, no cross-member or client invariant is checked: the member still gets the recorded messages,
+/// which respond to what it did then.
 #[derive(Debug)]
 pub struct Difference {
     pub node: usize,
@@ -47,7 +47,7 @@ pub struct Difference {
     /// Whether the member has failed, in the recording and now.
     pub failed: (bool, bool),
     pub now: Place,
-    /// Inputs of the turn. `gives`: its answers and messages now.
+    /// The turn's inputs. `gives`: its responses and messages now.
     pub given: String,
     pub gives: String,
 }
@@ -88,8 +88,8 @@ fn place(id: u64, standing: &Standing) -> Place {
     Place { id, role, term, leader, commit, applied, revision }
 }
 
-/// Fields by which a received message is recognised as one that was sent. The others are no use:
-/// the stream between members leaves out what the receiver can infer.
+/// The fields that match a received message to a sent one. The others are useless, because the peer
+/// stream omits what the receiver can infer.
 type Key = (u8, u64, u64, u64, u64, u64, usize);
 
 fn key(message: &Message) -> Key {
@@ -228,8 +228,8 @@ impl Replay {
         let can_still_send = |sender: &usize| {
             let member = &self.members[*sender];
             let latest = if member.life > 1 && !member.has_turned {
-                // The last messages of a member's earlier life may not be recorded. Its next life
-                // must not run ahead to look for them.
+                // The last messages of an earlier incarnation may be unrecorded. The next one must
+                // not run ahead to look for them.
                 let took = self.quickest.get(&(*sender, node)).copied().unwrap_or(0);
                 at.saturating_add_signed(-took) + START_TAKES_US
             } else {
@@ -242,8 +242,8 @@ impl Replay {
     }
 
     fn step(&mut self, node: usize) -> Result<(), String> {
-        // The end of a life and the beginning of a part have no time of their own, and take that of
-        // the event before.
+        // The end of an incarnation and the start of a part have no time of their own, and use the
+        // previous event's.
         if let Some(due) = self.members[node].due().filter(|due| *due > 0) {
             self.now_us = due.saturating_sub(self.zero_us);
         }
@@ -468,7 +468,7 @@ impl Replay {
         }
     }
 
-    /// Compares all answers to clients since the last time with the log.
+    /// Checks all client responses since the last call against the model.
     fn judge_answers(&mut self) {
         let doubt_us = self.quickest.values().map(|took| took.unsigned_abs()).max().unwrap_or(0);
         let answers = self.asked.take_answers();

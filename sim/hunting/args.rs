@@ -5,15 +5,15 @@ use std::time::Duration;
 use crate::planning::case::{Case, cases};
 
 pub const USAGE: &str = "\
-usage: norn-sim run --seed N             one seed: members, clients and faults in words, and what came of it
-       norn-sim sweep --seeds A..B       many
-       norn-sim shrink --seed N | FILE   the smallest run that breaks the same promise, as a file
-       norn-sim replay FILE              a kept failure once more: the same trace, or an error
+usage: norn-sim run --seed N             run one seed, and describe its setup and result
+       norn-sim sweep --seeds A..B       run a range of seeds
+       norn-sim shrink --seed N | FILE   write the smallest run that violates the same invariant
+       norn-sim replay FILE              rerun a saved failure; its trace must match
        norn-sim report --seed N | FILE --out PAGE.html
-                                         everything that happened, as a page for a browser
-       norn-sim bugs [--file FILE]       seeds that once failed (sim/seeds.txt)
-       norn-sim mutants [--plant NAME]   mistakes put in by hand, which must be found
-       norn-sim flight DIR...            what `nornd --flight-recorder DIR` recorded, a directory for each member
+                                         write a run's timeline as an HTML page
+       norn-sim bugs [--file FILE]       rerun the regression seeds (sim/seeds.txt)
+       norn-sim mutants [--plant NAME]   mutation testing: every mutant must be detected
+       norn-sim flight DIR...            replay `nornd --flight-recorder` recordings, one directory per member
 
 What to run:
   --tier core|cluster         nodes in one thread (default), or whole servers under madsim
@@ -21,28 +21,28 @@ What to run:
                               a draw of faults (default), none, all, or none and clients that never think
   --bug NAME                  (core tier) a mistake of the harness: must fail
   --plant NAME                a mistake in the server (src/planted): must fail
-  --less WHAT                 what to leave out, in the words of a shrunk case
+  --less WHAT                 what to omit, in the syntax of a shrunk case
 How:
-  --jobs N                    processes or threads (sweep, bugs)
-  --shard I/N                 of the seeds, those whose place in the list is I-1 modulo N (sweep, bugs)
-  --time SECONDS              begin nothing after that (sweep, shrink)
-  --keep DIR                  a file for every failure (sweep, bugs)
-  --keep-going                also after a failure (sweep, bugs)
-  --runs N                    at most (shrink; 1000)
+  --jobs N                    number of processes or threads (sweep, bugs)
+  --shard I/N                 run only the seeds whose index is I-1 modulo N (sweep, bugs)
+  --time SECONDS              start no run after this time (sweep, shrink)
+  --keep DIR                  save a file for every failure (sweep, bugs)
+  --keep-going                continue after a failure (sweep, bugs)
+  --runs N                    maximum number of runs (shrink; 1000)
   --out FILE                  (shrink, report, flight)
-  --trace FILE                every event as a line (run, replay, flight)
-  --tla FOLDER                what raft did, for its TLA+ specification, and nothing else (run, sweep; core tier)
+  --trace FILE                write every event as a line (run, replay, flight)
+  --tla FOLDER                only write Raft traces for TLA+ validation (run, sweep; core tier)
   --from S, --until S         the part that is shown, in seconds from the first start (flight)
   --starts N                  how often each mistake is hunted, seeds far apart (mutants; 5)
   --budget-s N                CPU seconds for a start (mutants; 300)
-  --quiet                     only failures and sums
-  --details                   every option that the seed decides, and not the most important ones in words (run)
+  --quiet                     print only failures and totals
+  --details                   print every option that the seed decides, instead of a summary (run)
 
-Without a word in front, --seed means run, and everything else sweep or bugs.
+Without a subcommand, --seed implies run, --file implies bugs, and anything else sweep.
 The last line of sweep and bugs is `passed N of M`, that of mutants `caught N of M`.
 Exit status: 0 passed, 2 safety, 3 liveness, 4 panic, 5 not deterministic, 6 the simulator itself.
 A build that would check less, or plant nothing, ends with 6 and says so.
-shrink and report end with 0 when they wrote what they should; replay ends as what it replays.";
+shrink and report exit with 0 once their output is written; replay exits like the run it replays.";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Command {
@@ -54,9 +54,9 @@ pub enum Command {
     Bugs,
     Mutants,
     Flight,
-    /// One start of the exam, for another `norn-sim`.
+    /// One mutation-testing trial, run for a parent `norn-sim`.
     Hunt,
-    /// One case, for another `norn-sim`.
+    /// One case, run for a parent `norn-sim`.
     One,
 }
 
@@ -84,7 +84,7 @@ pub struct Args {
     pub keeps_going: bool,
     pub is_quiet: bool,
     pub has_details: bool,
-    /// Exam: number of starts for each planted bug. `budget_s`: CPU seconds for each start.
+    /// Mutation testing: the number of trials per mutant. `budget_s`: CPU seconds per trial.
     pub starts: usize,
     pub budget_s: u64,
 }
@@ -108,7 +108,7 @@ fn command(word: &str) -> Option<Command> {
     })
 }
 
-/// Parses the command line. The error is a text for the user.
+/// Parses the command line. The error is a message for the user.
 pub fn parse(args: impl Iterator<Item = String>) -> Result<Args, String> {
     let mut args = args.peekable();
     let word = args.peek().and_then(|word| command(word));

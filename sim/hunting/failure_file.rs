@@ -1,7 +1,7 @@
-//! File of a failure: the case, its result, and the source that it failed on.
+//! The file format of a saved failure: the case, its result, and the commit that it failed on.
 //!
 //! ```text
-//!   "norn case" | version: u32 LE | bincode 2 of [`Kept`]
+//!   "norn case" | version: u32 LE | bincode 2 of [`SavedFailure`]
 //! ```
 
 use std::io::Read as _;
@@ -24,7 +24,7 @@ pub struct Kept {
     pub commit: String,
     /// Hash of the run's trace.
     pub hash: u64,
-    /// Promise that was broken. `None`: the run passed.
+    /// The invariant that was violated. `None`: the run passed.
     pub promise: Option<String>,
 }
 
@@ -39,7 +39,7 @@ impl Kept {
     }
 
     /// # Errors
-    /// This version has no such case.
+    /// This version does not understand the case's flags.
     pub fn case(&self) -> Result<Case, String> {
         let mut case = Case::default();
         let mut flags = self.flags.iter();
@@ -59,7 +59,7 @@ impl Kept {
     }
 
     /// # Errors
-    /// The bytes are no file of this format and version.
+    /// The bytes are not a file of this format and version.
     pub fn decode(bytes: &[u8]) -> Result<Kept, String> {
         let rest = bytes.strip_prefix(MAGIC).ok_or("no case of norn-sim")?;
         let (version, rest) = rest.split_first_chunk().ok_or("cut short")?;

@@ -1,4 +1,4 @@
-//! Commands of `norn-sim`: finding seeds that fail, and shrinking them.
+//! The commands of `norn-sim`: finding failing seeds, and shrinking them.
 
 pub mod args;
 pub mod command;

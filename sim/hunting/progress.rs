@@ -1,5 +1,5 @@
-//! Progress of a long command: one line that changes on a terminal, or a line now and then
-//! elsewhere. It goes to stderr, because stdout is for the results.
+//! Progress of a long command: one updating line on a terminal, otherwise an occasional line. It
+//! goes to stderr, because stdout is for the results.
 
 use std::io::{IsTerminal as _, Write as _};
 use std::sync::Mutex;

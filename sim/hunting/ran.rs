@@ -9,7 +9,7 @@ pub struct Ran {
     pub exit: Exit,
     pub stats: Stats,
     pub tally: Tally,
-    /// Promise that was broken. `None`: the run passed.
+    /// The invariant that was violated. `None`: the run passed.
     pub promise: Option<String>,
     /// Output of the run.
     pub text: String,

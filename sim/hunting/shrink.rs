@@ -1,8 +1,8 @@
-//! Shrinking: leaves out everything that a failing run does not need to break the same promise.
-//! Time and operations come first, because shorter runs are quicker. Then come faults, rates,
-//! clients, watchers, members and keys, and everything again while that helps.
+//! Shrinking: removes everything that a failing run does not need to violate the same invariant.
+//! Time and operations come first, because shorter runs are faster. Then come faults, rates,
+//! clients, watchers, members and keys, repeated while it helps.
 //!
-//! Lists are cut as in delta debugging: halves, then quarters, down to single ones.
+//! Lists are reduced by delta debugging: halves, then quarters, down to single elements.
 
 use std::fmt;
 use std::time::{Duration, Instant};
@@ -57,7 +57,7 @@ impl fmt::Display for Size {
     }
 }
 
-/// Rounds over everything. Leaving out one thing can make another one unnecessary.
+/// Maximum number of passes. Removing one thing can make another unnecessary.
 const ROUNDS: usize = 4;
 
 pub struct Shrinker<R> {
@@ -73,19 +73,18 @@ pub struct Shrinker<R> {
     pub tells: bool,
 }
 
-/// Limit for operations that are left out in pieces, down to single ones. Longer runs are only
-/// shortened as a whole.
+/// Maximum number of operations for delta debugging. Longer runs are only truncated.
 const ASKS_MAX: u64 = 20_000;
 
 type List = fn(&mut Less) -> &mut Option<Vec<usize>>;
 
 impl<R: Fn(&Case) -> Result<Ran, String>> Shrinker<R> {
     /// # Errors
-    /// The case breaks no promise, or cannot be run.
+    /// The case violates no invariant, or cannot be run.
     pub fn new(case: &Case, budget: Budget, run: R) -> Result<Shrinker<R>, String> {
         let ran = run(case)?;
         let Some(promise) = ran.promise else {
-            return Err(format!("nothing to shrink: {} broke no promise", case.line()));
+            return Err(format!("nothing to shrink: {} violated no invariant", case.line()));
         };
         let (ops, drawn, faults) = (ran.stats.ops, ran.stats.drawn, ran.stats.faults as usize);
         let best = case.clone();
@@ -136,8 +135,8 @@ impl<R: Fn(&Case) -> Result<Ran, String>> Shrinker<R> {
             if self.drawn <= ASKS_MAX {
                 self.list("operations", |less| &mut less.asks, self.drawn as usize)?;
             }
-            // Members come last. With fewer of them, every run is different and may break another
-            // promise.
+            // Members come last. With fewer of them, the whole run differs and may violate another
+            // invariant.
             for nodes in (1..self.best.options().nodes).filter(|nodes| nodes % 2 == 1) {
                 if self.attempt("members", |less| less.nodes = Some(nodes))? {
                     break;
@@ -158,7 +157,7 @@ impl<R: Fn(&Case) -> Result<Ran, String>> Shrinker<R> {
         format!("{without:?}") != format!("{options:?}")
     }
 
-    /// Ends the faults and the clients sooner.
+    /// Shortens the fault phase.
     fn time(&mut self) -> Result<(), String> {
         let most = self.best.options().safety_us / 1000;
         self.number(1, most, "time", |less, ms| less.safety_us = Some(ms * 1000))
@@ -168,7 +167,7 @@ impl<R: Fn(&Case) -> Result<Ran, String>> Shrinker<R> {
         self.number(0, self.drawn, "operations", |less, ops| less.ops = Some(ops as usize))
     }
 
-    /// Finds the smallest number with which the run still fails, by halving.
+    /// Bisects for the smallest number with which the run still fails.
     fn number(
         &mut self,
         least: u64,
@@ -213,7 +212,8 @@ impl<R: Fn(&Case) -> Result<Ran, String>> Shrinker<R> {
         Ok(())
     }
 
-    /// Runs the best case so far with a change. If it breaks the same promise, it is the new best.
+    /// Runs the best case so far with a change. If it violates the same invariant, it becomes the
+    /// new best.
     fn attempt(&mut self, what: &str, change: impl FnOnce(&mut Less)) -> Result<bool, String> {
         let mut case = self.best.clone();
         change(&mut case.less);

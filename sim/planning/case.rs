@@ -1,5 +1,4 @@
-//! A case: a run that is given by its tier, profile and seed, with an optional planted bug, and
-//! things that are left out.
+//! A case: a run identified by its tier, profile and seed, with an optional mutant and reductions.
 
 use norn_planted::Mutant;
 
@@ -28,9 +27,9 @@ pub struct Case {
     pub tier: Tier,
     pub profile: Profile,
     pub seed: u64,
-    /// Planted bug in the harness of the core tier.
+    /// A mutant in the core tier's harness.
     pub bug: Option<Bug>,
-    /// Planted bug in the server.
+    /// A mutant in the server.
     pub plant: Option<Mutant>,
     pub less: Less,
 }
@@ -65,7 +64,7 @@ impl Case {
         options
     }
 
-    /// Takes one flag of a command line with its value. False: cases have no such flag.
+    /// Applies one command-line flag with its value. Returns false if cases have no such flag.
     ///
     /// # Errors
     /// The value is missing or invalid.
@@ -143,8 +142,8 @@ impl Case {
     }
 }
 
-/// Cases from a file. Each line has a seed, words with `@` for tier and profile, and the history of
-/// the failure.
+/// Parses a file of regression seeds. Each line has a seed, `@` tags for tier and profile, and a
+/// description of the failure.
 ///
 /// # Errors
 /// A line is invalid. The error quotes it.

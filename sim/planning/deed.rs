@@ -1,4 +1,5 @@
-//! Actions of a visitor on a running cluster. Their effects last until another action ends them.
+//! A playground user's actions on a running cluster. Their effects last until another action ends
+//! them.
 
 use std::fmt;
 use std::str::FromStr;
@@ -37,7 +38,7 @@ impl FromStr for Deed {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Deed, String> {
-        let wrong = || format!("{text}: nothing that can be done to a cluster");
+        let wrong = || format!("{text}: unknown action");
         let mut words = text.split('-');
         let name = words.next().unwrap_or_default();
         let mut member = || words.next().and_then(|word| word.parse().ok()).ok_or_else(wrong);

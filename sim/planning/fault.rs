@@ -1,4 +1,4 @@
-//! The faults of a run: an explicit list, drawn before it starts.
+//! The fault schedule of a run, drawn before it starts.
 
 use bincode::{Decode, Encode};
 
@@ -8,8 +8,8 @@ use crate::rng::Rng;
 
 #[derive(Clone, Copy, Debug)]
 pub enum Fault {
-    /// A process or its machine ends. `in_batches` = 0: now. Otherwise: in the middle of the turn
-    /// that submits this many batches to the disk, counted from now.
+    /// A process or its machine crashes. With `in_batches` 0, immediately. Otherwise in the middle
+    /// of the turn that submits that many more disk batches.
     Crash {
         node: usize,
         power: bool,
@@ -18,7 +18,7 @@ pub enum Fault {
         down_us: u64,
         boot_syncs: u64,
     },
-    /// All members end at once.
+    /// All members crash at once.
     Blackout {
         power: bool,
         down_us: u64,
@@ -39,13 +39,13 @@ pub enum Fault {
     Transfer {
         node: usize,
     },
-    /// The act strikes the next leader, some time after its election.
+    /// The fault hits the next leader, some time after its election.
     AtElection {
         act: Act,
         after_us: u64,
         for_us: u64,
     },
-    /// The act strikes this member.
+    /// The fault hits this member.
     Upon {
         node: usize,
         act: Act,
@@ -55,7 +55,7 @@ pub enum Fault {
     PauseLeader {
         for_us: u64,
     },
-    /// A file is damaged, in the way that `draw` chooses. Mostly the machine loses power first.
+    /// A file is corrupted, in the way that `draw` selects. Usually the machine loses power first.
     Rot {
         node: usize,
         draw: u64,
@@ -69,13 +69,13 @@ pub enum Fault {
         at_start: bool,
         down_us: u64,
     },
-    /// The n-th write to the revision log from now goes to a wrong place.
+    /// The n-th write to the revision log from now is misdirected.
     Stray {
         node: usize,
         nth: u64,
         draw: u64,
     },
-    /// A member of an older version ends, and starts with the present version.
+    /// A member of an older version stops, and restarts with the current version.
     Upgrade {
         node: usize,
         down_us: u64,
@@ -88,7 +88,7 @@ pub enum Fault {
     },
 }
 
-/// Fault that strikes a new leader.
+/// A fault that targets one member, usually a new leader.
 #[derive(Clone, Copy, Debug)]
 pub enum Act {
     Crash,
@@ -106,8 +106,8 @@ pub enum Way {
     In,
 }
 
-/// Share of the faults that last for ever, in the profile `ruin`, in which no cluster has to
-/// recover. They end long after the run.
+/// Share of faults that are permanent in the profile `ruin`, where the cluster need not recover.
+/// They end long after the run.
 const ENDLESS_PERMILLE: u64 = 60;
 const ENDLESS_US: u64 = 3_600_000_000;
 
@@ -281,7 +281,7 @@ impl Fault {
         }
     }
 
-    /// The member that the fault strikes. `None`: several members, or one that is not known yet.
+    /// The member that the fault affects. `None`: several members, or one that is not known yet.
     pub fn node(&self) -> Option<usize> {
         match *self {
             Fault::Crash { node, .. }

@@ -1,5 +1,4 @@
-//! Faults that only the cluster tier has, in addition to those of both tiers. They are drawn from
-//! their own source of randomness.
+//! Rates of the faults that only the cluster tier has. They are drawn from their own RNG.
 
 use crate::planning::profile::Profile;
 use crate::rng::Rng;
@@ -15,11 +14,11 @@ pub struct Hardships {
     pub long_pause_every_us: u64,
     /// Some links become slow for a while.
     pub slow_links_every_us: u64,
-    /// Some links carry little in a second for a while.
+    /// Some links are throttled for a while.
     pub narrow_links_every_us: u64,
     /// A wall clock is set back.
     pub set_back_every_us: u64,
-    /// For a while, each turn of a member takes time. (Otherwise it takes none.)
+    /// For a while, each turn of a member takes time. Normally it takes none.
     pub slow_turns_every_us: u64,
     /// Whether members have different values for flags that may differ, and other ones after every
     /// start.

@@ -1,15 +1,15 @@
-//! Reductions of a run: parts that the seed draws and the run leaves out. The draws stay the same,
-//! so that the remaining parts behave as before.
+//! Reductions of a run: parts that the seed draws but the run omits. The draws stay the same, so
+//! that the remaining parts behave as before.
 
-/// Parts that are left out; by default, none. Lists name the parts that are kept, by their number
-/// in the order of drawing.
+/// What a run omits; by default nothing. Lists name the parts that are kept, by their index in draw
+/// order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Less {
     pub nodes: Option<usize>,
     pub keys: Option<u64>,
     /// Operations of all clients after which they stop.
     pub ops: Option<usize>,
-    /// Operations that are made. Instead of each other one, its client waits a while.
+    /// The operations that are sent. For each other one, its client just waits.
     pub asks: Option<Vec<usize>>,
     /// Time at which faults and clients end, in microseconds.
     pub safety_us: Option<u64>,

@@ -1,4 +1,5 @@
-//! What a seed stands for: topology, sizes, workload and fault mix. Everything is drawn here and printed.
+//! What a seed stands for: topology, sizes, workload and fault mix. Everything is drawn here, and
+//! can be printed.
 
 use norn_node::{Limits, WatchLimits};
 
@@ -8,18 +9,18 @@ use crate::planning::profile::Profile;
 use crate::planning::setting::Setting;
 use crate::rng::{Rng, mix};
 
-/// A mistake put in by hand, to see whether the checks notice.
+/// A mutant in the harness, to test that the checkers notice it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
     /// Disks that report a sync as done and do nothing.
     SyncIgnored,
-    /// A write that ran into its deadline counts as acknowledged.
+    /// A write that timed out is reported as acknowledged.
     LostWriteAcked,
     /// A crashed node comes back with an empty disk and its old identity.
     DiskForgotten,
-    /// A linearizable read is answered from the member's own state.
+    /// A linearizable read is served from the member's local state.
     StaleRead,
-    /// Now and then a watch response goes missing on its way.
+    /// Watch responses are occasionally dropped.
     WatchResponseLost,
     /// Forwarded proposals arrive twice.
     ProposalTwice,
@@ -34,13 +35,14 @@ pub const BUGS: [(&str, Bug); 6] = [
     ("proposal-twice", Bug::ProposalTwice),
 ];
 
-/// So that many watch through one member, and their ranges overlap.
+/// Enough extra watchers that many share a member, with overlapping ranges.
 pub(crate) const MANY_WATCHERS: usize = 16;
 const SPARE_MACHINES: usize = 4;
-/// The worst clocks that holders of locks are safe from: bad ones are wrong by a thousandth.
+/// The worst clock drift that lock holders must be safe from. Bad real clocks drift by 1,000 ppm.
 const CLIENT_DRIFT_PPM: u64 = 20_000;
 
-/// Times in microseconds unless the name says otherwise; chances in a thousand.
+/// The parameters of a run. Times are in microseconds unless the name says otherwise; probabilities
+/// are per mille.
 #[derive(Clone, Debug)]
 pub struct Options {
     pub seed: u64,
@@ -68,23 +70,27 @@ pub struct Options {
     /// Operations after which clients slow down: many short histories find more than a few long ones.
     pub ops_max: usize,
     pub deadline_us: u64,
-    /// Of put, get, delete, compare-and-put, range, lease calls, compaction, serializable read.
+    /// Weights of put, get, delete, compare-and-put, range, lease calls, compaction and
+    /// serializable read.
     pub weights: [u64; 8],
-    /// Of single keys, transactions, bank, append, pods, locks, elections.
+    /// Weights of the workloads: single keys, transactions, bank, append, pods, locks and
+    /// elections.
     pub stories: [u64; 7],
     pub watchers: usize,
     pub slow_watcher_permille: u64,
-    /// Of the core tier: users with few rights; 0: there are no users at all.
+    /// Core tier: the number of clients with restricted permissions. 0: authentication is off.
     pub guests: usize,
-    /// An operator wants the version before, and changes his mind.
+    /// Whether an operator enables and cancels downgrades.
     pub goes_back: bool,
-    /// Of the core tier: somebody asks for what clients do not, and for hundreds of keys at once.
+    /// Core tier: whether an inspector makes the calls that clients do not, and writes hundreds of
+    /// keys at once.
     pub has_inspector: bool,
-    /// Of the core tier: one thing goes wrong at a chosen moment when all is well again.
+    /// Core tier: whether drills inject single, timed faults after recovery.
     pub has_drills: bool,
-    /// The inspector's hundreds of keys have long values, so that responses to watchers come in pieces.
+    /// Whether the inspector's keys have long values, so that watch responses are fragmented.
     pub has_long_values: bool,
-    /// Of the core tier: after so many turns a member is written down, and another one goes on from that; 0: never. It must make no difference.
+    /// Core tier: every this many turns, a member is serialized and replaced by one restored from
+    /// that image, which must make no difference. 0: never.
     pub image_every_turns: u64,
 
     pub latency_us: u64,
@@ -94,7 +100,7 @@ pub struct Options {
     pub disk_us: u64,
     pub slow_disk_permille: u64,
     pub drift_ppm: u64,
-    /// Mean time between two faults of the kind; 0: never.
+    /// Mean time between faults of this kind. 0: never.
     pub crash_every_us: u64,
     pub power_off_permille: u64,
     pub crash_point_permille: u64,
@@ -104,61 +110,64 @@ pub struct Options {
     pub sync_failure_every_us: u64,
     pub blackout_every_us: u64,
     pub transfer_every_us: u64,
-    /// Between two steps of the operator who changes the membership; 0: there is none.
+    /// Mean time between membership changes. 0: none.
     pub member_every_us: u64,
-    /// Whether members refuse changes that a member not yet started could block.
+    /// Whether members reject changes that a member that has not started could block.
     pub strict_reconfig: bool,
-    /// What members may store; 0: more than they ever will.
+    /// The storage quota. 0: large enough never to be reached.
     pub quota_bytes: u64,
-    /// Between two disks that get full; 0: none does.
+    /// Mean time between full disks. 0: never.
     pub full_every_us: u64,
-    /// Between two disks that lose power and come back with a bit flipped; 0: none does.
+    /// Mean time between disk corruptions. 0: never.
     pub rot_every_us: u64,
-    /// Between two disks of which something cannot be read; 0: none.
+    /// Mean time between read errors. 0: never.
     pub unreadable_every_us: u64,
-    /// Between two writes that land elsewhere; 0: none does.
+    /// Mean time between misdirected writes. 0: never.
     pub stray_every_us: u64,
-    /// Members differ in what they are told at their start, and some are of an older version for a while.
+    /// Whether members have different configurations, and some run an older version for a while.
     pub is_mixed: bool,
-    /// Messages between members that arrive damaged, and are refused.
+    /// Share of peer messages that arrive corrupted, and are rejected.
     pub garble_permille: u64,
-    /// Smallest debt that makes an index image; the largest means never.
+    /// Minimum replay debt that triggers an index image. `u64::MAX`: never.
     pub image_debt_bytes: u64,
     pub image_step_bytes: usize,
-    /// Of a compaction in pieces, and the pause between them.
+    /// Records per compaction step, and the pause between steps.
     pub compact_records: usize,
     pub compact_pause_ms: u64,
-    /// Between two pieces of other work that nobody waits for.
+    /// The pause between steps of other background work.
     pub work_pause_ms: u64,
 
-    /// Mean time between two faults that wait for an election, and two pauses of a leader.
+    /// Mean time between faults triggered by an election, and between leader pauses.
     pub election_fault_every_us: u64,
     pub leader_pause_every_us: u64,
-    /// When all else is over, the leader stands still for this long, and renews a lease as soon as it goes on; 0: it does not.
+    /// At the very end, the leader pauses for this long, and renews a lease as soon as it resumes.
+    /// 0: it does not.
     pub last_pause_us: u64,
     /// A received snapshot is followed by a crash.
     pub snapshot_crash_permille: u64,
-    /// Answers of members arrive again, late.
+    /// Share of peer responses that are delivered again, late.
     pub late_reply_permille: u64,
-    /// Of a message between members: small ones carry an entry each.
+    /// Maximum size of an append message. With a small limit, each carries one entry.
     pub message_bytes: u64,
-    /// The answer to a snapshot is lost: it is taken, and counts as not sent.
+    /// Share of snapshots whose acknowledgement is lost: the snapshot is received, but reported as
+    /// failed.
     pub lost_answer_permille: u64,
-    /// What small numbers make common: logs that end before what a follower needs, watchers that fall behind.
+    /// Small values make rare cases common: logs compacted past what a follower needs, and watchers
+    /// that fall behind.
     pub memory_entries: u64,
     pub watch_responses: usize,
     pub watch_revisions: usize,
-    /// What members hold for others.
+    /// The members' resource limits.
     pub limits: Limits,
-    /// Of the cluster tier.
+    /// Cluster tier only.
     pub hardships: Hardships,
     pub setting: Setting,
-    /// What is left out of all this.
+    /// What this run omits of the above.
     pub less: Less,
 }
 
-/// Milliseconds. Those that are to take checkpoints very often do not rest between them. For others a checkpoint may come due at a moment when
-/// nothing happens.
+/// Minimum interval between checkpoints, in milliseconds. Members meant to checkpoint very often
+/// have none. For the others, a checkpoint may become due while nothing else happens.
 pub(crate) fn rest_between_checkpoints(snapshot_count: u64) -> u64 {
     match snapshot_count {
         ..60 => 0,
@@ -311,7 +320,7 @@ impl Options {
             options.watchers += MANY_WATCHERS;
         }
         if mix(seed ^ 0x0049_6d61_6765).is_multiple_of(20) {
-            // (An image of hundreds of keys takes its time.)
+            // An image of hundreds of keys is slow.
             options.image_every_turns = if options.has_inspector { 500 } else { 50 };
         }
         options.draw_garbling(&mut Rng::new(seed ^ 0x4761_7262_6c65));
@@ -324,11 +333,11 @@ impl Options {
         options.work_pause_ms = *r.pick(&[0, 0, 1, 5]);
         options.draw_limits(&mut Rng::new(seed ^ 0x004c_696d_6974));
         if !options.is_mixed && mix(seed ^ 0x004c_6f6e_6773).is_multiple_of(8) {
-            // (Then members must be able to hold them.)
+            // The members' limits must then be large enough for them.
             (options.has_long_values, options.limits) = (true, Limits::default());
             (options.watch_responses, options.watch_revisions) = (128, 1_000);
         }
-        // (So that members give up requests while their clients still wait.)
+        // Make members time requests out while their clients still wait.
         if !calm && mix(seed ^ 0x5061_7469_656e).is_multiple_of(4) {
             options.limits.request_ms = 100;
         }
@@ -341,12 +350,13 @@ impl Options {
         options
     }
 
-    /// Whether a run of the cluster tier ends with a member that was away for long.
+    /// Whether a cluster-tier run ends with a member that must catch up from a snapshot.
     pub fn misses_much(&self) -> bool {
         matches!(self.seed % 8, 0 | 6)
     }
 
-    /// For somebody who watches: no faults, default sizes, and everything slow enough to be followed.
+    /// Options for the playground: no faults, default sizes, and slow enough for a person to
+    /// follow.
     pub fn watched(seed: u64, nodes: usize) -> Options {
         let mut options = Options::draw(seed, Profile::Busy, None);
         (options.nodes, options.clients, options.watchers) = (nodes, 3, 2);
@@ -354,7 +364,7 @@ impl Options {
         options
     }
 
-    /// Faults that wait for their moment. (From a source of their own, too.)
+    /// Draws the faults that wait for a trigger, from their own RNG.
     fn draw_windows(&mut self, r: &mut Rng) {
         let (calm, storm) = (self.profile.is_calm(), self.profile.is_stormy());
         let mut fault = |low: u64, high: u64, permille: u64| {
@@ -377,7 +387,7 @@ impl Options {
     fn saturate(&mut self) {
         (self.nodes, self.safety_us, self.clients, self.ops_max) = (3, 5_000_000, 32, usize::MAX);
         (self.is_mixed, self.guests, self.has_inspector) = (false, 0, false);
-        // (Not none: whoever finds nobody there asks again, and time must pass.)
+        // Not zero: a client that finds no member retries, and time must advance.
         self.think_us = 4;
         (self.tick_ms, self.election_ticks, self.deadline_us) = (100, 10, 4_000_000);
         (self.latency_us, self.disk_us) = (100, 1_000);
@@ -410,7 +420,7 @@ impl Options {
         let (quota, has_quota) = (rng.between(20_000, 300_000), rng.permille(150));
         let (every, gets_full) = (rng.between(1_000_000, 8_000_000), rng.permille(200));
         let (flips, rots) = (rng.between(1_000_000, 8_000_000), rng.permille(200));
-        // (Whoever replaces a member with a bad disk changes nothing else meanwhile.)
+        // The operator makes no other membership change while replacing a member with a bad disk.
         let rots = if self.profile.is_stormy() { rng.permille(500) } else { rots };
         if !self.profile.is_calm() && rots {
             self.rot_every_us = flips;
@@ -424,7 +434,7 @@ impl Options {
         }
     }
 
-    /// Disks that do not give back what was written.
+    /// Draws read errors and misdirected writes.
     fn draw_disks(&mut self, rng: &mut Rng) {
         let storm = self.profile.is_stormy();
         let (reads, fails_reads) = (rng.between(1_000_000, 8_000_000), rng.permille(200));
@@ -435,13 +445,13 @@ impl Options {
         if fails_reads || storm {
             self.unreadable_every_us = reads;
         }
-        // (As with flipped bits: whoever replaces the member changes nothing else meanwhile.)
+        // As with bit rot, no other membership change may overlap a replacement.
         if (misdirects || storm) && self.member_every_us == 0 {
             self.stray_every_us = writes;
         }
     }
 
-    /// (From a source of its own: what was drawn before there were stories remains what it was.)
+    /// Uses its own RNG, so that the other draws of a seed stay the same.
     fn draw_stories(&mut self, rng: &mut Rng) {
         self.stories[0] = 10;
         for weight in &mut self.stories[1..6] {
@@ -456,13 +466,14 @@ impl Options {
         }
     }
 
-    /// (From a source of its own, like everything that came later.)
+    /// Uses its own RNG, so that the other draws of a seed stay the same.
     fn draw_elections(&mut self, rng: &mut Rng) {
         let (weight, is_on) = (rng.between(1, 12), rng.permille(300));
         self.stories[6] = if is_on { weight } else { 0 };
     }
 
-    /// Limits that are reached. (In a quarter of the runs: they keep much else from happening.)
+    /// Draws limits small enough to be reached. Only in a quarter of the runs, because they
+    /// suppress much else.
     fn draw_limits(&mut self, rng: &mut Rng) {
         if !rng.permille(250) || self.profile.is_calm() {
             return;
@@ -481,16 +492,16 @@ impl Options {
             turn_bytes: *rng.pick(&[many.turn_bytes, 5_000, 500]),
             ..many
         };
-        // (With another one and not by a draw of its own: the seeds that are kept stay what they are.)
+        // Derived instead of drawn, so that saved seeds keep their meaning.
         self.limits.export_unsynced_bytes = self.limits.inflight_bytes;
     }
 
-    /// The shortest time after which a member that hears of no leader looks for another one.
+    /// The minimum election timeout, in microseconds.
     pub fn election_us(&self) -> u64 {
         self.tick_ms * 1000 * u64::from(self.election_ticks)
     }
 
-    /// As the seed has it: what is left out changes no draw.
+    /// The options as the seed draws them, without reductions.
     pub fn drawn(&self) -> Options {
         if self.less == Less::default() {
             return self.clone();
@@ -498,7 +509,7 @@ impl Options {
         Options::draw(self.seed, self.profile, self.bug)
     }
 
-    /// The line that runs this again.
+    /// The command line that reproduces this run.
     pub fn replay(&self) -> String {
         let mut line = format!("cargo sim run --seed {}", self.seed);
         if self.profile != Profile::Swarm {

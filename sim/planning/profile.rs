@@ -3,19 +3,19 @@
 /// Choice of faults for a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Profile {
-    /// Each kind of fault is drawn: it occurs or it does not.
+    /// Swarm testing: each kind of fault is randomly enabled or disabled.
     #[default]
     Swarm,
-    /// No faults at all. A failure here does not depend on luck.
+    /// No faults at all.
     Calm,
     /// Every kind of fault.
     Storm,
-    /// Every kind of fault, and more of them than a cluster survives: disks rot on all members,
-    /// members may not come back, cuts may stay. The cluster need not recover, but all its answers
-    /// must be true.
+    /// Every kind of fault, beyond what a cluster survives: all disks may rot, members may stay
+    /// down, and partitions may be permanent. The cluster need not recover, but all its responses
+    /// must be correct.
     Ruin,
-    /// Like storm, but the crate `norn-client` makes the calls, and also takes locks. Members'
-    /// clocks run at wrong rates and do not jump.
+    /// Like storm, but `norn-client` makes the calls, and also takes locks. The members' clocks
+    /// drift but do not jump.
     Client,
     /// No faults, and clients that never pause. Shows how fast the simulator is.
     Busy,
@@ -26,7 +26,7 @@ impl Profile {
         matches!(self, Profile::Calm | Profile::Busy)
     }
 
-    /// Every kind of fault.
+    /// Whether every kind of fault is enabled.
     pub fn is_stormy(self) -> bool {
         matches!(self, Profile::Storm | Profile::Ruin | Profile::Client)
     }

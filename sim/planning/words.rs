@@ -1,5 +1,5 @@
-//! Description of a run in words: members, clients, their work, and the faults. The complete list
-//! is in [`Options`].
+//! A human-readable summary of a run: members, clients, workloads and faults. [`Options`] has the
+//! complete list.
 
 use std::fmt::{self, Display, Formatter};
 
@@ -19,7 +19,7 @@ const CALLS: [&str; 8] = [
 const STORIES: [&str; 7] =
     ["single keys", "transactions", "a bank", "appends", "pods", "locks", "elections"];
 
-/// Displays a case in words.
+/// Displays a summary of a case.
 pub struct Words<'a>(pub &'a Case);
 
 /// Displays microseconds in a readable unit.
@@ -93,28 +93,28 @@ fn shares(names: &[&str], weights: &[u64]) -> String {
 fn faults(o: &Options, tier: Tier) -> Vec<String> {
     let hard = &o.hardships;
     let whole_servers = [
-        ("bytes that make no sense arrive", hard.nonsense_every_us),
+        ("a peer stream is corrupted", hard.nonsense_every_us),
         ("all members are restarted, one after the other", hard.rolling_every_us),
-        ("a process stands still for long", hard.long_pause_every_us),
+        ("a long process pause", hard.long_pause_every_us),
         ("some links become slow", hard.slow_links_every_us),
-        ("some links carry little", hard.narrow_links_every_us),
+        ("some links are throttled", hard.narrow_links_every_us),
         ("a wall clock is set back", hard.set_back_every_us),
         ("the turns of a member take time", hard.slow_turns_every_us),
     ];
     let often = [
         ("a member crashes", o.crash_every_us),
         ("a network partition", o.partition_every_us),
-        ("a member stands still", o.pause_every_us),
+        ("a member pauses", o.pause_every_us),
         ("a sync fails", o.sync_failure_every_us),
         ("all members lose power", o.blackout_every_us),
-        ("the lead is handed over", o.transfer_every_us),
+        ("leadership is transferred", o.transfer_every_us),
         ("the membership changes", o.member_every_us),
         ("a disk gets full", o.full_every_us),
         ("a file on a disk is damaged", o.rot_every_us),
-        ("something on a disk cannot be read", o.unreadable_every_us),
-        ("a write lands elsewhere", o.stray_every_us),
+        ("a disk read fails", o.unreadable_every_us),
+        ("a write is misdirected", o.stray_every_us),
         ("a fault right after an election", o.election_fault_every_us),
-        ("a leader stands still", o.leader_pause_every_us),
+        ("a leader pauses", o.leader_pause_every_us),
     ];
     let whole_servers = whole_servers.into_iter().filter(|_| tier == Tier::Cluster);
     let often = often.into_iter().chain(whole_servers).filter(|(_, every)| *every > 0);
@@ -124,7 +124,7 @@ fn faults(o: &Options, tier: Tier) -> Vec<String> {
         ("messages are very late", o.tail_permille),
         ("messages are damaged", o.garble_permille),
         ("syncs are slow", o.slow_disk_permille),
-        ("starts are cut short", o.boot_crash_permille),
+        ("startups crash", o.boot_crash_permille),
     ];
     let chances = chances.into_iter().filter(|(_, permille)| *permille > 0);
     let mut lines: Vec<String> =
@@ -136,7 +136,7 @@ fn faults(o: &Options, tier: Tier) -> Vec<String> {
         lines.push(format!("clocks differ by up to {} in an hour", Span(o.drift_ppm * 3_600)));
     }
     if o.last_pause_us > 0 && tier == Tier::Core {
-        lines.push(format!("at the end, the leader stands still for {}", Span(o.last_pause_us)));
+        lines.push(format!("at the end, the leader pauses for {}", Span(o.last_pause_us)));
     }
     lines
 }

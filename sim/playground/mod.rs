@@ -1,4 +1,4 @@
-//! Playground: a cluster that a visitor watches and acts on. The same actions at the same times
+//! The playground: a cluster that a user watches and acts on. The same actions at the same times
 //! give the same run.
 
 use norn_node::Command;
@@ -25,14 +25,14 @@ pub struct View {
     pub members: Vec<MemberView>,
     /// Pairs of members that do not reach each other.
     pub cut: Vec<(usize, usize)>,
-    /// Calls of clients that were answered with a result.
+    /// Client calls that succeeded.
     pub answered: usize,
-    /// Calls without an answer: under way, or lost.
+    /// Calls without a response: in flight, or lost.
     pub unanswered: usize,
     /// Comparisons of the members' data.
     pub compared: u64,
     pub messages: u64,
-    /// The promise that was broken, and how.
+    /// The invariant that was violated, and the details.
     pub failure: Option<(String, String)>,
 }
 
@@ -63,7 +63,7 @@ impl Playground {
         Playground { world: World::new(Options::watched(seed, members), false) }
     }
 
-    /// Runs up to this time, or to the first broken promise.
+    /// Runs until this time, or until an invariant is violated.
     pub fn run_until_ms(&mut self, until_ms: u64) {
         self.world.run_until(until_ms * 1_000);
     }

@@ -1,7 +1,7 @@
-//! Damage to the files of a member, for both tiers.
+//! File corruption, for both tiers.
 //!
-//! The last writes of the WAL are spared: damage there cannot be told from a write that a power
-//! loss has torn, and `docs/data-safety.md` lists it as undetectable.
+//! The last writes of the WAL are spared: corruption there is indistinguishable from a write torn
+//! by a power loss, and `docs/data-safety.md` lists it as undetectable.
 
 use norn_node::{Config, Node, Time};
 use norn_storage::wal::{RecordKind, Wal};
@@ -15,11 +15,11 @@ const WAL: &str = "member/wal";
 const STORE: &str = "member/rev";
 const SECTOR_BYTES: u64 = 512;
 
-/// What was done to a disk.
+/// The corruption that was injected.
 pub(crate) struct Damage {
     pub(crate) text: String,
-    /// Whether the member may have lost a promise, and so may refuse to start. Any other damage it
-    /// must repair by itself.
+    /// Whether the member may have lost acknowledged Raft state, and so may refuse to start. It
+    /// must repair any other damage by itself.
     pub(crate) is_in_wal: bool,
 }
 
@@ -72,7 +72,7 @@ fn execute(disk: &MemDisk, ops: impl IntoIterator<Item = DiskOp>) -> Option<()> 
     is_changed.then_some(())
 }
 
-/// Whether [`inflict`] changes only bytes, and so can strike while the member runs.
+/// Whether [`inflict`] changes only file contents, and so can be used while the member runs.
 pub(crate) fn keeps_files(draw: u64) -> bool {
     !(2..=4).contains(&Rng::new(draw).below(10))
 }

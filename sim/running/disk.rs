@@ -1,5 +1,5 @@
-//! Disk of a member: a `MemDisk`, with batches that the simulator submits beside the node's, and an
-//! option to ignore syncs.
+//! A member's disk: a `MemDisk` that also takes the simulator's own batches, and can be made to
+//! ignore syncs.
 
 use std::sync::{Arc, Mutex};
 
@@ -15,7 +15,7 @@ const FOREIGN: u64 = 1 << 60;
 pub struct SimDisk {
     pub inner: MemDisk,
     pub ignores_sync: bool,
-    /// Completions of the simulator's batches, and the number of its batches under way.
+    /// Completions of the simulator's batches, and the number still in flight.
     foreign: Arc<Mutex<(Vec<Completion>, usize)>>,
 }
 
@@ -28,8 +28,8 @@ impl SimDisk {
         SimDisk { inner, ignores_sync: false, foreign: Arc::default() }
     }
 
-    /// Writes a received database as the server does: to a temporary file that is synced and
-    /// renamed, followed by a sync of the directory.
+    /// Writes a received snapshot as the server does: to a temporary file that is synced and
+    /// renamed, followed by a directory sync.
     pub fn store(&mut self, number: u64, file: &FileName, data: Bytes) {
         let aside = FileName::new(format!("member/snap/receive-{number}.tmp"));
         let ops = vec![
@@ -62,8 +62,8 @@ norn_storage::reads_through! { SimDisk, inner }
 
 impl Disk for SimDisk {
     fn execute(&mut self, op: &DiskOp) -> Result<(), DiskError> {
-        // The node runs operations directly only when none of its batches is under way. The
-        // simulator's batches are completed first.
+        // The node executes operations directly only when none of its batches is in flight.
+        // Complete the simulator's batches first.
         while self.foreign.lock().expect("no holder panics").1 > 0
             && self.inner.complete_next(DiskQueue::Bulk).is_some()
         {
@@ -92,9 +92,9 @@ impl Disk for SimDisk {
     }
 }
 
-/// Files that are complete and have checksums, so that damage is noticed. The end of the WAL, files
-/// that are being received, and databases that leaders sent are left out. The format of these
-/// databases is etcd's, and has no checksums for stored data.
+/// The files that are complete and checksummed, so that corruption is detected. This excludes the
+/// WAL's tail, files being received, and snapshots from leaders, whose etcd format has no data
+/// checksums.
 pub fn still(disk: &impl DiskRead) -> Vec<FileName> {
     let mut files = Vec::new();
     for dir in ["member/wal", "member/snap", "member/rev"] {

@@ -9,7 +9,7 @@ use crate::running::disk::SimDisk;
 pub struct Member {
     /// Id in the cluster. 0: not known yet.
     pub id: u64,
-    /// Whether the member founded the cluster. Others join later.
+    /// Whether the member is an initial member. Others join later.
     pub is_founder: bool,
     /// Whether the member was started before, so that its disk has its state.
     pub was_open: bool,
@@ -40,8 +40,8 @@ pub struct Member {
     pub calls_first: bool,
     /// Whether the member is getting the inputs that waited during a pause.
     pub is_waking: bool,
-    /// Whether a bit on the disk was flipped or a write went to a wrong place. The member may
-    /// refuse to open, or stop, and is then replaced. It must not give wrong answers.
+    /// Whether its disk has bit rot or a misdirected write. The member may refuse to start, or
+    /// stop, and is then replaced. It must not give wrong responses.
     pub is_rotten: bool,
     pub is_replaced: bool,
     /// Crash that is due at one of the next disk batches.

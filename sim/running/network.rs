@@ -79,8 +79,8 @@ impl Network {
             && self.rng.permille(self.late_reply_permille)
         {
             // Other late replies are limited to half an election timeout. Later ones would keep a
-            // leader in office that no member follows any more, and its statements about leases are
-            // not confirmed by a quorum.
+            // leader in office that nobody follows, and its lease responses are not confirmed by a
+            // quorum.
             let is_vote = matches!(message.kind, MessageKind::VoteResp | MessageKind::PreVoteResp);
             let late_us = if is_vote { 2_000_000 } else { self.election_us / 2 };
             delays.push(self.rng.between(0, late_us));

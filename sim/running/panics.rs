@@ -1,4 +1,4 @@
-//! Panics of a node are results of a run. Their message is kept instead of printed.
+//! A node's panic is a result of the run, so its message is captured instead of printed.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Once;
@@ -8,7 +8,7 @@ thread_local! {
     static LAST: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
-/// Runs a function that may panic, and keeps the message. To be called inside of `catch_unwind`.
+/// Runs a function that may panic, and captures the message. Call it inside `catch_unwind`.
 pub fn watched<T>(run: impl FnOnce() -> T) -> T {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {

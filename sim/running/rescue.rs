@@ -1,6 +1,6 @@
-//! Drill: disaster recovery after a majority is lost for good. A copy of one member's disk loses
-//! power and is started alone with `--force-new-cluster`. Then it is started once more without the
-//! flag, as the manual says.
+//! Drill: disaster recovery after permanent quorum loss. A copy of one member's disk loses power
+//! and is started alone with `--force-new-cluster`. Then it is restarted without the flag, as the
+//! manual says.
 
 use bytes::Bytes;
 use norn_node::{Config, Credentials, Error, Host, Input, Method, Node, Token};
@@ -13,7 +13,7 @@ use crate::running::disk::SimDisk;
 use crate::running::member::{Member, Seen};
 use crate::tracing::history::{Failure, Verdict};
 
-/// Limit for each step, in milliseconds. Elections of a single member take less.
+/// Timeout of each step, in milliseconds. A single member's election takes less.
 const PATIENCE_MS: u64 = 60_000;
 const STEP_MS: u64 = 10;
 const KEY: &[u8] = b"after the rescue";
@@ -117,7 +117,7 @@ impl Survivor {
         Ok(Survivor { host, disk, place, now_ms, tokens: 0 })
     }
 
-    /// Runs the member until `look` returns a value.
+    /// Runs the member until the closure returns a value.
     fn wait<T>(
         &mut self,
         for_what: &str,

@@ -1,6 +1,6 @@
-//! Restore from the disk of one lost member with `nornutl`. A run ends in the middle of its faults,
-//! and one member's disk loses power. Three members of a new cluster are restored from it, on real
-//! files.
+//! Restores a cluster from one lost member's disk with `nornutl`. A run stops in the middle of its
+//! faults, and one member's disk loses power. Three members of a new cluster are restored from it,
+//! on real files.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -28,7 +28,7 @@ use crate::running::world::World;
 use crate::tracing::history::Failure;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
-/// Simulated time for an election and an answer.
+/// Simulated time for an election and a response.
 const PATIENCE_MS: u64 = 30_000;
 const STEP_MS: u64 = 5;
 /// Time in which the lost cluster applies all committed entries, after its faults have ended.
@@ -108,7 +108,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Repeats a call until it succeeds.
+    /// Retries a call until it succeeds.
     fn ask<M: prost::Message + Default>(
         &mut self,
         id: u64,
@@ -180,10 +180,10 @@ fn all() -> pb::RangeRequest {
     pb::RangeRequest { key: all.clone(), range_end: all, ..Default::default() }
 }
 
-/// Runs one seed. Returns the number of restored keys. 0: the member's disk was not fit for it.
+/// Runs one seed. Returns the number of restored keys, or 0 if the member's disk was unsuitable.
 ///
 /// # Errors
-/// A promise was broken.
+/// An invariant was violated.
 pub fn restore(seed: u64) -> Result<usize, Failure> {
     let options = Options::draw(seed, Profile::Storm, None);
     // Damaged disks and permissions are tested elsewhere.

@@ -1,5 +1,5 @@
-//! Requests that members got in this thread, and errors that they returned. They show which parts
-//! of the API are never used.
+//! API coverage: the requests that members received on this thread, and the errors that they
+//! returned. They show which parts of the API are never exercised.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -18,7 +18,7 @@ thread_local! {
     static HEARD: RefCell<Option<Heard>> = const { RefCell::new(None) };
 }
 
-/// Runs a function, and returns the requests and errors of members meanwhile.
+/// Runs a function, and returns the requests and errors that members saw in the meantime.
 pub fn listen(run: impl FnOnce()) -> Heard {
     HEARD.set(Some(Heard::default()));
     run();

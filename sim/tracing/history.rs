@@ -1,4 +1,4 @@
-//! History of a run: the operations of clients, with their answers and the times of both.
+//! The history of a run: client operations, their responses, and the times of both.
 
 use bytes::Bytes;
 use norn_proto::{etcdserverpb as pb, mvccpb};
@@ -78,8 +78,8 @@ impl Ask {
     }
 }
 
-/// Whether a transaction only compares, or reads without asking the leader. By etcd's rule, a
-/// member answers it from its own state.
+/// Whether a transaction only compares or does serializable reads. By etcd's rule, a member serves
+/// it from its local state.
 fn is_unconfirmed(r: &pb::TxnRequest) -> bool {
     r.success.iter().chain(&r.failure).all(|op| match &op.request {
         Some(pb::request_op::Request::RequestRange(range)) => range.serializable,
@@ -105,7 +105,7 @@ pub enum Answer {
     Found(Vec<mvccpb::KeyValue>),
     Deleted(i64),
     Swapped(bool),
-    /// Answers from here on to `Written` have no headers.
+    /// The responses from here to `Written` have their headers removed.
     Listed(pb::RangeResponse),
     Txn(pb::TxnResponse),
     Gone(pb::DeleteRangeResponse),
@@ -114,7 +114,7 @@ pub enum Answer {
 }
 
 impl Answer {
-    /// Whether this answer says that the operation has written something.
+    /// Whether this response shows that the operation wrote something.
     pub fn wrote(&self, ask: &Ask) -> bool {
         match self {
             Answer::Done => matches!(ask, Ask::Put { .. }),
@@ -140,9 +140,9 @@ fn txn_wrote(r: &pb::TxnResponse) -> bool {
 
 #[derive(Clone, Debug)]
 pub enum Outcome {
-    /// There was no answer, or the answer leaves open whether the operation happened.
+    /// There was no response, or the response leaves open whether the operation took effect.
     Unknown,
-    /// The operation was refused. It did not happen and never will.
+    /// The operation was rejected. It did not take effect and never will.
     Refused(String),
     Ok {
         revision: i64,
@@ -151,7 +151,7 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// The outcome as an event of the trace, with the revision in the answer. 0: there is none.
+    /// The outcome as a trace event, with the response's revision, or 0 if there is none.
     pub fn end(&self) -> (End, i64) {
         match self {
             Outcome::Unknown => (End::Unknown, 0),
@@ -167,8 +167,8 @@ pub struct Op {
     pub node: usize,
     pub incarnation: u64,
     pub ask: Ask,
-    /// Time of the call: microseconds, and the event's number, which orders events of the same
-    /// time.
+    /// Time of the call: microseconds, and the event's sequence number, which orders simultaneous
+    /// events.
     pub called: (u64, u64),
     pub returned: Option<(u64, u64)>,
     pub outcome: Outcome,
@@ -183,14 +183,14 @@ impl Op {
     }
 }
 
-/// A broken promise, with the history that shows it.
+/// An invariant violation, with the history that shows it.
 #[derive(Clone, Debug)]
 pub struct Failure {
-    /// The promise, as one sentence.
+    /// The invariant, as one sentence.
     pub promise: &'static str,
     /// The smallest part of the history that shows it.
     pub detail: String,
-    /// The calls that show it, as client and time of the call, to mark them on a page.
+    /// The calls that show it, as (client, call time), for highlighting on the HTML page.
     pub calls: Vec<(usize, u64)>,
     /// The watch that shows it: member, first revision, and the revision of the response.
     pub watch: Option<(usize, i64, i64)>,

@@ -1,4 +1,5 @@
-//! Traces: every event of a run, the history of its clients, and the pages and files made of them.
+//! Tracing: every event of a run, its client history, and the HTML pages and files generated from
+//! them.
 
 pub mod heard;
 pub mod history;

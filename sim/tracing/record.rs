@@ -1,4 +1,4 @@
-//! Events of a trace: everything that can happen in a run of either tier.
+//! Trace events: everything that can happen in a run of either tier.
 
 use std::fmt;
 
@@ -15,7 +15,7 @@ pub enum What {
         node: usize,
         life: u64,
     },
-    /// A start was interrupted by a power loss or an error of the disk.
+    /// A start was interrupted by a power loss or a disk error.
     StartCut {
         node: usize,
     },
@@ -23,7 +23,7 @@ pub enum What {
         node: usize,
         power: bool,
     },
-    /// A process ended by itself.
+    /// A process exited by itself.
     End {
         node: usize,
     },
@@ -35,8 +35,8 @@ pub enum What {
         kind: Kind,
         node: Option<usize>,
     },
-    /// A link is cut in one direction. In the cluster tier, machines of clients are numbered after
-    /// those of members.
+    /// A link is cut in one direction. In the cluster tier, client machines are numbered after
+    /// member machines.
     Cut {
         from: usize,
         to: usize,
@@ -65,7 +65,8 @@ pub enum What {
         entries: usize,
         copies: u8,
     },
-    /// A message is lost. `is_cut`: because the link is cut. Otherwise, the receiver does not run.
+    /// A message is lost, because the link is cut if `is_cut`, and otherwise because the receiver
+    /// is not running.
     Drop {
         id: u64,
         is_cut: bool,
@@ -74,7 +75,7 @@ pub enum What {
         id: u64,
         to: usize,
     },
-    /// The database of a snapshot arrived.
+    /// A snapshot's data arrived.
     Snapshot {
         node: usize,
         index: u64,
@@ -123,7 +124,7 @@ pub enum What {
     Leader {
         node: usize,
     },
-    /// The operator asks this member for a change of the membership.
+    /// The operator sends this member a membership change.
     Operate {
         node: usize,
     },
@@ -190,7 +191,7 @@ impl fmt::Display for Place {
     }
 }
 
-/// An event with its time, in microseconds, and more text about it.
+/// An event with its time, in microseconds, and a detail text.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Record {
     pub at: u64,
@@ -199,7 +200,7 @@ pub struct Record {
 }
 
 impl What {
-    /// The record of a message that is sent. A snapshot has its own index.
+    /// The event for a sent message. For a snapshot, the index is the snapshot's.
     pub fn sent(id: u64, from: usize, to: usize, message: &Message, copies: u8) -> What {
         What::Send {
             id,
@@ -290,7 +291,7 @@ impl fmt::Display for What {
                 if copies == 1 { Ok(()) } else { write!(f, " copies {copies}") }
             }
             What::Drop { id, is_cut: true } => write!(f, "drop      #{id}: link cut"),
-            What::Drop { id, .. } => write!(f, "drop      #{id}: nobody there"),
+            What::Drop { id, .. } => write!(f, "drop      #{id}: receiver down"),
             What::Arrive { id, to } => write!(f, "arrive    #{id} at {}", n(to)),
             What::Snapshot { node, index } => write!(f, "snapshot  {} index {index}", n(node)),
             What::Data { from, to, bytes, sum } => {

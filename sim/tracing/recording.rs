@@ -1,4 +1,5 @@
-//! Recording of a whole run, as a file from the process that ran it to one that prints or draws it.
+//! The recording of a whole run, passed as a file from the process that ran it to one that prints
+//! or renders it.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, BufWriter, Write as _};
@@ -10,16 +11,14 @@ use crate::planning::options::Options;
 use crate::tracing::history::Failure;
 use crate::tracing::record::Record;
 
-/// Limit for the bytes of a recording. A reader refuses lengths in a damaged file that would need
-/// more.
+/// Maximum size of a recording. The reader rejects lengths in a corrupt file that would need more.
 const BYTES_MAX: usize = 1 << 30;
 
 #[derive(Clone, Debug, Encode, Decode)]
 pub struct Recording {
-    /// Number of founding members.
+    /// Number of initial members.
     pub nodes: usize,
-    /// Number of machines of members. In the cluster tier, those of clients are numbered after
-    /// them.
+    /// Number of member machines. In the cluster tier, client machines are numbered after them.
     pub machines: usize,
     pub clients: usize,
     pub watchers: usize,
@@ -29,7 +28,7 @@ pub struct Recording {
     pub records: Vec<Record>,
 }
 
-/// A broken promise, as in [`Failure`].
+/// An invariant violation, as in [`Failure`].
 #[derive(Clone, Debug, Encode, Decode)]
 pub struct Broken {
     pub promise: String,
@@ -74,7 +73,7 @@ impl Recording {
     }
 
     /// # Errors
-    /// The file cannot be read, or is no recording.
+    /// The file cannot be read, or is not a recording.
     pub fn read(file: &Path) -> Result<Recording, String> {
         let told = |error: &dyn std::fmt::Display| format!("{}: {error}", file.display());
         let mut from = BufReader::new(File::open(file).map_err(|e| told(&e))?);

@@ -1,4 +1,4 @@
-//! Report of a run of either tier: exit status, broken promise, and numbers.
+//! The report of a run of either tier: exit status, violated invariant, and statistics.
 
 use std::process::ExitCode;
 
@@ -8,9 +8,9 @@ use crate::tracing::history::Failure;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Exit {
     Pass = 0,
-    /// A promise was broken about something that must never happen.
+    /// A safety invariant was violated: something happened that must never happen.
     Safety = 2,
-    /// A promise was broken about something that must happen in time.
+    /// A liveness invariant was violated: something did not happen in time.
     Liveness = 3,
     Panic = 4,
     /// Two runs of the same seed were different.
@@ -38,7 +38,7 @@ impl Exit {
     }
 }
 
-/// Exit status for a broken promise.
+/// Exit status for an invariant violation.
 pub fn exit_of(failure: &Failure) -> Exit {
     match failure.promise {
         "A healed cluster serves through every member and converges."
@@ -59,14 +59,14 @@ pub fn failed(seed: u64, failure: Option<&Failure>, text: &mut String) -> Exit {
     exit_of(failure)
 }
 
-/// The broken promise in a line of output. `None`: it is another line.
+/// The violated invariant in a line of output, or `None` if it is not a failure line.
 pub fn promise_of(line: &str) -> Option<&str> {
     Some(line.strip_prefix(FAILED)?.split_once(": ")?.1)
 }
 
 const FAILED: &str = "FAILED seed";
 
-/// Shortens rows of dots to three. Values are padded with them.
+/// Shortens runs of dots, which values are padded with, to three.
 pub fn shorten(text: &str) -> String {
     let mut out = String::new();
     let mut dots = 0;
@@ -79,7 +79,7 @@ pub fn shorten(text: &str) -> String {
     out
 }
 
-/// Numbers about a run.
+/// Statistics of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
     pub hash: u64,
@@ -87,11 +87,12 @@ pub struct Stats {
     pub ops: u64,
     /// Number of events in the core tier, and of nodes' turns in the cluster tier.
     pub events: u64,
-    /// Keys whose history was too long to search. `unfollowed`: logs that were not known to their
-    /// end.
+    /// Keys whose history was too long to search. `unfollowed` counts logs that were not known to
+    /// their end.
     pub unsearched: u64,
     pub unfollowed: u64,
-    /// Faults that were drawn. `drawn`: operations that were drawn, whether or not they were made.
+    /// Faults that were drawn. `drawn` counts operations that were drawn, whether or not they were
+    /// sent.
     pub faults: u64,
     pub drawn: u64,
     pub cpu_us: u64,
@@ -100,7 +101,7 @@ pub struct Stats {
 const STATS: &str = "stats";
 
 impl Stats {
-    /// The numbers as a line for another `norn-sim`.
+    /// Formats the statistics as a line for another `norn-sim` process.
     pub fn line(&self) -> String {
         let Stats {
             hash,

@@ -1,4 +1,4 @@
-//! Span: a watch with all its responses.
+//! The history of one watch: its parameters and all its responses.
 
 use bytes::Bytes;
 use norn_proto::etcdserverpb::WatchResponse;
@@ -12,7 +12,7 @@ pub struct Span {
     pub incarnation: u64,
     /// First key. `None`: all keys.
     pub key: Option<Bytes>,
-    /// End of the range, behind its last key. Empty: only one key.
+    /// Exclusive end of the range. Empty for a single key.
     pub end: Bytes,
     /// First revision wanted. 0: the first after the creation.
     pub start: i64,
@@ -59,8 +59,8 @@ pub fn header(r: &WatchResponse) -> i64 {
     r.header.as_ref().map_or(0, |h| h.revision)
 }
 
-/// Whether a key is in a range as requests have it. An empty `end`: only the key `key`. An `end` of
-/// one zero byte: all keys from `key` on.
+/// Whether a key is in a range, by the conventions of requests: an empty `end` means only `key`,
+/// and an `end` of one zero byte means all keys from `key` on.
 pub fn contains(key: &[u8], end: &[u8], at: &[u8]) -> bool {
     match end {
         [] => at == key,

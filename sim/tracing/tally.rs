@@ -1,5 +1,4 @@
-//! Tally: number of occurrences of each kind of event. A sweep is worth as much as what occurred in
-//! it.
+//! Counts of each kind of event. They show what a sweep actually exercised.
 
 use std::fmt::Write as _;
 
@@ -30,11 +29,11 @@ const WORD: &str = "tally";
 pub struct Tally {
     /// Messages between members, by kind.
     pub messages: [u64; MESSAGES],
-    /// Faults that struck, by kind.
+    /// Injected faults, by kind.
     pub faults: [u64; FAULTS],
     /// Number of times that members took each role.
     pub roles: [u64; ROLES.len()],
-    /// Effects of faults and other rare events, in the order of `BLOWS`.
+    /// Effects of faults and other rare events, in the order of `EFFECTS`.
     pub blows: [u64; BLOWS.len()],
 }
 
@@ -98,7 +97,7 @@ impl Tally {
         self.all_mut().zip(other.all()).for_each(|(sum, n)| *sum += n);
     }
 
-    /// The counts as a line for another `norn-sim`.
+    /// Formats the counts as a line for another `norn-sim` process.
     pub fn line(&self) -> String {
         self.all().fold(WORD.to_owned(), |mut line, n| {
             let _ = write!(line, " {n}");
@@ -115,7 +114,7 @@ impl Tally {
         words.next().is_none().then_some(tally)
     }
 
-    /// The counts as text for people. Kinds that this tier has and that never occurred are shown
+    /// Formats the counts for humans. Kinds that this tier has but that never occurred are shown
     /// with a zero.
     pub fn show(&self, is_cluster: bool) -> String {
         let messages = MessageKind::ALL.iter().zip(&self.messages);
@@ -126,7 +125,7 @@ impl Tally {
             ("messages", list(messages.map(|(kind, n)| (kind.name(), *n)))),
             ("faults", list(faults.map(|(kind, n)| (kind.name(), *n)))),
             ("roles", list(ROLES.into_iter().zip(self.roles))),
-            ("came of it", list(BLOWS.into_iter().zip(self.blows).filter(|(_, n)| *n > 0))),
+            ("effects", list(BLOWS.into_iter().zip(self.blows).filter(|(_, n)| *n > 0))),
         ];
         lines.iter().fold(String::new(), |mut text, (name, list)| {
             let _ = writeln!(text, "{name}: {list}");
@@ -134,8 +133,7 @@ impl Tally {
         })
     }
 
-    /// Kinds that never occurred, of the messages that members send and of the faults that this
-    /// tier has.
+    /// The message kinds that members send and the fault kinds of this tier that never occurred.
     pub fn missing(&self, is_cluster: bool) -> Vec<&'static str> {
         let messages = MessageKind::ALL.iter().zip(&self.messages);
         let messages = messages.filter(|(kind, n)| travels(**kind) && **n == 0);
@@ -146,8 +144,8 @@ impl Tally {
     }
 }
 
-/// Whether members of Norn send each other messages of this kind. Leadership is handed over by the
-/// leader itself, so no member asks another one for it.
+/// Whether Norn members send each other messages of this kind. The leader itself starts leadership
+/// transfers, so no member sends a request for one.
 fn travels(kind: MessageKind) -> bool {
     !kind.is_local() && !matches!(kind, MessageKind::ForgetLeader | MessageKind::TransferLeader)
 }

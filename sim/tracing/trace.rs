@@ -1,4 +1,4 @@
-//! Trace of a run: a running hash and counts of all events, and their records if they are wanted.
+//! The trace of a run: a running hash and counts of all events, and optionally their records.
 
 use crate::rng::mix;
 use crate::tracing::record::{Place, Record, What};
@@ -22,8 +22,8 @@ impl Trace {
         self.tell(at, what, String::new);
     }
 
-    /// Adds an event with more text. The text is made only if records are kept, and is not part of
-    /// the hash.
+    /// Records an event with a detail text. The text is only built if records are kept, and is not
+    /// part of the hash.
     pub fn tell(&mut self, at: u64, what: What, more: impl FnOnce() -> String) {
         // Each number has its own factor, so that the hash also shows which of them changed.
         let [a, b, c, d] = what.words();

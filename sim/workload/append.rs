@@ -1,5 +1,5 @@
-//! Lists that only grow. A client reads a list, appends an element, and writes it back if no other
-//! client did. Every value ever seen of a list is the beginning of every later one.
+//! Append-only lists. A client reads a list, appends an element, and writes it back if no other
+//! client has modified it. Every observed value of a list is a prefix of every later one.
 
 use bytes::Bytes;
 use norn_proto::etcdserverpb as pb;
@@ -8,7 +8,7 @@ use pb::request_op::Request;
 use super::{Pen, shown, wire};
 use crate::tracing::history::{Ask, Outcome};
 
-/// Length of a list after which clients begin the next one.
+/// List length at which clients start the next list.
 const ELEMENTS_MAX: usize = 80;
 
 #[derive(Default)]

@@ -1,5 +1,5 @@
-//! Accounts, and transfers between them by compare and put. A missing account has a balance of 0,
-//! and debts are allowed, so the sum of all accounts is always zero.
+//! Bank workload: transfers between accounts by compare-and-swap. A missing account has a balance
+//! of 0 and overdrafts are allowed, so all accounts always sum to zero.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ pub struct Bank {
     seen: BTreeMap<Bytes, (i64, i64)>,
 }
 
-/// The balance in an account's value. `None`: it is no number.
+/// The balance in an account's value, or `None` if it is not a number.
 pub fn balance(value: &[u8]) -> Option<i64> {
     std::str::from_utf8(value).ok()?.parse().ok()
 }

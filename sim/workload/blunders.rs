@@ -6,17 +6,17 @@ use norn_proto::etcdserverpb as pb;
 use pb::request_op::Request;
 use prost::Message;
 
-/// Id of a member that the cluster does not have. `NOBODY`: a user that does not exist.
+/// ID of a member that the cluster does not have. `UNKNOWN_USER` is a user that does not exist.
 const STRANGER: u64 = 0xbad;
 const NOBODY: &str = "nobody";
-/// Id of a lease that no client uses.
+/// ID of a lease that no client uses.
 const NO_LEASE: i64 = 0x7bad_0000_0000;
-/// Number of operations that is too high for a transaction.
+/// One more operation than a transaction may have.
 const TOO_MANY: usize = 129;
-/// Length of a value that is too long for a request.
+/// Length of a value that makes a request too large.
 const LONG_BYTES: usize = 2 << 20;
 
-/// Whether an error comes from the state of the cluster. Any request may get such an error.
+/// Whether an error is caused by the state of the cluster. Any request may get such an error.
 pub fn is_circumstance(error: &Error) -> bool {
     matches!(
         error,
@@ -208,8 +208,8 @@ pub fn all() -> Vec<(Method, Bytes, Error)> {
     let long = Bytes::from(vec![b'x'; LONG_BYTES]);
     let put = pb::PutRequest { value: long, ..put };
     all.push((Method::Put, encode(&put), Error::RequestTooLarge));
-    // This request is the last one because it is invalid only in a cluster without users. Others
-    // leave it out.
+    // This request comes last because it is only invalid in a cluster without users. Runs with
+    // users skip it.
     all.push((auth(AuthCall::Enable), Bytes::new(), Error::RootUserNotExist));
     all
 }

@@ -1,6 +1,6 @@
-//! etcd's election recipe (`concurrency.Election`). A candidate puts a key with a value in a queue,
-//! and leads when no older key is in it. A leader can proclaim other values as long as its key is
-//! the one it campaigned with, and can resign. All clients ask who leads.
+//! etcd's election recipe (`concurrency.Election`). A candidate enqueues a key with a value, and is
+//! the leader once no older key is left. A leader can proclaim new values as long as its key is the
+//! one it campaigned with, and can resign. All clients query the leader.
 
 use bytes::Bytes;
 use norn_proto::etcdserverpb as pb;
@@ -32,7 +32,7 @@ fn leader(queue: &Queue) -> pb::RangeRequest {
     }
 }
 
-/// Request for the last key before one's own (`WithLastCreate` and `WithMaxCreateRev`).
+/// Request for the key just before the client's own (`WithLastCreate` and `WithMaxCreateRev`).
 fn before(queue: &Queue, since: i64) -> pb::RangeRequest {
     pb::RangeRequest {
         limit: 1,
@@ -85,8 +85,8 @@ impl Election {
     }
 }
 
-/// Creation revision of the key that led at that moment, by this answer. `None`: there was no
-/// leader, or the answer does not show it.
+/// Create revision of the leader's key according to this response. `None` if there was no leader,
+/// or the response does not show it.
 pub fn seen(ask: &Ask, outcome: &Outcome) -> Option<i64> {
     match (ask, outcome) {
         (Ask::Query(r), Outcome::Ok { answer: Answer::Listed(listed), .. })
@@ -99,7 +99,7 @@ pub fn seen(ask: &Ask, outcome: &Outcome) -> Option<i64> {
     }
 }
 
-/// Creation revision of the key that a proclamation names.
+/// Create revision of the key that a proclamation names.
 fn proclaimed(r: &pb::TxnRequest) -> Option<i64> {
     use pb::compare::TargetUnion;
     let compare = r.compare.first().filter(|compare| compare.key.starts_with(PREFIX))?;

@@ -1,5 +1,5 @@
-//! Guests: users with few permissions that try everything. The steward grants and revokes these
-//! permissions.
+//! Auth workload. Guests are users with few permissions that try every kind of request. The
+//! steward, an administrator, grants and revokes their permissions.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +32,7 @@ fn key(number: u64) -> Bytes {
     format!("guarded/{number}").into()
 }
 
-/// End of a range that begins with this key. One of the ranges lies within another.
+/// End of the range that starts at this key. One of the ranges is nested in another.
 fn end(number: u64) -> Bytes {
     match number {
         1 => key(KEYS),
@@ -42,7 +42,7 @@ fn end(number: u64) -> Bytes {
     }
 }
 
-/// A request of the steward, as it is in the log.
+/// A request of the steward, as it appears in the log.
 pub type Order = (AuthCall, Bytes);
 
 /// Requests that add users and enable authentication, in this order.
@@ -56,7 +56,8 @@ pub fn setup(guests: usize) -> Vec<Order> {
         all.push(add_user(name(guest)));
         all.push(grant_role(name(guest), role(guest as u64 % ROLES)));
     }
-    // The first role begins with a range, and with a key at its start and another within it.
+    // The first role starts with a range, a key at the start of that range, and another key inside
+    // it.
     for (number, range_end) in [(1, end(1)), (1, Bytes::new()), (2, Bytes::new())] {
         all.push(permit(role(0), permission::Type::Readwrite, key(number), range_end));
     }
@@ -67,7 +68,7 @@ pub fn setup(guests: usize) -> Vec<Order> {
 /// Upper bound for the number of guests.
 const GUESTS_MAX: usize = 10;
 
-/// Hash of a password, as it is in the log. Simulated members never check it.
+/// A password hash, as it appears in the log. Simulated members never check it.
 const HASH: &str = "cGFzc3dvcmQ=";
 
 /// Whether a guest authenticates once with a password and then uses a token. Every second guest
@@ -96,8 +97,8 @@ fn permit(name: String, kind: permission::Type, key: Bytes, range_end: Bytes) ->
     (AuthCall::RoleGrantPermission, r.encode_to_vec().into())
 }
 
-/// Sometimes deletes or adds a role while it is in use, or disables authentication. `draw`: any
-/// number.
+/// Occasionally deletes or adds a role while it is in use, or disables authentication. `draw` is
+/// any number.
 pub fn change_roles(draw: u64) -> Option<Order> {
     let name = role((draw >> 8) % ROLES);
     Some(match draw % 12 {
@@ -111,7 +112,8 @@ pub fn change_roles(draw: u64) -> Option<Order> {
     })
 }
 
-/// Grants or revokes a permission or a role. `roles`: all roles with their current permissions.
+/// Grants or revokes a permission or a role. `roles` lists all roles with their current
+/// permissions.
 pub fn change(rng: &mut Rng, roles: &BTreeMap<String, Vec<Permission>>, guests: usize) -> Order {
     let guest = name(rng.below(guests as u64) as usize);
     let role = role(rng.below(ROLES));
@@ -122,7 +124,7 @@ pub fn change(rng: &mut Rng, roles: &BTreeMap<String, Vec<Permission>>, guests: 
             let kinds =
                 [permission::Type::Read, permission::Type::Write, permission::Type::Readwrite];
             let kind = *rng.pick(&kinds);
-            // (So that some begin with the same key, and end elsewhere.)
+            // Some permissions start at the same key but end elsewhere.
             let range_end = if rng.permille(300) { Bytes::new() } else { end(number) };
             permit(role, kind, key(number), range_end)
         }
@@ -152,7 +154,7 @@ pub fn change(rng: &mut Rng, roles: &BTreeMap<String, Vec<Permission>>, guests: 
     }
 }
 
-/// The next request of a guest. `mark`: text for values, which no other client writes.
+/// A guest's next request. `mark` is a value that no other client writes.
 pub fn next(rng: &mut Rng, mark: &str, lease: i64) -> Ask {
     let (some, other) = (rng.below(KEYS), rng.below(KEYS));
     let (from, value) = (key(some), Bytes::copy_from_slice(mark.as_bytes()));

@@ -1,4 +1,4 @@
-//! Requests of operators and dashboards: about other state than keys, and about the members
+//! Requests that operators and dashboards send: for state other than keys, and about the members
 //! themselves.
 
 use bytes::Bytes;
@@ -27,13 +27,13 @@ pub enum Question {
     Defragment,
     /// Snapshot: all data as a file.
     Export,
-    /// Asks whether a downgrade is possible.
+    /// Checks whether a downgrade is possible.
     Validate,
-    /// Grants a lease whose id the server chooses.
+    /// Grants a lease whose ID the server chooses.
     Grant {
         ttl: i64,
     },
-    /// Compacts, and is answered only when the work is done.
+    /// A physical compaction: the response is sent only when the work is done.
     Compact {
         revision: i64,
     },
@@ -45,9 +45,9 @@ pub enum Question {
     Move {
         to: u64,
     },
-    /// Renews a lease, perhaps just after it has run out.
+    /// Renews a lease, perhaps just after it has expired.
     Renew(i64),
-    /// Promotes a member that is a voter already, which must be refused.
+    /// Promotes a member that is already a voter, which must be rejected.
     Promote {
         id: u64,
     },
@@ -56,8 +56,8 @@ pub enum Question {
 }
 
 impl Question {
-    /// Whether the request may get no answer. A change of the membership may be lost on its way,
-    /// and its client has a deadline, as in etcd.
+    /// Whether the request may get no response. A membership change can be lost in transit, and its
+    /// client has a deadline, as in etcd.
     pub fn may_be_lost(&self) -> bool {
         let changes =
             [Method::MemberAdd, Method::MemberRemove, Method::MemberUpdate, Method::MemberPromote];

@@ -1,5 +1,5 @@
-//! etcd's lock recipe: the client with the first key in the queue holds the lock. It writes to a
-//! key that only holders write to, under the condition that its own key still exists.
+//! etcd's lock recipe: the client with the oldest key in the queue holds the lock. It writes to a
+//! key that only holders write to, on condition that its own key still exists.
 
 use bytes::Bytes;
 use norn_proto::etcdserverpb as pb;
@@ -11,10 +11,10 @@ use crate::tracing::history::{Ask, Outcome};
 
 pub const PREFIX: &[u8] = b"lock/";
 pub const END: &[u8] = b"lock0";
-/// Key that only holders write to. The value ends with the key by which the client holds the lock.
+/// The key that only holders write to. Its value ends with the holder's lock key.
 pub const FENCED: &[u8] = b"fenced";
 
-/// Prefix of the locks that the crate `norn-client` takes, in the profile `client`.
+/// Prefix of the locks that `norn-client` takes in the `client` profile.
 pub const HELD: &str = "held/";
 
 pub struct Lock(Queue);

@@ -1,5 +1,5 @@
-//! Workload of the clients: single keys, transactions, and stories, in which a request depends on
-//! earlier answers.
+//! Client workloads: single keys, transactions, and multi-step patterns in which a request depends
+//! on earlier responses.
 
 pub mod append;
 pub mod attempts;
@@ -24,8 +24,8 @@ use crate::rng::Rng;
 use crate::tracing::history::{Answer, Ask, Outcome};
 pub use wire::{encode, outcome, put, txn, watch, watch_cancel, watch_progress};
 
-/// Kind of a client's request. Each story has its own keys, so that none disturbs the assumptions
-/// of another.
+/// The workload that a request belongs to. Each has its own keys, so that none breaks the
+/// assumptions of another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Story {
     Register,
@@ -37,7 +37,7 @@ enum Story {
     Election,
 }
 
-/// All stories, in the order of `Options::stories`.
+/// All workloads, in the order of `Options::stories`.
 const STORIES: [Story; 7] = [
     Story::Register,
     Story::Txns,
@@ -48,12 +48,13 @@ const STORIES: [Story; 7] = [
     Story::Election,
 ];
 
-/// A client. It makes a request, waits for the answer or the deadline, pauses, and goes on.
+/// A simulated client. It sends a request, waits for the response or the deadline, pauses, and
+/// repeats.
 pub struct Client {
     rng: Rng,
     number: usize,
     asked: u64,
-    /// Member to which it sends all requests. `None`: any.
+    /// The member to which it sends all requests, or `None` for any member.
     pub sticks_to: Option<usize>,
     pub revision_seen: i64,
     story: Story,
@@ -65,15 +66,15 @@ pub struct Client {
     election: election::Election,
 }
 
-/// Source of randomness and state that a story uses to make a request.
+/// The RNG and client state from which a workload generates a request.
 struct Pen<'a> {
     rng: &'a mut Rng,
     options: &'a Options,
     client: usize,
-    /// Number of this client's request.
+    /// Sequence number of this request within its client.
     asked: u64,
     revision_seen: i64,
-    /// A lease of this client that may still exist. 0: it has none.
+    /// A lease of this client that may still exist, or 0.
     lease: i64,
 }
 
@@ -133,8 +134,8 @@ impl Client {
         self.sticks_to.unwrap_or(any)
     }
 
-    /// Number of the next request among those of all clients. It stays the same whatever is left
-    /// out of a run.
+    /// Number of the next request among those of all clients. It is stable when parts of a run are
+    /// removed by shrinking.
     pub fn next_number(&self, options: &Options) -> usize {
         self.asked as usize * options.clients + self.number
     }
@@ -161,7 +162,7 @@ impl Client {
         }
     }
 
-    /// Takes in an answer, on which later requests depend.
+    /// Records a response, on which later requests depend.
     pub fn learn(&mut self, ask: &Ask, outcome: &Outcome) {
         if let Outcome::Ok { revision, .. } = outcome {
             self.revision_seen = self.revision_seen.max(*revision);
@@ -178,7 +179,7 @@ impl Client {
     }
 }
 
-/// Draws an index. Its chance is proportional to its weight.
+/// Draws an index with a probability proportional to its weight.
 fn weighted(rng: &mut Rng, weights: &[u64]) -> usize {
     let mut at = rng.below(weights.iter().sum());
     let mut kind = 0;
@@ -189,7 +190,7 @@ fn weighted(rng: &mut Rng, weights: &[u64]) -> usize {
     kind
 }
 
-/// Keys in an answer to a range request, alone or in a transaction.
+/// The key-value pairs in a range response, on its own or inside a transaction.
 fn shown(outcome: &Outcome) -> impl Iterator<Item = &KeyValue> {
     use norn_proto::etcdserverpb::response_op::Response;
     let answer = match outcome {
@@ -211,7 +212,7 @@ fn shown(outcome: &Outcome) -> impl Iterator<Item = &KeyValue> {
     alone.into_iter().chain(inside).flatten()
 }
 
-/// Whether the compares of a transaction held.
+/// Whether a transaction's compares succeeded.
 fn succeeded(outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Ok { answer: Answer::Txn(r), .. } if r.succeeded)
 }

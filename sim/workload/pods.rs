@@ -1,5 +1,5 @@
-//! Requests of kube-apiserver: it creates, updates and deletes objects, each with a transaction
-//! that compares the revision, and lists them in pages at one revision.
+//! The kube-apiserver workload: creates, updates and deletes objects, each with a transaction that
+//! compares the revision, and lists them in pages at one revision.
 
 use std::collections::BTreeMap;
 
@@ -18,8 +18,8 @@ const END: &[u8] = b"p0";
 pub struct Pods {
     /// Last known revision of each object.
     seen: BTreeMap<Bytes, i64>,
-    /// Next page of a list: its first key, and the revision of the list. `None`: no list is under
-    /// way.
+    /// The next page of a list: its first key, and the list's revision. `None` if no list is in
+    /// progress.
     next_page: Option<(Bytes, i64)>,
 }
 

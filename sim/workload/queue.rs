@@ -1,5 +1,5 @@
-//! A place in a queue, as etcd's locks and elections have it. Each client puts a key under a lease,
-//! named after the lease. The client with the oldest key is first.
+//! The wait queue behind etcd's locks and elections. Each client puts a key that is attached to a
+//! lease and named after it. The client with the oldest key is first.
 
 use bytes::Bytes;
 use norn_proto::etcdserverpb as pb;
@@ -39,7 +39,8 @@ impl Queue {
         Bytes::from([self.prefix, format!("{:x}", self.lease).as_bytes()].concat())
     }
 
-    /// Condition that the client's own key was created at this revision. 0: that it does not exist.
+    /// Compares that the client's own key was created at this revision, or does not exist if it
+    /// is 0.
     pub(super) fn created(&self, revision: i64) -> pb::Compare {
         wire::equals(&self.key(), TargetUnion::CreateRevision(revision))
     }
@@ -49,7 +50,7 @@ impl Queue {
         pb::RangeRequest { key, range_end, ..Default::default() }
     }
 
-    /// The next request to enter the queue, or to stay in it. `None`: nothing needs to be done now.
+    /// The next request to enter the queue or stay in it, or `None` if none is needed now.
     pub(super) fn next(&mut self, pen: &mut Pen<'_>, value: &Bytes) -> Option<Ask> {
         match self.step {
             Step::Idle => {
@@ -86,7 +87,8 @@ impl Queue {
         self.step = next;
     }
 
-    /// Place of the client's key in the queue, by an answer. The key may be gone with its lease.
+    /// The client's position in the queue according to a response. Its key may have expired with
+    /// its lease.
     fn place(&self, outcome: &Outcome) -> Step {
         let mine = self.key();
         let put_at = match (self.step, outcome) {

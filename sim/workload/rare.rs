@@ -1,4 +1,4 @@
-//! Rare options of requests: bounds on revisions, order by value, leases within transactions, and
+//! Rarely used request options: revision filters, sorting by value, leases inside transactions, and
 //! puts that keep the value or the lease.
 
 use bytes::Bytes;
@@ -11,13 +11,13 @@ use super::Pen;
 use crate::rng::{Rng, mix};
 use crate::tracing::history::Ask;
 
-/// Prefix of keys whose values may stay when they are written. For other keys, a value that occurs
-/// twice means that a write happened twice.
+/// Prefix of keys that may be written with `ignore_value`. For all other keys, a value that occurs
+/// twice means that a write was applied twice.
 pub const RETOUCHED: &[u8] = b"i";
 const RETOUCHED_KEYS: u64 = 3;
 
 struct Rare {
-    /// Separate source of randomness, so that these options do not change later draws.
+    /// A separate RNG, so that these options do not change later draws.
     rng: Rng,
     revision_seen: i64,
     lease: i64,
@@ -46,7 +46,8 @@ pub(super) fn season(pen: &Pen<'_>, ask: &mut Ask) {
 }
 
 impl Rare {
-    /// Sometimes a revision near the last one that the client has seen. Otherwise 0, for no bound.
+    /// Occasionally a revision near the last one that the client has seen. Otherwise 0, for no
+    /// bound.
     fn bound(&mut self) -> i64 {
         let back = self.rng.below(40).cast_signed();
         if self.rng.permille(150) { (self.revision_seen - back).max(1) } else { 0 }

@@ -9,7 +9,7 @@ use crate::rng::mix;
 use crate::tracing::history::{Answer, Ask, Outcome};
 
 pub struct Register {
-    /// Last value read or written of each key, for compare-and-put.
+    /// Last value read or written for each key, for compare-and-swap.
     seen: Vec<Option<Bytes>>,
     lease: Option<i64>,
     /// Revision of the client's last deletion. 0: none.
@@ -42,8 +42,8 @@ impl Register {
                 let revision = if at_old { (pen.revision_seen - back).max(1) } else { 0 };
                 Ask::Range { revision, serializable: false }
             }
-            // Keys with leases have other names, because they may vanish by themselves, and
-            // registers must not.
+            // Leased keys have different names, because they may expire, and registers must not
+            // vanish.
             5 => self.next_lease(Bytes::from(format!("l{number}")), value, pen),
             6 => {
                 let back = pen.rng.below(30).cast_signed();

@@ -1,5 +1,5 @@
-//! Requests of all kinds on a few keys: transactions with several operations, nested ones, ranges
-//! with limits and orders, and deletions of ranges.
+//! Requests of all kinds on a few keys: multi-operation and nested transactions, ranges with limits
+//! and sorting, and range deletions.
 
 use bytes::Bytes;
 use norn_proto::etcdserverpb as pb;
@@ -116,7 +116,7 @@ fn txn(pen: &mut Pen<'_>, depth: u32, values: &mut usize) -> pb::TxnRequest {
     pb::TxnRequest { compare, success, failure }
 }
 
-/// Operations for one branch. Some branches put a key twice, and their transactions are refused as
+/// Operations for one branch. Some branches put a key twice, and their transactions are rejected as
 /// a whole.
 fn branch(pen: &mut Pen<'_>, depth: u32, values: &mut usize) -> Vec<pb::RequestOp> {
     let count = pen.rng.below(OPS_MAX + 1);

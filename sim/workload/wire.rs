@@ -1,4 +1,4 @@
-//! Encoding of operations as etcd's requests, and decoding of its answers.
+//! Encodes operations as etcd requests, and decodes the responses.
 
 use bytes::Bytes;
 use norn_node::{Error, Method};
@@ -13,12 +13,12 @@ pub fn put(key: &Bytes, value: &Bytes, lease: i64) -> pb::PutRequest {
     pb::PutRequest { key: key.clone(), value: value.clone(), lease, ..Default::default() }
 }
 
-/// Condition that a key was last modified at this revision. 0: that it does not exist.
+/// Compares that a key was last modified at this revision, or does not exist if it is 0.
 pub fn unmodified(key: &Bytes, revision: i64) -> pb::Compare {
     equals(key, TargetUnion::ModRevision(revision))
 }
 
-/// Condition that a property of a key has this value.
+/// Compares that a property of a key has this value.
 pub fn equals(key: &Bytes, union: TargetUnion) -> pb::Compare {
     let target = match union {
         TargetUnion::Version(_) => CompareTarget::Version,
@@ -47,7 +47,8 @@ pub fn txn(
     pb::TxnRequest { compare, success: ops(success), failure: ops(failure) }
 }
 
-/// Request that creates a watch. `watch_id`: its id on the stream. 0: the server chooses one.
+/// A request that creates a watch with ID `watch_id` on its stream. 0 lets the server choose the
+/// ID.
 pub fn watch(span: &Span, progress_notify: bool, watch_id: i64, fragment: bool) -> Bytes {
     use pb::watch_create_request::FilterType;
     let all = Bytes::from_static(&[0]);
@@ -67,7 +68,7 @@ pub fn watch(span: &Span, progress_notify: bool, watch_id: i64, fragment: bool) 
     pb::WatchRequest { request_union: Some(union) }.encode_to_vec().into()
 }
 
-/// Request that ends a watch.
+/// A request that cancels a watch.
 pub fn watch_cancel(watch_id: i64) -> Bytes {
     let request = pb::WatchCancelRequest { watch_id };
     let union = pb::watch_request::RequestUnion::CancelRequest(request);
@@ -136,8 +137,8 @@ fn swap(key: &Bytes, expect: &Option<Bytes>, value: &Bytes) -> Vec<u8> {
 pub fn outcome(ask: &Ask, result: Result<Bytes, Error>) -> Outcome {
     match result {
         Ok(body) => answer(ask, body),
-        // Only these errors come from the applied state. After any other error, the write may still
-        // happen.
+        // Only these errors come from the apply step. After any other error, the write may still
+        // take effect.
         Err(
             error @ (Error::LeaseNotFound
             | Error::LeaseExists
@@ -152,7 +153,7 @@ pub fn outcome(ask: &Ask, result: Result<Bytes, Error>) -> Outcome {
 
 fn answer(ask: &Ask, body: Bytes) -> Outcome {
     fn read<M: Message + Default>(body: Bytes) -> M {
-        M::decode(body).expect("a node's reply is the message it should be")
+        M::decode(body).expect("a node's reply has the expected message type")
     }
     let (header, answer) = match ask {
         Ask::Put { .. } => (read::<pb::PutResponse>(body).header, Answer::Done),
@@ -200,7 +201,7 @@ fn answer(ask: &Ask, body: Bytes) -> Outcome {
     Outcome::Ok { revision: header.unwrap_or_default().revision, answer }
 }
 
-/// Removes the headers inside of a transaction's answer. `norn-diff` compares these with etcd's.
+/// Removes the headers inside a transaction's response. `norn-diff` compares those with etcd's.
 fn behead(r: &mut pb::TxnResponse) {
     use pb::response_op::Response;
     r.header = None;

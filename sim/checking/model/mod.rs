@@ -1,5 +1,5 @@
-//! The model: a second, naive implementation that applies the committed log. Answers of members are
-//! compared with it.
+//! The reference model: a naive implementation that applies the committed log. The members'
+//! responses are compared with it.
 
 pub mod users;
 pub mod view;
@@ -17,7 +17,7 @@ use pb::request_op::Request;
 use users::Users;
 use view::View;
 
-/// Longest time to live of a lease, in seconds. Longer ones are refused.
+/// Maximum TTL of a lease, in seconds. Longer ones are rejected.
 const TTL_MAX: i64 = 9_000_000_000;
 
 #[derive(Default)]
@@ -29,31 +29,30 @@ pub struct Model {
     pub leases: BTreeMap<i64, BTreeSet<Bytes>>,
     /// Active alarms, as (kind, member).
     pub alarms: BTreeSet<(i32, u64)>,
-    /// Life of every lease that ever existed.
+    /// The lifetime of every lease that ever existed.
     pub lives: BTreeMap<i64, Life>,
     /// By revision: the changes, in order. `version` 0 is a delete.
     pub events: BTreeMap<i64, Vec<KeyValue>>,
     /// By key: its states by revision.
     states: BTreeMap<Bytes, BTreeMap<i64, KeyValue>>,
     pub users: Users,
-    /// Ends of tokens: index of the log, and the user whose tokens ended. `None`: those of all
-    /// users.
+    /// Token invalidations: the log index, and the user whose tokens were invalidated (`None`: all
+    /// users).
     pub token_ends: Vec<(u64, Option<String>)>,
-    /// Users after each change of them, by index of the log.
+    /// The auth state after each change, by log index.
     pub users_at: BTreeMap<u64, Users>,
-    /// Version of the cluster after each change of it, by index of the log.
+    /// The cluster version after each change, by log index.
     pub version_at: BTreeMap<u64, String>,
-    /// By index of the log: revision and compacted revision after it.
+    /// The revision and compacted revision after each log index.
     pub at_index: BTreeMap<u64, (i64, i64)>,
 }
 
-/// Life of a lease, from its grant to its end, as indexes of the log.
+/// A lease's lifetime, as the log indexes of its grant and its revocation.
 #[derive(Clone, Copy, Debug)]
 pub struct Life {
     pub granted: u64,
     pub ended: Option<u64>,
-    /// The lease was granted once more after its end, because its client had sent the request
-    /// twice.
+    /// The lease was granted again after it ended, because its client retried the request.
     pub is_again: bool,
 }
 
@@ -86,7 +85,7 @@ impl Model {
     }
 
     pub fn take(&mut self, index: u64, entry: &Entry) {
-        assert_eq!(index, self.applied + 1, "the log is taken in without gaps");
+        assert_eq!(index, self.applied + 1, "entries are applied without gaps");
         self.applied = index;
         if entry.kind == EntryKind::Normal
             && !entry.data.is_empty()
@@ -178,8 +177,8 @@ impl Model {
         }
     }
 
-    /// States of the users from one index of the log to another: the state at `from`, and every
-    /// later one up to `until`.
+    /// Every auth state between two log indexes: the one at `from`, and all later ones up to
+    /// `until`.
     pub fn users_between(&self, from: u64, until: u64) -> impl Iterator<Item = &Users> {
         let first = self.users_at.range(..=from).next_back().map(|(_, users)| users);
         first
@@ -187,13 +186,12 @@ impl Model {
             .chain(self.users_at.range((Excluded(from), Included(until))).map(|(_, users)| users))
     }
 
-    /// True while a CORRUPT alarm is active: members hold different data. All requests are refused
-    /// then.
+    /// Whether a CORRUPT alarm is active, so that requests are rejected.
     fn is_spoilt(&self) -> bool {
         self.alarms.iter().any(|(kind, _)| *kind == i32::from(pb::AlarmType::Corrupt))
     }
 
-    /// True while a NOSPACE alarm is active. Requests that need space are refused then.
+    /// Whether a NOSPACE alarm is active, so that requests that need space are rejected.
     fn is_full(&self) -> bool {
         self.alarms.iter().any(|(kind, _)| *kind == i32::from(pb::AlarmType::Nospace))
     }

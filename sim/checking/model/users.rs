@@ -1,5 +1,5 @@
-//! Users, roles and permissions, as the log makes them. The check is naive: a range is permitted if
-//! all places in it at which permissions can change are.
+//! The model of users, roles and permissions. The check is naive: a range is permitted if every
+//! permission boundary within it is.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,13 +19,13 @@ pub enum Access {
     Write,
 }
 
-/// A permission that a request needs: access to a key or a range, as the request names them.
+/// A permission that a request needs: access to a key or a range, in the request's encoding.
 pub type Need = (Access, Bytes, Bytes);
 
 #[derive(Clone, Debug)]
 pub struct Users {
     pub is_enabled: bool,
-    /// Revision of the user store. Every change adds one.
+    /// The auth revision. Every change increments it.
     pub revision: u64,
     /// Roles by user.
     pub users: BTreeMap<String, BTreeSet<String>>,
@@ -60,7 +60,7 @@ impl Users {
             .flatten()
             .filter(|p| [kind, permission::Type::Readwrite].contains(&p.perm_type()))
             .collect();
-        // Between two of these places, the same permissions apply to all keys.
+        // Between two adjacent boundaries, the same permissions apply to all keys.
         let borders = given.iter().flat_map(|p| {
             let behind = [&p.key[..], &[0]].concat().into();
             [p.key.clone(), p.range_end.clone(), behind]
@@ -68,13 +68,13 @@ impl Users {
         let mut places = borders.chain([key.clone()]).filter(|place| contains(key, end, place));
         let is_given = |place: &Bytes| given.iter().any(|p| contains(&p.key, &p.range_end, place));
         let all_given = places.all(|place| is_given(&place));
-        // A range without an end also has the keys behind the last border.
+        // An unbounded range also covers the keys after the last boundary.
         let is_endless = |end: &Bytes| end[..] == [0];
         all_given && (!is_endless(end) || given.iter().any(|p| is_endless(&p.range_end)))
     }
 
-    /// Whether a user may have an entry of the log applied. A request that was authenticated before
-    /// the last change of users is refused, and its client must repeat it.
+    /// Whether a user's log entry may be applied. A request authenticated before the last auth
+    /// change is rejected, and its client must retry.
     pub fn admit(&self, name: &str, revision: u64, needs: &[Need]) -> bool {
         let is_late = revision == 0 || revision < self.revision;
         !self.is_enabled || needs.iter().all(|need| !is_late && self.allow(name, need))
@@ -143,7 +143,7 @@ impl Users {
                     all.len() < before
                 })
             }
-            // Setting the same password again counts as a change, because its hash is another one.
+            // Setting the same password again counts as a change, because the hash differs.
             AuthRequest::UserChangePassword(r) => self.users.contains_key(&r.name),
             // Requests that only read.
             AuthRequest::Authenticate(_)
@@ -165,7 +165,7 @@ impl Users {
     }
 }
 
-/// Adds a permission, or changes it if it is the first of those with its key: etcd looks at no other.
+/// Adds a permission, or updates the first one with the same key: etcd checks only that one.
 fn grant(all: &mut Vec<Permission>, new: &Permission) {
     match all.iter_mut().find(|old| old.key == new.key) {
         Some(first) if first.range_end == new.range_end => first.perm_type = new.perm_type,
@@ -184,8 +184,8 @@ pub fn to_read(r: &pb::RangeRequest) -> Need {
     (Access::Read, r.key.clone(), r.range_end.clone())
 }
 
-/// Permissions for a put. `attached`: keys of the lease that it names. The user must be able to
-/// write them all, because with the lease they can be deleted.
+/// Permissions for a put. `attached`: the keys of its lease. The user must be able to write them
+/// all, because revoking the lease deletes them.
 pub fn to_put(r: &pb::PutRequest, attached: &BTreeSet<Bytes>) -> Vec<Need> {
     let read = r.prev_kv.then(|| (Access::Read, r.key.clone(), Bytes::new()));
     [written(&r.key)].into_iter().chain(read).chain(attached.iter().map(written)).collect()

@@ -15,7 +15,7 @@ use pb::response_op::Response;
 use super::Model;
 pub use crate::tracing::span::contains;
 
-/// Reason to refuse a request.
+/// Why the model rejects a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
     LeaseNotFound,
@@ -31,18 +31,18 @@ pub struct View<'a> {
     written: BTreeMap<Bytes, Option<KeyValue>>,
     /// Changes by the request so far, as events in order.
     pub changes: Vec<KeyValue>,
-    /// Whether a request can be refused because of leases and revisions. False to repeat a request
-    /// that was accepted.
+    /// Whether leases and revisions can cause a rejection. False when replaying a request that was
+    /// accepted.
     may_refuse: bool,
 }
 
 impl<'a> View<'a> {
-    /// The state that the next entry of the log finds.
+    /// The state that the next log entry is applied to.
     pub fn now(model: &'a Model) -> View<'a> {
         View { may_refuse: true, ..View::at(model, model.revision) }
     }
 
-    /// The state at an earlier revision, to repeat a request that was accepted then.
+    /// The state at an earlier revision, for replaying a request that was accepted then.
     pub fn at(model: &'a Model, base: i64) -> View<'a> {
         let (written, changes) = (BTreeMap::new(), Vec::new());
         View { model, base, written, changes, may_refuse: false }
@@ -68,7 +68,7 @@ impl<'a> View<'a> {
         found.into_values().collect()
     }
 
-    /// Answers a range request.
+    /// Evaluates a range request.
     pub fn range(&self, r: &pb::RangeRequest) -> pb::RangeResponse {
         let mut kvs = match r.revision {
             0 => self.all(&r.key, &r.range_end),
@@ -85,9 +85,8 @@ impl<'a> View<'a> {
                 && is_within(kv.mod_revision, r.min_mod_revision, r.max_mod_revision)
         });
         let limit = usize::try_from(r.limit).unwrap_or(0);
-        // With a sort target but no order, etcd sorts only the keys that the limit has left, and
-        // the one behind them that shows that there are more. With bounds on revisions, it looks at
-        // all keys before.
+        // With a sort target but no order, etcd sorts only the keys within the limit, plus the one
+        // that shows that there are more. With revision filters it reads all keys first.
         let bounds =
             [r.min_mod_revision, r.max_mod_revision, r.min_create_revision, r.max_create_revision];
         let is_late = r.sort_order == i32::from(SortOrder::None) && bounds == [0; 4];
@@ -160,7 +159,7 @@ impl<'a> View<'a> {
         pb::DeleteRangeResponse { header: None, deleted, prev_kvs }
     }
 
-    /// Runs a transaction, or refuses it as a whole. Every compare, nested ones included, sees the
+    /// Runs a transaction, or rejects it as a whole. Every compare, including nested ones, sees the
     /// state before the transaction.
     pub fn txn(&mut self, r: &pb::TxnRequest) -> Result<pb::TxnResponse, Refusal> {
         let mut held = Vec::new();
@@ -230,7 +229,7 @@ impl<'a> View<'a> {
             let response = match op.request.as_ref().expect("the workload leaves none empty") {
                 Request::RequestRange(range) => Response::ResponseRange(self.range(range)),
                 Request::RequestPut(put) => {
-                    Response::ResponsePut(self.put(put).expect("it was looked at before"))
+                    Response::ResponsePut(self.put(put).expect("it was checked before"))
                 }
                 Request::RequestDeleteRange(d) => Response::ResponseDeleteRange(self.delete(d)),
                 Request::RequestTxn(inner) => Response::ResponseTxn(self.run(inner, held)),
@@ -252,7 +251,7 @@ impl<'a> View<'a> {
 fn holds(c: &pb::Compare, kv: Option<&KeyValue>) -> bool {
     let none = KeyValue::default();
     let stored = kv.unwrap_or(&none);
-    // A compare without a value means 0, or an empty text.
+    // A compare without an operand uses 0 or the empty string.
     let given = |pick: fn(&TargetUnion) -> Option<i64>| {
         c.target_union.as_ref().and_then(pick).unwrap_or_default()
     };

@@ -1,19 +1,17 @@
-//! Bounds on memory: queues of a member do not grow past their limits, and it keeps nothing for
-//! clients that are gone.
+//! Bounded memory: a member's queues stay within their limits, and it keeps nothing for clients
+//! that are gone.
 
 use norn_node::{Node, Reader};
 
 use crate::tracing::history::{Failure, Verdict};
 
-/// Bytes that one request may add beyond a limit: a transaction with a few of the longest values of
-/// the workloads.
+/// Bytes by which one request may exceed a limit: a transaction with a few of the workloads'
+/// longest values.
 const REQUEST_BYTES: usize = 64 << 10;
-/// Responses that a full stream may hold beyond its limit. Answers to requests are always added,
-/// but the server reads no more requests from a full stream. This is the number for the simulator's
-/// clients.
+/// Responses by which a full stream may exceed its limit, for the simulator's clients. Responses to
+/// requests are always queued, but the server stops reading requests from a full stream.
 pub const ASKED_FOR: usize = 8;
-/// Responses beyond the limit for real clients: the server looks at the count only once in so many
-/// requests.
+/// The same for real clients: the server checks the count only once per this many requests.
 pub const ASKED_FOR_AT_ONCE: usize = 64;
 
 /// Checks the queues of a member. Call it after every turn. A member that has failed is not

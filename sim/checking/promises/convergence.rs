@@ -3,7 +3,7 @@
 
 use crate::tracing::history::{Failure, Verdict};
 
-/// State of a member: applied index, term, leader.
+/// A member's applied index, term and leader.
 pub type Place = (u64, u64, u64);
 
 /// State of a cluster some time after all faults have ended.

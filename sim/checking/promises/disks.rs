@@ -1,6 +1,6 @@
-//! Durable state of the members, and the promises built on it. A leader is elected by durable votes
-//! and has all committed entries. Committed entries are on the disks of a majority. A restart
-//! remembers term, vote and log.
+//! Invariants of the members' durable state. A leader is elected by durable votes and has all
+//! committed entries. Committed entries are on the disks of a majority. A restart preserves term,
+//! vote and log.
 //!
 //! The state is read from raft's stable log, to which the node adds a write only when it is
 //! durable.
@@ -25,23 +25,22 @@ struct Disk {
     /// Index of the last entry in the snapshot.
     base: u64,
     last: (u64, u64),
-    /// Terms of the entries behind the snapshot, by index.
+    /// Terms of the entries after the snapshot, by index.
     terms: BTreeMap<u64, u64>,
-    /// Entries (index, term) that are on their way to the disk, including those that were replaced
-    /// by others before they got there.
+    /// Entries (index, term) whose writes are in flight, including those already replaced in the
+    /// log.
     coming: BTreeSet<(u64, u64)>,
     /// Index of the first entry that differs between the member's log and its disk. `None`: all are
     /// the same.
     parted: Option<u64>,
     configurations: VecDeque<Voters>,
-    /// The member was started, and its state was not read since.
+    /// The member has restarted, and its state has not been read since.
     is_fresh: bool,
     /// Term and commit index after its last turn, if it led then.
     led: Option<(u64, u64)>,
 }
 
-/// Committed entries: their terms by index, and the index up to which the log was committed, by
-/// term of the leader.
+/// The committed entries' terms by index, and the highest index committed in each term.
 struct Committed<'a> {
     terms: &'a BTreeMap<u64, u64>,
     by_term: &'a BTreeMap<u64, u64>,
@@ -64,7 +63,7 @@ pub struct Disks {
     by_term: BTreeMap<u64, u64>,
     /// True if some members are not observed. Their disks may be part of a majority.
     pub misses_some: bool,
-    /// Members whose last writes were not observed. They are removed at their next start.
+    /// Members whose last writes were not observed. Each is cleared at its next start.
     overlooked: BTreeSet<u64>,
 }
 
@@ -175,7 +174,7 @@ impl Disks {
                 self.committed.insert(index, term.0);
             }
         }
-        // The entries with the founding members have term 1 and are committed by definition.
+        // The bootstrap entries have term 1 and are committed by definition.
         let has = |member: NodeId| match self.of.get(&member.0) {
             Some(disk) => disk.has(commit, term) || self.overlooked.contains(&member.0),
             None => self.misses_some,
@@ -264,8 +263,8 @@ impl Disk {
         Ok(is_changed)
     }
 
-    /// Index of the first entry on the disk that a queued one will replace. Queued entries behind
-    /// the end of the disk's log replace nothing.
+    /// Index of the first durable entry that a queued one will replace. Queued entries past the end
+    /// of the durable log replace nothing.
     fn replaced_from(&self) -> Option<u64> {
         let mut here = self.coming.range(..=(self.last.1, u64::MAX));
         here.find(|(index, term)| self.is_other(*index, *term)).map(|(index, _)| *index)
@@ -275,14 +274,14 @@ impl Disk {
         self.terms.get(&index).is_some_and(|own| *own != term)
     }
 
-    /// Reads the entries that are on their way to the disk. None of them may replace a committed
-    /// entry on the disk.
+    /// Records the entries whose writes are in flight. None of them may replace a durable,
+    /// committed entry.
     fn take_on(&mut self, id: u64, raft: &RawNode, committed: &Committed<'_>) -> Verdict {
         let (first, end) = (raft.first_unstable().0.max(self.base + 1), raft.last_index().0);
         if first > end {
             self.parted = None;
-            // If the disk ends at another index, a snapshot is on its way, behind the entries that
-            // were queued before it.
+            // If the durable log ends elsewhere, a snapshot is in flight after the entries queued
+            // before it.
             if self.last.1 == end {
                 self.coming.clear();
             }

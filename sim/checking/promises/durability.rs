@@ -1,5 +1,5 @@
-//! Durability: every acknowledged write is in the history, at the revision that its client was
-//! told. No refused write is.
+//! Durability: every acknowledged write is in the history, at the revision in its response. No
+//! rejected write is.
 
 use std::collections::BTreeSet;
 

@@ -18,8 +18,7 @@ pub type Tables = Vec<(&'static str, u32)>;
 pub struct HashCheck {
     /// Hash of each state, with the first member that reported it.
     hashes: BTreeMap<Hashed, (u32, usize)>,
-    /// By applied index: checksums of the tables beside the keys, with the first member that
-    /// reported them.
+    /// By applied index: checksums of the non-key tables, with the first member that reported them.
     tables: BTreeMap<u64, (Tables, usize)>,
     pub compared: u64,
 }
@@ -39,7 +38,7 @@ impl HashCheck {
         Ok(())
     }
 
-    /// Compares the tables beside the keys, as of an index of the log, with those of other members.
+    /// Compares the non-key tables at a log index with those of other members.
     pub fn tables(&mut self, node: usize, (index, tables): (u64, Tables)) -> Verdict {
         let (first, by) = self.tables.entry(index).or_insert_with(|| (tables.clone(), node));
         let Some((one, _)) = first.iter().zip(&tables).find(|(a, b)| a != b) else {

@@ -1,4 +1,4 @@
-//! Truth of a member's answers about itself and the cluster.
+//! Checks a member's responses about itself and the cluster against the model.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -23,7 +23,7 @@ const TRUE: &str = "What a member says of the cluster is so.";
 /// longer.
 const REVISION_BYTES: usize = 17;
 
-/// Time of an answer: applied index of its member before and after it.
+/// The member's applied index before the request and after the response.
 pub type Between = (u64, u64);
 
 pub fn check<R: Reader>(

@@ -1,12 +1,12 @@
-//! Leases last as long as was promised, by true time, whatever leaders and their clocks do. They
-//! end when they are not renewed. Answers to renewals are true.
+//! Leases last at least their TTL in real time, whatever leaders and their clocks do. They expire
+//! when not renewed. Keep-alive responses are accurate.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::checking::model::{Life, Model};
 use crate::tracing::history::{Answer, Ask, Failure, Op, Outcome, Verdict};
 
-/// Tolerance for an early end, in microseconds: members count in milliseconds.
+/// Tolerance for early expiry, in microseconds: members count in milliseconds.
 const RESOLUTION_US: u64 = 5_000;
 
 /// Times at which entries of the log were applied.
@@ -36,8 +36,8 @@ impl Times {
     }
 }
 
-/// Checks all answers about leases. `drift_ppm`: how much faster than true time the clocks of
-/// members may run, in millionths. `None`: clocks may jump, and no duration is checked.
+/// Checks all lease responses. `drift_ppm`: how much faster than real time the members' clocks may
+/// run. `None`: clocks may jump, and durations are not checked.
 pub fn check(ops: &[Op], model: &Model, times: &Times, drift_ppm: Option<u64>) -> Verdict {
     let revoked: BTreeSet<i64> = ops
         .iter()

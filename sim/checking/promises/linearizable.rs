@@ -1,6 +1,6 @@
-//! Linearizability, judged only by calls and answers: is there an order of each key's operations,
-//! true to real time, that explains every answer? The search is that of Wing and Gong, with
-//! remembered dead ends (Lowe). Operations of unknown outcome may happen at any time or never.
+//! A black-box linearizability checker: is there an order of each key's operations that respects
+//! real time and explains every response? It uses Wing and Gong's search with Lowe's memoization.
+//! An operation with an unknown outcome may take effect at any time, or never.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -25,7 +25,7 @@ struct Call<'a> {
     act: Act<'a>,
     op: &'a Op,
     called: Moment,
-    /// Time of the answer. `None`: the outcome is unknown.
+    /// Time of the response. `None`: the outcome is unknown.
     returned: Option<Moment>,
 }
 
@@ -58,7 +58,7 @@ impl<'a> Call<'a> {
         Some((key, Call { act, op, called: op.called, returned }))
     }
 
-    /// The state of the key after this call. `None`: the answer does not fit the state before.
+    /// The key's state after this call. `None`: the response is inconsistent with the state before.
     fn run(&self, state: Option<&'a Bytes>) -> Option<Option<&'a Bytes>> {
         match &self.act {
             Act::Write(value) => Some(Some(value)),

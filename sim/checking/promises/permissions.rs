@@ -1,5 +1,5 @@
-//! Permissions: no user reads, writes or watches without permission, and no user who has it is
-//! refused.
+//! Authorization: no user reads, writes or watches without permission, and no permitted request is
+//! denied.
 
 use std::collections::BTreeSet;
 
@@ -9,19 +9,19 @@ use crate::checking::model::Model;
 use crate::checking::model::users::{Access, Need, to_delete, to_put, to_read, to_transact};
 use crate::tracing::history::{Ask, Failure, Op, Verdict};
 
-/// A request of a guest, and its outcome.
+/// An authenticated client's request, and its outcome.
 #[derive(Clone, Debug)]
 pub struct Visit {
     pub name: String,
     pub wish: Wish,
-    /// Index of the log at which the guest's token was issued. `None`: the guest had no token.
+    /// Log index at which the client's token was issued. `None`: it had no token.
     pub token: Option<u64>,
-    /// Applied index of the member when it got the request. It may refuse at once.
+    /// The member's applied index when it received the request. It may deny it immediately.
     pub here: u64,
     /// Index that the member must have applied before it accepts the request.
     pub from: u64,
-    /// Applied index of the member when it answered, and whether it accepted the request. `None`:
-    /// there was no such answer.
+    /// The member's applied index when it responded, and whether it permitted the request. `None`:
+    /// there was no such response.
     pub end: Option<(u64, bool)>,
 }
 
@@ -33,8 +33,8 @@ pub enum Wish {
     Watch(pb::RangeRequest),
 }
 
-/// Permissions that a request needs. `None`: they depend on more than its keys. The model of the
-/// log checks these.
+/// The permissions that a request needs. `None`: they depend on more than its keys, and the model
+/// checks them.
 fn needs(ask: &Ask) -> Option<Vec<Need>> {
     Some(match ask {
         Ask::Get { key, .. } => vec![(Access::Read, key.clone(), bytes::Bytes::new())],

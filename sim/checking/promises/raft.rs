@@ -1,5 +1,5 @@
-//! Promises of raft: one leader per term; equal entries at equal indexes; term, commit and applied
-//! never fall while a node runs; the same revision after the same index.
+//! Raft's invariants: one leader per term; equal entries at equal indexes; term, commit and applied
+//! never decrease while a node runs; the same revision after the same index.
 
 use std::collections::BTreeMap;
 
@@ -52,8 +52,8 @@ impl RaftCheck {
         self.disks.overlook(id);
     }
 
-    /// Takes in the state with which a member starts. If it does not come from the log, as after a
-    /// restore, answers cannot be compared with the log.
+    /// Records the state that a member starts with. If it does not derive from the log, as after a
+    /// restore, responses cannot be compared with the model.
     pub fn take_state<R: Reader>(&mut self, node: &Node<R>) {
         for index in self.model.applied + 1..=node.applied() {
             // A difference is reported later, when the entry is applied.
@@ -137,7 +137,7 @@ impl RaftCheck {
         self.look_ahead(node);
         if now.2 > before.2 {
             self.take_in();
-            // A member that fails may have applied half of an entry. It shows that to no client.
+            // A failed member may have applied half an entry, but no client sees that.
             if !node.has_failed() {
                 self.compare_revision(node)?;
             }
@@ -164,8 +164,8 @@ impl RaftCheck {
                 Ok(())
             }
             Some(first) if *first == entry => Ok(()),
-            // Real founding members write their first entries themselves, from their own flags.
-            // Only ids and URLs must be the same there.
+            // Real initial members write their bootstrap entries from their own flags. Only IDs and
+            // URLs must match there.
             Some(first) if (first.term.0, entry.term.0) == (1, 1) && self.are_real => Ok(()),
             Some(first) => {
                 let detail = format!("index {index}: {first:?}; on {:x}: {entry:?}", node.id());
@@ -184,7 +184,7 @@ impl RaftCheck {
 
     fn look_ahead<R: Reader>(&mut self, node: &Node<R>) {
         let (raft, coming) = (node.raft(), self.coming.entry(node.id()).or_default());
-        // Entries behind the log's end were replaced, and remain so if the log grows again.
+        // Entries past the log's end were replaced, and stay so if the log grows again.
         coming.split_off(&(raft.last_index().0 + 1));
         for index in (node.applied() + 1..=raft.last_index().0).rev() {
             let Some(entry) = raft.entry(Index(index)) else {

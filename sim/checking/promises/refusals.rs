@@ -1,4 +1,4 @@
-//! Refusals have a true reason: it applied at some moment while the request was under way.
+//! Rejections are justified: the stated reason held at some moment while the request was in flight.
 
 use norn_node::Error;
 
@@ -7,8 +7,7 @@ use crate::checking::promises::lease::Times;
 use crate::tracing::history::{Ask, Failure, Op, Outcome, Verdict};
 
 pub fn check(ops: &[Op], model: &Model, times: &Times) -> Verdict {
-    // Serializable requests are left out: a member answers them from its own state, which may be
-    // old.
+    // Skip serializable requests: a member serves them from its own state, which may be stale.
     for op in ops.iter().filter(|op| !op.ask.is_serializable()) {
         let (Outcome::Refused(reason), Some(returned)) = (&op.outcome, op.returned) else {
             continue;

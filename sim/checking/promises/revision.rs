@@ -1,5 +1,5 @@
-//! Revisions follow real time, answers show the state at their revision, and the state that a
-//! member shows never goes back.
+//! Revisions follow real time, responses show the state at their revision, and a member's revision
+//! never decreases.
 
 use std::collections::BTreeMap;
 
@@ -19,8 +19,8 @@ pub fn check(ops: &[Op], model: &Model) -> Verdict {
     Ok(())
 }
 
-/// Checks that a request made after an answer with revision R gets at least R. A write that changes
-/// something gets more than R.
+/// Checks that a request sent after a response with revision R gets at least R, or more than R if
+/// it changes something.
 fn real_time(ops: &[Op]) -> Verdict {
     let counts = |op: &&Op| !matches!(op.ask, Ask::KeepAlive { .. });
     let mut returned: Vec<(&Op, (u64, u64), i64)> = ops
@@ -55,8 +55,7 @@ fn real_time(ops: &[Op]) -> Verdict {
     Ok(())
 }
 
-/// Checks that serializable reads never go back, as long as their member runs: a read made after an
-/// answer gets no lower revision.
+/// Checks that serializable reads are monotonic while their member runs.
 fn per_member(ops: &[Op]) -> Verdict {
     let mut lives: BTreeMap<(usize, u64), Vec<&Op>> = BTreeMap::new();
     for op in ops.iter().filter(|op| op.ask.is_serializable() && op.revision().is_some()) {

@@ -1,5 +1,4 @@
-//! State in a member's memory: leases with their keys, alarms, users and roles are those of the
-//! log.
+//! A member's in-memory leases, alarms, users and roles match the model.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;

@@ -1,5 +1,5 @@
-//! Invariants of the workload's stories: accounts sum to zero, lists only grow, a lock has one
-//! holder, and an election has one leader after the other.
+//! Invariants of the workloads: accounts sum to zero, lists only grow, a lock has one holder, and
+//! an election has one leader at a time.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ pub fn check(ops: &[Op], model: &Model) -> Verdict {
     leaders(ops)
 }
 
-/// Checks the sum in every answer that shows all accounts.
+/// Checks the sum in every response that shows all accounts.
 fn sums(ops: &[Op]) -> Verdict {
     for op in ops {
         let (Ask::Query(r), Outcome::Ok { answer: Answer::Listed(r2), .. }) =
@@ -40,7 +40,7 @@ fn sums(ops: &[Op]) -> Verdict {
     Ok(())
 }
 
-/// Checks that every value of a list is a beginning of its longest value.
+/// Checks that every observed value of a list is a prefix of its longest value.
 fn lists(ops: &[Op]) -> Verdict {
     let mut longest: BTreeMap<&Bytes, (&KeyValue, &Op)> = BTreeMap::new();
     let mut seen: Vec<(&KeyValue, &Op)> = Vec::new();
@@ -65,8 +65,8 @@ fn lists(ops: &[Op]) -> Verdict {
     Ok(())
 }
 
-/// Checks in the log that the key only for holders of the lock is written only by the holder: the
-/// client with the oldest key in the queue.
+/// Checks in the log that only the lock's holder, the client with the oldest key in the queue,
+/// writes the fenced key.
 fn locks(model: &Model) -> Verdict {
     for (revision, events) in &model.events {
         for kv in events.iter().filter(|kv| kv.key == lock::FENCED) {
@@ -98,7 +98,7 @@ fn proclamations(model: &Model) -> Verdict {
     Ok(())
 }
 
-/// Checks in the answers that a leader campaigned no earlier than the leaders seen before.
+/// Checks in the responses that a leader campaigned no earlier than the leaders observed before it.
 fn leaders(ops: &[Op]) -> Verdict {
     let mut seen: Vec<(&Op, i64)> = ops
         .iter()

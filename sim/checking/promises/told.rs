@@ -1,13 +1,11 @@
-//! Agreement of watches and reads: an event that a watcher was told of is visible to all later
-//! reads.
+//! Watches and reads agree: an event delivered to a watcher is visible to all later reads.
 
 use std::collections::BTreeMap;
 
 use crate::tracing::history::{Ask, Failure, Op, Verdict};
 use crate::tracing::span::{Span, header};
 
-/// A revision that a watcher was told of, with the span of the watch and the number of the
-/// response.
+/// A revision delivered to a watcher, with its watch and the index of the response.
 #[derive(Clone, Copy)]
 struct Told<'a> {
     span: &'a Span,
@@ -15,9 +13,9 @@ struct Told<'a> {
     revision: i64,
 }
 
-/// Checks reads that were made after a watcher was told of a revision, by events or progress. The
-/// answer to a linearizable one is not older, at any member. The answer to a serializable one is
-/// not older at the member that told the watcher, until that member restarts.
+/// Checks reads sent after a watcher received a revision, in events or a progress notification. A
+/// linearizable read on any member must not be older. A serializable read must not be older on the
+/// member that served the watch, until that member restarts.
 pub fn check(ops: &[Op], spans: &[Span]) -> Verdict {
     let mut told: Vec<((u64, u64), Told<'_>)> = Vec::new();
     for span in spans {
@@ -26,8 +24,7 @@ pub fn check(ops: &[Op], spans: &[Span]) -> Verdict {
         }
     }
     told.sort_by_key(|(moment, _)| *moment);
-    // Renewals of leases are left out: by etcd's rule, they are answered from memory, without a
-    // current revision.
+    // Skip lease renewals: as in etcd, they are served from memory, without a current revision.
     let counts = |op: &&Op| op.revision().is_some() && !matches!(op.ask, Ask::KeepAlive { .. });
     let mut asked: Vec<&Op> = ops.iter().filter(counts).collect();
     asked.sort_by_key(|op| op.called);

@@ -1,10 +1,10 @@
-//! Versions: a cluster has the version of its members, unless an operator wants it to go back.
+//! The cluster version equals the members' version, unless an operator downgrades it.
 
 use norn_node::parse_version;
 
 use crate::tracing::history::Failure;
 
-/// Version of all members in the end. `OLDER`: the one that operators go back to.
+/// The version that all members end up with. `OLDER` is the downgrade target.
 pub const NEWEST: (u64, u64) = (3, 7);
 pub const OLDER: (u64, u64) = (3, 6);
 
@@ -13,7 +13,7 @@ pub fn is_newest(cluster_version: Option<&str>) -> bool {
     cluster_version.and_then(parse_version) == Some(NEWEST)
 }
 
-/// A member knows another version for too long.
+/// The failure for a member that reports an old cluster version for too long.
 pub fn stays_behind(node: usize, cluster_version: Option<&str>) -> Failure {
     let promise = "A cluster that does not go back has the version of its members.";
     Failure::new(promise, format!("n{}: {cluster_version:?}", node + 1))

@@ -1,5 +1,5 @@
-//! Watches: events are ordered, unique and complete; revisions come whole; progress and previous
-//! values are true.
+//! Watches: events are ordered, unique and complete; revisions are not split; progress
+//! notifications and previous values are correct.
 
 use norn_proto::mvccpb::{KeyValue, event::EventType};
 
@@ -7,7 +7,7 @@ use crate::checking::model::Model;
 use crate::tracing::history::{Failure, Verdict};
 use crate::tracing::span::{Span, header};
 
-/// Checks all responses to a watcher. `until`: it must have been told of everything up to this
+/// Checks all responses to a watcher. `until`: it must have received everything up to this
 /// revision.
 pub fn check(span: &Span, model: &Model, until: Option<i64>) -> Verdict {
     let Some(created) = span.responses.iter().find(|r| r.created) else {

@@ -1,4 +1,5 @@
-//! Many clients share one connection, as the goroutines of a Go program do. Some of them give up.
+//! Many clients share one connection, like the goroutines of a Go program. Some of them cancel
+//! their calls.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -33,22 +34,22 @@ const CLIENTS: usize = 12;
 const CHANGES: i64 = 8;
 /// Watches of all their keys, on one stream.
 const WATCHES: usize = 16;
-/// Time in which all watches are told of the last change, and trips over the network in it. Members that may have few responses on their way take
-/// longer.
+/// Deadline for all watches to deliver the last change: a fixed time plus this many network trips.
+/// Members with a low limit on in-flight responses take longer.
 const TOLD_WITHIN_US: u64 = 500_000;
 const TRIPS: u64 = 100;
-/// Length of a key that is only asked for. All questions together are more than a server takes on a connection before it must say that there is
-/// room for more.
+/// Length of a key that is only compared. Together, the requests exceed the connection's
+/// flow-control window.
 const LONG_KEY_BYTES: usize = 64 << 10;
-/// A key whose writers give up before they are answered.
+/// A key whose writers cancel before the response.
 const GIVEN_UP: &[u8] = b"given up";
-/// Their keys begin with this, and come before that.
+/// The start and end of the clients' key range.
 const PREFIX: &str = "crowd/";
 const BEHIND: &str = "crowd0";
 
 enum Trouble {
     Broken(Broken),
-    /// An answer that does not belong to its question.
+    /// A response that does not belong to its request.
     Astray(String),
     /// Watchers still wait for what was written long ago.
     Late,
@@ -62,7 +63,7 @@ impl From<Broken> for Trouble {
     }
 }
 
-/// Each answer belongs to its question, and the connection never gets stuck.
+/// Checks that each response matches its request, and that the connection never stalls.
 pub async fn share_one_connection(state: &Rc<State>, visitor: usize) {
     if !is_due(&state.options, 4, 1) || !is_patient(&state.options) {
         return;
@@ -86,7 +87,7 @@ pub async fn share_one_connection(state: &Rc<State>, visitor: usize) {
                 let detail = format!("n{}: {count} responses", member + 1);
                 return fail_if_all_run("A response that was read makes room for another.", detail);
             }
-            // (Some members may hold little.)
+            // Some members have small limits.
             Ok(Err(Trouble::Broken(broken))) if broken.error() == Error::TooManyRequests => return,
             Ok(Err(Trouble::Broken(broken))) => format!("{broken:?}"),
             Err(_) => "no end after a long time".to_owned(),
@@ -103,12 +104,12 @@ async fn crowd(member: usize, seed: u64) -> Result<(), Trouble> {
     let all = Span { key: Some(Bytes::from(PREFIX)), end: Bytes::from(BEHIND), ..Span::default() };
     for _ in 0..WATCHES {
         stream.say(&workload::watch(&all, false, 0, false))?;
-        // (What comes after the first response is told.)
+        // Events after the creation response are delivered.
         let created = stream.hear().await?.unwrap_or_default();
         // The operator may have turned authentication on since the stream was opened without a token.
         if state().shows_tokens() && created.cancel_reason.ends_with(&Error::UserEmpty.to_string())
         {
-            // A new connection gets a token. The caller's time limit covers all attempts.
+            // A new connection gets a token. The caller's timeout covers all attempts.
             drop((stream, channel));
             return Box::pin(crowd(member, seed)).await;
         }
@@ -136,7 +137,7 @@ async fn crowd(member: usize, seed: u64) -> Result<(), Trouble> {
     };
     timeout(PATIENCE / 2, emptied).await.map_err(|_| Trouble::Held(held()))?;
     drop(stream);
-    // (Whoever compares members needs to read less then.)
+    // This leaves less data for the final comparison of members.
     let (key, range_end) = (Bytes::from(PREFIX), Bytes::from(BEHIND));
     let delete = pb::DeleteRangeRequest { key, range_end, prev_kv: false }.encode_to_vec();
     channel.call(Method::DeleteRange, delete.into(), PATIENCE, false).await?;
@@ -150,7 +151,7 @@ async fn change_and_look(
 ) -> Result<(), Trouble> {
     let key = Bytes::from(format!("{PREFIX}{number}"));
     let own = pb::RangeRequest { key: key.clone(), ..Default::default() };
-    // (Its answer is that of the second branch.)
+    // The compare fails, so the response is that of the failure branch.
     let long_key = Bytes::from(vec![b'~'; LONG_KEY_BYTES]);
     let nobody = equals(&long_key, TargetUnion::Version(1));
     let look = txn(vec![nobody], vec![], vec![Request::RequestRange(own)]).encode_to_vec();
@@ -181,7 +182,7 @@ async fn change_and_look(
     Ok(())
 }
 
-/// Writes by gRPC or, where that goes without TLS, as a script does.
+/// Writes over gRPC or, without TLS, through the JSON gateway.
 async fn write_and_forget(channel: &Channel, member: usize, value: String) {
     let _ = if state().options.setting.has_tls {
         let put = workload::put(&Bytes::from_static(GIVEN_UP), &value.into(), 0).encode_to_vec();
@@ -192,7 +193,7 @@ async fn write_and_forget(channel: &Channel, member: usize, value: String) {
     };
 }
 
-/// Hears of every change of every client, in order. Returns the open stream.
+/// Receives every change of every client, in order. Returns the open stream.
 async fn hear_all(mut stream: Watch) -> Result<Watch, Trouble> {
     let mut heard: BTreeMap<(i64, Bytes), i64> = BTreeMap::new();
     while heard.len() < WATCHES * CLIENTS || heard.values().any(|version| *version < CHANGES) {

@@ -1,4 +1,4 @@
-//! A script writes and reads in JSON.
+//! A script writes and reads through the JSON gateway.
 
 use std::io;
 use std::rc::Rc;
@@ -13,7 +13,7 @@ use crate::cluster::state::{State, state};
 
 /// A script writes through the JSON gateway of one member, and reads through that of another.
 pub async fn speak_json(state: &Rc<State>, visitor: usize) {
-    // (What speaks JSON here speaks no TLS.)
+    // The JSON client here does not support TLS.
     let speaks = !state.options.setting.has_tls && is_patient(&state.options);
     if !is_due(&state.options, 4, 3) || !speaks {
         return;
@@ -45,7 +45,7 @@ async fn write_and_read(first: usize, last: usize) -> io::Result<bool> {
             told["token"].as_str().unwrap_or_default().to_owned()
         }
     };
-    // (In base64: "probe", and "in JSON".)
+    // Base64 of "probe" and "in JSON".
     let (key, value) = ("cHJvYmU=", "aW4gSlNPTg==");
     let put = post(first, "/v3/kv/put", &token, &json!({"key": key, "value": value})).await?;
     let got = post(last, "/v3/kv/range", &token, &json!({"key": key})).await?;

@@ -1,4 +1,4 @@
-//! Clients take turns with a lock, by the servers' own service for it.
+//! Clients contend for locks through the server's Lock service.
 
 use std::rc::Rc;
 
@@ -16,8 +16,8 @@ use crate::cluster::grpc::{Broken, Channel, origin};
 use crate::cluster::state::State;
 use crate::workload::lock::HELD;
 
-/// Clients, how many of them want the same lock, how often each takes it, and the time of their leases in seconds: more than all of that takes.
-/// (Of two, one comes back just when the other leaves.)
+/// The number of clients, the clients per lock, the acquisitions per client, and a lease TTL that
+/// outlasts the scenario. With two clients per lock, one returns just as the other releases.
 const LOCKERS: usize = 8;
 const OF_ONE_LOCK: usize = 2;
 const TURNS: usize = 8;
@@ -25,9 +25,10 @@ const LOCKED_S: i64 = 15;
 /// Microseconds that a turn of a member takes.
 const TURN_US: u64 = 300;
 
-/// Clients of all members take locks in turn, two each, by the servers' own service for it. Each gets its lock.
+/// Clients of all members contend for locks in pairs. Each must get its lock.
 ///
-/// Their members are busy: much can happen between two things that a member does for one client.
+/// Turns are slowed down, so that much can happen between two steps that a member takes for one
+/// client.
 pub async fn lock_in_turn(state: &Rc<State>, visitor: usize) {
     if !is_due(&state.options, 4, 2) || !is_patient(&state.options) {
         return;
@@ -40,7 +41,7 @@ pub async fn lock_in_turn(state: &Rc<State>, visitor: usize) {
             spawn_local(take_turns(member, number / OF_ONE_LOCK))
         });
         for client in clients.collect::<Vec<_>>() {
-            // (Others are told why, and come again.)
+            // Other errors are explicit, and the client could retry.
             if let Ok(Err(broken @ Broken::Silence)) = client.await {
                 fail_if_all_run("Whoever waits for a lock gets it.", format!("{broken:?}"));
             }
@@ -56,7 +57,8 @@ fn slow_down(state: &State, turns: Option<(u64, u64)>) {
 
 async fn take_turns(member: usize, lock: usize) -> Result<(), Broken> {
     let channel = Channel::open(member, PATIENCE).await?;
-    // (Each turn has a lease of its own, and with it another key. Whoever missed the end of one does not hear of it with that of the next.)
+    // Each acquisition has its own lease, and so its own key. A waiter that misses one key's
+    // deletion is then not woken by the next one's.
     let mut leases = Vec::new();
     for _ in 0..TURNS {
         let lease = pb::LeaseGrantRequest { id: 0, ttl: LOCKED_S }.encode_to_vec().into();

@@ -1,4 +1,4 @@
-//! A long time in which little happens: leases of minutes, watches that are quiet, connections that nobody uses.
+//! A long, mostly idle period: leases of minutes, quiet watches and unused connections.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -25,14 +25,16 @@ const RENEWED_EVERY: Duration = Duration::from_secs(75);
 const RENEWALS: usize = 4;
 /// Renewals in a few runs: two and a half hours. A server pings a silent client after two.
 const RENEWALS_FOR_HOURS: usize = 120;
-/// Seconds that the other lease lasts, which nobody renews, and how much later it may end. (Members revoke leases once or twice in a second.)
+/// The TTL of the lease that is never renewed, and how late it may expire. Members revoke expired
+/// leases once or twice a second.
 const FORGOTTEN_S: i64 = 90;
 const LATE_S: i64 = 5;
-/// Microseconds for which the members are down, to start with longer pauses between their heartbeats, and until they serve again.
+/// How long the members are down, to restart with a longer heartbeat interval, and how long they
+/// may take to serve again. In microseconds.
 const DOWN_US: u64 = 1_000;
 const RETURNS_WITHIN_US: u64 = 20_000_000;
 
-/// Leases end when nobody renews them, and only then. Whoever watches hears of it.
+/// Checks that leases expire if and only if they are not renewed, and that watchers see it.
 pub async fn pass_slowly(state: &Rc<State>, rng: &mut Rng, visitor: usize) {
     if !is_due(&state.options, 16, 7) || !is_patient(&state.options) {
         return;
@@ -72,7 +74,7 @@ async fn live(first: usize, last: usize) -> Result<(), String> {
     let late = Duration::from_secs((2 * FORGOTTEN_S).unsigned_abs());
     timeout(late, gone).await.map_err(|_| "nobody heard of the other lease's end")??;
     let lasted_s = (State::now_us() - from) as f64 / 1e6;
-    // (Members count by their own clocks.)
+    // Members measure time by their own clocks.
     let wrong = FORGOTTEN_S as f64 * state().options.drift_ppm as f64 / 1e6 + 1.0;
     let (least, most) = (FORGOTTEN_S as f64 - wrong, (FORGOTTEN_S + LATE_S) as f64 + wrong);
     if !(least..=most).contains(&lasted_s) {
@@ -98,7 +100,7 @@ async fn live(first: usize, last: usize) -> Result<(), String> {
     channel.call(Method::LeaseRevoke, revoke, PATIENCE, false).await.map(drop).map_err(say)
 }
 
-/// A lease with a key.
+/// Grants a lease and attaches a key to it.
 async fn grant(channel: &Channel, ttl: i64, key: &'static str) -> Result<i64, Broken> {
     let lease = pb::LeaseGrantRequest { id: 0, ttl }.encode_to_vec().into();
     let lease = channel.call(Method::LeaseGrant, lease, PATIENCE, false).await?;

@@ -1,4 +1,5 @@
-//! A member was away for long, and has moved meanwhile. What it missed comes as a whole database, and the first ones get lost on their way.
+//! A member is down for long and changes its address meanwhile. It must catch up from a snapshot,
+//! and the first transfers are lost.
 
 use std::rc::Rc;
 
@@ -16,16 +17,16 @@ use crate::cluster::moves::tell_new_address;
 use crate::cluster::state::{State, state};
 use crate::rng::Rng;
 
-/// Writes while the member is away: more than any log reaches back then.
+/// Writes while the member is down: more than any member's log retains.
 const MISSED: usize = 300;
 /// Writes that fill a part of a recording, and the length of their values.
 const PART_WRITES: usize = 40;
 const PART_VALUE_BYTES: usize = 4_000;
-/// Time for which a leader keeps its log after it has sent a database, and a little more.
+/// Slightly more than the time for which a leader retains its log after sending a snapshot.
 const LOG_KEPT_US: u64 = 31_000_000;
-/// Databases that get lost.
+/// Number of snapshot transfers that are lost.
 const LOST: u32 = 2;
-/// Limit for the member to catch up, in microseconds.
+/// Timeout for the member to catch up, in microseconds.
 const WITHIN_US: u64 = 40_000_000;
 const LOOK_EVERY_US: u64 = 200_000;
 
@@ -54,7 +55,8 @@ pub async fn catch_up(state: &Rc<State>, rng: &mut Rng, visitor: usize) {
         wait_for(state, rng, away).await;
         state.loses_databases.set(0);
     }
-    // A recorded member gets two databases in one life, and in different parts of its recording.
+    // A recorded member receives two snapshots in one incarnation, in different parts of its
+    // recording.
     let is_recorded = state.options.setting.has_recorder && state.options.seed.is_multiple_of(2);
     for _ in 0..if is_recorded { 2 } else { 0 } {
         pass(state, rng, State::now_us() + LOG_KEPT_US).await;
@@ -67,7 +69,7 @@ pub async fn catch_up(state: &Rc<State>, rng: &mut Rng, visitor: usize) {
     }
 }
 
-/// Makes so many writes at once, with values of at least this length.
+/// Makes `count` concurrent writes, with values of at least `bytes` bytes.
 async fn write_many(leader: usize, count: usize, bytes: usize) {
     let Ok(channel) = Channel::open(leader, PATIENCE).await else { return };
     let writes: Vec<_> = (0..count)
@@ -78,17 +80,17 @@ async fn write_many(leader: usize, count: usize, bytes: usize) {
         })
         .collect();
     for written in writes {
-        // A leader may still change. Then less was missed.
+        // The leader may still change, and then fewer writes are missed.
         let _ = written.await;
     }
 }
 
-/// Compacts the newest revision. The member that is away will not have the hash that this leaves.
+/// Compacts at the latest revision. The member that is down will lack this compaction's hash.
 async fn compact_all(leader: usize) {
     let Ok(channel) = Channel::open(leader, PATIENCE).await else { return };
     let revision = state().raft.borrow().model.revision;
     let compact = pb::CompactionRequest { revision, physical: true }.encode_to_vec();
-    // The leader may have done it by itself.
+    // The leader may have compacted it automatically.
     let _ = channel.call(Method::Compact, compact.into(), PATIENCE, false).await;
 }
 

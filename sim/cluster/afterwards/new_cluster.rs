@@ -1,4 +1,4 @@
-//! Members of clusters that come after the one that is judged.
+//! Members of the clusters that replace the checked one.
 
 use std::rc::Rc;
 
@@ -20,12 +20,12 @@ use crate::tracing::history::{Failure, Verdict};
 use crate::tracing::record::What;
 use crate::workload;
 
-/// Time after which an operator gives a request up, with all its attempts.
+/// How long an operator retries a request.
 const INSISTS_US: u64 = 90_000_000;
-/// Number of the lives of new members, in events. Members of the judged cluster count from 1.
+/// The incarnation number of new members in events. Those of the checked cluster count from 1.
 pub const NEW_LIFE: u64 = 0;
 
-/// Cluster that a member is to found or to join, as its flags name it.
+/// The cluster that a member bootstraps or joins, as given by its flags.
 #[derive(Clone, Copy)]
 pub struct Founding<'a> {
     pub token: &'a str,
@@ -35,7 +35,7 @@ pub struct Founding<'a> {
 }
 
 impl Founding<'_> {
-    /// The first three machines found a cluster.
+    /// The first three machines bootstrap a cluster.
     pub fn of_three(token: &str) -> Founding<'_> {
         Founding { token, hosts: &[0, 1, 2], is_joined: false }
     }
@@ -57,7 +57,7 @@ impl Founding<'_> {
     }
 }
 
-/// Ends the faults and the clients of the judged cluster. Its members go on until they are killed.
+/// Stops the checked cluster's faults and clients. Its members run until they are killed.
 pub fn give_up_the_old(state: &Rc<State>, rng: &mut Rng, visitor: usize) {
     state.is_over.set(true);
     if !state.is_healed.get() {
@@ -82,7 +82,7 @@ pub fn ended_by_itself(host: usize, how: End) -> Failure {
     Failure::new("A member of a new cluster does not end by itself.", detail)
 }
 
-/// Repeats a request until a member answers. `None`: it has answered with the `expected` error.
+/// Retries a request until a member responds. `None`: it responded with the `expected` error.
 pub async fn insist<M: Message + Default>(
     host: usize,
     method: Method,
@@ -107,8 +107,8 @@ pub async fn insist<M: Message + Default>(
     }
 }
 
-/// Writes to a member as soon as it takes writes. The old cluster may have been full, but no other
-/// alarm may be raised.
+/// Writes to a member as soon as it accepts writes. The old cluster may have left a NOSPACE alarm,
+/// but no other.
 pub async fn written(host: usize, value: &'static str) -> Verdict {
     let raised = insist(host, Method::Alarm, &pb::AlarmRequest::default(), None).await?;
     let raised: pb::AlarmResponse = raised.unwrap_or_default();
@@ -125,7 +125,7 @@ pub async fn written(host: usize, value: &'static str) -> Verdict {
     insist::<()>(host, Method::Put, &put, None).await.map(drop)
 }
 
-/// Compares the keys of a new cluster with those that the judged one had at a revision.
+/// Compares the keys of a new cluster with those that the checked one had at a revision.
 pub fn is_as_before(host: usize, revision: i64, all: &pb::RangeResponse) -> Verdict {
     HashCheck::content(host, revision, &all.kvs, &state().raft.borrow().model)
 }

@@ -1,4 +1,4 @@
-//! A write waits in a member that stands still.
+//! A write waits in a paused member.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -10,12 +10,12 @@ use super::{PATIENCE, fail, is_due, is_patient, visit, write};
 use crate::cluster::grpc::Channel;
 use crate::cluster::state::State;
 
-/// The pause of a member: longer than a silent stream between members lives.
+/// How long the member is paused: longer than the idle timeout of peer streams.
 const STANDS_STILL: Duration = Duration::from_secs(7);
-/// Time before the end of the pause when a client asks.
+/// How long before the end of the pause the client sends its write.
 const ASKED_BEFORE: Duration = Duration::from_secs(1);
 
-/// A write that waits in a member that stands still is done soon after the member goes on.
+/// Checks that a write sent to a paused member completes soon after it resumes.
 pub async fn wait_in_a_paused_member(state: &Rc<State>, visitor: usize) {
     if !is_due(&state.options, 4, 0) || !is_patient(&state.options) {
         return;
@@ -33,7 +33,8 @@ pub async fn wait_in_a_paused_member(state: &Rc<State>, visitor: usize) {
         let asked = spawn_local(async move { write(&channel, "waits").await });
         madsim::time::sleep(ASKED_BEFORE).await;
         world::resume(node);
-        // (A member may still end and start again, because it was told to before. Then it says so, and clients ask elsewhere.)
+        // An earlier fault may still restart the member. It then returns an error, and clients fail
+        // over.
         if let Ok(Err(broken)) = asked.await
             && broken.is_timeout()
         {

@@ -16,8 +16,9 @@ use crate::tracing::history::{Failure, Verdict};
 /// Time in which the members of a new cluster compare their data a few times.
 const COMPARES_FOR: Duration = Duration::from_secs(4);
 
-/// A cluster is replaced in place: two members of the next one are there, and meet the last member of the old one at the address of their
-/// third. Both clusters are new, because the members that ran until now have compacted what could be compared. Nothing is judged after this.
+/// Replaces a cluster in place: two members of the next cluster find the last member of the old one
+/// at their third member's address. Both clusters are fresh, because the earlier members have
+/// compacted what could be compared. Nothing is checked after this.
 pub async fn replace_in_place(state: &Rc<State>, rng: &mut Rng, visitor: usize) {
     if !is_due(&state.options, 4, 1) || state.options.nodes != 3 {
         return;
@@ -42,7 +43,8 @@ async fn replace() -> Verdict {
             world::replace_disk(host);
             start_member(host, Founding::of_three(token).command_line(host));
         }
-        // A founder that has never served would look like a member that was added and is awaited.
+        // An initial member that has never served would look like one that was added but has not
+        // started.
         for host in 0..members {
             written(host, token).await?;
         }

@@ -17,11 +17,11 @@ use crate::tracing::history::{Failure, Verdict};
 use crate::tracing::span::Span;
 use crate::workload;
 
-/// Number added to the revisions of every second restored cluster.
+/// The revision bump of every second restored cluster.
 const GAP: i64 = 1_000_000;
 
-/// A new cluster is restored from the last snapshot that an operator saved during the faults. It has
-/// the data of the snapshot, takes writes, and shows no older revision. Nothing is judged after this.
+/// Restores a new cluster from the last snapshot saved during the fault phase. It must have the
+/// snapshot's data, accept writes, and serve no older revision. Nothing is checked after this.
 pub async fn restore_backup(state: &Rc<State>, rng: &mut Rng, visitor: usize) {
     let backup = state.backup.borrow().clone();
     let Some(backup) = backup.filter(|_| is_due(&state.options, 4, 3) && !state.is_over.get())

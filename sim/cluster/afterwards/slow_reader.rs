@@ -1,5 +1,5 @@
-//! A client reads large answers through a small socket buffer. The member's writes are cut short,
-//! and must wait again and again.
+//! A client reads large responses through a small socket buffer, so that the member's writes are
+//! short and block repeatedly.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -24,13 +24,13 @@ const STEP_BYTES: usize = 701;
 /// Factor for values and buffer in a few runs. Then all values are more than the megabyte that a
 /// member reads at once.
 const LARGE: usize = 20;
-/// Time for all of it: some thousand trips over the network.
+/// Timeout of the scenario: a few thousand network trips.
 const ENDS_WITHIN: Duration = Duration::from_secs(120);
 
 pub async fn read_slowly(state: &Rc<State>, visitor: usize) {
     let members = voters(state);
     let options = &state.options;
-    // TLS has a buffer of its own, and a recorder must note when long answers end.
+    // TLS has its own buffer, and the flight recorder must record when long responses end.
     let is_wanted =
         is_due(options, 4, 2) || options.setting.has_tls || options.setting.has_recorder;
     if !is_wanted || !is_patient(options) || members.is_empty() {
@@ -42,12 +42,12 @@ pub async fn read_slowly(state: &Rc<State>, visitor: usize) {
         options.limits == Limits::default() && options.watch_responses >= USUAL_RESPONSES;
     let factor = if holds_much && is_due(options, 8, 2) { LARGE } else { 1 };
     state.slow_reader.set(Some((visitor, rng.between(300, 1_500) as usize * factor)));
-    // A leader that may hold little drops what other members pass on.
+    // A leader with a small uncommitted limit drops forwarded proposals.
     let may_drop = options.limits.uncommitted_bytes < Limits::default().uncommitted_bytes;
     visit(visitor, move || async move {
         let trouble = match timeout(ENDS_WITHIN, is_all_read(member, factor * STEP_BYTES)).await {
             Ok(Ok(true)) => return,
-            // Some members may hold little.
+            // Some members have small limits.
             Ok(Err(broken)) if broken.error() == Error::TooManyRequests => return,
             Ok(Err(broken)) if broken.is_timeout() && may_drop => return,
             Ok(Ok(false)) => "other values than were written".to_owned(),
@@ -63,7 +63,7 @@ pub async fn read_slowly(state: &Rc<State>, visitor: usize) {
 async fn is_all_read(member: usize, step_bytes: usize) -> Result<bool, Broken> {
     let (key, range_end) = (Bytes::from("slow/"), Bytes::from("slow0"));
     let channel = Channel::open(member, PATIENCE).await?;
-    // The watch has a connection of its own: other answers must not push its events along.
+    // The watch has its own connection, so that other responses do not flush its events.
     let mut stream = Channel::open(member, PATIENCE).await?.watch();
     let span = Span { key: Some(key.clone()), end: range_end.clone(), ..Span::default() };
     stream.say(&workload::watch(&span, false, 0, false))?;
@@ -92,7 +92,7 @@ async fn is_all_read(member: usize, step_bytes: usize) -> Result<bool, Broken> {
         let channel = channel.clone();
         let read = async move { channel.call(Method::Range, range, ENDS_WITHIN, false).await };
         reads.push((limit, spawn_local(read)));
-        // The next answer is queued while this one is half written.
+        // The next response is queued while this one is half written.
         madsim::time::sleep(Duration::from_micros(2 * state().options.latency_us)).await;
     }
     for (limit, read) in reads {

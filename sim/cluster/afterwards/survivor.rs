@@ -1,4 +1,5 @@
-//! One member of a cluster is left. It goes on alone with `--force-new-cluster`, and gets new companions, as etcd's runbook has it.
+//! One member survives. It restarts with `--force-new-cluster`, and new members are added, as in
+//! etcd's disaster recovery guide.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -15,7 +16,8 @@ use crate::cluster::state::State;
 use crate::rng::Rng;
 use crate::tracing::history::{Failure, Verdict};
 
-/// Time until the operator acts. Meanwhile all that the survivor has applied gets to its disk.
+/// Time until the operator acts. Meanwhile everything that the survivor has applied becomes
+/// durable.
 const ALONE_FOR: Duration = Duration::from_secs(5);
 
 pub async fn go_on_alone(state: &Rc<State>, rng: &mut Rng, visitor: usize) {
@@ -45,7 +47,7 @@ pub async fn go_on_alone(state: &Rc<State>, rng: &mut Rng, visitor: usize) {
     }
 }
 
-/// `hosts`: the survivor, and the machines of its companions. `revision`: one that it had applied.
+/// `hosts`: the survivor and the machines of the new members. `revision`: one that it had applied.
 async fn rebuild(rng: &mut Rng, hosts: [usize; 3], revision: i64) -> Verdict {
     let (troubles, [survivor, second, third]) = (Troubles::begin(rng), hosts);
     let command_line = |count: usize| {

@@ -1,5 +1,5 @@
-//! Faults and a client beside an operator who builds a new cluster. Members crash, also while they
-//! start, and links are cut. The client writes all the time.
+//! Faults and a continuously writing client while an operator builds a new cluster. Members crash,
+//! even during startup, and links are cut.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -26,9 +26,10 @@ use crate::workload;
 
 /// Faults after each step of the operator. They end, so that the step can succeed.
 const FAULTS_PER_STEP: u32 = 3;
-/// Latest sync of a start at which the power fails. If a start has fewer, it fails soon after.
+/// The last sync of a startup at which the power may fail. If the startup has fewer, it fails soon
+/// after.
 const START_SYNCS_MAX: u64 = 24;
-/// Time that the client waits for a member, before it turns to another one.
+/// The client's timeout before it tries another member.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
@@ -58,7 +59,7 @@ impl Troubles {
         }
     }
 
-    /// Lets the power of a machine fail in start after start, a little later each time.
+    /// Cuts a machine's power during one startup after another, a little later each time.
     pub fn interrupt_starts(&self, host: usize) {
         if !state().options.profile.is_calm() {
             self.interrupted.set(Some((host, 1)));
@@ -148,7 +149,8 @@ impl Troubles {
     }
 }
 
-/// Ends the process of a machine. An end that it has just told of does not count for the next one.
+/// Kills a machine's process, and discards any exit that it has just reported, which must not count
+/// for the next one.
 pub fn crash(host: usize, death: Death, rng: &mut Rng) {
     let is_its_end = |event: &Event| matches!(event, Event::Ended { host: of, .. } if *of == host);
     state().events.borrow_mut().retain(|event| !is_its_end(event));

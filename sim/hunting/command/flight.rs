@@ -68,10 +68,10 @@ fn told(summary: &Summary) -> String {
     for difference in &summary.differences {
         let (node, at) = (difference.node + 1, difference.at_us as f64 / 1e6);
         text += &format!(
-            "n{node} goes another way than it was recorded, {at:.6} s after the first start\n"
+            "n{node} diverges from its recording, {at:.6} s after the first start\n"
         );
         if difference.failed == (true, false) {
-            text += "  it failed there: its disk did, or something else outside of it\n";
+            text += "  it failed there, because of its disk or another external cause\n";
         }
         text += &format!("  recorded  {}\n  now       {}\n", difference.recorded, difference.now);
         text += &format!("  given     {}\n  gives     {}\n", difference.given, difference.gives);
@@ -79,13 +79,13 @@ fn told(summary: &Summary) -> String {
     let images: u64 = summary.members.iter().map(|member| member.images).sum();
     if images > 0 {
         text += &format!(
-            "{images} times a member was compared with what it had been: it was the same\n"
+            "{images} comparisons with a recorded state image matched\n"
         );
     }
     if summary.members.iter().any(|member| member.is_only_shown) {
-        text += "digests stand for keys and values: this can be shown, and not be done again\n";
+        text += "the recording has only digests of keys and values: it can be shown, but not replayed\n";
     } else if summary.differences.is_empty() {
-        text += "every turn gave what it had given: each byte for the disk, for clients and for other members\n";
+        text += "every turn reproduced its recorded output, byte for byte: disk writes, responses and peer messages\n";
     }
     text += &format!(
         "{} calls of clients, of which {} were compared with the log; {} hashes of members agree\n",
@@ -94,9 +94,9 @@ fn told(summary: &Summary) -> String {
     text += &match &summary.failure {
         Some(failure) => format!("FAILED: {}\n{}\n", failure.promise, shorten(&failure.detail)),
         None if !summary.differences.is_empty() => {
-            "promises were not judged: a member that goes another way is told what others heard of the old one\n".to_owned()
+            "invariants were not checked: a diverged member still receives the replies to its recorded messages\n".to_owned()
         }
-        None => "no promise was broken\n".to_owned(),
+        None => "no invariant was violated\n".to_owned(),
     };
     text
 }

@@ -17,7 +17,7 @@ use crate::tracing::report::Exit;
 
 pub use one::say;
 
-/// Runs a command. The error says what kept the simulator from running it.
+/// Runs a command. An error means that the simulator itself could not run it.
 pub fn obey(args: &Args) -> Result<Exit, String> {
     if let Some(folder) = &args.tla {
         return tla::write(args, folder);
@@ -44,7 +44,7 @@ pub fn commit() -> String {
     text.map_or("unknown".into(), |text| String::from_utf8_lossy(&text).trim().to_owned())
 }
 
-/// Output of a run. If it failed, its options and the command that repeats it are added.
+/// The output of a run. If it failed, its options and the command that reproduces it are added.
 fn told(case: &Case, ran: &Ran) -> String {
     let mut text = ran.text.clone();
     if ran.exit != Exit::Pass {

@@ -1,5 +1,5 @@
-//! `norn-sim one`: runs one case for another `norn-sim`. Prints the output of the run, then numbers
-//! for the other program.
+//! `norn-sim one`: runs one case for a parent `norn-sim`. Prints the run's output, then its
+//! statistics.
 
 use crate::hunting::args::Args;
 use crate::hunting::runner::{self, Ran};

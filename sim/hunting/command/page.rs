@@ -1,4 +1,4 @@
-//! `norn-sim report`: a run as a page for a browser.
+//! `norn-sim report`: a run as an HTML page.
 
 use std::path::Path;
 
@@ -26,7 +26,7 @@ pub fn page(args: &Args) -> Result<Exit, String> {
         replay,
     };
     let text = page::draw(&recording, &head);
-    let out = args.out.as_ref().ok_or("no place for the page")?;
+    let out = args.out.as_ref().ok_or("no output file")?;
     std::fs::write(out, &text).map_err(|error| format!("{out}: {error}"))?;
     println!("{out}: {} events, {} kB", recording.records.len(), text.len() / 1000);
     Ok(Exit::Pass)

@@ -14,7 +14,7 @@ pub fn replay(args: &Args) -> Result<Exit, String> {
     let kept = Kept::read(Path::new(file))?;
     let case = kept.case().map_err(|error| format!("{file}: {error}"))?;
     let runner = Runner::new([&case])?;
-    println!("{file}: {}\nkept at commit {}, this is {}", case.line(), kept.commit, commit());
+    println!("{file}: {}\nsaved at commit {}, this is {}", case.line(), kept.commit, commit());
     let ran = match &args.trace {
         None => runner.run(&case)?,
         Some(to) => {
@@ -25,11 +25,11 @@ pub fn replay(args: &Args) -> Result<Exit, String> {
     };
     print!("{}", told(&case, &ran));
     if ran.stats.hash == kept.hash && ran.promise == kept.promise {
-        println!("the same run as the one that was kept: trace {:016x}", ran.stats.hash);
+        println!("the same run as the saved one: trace {:016x}", ran.stats.hash);
         return Ok(ran.exit);
     }
     println!(
-        "NOT THE SAME RUN: trace {:016x} ({}) was kept, and now it is {:016x} ({})",
+        "NOT THE SAME RUN: trace {:016x} ({}) was saved, and now it is {:016x} ({})",
         kept.hash,
         kept.promise.as_deref().unwrap_or("passed"),
         ran.stats.hash,
@@ -37,7 +37,7 @@ pub fn replay(args: &Args) -> Result<Exit, String> {
     );
     if kept.commit != commit() {
         println!(
-            "(Another commit may draw, send or answer something else: try the one it was kept at.)"
+            "Another commit may behave differently: try the one that it was saved at."
         );
     }
     Ok(Exit::Difference)

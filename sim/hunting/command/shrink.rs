@@ -1,5 +1,5 @@
-//! `norn-sim shrink`: reduces a failing seed to the smallest run that breaks the same promise, and
-//! saves it as a file.
+//! `norn-sim shrink`: reduces a failing seed to the smallest run that violates the same invariant,
+//! and saves it to a file.
 
 use std::path::{Path, PathBuf};
 
@@ -30,7 +30,7 @@ pub fn shrink(args: &Args) -> Result<Exit, String> {
         return Ok(Exit::Difference);
     }
     print!("{}", told(&small, &ran));
-    println!("faults that struck:");
+    println!("injected faults:");
     for Record { at, what, more } in &recording.records {
         if let What::Fault { .. } = what {
             println!("  {:.6} s {more}", *at as f64 / 1e6);

@@ -15,13 +15,12 @@ use crate::planning::case::{Case, Tier};
 use crate::tracing::report::{Exit, Stats};
 use crate::tracing::tally::Tally;
 
-/// Share of seeds that run again in another process: one in this many. The same seed must give the
-/// same run.
+/// One seed in this many is rerun in another process, to check determinism.
 const TWICE_EVERY: usize = 10;
 /// The same share for the core tier, whose runs are cheaper than a process.
 const CORE_TWICE_EVERY: usize = 50;
 
-/// Number of seeds from which on every kind of fault and message should have occurred.
+/// Number of seeds after which every kind of fault and message should have occurred.
 const MANY: usize = 100;
 
 #[derive(Default)]
@@ -88,14 +87,14 @@ pub fn sweep(args: &Args) -> Result<Exit, String> {
     }
     sum.show(args, started.elapsed().as_secs_f64());
     if sum.ran < count {
-        println!("{} of {count} seeds were not begun", count - sum.ran);
+        println!("{} of {count} seeds were not started", count - sum.ran);
     }
     println!("passed {} of {}", sum.passed, sum.ran);
     // A sweep whose time ended before any run has shown nothing, and must not pass.
     Ok(sum.exit.unwrap_or(if sum.ran > 0 { Exit::Pass } else { Exit::Harness }))
 }
 
-/// Runs a case. The second value says whether it ran twice.
+/// Runs a case. The flag says whether it was run twice.
 fn one(runner: &Runner, case: &Case, at: usize) -> Result<(Ran, bool), String> {
     let mut ran = runner.run(case)?;
     let every = if case.tier == Tier::Core { CORE_TWICE_EVERY } else { TWICE_EVERY };

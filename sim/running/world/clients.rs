@@ -1,4 +1,4 @@
-//! Clients: their calls, with repeated attempts, deadlines and answers.
+//! Clients: their calls, with retries, deadlines and responses.
 
 use bytes::Bytes;
 use norn_node::{Error, Input, Method, Token};
@@ -12,8 +12,8 @@ use crate::tracing::record::What;
 use crate::workload;
 use crate::workload::attempts::{self, Failed};
 
-/// Share of calls with a long deadline: one in this many. It is longer than the server's own limit
-/// for a request, so that the server's error reaches the client.
+/// One call in this many has a deadline longer than the server's own request timeout, so that the
+/// server's error reaches the client.
 const PATIENT_OF: u64 = 8;
 const PATIENCE_US: u64 = 12_000_000;
 
@@ -89,8 +89,8 @@ impl World {
         self.call(node, CallFor::Op(op), method, body);
     }
 
-    /// Repeats an operation at the next member, if etcd's client would do so after this error.
-    /// False: it would not.
+    /// Retries an operation on the next member, if etcd's client would after this error. Returns
+    /// whether it did.
     pub(super) fn is_sent_again(&mut self, op: usize, failed: &Failed) -> bool {
         let Some(asking) = self.asking.get(&op) else { return false };
         let made = asking.attempts;
@@ -118,8 +118,8 @@ impl World {
         self.answered(op, outcome);
         if let Some((node, _)) = asked {
             let token = Token(token);
-            // A server that knows the deadline of a call notices its end. Otherwise, it notices
-            // that the client is gone.
+            // A server that knows the call's deadline sees it expire. Otherwise it sees the client
+            // cancel.
             let is_told = token.0.is_multiple_of(2);
             let end = if is_told { Input::Overdue { token } } else { Input::Forget { token } };
             self.turn(node, end);
@@ -180,8 +180,8 @@ impl World {
         self.next_token
     }
 
-    /// Checks that all calls up to a token are answered, if their member runs. Call it after all
-    /// faults have ended.
+    /// Checks that all calls up to a token have a response, if their member is running. Call it
+    /// after all faults have ended.
     pub fn all_answered(&self, until: u64) -> Verdict {
         for (token, (node, waiting)) in self.waiting.range(..=until) {
             let member = &self.members[*node];

@@ -1,11 +1,11 @@
-//! Actions of a visitor on the members, carried out at once.
+//! Applies a playground user's actions immediately.
 
 use norn_node::Input;
 
 use super::World;
 use crate::planning::deed::Deed;
 
-/// Duration of a visitor's action. It is longer than any run: only another action ends it.
+/// Duration of a user's action. It outlasts any run: only another action ends it.
 const FOREVER_US: u64 = 1 << 60;
 
 impl World {

@@ -1,5 +1,5 @@
-//! Drills: after the cluster has recovered, one fault strikes at a chosen moment. No later fault
-//! can hide its consequences.
+//! Drills: after the cluster has recovered, a single fault is injected at a chosen moment, so that
+//! no later fault can mask its consequences.
 
 use bytes::Bytes;
 use norn_node::{Input, Method, Token};
@@ -15,40 +15,42 @@ use crate::workload::inspection::{Question, encode};
 
 /// Share of seeds that have a given drill: one in this many.
 const SEEDS_PER_DRILL: u64 = 4;
-/// Limit for the cluster to recover from a drill.
+/// Time allowed for the cluster to recover from a drill.
 const PATIENCE_US: u64 = 30_000_000;
 /// Time between two checks.
 const LOOK_EVERY_US: u64 = 200_000;
 /// Writes while a member is down. With the settings that this drill requires, the leader's log does
 /// not reach back that far.
 const MISSED: u64 = 200;
-/// Compactions during a collection, writes of a key before each, and the number of the first of them.
+/// Number of compactions during garbage collection, writes to the key before each one, and the
+/// sequence number of the first write.
 const ROUNDS: u64 = 8;
 const OVERWRITTEN: u64 = 6;
 const FIRST_OVERWRITTEN: u64 = 1_000_000;
-/// How long a collection takes, in delays of the disk.
+/// Duration of a garbage collection, in multiples of the disk latency.
 const COLLECTS_FOR: u64 = 40;
-/// Limit for a write through a leader that nobody disturbs.
+/// Time allowed for a write through an undisturbed leader.
 const WRITES_WITHIN_US: u64 = 3_000_000;
-/// Id of the lease in these drills. `LONG_S`: its time to live when it is granted for the second
-/// time, in seconds.
+/// ID of the lease in these drills. `LONG_TTL_S` is its TTL when it is granted for the second time,
+/// in seconds.
 const TWICE: i64 = 77;
 const LONG_S: u64 = 20;
-/// Election timeouts in which a leader notices that it has no quorum: two, and one more for a slow clock.
+/// Election timeouts within which a leader notices that it has no quorum: two, plus one for a slow
+/// clock.
 const STEPS_DOWN_WITHIN: u64 = 3;
-/// Bytes of the writes that meet a full disk. A segment of the WAL has its space from the start, so
-/// the drill needs segments that are shorter.
+/// Total size of the writes that hit a full disk. WAL segments are preallocated, so the drill needs
+/// segments smaller than this.
 const OVERFLOWING_BYTES: u64 = 6_000;
-/// Length of each of their values. A record of many sectors nearly always looks torn.
+/// Length of each value. A record that spans many sectors nearly always ends up torn.
 const VALUE_BYTES: usize = 300;
-/// Time in which a member repeats a write that met a full disk.
+/// Time within which a member retries a write that hit a full disk.
 const WRITES_AGAIN_US: u64 = 800_000;
-/// Writes beside a stalled disk, and the length of their values.
+/// Number of writes while the disk is stalled, and the length of their values.
 const STALLED_WRITES: usize = 25;
 const STALLED_VALUE_BYTES: usize = 4_000;
-/// Moments of a removal at which `--force-new-cluster` is tried on a copy.
+/// Number of points during a removal at which `--force-new-cluster` is tried on a copy.
 const RESCUES: usize = 3;
-/// Delay of late messages: more than the half second after which a read index is asked for again.
+/// Delay of late messages: longer than the half second after which a ReadIndex request is retried.
 const LAG_US: u64 = 700_000;
 
 impl World {
@@ -106,7 +108,7 @@ impl World {
         self.call(node, CallFor::Probe, Method::Put, body.into());
     }
 
-    /// Moves the leadership to a member that is paused. The leader must go on.
+    /// Transfers leadership to a paused member. The leader must keep serving.
     fn move_to_a_sleeper(&mut self) {
         let Some((leader, other)) = self.pair() else { return };
         let members: Vec<_> = self.counted().collect();
@@ -122,12 +124,12 @@ impl World {
         let from = self.now;
         self.served[leader] = false;
         let mut number = 0;
-        // A change of the membership that was under way may remove a member that is needed.
+        // An in-flight membership change may remove a member that the drill needs.
         let is_whole = |world: &World| world.counted().eq(members.iter().copied());
         while !self.served[leader] && self.failure.is_none() && is_whole(self) {
             if self.now - from > PATIENCE_US {
                 let detail =
-                    format!("n{} leads, n{} was to lead and stands still", leader + 1, other + 1);
+                    format!("n{} leads, n{} is the paused transfer target", leader + 1, other + 1);
                 return self.fail(Failure::new("A leader that cannot hand over goes on.", detail));
             }
             self.write(leader, number);
@@ -138,13 +140,13 @@ impl World {
         self.resume(other);
     }
 
-    /// Cuts the leader and the learners off from all other voters. Answers of learners must not
-    /// pass for a quorum.
+    /// Partitions the leader and the learners from all other voters. Responses from learners must
+    /// not count towards a quorum.
     fn cut_off_with_learners(&mut self) {
         let Some((leader, _)) = self.pair() else { return };
         if self.counted().all(|(_, votes)| votes) {
             let add = self.new_machine(true).encode_to_vec();
-            // The others have been given more room since they began.
+            // The other members' quotas have been raised since they started.
             let (new, quota) = (self.members.len() - 1, self.members[leader].config.quota_bytes);
             self.members[new].config.quota_bytes = quota;
             self.call(leader, CallFor::Change, Method::MemberAdd, add.into());
@@ -169,14 +171,14 @@ impl World {
             .find(|op| matches!(op.outcome, Outcome::Ok { .. }));
         let leads = self.members[leader].host.as_ref().is_some_and(|host| host.node().is_leader());
         if (leads || done.is_some()) && self.failure.is_none() {
-            let detail = format!("n{}: leads: {leads}, has done: {done:?}", leader + 1);
+            let detail = format!("n{}: is leader: {leads}, completed: {done:?}", leader + 1);
             return self.fail(Failure::new("Learners are no quorum.", detail));
         }
         self.settle();
     }
 
-    /// Fills the disk of a member in the middle of a write. The power fails while the member
-    /// repeats that write.
+    /// Fills a member's disk in the middle of a write, then cuts the power while the member retries
+    /// that write.
     fn lose_power_when_room_returns(&mut self) {
         for round in 0..ROUNDS / 2 {
             let Some((leader, other)) = self.pair() else { break };
@@ -192,7 +194,7 @@ impl World {
             member.disk.inner.freeze_at_sync(1 + round % 2);
             member.may_fail = true;
             self.run_until(self.now + WRITES_AGAIN_US);
-            // The member has not come to that sync.
+            // The member has not reached that sync.
             if self.members[other].may_fail {
                 self.crash(other, true, LOOK_EVERY_US);
             }
@@ -200,7 +202,8 @@ impl World {
         }
     }
 
-    /// Runs until all members follow one leader, have applied the same, and have no alarm.
+    /// Runs until all members follow the same leader, have the same applied index, and have no
+    /// alarm.
     fn settle(&mut self) {
         let from = self.now;
         while self.failure.is_none() {
@@ -220,7 +223,8 @@ impl World {
         }
     }
 
-    /// Compactions come while what earlier ones left is collected. What they remove must be gone, too.
+    /// Compacts while the garbage of earlier compactions is being collected. What the new
+    /// compactions remove must be gone too.
     fn compact_while_collecting(&mut self) {
         let Some(leader) = self.leader() else { return };
         for round in 0..ROUNDS {
@@ -246,7 +250,7 @@ impl World {
         }
     }
 
-    /// More is written than a member may hold in memory until its disk goes on.
+    /// Writes more than a member may buffer in memory while its disk is stalled.
     fn write_to_a_stalled_disk(&mut self, leader: usize) {
         for number in 0..STALLED_WRITES {
             self.stalled = Some((leader, self.now + LOOK_EVERY_US));
@@ -256,7 +260,7 @@ impl World {
         self.settle();
     }
 
-    /// Whether the last step of a collection is on its way to a member's disk.
+    /// Whether the last step of a garbage collection is in flight on a member's disk.
     fn replaces_segment(&self, node: usize) -> bool {
         let batches =
             self.members[node].host.iter().flat_map(|host| host.node().writes_under_way());
@@ -264,8 +268,8 @@ impl World {
         ops.any(|op| matches!(op, DiskOp::Rename { to, .. } if to.as_str().ends_with(".seg")))
     }
 
-    /// A member waits so long for a read index that it asks again. The first answer is too old for a
-    /// read that has come meanwhile.
+    /// Delays a ReadIndex response until the member retries. The first response is too stale for a
+    /// read that arrived in the meantime.
     fn read_behind_a_late_answer(&mut self) {
         let Some((leader, other)) = self.pair() else { return };
         self.lagging = Some((other, LAG_US));
@@ -281,7 +285,7 @@ impl World {
         self.settle();
     }
 
-    /// A write fits the quota of all members but one. That one must apply it, too.
+    /// Makes a write that fits the quota of all members but one. That member must apply it too.
     fn exceed_one_quota(&mut self) {
         let Some((leader, other)) = self.pair() else { return };
         for quota in [1, -1] {
@@ -293,8 +297,8 @@ impl World {
         self.settle();
     }
 
-    /// All members but the leader leave, one after the other. The last write comes while the last of them is on its way out, and nothing comes
-    /// after it. The majority that it needs has become smaller meanwhile.
+    /// Removes all members but the leader, one by one. The final write arrives during the last
+    /// removal, and nothing follows it. The quorum that it needs shrinks while it is in flight.
     fn shrink(&mut self) {
         let Some(leader) = self.leader() else { return };
         let others = |world: &World| -> Vec<usize> {
@@ -304,7 +308,7 @@ impl World {
             let before = others(self);
             self.remove(leader, before[0]);
             self.run_until(self.now + 2 * self.options.election_us());
-            // (Removals are refused if a member has just come back.)
+            // Removals are rejected if a member has only just reconnected.
             if others(self).len() == before.len() || self.leader() != Some(leader) {
                 return;
             }
@@ -344,8 +348,8 @@ impl World {
         op
     }
 
-    /// Revokes a lease, and grants another one with the same id. The second lease must not end at
-    /// the first one's time.
+    /// Revokes a lease and grants another with the same ID. The second lease must not expire at the
+    /// first one's deadline.
     fn grant_again(&mut self) {
         let Some(leader) = self.leader() else { return };
         let short = 2 * self.options.election_us() / 1_000_000 + 2;
@@ -362,7 +366,7 @@ impl World {
         }
         self.run_until(self.now + (short + 3) * 1_000_000);
         if self.failure.is_none() && !self.raft.model.leases.contains_key(&TWICE) {
-            let detail = format!("granted for {LONG_S} s, behind one of {short} s");
+            let detail = format!("granted for {LONG_S} s, after one of {short} s");
             self.fail(Failure::new(
                 "A lease does not end with an older one of its number.",
                 detail,
@@ -370,8 +374,8 @@ impl World {
         }
     }
 
-    /// Renews a lease that has run out while the leader has no quorum to revoke it. Then another
-    /// member is elected.
+    /// Renews a lease that expired while the leader had no quorum to revoke it. Then another member
+    /// is elected.
     fn renew_late(&mut self) {
         let Some((leader, _)) = self.pair() else { return };
         self.ask(leader, &Ask::Grant { id: TWICE, ttl: 1 });
@@ -379,7 +383,7 @@ impl World {
         let others: Vec<usize> = (0..self.members.len()).filter(|node| *node != leader).collect();
         let election_us = self.options.election_us();
         // A leader without followers steps down after an election timeout, so the others are paused
-        // only half of that before.
+        // only half a timeout before the expiry.
         self.run_until_due(leader, election_us / 2);
         others.iter().for_each(|node| self.pause(*node, PATIENCE_US));
         self.run_until_due(leader, 0);
@@ -399,7 +403,7 @@ impl World {
         }
     }
 
-    /// Runs until `less_us` before the next lease runs out.
+    /// Runs until `margin_us` before the next lease expires.
     fn run_until_due(&mut self, leader: usize, less_us: u64) {
         let is_due = |world: &World| {
             let host = world.members[leader].host.as_ref();
@@ -414,8 +418,8 @@ impl World {
         }
     }
 
-    /// Lets a member miss more entries than the leader's log still has. The first snapshot for it
-    /// is lost.
+    /// Makes a member miss more entries than the leader's log retains. The first snapshot sent to
+    /// it is lost.
     fn leave_behind(&mut self) {
         let Some((leader, other)) = self.pair() else { return };
         self.crash(other, false, PATIENCE_US * 2);

@@ -1,4 +1,4 @@
-//! Faults: their effects, and their end.
+//! Injecting faults, and healing them.
 
 use norn_node::{Input, Method};
 use norn_proto::etcdserverpb as pb;
@@ -12,9 +12,9 @@ use crate::running::member::CrashPoint;
 use crate::running::network::Network;
 use crate::tracing::record::What;
 
-/// Time between two checks for alarms by the operator.
+/// Interval at which the operator checks for alarms.
 const TIDY_EVERY_US: u64 = 700_000;
-/// One in this many pauses strikes the disk instead of the process.
+/// One in this many pauses hangs the disk instead of the process.
 const PAUSES_PER_HANG: u64 = 4;
 
 impl World {
@@ -92,7 +92,7 @@ impl World {
         }
     }
 
-    /// Pauses a process, or now and then only its disk, and for longer.
+    /// Pauses a process or, occasionally, hangs only its disk, for twice as long.
     fn pause_or_hang(&mut self, node: usize, for_us: u64) {
         match mix(for_us).is_multiple_of(PAUSES_PER_HANG) {
             true => self.hang_disk(node, 2 * for_us),
@@ -100,20 +100,20 @@ impl World {
         }
     }
 
-    /// Schedules the faults that wait for the election of a leader.
+    /// Schedules the fault that is waiting for a leader election.
     pub(super) fn elected(&mut self, node: usize) {
         let Some((act, after_us, for_us)) = self.at_election.take() else { return };
         if self.options.member_every_us > 0 {
-            // The former leader may have left a change of the membership unfinished. Another one
-            // meets it then.
+            // The former leader may have left a membership change unfinished. This one then
+            // overlaps with it.
             self.after(after_us / 2, Event::Change { node });
         }
         let fault = Fault::Upon { node, act, for_us };
         self.after(after_us, Event::Fault { fault });
     }
 
-    /// Pauses a member. Its inputs wait. After the pause, calls of clients may come before messages
-    /// of members, because these use different connections.
+    /// Pauses a member and queues its inputs. After the pause, client calls may be handled before
+    /// peer messages, because they use different connections.
     pub(super) fn pause(&mut self, node: usize, for_us: u64) {
         self.trace.note(self.now, What::Pause { node, for_us });
         self.members[node].paused_until = self.now + for_us;
@@ -133,7 +133,7 @@ impl World {
             let is_call = |input: &mut Input| matches!(input, Input::Call { .. });
             let calls = inputs.extract_if(.., is_call).collect();
             self.turns(node, calls);
-            // Messages of members follow one by one.
+            // Peer messages follow one by one.
             inputs.into_iter().for_each(|input| self.turn(node, input));
             self.members[node].is_waking = false;
             return;
@@ -175,18 +175,18 @@ impl World {
         }
     }
 
-    /// Pauses the leader once more after the cluster has recovered and clients have ended. If it
-    /// makes false promises about leases because it does not know that it was replaced, no later
-    /// renewal or election hides them.
+    /// Pauses the leader once more, after the cluster has recovered and the clients have finished.
+    /// If it wrongly renews leases because it does not know that it was deposed, no later renewal
+    /// or election masks that.
     pub fn pause_leader_at_last(&mut self) {
         let for_us = self.options.last_pause_us;
         let Some(node) = self.leader().filter(|_| for_us > 0) else { return };
-        // An even number makes the member take calls of clients first.
+        // An even duration makes the member handle client calls first.
         self.pause(node, for_us & !1);
         self.run_until(self.now + for_us + 1);
     }
 
-    /// Gives all members a larger quota, which takes a restart.
+    /// Raises the quota of all members, which requires a restart.
     fn raise_quotas(&mut self) {
         for node in 0..self.members.len() {
             self.members[node].config.quota_bytes = -1;
@@ -199,7 +199,7 @@ impl World {
     /// Compacts the history and disarms alarms, so that there is space again.
     pub(super) fn tidy_up(&mut self) {
         self.after(TIDY_EVERY_US, Event::Tidy);
-        // A learner would refuse these calls.
+        // A learner would reject these calls.
         let full = |node: &usize| {
             let host = self.members[*node].host.as_ref();
             host.is_some_and(|host| host.node().alarms().next().is_some())

@@ -1,6 +1,6 @@
-//! Messages between members that are damaged on their way. Connections have checksums and frames
-//! have lengths, so a damaged message is never delivered: the connection ends and the message is
-//! lost. But the decoder must refuse it without a panic.
+//! Peer messages that are corrupted in transit. Connections have checksums and frames have lengths,
+//! so a corrupt message is never delivered: the connection closes and the message is lost. The
+//! decoder must still reject it without panicking.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -13,11 +13,12 @@ use crate::running::panics;
 use crate::tracing::history::Failure;
 use crate::tracing::record::What;
 
-/// Longest row of bytes that is overwritten.
+/// Maximum number of consecutive bytes that are overwritten.
 const RUN_MAX: u64 = 8;
 
 impl World {
-    /// Damages a message now and then, and decodes it. True: it was damaged, and so is lost.
+    /// Occasionally corrupts a message and decodes it. Returns true if it was corrupted, and is
+    /// therefore lost.
     pub(super) fn garbles(&mut self, from: usize, message: &Message) -> bool {
         let permille = self.options.garble_permille;
         if permille == 0 || self.is_healed || !self.garbling.permille(permille) {
@@ -28,7 +29,7 @@ impl World {
         codec::encode_message_into(message, &mut bytes);
         let read = codec::decode_message(Bytes::from(bytes.clone()));
         if read.as_ref() != Ok(message) {
-            let detail = format!("{message:?}\nthere: {read:?}");
+            let detail = format!("{message:?}\ndecoded: {read:?}");
             self.fail(Failure::new("A message is the same on the other side.", detail));
             return true;
         }
@@ -38,13 +39,13 @@ impl World {
         let read =
             catch_unwind(AssertUnwindSafe(|| panics::watched(|| codec::decode_message(read))));
         if read.is_err() {
-            let detail = format!("{message:?}, damaged: {frame:?}: {}", panics::take());
+            let detail = format!("{message:?}, corrupted: {frame:?}: {}", panics::take());
             self.fail(Failure::new("A damaged message is refused.", detail));
         }
         true
     }
 
-    /// Cuts off the end, or overwrites some bytes.
+    /// Truncates the bytes, or overwrites some of them.
     fn damage(&mut self, bytes: &mut Vec<u8>) {
         let rng = &mut self.garbling;
         let at = rng.below(bytes.len() as u64) as usize;

@@ -1,5 +1,5 @@
-//! Authentication: the steward changes users and permissions, and guests try requests that may be
-//! forbidden.
+//! Authentication workload: the steward (the auth administrator) changes users and permissions, and
+//! guests (restricted users) send requests that may be denied.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,12 +25,12 @@ const WATCH_ONE_IN: u64 = 8;
 
 pub(super) struct Guests {
     rng: Rng,
-    /// Number of the setup's requests that have succeeded.
+    /// Number of setup requests that have succeeded.
     is_done: usize,
     asked: u64,
     pub(super) visits: Vec<Visit>,
     watches: BTreeMap<StreamId, usize>,
-    /// By guest: its token, and the index of the log at which it was issued.
+    /// Each guest's token, and the log index at which it was issued.
     tokens: BTreeMap<String, (Arc<str>, u64)>,
 }
 
@@ -54,13 +54,13 @@ impl World {
         &self.guests.visits
     }
 
-    /// Draws a member. `None` if it does not run.
+    /// Picks a random member. Returns `None` if it is not running.
     fn drawn_member(&mut self) -> Option<usize> {
         let node = self.guests.rng.below(self.members.len() as u64) as usize;
         self.members[node].host.is_some().then_some(node)
     }
 
-    /// Makes the steward's next request.
+    /// Sends the steward's next request.
     pub(super) fn steward(&mut self) {
         if self.is_healed {
             return;
@@ -79,7 +79,7 @@ impl World {
                 guests::change_roles(mix(self.now)).unwrap_or(change)
             }
         };
-        self.trace.tell(self.now, What::Log { node }, || format!("the steward asks for {call:?}"));
+        self.trace.tell(self.now, What::Log { node }, || format!("the auth admin requests {call:?}"));
         let waiting = Waiting::Steward { order: self.guests.is_done };
         self.ask_as(node, waiting, Method::Auth(call), body, self.regular());
     }
@@ -113,7 +113,7 @@ impl World {
         let lease = if leases.is_empty() { 7 } else { *rng.pick(&leases) };
         let (ask, is_watch) = (guests::next(rng, &mark, lease), rng.below(WATCH_ONE_IN) == 0);
         let here = self.members[node].host.as_ref().map_or(0, |host| host.node().applied());
-        // For watches and serializable reads, a member checks permissions by its own state.
+        // For watches and serializable reads, a member checks permissions against its local state.
         let is_local = is_watch || ask.is_serializable();
         let from = if is_local { here } else { here.max(self.raft.model.applied) };
         let visit = self.guests.visits.len();
@@ -169,8 +169,8 @@ impl World {
         self.turns(node, inputs);
     }
 
-    /// Takes the first response to a guest's watch, which says whether it is permitted, and ends
-    /// the watch. False: the stream belongs to no guest.
+    /// Handles the first response to a guest's watch, which shows whether it is permitted, and
+    /// closes the watch. Returns false if the stream is not a guest's.
     pub(super) fn guest_watched(
         &mut self,
         node: usize,
@@ -179,7 +179,7 @@ impl World {
     ) -> bool {
         let Some(visit) = self.guests.watches.remove(&stream) else { return false };
         if response.canceled && response.cancel_reason != Error::PermissionDenied.to_string() {
-            // The member does not know the token: it has restarted since, or the token has ended.
+            // The member does not know the token: it has restarted since, or the token has expired.
             self.guests.tokens.remove(&self.guests.visits[visit].name);
         } else {
             self.let_in(node, visit, !response.canceled);

@@ -1,16 +1,16 @@
-//! Disks that hang: their writes neither complete nor fail, while the process runs on.
+//! Hung disks: writes neither complete nor fail, while the process keeps running.
 
 use super::World;
 use crate::tracing::history::{Ask, Failure};
 use crate::tracing::record::What;
 
-/// Id of the lease that is renewed while the leader's disk hangs.
+/// ID of the lease that is renewed while the leader's disk hangs.
 const LEASE: i64 = 78;
-/// Election timeouts that the lease lasts, beyond two seconds: the stall must be noticed, and a
-/// successor elected.
+/// The lease's TTL in election timeouts, on top of two seconds: enough to notice the stall and
+/// elect a successor.
 const LEASE_TIMEOUTS: u64 = 6;
 const RENEWALS_PER_TTL: u64 = 8;
-/// Lease lifetimes for which the disk hangs.
+/// Duration of the hang, in lease TTLs.
 const HANGS_FOR_TTLS: u64 = 2;
 
 impl World {
@@ -19,12 +19,12 @@ impl World {
         self.hung = Some((node, self.now + for_us));
     }
 
-    /// Lets the disk of the leader hang. The other members are a healthy majority, so they must go
-    /// on: a lease that is renewed lives, and a write is acknowledged.
+    /// Hangs the leader's disk. The other members are a healthy majority, so they must make
+    /// progress: a renewed lease stays alive, and a write is acknowledged.
     pub(super) fn renew_beside_a_hung_disk(&mut self) {
         let Some((leader, other)) = self.pair() else { return };
         let members: Vec<_> = self.counted().collect();
-        // A change of the membership that was in progress may remove a member that is needed.
+        // An in-flight membership change may remove a member that the drill needs.
         let is_whole = |world: &World| {
             world.counted().eq(members.iter().copied())
                 && members.iter().all(|(node, _)| world.members[*node].host.is_some())
@@ -40,7 +40,8 @@ impl World {
         self.served[other] = false;
         for number in 0..HANGS_FOR_TTLS * RENEWALS_PER_TTL {
             self.put(other, format!("beside-a-hung-disk-{number}"));
-            // As a follower forwards a renewal: to the member that it takes for the leader.
+            // Forward the renewal as a follower would: to the member that it believes is the
+            // leader.
             let host = self.members[other].host.as_ref();
             let known = host.and_then(|host| self.by_id.get(&host.node().raft().leader().0));
             if let Some(leader) = known.copied() {

@@ -1,5 +1,5 @@
-//! Images of members: between two turns, a member is encoded, and a decoded copy takes its place
-//! with the same disk. No other member or client may notice.
+//! State images: between two turns, a member is serialized and replaced by a deserialized copy on
+//! the same disk. No other member or client may notice.
 
 use std::convert::Infallible;
 
@@ -10,8 +10,8 @@ use super::World;
 use crate::running::disk::SimDisk;
 use crate::tracing::history::Failure;
 
-/// Limit for the images in one run. Members whose messages overtake each other may repeat tens of
-/// thousands of them. Then there are as many turns, and each image is large.
+/// Maximum number of images per run. Members whose messages are reordered may resend tens of
+/// thousands of them. That makes as many turns, and each image is large.
 const IMAGES_MAX: u64 = 500;
 
 impl World {
@@ -31,14 +31,14 @@ impl World {
             Failure::new("A member goes on from its image.", format!("n{}: {why}", node + 1))
         };
         let failure = match Node::resume(member.disk.clone(), image.clone()) {
-            // Clients that are reading a long answer would have to switch to the copy.
+            // Clients that are reading a large range response would have to switch to the copy.
             Ok((_, readers)) if !readers.is_empty() => return,
             Ok((resumed, _)) if written(&resumed) == image => {
                 member.host = Some(Host::new(resumed, member.disk.clone()).with_long_ranges());
                 self.counts.images += 1;
                 return;
             }
-            Ok(_) => told("it is written down otherwise than before"),
+            Ok(_) => told("the copy serializes differently"),
             Err(error) => told(&error.to_string()),
         };
         self.fail(failure);

@@ -1,5 +1,5 @@
-//! The inspector: makes the requests that clients do not make, about other state than keys, about
-//! hundreds of keys at once, and with answers in chunks.
+//! The inspector sends the requests that ordinary clients do not: for state other than keys, for
+//! hundreds of keys at once, and with streamed responses.
 
 use bytes::Bytes;
 use norn_node::{Chunk, Error, Input, Method, RangeStream, Token};
@@ -18,11 +18,11 @@ use crate::workload::blunders;
 use crate::workload::inspection::{Question, encode};
 
 const ASK_EVERY_US: u64 = 40_000;
-/// Number of keys for large requests. It is high enough that the index of keys has to split its
-/// blocks.
+/// Number of keys for bulk requests. High enough that the key index has to split its blocks.
 const CROWD: u64 = 600;
 const CROWD_AT_ONCE: u64 = 100;
-/// Length of long values. It is high enough that watchers that allow it get responses in fragments.
+/// Length of large values. High enough that watchers that allow fragmentation get fragmented
+/// responses.
 const LONG_BYTES: usize = 4_000;
 const CHUNK_PAUSE_US: u64 = 500;
 
@@ -37,7 +37,7 @@ impl Inspector {
     }
 }
 
-/// An answer that comes in chunks.
+/// A streamed range response that is being received.
 pub(super) struct Streamed {
     op: usize,
     stream: RangeStream,
@@ -57,8 +57,7 @@ impl World {
         }
         let Some(question) = self.question(node) else { return };
         if matches!(question, Question::Export) && !self.is_healed {
-            // The export that is being written must be complete although the history is compacted
-            // now.
+            // An export in progress must be complete even though the history is compacted now.
             let revision = self.raft.model.revision;
             let body = pb::CompactionRequest { revision, physical: false }.encode_to_vec().into();
             self.call(node, CallFor::Change, Method::Compact, body);
@@ -66,7 +65,7 @@ impl World {
         let (method, body) = encode(&question);
         self.next_token += 1;
         let token = self.next_token;
-        self.trace.tell(self.now, What::Log { node }, || format!("asked: {question:?}"));
+        self.trace.tell(self.now, What::Log { node }, || format!("request: {question:?}"));
         self.waiting.insert(token, (node, Waiting::Inspector { question: Box::new(question) }));
         let by = self.regular();
         self.turn(node, Input::Call { token: Token(token), method, body, by });
@@ -110,7 +109,7 @@ impl World {
                 Question::Update { id: member.id, urls: member.peer_urls.clone() }
             }
             17 if rng.permille(500) => {
-                // Only the leader answers this request.
+                // Only the leader handles this request.
                 let host = self.members[node].host.as_ref()?.node();
                 let voters: Vec<u64> = host.members().voters().map(|voter| voter.id).collect();
                 if !host.is_leader() || voters.is_empty() {
@@ -123,7 +122,7 @@ impl World {
                 let number = rng.below((blunders::all().len() - has_users) as u64);
                 Question::Blunder(number as usize)
             }
-            // The oldest lease is probably the first to run out.
+            // The oldest lease is probably the first to expire.
             20..24 => Question::Renew(leases[0]),
             _ if self.options.profile.is_calm() => return None,
             _ => Question::Move {
@@ -153,7 +152,7 @@ impl World {
         if let (Question::Move { to }, Ok(_)) = (question, answer)
             && !self.raft.has_led(*to)
         {
-            let detail = format!("n{} says that {to:x} leads", node + 1);
+            let detail = format!("n{} reports {to:x} as the leader", node + 1);
             return self.fail(Failure::new("Leadership was moved where somebody says so.", detail));
         }
         let between = (self.members[node].applied_before, host.node().applied());
@@ -223,7 +222,7 @@ impl World {
         self.next_chunk(node, Streamed { op, stream, read: pb::RangeResponse::default() });
     }
 
-    /// Reads the next chunk of an answer. Between two chunks, the member's state may change.
+    /// Reads the next chunk of a streamed response. The member's state may change between chunks.
     pub(super) fn next_chunk(&mut self, node: usize, mut streamed: Streamed) {
         let Some(host) = &self.members[node].host else { return };
         match streamed.stream.next(host.node()) {

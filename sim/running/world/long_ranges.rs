@@ -1,4 +1,5 @@
-//! Long answers, which a server reads in pieces. The member's state may change between two of them.
+//! Large range responses, which a server reads in chunks. The member's state may change between
+//! chunks.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -8,10 +9,10 @@ use norn_node::{Error, Input, Piece, RangePieces, Token};
 use super::{Event, World};
 use crate::running::panics;
 
-/// Time between two pieces for a fast client, in microseconds: the server's own.
+/// Time between two chunks for a fast client, in microseconds: only the server's own delay.
 const PAUSE_US: u64 = 300;
-/// The same for a slow client, which is one in `SLOW_ONE_IN`. It is long enough for compactions in
-/// between.
+/// The same for a slow client, which is one in `SLOW_ONE_IN`. Long enough for compactions to happen
+/// in between.
 const SLOW_PAUSE_US: u64 = 100_000;
 const SLOW_ONE_IN: u64 = 4;
 
@@ -43,7 +44,7 @@ impl World {
         }
         let read = || panics::watched(|| range.pieces.next(host.node()));
         let Ok(piece) = catch_unwind(AssertUnwindSafe(read)) else {
-            return self.panicked(node, "in a long answer");
+            return self.panicked(node, "in a large range response");
         };
         let result = match piece {
             Ok(Piece::Later | Piece::Length(_)) => return self.read_on(node, range),

@@ -1,4 +1,4 @@
-//! Members: their starts, turns, disks and ends.
+//! Member lifecycle: starts, turns, disk completions and crashes.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -20,16 +20,16 @@ use crate::tracing::history::{Failure, Outcome};
 use crate::tracing::record::{Place, What};
 use crate::workload::attempts::Failed;
 
-/// Time for which a member goes on after it learned of its removal.
+/// How long a member keeps running after it learns of its removal.
 const REMOVED_STOPS_US: u64 = 1_000_000;
 
-/// Limit for a request in runs with long values. It has room for a hundred values of 4 kB.
+/// Maximum request size in runs with large values. It fits a hundred values of 4 kB.
 const LONG_REQUEST_BYTES: usize = 450_000;
 
-/// Time between the restart of a process after a failed sync and a power loss. It is enough for
-/// elections and a few hundred writes.
+/// Time from the restart after a failed sync to a power loss. Enough for elections and a few
+/// hundred writes.
 const POWER_LASTS_US: u64 = 1_000_000;
-/// Power losses that are tried on copies of a disk.
+/// Number of alternative power losses that are tried on copies of a disk.
 const OTHER_LOSSES: u64 = 24;
 
 impl World {
@@ -42,8 +42,8 @@ impl World {
             match self.membership.join(member.id) {
                 Some(start) => member.config.start = start,
                 None if member.was_open => {}
-                // The member was removed before its first start. It must not found a cluster of its
-                // own.
+                // The member was removed before its first start. It must not bootstrap a cluster of
+                // its own.
                 None => return,
             }
         }
@@ -63,7 +63,7 @@ impl World {
         let ops_before = disk.inner.ops();
         let open = || {
             let inspection = Inspection::new(reader, &config)?;
-            // The store of an intact disk is never missing. `open` says why it seems so.
+            // An intact disk never has a missing store. If it seems to, `open` reports why.
             let may_fetch = member.is_rotten && member.disk.inner.unreadable().is_none();
             if may_fetch && inspection.missing_state().is_some() {
                 return Ok(None);
@@ -73,7 +73,7 @@ impl World {
         let opened = catch_unwind(AssertUnwindSafe(|| panics::watched(open)));
         match opened {
             Ok(Ok(None)) => return self.fetch_state(node),
-            Err(_) => return self.panicked(node, "while it opened"),
+            Err(_) => return self.panicked(node, "during startup"),
             Ok(Err(error)) if member.disk.inner.is_frozen() => {
                 self.counts.boot_crashes += 1;
                 self.trace.tell(self.now, What::StartCut { node }, || error.to_string());
@@ -83,8 +83,7 @@ impl World {
                 self.trace.tell(self.now, What::StartCut { node }, || error.to_string());
                 return self.unread(node, &error.to_string());
             }
-            // There is no space for repairs after a crash. The operator makes some, and tries
-            // again.
+            // There is no space for crash recovery. The operator frees some and retries.
             Ok(Err(error)) if member.disk.inner.is_limited() => {
                 self.counts.boot_crashes += 1;
                 self.trace.tell(self.now, What::StartCut { node }, || error.to_string());
@@ -150,7 +149,7 @@ impl World {
         self.after(down_us, Event::Start { node });
     }
 
-    /// Handles the end of a process: its clients, watchers and peers notice it.
+    /// Handles the exit of a process: its clients, watchers and peers notice it.
     pub(super) fn gone(&mut self, node: usize) {
         let member = &mut self.members[node];
         member.host = None;
@@ -218,7 +217,8 @@ impl World {
         let has_failed = host.node().has_failed();
         if let (true, false, Some(file)) = (could_read, has_failed, member.disk.inner.unreadable())
         {
-            // Only an export may fail by itself. The server then scrubs; here the disk is mended.
+            // Only an export may fail without stopping the member. The real server then scrubs;
+            // here the disk is repaired.
             let error = seen.replies.iter().find_map(|(_, result)| match result {
                 Err(Error::Storage(reason)) if had_exports => Some(reason.clone()),
                 _ => None,
@@ -226,11 +226,11 @@ impl World {
             if let Some(reason) = error {
                 return self.unread(node, &reason);
             }
-            let detail = format!("n{} could not read {file}, and goes on", node + 1);
+            let detail = format!("n{} could not read {file}, but kept running", node + 1);
             return self.fail(Failure::new("Who cannot read its disk stops.", detail));
         }
-        // A member that has failed keeps its calls, and one that ends its pause may not know yet
-        // which clients are gone.
+        // A failed member keeps its pending calls, and one that is resuming from a pause may not
+        // know yet which clients are gone.
         let calls = || self.waiting.values().filter(|(at, _)| *at == node).count();
         let is_excused = has_failed || member.is_waking || !member.inbox.is_empty();
         let waiting = if is_excused { Ok(()) } else { bounds::waiting(host.node(), calls) };
@@ -382,9 +382,9 @@ impl World {
         }
     }
 
-    /// Restarts the machine in half of the cases. Otherwise, only the process restarts. It reads
-    /// from the page cache data that the disk does not have, and power is lost soon after it has
-    /// acted on that.
+    /// In half of the cases, restarts the machine. Otherwise only the process restarts: it reads
+    /// data from the page cache that never reached the disk, and the power fails soon after it has
+    /// acted on that data.
     fn restart_after_failed_sync(&mut self, node: usize) {
         if self.is_healed && self.members[node].disk.inner.is_frozen() {
             self.open_after_other_losses(node);
@@ -397,8 +397,8 @@ impl World {
         }
     }
 
-    /// Opens copies of a disk that a drill has stopped, each after another power loss. The moment
-    /// is rare, and few of the ways to tear its writes do harm.
+    /// Opens copies of a disk that a drill has frozen, each after a different power loss. This
+    /// state is rare, and few of the ways to tear its writes are harmful.
     fn open_after_other_losses(&mut self, node: usize) {
         let member = &self.members[node];
         if member.is_rotten {
@@ -453,7 +453,7 @@ pub(super) fn url(number: usize) -> String {
     format!("http://n{}:2380", number + 1)
 }
 
-/// The founding members. None of them runs yet.
+/// Creates the initial members. None of them is running yet.
 pub(super) fn found(options: &Options, rng: &mut Rng) -> Vec<Member> {
     let name = |i: usize| format!("n{}", i + 1);
     let founders: Vec<norn_node::Member> = (0..options.nodes)

@@ -1,5 +1,5 @@
-//! World: the cluster, its clients and its faults, under one queue of events that is ordered by
-//! (time, number).
+//! The simulated world of the core tier: the cluster, its clients and its faults, driven by one
+//! event queue ordered by (time, sequence number).
 
 mod clients;
 mod comparison;
@@ -55,8 +55,8 @@ use crate::workload::inspection::Question;
 const QUEUES: [DiskQueue; 2] = [DiskQueue::Log, DiskQueue::Bulk];
 /// Time between two comparisons of all members.
 const COMPARE_EVERY_US: u64 = 700_000;
-/// Limit for the events in a run: twenty times those of the longest run that passed. Beyond it,
-/// some messages probably cause each other without end.
+/// Maximum number of events in a run: twenty times as many as in the longest run that passed.
+/// Beyond that, messages are probably triggering each other endlessly.
 const EVENTS_MAX: u64 = 40_000_000;
 const SLOW_THINK_US: u64 = 400_000;
 
@@ -79,13 +79,13 @@ enum Event {
         incarnation: u64,
         input: Input,
     },
-    /// The next piece of a long answer.
+    /// The next chunk of a large range response.
     Read {
         node: usize,
         incarnation: u64,
         range: Box<LongRange>,
     },
-    /// The next piece of an answer in chunks.
+    /// The next chunk of a streamed range response.
     Chunk {
         node: usize,
         incarnation: u64,
@@ -153,7 +153,7 @@ enum Event {
     ScrubSome,
 }
 
-/// Receiver of a reply.
+/// Who is waiting for a reply.
 #[derive(Debug)]
 enum Waiting {
     Op {
@@ -171,7 +171,7 @@ enum Waiting {
     Donor {
         to: usize,
     },
-    /// A request of the steward. `order`: its number in the setup.
+    /// A request of the steward. `order` is its position in the setup sequence.
     Steward {
         order: usize,
     },
@@ -189,7 +189,7 @@ enum Waiting {
     },
 }
 
-/// Attempts of an operation that has no answer yet.
+/// Retry state of an operation that has no response yet.
 #[derive(Clone, Copy, Debug, Default)]
 struct Asking {
     attempts: usize,
@@ -207,12 +207,13 @@ struct Transfer {
 
 struct Watcher {
     stream: StreamId,
-    /// Id of the watch on its stream, which may have other watches, too.
+    /// ID of the watch on its stream, which may carry other watches too.
     id: i64,
     /// Member and incarnation of the open stream. `None`: there is none.
     on: Option<(usize, u64)>,
     span: Option<usize>,
-    /// Events of a fragmented response that is not complete yet, and the revision that all of its pieces have.
+    /// Events of an incomplete fragmented response, and the revision that all of its fragments
+    /// share.
     pieces: Vec<mvccpb::Event>,
     pieces_of: i64,
 }
@@ -221,14 +222,14 @@ struct Watcher {
 #[derive(Default)]
 struct WatchIds {
     used: BTreeSet<i64>,
-    /// Watchers whose ids the server chooses and has not told yet.
+    /// Watchers whose ID the server chooses and has not sent yet.
     unnamed: VecDeque<usize>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Counts {
     pub events: u64,
-    /// Faults drawn, whether or not they struck.
+    /// Faults drawn, whether or not they were injected.
     pub faults: usize,
     pub crashes: u64,
     pub boot_crashes: u64,
@@ -244,9 +245,9 @@ pub struct Counts {
     pub joins: u64,
     pub leaves: u64,
     pub turns: u64,
-    /// Members that went on from their images.
+    /// Number of times that a member was resumed from its state image.
     pub images: u64,
-    /// Watch responses that came in pieces.
+    /// Watch responses that arrived in fragments.
     pub pieces: u64,
 }
 
@@ -266,25 +267,25 @@ pub struct World {
     at_election: Option<(Act, u64, u64)>,
     clients: Vec<Client>,
     pub ops: Vec<Op>,
-    /// One more than the highest number of an operation that a client drew, whether or not it was
-    /// made.
+    /// One more than the highest operation number that a client drew, whether or not the operation
+    /// was sent.
     pub drawn: usize,
     next_token: u64,
     waiting: BTreeMap<u64, (usize, Waiting)>,
-    /// Operations of clients that have no answer yet, by index.
+    /// Client operations that have no response yet, by index.
     asking: BTreeMap<usize, Asking>,
     watchers: Vec<Watcher>,
     pub spans: Vec<Span>,
     by_stream: BTreeMap<(StreamId, i64), usize>,
     watch_ids: BTreeMap<StreamId, WatchIds>,
     transfers: BTreeMap<u64, Transfer>,
-    /// Whether the next database that a leader sends is lost.
+    /// Whether the next snapshot that a leader sends is lost.
     loses_next_snapshot: bool,
-    /// A member that gets all messages but heartbeats late, and by how many microseconds.
+    /// A member that receives all messages but heartbeats late, and the delay in microseconds.
     lagging: Option<(usize, u64)>,
-    /// A member whose disk does no bulk work, and until when.
+    /// A member whose disk completes no bulk I/O, and until when.
     stalled: Option<(usize, u64)>,
-    /// A member whose disk does nothing at all, and until when.
+    /// A member whose disk completes no I/O at all, and until when.
     hung: Option<(usize, u64)>,
     /// Members whose WAL was damaged. Only they may refuse to start.
     damaged_wals: BTreeSet<usize>,
@@ -408,13 +409,14 @@ impl World {
         world
     }
 
-    /// Indexes of the machines that belong to the cluster, and whether each has a vote.
+    /// Indexes of the machines that belong to the cluster, and whether each is a voter.
     pub fn counted(&self) -> impl Iterator<Item = (usize, bool)> {
         let members = self.members.iter().enumerate().filter(|(_, member)| member.is_member);
         members.map(|(node, member)| (node, !self.membership.is_learner(member.id)))
     }
 
-    /// Runs the drill for the case that only one member is left. It works on a copy.
+    /// Runs the disaster recovery drill, for the case that only one member survives. It works on a
+    /// copy.
     pub fn rescue(&self) -> Verdict {
         rescue::drill(self.options.seed, self.now, &self.members, &self.raft)
     }
@@ -424,7 +426,7 @@ impl World {
         self.queue.insert((self.now + us, self.number), event);
     }
 
-    /// Runs up to a time, or to the first broken promise.
+    /// Runs until the given time, or until the first invariant violation.
     pub fn run_until(&mut self, until: u64) {
         while self.failure.is_none() {
             match self.queue.first_key_value() {

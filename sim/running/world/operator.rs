@@ -1,4 +1,5 @@
-//! Membership: an operator adds, promotes and removes members, and machines come and go with them.
+//! Membership changes: an operator adds, promotes and removes members, and starts and stops their
+//! machines.
 
 use bytes::Bytes;
 use norn_node::{Input, Method, Start};
@@ -11,10 +12,10 @@ use crate::tracing::record::What;
 
 /// Largest number of members.
 const MEMBERS_MAX: usize = 6;
-/// Limit for additions in one run. Each takes a new machine.
+/// Maximum number of additions in one run. Each needs a new machine.
 const ADDED_MAX: usize = 12;
 
-/// Time until the next check whether a machine may be switched off.
+/// Interval at which to recheck whether a machine may be switched off.
 const RETIRE_AGAIN_US: u64 = 500_000;
 
 /// The membership, as the member with the highest applied index knows it.
@@ -39,7 +40,8 @@ impl Membership {
         self.members.iter().any(|member| member.id == id && member.is_learner)
     }
 
-    /// Start of a machine with an empty disk. `None`: it does not belong to the cluster any more.
+    /// How a machine with an empty disk starts. Returns `None` if it no longer belongs to the
+    /// cluster.
     pub fn join(&self, id: u64) -> Option<Start> {
         let (cluster_id, members) = (self.cluster_id, self.members.clone());
         self.has(id).then_some(Start::Join { cluster_id, member_id: id, members })
@@ -47,7 +49,7 @@ impl Membership {
 }
 
 impl World {
-    /// Makes the operator's next change, without waiting for the answer to the last one.
+    /// Makes the operator's next change, without waiting for the response to the previous one.
     pub(super) fn operate(&mut self) {
         if self.is_healed {
             return;
@@ -64,7 +66,7 @@ impl World {
         self.change_members(node);
     }
 
-    /// Asks a member for a change of the membership.
+    /// Sends a member a random membership change.
     pub(super) fn change_members(&mut self, mut node: usize) {
         let membership = &mut self.membership;
         let size = membership.members.len();
@@ -94,7 +96,7 @@ impl World {
         self.call(node, CallFor::Change, method, Bytes::from(body));
     }
 
-    /// Adds a machine that is no member yet. It starts when the cluster has accepted it.
+    /// Adds a machine that is not a member yet. It starts once the cluster has accepted it.
     pub(super) fn new_machine(&mut self, is_learner: bool) -> pb::MemberAddRequest {
         self.membership.added += 1;
         let number = self.members.len();
@@ -104,7 +106,7 @@ impl World {
         pb::MemberAddRequest { peer_ur_ls: vec![members::url(number)], is_learner }
     }
 
-    /// Takes in a change of the membership that a member has applied.
+    /// Records a membership change that a member has applied.
     pub(super) fn members_changed(&mut self, node: usize) {
         let Some(host) = &self.members[node].host else { return };
         let (applied, known) = (host.node().applied(), &mut self.membership);
@@ -138,9 +140,10 @@ impl World {
         }
     }
 
-    /// Switches off the machine of a removed member for good, once a majority has durably applied
-    /// the removal. Otherwise, if the removed member led, perhaps no other member would know of the
-    /// removal, and all would wait for it. etcd hopes that a second is enough.
+    /// Permanently switches off the machine of a removed member, once a majority has durably
+    /// applied the removal. If the removed member was the leader and stopped earlier, no other
+    /// member might know of the removal, and all would wait for it. etcd assumes that one second is
+    /// enough.
     pub(super) fn retire(&mut self, node: usize) {
         if !self.members[node].is_leaving {
             return;
@@ -165,7 +168,7 @@ impl World {
         self.by_id.remove(&self.members[node].id);
     }
 
-    /// The first member that believes to be the leader.
+    /// The first member that believes it is the leader.
     pub(super) fn leader(&self) -> Option<usize> {
         let leads = |member: &crate::running::member::Member| {
             member.host.as_ref().is_some_and(|host| host.node().is_leader())
@@ -173,7 +176,7 @@ impl World {
         self.members.iter().position(leads)
     }
 
-    /// Whether a member refuses a message because its sender was removed. The refusal tells the
+    /// Whether a member rejects a message because its sender was removed. The rejection informs the
     /// sender of its removal.
     pub(super) fn refuses(&mut self, from: usize, to: usize) -> bool {
         let id = self.members[from].id;
@@ -185,15 +188,15 @@ impl World {
         refused
     }
 
-    /// The member that a fault strikes. `drawn` is any number.
+    /// The member that a fault targets. `drawn` is any number.
     pub(super) fn victim(&self, drawn: usize) -> usize {
         let members: Vec<usize> =
             (0..self.members.len()).filter(|slot| self.members[*slot].is_member).collect();
         if members.is_empty() { drawn } else { members[drawn % members.len()] }
     }
 
-    /// Tells the other members of a connection to a member that has started. Returns the same for
-    /// that member.
+    /// Notifies the other members that a newly started member is connected. Returns the
+    /// corresponding inputs for that member.
     pub(super) fn introduce(&mut self, node: usize) -> Vec<Input> {
         let own = self.members[node].id;
         let mut inputs = Vec::new();

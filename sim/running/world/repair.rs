@@ -1,5 +1,5 @@
-//! What a server does around its node to repair a disk: it scrubs, restarts, and fetches a peer's
-//! state. The cluster tier runs the server's own code for this.
+//! Models what a server does around its node to repair a disk: scrubbing, restarting, and fetching
+//! a peer's state. The cluster tier runs the server's real code for this.
 
 use bytes::Bytes;
 use norn_node::{Credentials, Error, Host, Input, Method, Token};
@@ -14,11 +14,11 @@ use crate::tracing::record::What;
 
 /// Time between two scrubs of some member.
 pub(super) const SCRUB_EVERY_US: u64 = 1_900_000;
-/// Time until a member that has no state asks the next peer.
+/// Time until a member without state tries the next peer.
 const FETCH_AGAIN_US: u64 = 1_000_000;
 const RESTART_US: u64 = 50_000;
-/// Share of the scrubs after which an intact file is rewritten. That must do no harm, and tries
-/// rewrites far more often than damage does.
+/// Share of the scrubs after which an intact file is rewritten. That must be harmless, and
+/// exercises rewrites far more often than real damage does.
 const NEEDLESS_REWRITE_PERMILLE: u64 = 400;
 /// Share of the repairs during which the power fails.
 const CRASH_PERMILLE: u64 = 400;
@@ -36,7 +36,7 @@ impl World {
         let member = &self.members[node];
         let is_awake = member.paused_until <= self.now;
         let Some(host) = member.host.as_ref().filter(|_| is_awake) else { return };
-        // A copy, so that the reads of a scrub do not use up a planned read error.
+        // Use a copy, so that the scrub's reads do not consume an injected read error.
         let (disk, targets) = (member.disk.inner.snapshot_image(), host.node().scrub_targets());
         let damaged =
             targets.iter().filter_map(|target| Some((target, target.verify(&disk).err()?)));
@@ -74,8 +74,8 @@ impl World {
         self.turn(node, Input::Wake);
     }
 
-    /// Ends the process of a member with a damaged store, and starts it again. `is_suspect`: a scrub
-    /// has found the damage, not the node.
+    /// Restarts a member whose store is damaged. `is_suspect` means that a scrub found the damage,
+    /// not the node.
     pub(super) fn restart_to_repair(&mut self, node: usize, is_suspect: bool) {
         let host = self.members[node].host.take();
         self.crash(node, false, RESTART_US);
@@ -86,7 +86,7 @@ impl World {
             if is_suspect { ended.mark_store_suspect(disk) } else { ended.record_failure(disk) };
     }
 
-    /// Asks some peer for its state. It may be down, cut off, behind or damaged.
+    /// Requests the state of a random peer, which may be down, partitioned, lagging or damaged.
     pub(super) fn fetch_state(&mut self, node: usize) {
         self.after(FETCH_AGAIN_US, Event::Start { node });
         let (id, donor) =
@@ -101,7 +101,7 @@ impl World {
         }
     }
 
-    /// Stores a donor's export on the disk of the member that has asked for it.
+    /// Stores a donor's export on the disk of the member that requested it.
     pub(super) fn state_fetched(&mut self, donor: usize, to: usize, result: Result<Bytes, Error>) {
         let Ok(name) = result else { return };
         let export = FileName::new(String::from_utf8_lossy(&name));

@@ -1,8 +1,8 @@
-//! Damaged disks, and the operator's reaction when a member reports one.
+//! Disk corruption, and the operator's reaction when a member reports it.
 //!
-//! Only one disk in a run is damaged, and only in a cluster with at least three voters, so that the
-//! others have all acknowledged writes. The profile `ruin` has no such limit. A member is replaced
-//! only if its WAL is damaged: `repair.rs` has what it does about any other damage.
+//! Only one disk per run is corrupted, and only in a cluster with at least three voters, so that
+//! the others hold all acknowledged writes. The `ruin` profile has no such limit. A member is
+//! replaced only if its WAL is damaged: see `repair.rs` for how it handles any other damage.
 
 use bytes::Bytes;
 use norn_node::Method;
@@ -17,7 +17,7 @@ use crate::running::damage;
 use crate::running::disk::still;
 use crate::tracing::record::What;
 
-/// Time until the operator tries again to have a member removed.
+/// Interval at which the operator retries the removal of a member.
 const REPLACE_AGAIN_US: u64 = 1_000_000;
 const VOTERS_MIN: usize = 3;
 
@@ -32,7 +32,7 @@ impl World {
             return;
         }
         if damage::keeps_files(draw) && mix(draw).is_multiple_of(2) {
-            // Only a scrub, or a read, shows this damage to the running member.
+            // The running member only notices this damage in a scrub or a read.
             self.after(down_us, Event::Scrub { node });
         } else {
             self.crash(node, true, down_us);
@@ -44,10 +44,10 @@ impl World {
         self.trace.tell(self.now, What::Log { node }, || damage.text);
     }
 
-    /// Makes a write to the revision log go to a wrong place. The old data stay in the right place,
-    /// and the other file is damaged. Writes to the WAL are left out, and so is its last segment as
-    /// a target: a hole in its end looks like one that the power loss left. A hole in the end of
-    /// the revision log is filled from the WAL.
+    /// Misdirects a write to the revision log. The intended location keeps its old data, and
+    /// another file is corrupted. WAL writes are never misdirected, and the last WAL segment is
+    /// never the target: a hole at its end looks like the result of a power loss. A hole at the end
+    /// of the revision log is refilled from the WAL.
     pub(super) fn stray(&mut self, node: usize, nth: u64, draw: u64) {
         if !self.may_rot(node) {
             return;
@@ -65,7 +65,7 @@ impl World {
         self.members[node].is_rotten = true;
     }
 
-    /// Records that a write went to a wrong place.
+    /// Records that a write was misdirected.
     pub(super) fn tell_strayed(&mut self, node: usize) {
         if let Some(text) = self.members[node].disk.inner.take_strayed() {
             self.counts.strays += 1;
@@ -82,7 +82,7 @@ impl World {
         voters >= VOTERS_MIN && is_only && self.members[node].host.is_some()
     }
 
-    /// Removes a member with a damaged disk and adds a new one, as the error of such a member
+    /// Removes a member with a damaged disk and adds a new one, as that member's error message
     /// advises.
     pub(super) fn replace(&mut self, node: usize) {
         if !self.members[node].is_member {

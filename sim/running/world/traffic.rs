@@ -1,4 +1,4 @@
-//! Traffic between members: messages, and snapshots with their databases.
+//! Peer traffic: Raft messages and snapshot transfers.
 
 use bytes::Bytes;
 use norn_node::Input;
@@ -64,7 +64,7 @@ impl World {
         let delay = self.network.delay() * 2;
         let whole = match self.members[from].disk.read_at(&file, 0, usize::MAX) {
             Ok(body) => body,
-            // A sender that cannot read the file gives up in the middle.
+            // A sender that cannot read the file aborts mid-transfer.
             Err(_) if self.members[from].disk.inner.unreadable().is_some() => Bytes::new(),
             Err(error) => {
                 let detail = format!("n{}: {file}: {error}", from + 1);
@@ -113,14 +113,14 @@ impl World {
         self.transfer_ends(number, ok && !is_lost);
         let is_latched = !matches!(result, Ok(()) | Err(DiskError::NoSpace { .. }));
         if let (true, Some(to)) = (is_latched, to) {
-            // The sync that failed was in the simulator's own batch. The disk refuses all writes
-            // now, but the node may not write for long, and so not notice.
+            // The failed sync was in the simulator's own batch. The disk now rejects all writes,
+            // but the node may not write, and so not notice, for a long time.
             self.counts.failed_syncs += 1;
             self.crash(to, true, 100_000);
         }
     }
 
-    /// Schedules a power loss now and then while a received snapshot is being installed.
+    /// Occasionally schedules a power loss while a received snapshot is being installed.
     fn crash_soon(&mut self, node: usize) {
         let permille = self.options.snapshot_crash_permille;
         if permille > 0 && !self.is_healed && self.rng.permille(permille) {

@@ -1,5 +1,5 @@
-//! Disks with files that cannot be read. The member must stop, or refuse to start, and name the
-//! file. Then its machine gets a disk that can be read.
+//! Disk read errors. The member must stop, or refuse to start, and name the file. Its machine then
+//! gets a readable disk.
 
 use super::World;
 use crate::tracing::history::Failure;

@@ -1,4 +1,4 @@
-//! Downgrades: an operator enables a downgrade to the version before, and cancels it again.
+//! Downgrades: an operator enables a downgrade to the previous version, and cancels it again.
 
 use bytes::Bytes;
 use norn_node::{Input, Method};
@@ -10,8 +10,8 @@ use super::{CallFor, Event, World};
 use crate::checking::promises::versions::{self, OLDER};
 
 const DECIDES_EVERY_US: u64 = 1_500_000;
-/// Time in which the cluster gets the new version. The leader checks the members' versions every
-/// four seconds, and there may be an election first.
+/// Time allowed for the cluster to reach the new version. The leader checks the members' versions
+/// every four seconds, and there may be an election first.
 const RETURNS_WITHIN_US: u64 = 30_000_000;
 
 fn wish(action: DowngradeAction) -> Bytes {
@@ -35,10 +35,11 @@ impl World {
         self.call(node, CallFor::Change, Method::Downgrade, wish(action));
     }
 
-    /// Cancels all downgrades, and checks that the cluster gets the version that all members have.
+    /// Cancels all downgrades, and checks that the cluster reaches the version that all members
+    /// run.
     pub fn versions_return(&mut self) {
         let from = self.now;
-        // Real servers ask each other for their versions now and then.
+        // Real servers poll each other's versions periodically.
         for node in 0..self.members.len() {
             let others = self.members.iter().filter(|other| other.is_member);
             let told = others.map(|other| (other.id, Some(other.version)));

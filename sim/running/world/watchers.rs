@@ -18,7 +18,8 @@ const SHARED_ONE_IN: u64 = 3;
 /// Share of responses after which the watcher cancels its watch: one in this many.
 const CANCELLED_ONE_IN: u64 = 50;
 
-/// Longest time in which a watcher takes a response. All must be taken when the run is judged.
+/// Maximum time that a watcher needs to consume a response. All must be consumed by the time the
+/// run is checked.
 const DRAIN_MAX_US: u64 = 1_000_000;
 
 impl World {
@@ -27,7 +28,7 @@ impl World {
             return;
         }
         let mut node = self.rng.below(self.members.len() as u64) as usize;
-        // (Only among many at one member the ranges of some enclose those of others.)
+        // Watch ranges only enclose one another if many watchers share a member.
         if self.is_crowded() && !watcher.is_multiple_of(4) {
             node = self.options.seed as usize / 16 % self.members.len();
         }
@@ -35,10 +36,9 @@ impl World {
             let delay = self.rng.heavy(100_000);
             return self.after(delay, Event::Watch { watcher });
         }
-        // This number is not drawn from the world's source, so that later draws from it stay the
-        // same.
+        // Not drawn from the world's RNG, so that later draws from it stay the same.
         let spice = mix(self.options.seed ^ self.spans.len() as u64);
-        // (Some begin anew, with another range. The others go on where they were.)
+        // Some watchers start over with another range. The others resume where they were.
         let begins = self.is_crowded() && spice & 0x8000 == 0;
         let before = self.watchers[watcher].span.filter(|_| !begins).map(|span| &self.spans[span]);
         let (mut key, mut end) = (None, Bytes::new());
@@ -57,8 +57,8 @@ impl World {
             }
             start = *self.rng.pick(&[0, 1, 1, 5]);
         }
-        // Some watches do not resume, but begin at a special revision: the first that is not
-        // compacted, or one in the future.
+        // Some watches do not resume, but start at a special revision: the first uncompacted one,
+        // or one in the future.
         let model = &self.raft.model;
         let fresh = match spice % 8 {
             0 => Some(model.compacted.max(1)),
@@ -70,7 +70,7 @@ impl World {
             key = key.filter(|_| spice & 64 == 0);
             (no_put, no_delete) = (spice & 0x300 == 0x100, spice & 0x300 == 0x200);
         }
-        // A range that ends before it begins would be refused.
+        // A range that ends before it starts would be rejected.
         end = if key.as_ref().is_some_and(|key| *key < end) { end } else { Bytes::new() };
         let incarnation = self.members[node].incarnation;
         let shared = (spice >> 20).is_multiple_of(SHARED_ONE_IN);
@@ -119,7 +119,8 @@ impl World {
         if response.watch_id == -1 && response.canceled && listens {
             return self.fail(Failure::new("A watch is created.", format!("{response:?}")));
         }
-        // Progress of a whole stream has watch id -1, and concerns all its watches.
+        // A progress notification for a whole stream has watch ID -1 and applies to all of its
+        // watches.
         let all: Vec<usize> = match response.watch_id {
             -1 => (0..self.watchers.len())
                 .filter(|w| has_stream(&self.watchers[*w]) && self.is_created(*w))
@@ -147,11 +148,11 @@ impl World {
         }
     }
 
-    /// Chooses the id of a new watch on its stream. 0: the server chooses one.
+    /// Chooses the ID of a new watch on its stream. 0 lets the server choose.
     fn choose_id(&mut self, stream: StreamId, watcher: usize, draw: u64) -> i64 {
         let numbers = self.watch_ids.entry(stream).or_default();
-        // Small ids are used, which the server might choose, too. Ids of cancelled watches are not
-        // free again, as in etcd.
+        // Use small IDs, which the server might choose too. As in etcd, the IDs of cancelled
+        // watches are not reused.
         let id = (1..).find(|id| !numbers.used.contains(id)).unwrap_or(0) + (draw % 2) as i64;
         if numbers.unnamed.is_empty() && draw % 4 < 2 && !numbers.used.contains(&id) {
             numbers.used.insert(id);
@@ -162,8 +163,8 @@ impl World {
         0
     }
 
-    /// Takes the id of a watch that the server has created. If no client chose it, it belongs to
-    /// the watcher that has waited longest for an id.
+    /// Records the ID of a watch that the server has created. If no client chose it, it belongs to
+    /// the watcher that has waited longest for an ID.
     fn name_watch(&mut self, stream: StreamId, id: i64) {
         let Some(numbers) = self.watch_ids.get_mut(&stream) else { return };
         numbers.used.insert(id);
@@ -189,7 +190,7 @@ impl World {
         let (stream, id, Some(span)) = (w.stream, w.id, w.span) else { return };
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
         if !w.pieces.is_empty() && w.pieces_of != revision {
-            let detail = format!("a piece of revision {}, then {response:?}", w.pieces_of);
+            let detail = format!("a fragment of revision {}, then {response:?}", w.pieces_of);
             return self.fail(Failure::new("The pieces of a response are complete.", detail));
         }
         if response.fragment {
@@ -219,7 +220,7 @@ impl World {
         }
     }
 
-    /// Spans whose watcher still exists.
+    /// Indexes of the watch histories whose watch is still open.
     pub fn open_spans(&self) -> Vec<usize> {
         self.watchers.iter().filter(|w| w.on.is_some()).filter_map(|w| w.span).collect()
     }

@@ -1,5 +1,5 @@
-//! Page for a browser that shows a recording: one file with everything in it. `page/*.js` draws it
-//! from the rows made here.
+//! A self-contained HTML page that shows a recording. `page/*.js` draws it from the rows built
+//! here.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ const HTML: &str = include_str!("page.html");
 const CSS: &str = include_str!("page.css");
 const SCRIPTS: [&str; 3] =
     [include_str!("data.js"), include_str!("draw.js"), include_str!("page.js")];
-/// Limit for texts, which are shown in a small box. `--trace` writes them in full.
+/// Maximum length of texts, which are shown in a small box. `--trace` writes them in full.
 const TEXT_CHARS_MAX: usize = 400;
 
 pub struct Head {
@@ -64,10 +64,10 @@ struct Rows<'a> {
 /// State of a member: time, node, role, term, leader, commit index, applied index, revision.
 type Place = (u64, usize, u8, u64, i64, u64, u64, i64);
 /// A message: time sent, time arrived, kind, sender, receiver, term, index, number of entries, and
-/// its fate. 0: arrived, 1: lost, 2: the link was cut, 3: the receiver did not run, 4: under way.
+/// its fate (0: arrived, 1: lost, 2: link cut, 3: receiver not running, 4: in flight).
 type Message = (u64, i64, u8, usize, usize, u64, u64, usize, u8);
-/// An operation: time called, time answered, client, node, end (0: done, 1: refused, 2: unknown),
-/// revision, request, answer.
+/// An operation: call time, response time, client, node, outcome (0: done, 1: rejected, 2:
+/// unknown), revision, request, response.
 type Op = (u64, i64, usize, usize, u8, i64, String, String);
 
 fn text(more: &str) -> String {
@@ -101,7 +101,7 @@ fn first_word(records: &[Record]) -> u64 {
     records.iter().find(speaks).map_or(0, |record| record.at)
 }
 
-/// Number of machines that were ever members: founders, and those that joined later.
+/// Number of machines that were ever members: the initial members, and those that joined later.
 fn members(recording: &Recording) -> usize {
     let seen = recording.records.iter().filter_map(|record| match record.what {
         What::Start { node, .. } | What::Place { node, .. } => Some(node + 1),
@@ -244,7 +244,7 @@ impl Open {
         };
         let more = match record.what {
             What::Fault { kind, .. } => format!("{}: {}", kind.name(), record.more),
-            What::Start { life, .. } => format!("life {life}"),
+            What::Start { life, .. } => format!("incarnation {life}"),
             What::Snapshot { index, .. } => format!("index {index}"),
             What::Hash { hash, .. } => format!("{hash:08x}"),
             _ => text(&record.more),

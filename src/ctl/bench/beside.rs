@@ -1,5 +1,5 @@
-//! Measures how much longer puts wait while one client asks for something long. The puts come at a
-//! fixed, moderate rate.
+//! Measures how much put latency grows while another client runs a long operation. The puts are
+//! sent at a fixed, moderate rate.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -23,16 +23,15 @@ use crate::whole_store;
 use crate::wire::Wire;
 
 pub struct Plan {
-    /// Names and binaries of the servers. The last server is the one that the others are compared
-    /// with.
+    /// Names and binaries of the servers. The last is the baseline for the ratios.
     pub binaries: Vec<(String, PathBuf)>,
     pub base: Options,
     /// Number of members of the cluster.
     pub nodes: usize,
-    /// Number of rounds for each measurement. A single one could meet a pause of the disk, which
-    /// says nothing about the server.
+    /// Number of rounds per measurement. A single round could hit a disk stall, which says nothing
+    /// about the server.
     pub rounds: usize,
-    /// Parts of the names of measurements to run. Empty: all are run.
+    /// Substrings that select the measurements to run. If empty, all are run.
     pub only: Vec<String>,
 }
 
@@ -42,8 +41,8 @@ impl Plan {
     }
 }
 
-/// Puts per second, unless `--rate` is given. It is low for both servers, but high enough to meet
-/// each pause.
+/// Puts per second, unless `--rate` is given. Low for both servers, but high enough to hit every
+/// stall.
 const RATE: u64 = 500;
 
 /// Pause before each compaction, so that there is something to compact.
@@ -51,9 +50,9 @@ const COMPACT_EVERY: Duration = Duration::from_secs(1);
 
 type Result<T = ()> = std::result::Result<T, String>;
 
-/// Number of clients that lose a server and connect to the next one at the same time.
+/// Number of clients that lose a server and reconnect to another at the same time.
 const HANDSHAKES: usize = 5_000;
-/// Attempts per connection. etcd refuses a few of them. A server that refuses all is an error.
+/// Attempts per connection. etcd refuses a few of them. It is an error if a server refuses all.
 const TRIES_MAX: usize = 20;
 
 /// Number of apiservers that start at the same time, as after an upgrade. Each reads all keys into
@@ -62,11 +61,10 @@ const APISERVERS: usize = 5;
 
 const COMPACTION: &str = "a compaction of everything that is past";
 
-/// Beginning of the error for an answer above 2 GB, which no server can send. Such a list is left
-/// out.
+/// Prefix of the error for a response above 2 GB, which no server can send. Such a list is skipped.
 const TOO_LARGE: &str = "ResourceExhausted: grpc";
 
-/// Beginning of the error for an RPC that a server lacks: etcd has no scrub.
+/// Prefix of the error for an RPC that a server lacks: etcd has no scrub.
 const UNIMPLEMENTED: &str = "Unimplemented:";
 
 type Long = fn(&Options) -> Result;
@@ -132,16 +130,16 @@ fn measure(
         rate,
         ..plan.base.clone()
     };
-    // Puts to an idle server. If they wait longer, the cause is the machine or its disk.
+    // Control: puts to an idle server. If their latency grows, the cause is the machine or its
+    // disk.
     let idle = Servers::start(binary, &dir.join("idle"), 1)?;
     let elsewhere = Options { endpoints: idle.endpoints(), pids: idle.pids(), ..options.clone() };
     block_on(whole_store::fill(&options))?;
-    // Otherwise puts would wait until the system has written the data of this fill and of the
-    // server before.
+    // Otherwise puts would wait for the OS to write back the data of this fill and of the previous
+    // server.
     rustix::fs::sync();
     let before = missed(&options.endpoints)?;
-    // Puts without the operation are measured in each round again, because a machine's disk is not
-    // equally fast at all times.
+    // The baseline is measured again in each round, because disk speed varies over time.
     let mut compare = |name: &str, rounds: usize, long: &mut Happens<'_>| {
         let mut seen = Vec::new();
         for _ in 0..rounds {
@@ -154,9 +152,9 @@ fn measure(
             let ratios = [0, 1, 2].map(|place| waited[place] / alone[place]);
             seen.push((machine::stolen().saturating_sub(stolen), ratios, seconds));
         }
-        // A host that gives the processors to other machines stops this one for up to a tenth of a
-        // second. That says nothing about the server. So only the half of the rounds with the least
-        // of it counts.
+        // A hypervisor that gives the CPUs to other guests stalls this one for up to a tenth of a
+        // second. That says nothing about the server, so only the half of the rounds with the least
+        // steal time counts.
         seen.sort_by_key(|(stolen, ..)| *stolen);
         seen.truncate(rounds / 2 + 1);
         for (place, what) in WAITS.into_iter().enumerate() {
@@ -200,22 +198,23 @@ fn measure(
     Ok(())
 }
 
-/// An operation that runs beside puts until they are over. Returns the seconds that it takes.
+/// An operation that runs concurrently with the puts until they finish. Returns its duration in
+/// seconds.
 type Happens<'a> = dyn FnMut(&AtomicBool) -> Result<f64> + Send + 'a;
 
-/// Measures how long puts wait beside an operation, and how many seconds the operation takes. The
-/// same puts go to an idle server at the same time.
+/// Measures put latency during an operation, and the operation's duration in seconds. The same puts
+/// go to an idle server at the same time.
 fn loads(options: &Options, idle: &Options, long: &mut Happens<'_>) -> Result<([f64; 3], f64)> {
     std::thread::scope(|scope| {
         let idle = scope.spawn(|| block_on(workload(idle)));
         let (report, took) = beside(options, long)?;
-        let idle = idle.join().map_err(|_| "a thread of the loader panicked".to_owned())??;
+        let idle = idle.join().map_err(|_| "a thread of the load generator panicked".to_owned())??;
         let ([p99, longest], [idle, _]) = (waits(&report), waits(&idle));
         Ok(([p99, longest, idle], took))
     })
 }
 
-/// Repeats an operation until the load is over, with a pause before each time. Returns the mean
+/// Repeats an operation until the load ends, with a pause before each run. Returns the mean
 /// duration in seconds.
 fn repeat(over: &AtomicBool, pause: Duration, long: impl Fn() -> Result) -> Result<f64> {
     let (mut times, mut took) = (0, Duration::ZERO);
@@ -228,7 +227,7 @@ fn repeat(over: &AtomicBool, pause: Duration, long: impl Fn() -> Result) -> Resu
     Ok(took.as_secs_f64() / f64::from(times.max(1)))
 }
 
-/// Connects a client. If the server refuses, it tries again, as real clients do.
+/// Connects a client. If the server refuses, it retries, as real clients do.
 async fn connect(shared: &Shared, client: usize) -> std::io::Result<Wire> {
     let mut tries = 1;
     loop {
@@ -254,16 +253,16 @@ fn median(values: impl Iterator<Item = f64>) -> f64 {
 
 const WAITS: [&str; 3] = ["p99", "longest wait", "p99 of an idle server"];
 
-/// The longest waits in milliseconds: of 99 in 100 puts, and of all puts.
+/// The p99 and the maximum put latency, in milliseconds.
 fn waits(report: &Report) -> [f64; 2] {
     if report.operations == 0 {
-        // No put was answered, so all waited longer than the whole measurement.
+        // No put completed, so all took longer than the whole measurement.
         return [report.elapsed.as_secs_f64() * 1e3; 2];
     }
     [0.99, 1.0].map(|quantile| report.latency.micros(quantile) / 1e3)
 }
 
-/// Lists all keys, `times` times at once.
+/// Lists all keys, with `times` concurrent requests.
 fn lists(options: &Options, times: usize, request: pb::RangeRequest) -> Result {
     let all = pb::RangeRequest { key: vec![0].into(), range_end: vec![0].into(), ..request };
     let message = &all.encode_to_vec();
@@ -274,7 +273,7 @@ fn lists(options: &Options, times: usize, request: pb::RangeRequest) -> Result {
 fn at_once(times: usize, does: impl Fn() -> Result + Sync) -> Result {
     std::thread::scope(|scope| {
         let threads: Vec<_> = (0..times).map(|_| scope.spawn(&does)).collect();
-        threads.into_iter().try_for_each(|thread| thread.join().expect("the loader goes on"))
+        threads.into_iter().try_for_each(|thread| thread.join().expect("the load generator does not panic"))
     })
 }
 

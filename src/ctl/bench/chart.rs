@@ -24,7 +24,7 @@ pub fn bars(title: &str, rows: &[(String, f64)]) -> String {
     const LEFT: f64 = 390.0;
     let height = 50.0 + ROW * rows.len() as f64;
     let most = rows.iter().fold(1.0, |most: f64, (_, value)| most.max(*value));
-    // A row that is far ahead would leave no space for the others.
+    // An outlier would leave no space for the other bars.
     let most = most.min(20.0);
     let scale = (WIDTH - LEFT - 70.0) / most;
     let mut out = String::new();

@@ -1,4 +1,5 @@
-//! Compares servers in turn. The rows are those of the project's budgets, with ratios and spread.
+//! Benchmarks servers one after the other. The rows are those of the project's performance budgets,
+//! with ratios and spread.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,8 +14,7 @@ use crate::table::{Budget, Table};
 use crate::{lease, whole_store};
 
 pub struct Plan {
-    /// Names and binaries of the servers. The last server is the one that the others are compared
-    /// with.
+    /// Names and binaries of the servers. The last is the baseline for the ratios.
     pub binaries: Vec<(String, PathBuf)>,
     pub rounds: usize,
     pub nodes: usize,
@@ -22,7 +22,7 @@ pub struct Plan {
     pub base: Options,
 }
 
-/// Results of a comparison: costs and speeds.
+/// Results of a comparison: resource costs, and throughput and latency.
 pub struct Figures {
     pub costs: Table,
     pub paces: Table,
@@ -133,7 +133,7 @@ impl Side<'_> {
         Ok(report)
     }
 
-    /// Options of all rows that set none of their own.
+    /// Default options for all rows.
     fn options(&self, servers: &Servers) -> Options {
         Options {
             endpoints: servers.endpoints(),

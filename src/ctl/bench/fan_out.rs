@@ -1,4 +1,4 @@
-//! Workload with many watchers of one key or of several: a put, then all its events.
+//! Watch fan-out workload: many watchers of one or several keys. Each put waits for all its events.
 
 use std::cell::Cell;
 use std::io;
@@ -31,7 +31,7 @@ pub async fn run(shared: Rc<Shared>) -> io::Result<()> {
         readers.push(tokio::task::spawn_local(read(shared, wire, received)));
     }
     let mut writer = shared.connect(0).await?;
-    // The first messages are the answers to the creation of the watches.
+    // The first messages are the responses to the watch creations.
     let mut expected = o.watchers as u64;
     received.until(expected).await;
     let mut message = Vec::new();

@@ -1,4 +1,4 @@
-//! Histogram of latencies with 64 steps per power of two. So every value is at most 1.6 % off.
+//! A latency histogram with 64 buckets per power of two, so every value is within 1.6%.
 
 use std::time::Duration;
 
