@@ -1,4 +1,4 @@
-//! The commands, with a file for each noun, and the table that finds the code of a command.
+//! The commands, one file per noun, and the dispatch table.
 
 pub mod alarm;
 pub mod auth;

@@ -1,4 +1,4 @@
-//! The client library with the options of the global flags. Its errors get the words of etcd's
+//! The client library, configured from the global flags. Its errors are worded like those of etcd's
 //! client.
 
 use std::fmt;
@@ -27,8 +27,8 @@ pub struct Config {
     pub endpoints: Vec<String>,
     pub dial_timeout: Duration,
     pub command_timeout: Duration,
-    /// Whether `--command-timeout` was given. Then it also limits streams, which otherwise have no
-    /// limit.
+    /// Whether `--command-timeout` was given. If so, it also applies to streams, which otherwise
+    /// have no timeout.
     pub command_timeout_set: bool,
     pub keepalive_time: Duration,
     pub keepalive_timeout: Duration,
@@ -120,7 +120,7 @@ fn user(line: &Line) -> Outcome<Option<(String, String)>> {
     }
 }
 
-/// The status of a failed call, in the words of etcd's client.
+/// The status of a failed call, displayed as etcd's client does.
 #[derive(Debug, Clone)]
 pub struct Failure(pub Status);
 
@@ -158,7 +158,7 @@ impl From<Failure> for Exit {
     }
 }
 
-/// A client with the limits of the command line.
+/// A client with the timeouts and limits of the command line.
 #[derive(Clone)]
 pub struct Client {
     config: Config,
@@ -192,7 +192,7 @@ impl Client {
         &self.config
     }
 
-    /// Makes a call to any endpoint, within the time limit of the command.
+    /// Makes a call to any endpoint, within the command timeout.
     pub async fn call<Q, R>(&self, method: &Method<Q, R>, question: &Q) -> Result<R, Failure>
     where
         Q: Message,
@@ -218,10 +218,10 @@ impl Client {
         );
     }
 
-    /// Sends a GET to the first endpoint, within the time limit of the command.
+    /// Sends a GET to the first endpoint, within the command timeout.
     ///
     /// # Errors
-    /// The endpoint cannot be reached, or its answer has another status than 200.
+    /// The endpoint cannot be reached, or the response status is not 200.
     pub async fn http_get(&self, path: &str) -> std::io::Result<String> {
         tokio::time::timeout(self.config.command_timeout, self.client.http_get(path)).await?
     }

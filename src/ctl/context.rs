@@ -6,7 +6,7 @@ use norn_command::flags::{Grammar, Line};
 use crate::connect::{Client, Config};
 use crate::print::Printer;
 
-/// Context of a command: its line, a printer, and connection options.
+/// Context of a command: its parsed command line, a printer, and connection options.
 pub struct Context {
     pub grammar: Grammar,
     pub line: Line,
@@ -15,7 +15,7 @@ pub struct Context {
 }
 
 impl Context {
-    /// Makes a client for the configured endpoints. It authenticates here; if that fails, the exit
+    /// Creates a client for the configured endpoints and authenticates. If that fails, the exit
     /// code is 2.
     pub async fn client(&self) -> Outcome<Client> {
         Client::new(&self.config).await

@@ -49,7 +49,7 @@ const fn tree(
 const PREFIX: Flag = flag("prefix", Bool, "false", "the key is a prefix");
 const FROM_KEY: Flag =
     flag("from-key", Bool, "false", "all keys from the given one on, in byte order");
-const PREV_KV: Flag = flag("prev-kv", Bool, "false", "also return what was there before");
+const PREV_KV: Flag = flag("prev-kv", Bool, "false", "also return the previous key-value pairs");
 const ALL_MEMBERS: Flag =
     flag("cluster", Bool, "false", "use the client URLs of all members as endpoints");
 const PEER_URLS: Flag = flag("peer-urls", Text, "", "comma-separated peer URLs of the member");
@@ -61,12 +61,12 @@ const AUTO_DEFRAG: Flag =
 
 pub static GLOBALS: &[Flag] = &[
     flag("endpoints", List, "127.0.0.1:2379", "gRPC endpoints"),
-    flag("dial-timeout", Time, "2s", "how long connecting may take"),
-    flag("command-timeout", Time, "5s", "how long a short command may take, connecting aside"),
+    flag("dial-timeout", Time, "2s", "timeout for establishing a connection"),
+    flag("command-timeout", Time, "5s", "timeout for short commands, excluding the dial"),
     flag("keepalive-time", Time, "2s", "interval of connection keepalives"),
-    flag("keepalive-timeout", Time, "6s", "how long a keepalive may stay unanswered"),
-    flag("max-request-bytes", Int, "0", "limit of a request (0: 2 MiB)"),
-    flag("max-recv-bytes", Int, "0", "limit of a response (0: 2^31-1)"),
+    flag("keepalive-timeout", Time, "6s", "timeout for a keepalive response"),
+    flag("max-request-bytes", Int, "0", "maximum request size in bytes (0: 2 MiB)"),
+    flag("max-recv-bytes", Int, "0", "maximum response size in bytes (0: 2^31-1)"),
     flag("cert", Text, "", "client certificate file"),
     flag("key", Text, "", "client key file"),
     flag("cacert", Text, "", "CA bundle that server certificates must be signed by"),
@@ -78,7 +78,7 @@ pub static GLOBALS: &[Flag] = &[
         "accept any server certificate (for tests only)",
     ),
     flag("insecure-discovery", Bool, "true", "accept insecure SRV records"),
-    flag("user", Text, "", "name[:password]; without a password it is asked for"),
+    flag("user", Text, "", "name[:password]; prompts if the password is omitted"),
     flag("password", Text, "", "password, when --user is only a name"),
     flag("auth-jwt-token", Text, "", "JWT token instead of user and password"),
     short('d', flag("discovery-srv", Text, "", "domain whose SRV records name the endpoints")),
@@ -131,7 +131,7 @@ pub static COMMANDS: &[Spec] = &[
                 PREFIX,
                 FROM_KEY,
                 PREV_KV,
-                flag("range", Bool, "false", "delete a range without a pause"),
+                flag("range", Bool, "false", "delete a range without the warning delay"),
             ],
         ),
     ),
@@ -179,7 +179,7 @@ pub static COMMANDS: &[Spec] = &[
                 CONSISTENCY,
                 flag("order", Text, "", "ASCEND or DESCEND"),
                 flag("sort-by", Text, "", "CREATE, KEY, MODIFY, VALUE or VERSION"),
-                flag("limit", Int, "0", "at most so many results"),
+                flag("limit", Int, "0", "maximum number of results"),
                 PREFIX,
                 FROM_KEY,
                 flag("rev", Int, "0", "at this revision"),
@@ -212,7 +212,7 @@ pub static COMMANDS: &[Spec] = &[
             leaf(
                 "timetolive",
                 "<leaseID> [options]",
-                "Shows what is left of a lease",
+                "Shows the remaining TTL of a lease",
                 &[flag("keys", Bool, "false", "also the keys attached to it")],
             ),
         ],
@@ -235,10 +235,10 @@ pub static COMMANDS: &[Spec] = &[
                 "add",
                 "<memberName> [options]",
                 "Adds a member",
-                &[PEER_URLS, flag("learner", Bool, "false", "add it without a vote")],
+                &[PEER_URLS, flag("learner", Bool, "false", "add it as a learner (non-voting)")],
             ),
             leaf("list", "", "Lists all members", &[CONSISTENCY]),
-            leaf("promote", "<memberID>", "Gives a learner a vote", &[]),
+            leaf("promote", "<memberID>", "Promotes a learner to a voting member", &[]),
             leaf("remove", "<memberID>", "Removes a member", &[]),
             leaf(
                 "replace",
@@ -261,7 +261,7 @@ pub static COMMANDS: &[Spec] = &[
     ),
     top(
         CLUSTER,
-        leaf("move-leader", "<transferee-member-id>", "Hands leadership to another member", &[]),
+        leaf("move-leader", "<transferee-member-id>", "Transfers leadership to another member", &[]),
     ),
     top(UTILITY, leaf("options", "", "Shows the global options", &[])),
     top(
@@ -289,14 +289,14 @@ pub static COMMANDS: &[Spec] = &[
             leaf(
                 "grant-permission",
                 "[options] <role name> <permission type> <key> [endkey]",
-                "Grants a key to a role",
+                "Grants a role permission on a key or range",
                 &[PREFIX, FROM_KEY],
             ),
             leaf("list", "", "Lists all roles", &[]),
             leaf(
                 "revoke-permission",
                 "<role name> <key> [endkey]",
-                "Takes a key from a role",
+                "Revokes a role's permission on a key or range",
                 &[PREFIX, FROM_KEY],
             ),
         ],
@@ -322,7 +322,7 @@ pub static COMMANDS: &[Spec] = &[
             "txn",
             "[options]",
             "Runs several requests as one transaction",
-            &[short('i', flag("interactive", Bool, "false", "ask for the parts"))],
+            &[short('i', flag("interactive", Bool, "false", "prompt for each section"))],
         ),
     ),
     tree(
@@ -360,7 +360,7 @@ pub static COMMANDS: &[Spec] = &[
                 "Changes a password",
                 &[flag("interactive", Bool, "true", "ask for the password on the terminal")],
             ),
-            leaf("revoke-role", "<user name> <role name>", "Takes a role from a user", &[]),
+            leaf("revoke-role", "<user name> <role name>", "Revokes a role from a user", &[]),
         ],
     ),
     top(
@@ -368,11 +368,11 @@ pub static COMMANDS: &[Spec] = &[
         leaf(
             "migrate",
             "<old member> <name of the new one> --peer-urls={URLs} [options]",
-            "Replaces a member by one of another server, from etcd to Norn or back",
+            "Replaces an etcd member with a Norn member, or the reverse",
             &[
                 PEER_URLS,
-                flag("yes", Bool, "false", "do it without asking"),
-                flag("wait", Time, "1h", "how long each step may take"),
+                flag("yes", Bool, "false", "do not ask for confirmation"),
+                flag("wait", Time, "1h", "timeout of each step"),
                 flag(
                     "stop-within",
                     Time,
@@ -385,12 +385,12 @@ pub static COMMANDS: &[Spec] = &[
     tree(
         UTILITY,
         "check",
-        "Checks whether a cluster bears a load",
+        "Checks whether a cluster can sustain a load",
         &[
             leaf(
                 "datascale",
                 "[options]",
-                "How much memory many keys take (the server's metrics say it)",
+                "Measures the memory that many keys use, from the server's metrics",
                 &[
                     flag(
                         "load",
@@ -406,7 +406,7 @@ pub static COMMANDS: &[Spec] = &[
             leaf(
                 "perf",
                 "[options]",
-                "Whether writes are answered in time, for 60 seconds",
+                "Checks write throughput and latency for 60 seconds",
                 &[
                     flag(
                         "load",
@@ -426,7 +426,7 @@ pub static COMMANDS: &[Spec] = &[
         leaf(
             "completion",
             "bash|fish|powershell|zsh",
-            "Prints what makes a shell complete commands and flags",
+            "Prints a shell completion script",
             &[],
         ),
     ),
@@ -441,7 +441,7 @@ pub static COMMANDS: &[Spec] = &[
                 flag("rev", Int, "0", "only changes from this revision on"),
                 flag("dest-prefix", Text, "", "prefix of the copies, instead of --prefix"),
                 flag("no-dest-prefix", Bool, "false", "the copies have no prefix"),
-                flag("max-txn-ops", Int, "128", "most keys written in one transaction"),
+                flag("max-txn-ops", Int, "128", "maximum number of operations per transaction"),
                 flag("dest-cert", Text, "", "client certificate file for the destination"),
                 flag("dest-key", Text, "", "client key file for the destination"),
                 flag("dest-cacert", Text, "", "CA bundle for the destination's certificate"),
@@ -463,7 +463,7 @@ pub static COMMANDS: &[Spec] = &[
                 PREFIX,
                 flag("rev", Int, "0", "start at this revision"),
                 PREV_KV,
-                flag("progress-notify", Bool, "false", "receive periodic progress notices"),
+                flag("progress-notify", Bool, "false", "receive periodic progress notifications"),
             ],
         ),
     ),

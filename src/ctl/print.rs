@@ -1,5 +1,5 @@
-//! Replies as text, with a printer for each output format. The output is that of etcdctl, byte for
-//! byte.
+//! Formats replies as text, with a printer for each output format. The output matches etcdctl's
+//! byte for byte.
 //!
 //! Printers are pure functions from a [`Reply`] to bytes, so tests need no server.
 
@@ -29,7 +29,7 @@ pub enum Format {
     Table,
 }
 
-/// Health of one endpoint, as the client found it.
+/// Health of one endpoint, as observed by the client.
 #[derive(Debug, Clone)]
 pub struct Health {
     pub endpoint: String,
@@ -48,7 +48,7 @@ pub enum Reply<'a> {
     Watch(&'a pb::WatchResponse),
     LeaseGrant(&'a pb::LeaseGrantResponse),
     LeaseRevoke(i64, &'a pb::LeaseRevokeResponse),
-    /// The flag says whether the keys were asked for.
+    /// The flag says whether the keys were requested.
     TimeToLive(&'a pb::LeaseTimeToLiveResponse, bool),
     KeepAlive(&'a pb::LeaseKeepAliveResponse),
     Leases(&'a pb::LeaseLeasesResponse),
@@ -131,7 +131,7 @@ impl Printer {
         })?;
         let mut stdout = std::io::stdout().lock();
         match stdout.write_all(&out).and_then(|()| stdout.flush()) {
-            // Without this exit, a watch would go on for ever after its reader has gone.
+            // Without this exit, a watch would run forever after its reader has closed the pipe.
             Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => {
                 norn_go::reader_has_gone()
             }

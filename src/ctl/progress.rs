@@ -1,4 +1,4 @@
-//! Progress of a long operation, and the time that is left. It is shown only on a terminal.
+//! Shows the progress and remaining time of a long operation, but only on a terminal.
 
 use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};
@@ -11,7 +11,7 @@ const REFRESH: Duration = Duration::from_millis(200);
 pub struct Progress {
     what: &'static str,
     start: Instant,
-    /// Time of the last update. `None`: stderr is no terminal.
+    /// Time of the last update. `None` if stderr is not a terminal.
     shown: Option<Instant>,
 }
 

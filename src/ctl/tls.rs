@@ -36,7 +36,7 @@ impl Files {
     }
 }
 
-/// Connects to a host and port for HTTP/2. With `tls` it runs the TLS handshake, too.
+/// Connects to a host and port for HTTP/2. With `tls`, it also performs the TLS handshake.
 ///
 /// # Errors
 /// The server cannot be reached, or one side does not trust the other.

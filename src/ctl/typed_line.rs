@@ -23,7 +23,7 @@ pub fn text(input: &mut dyn BufRead) -> io::Result<Box<dyn BufRead + '_>> {
     let units: Vec<u16> = pairs.iter().map(|pair| of_two(*pair)).collect();
     match String::from_utf16(&units) {
         Ok(text) if rest.is_empty() => Ok(Box::new(Cursor::new(text))),
-        _ => Err(io::Error::new(io::ErrorKind::InvalidData, "the input is no whole UTF-16 text")),
+        _ => Err(io::Error::new(io::ErrorKind::InvalidData, "the input is not valid UTF-16")),
     }
 }
 

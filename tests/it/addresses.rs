@@ -1,4 +1,4 @@
-//! Addresses: an operator may write the same machine differently in different flags.
+//! Address normalization: an operator may spell the same address differently in different flags.
 
 use std::net::TcpStream;
 use std::time::Duration;
@@ -38,7 +38,7 @@ async fn another_place_is_refused_however_it_is_written() {
         ("http://[2001:db8::1]:1", "http://[2001:db8::2]:1"),
         ("http://127.0.0.1:1", "http://[::ffff:127.0.0.1]:2"),
         ("http://127.0.0.1:1", "https://127.0.0.1:1"),
-        // etcd refuses this, too: `localhost` means another machine to every member.
+        // etcd rejects this too: `localhost` is a different machine for every member.
         ("http://127.0.0.1:1", "http://localhost:1"),
     ] {
         let mut server = Server::prepare(Setup::quick());
@@ -51,7 +51,7 @@ async fn another_place_is_refused_however_it_is_written() {
     }
 }
 
-/// The cluster has the spelling with which the member was added.
+/// The cluster stores the spelling with which the member was added.
 #[tokio::test]
 async fn a_member_joins_under_another_spelling_than_it_was_added_with() {
     let first = Server::start_with(Setup::default());

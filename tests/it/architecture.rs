@@ -1,4 +1,4 @@
-//! Architecture: the modules of each crate import each other in one direction only, which
+//! Checks that the modules of each crate have no import cycles, and are layered as
 //! `docs/modules.md` shows.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 
 use proc_macro2::{Delimiter, TokenStream, TokenTree};
 
-/// Path of a module or item, from the crate's root on.
+/// Path of a module or item, from the crate root.
 type Names = Vec<String>;
 
-/// Sources of a crate: its root folder, and the folders in it that are other crates or tests.
+/// A crate's sources: its root directory, and the subdirectories that are other crates or tests.
 struct Source {
     root: &'static str,
     apart: &'static [&'static str],
@@ -81,7 +81,7 @@ fn modules_stand_in_the_order_that_the_docs_give() {
         let place = |name: &String| rows.iter().position(|row| row == name);
         for (from, to) in modules.edges().remove(&Names::new()).unwrap_or_default() {
             for to in to.iter().filter(|to| place(to) < place(&from)) {
-                faults.push(format!("{}/{from} imports {to}, which stands above it", source.root));
+                faults.push(format!("{}/{from} imports {to}, which is listed above it", source.root));
             }
         }
     }
@@ -131,7 +131,7 @@ struct Modules {
     state: &'static str,
 }
 
-/// Imports between the modules in one folder: by module, those that it imports.
+/// Imports between the modules of one directory: for each module, those that it imports.
 type Edges = BTreeMap<String, BTreeSet<String>>;
 
 impl Modules {
@@ -255,7 +255,7 @@ fn paths_in(tokens: TokenStream, module: &Names, paths: &mut Vec<Names>) {
     }
 }
 
-/// Reads paths such as `a::b::{c, d::e}` from `at` on. Returns the index behind them.
+/// Parses paths such as `a::b::{c, d::e}` starting at `at`. Returns the index after them.
 fn path_at(tokens: &[TokenTree], mut at: usize, mut path: Names, paths: &mut Vec<Names>) -> usize {
     loop {
         match tokens.get(at) {

@@ -66,7 +66,7 @@ async fn a_password_gets_a_token_and_a_token_gets_what_its_user_may_have() {
     let alice = token(&client, "alice", "wonder").await.expect("the right password");
     let mut kv = client.kv.clone();
     kv.put(with("token", &alice, put("a", "1"))).await.expect("alice's own key");
-    kv.range(with("authorization", &alice, get("a"))).await.expect("by the other name");
+    kv.range(with("authorization", &alice, get("a"))).await.expect("the other metadata key");
     let denied = kv.put(with("token", &alice, put("b", "1"))).await;
     assert_refused(denied, Code::PermissionDenied, "etcdserver: permission denied");
     let mut forged = alice.clone();
@@ -91,8 +91,8 @@ async fn a_password_gets_a_token_and_a_token_gets_what_its_user_may_have() {
     kv.range(with("token", &alice, get("a"))).await.expect("alice's own key");
 }
 
-/// A password hash takes a tenth of a second and more, by design. Other clients must not wait for
-/// it.
+/// Hashing a password takes a tenth of a second or more, by design. It must not block other
+/// clients.
 #[tokio::test]
 async fn others_are_answered_while_passwords_are_compared() {
     let server = Server::start_with(Setup::quick().flag("--bcrypt-cost=12"));
@@ -110,10 +110,10 @@ async fn others_are_answered_while_passwords_are_compared() {
         answered += 1;
     }
     asked.await.expect("no panic").expect("the right password");
-    assert!(answered > 5, "{answered} answers meanwhile");
+    assert!(answered > 5, "{answered} responses in the meantime");
 }
 
-/// The value 0 stands for the default time to live.
+/// 0 selects the default TTL.
 #[tokio::test]
 async fn tokens_live_as_long_as_the_flag_says_and_five_minutes_without_it() {
     for (flag, lives) in [("--auth-token-ttl=0", true), ("--auth-token-ttl=1", false)] {
@@ -127,8 +127,8 @@ async fn tokens_live_as_long_as_the_flag_says_and_five_minutes_without_it() {
         let read =
             async |token: &str| client.kv.clone().range(with("token", token, get("a"))).await;
         let start = Instant::now();
-        // Every use of a token renews it, so root's stays valid. Alice's is not used for three
-        // times its time to live.
+        // Every use of a token renews it, so root's stays valid. Alice's is unused for three times
+        // its TTL.
         while start.elapsed() < Duration::from_secs(3) {
             read(&root).await.expect("a token that is used all the time");
         }
@@ -136,8 +136,8 @@ async fn tokens_live_as_long_as_the_flag_says_and_five_minutes_without_it() {
     }
 }
 
-/// A signed token names its user. It survives a restart, every member with the key accepts it, and
-/// a change of users ends it.
+/// A JWT names its user. It survives a restart, every member with the key accepts it, and any auth
+/// change invalidates it.
 #[tokio::test]
 async fn signed_tokens_outlive_a_restart_but_not_a_change_of_users() {
     let mut server = Server::prepare(Setup::quick().flag("--bcrypt-cost=4"));
@@ -168,7 +168,7 @@ async fn signed_tokens_outlive_a_restart_but_not_a_change_of_users() {
     assert_refused(old, Code::InvalidArgument, "etcdserver: revision of auth store is old");
 }
 
-/// A stream may last longer than the token with which it was opened.
+/// A stream may outlive the token with which it was opened.
 #[tokio::test]
 async fn a_signed_token_that_has_run_out_is_worth_nothing_on_open_streams() {
     let mut server = Server::prepare(Setup::quick().flag("--bcrypt-cost=4"));
@@ -202,7 +202,7 @@ async fn a_signed_token_that_has_run_out_is_worth_nothing_on_open_streams() {
         let read = client.kv.clone().range(with("token", &signed, get("a"))).await;
         read.err().filter(|status| status.code() == Code::Unauthenticated)
     };
-    until_async("the end of the token", Duration::from_secs(20), refused).await;
+    until_async("the token to expire", Duration::from_secs(20), refused).await;
     create().await;
     let answer = answers.message().await.unwrap().unwrap();
     let reason = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token";
@@ -211,7 +211,7 @@ async fn a_signed_token_that_has_run_out_is_worth_nothing_on_open_streams() {
     renewals.send(LeaseKeepAliveRequest { id: 7 }).await.unwrap();
     let ended = times.message().await;
     assert_refused(ended, Code::Unauthenticated, "etcdserver: invalid auth token");
-    // The watch that was created before goes on.
+    // The watch that was created earlier keeps running.
     let root = token(&client, "root", "secret").await.unwrap();
     client.kv.clone().put(with("token", &root, put("a", "1"))).await.unwrap();
     assert_eq!(answers.message().await.unwrap().unwrap().events.len(), 1);

@@ -69,7 +69,7 @@ fn what_is_done_once_is_told_once() {
     assert!(defragmented.contains(" puts meanwhile: p50 "), "{defragmented}");
     let expire = ["expire", "--leases=200", "--ttl=3"];
     let expired = run(&mut nornbench(&server, &expire), LIMIT).ok();
-    assert!(expired.starts_with("200 leases ended "), "{expired}");
+    assert!(expired.starts_with("200 leases expired "), "{expired}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Features of gRPC beyond simple calls: cancellation and compression.
+//! gRPC features beyond simple calls: cancellation and compression.
 
 use std::io::Write;
 
@@ -12,11 +12,11 @@ use tonic::Code;
 
 use crate::keepalive::Wire;
 
-/// Number of calls. They do not fit into a single read of the server.
+/// Number of calls: more than fit in a single read by the server.
 const MANY: u32 = 1_000;
 
-/// Go's client does this when a context with many calls ends. The usual protection against "rapid
-/// resets" would take it for an attack.
+/// Go's client does this when a context with many calls is cancelled. The usual defence against
+/// "rapid reset" would mistake it for an attack.
 #[test]
 fn a_thousand_calls_taken_back_at_once_end_nothing_else() {
     let server = Server::start();
@@ -46,7 +46,7 @@ async fn a_watch_outlives_the_calls_beside_it() {
                 tokio::spawn(async move { kv.range(all()).await })
             })
             .collect();
-        client.put(put("a", &round.to_string())).await.expect("a write beside them");
+        client.put(put("a", &round.to_string())).await.expect("a concurrent write");
         calls.iter().for_each(tokio::task::JoinHandle::abort);
         assert_eq!(watch.events(1).await, [format!("PUT a={round}@{}", round + 2)]);
     }
@@ -73,7 +73,7 @@ async fn messages_may_be_compressed_with_gzip() {
     assert_eq!(encoded("gzip", 1, &gzip(&request)).await, fine);
     let read = server.client().range(get("packed")).await.unwrap();
     assert_eq!(read.kvs[0].value.len(), value.len());
-    // Clients often send small messages uncompressed, and say so.
+    // Clients often send small messages uncompressed, with the compression flag unset.
     assert_eq!(encoded("gzip", 0, &put("plain", "1").encode_to_vec()).await, fine);
     assert_eq!(encoded("identity", 0, &put("plain", "2").encode_to_vec()).await, fine);
 

@@ -1,4 +1,4 @@
-//! Workload of kube-apiserver: nodes renew their leases, pods change, clients list, caches watch,
+//! The kube-apiserver workload: nodes renew their leases, pods change, clients list, caches watch,
 //! and one client compacts.
 
 use std::io;
@@ -23,7 +23,7 @@ pub const COMPACT_EVERY: Duration = Duration::from_secs(5);
 const PODS: &str = "/registry/pods/";
 const LEASES: &str = "/registry/leases/";
 
-/// The next request of a client. The numbers are shares of 100.
+/// The next request of a client. The numbers are percentages.
 #[derive(Clone, Copy)]
 enum Step {
     /// 70: renews the lease of its node.
@@ -36,8 +36,8 @@ enum Step {
     List,
 }
 
-/// One client of a connection. It has objects of its own, so its updates never conflict with those
-/// of other clients.
+/// One client of a connection. It has its own objects, so its updates never conflict with those of
+/// other clients.
 struct Client {
     name: String,
     /// Revisions of the lease and of the pod. 0: the object does not exist.
@@ -128,7 +128,7 @@ impl Client {
         self.stream = wire.open(path, &message, true);
     }
 
-    /// Notes the revision of the object from the answer to an update.
+    /// Records the object's revision from the response to an update.
     fn learn(&mut self, answer: &[u8]) {
         let revision = match self.step {
             Step::Renew => &mut self.revisions[0],
@@ -146,8 +146,8 @@ impl Client {
     }
 }
 
-/// The transaction of every update. It succeeds if the object has not changed since; otherwise it
-/// returns the present object.
+/// The transaction for every update. It succeeds if the object is unchanged, and otherwise returns
+/// the current object.
 fn update(key: &str, revision: i64, value: &[u8]) -> pb::TxnRequest {
     let key = key.as_bytes();
     pb::TxnRequest {
@@ -175,13 +175,13 @@ pub fn open_watch(wire: &mut Wire, name: &str) -> u32 {
     wire.open(WATCH, &message, false)
 }
 
-/// Compacts again and again, each time at the revision of one interval ago.
+/// Compacts periodically, each time at the revision of one interval ago.
 pub async fn compact(shared: Rc<Shared>, every: Duration) -> io::Result<()> {
     let mut before = 0;
     let mut message = Vec::new();
     while !shared.stop.get() {
         tokio::time::sleep(every).await;
-        // A server closes a connection that says nothing in its first five minutes.
+        // A server closes a connection that sends nothing in its first five minutes.
         let mut wire = shared.connect(0).await?;
         wire.keeps_messages = true;
         if before > 0 {

@@ -15,12 +15,12 @@ use crate::shared::Shared;
 use crate::unary::{call, pipeline};
 use crate::wire::Event;
 
-/// First id of the leases. We choose the ids, so the replies are not needed. A lease that exists
-/// already can be used, too.
+/// First lease ID. The client chooses the IDs, so the responses are not needed. A lease that
+/// already exists can be reused.
 const FIRST_ID: i64 = 0x6e6f_726e_0000_0000;
-/// First id of the leases that expire, because they are never renewed.
+/// First ID of the leases that are never renewed, and so expire.
 const FIRST_EXPIRING: i64 = FIRST_ID + (1 << 32);
-/// Time between two checks how many expiring leases are left.
+/// Interval for checking how many expiring leases are left.
 const EXPIRY_LOOK: Duration = Duration::from_millis(100);
 const PUT_EVERY: Duration = Duration::from_millis(1);
 
@@ -37,7 +37,7 @@ pub async fn grant(shared: &Shared) -> io::Result<()> {
     Ok(())
 }
 
-/// Opens a stream for each client. Each renews its lease as soon as the last renewal is answered.
+/// Opens a stream for each client. Each renews its lease as soon as the previous renewal completes.
 pub async fn keep_alive(shared: Rc<Shared>, index: usize, clients: usize) -> io::Result<()> {
     let mut wire = shared.connect(index).await?;
     let leases = shared.leases.borrow().clone();
@@ -79,7 +79,7 @@ pub struct Expiry {
     pub puts: Histogram,
 }
 
-/// Measures the end of `count` leases that expire together. Each has one key.
+/// Measures the expiry of `count` leases that expire together. Each has one key.
 pub async fn expire(options: &Options, count: u64) -> Result<Expiry, String> {
     let shared = Shared::new(options);
     let text = |e: io::Error| e.to_string();

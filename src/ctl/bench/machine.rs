@@ -1,24 +1,24 @@
-//! Description of the machine on which figures were measured, and of the servers.
+//! Describes the machine on which results were measured, and the servers.
 
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// Shortest gap that counts as a pause of a thread. Shorter ones come from caches and from the
-/// kernel's own work.
+/// Shortest gap that counts as a thread stall. Shorter ones come from caches and from the kernel's
+/// own work.
 const HELD_MIN: Duration = Duration::from_millis(1);
 
-/// Column of the stolen time in the first line of `/proc/stat`.
+/// Column of the steal time in the first line of `/proc/stat`.
 const STOLEN_COLUMN: usize = 8;
 
-/// Pauses of threads that no server has caused.
+/// Thread stalls that no server caused.
 pub struct Held {
-    /// Share of the time that threads were paused, from 0 to 1.
+    /// Fraction of the time that threads were stalled, from 0 to 1.
     pub share: f64,
     pub longest: Duration,
 }
 
-/// Measures pauses for this long, with one thread per core that only reads the clock.
+/// Measures stalls for `duration`, with one thread per core that only reads the clock.
 pub fn held(duration: Duration) -> Held {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let watch = || {
@@ -44,9 +44,8 @@ pub fn held(duration: Duration) -> Held {
     Held { share: sum.div_duration_f64(duration * cores as u32), longest }
 }
 
-/// Time since the start of this machine that its host gave to other machines, summed over all
-/// processors. Only a virtual machine is told. After a move to another host the value may be lower
-/// than before.
+/// CPU steal time since boot, summed over all processors. Only a virtual machine reports it. It may
+/// decrease after a migration to another host.
 pub fn stolen() -> Duration {
     let ticks = std::fs::read_to_string("/proc/stat").ok().and_then(|text| {
         let line = text.lines().next()?;
@@ -82,7 +81,7 @@ pub fn name(kind: &str, binary: &Path) -> String {
     format!("{kind} {}", version.unwrap_or("of unknown version"))
 }
 
-/// Commit of the sources in the working directory. `None`: they are not under version control.
+/// Git commit of the working directory, or `None` if it is not under version control.
 pub fn commit() -> Option<String> {
     said(Path::new("git"), &["rev-parse", "--short", "HEAD"])
 }

@@ -1,5 +1,5 @@
-//! `nornbench`: loads any endpoint that is compatible with etcd, and reports what that costs the
-//! server. The loader itself costs only a fraction of that.
+//! `nornbench`: a load generator for any etcd-compatible endpoint. It reports what the load costs
+//! the server, and itself uses only a fraction of that.
 
 mod beside;
 mod chart;
@@ -57,14 +57,14 @@ static GLOBALS: &[Flag] = &[
     ),
     flag("cert", Text, "", "client certificate"),
     flag("key", Text, "", "key of the client certificate"),
-    flag("insecure-skip-tls-verify", Bool, "false", "do not look at server certificates"),
+    flag("insecure-skip-tls-verify", Bool, "false", "do not verify server certificates"),
     flag("clients", Int, "100", "calls in flight"),
     flag("conns", Int, "10", "connections"),
     flag("key-bytes", Int, "16", "length of keys"),
     flag("value-bytes", Int, "256", "length of values"),
     flag("keys", Int, "10000", "number of different keys"),
     flag("duration", Time, "10s", "how long to measure"),
-    flag("warmup", Time, "2s", "how long to load before that"),
+    flag("warmup", Time, "2s", "warm-up time before measuring"),
     flag(
         "rate",
         Int,
@@ -76,20 +76,20 @@ static GLOBALS: &[Flag] = &[
     flag("json", Bool, "false", "one JSON object instead of a table"),
 ];
 
-const SERIALIZABLE: Flag = flag("serializable", Bool, "false", "read from the member itself");
+const SERIALIZABLE: Flag = flag("serializable", Bool, "false", "read from the member's local state");
 const LIMIT: Flag = flag("limit", Int, "1000", "keys per range");
 const COUNT_ONLY: Flag = flag("count-only", Bool, "false", "only the number of keys");
 const KEYS_ONLY: Flag = flag("keys-only", Bool, "false", "keys without values");
 const NORN: Flag = flag("norn", Text, "", "path of nornd");
 const ETCD: Flag = flag("etcd", List, "", "path of etcd, or of several");
 const REPORT: Flag =
-    flag("report", Text, "", "folder that gets the report and its pictures (else: printed)");
+    flag("report", Text, "", "directory for the report and its charts (default: print the report)");
 
 static COMMANDS: &[Spec] = &[
     spec(
         OTHER,
         "beside",
-        "Starts servers in turn: how much longer puts wait while something long happens",
+        "Starts each server and measures put latency during long operations",
         &[
             NORN,
             ETCD,
@@ -98,41 +98,41 @@ static COMMANDS: &[Spec] = &[
                 "nodes",
                 Int,
                 "1",
-                "members of the cluster; its leader is asked for what takes long",
+                "members of the cluster; the long operations go to its leader",
             ),
-            flag("rounds", Int, "5", "how often each is measured"),
-            flag("only", List, "", "only beside what has one of these in its name: \"list\", say"),
+            flag("rounds", Int, "5", "rounds per measurement"),
+            flag("only", List, "", "only operations whose name contains one of these, such as \"list\""),
         ],
     ),
     spec(
         OTHER,
         "compare",
-        "Starts servers in turn and prints a table of ratios",
+        "Benchmarks each server and prints a table of ratios",
         &[
             NORN,
             ETCD,
             REPORT,
-            flag("rounds", Int, "2", "how often each has its turn"),
+            flag("rounds", Int, "2", "rounds per server"),
             flag("nodes", Int, "1", "3: also rows for a cluster of three"),
-            flag("big-keys", Int, "1000000", "keys for memory and restart (0: leave out)"),
+            flag("big-keys", Int, "1000000", "keys for memory and restart (0: skip)"),
         ],
     ),
-    spec(LOAD, "defrag", "Defragments while one client writes, and says how long it waited", &[]),
+    spec(LOAD, "defrag", "Defragments while one client writes, and reports the write latency", &[]),
     spec(
         LOAD,
         "expire",
-        "Lets leases with a key each run out together",
+        "Lets many leases, with one key each, expire together",
         &[
-            flag("leases", Int, "10000", "how many"),
-            flag("ttl", Int, "10", "seconds that each lives; they must be granted by then"),
+            flag("leases", Int, "10000", "number of leases"),
+            flag("ttl", Int, "10", "TTL in seconds; all must be granted within it"),
         ],
     ),
     spec(OTHER, "fill", "Writes all keys once, in large transactions", &[]),
-    spec(LOAD, "grant", "Grants leases", &[flag("ttl", Int, "3600", "seconds that each lives")]),
+    spec(LOAD, "grant", "Grants leases", &[flag("ttl", Int, "3600", "TTL in seconds")]),
     spec(
         OTHER,
         "growth",
-        "Starts servers in turn and measures how costs grow with keys and revisions",
+        "Starts each server and measures how costs grow with keys and revisions",
         &[
             NORN,
             ETCD,
@@ -145,31 +145,31 @@ static COMMANDS: &[Spec] = &[
     spec(
         LOAD,
         "kube",
-        "What kube-apiserver asks, with its watches and compactions",
+        "Sends kube-apiserver's requests, with its watches and compactions",
         &[flag(
             "nodes",
             Int,
             "0",
-            "a cluster of so many nodes, at their pace (0: clients that ask as fast as they can)",
+            "simulate this many nodes at their real request rate (0: closed loop)",
         )],
     ),
     spec(LOAD, "list", "Reads ranges of many keys", &[SERIALIZABLE, LIMIT, COUNT_ONLY, KEYS_ONLY]),
     spec(LOAD, "mixed", "Three reads of a key to one put", &[SERIALIZABLE]),
-    spec(LOAD, "overwrite", "Writes one key again and again", &[]),
+    spec(LOAD, "overwrite", "Writes one key repeatedly", &[]),
     spec(LOAD, "put", "Writes random keys", &[]),
     spec(LOAD, "range", "Reads random keys, one by one", &[SERIALIZABLE]),
     spec(LOAD, "read-all", "Reads all keys once, as kube-apiserver does at its start", &[]),
     spec(LOAD, "snapshot", "Fetches the whole database once", &[]),
-    spec(LOAD, "stream", "Reads ranges of many keys in pieces (RangeStream)", &[LIMIT]),
+    spec(LOAD, "stream", "Reads ranges of many keys in chunks (RangeStream)", &[LIMIT]),
     spec(
         OTHER,
         "strain",
-        "Starts servers in turn: waits at half of what they can, and what happens at twice of it",
+        "Starts each server and measures latency at half its peak throughput, and overload at twice it",
         &[
             NORN,
             ETCD,
             REPORT,
-            flag("overload", Time, "60s", "how long they get more than they can"),
+            flag("overload", Time, "60s", "duration of the overload"),
         ],
     ),
     spec(LOAD, "txn", "One comparison and one put", &[]),
@@ -197,7 +197,7 @@ fn main() {
 fn options(line: &Line, kind: Kind) -> Outcome<Options> {
     let count = |name: &str| usize::try_from(line.int(name)).unwrap_or(0);
     let text = |name: &str| line.text(name).to_owned();
-    // `pidof` separates several ids with spaces.
+    // `pidof` separates IDs with spaces.
     let pids = given(line, "pid").join(" ");
     let pids: Result<Vec<u32>, _> = pids.split_whitespace().map(str::parse).collect();
     let files = tls::Files {
@@ -232,15 +232,15 @@ fn options(line: &Line, kind: Kind) -> Outcome<Options> {
         watched_keys: count("watched-keys").max(1) as u64,
         ttl: line.int("ttl"),
     };
-    // A new stream has a window of 64 KiB. This loader cannot wait for more of it, so messages must
-    // fit.
+    // A new stream has a 64 KiB flow-control window. This load generator cannot wait for window
+    // updates, so messages must fit.
     if options.key_bytes + options.value_bytes > 60_000 {
         return bad_args("keys and values may be 60000 bytes at most");
     }
     Ok(options)
 }
 
-/// The elements of a list that are not empty.
+/// The non-empty elements of a list flag.
 fn given(line: &Line, name: &str) -> Vec<String> {
     line.list(name).into_iter().filter(|element| !element.is_empty()).collect()
 }
@@ -252,7 +252,7 @@ fn binaries(line: &Line) -> Outcome<Vec<(String, PathBuf)>> {
         all.push((machine::name("etcd", Path::new(&path)), path.into()));
     }
     match line.text("norn") {
-        "" => return bad_args("--norn is needed"),
+        "" => return bad_args("--norn is required"),
         path => all.push(("Norn".to_owned(), path.into())),
     }
     Ok(all)
@@ -320,7 +320,7 @@ fn fail(problem: String) -> Exit {
     Exit::new(exit::ERROR, problem)
 }
 
-/// Runs a command that ends by itself, such as filling a store.
+/// Runs a command that finishes by itself, such as filling a store.
 async fn once(name: &str, line: &Line, options: &Options) -> Result<String, String> {
     Ok(match name {
         "fill" => {
@@ -350,7 +350,7 @@ async fn once(name: &str, line: &Line, options: &Options) -> Result<String, Stri
             let cpu = expired.server_cpu.as_secs_f64() * 1e6 / leases as f64;
             let (p99, max) = (expired.puts.micros(0.99), expired.puts.micros(1.0));
             format!(
-                "{leases} leases ended {:.2} s after they were due, server CPU {cpu:.1} us each; puts meanwhile: p99 {p99:.0} us, \
+                "{leases} leases expired {:.2} s after they were due, server CPU {cpu:.1} us each; puts meanwhile: p99 {p99:.0} us, \
                  max {max:.0} us\n",
                 expired.took.as_secs_f64()
             )
@@ -361,7 +361,7 @@ async fn once(name: &str, line: &Line, options: &Options) -> Result<String, Stri
 fn side_by_side(name: &str, line: &Line, words: &[String], base: Options) -> Outcome {
     let binaries = binaries(line)?;
     if binaries.len() < 2 && name == "compare" {
-        return bad_args("--etcd is needed");
+        return bad_args("--etcd is required");
     }
     let pages = match name {
         "compare" => {

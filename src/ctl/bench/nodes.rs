@@ -1,6 +1,6 @@
-//! Workload of a Kubernetes cluster with a number of nodes: `nornbench kube --nodes N`. Requests
-//! are sent when nodes would send them, not when the last answer is there. `docs/sizing.md`
-//! says where the numbers come from.
+//! The workload of a Kubernetes cluster with a given number of nodes: `nornbench kube --nodes N`.
+//! It is open-loop: requests are sent when nodes would send them, not when the previous response
+//! arrives. See `docs/sizing.md` for where the numbers come from.
 
 mod paces;
 mod pods;
@@ -40,15 +40,14 @@ const LEASE_BYTES: usize = 400;
 const NODE_BYTES: usize = 6_000;
 const POD_BYTES: usize = 2_000;
 
-/// Time between two questions of a cache for its progress, while clients read from it.
+/// Interval of a cache's watch progress requests while clients read from it.
 const PROGRESS_EVERY: Duration = Duration::from_millis(100);
 /// Time between two compactions, as in kube-apiserver.
 pub const COMPACT_EVERY: Duration = Duration::from_secs(300);
-/// Number of requests of an apiserver that may wait for answers. Further ones wait in the
-/// apiserver, and that time counts, too.
+/// Maximum number of in-flight requests per apiserver. Further ones queue in the apiserver, and
+/// that time counts as latency too.
 const WAITING_MAX: usize = 5_000;
-/// Bytes of a transaction that fills the store. It fits into the 64 KiB that a server accepts at
-/// first.
+/// Size of a transaction that fills the store. It fits in a server's initial 64 KiB window.
 const FILL_BYTES: usize = 48_000;
 const FILL_PUTS: usize = 100;
 /// Pause of the loop while nothing is due.
@@ -65,7 +64,7 @@ struct Object {
     revision: i64,
 }
 
-/// A request that waits for its answer.
+/// What an in-flight request is for.
 enum Work {
     Renewal(usize),
     Report(usize),
@@ -74,8 +73,7 @@ enum Work {
 }
 
 struct Flight {
-    /// Time when the request was sent. If it had to wait for earlier answers, the time when it was
-    /// due.
+    /// When the request was sent or, if it had to wait for earlier responses, when it was due.
     start: Instant,
     work: Work,
 }
@@ -92,7 +90,7 @@ pub struct Apiserver {
     node_value: Vec<u8>,
 }
 
-/// Writes all objects that are there at the start.
+/// Writes all initial objects.
 pub async fn fill(shared: &Rc<Shared>) -> io::Result<Vec<Apiserver>> {
     let all = (0..APISERVERS).map(|index| Apiserver::fill(Rc::clone(shared), index));
     futures_util::future::try_join_all(all).await
@@ -157,7 +155,7 @@ impl Apiserver {
                 self.send(GRANT, &grant, now, Work::Lease);
             }
             self.wire.flush().await?;
-            // Reading may be cancelled at any time once everything is sent.
+            // Once everything is sent, the read can safely be cancelled.
             timeout(LOOK_EVERY, self.wire.turn(&mut events)).await.unwrap_or(Ok(()))?;
             for event in events.drain(..) {
                 self.answered(event);
@@ -227,7 +225,7 @@ impl Apiserver {
     }
 }
 
-/// Writes objects in batches, and notes their revisions.
+/// Writes objects in batches, and records their revisions.
 async fn put_all(wire: &mut Wire, objects: &mut [Object], value: &[u8]) -> io::Result<()> {
     let at_once = (FILL_BYTES / (value.len() + 64)).clamp(1, FILL_PUTS);
     for some in objects.chunks_mut(at_once) {
@@ -248,7 +246,7 @@ fn revision(answer: &[u8]) -> io::Result<i64> {
     Ok(answer.header.map_or(0, |header| header.revision))
 }
 
-/// The transaction of every update. It succeeds if the object has not changed since.
+/// The transaction for every update. It succeeds if the object is unchanged.
 fn update(object: &Object, value: &[u8], lease: i64) -> Vec<u8> {
     let put = pb::PutRequest {
         key: object.key.clone().into(),
@@ -259,8 +257,8 @@ fn update(object: &Object, value: &[u8], lease: i64) -> Vec<u8> {
     conditional(object, Request::RequestPut(put))
 }
 
-/// A transaction that runs a request if the object has not changed since. Otherwise it returns the
-/// present object.
+/// A transaction that runs a request if the object is unchanged, and otherwise returns the current
+/// object.
 fn conditional(object: &Object, request: Request) -> Vec<u8> {
     let key = object.key.as_bytes();
     let request = pb::TxnRequest {
@@ -271,7 +269,7 @@ fn conditional(object: &Object, request: Request) -> Vec<u8> {
     request.encode_to_vec()
 }
 
-/// Notes the new revision of an object. Each object has only one writer, so its transactions always
+/// Records an object's new revision. Each object has only one writer, so its transactions always
 /// succeed.
 fn learn(object: &mut Object, answer: &[u8]) -> Result<(), Failure> {
     let answer = pb::TxnResponse::decode(answer).map_err(|e| Failure::new(e.to_string()))?;
@@ -282,8 +280,7 @@ fn learn(object: &mut Object, answer: &[u8]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Opens all watches of all apiservers. Each watch has a connection of its own, as in
-/// kube-apiserver.
+/// Opens all watches of all apiservers. Each watch has its own connection, as in kube-apiserver.
 pub fn watches(
     shared: &Rc<Shared>,
 ) -> impl Iterator<Item = impl Future<Output = io::Result<()>> + use<>> {

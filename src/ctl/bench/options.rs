@@ -12,14 +12,14 @@ pub enum Kind {
     /// Puts of a single key.
     Overwrite,
     Range,
-    /// Ranges with many keys in one answer.
+    /// Ranges with many keys in one response.
     List,
     /// Ranges with many keys, streamed with `RangeStream`.
     Stream,
     Txn,
     /// Three linearizable ranges for each put.
     Mixed,
-    /// Requests of kube-apiserver, as fast as answers come.
+    /// Requests of kube-apiserver, in a closed loop.
     Kube,
     /// Requests of kube-apiserver, at the rate of a number of nodes.
     Nodes,
@@ -44,7 +44,7 @@ pub struct Options {
     pub keys_only: bool,
     pub duration: Duration,
     pub warmup: Duration,
-    /// Calls per second. 0: as fast as answers come.
+    /// Calls per second, or 0 for a closed loop.
     pub rate: u64,
     pub seed: u64,
     pub pids: Vec<u32>,

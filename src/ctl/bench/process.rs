@@ -1,5 +1,5 @@
-//! Costs of processes, read from `/proc`, and servers that are started and stopped for a
-//! comparison.
+//! Resource usage of processes, read from `/proc`, and the servers that a comparison starts and
+//! stops.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -18,8 +18,7 @@ pub fn cpu(pid: u32) -> Option<Duration> {
 
 fn used(file: &str) -> Option<Duration> {
     let stat = std::fs::read_to_string(file).ok()?;
-    // Fields 14 and 15 are counted from behind the name, which is in parentheses and may contain
-    // anything.
+    // Count fields 14 and 15 from after the name, which is in parentheses and may contain anything.
     let rest = stat.rsplit_once(')')?.1;
     let ticks: u64 =
         rest.split_whitespace().skip(11).take(2).filter_map(|t| t.parse::<u64>().ok()).sum();
@@ -27,7 +26,7 @@ fn used(file: &str) -> Option<Duration> {
     Some(Duration::from_nanos(ticks * (1_000_000_000 / per_second)))
 }
 
-/// User and system time of each thread of these processes, by its number.
+/// User and system time of each thread of these processes, by thread ID.
 pub fn thread_cpu(pids: &[u32]) -> BTreeMap<u32, Duration> {
     let tasks = pids.iter().filter_map(|pid| std::fs::read_dir(format!("/proc/{pid}/task")).ok());
     let each = tasks.flatten().flatten().filter_map(|task| {
@@ -37,7 +36,7 @@ pub fn thread_cpu(pids: &[u32]) -> BTreeMap<u32, Duration> {
     each.collect()
 }
 
-/// Time of the thread that has worked most since `before`.
+/// CPU time of the busiest thread since `before`.
 pub fn busiest(pids: &[u32], before: &BTreeMap<u32, Duration>) -> Duration {
     let since = |(number, now): (u32, Duration)| {
         now.saturating_sub(before.get(&number).copied().unwrap_or_default())
@@ -60,7 +59,7 @@ pub fn rss_sum(pids: &[u32]) -> u64 {
     pids.iter().filter_map(|&pid| rss(pid)).sum()
 }
 
-/// Bytes that a process has had written to the disk.
+/// Bytes that a process has caused to be written to disk.
 fn written(pid: u32) -> Option<u64> {
     let io = std::fs::read_to_string(format!("/proc/{pid}/io")).ok()?;
     io.lines().find_map(|line| line.strip_prefix("write_bytes: "))?.parse().ok()
@@ -106,8 +105,8 @@ pub fn missed(endpoints: &[String]) -> Result<f64, String> {
     Ok(sum)
 }
 
-/// A server that is compatible with etcd, or a cluster of them, with temporary data directories.
-/// Dropping it kills all members.
+/// An etcd-compatible server or cluster, with temporary data directories. Dropping it kills all
+/// members.
 pub struct Servers {
     binary: PathBuf,
     dir: PathBuf,
@@ -135,8 +134,8 @@ impl Member {
     }
 }
 
-/// Quota of the store in bytes: the highest that etcd advises. Five million keys do not fit into
-/// etcd's default of 2 GB.
+/// Store quota in bytes: the highest that etcd recommends. Five million keys do not fit in etcd's
+/// default of 2 GB.
 const QUOTA_BYTES: &str = "8589934592";
 const READY_WITHIN: Duration = Duration::from_secs(60);
 
@@ -164,7 +163,7 @@ impl Servers {
         self.run()
     }
 
-    /// Starts all members that do not run, and waits until they serve clients.
+    /// Starts all members that are not running, and waits until they serve clients.
     pub fn run(&mut self) -> Result<(), String> {
         let cluster: Vec<String> =
             self.members.iter().map(|m| format!("{}={}", m.name, m.peer)).collect();
@@ -202,7 +201,7 @@ impl Servers {
             let stderr = child.stderr.take().expect("stderr is piped");
             member.child = Some(child);
             let (tell, name) = (tell.clone(), member.name.clone());
-            // The log is read to its end, because a full pipe would stop the server.
+            // Read the log to its end, because a full pipe would block the server.
             std::thread::spawn(move || {
                 let mut told = false;
                 let mut last = String::new();
@@ -214,7 +213,7 @@ impl Servers {
                     last = line;
                 }
                 if !told {
-                    let _ = tell.send(Err(format!("{name} ended before it was ready: {last}")));
+                    let _ = tell.send(Err(format!("{name} exited before it was ready: {last}")));
                 }
             });
         }
@@ -240,7 +239,7 @@ impl Servers {
                 return Ok(());
             }
         }
-        Err("no member leads".to_owned())
+        Err("no member is the leader".to_owned())
     }
 
     /// URLs with TLS. Their certificates are self-signed.
@@ -255,7 +254,7 @@ impl Servers {
     /// Stops all members with SIGTERM, and with SIGKILL after ten seconds.
     pub fn stop(&mut self) {
         for child in self.members.iter_mut().filter_map(|m| m.child.as_mut()) {
-            // The child was not waited for yet, so its id still belongs to it.
+            // The child has not been reaped yet, so its PID is still its own.
             let _ = kill_process(Pid::from_child(child), Signal::TERM);
         }
         for mut child in self.members.iter_mut().filter_map(|m| m.child.take()) {

@@ -1,4 +1,4 @@
-//! Reports: a page in Markdown, and its pictures.
+//! Reports: a Markdown page and its charts.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use crate::{chart, machine};
 pub struct Pages {
     file: &'static str,
     pub text: String,
-    /// Names and SVG texts of the pictures.
+    /// File names and SVG sources of the charts.
     pictures: Vec<(String, String)>,
 }
 
@@ -51,15 +51,15 @@ pub fn comparison(figures: &Figures, words: &[String]) -> Pages {
         .iter()
         .filter_map(|row| Some((row.name.clone(), row.ratio(0)?)))
         .collect();
-    let title = format!("How many times as much {first} takes as {norn}");
+    let title = format!("Cost of {first} relative to {norn}");
     let text = format!(
-        "# Norn beside etcd\n\n\
+        "# Norn compared with etcd\n\n\
          Made by {}\n\
-         Each server had its turn on the same machine in the same minutes, with real fsync, over loopback. CPU is user and system time of \
+         The servers ran one after the other on the same machine, with real fsync, over loopback. CPU is user and system time of \
          the server's process per operation; keys of 16 bytes, values of 256, 100 clients on 10 connections unless a row says otherwise \
          (lists and watches: 10). Means of the rounds, ± half their spread. `must` and `goal` are the project's budgets on the machine they \
          were written on, and in brackets the ratio to etcd 3.7.1 that they were there: on another machine that is what to compare.\n\n\
-         ![{title}](ratios.svg)\n\n{}\n## Pace\n\nClosed loops; the loader takes its share of the machine. (Of a rate, less than 1 means that Norn is faster.)\n\n{}",
+         ![{title}](ratios.svg)\n\n{}\n## Throughput and latency\n\nClosed loops; the load generator shares the machine. For a rate, a ratio below 1 means that Norn is faster.\n\n{}",
         made_by(words),
         figures.costs.markdown(budget),
         figures.paces.markdown(|_| None),
@@ -98,12 +98,12 @@ pub fn growth(all: &[Growth], words: &[String]) -> Pages {
 
 pub fn beside(table: &Table, words: &[String]) -> Pages {
     let text = format!(
-        "# Beside long work\n\n\
+        "# Put latency during long operations\n\n\
          Made by {}\n\
-         Clients put at a fixed rate. A wait counts from when its put was due. Then something long happens beside them, again and again: how many \
-         times as long do they wait now? The loader shares the machine with the server. So the same puts go to a second server at the same time, which \
-         has nothing else to do: how much longer they wait there is what the machine adds. Ratios are medians of \
-         those rounds that others on the host disturbed least.\n\n{}",
+         Clients put at a fixed rate. Latency counts from when a put was due. Then a long operation runs repeatedly: by what \
+         factor does the latency grow? The load generator shares the machine with the server, so the same puts also go to a second server that \
+         is otherwise idle: the growth there is what the machine adds. Ratios are medians of \
+         the rounds with the least CPU steal time.\n\n{}",
         made_by(words),
         table.markdown(|_| None),
     );
@@ -112,13 +112,13 @@ pub fn beside(table: &Table, words: &[String]) -> Pages {
 
 pub fn strain(table: &Table, words: &[String]) -> Pages {
     let text = format!(
-        "# Under strain\n\n\
+        "# Under load\n\n\
          Made by {}\n\
-         Each server is measured by what it can itself: puts of 100 clients as fast as answers come, then half of that rate, at which a wait \
-         counts from when its put was due and 1000 may wait at once; while everything past is compacted every two seconds; while a learner joins, which gets a \
-         snapshot of a store that is written to. At the end 5000 clients on 100 connections ask for twice of what it can. All members and \
-         the loader share the machine; how long it holds threads up that ask it for nothing (over 1 ms each time) stands first, for no \
-         server waits less.\n\n{}",
+         Each server is measured against its own peak: puts of 100 clients in a closed loop, then half of that rate, at which latency \
+         counts from when a put was due and 1000 may be in flight; while all history is compacted every two seconds; while a learner joins, which gets a \
+         snapshot of a store that is written to. At the end 5000 clients on 100 connections offer twice the peak rate. All members and \
+         the load generator share the machine. Its own scheduling stalls (over 1 ms each) are listed first, because no \
+         server can do better.\n\n{}",
         made_by(words),
         table.markdown(|_| None),
     );

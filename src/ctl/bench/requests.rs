@@ -19,8 +19,7 @@ pub const HASH_KV: &str = "/etcdserverpb.Maintenance/HashKV";
 pub const SCRUB: &str = "/nornpb.Maintenance/Scrub";
 pub const SNAPSHOT: &str = "/etcdserverpb.Maintenance/Snapshot";
 
-/// The key with this number: `k` and the number, padded with zeros. So the order of the keys is
-/// that of the numbers.
+/// The key with this number: `k` and the zero-padded number, so that keys sort numerically.
 pub fn key(index: u64, bytes: usize) -> Vec<u8> {
     format!("k{index:0width$}", width = bytes.saturating_sub(1)).into_bytes()
 }

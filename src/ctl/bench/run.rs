@@ -15,7 +15,7 @@ use crate::options::{Kind, Options};
 use crate::shared::Shared;
 use crate::{fan_out, kube, lease, nodes, process, unary};
 
-/// Time for calls that are still open when the run ends.
+/// Time allowed for calls that are still in flight when the run ends.
 const END_WITHIN: Duration = Duration::from_secs(5);
 /// Time between two measurements of the servers' memory.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -35,9 +35,9 @@ pub struct Report {
     pub busiest_cpu: Duration,
     pub own_cpu: Duration,
     pub rss_bytes: u64,
-    /// Highest memory during the measurement.
+    /// Peak resident memory during the measurement.
     pub rss_max_bytes: u64,
-    /// Calls that got no answer even after the load had stopped.
+    /// Calls that got no response even after the load had stopped.
     pub unanswered: u64,
     pub written_bytes: u64,
 }
@@ -71,14 +71,14 @@ impl Report {
     }
 }
 
-/// Runs a future to its end on a runtime of its own.
+/// Runs a future to completion on its own runtime.
 pub fn block_on<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     LocalSet::new().block_on(&runtime.map_err(|e| e.to_string())?, work)
 }
 
-/// Runs a load, and a function beside it on another thread. The flag tells the function when the
-/// load is over.
+/// Runs a load, and concurrently a function on another thread. The flag is set when the load has
+/// finished.
 pub fn beside<T: Send>(
     load: &Options,
     happens: impl FnOnce(&AtomicBool) -> Result<T, String> + Send,
@@ -88,7 +88,7 @@ pub fn beside<T: Send>(
         let thread = scope.spawn(|| happens(&over));
         let report = block_on(workload(load));
         over.store(true, Ordering::Relaxed);
-        let happened = thread.join().map_err(|_| "a thread of the loader panicked".to_owned())?;
+        let happened = thread.join().map_err(|_| "a thread of the load generator panicked".to_owned())?;
         Ok((report?, happened?))
     })
 }
@@ -160,7 +160,7 @@ pub async fn workload(options: &Options) -> Result<Report, String> {
     Ok(report)
 }
 
-/// Notes the highest memory of the servers until it is aborted.
+/// Samples the servers' peak memory until it is aborted.
 async fn look_at_memory(pids: Vec<u32>, most: Rc<Cell<u64>>) {
     loop {
         tokio::time::sleep(LOOK_EVERY).await;

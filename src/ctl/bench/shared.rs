@@ -20,7 +20,7 @@ pub struct Shared {
     pub operations: Cell<u64>,
     /// Events of watches that do not count as operations.
     pub events: Cell<u64>,
-    /// Number of calls without an answer yet.
+    /// Number of calls in flight.
     pub open: Cell<u64>,
     pub errors: RefCell<BTreeMap<String, u64>>,
     /// How many of the errors had the code `Unimplemented`.

@@ -1,11 +1,10 @@
-//! The status of a call, read from its header block at almost no cost. After a while, all blocks of
-//! a connection consist of references into HPACK's table, and the same few bytes come again and
-//! again.
+//! Reads a call's status from its header block at almost no cost. After a while, all blocks of a
+//! connection consist of HPACK table references, and the same few bytes keep repeating.
 
 use loona_hpack::Decoder;
 use norn_client::Code;
 
-/// An error for the table of errors: the name of the code, and the beginning of the message.
+/// An error for the error table: the name of the code, and the start of the message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     pub message: String,
@@ -27,7 +26,7 @@ type Ended = Result<(), Failure>;
 
 /// Number of characters that are kept of an error message.
 const TEXT_CHARS_MAX: usize = 80;
-/// Number of blocks that are remembered: answers, trailers of success, and repeated errors.
+/// Number of cached blocks: response headers, success trailers, and repeated errors.
 const KNOWN_MAX: usize = 16;
 
 pub struct Statuses {
@@ -43,8 +42,8 @@ impl Default for Statuses {
 }
 
 impl Statuses {
-    /// Reads a header block. It must get all blocks of the connection in order, because they change
-    /// the table. `None`: the block has no status.
+    /// Reads a header block, and returns its status if it has one. It must be given all blocks of
+    /// the connection in order, because they change the table.
     pub fn read(&mut self, block: &[u8]) -> Option<Ended> {
         if let Some((_, ended)) = self.known.iter().find(|(known, _)| known == block) {
             return ended.clone();
@@ -82,8 +81,8 @@ impl Statuses {
     }
 }
 
-/// Whether a block has only references of one byte each. Its meaning stays the same until another
-/// block changes the table.
+/// Whether a block consists only of one-byte table references. Its meaning stays the same until
+/// another block changes the table.
 fn is_references(block: &[u8]) -> bool {
     block.iter().all(|byte| *byte > 0x80 && *byte < 0xff)
 }
@@ -108,7 +107,7 @@ mod tests {
         assert_eq!(statuses.read(&[0x88]), None);
         assert_eq!(statuses.read(&good), Some(Ok(())));
         assert_eq!(statuses.read(&[0xbe]), Some(Ok(())));
-        // This entry takes the first place of the table, and moves the others.
+        // This entry takes the first index of the dynamic table, and shifts the others.
         let mut bad = Vec::new();
         field(&mut bad, "grpc-status", "14");
         field(&mut bad, "grpc-message", "etcdserver: no leader");

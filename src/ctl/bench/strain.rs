@@ -1,5 +1,5 @@
-//! Servers under strain: at half of their full rate while other work might delay puts, and at twice
-//! that rate.
+//! Stress test: servers at half their peak rate while other work might delay puts, and at twice
+//! their peak rate.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,8 +12,7 @@ use crate::table::Table;
 use crate::{machine, whole_store};
 
 pub struct Plan {
-    /// Names and binaries of the servers. The last server is the one that the others are compared
-    /// with.
+    /// Names and binaries of the servers. The last is the baseline for the ratios.
     pub binaries: Vec<(String, PathBuf)>,
     /// Number of keys in the store.
     pub keys: u64,
@@ -25,13 +24,13 @@ pub struct Plan {
 const NODES: [(usize, &str); 2] = [(1, "one node"), (3, "three nodes")];
 /// Pause between two compactions. Each compacts all past revisions.
 const COMPACT_EVERY: Duration = Duration::from_secs(2);
-/// Number of clients at half of the full rate. With only a hundred, requests would wait in the
-/// loader for a free client, and not at the server: most waits above 4 ms were of this kind. Such
-/// waits were 100 ms with a hundred clients, and 10 ms with a thousand.
+/// Number of clients at half the peak rate. With only a hundred, requests would queue in the load
+/// generator for a free client, not at the server: most latencies above 4 ms were of this kind.
+/// They reached 100 ms with a hundred clients, and 10 ms with a thousand.
 const WAITING_CLIENTS: usize = 1000;
 const OVERLOAD_CLIENTS: usize = 5000;
 const OVERLOAD_CONNS: usize = 100;
-/// Time for which pauses of the machine itself are measured.
+/// How long the machine's own stalls are measured.
 const MACHINE: Duration = Duration::from_secs(5);
 pub fn run(plan: &Plan) -> Result<Table, String> {
     let mut table = Table::new(plan.binaries.iter().map(|(name, _)| name.clone()).collect());
@@ -91,13 +90,13 @@ impl Side<'_> {
         let half = Options { clients: WAITING_CLIENTS, rate: (full / 2.0) as u64, ..base.clone() };
         self.waits("nothing else", &block_on(workload(&half))?);
         self.waits("while it is compacted", &beside(&half, |over| compactions(&base, over))?.0);
-        // A learner, because the other members need not wait for it.
+        // Add a learner, because the other members need not wait for it.
         let joins = beside(&half, |_| {
             std::thread::sleep(half.warmup);
             servers.join("joining", |peer| block_on(whole_store::add_learner(&base, peer)))
         });
         self.waits("while a member joins", &joins?.0);
-        // This shows which part is due to one more member on the machine, and not to its joining.
+        // This shows how much is due to one more member on the machine, rather than to its joining.
         self.waits("beside the member that joined", &block_on(workload(&half))?);
 
         let overload = Options {

@@ -1,5 +1,4 @@
-//! A table of figures: a row for each measurement, and a column for each server, with one value per
-//! round.
+//! A table of results: a row per measurement, a column per server, and one value per round.
 
 use std::fmt::Write as _;
 
@@ -15,8 +14,8 @@ pub struct Table {
     pub rows: Vec<Row>,
 }
 
-/// Costs of a row on the machine of the project's design: those of etcd 3.7.1, the limit for Norn,
-/// and the goal.
+/// A row's costs on the project's reference machine: that of etcd 3.7.1, the limit for Norn, and
+/// the goal.
 pub struct Budget {
     pub etcd: f64,
     pub must: f64,
@@ -37,7 +36,7 @@ impl Table {
         self.rows[at].values[server].push(value);
     }
 
-    /// Writes the table in Markdown. The last server is the one that the others are compared with.
+    /// Formats the table as Markdown. The last server is the baseline for the ratios.
     pub fn markdown(&self, budget: impl Fn(&str) -> Option<Budget>) -> String {
         let others = self.servers.len() - 1;
         let mut out = String::from("| | unit |");

@@ -1,4 +1,4 @@
-//! Workload of unary calls. Each client sends its next call when the last one is answered.
+//! Unary call workloads. Each client sends its next call when the previous one completes.
 
 use std::collections::VecDeque;
 use std::io;
@@ -18,9 +18,9 @@ use crate::wire::{Event, Wire};
 
 struct Flight {
     stream: u32,
-    /// Time when the call was sent. At a fixed rate, it is the time when the call was due if
-    /// unanswered calls held it back. So a server that stands still is charged with the calls that
-    /// it kept waiting. A late timer of the loader is not charged to the server.
+    /// When the call was sent. At a fixed rate, if outstanding calls held it back, this is when it
+    /// was due, so a stalled server is charged for the calls that it delayed. A late timer in the
+    /// load generator is not charged to the server.
     start: Instant,
     over: bool,
 }
@@ -67,7 +67,7 @@ pub async fn connection(shared: Rc<Shared>, index: usize, clients: usize) -> io:
         }
         if o.rate > 0 {
             wire.flush().await?;
-            // Reading may be cancelled at any time once everything is sent.
+            // Once everything is sent, the read can safely be cancelled.
             let _ = tokio::time::timeout(Duration::from_millis(1), wire.turn(&mut events))
                 .await
                 .unwrap_or(Ok(()));
@@ -92,8 +92,8 @@ pub async fn connection(shared: Rc<Shared>, index: usize, clients: usize) -> io:
     }
 }
 
-/// Makes a call, and waits for its end. Returns the last message of the answer, if the wire keeps
-/// messages.
+/// Makes a call and waits for it to finish. Returns the last response message if the connection
+/// keeps messages.
 pub async fn call(
     wire: &mut Wire,
     path: &'static str,
@@ -117,7 +117,7 @@ pub async fn call(
     }
 }
 
-/// Number of calls under way while something is set up.
+/// Number of calls in flight during setup.
 const IN_FLIGHT: usize = 16;
 
 /// Makes all calls, a few at a time.

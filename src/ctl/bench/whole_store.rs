@@ -1,5 +1,5 @@
 //! Operations on a whole store: filling it, the first read after a start, reading all keys, and
-//! saving it.
+//! taking a snapshot.
 
 use std::time::{Duration, Instant};
 
@@ -14,12 +14,12 @@ use crate::shared::Shared;
 use crate::unary::{call, pipeline};
 use crate::wire::{Event, Wire};
 
-/// Bytes of a transaction. It fits into the 64 KiB that a server accepts at first.
+/// Size of a transaction. It fits in a server's initial 64 KiB window.
 const TXN_BYTES: usize = 48_000;
 const TXN_PUTS_MAX: u64 = 100;
 /// Number of keys per page, as in kube-apiserver's caches.
 const PAGE: i64 = 10_000;
-/// Time for the first read after a start.
+/// Timeout for the first read after a start.
 const READ_WITHIN: Duration = Duration::from_secs(60);
 const READ_STEP: Duration = Duration::from_millis(5);
 
@@ -57,8 +57,8 @@ pub async fn first_read(options: &Options) -> Result<(), String> {
     Err("no linearizable read within a minute".to_owned())
 }
 
-/// Reads all keys as kube-apiserver does when it starts: in one stream, or in pages if the server
-/// has no streams.
+/// Reads all keys as kube-apiserver does at startup: in one stream, or in pages if the server lacks
+/// `RangeStream`.
 pub async fn read_as_apiserver(options: &Options) -> Result<(), String> {
     let shared = Shared::new(options);
     let mut wire = shared.connect(0).await.map_err(|e| e.to_string())?;
@@ -76,7 +76,7 @@ pub async fn read_as_apiserver(options: &Options) -> Result<(), String> {
         let answer = call(&mut wire, RANGE, &page.encode_to_vec()).await;
         let answer = answer.map_err(|e| e.to_string())?.map_err(|failure| failure.message)?;
         let answer = pb::RangeResponse::decode(&*answer).map_err(|e| e.to_string())?;
-        // All pages show the revision of the first one.
+        // All pages are read at the revision of the first one.
         page.revision = page.revision.max(answer.header.map_or(0, |header| header.revision));
         match answer.kvs.last() {
             Some(last) if answer.more => page.key = [&last.key[..], &[0]].concat().into(),
@@ -116,7 +116,7 @@ pub struct Snapshot {
     pub server_cpu: Duration,
 }
 
-/// Reads the whole database from the server, and drops it.
+/// Downloads a snapshot from the server and discards it.
 pub async fn snapshot(options: &Options) -> Result<Snapshot, String> {
     let shared = Shared::new(options);
     let mut wire = shared.connect(0).await.map_err(|e| e.to_string())?;
@@ -136,8 +136,7 @@ pub async fn snapshot(options: &Options) -> Result<Snapshot, String> {
     }
 }
 
-/// Compacts all past revisions and defragments, while one client puts as fast as it can. Returns
-/// the latencies of the puts.
+/// Defragments while one client puts as fast as it can. Returns the latencies of the puts.
 pub async fn defragment(options: &Options) -> Result<Histogram, String> {
     let shared = Shared::new(options);
     let (mut writer, mut other) = (

@@ -1,6 +1,6 @@
-//! Just enough of HTTP/2 and gRPC to load a server at about a microsecond per call. Frames are
-//! written by hand into one buffer per turn, and read from another. After the first call, headers
-//! are five indexed bytes. Only the status is read from response headers ([`crate::status`]).
+//! Just enough HTTP/2 and gRPC to load a server at about a microsecond per call. Frames are written
+//! by hand into one buffer per batch, and read from another. After the first call, headers are five
+//! indexed bytes. Only the status is read from response headers ([`crate::status`]).
 
 use std::io;
 use std::sync::Arc;
@@ -21,14 +21,14 @@ const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 const ACK: u8 = 1;
 const WINDOW_MAX: u32 = (1 << 31) - 1;
-/// Bytes received after which the server gets its window back.
+/// Bytes received after which a window update is sent.
 const CREDIT_STEP: u32 = 1 << 28;
 const READ_BYTES: usize = 256 << 10;
 
 #[derive(Debug)]
 pub enum Event {
-    /// Complete messages that arrived on a stream. `count` 0: only a part of one. `last` has the
-    /// last of them, if the wire keeps messages.
+    /// Complete messages that arrived on a stream. `count` is 0 if only part of one arrived. `last`
+    /// holds the last of them if the connection keeps messages.
     Messages { stream: u32, count: u32, last: Vec<u8> },
     /// The last event of a stream.
     End { stream: u32, outcome: Result<(), Failure> },
@@ -42,24 +42,24 @@ pub struct Wire {
     input: Vec<u8>,
     pub output: Vec<u8>,
     authority: String,
-    /// The path that is in the server's header table. `None`: no call was made yet.
+    /// The path that is in the server's HPACK table. `None` before the first call.
     indexed: Option<&'static str>,
     next_stream: u32,
-    /// Bytes that the server still accepts on this connection.
+    /// The connection's remaining send window, in bytes.
     send_window: i64,
     received: u32,
     received_sum: u64,
-    /// Positions within messages on long streams. Unary streams use only the first byte.
+    /// Parser state for each open stream. Unary streams use only the first byte.
     parts: Vec<(u32, Part)>,
 }
 
-/// Position in a sequence of messages, each of which has its length before it.
+/// Parser state for a sequence of length-prefixed messages.
 #[derive(Default)]
 struct Part {
     head: [u8; 5],
     head_bytes: usize,
     left: usize,
-    /// Bytes of the stream that were not added to its window again yet.
+    /// Bytes received on the stream since its last window update.
     received: u32,
     /// Bytes of the current message, if messages are kept.
     kept: Vec<u8>,
@@ -97,8 +97,8 @@ impl Part {
     }
 }
 
-/// Gives the window back to a stream, or to the whole connection (stream 0). Otherwise either would
-/// stop after 2 GiB.
+/// Sends a window update for a stream, or for the whole connection (stream 0), when one is due.
+/// Without it, either would stall after 2 GiB.
 fn give_credit(output: &mut Vec<u8>, stream: u32, received: &mut u32, bytes: usize) {
     *received += bytes as u32;
     if *received > CREDIT_STEP {
@@ -154,7 +154,7 @@ impl Wire {
         })
     }
 
-    /// Number of bytes received in messages and their frame heads.
+    /// Number of bytes received in messages and their prefixes.
     pub fn received_bytes(&self) -> u64 {
         self.received_sum
     }
@@ -164,7 +164,7 @@ impl Wire {
         self.send_window >= bytes as i64
     }
 
-    /// Opens a stream with its first message. `last`: there will be no other.
+    /// Opens a stream and sends its first message. `last` means that no other will follow.
     pub fn open(&mut self, path: &'static str, message: &[u8], last: bool) -> u32 {
         let stream = self.next_stream;
         self.next_stream += 2;
@@ -227,15 +227,15 @@ impl Wire {
     pub async fn flush(&mut self) -> io::Result<()> {
         if !self.output.is_empty() {
             self.socket.write_all(&self.output).await?;
-            // TLS keeps records for which the system had no room.
+            // TLS buffers the records that the socket could not take.
             self.socket.flush().await?;
             self.output.clear();
         }
         Ok(())
     }
 
-    /// Sends what is queued, waits for data of the server, and reports it. This may be cancelled
-    /// only while nothing is queued.
+    /// Sends what is queued, waits for data from the server, and appends the resulting events. Only
+    /// cancel-safe while nothing is queued.
     pub async fn turn(&mut self, events: &mut Vec<Event>) -> io::Result<()> {
         self.flush().await?;
         if self.input.capacity() - self.input.len() < READ_BYTES / 2 {
@@ -356,7 +356,7 @@ mod tests {
         while wire.output.is_empty() {
             wire.frame(DATA, 0, stream, 0..1 << 24, &mut Vec::new())?;
             frames += 1;
-            assert!(frames < WINDOW_MAX >> 24, "the server may send no more");
+            assert!(frames < WINDOW_MAX >> 24, "the server's send window is exhausted");
         }
         let mut credit = Vec::new();
         for place in [0, stream] {

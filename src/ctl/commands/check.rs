@@ -1,4 +1,4 @@
-//! `check perf` and `check datascale`: whether a cluster bears a load of a certain size.
+//! `check perf` and `check datascale`: test whether a cluster can sustain a given load.
 
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
@@ -35,8 +35,8 @@ const LOADS: [Load; 4] = [
 ];
 
 const PERF_TIME: Duration = Duration::from_secs(60);
-/// Limits for passing `perf`: share of the rate that must be reached, longest answer, and standard
-/// deviation.
+/// Thresholds for passing `perf`: share of the rate that must be reached, maximum latency, and
+/// standard deviation.
 const RATE_SHARE: f64 = 0.9;
 const SLOWEST_MAX: Duration = Duration::from_millis(500);
 const DEVIATION_MAX: Duration = Duration::from_millis(100);
@@ -61,7 +61,7 @@ struct Writing<'a> {
     prefix: &'a str,
     clients: usize,
     keys: u64,
-    /// Writes per second. `None`: each client writes as soon as it is free.
+    /// Writes per second. `None` means that each client writes as fast as it can.
     rate: Option<u32>,
 }
 
@@ -127,7 +127,7 @@ async fn check_free(client: &Client, prefix: &str) -> Outcome {
     ))
 }
 
-/// Deletes the keys of the check. Then it compacts and defragments, if the flags ask for that.
+/// Deletes the check's keys, then compacts and defragments if the flags request it.
 async fn clean_up(c: &Context, client: &Client, prefix: &str) -> Outcome {
     let request = pb::DeleteRangeRequest {
         key: prefix.to_owned().into(),
@@ -189,7 +189,7 @@ struct Judged {
     lines: String,
 }
 
-/// Judges a run of `perf`. `took` has the duration of each write in seconds.
+/// Evaluates a run of `perf`. `took` holds the duration of each write in seconds.
 fn judge(took: &[f64], all: Duration, rate: u32) -> Judged {
     let count = took.len().max(1) as f64;
     let throughput = took.len() as f64 / all.as_secs_f64().max(f64::MIN_POSITIVE);

@@ -33,8 +33,8 @@ async fn one(c: &Context, endpoint: &str) -> Outcome<Client> {
 
 pub async fn health(c: &Context) -> Outcome {
     let endpoints = endpoints(c).await?;
-    // All endpoints are asked at once, so that a dead one does not delay the others. The order of
-    // the output is that of the flag.
+    // Probe all endpoints concurrently, so that a dead one does not delay the others. The output is
+    // in the order of the flag.
     let tasks: Vec<_> = endpoints.iter().map(|e| probe(c, e)).collect();
     let all = join_all(tasks).await;
     c.printer.print(&Reply::Health(&all))?;
@@ -54,7 +54,7 @@ async fn probe(c: &Context, endpoint: &str) -> Health {
         let get: Result<pb::RangeResponse, Failure> = client.call(&method::RANGE, &request).await;
         let took = start.elapsed();
         match get {
-            // A refusal for lack of permission has gone through consensus, too.
+            // A permission error has gone through consensus too.
             Err(e) if e.0.etcd_error() != Some(EtcdError::PermissionDenied) => {
                 return Err(e.to_string());
             }

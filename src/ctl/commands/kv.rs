@@ -83,7 +83,8 @@ pub fn range_request(line: &Line) -> Outcome<pb::RangeRequest> {
     if sort_target != SortTarget::Key && sort_order == SortOrder::None {
         sort_order = SortOrder::Ascend;
     }
-    // Keys ascend anyway, and servers refuse to stream a range with an explicit order.
+    // Keys are in ascending order anyway, and servers refuse to stream a range with an explicit
+    // order.
     if sort_target == SortTarget::Key && sort_order == SortOrder::Ascend && line.bool("stream") {
         sort_order = SortOrder::None;
     }
@@ -158,7 +159,7 @@ pub async fn put(c: &Context) -> Outcome {
     c.printer.print(&Reply::Put(&reply))
 }
 
-/// Reads a put request. `stdin`: a missing value is read from stdin.
+/// Parses a put request. If `stdin` is set, a missing value is read from stdin.
 pub fn put_request(line: &Line, stdin: bool) -> Outcome<pb::PutRequest> {
     let count = "put command needs 1 argument and input from stdin or 2 arguments";
     let Some(key) = line.args.first() else { return bad_args(count) };

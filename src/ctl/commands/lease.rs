@@ -89,8 +89,8 @@ pub async fn keep_alive(c: &Context) -> Outcome {
     Ok(())
 }
 
-/// Waits for a renewal. `false`: the lease has expired, or no member has answered for as long as it
-/// lasts.
+/// Waits for a renewal. Returns false if the lease has expired, or if no member has responded for a
+/// whole TTL.
 async fn renewed(kept: &mut KeptLease) -> Result<bool, Error> {
     let doubt = kept.clone();
     tokio::select! {

@@ -1,5 +1,5 @@
-//! `lock` and `elect`. Their keys are those of etcd's Go package `concurrency`, so programs of both
-//! kinds share a queue.
+//! `lock` and `elect`. They use the same keys as etcd's Go `concurrency` package, so both kinds of
+//! program share a queue.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
@@ -62,7 +62,7 @@ async fn interrupt() {
     tokio::select! { _ = int.recv() => {}, _ = term.recv() => {} }
 }
 
-/// Runs the command that needs the lock, and waits for its end.
+/// Runs the command that needs the lock, and waits for it to exit.
 async fn run(program: &str, args: &[String], lock: &Lock) -> Outcome {
     let any = |word: &str| OsString::from_vec(go::bytes(word));
     let started = tokio::process::Command::new(any(program))
@@ -75,7 +75,7 @@ async fn run(program: &str, args: &[String], lock: &Lock) -> Outcome {
         biased;
         status = child.wait() => status,
         () = lock.lost() => {
-            eprintln!("Warning: the lock may be lost, and another client may get it while the command runs on.");
+            eprintln!("Warning: the lock may be lost, and another client may get it while the command is still running.");
             child.wait().await
         }
     };
@@ -86,7 +86,7 @@ async fn run(program: &str, args: &[String], lock: &Lock) -> Outcome {
     }
 }
 
-/// The error for a command that ended, in the words of Go's library.
+/// The error for a command that failed, worded as in Go's standard library.
 fn ended(status: ExitStatus) -> Exit {
     /// Go's exit code -1, as the system reports it.
     const SIGNALED: i32 = 255;

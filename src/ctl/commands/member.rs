@@ -34,7 +34,7 @@ fn peer_urls(c: &Context) -> Outcome<Vec<String>> {
     }
 }
 
-/// Checks URLs before a request is sent. The error is that of etcd's parser.
+/// Validates URLs before a request is sent. The error matches that of etcd's parser.
 fn check_urls(urls: &[String]) -> Outcome {
     for url in urls {
         let scheme = url.split_once("://").map(|(s, _)| s);

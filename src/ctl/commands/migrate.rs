@@ -1,8 +1,9 @@
 //! `migrate`: replaces the servers of a running cluster one by one, from etcd to Norn or back.
 //!
-//! A new member joins as a learner, copies the data, and becomes a voter. Then the old member gives
-//! up leadership, is stopped, and is removed. The cluster has a quorum at every moment. The
-//! operator starts the new member and stops the old one; this command says how, and waits.
+//! A new member joins as a learner, copies the data, and becomes a voter. Then the old member
+//! transfers leadership, is stopped, and is removed. The cluster keeps its quorum throughout. The
+//! operator starts the new member and stops the old one; this command prints instructions and
+//! waits.
 
 use std::io::Write as _;
 use std::time::{Duration, Instant};
@@ -17,19 +18,19 @@ use crate::connect::Client;
 use crate::context::Context;
 use norn_client::method::{self, Repeat};
 
-/// Pause between two checks of something that takes a while.
+/// Interval between polls during a slow step.
 const LOOK_AGAIN: Duration = Duration::from_millis(200);
-/// First version with this hash of the data. Older members compute it in another way.
+/// First version that uses this data hash. Older members compute it differently.
 const SAME_HASH_SINCE: (u32, u32) = (3, 6);
 
-/// A member, as it describes itself.
+/// A member and the status that it reports.
 struct Seen {
     member: pb::Member,
     version: String,
     leader: u64,
     is_learner: bool,
     storage_version: String,
-    /// Target version of a downgrade. `None`: there is none.
+    /// Target version of a downgrade, if one is enabled.
     downgrade: Option<String>,
 }
 
@@ -57,11 +58,11 @@ pub async fn migrate(c: &Context) -> Outcome {
         "\nThis will\n  1. add {name} ({}) as a learner\n  2. wait until you have started it",
         urls.join(",")
     );
-    println!("  3. wait until it has all data, and let it vote");
+    println!("  3. wait until it has all data, and promote it");
     println!("  4. compare its data with that of the others");
     let (old_name, old_id) = (&old.name, short_id(old.id));
     let last = match needs_old_member(before.len()) {
-        true => format!("remove {old_name} ({old_id}), which then ends by itself"),
+        true => format!("remove {old_name} ({old_id}), which then exits by itself"),
         false => format!("wait until you have stopped {old_name} ({old_id}), and remove it"),
     };
     println!("  5. {last}\n");
@@ -70,12 +71,12 @@ pub async fn migrate(c: &Context) -> Outcome {
     }
     let downgrade = before.iter().find_map(|seen| seen.downgrade.clone());
     if let Some(version) = &downgrade {
-        println!("Waiting until the cluster has gone back to version {version}.");
+        println!("Waiting until the cluster has downgraded to version {version}.");
         migration.wait_for_version(version).await?;
     }
     let new = migration.add(&urls).await?;
     let undo = format!(
-        "To go back: nornctl member remove {new:x}, and switch {name} off. {} was not touched.",
+        "To roll back: nornctl member remove {new:x}, and switch {name} off. {} was not touched.",
         old.name
     );
     let back = |exit: Exit| Exit { after: undo.clone(), ..exit };
@@ -98,13 +99,13 @@ pub async fn migrate(c: &Context) -> Outcome {
     let switch_off = if is_stopped { "Leave it off" } else { "Switch it off" };
     println!("Removed {}. {switch_off}, and give clients the address of {name}.", old.name);
     println!(
-        "\nTo go back, do the same in the other direction: nornctl migrate {name} {} ...",
+        "\nTo roll back, do the same in the other direction: nornctl migrate {name} {} ...",
         old.name
     );
     Ok(())
 }
 
-/// Whether a cluster with one more member than before loses its quorum if one member stops.
+/// Whether the cluster, with the new member added, would lose its quorum if one member stopped.
 fn needs_old_member(members_before: usize) -> bool {
     let members = members_before + 1;
     let majority = members / 2 + 1;
@@ -183,7 +184,7 @@ impl Migration<'_> {
         Ok(())
     }
 
-    /// Asks every member for its state.
+    /// Fetches the status of every member.
     async fn look(&self) -> Outcome<Vec<Seen>> {
         let mut all = Vec::new();
         for member in self.members().await? {
@@ -199,7 +200,7 @@ impl Migration<'_> {
                 let name = if member.name.is_empty() { short_id(member.id) } else { member.name.clone() };
                 Exit::new(
                     norn_command::exit::ERROR,
-                    format!("member {name} does not answer ({error}): a cluster is only changed while all of its members run"),
+                    format!("member {name} does not respond ({error}): all members must be running during a migration"),
                 )
             })?;
             all.push(Seen {
@@ -245,9 +246,8 @@ impl Migration<'_> {
         Ok(meant.member.clone())
     }
 
-    /// Adds the new member as a learner. A cluster refuses that for some seconds after its members
-    /// have connected, so it is tried again. If an answer was lost, the member is in the list
-    /// already.
+    /// Adds the new member as a learner. A cluster rejects that for a few seconds after its members
+    /// have connected, so it is retried. If a response was lost, the member is already in the list.
     async fn add(&self, urls: &[String]) -> Outcome<u64> {
         let request = pb::MemberAddRequest { peer_ur_ls: urls.to_vec(), is_learner: true };
         self.until("adding the new member", async || {
@@ -262,16 +262,16 @@ impl Migration<'_> {
         .await
     }
 
-    /// Waits until the operator has stopped the old member. `false`: it still runs. A member that
-    /// is stopped lets the calls of its clients end. An etcd that is removed while it runs breaks
-    /// them off.
+    /// Waits until the operator has stopped the old member. Returns false if it is still running. A
+    /// member that is stopped gracefully lets its clients' calls finish, whereas an etcd that is
+    /// removed while running aborts them.
     async fn wait_for_stop(&self, old: &pb::Member) -> bool {
         let patience = self.c.line.time("stop-within");
         if patience.is_zero() {
             return false;
         }
         println!(
-            "Stop {} now (SIGTERM), so that it can finish what it has begun. If it still runs in {}, it is removed as it is.",
+            "Stop {} now (SIGTERM), so that it can finish its requests. If it is still running in {}, it is removed anyway.",
             old.name,
             go::duration(patience)
         );
@@ -298,7 +298,7 @@ impl Migration<'_> {
         .await
     }
 
-    /// Repeats an attempt until it succeeds or the time of `--wait` is over.
+    /// Retries an attempt until it succeeds or `--wait` elapses.
     async fn until<T>(
         &self,
         what: &str,
@@ -318,7 +318,7 @@ impl Migration<'_> {
 
     /// Waits until all members write data that `version` can read.
     async fn wait_for_version(&self, version: &str) -> Outcome {
-        self.until("going back", async || {
+        self.until("the downgrade", async || {
             let all = self.look().await.map_err(|exit| exit.message)?;
             match all.iter().find(|seen| seen.storage_version != version) {
                 None => Ok(()),
@@ -330,9 +330,9 @@ impl Migration<'_> {
         .await
     }
 
-    /// Ends the downgrade. While it is enabled, no member may join, not even one of the target
-    /// version. The cluster keeps its version nevertheless: a leader does not raise it while a
-    /// member runs the older version, or has not reported its version.
+    /// Cancels the downgrade. While it is enabled, no member may join, not even one of the target
+    /// version. The cluster still keeps its version: a leader does not raise it while a member runs
+    /// the older version or has not reported its version.
     async fn end_downgrade(&self) -> Outcome {
         let action = pb::downgrade_request::DowngradeAction::Cancel.into();
         let request = pb::DowngradeRequest { action, version: String::new() };
@@ -348,9 +348,9 @@ impl Migration<'_> {
         self.until("the start of the new member", async || {
             let members = self.members().await.map_err(|exit| exit.message)?;
             let new = members.iter().find(|member| member.id == id);
-            let new = new.ok_or("somebody has removed it")?;
+            let new = new.ok_or("it has been removed")?;
             if new.client_ur_ls.is_empty() {
-                Err("it has not said where it serves clients".to_owned())
+                Err("it has not published its client URLs".to_owned())
             } else {
                 Ok(())
             }
@@ -378,7 +378,7 @@ impl Migration<'_> {
     async fn compare_once(&self) -> Outcome {
         let all = self.look().await?;
         if all.iter().any(|seen| minor(&seen.version) < Some(SAME_HASH_SINCE)) {
-            println!("Members before 3.6 hash their data in another way: it was not compared.");
+            println!("Members before 3.6 hash their data differently: it was not compared.");
             return Ok(());
         }
         let mut revision = 0;
@@ -390,7 +390,7 @@ impl Migration<'_> {
             revision = reply.hash_revision;
             hashes.push((reply.hash, reply.compact_revision));
         }
-        // If a compaction came between two answers, the members are asked again.
+        // If a compaction happened between two responses, try again.
         if hashes.iter().any(|(_, compacted)| *compacted != hashes[0].1) {
             return failed("members are compacting");
         }
@@ -407,10 +407,10 @@ impl Migration<'_> {
         Ok(())
     }
 
-    /// Moves leadership from the old member to the new one, if the old one leads. So clients do not
-    /// have to wait for an election.
+    /// Transfers leadership from the old member to the new one, if the old one is the leader, so
+    /// that clients do not have to wait for an election.
     async fn move_leader(&self, old: u64, new: u64) -> Outcome {
-        self.until("moving the lead", async || {
+        self.until("transferring leadership", async || {
             let all = self.look().await.map_err(|exit| exit.message)?;
             let Some(leader) = all.iter().find(|seen| seen.member.id == seen.leader) else {
                 return Err("there is no leader".to_owned());
@@ -421,7 +421,7 @@ impl Migration<'_> {
             let client = self.of(&leader.member).await.map_err(|exit| exit.message)?;
             let request = pb::MoveLeaderRequest { target_id: new };
             client.call(&method::MOVE_LEADER, &request).await.map_err(|error| error.to_string())?;
-            println!("Moved the lead to the new member.");
+            println!("Transferred leadership to the new member.");
             Ok(())
         })
         .await

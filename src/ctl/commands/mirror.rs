@@ -38,7 +38,7 @@ pub async fn make_mirror(c: &Context) -> Outcome {
     };
     let batch_max = usize::try_from(c.line.int("max-txn-ops")).unwrap_or(0).max(1);
     let mirror = Mirror {
-        // Patient clients, because a mirror must survive every failure of the two clusters.
+        // The clients have no timeout, because a mirror must survive any failure of either cluster.
         source: c.client().await?.patient(),
         destination: connect::Client::new(&destination_config(c, destination)?).await?.patient(),
         prefix: prefix.to_owned().into(),
@@ -98,7 +98,7 @@ impl Mirror {
         }
     }
 
-    /// Mirrors changes from `revision` on. 0: copies all keys first.
+    /// Mirrors changes from `revision` on. If it is 0, copies all keys first.
     async fn run(&self, revision: i64) -> Outcome {
         let next = if revision > 0 { revision } else { self.copy().await? + 1 };
         self.follow(next).await
@@ -151,7 +151,7 @@ impl Mirror {
         pb::RequestOp { request: Some(Request::RequestPut(request)) }
     }
 
-    /// Writes the operations in order, in batches. Repeating a batch does no harm.
+    /// Writes the operations in order, in batches. Batches are idempotent.
     async fn write(&self, mut ops: Vec<pb::RequestOp>) -> Outcome {
         while !ops.is_empty() {
             let rest = ops.split_off(ops.len().min(self.batch_max));

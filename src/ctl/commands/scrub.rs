@@ -1,4 +1,4 @@
-//! scrub: has members verify their files, one member after the other.
+//! `scrub`: makes members verify their files, one member at a time.
 
 use std::time::{Duration, Instant};
 

@@ -16,8 +16,8 @@ use crate::context::Context;
 use crate::progress::Progress;
 
 const HASH_BYTES: u64 = 32;
-/// Bytes after which the file is synced. It often lies on a member's disk, whose write-ahead log
-/// would wait behind one sync of gigabytes.
+/// Bytes after which the file is synced. It is often on a member's disk, whose write-ahead log
+/// would stall behind a single sync of gigabytes.
 const SYNC_BYTES: u64 = 8 << 20;
 
 fn interrupted(e: impl std::fmt::Display) -> Exit {

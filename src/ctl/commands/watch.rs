@@ -40,7 +40,7 @@ pub async fn watch(c: &Context) -> Outcome {
     }
 }
 
-/// Opens a watch. Servers are tried without a time limit, as by etcd's client.
+/// Opens a watch. Servers are retried without a timeout, as etcd's client does.
 async fn open(client: &Client, request: pb::WatchCreateRequest) -> Outcome<ResumedWatch> {
     match ResumedWatch::open_with_leader(&client.patient(), request).await {
         Ok(watch) => Ok(watch),
@@ -60,8 +60,8 @@ async fn show(c: &Context, watch: &ResumedWatch, told: Told, command: &[String])
     let reply = match told {
         Some(Ok(reply)) => reply,
         Some(Err(Error::Compacted { .. })) => {
-            // The response is printed, too: programs that read the output find in it the first
-            // revision that still exists.
+            // Print the response too: programs that read the output take the first remaining
+            // revision from it.
             c.printer.print(&Reply::Watch(watch.last_message()))?;
             return canceled("etcdserver: mvcc: required revision has been compacted");
         }
@@ -181,7 +181,7 @@ enum Order {
     Progress,
 }
 
-/// Reads one line of an interactive watch.
+/// Parses one line of an interactive watch.
 fn order(line: &str) -> Result<Order, String> {
     let bad = |why: &str| format!("Invalid command {line} ({why})");
     let words = split_words(line).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! The format `fields`: lines of the form `"Name" : value`.
+//! The `fields` format: lines of the form `"Name" : value`.
 
 use norn_go as go;
 use norn_proto::etcdserverpb as pb;

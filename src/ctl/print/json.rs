@@ -1,5 +1,5 @@
-//! The format `json`: one object per reply. Order of fields and omissions are those of Go's
-//! `encoding/json` for etcd's structs.
+//! The `json` format: one object per reply. Field order and omissions follow Go's `encoding/json`
+//! for etcd's structs.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

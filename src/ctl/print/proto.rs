@@ -1,4 +1,4 @@
-//! The format `protobuf`: the encoded message of a reply.
+//! The `protobuf` format: a reply's encoded message.
 
 use prost::Message as _;
 

@@ -1,4 +1,4 @@
-//! The format `table`, for the few replies that have one.
+//! The `table` format, for the few replies that support it.
 
 use norn_command::table::boxed;
 use norn_go as go;

@@ -1,4 +1,4 @@
-//! Requests that are due at a fixed rate.
+//! Paces requests at a fixed rate.
 
 use std::time::{Duration, Instant};
 
@@ -16,9 +16,9 @@ impl Pace {
         Pace { begin, per_second, count: 0, is_held: false }
     }
 
-    /// Returns the next request if it is due: its number, and the time from which its wait counts.
-    /// Normally that is now, because a late timer is no fault of the server. If there was no room
-    /// to send it in time, its wait counts from when it was due.
+    /// Returns the next request if it is due: its number, and the time from which its latency
+    /// counts. Normally that is now, because a late timer is not the server's fault. If it could
+    /// not be sent on time, its latency counts from when it was due.
     pub fn next(&mut self, now: Instant, has_room: bool) -> Option<(u64, Instant)> {
         let due =
             self.begin + Duration::from_secs_f64(self.count as f64 / self.per_second.max(1e-9));
@@ -30,7 +30,7 @@ impl Pace {
             return None;
         }
         let start = if self.is_held { due } else { now };
-        // Requests behind a held one were held, too, until one is on time again.
+        // Requests after a delayed one count as delayed too, until one is on time again.
         self.is_held &= now.duration_since(due) > Duration::from_millis(2);
         self.count += 1;
         Some((self.count - 1, start))

@@ -1,4 +1,4 @@
-//! Pods that start and end. Whenever one starts, the oldest one ends.
+//! Pod churn: whenever a pod starts, the oldest one is deleted.
 
 use std::collections::VecDeque;
 use std::io;
@@ -14,17 +14,17 @@ use crate::status::Failure;
 use crate::unary::call;
 use crate::wire::Wire;
 
-/// Time for which an apiserver uses one lease for its events, and their number, at most.
+/// How long an apiserver uses one lease for its events, and the maximum number of events per lease.
 const LEASE_EVERY: Duration = Duration::from_secs(60);
 const LEASE_EVENTS_MAX: f64 = 1_000.0;
-/// Life of an event in seconds. In Kubernetes it is an hour by default. Here it is shorter, so that
-/// a run reaches the state in which as many events end as begin.
+/// TTL of an event in seconds. Kubernetes defaults to an hour. It is shorter here so that a run
+/// reaches the steady state in which as many events expire as are created.
 const EVENT_SECONDS: i64 = 120;
 const EVENT_BYTES: usize = 700;
-/// First id of the leases. We choose the ids, so the replies are not needed.
+/// First lease ID. The client chooses the IDs, so the responses are not needed.
 const FIRST_LEASE: i64 = 0x6b75_6265_0000_0000;
 
-/// Requests for each pair of a pod that starts and one that ends, in this order.
+/// The requests for one pod creation and one deletion, in order.
 const STEPS: [Step; 11] = [
     Step::Create,
     Step::Event,  // Scheduled
@@ -33,9 +33,9 @@ const STEPS: [Step; 11] = [
     Step::Event,  // Pulled
     Step::Event,  // Created and started, which kubelet sends as two
     Step::Event,
-    Step::Update, // it runs
+    Step::Update, // now running
     Step::ReadOld,
-    Step::MarkOld, // with the time of its deletion
+    Step::MarkOld, // with its deletion timestamp
     Step::DeleteOld,
 ];
 
@@ -49,14 +49,14 @@ enum Step {
     DeleteOld,
 }
 
-/// Time after which an apiserver takes the next lease, if it starts this many pods in a second.
+/// How often an apiserver switches to a new lease if it starts this many pods per second.
 pub fn lease_every(pods_per_second: f64) -> Duration {
     let events = STEPS.iter().filter(|step| **step == Step::Event).count() as f64;
     let seconds = LEASE_EVENTS_MAX / (events * pods_per_second);
     Duration::from_secs_f64(seconds.min(LEASE_EVERY.as_secs_f64()))
 }
 
-/// A pod that starts, and another one that ends.
+/// One pod being created and another being deleted.
 pub struct Change {
     new: Object,
     old: Object,
@@ -66,7 +66,7 @@ pub struct Change {
 }
 
 impl Change {
-    /// Reads the answer to the current step, and goes on to the next.
+    /// Handles the response to the current step, and advances to the next.
     pub fn learn(&mut self, answer: &[u8]) -> Result<(), Failure> {
         let step = STEPS[self.done];
         self.done += 1;
@@ -110,8 +110,8 @@ impl Pods {
         (self.all.make_contiguous(), &self.value)
     }
 
-    /// The request for the next lease. It is sent well before the lease is used, because
-    /// requests may overtake each other.
+    /// The request for the next lease. It is sent well before the lease is used, because requests
+    /// may be reordered.
     pub fn next_lease(&mut self) -> pb::LeaseGrantRequest {
         self.leases += 1;
         let id = self.lease() + 1;
@@ -134,8 +134,8 @@ impl Pods {
 
     pub fn change(&mut self) -> Change {
         let new = self.make();
-        // There is nearly always an old pod: at the start there is one for each that comes within
-        // an hour.
+        // There is nearly always an old pod: initially there is one for each pod created within an
+        // hour.
         let old = self.all.pop_front().unwrap_or_else(|| self.make());
         self.events += STEPS.len() as u64;
         Change { new, old, done: 0, event: self.events }

@@ -18,7 +18,7 @@ use self::plan::{Plan, RECOVER, Replacement, Request, label, same_urls};
 use self::probe::Probes;
 use crate::context::Context;
 
-/// Backoff between the attempts of a step. Most refusals last a few seconds, but the wait for the
+/// Backoff between the attempts of a step. Most rejections last a few seconds, but the wait for the
 /// new member may take an hour and should not load the cluster.
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);

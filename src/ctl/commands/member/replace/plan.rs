@@ -1,7 +1,7 @@
 //! Decides what `member replace` does, from the member list and from which members are running.
 //!
-//! An ID names one member for good, but a name also fits the replacement. So a member is removed by
-//! name only if it is a voter that accepts no connection and is connected to no peer.
+//! An ID identifies one member permanently, but a name also matches the replacement. So a member is
+//! removed by name only if it is a voter that accepts no connection and is connected to no peer.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -41,7 +41,8 @@ impl Probes {
                     (status.member_id, Liveness::CorruptAlarm)
                 }
                 Ok(status) => (status.member_id, Liveness::Running),
-                // Only a running server refuses, a learner that is asked for a token, for example.
+                // Only a running server rejects a request: for example, a learner that is asked for
+                // a token.
                 Err(Error::Refused(_)) => {
                     let owner = members.iter().find(|member| member.client_urls.contains(url));
                     let Some(owner) = owner else { continue };
