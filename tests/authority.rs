@@ -1,4 +1,5 @@
-//! Certificates for tests: a certificate authority in a folder, and the certificates that it signs.
+//! Certificates for tests: a certificate authority (CA) in a directory, and the certificates that
+//! it signs.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,11 +14,11 @@ use rcgen::{
 pub struct Authority {
     issuer: CertifiedIssuer<'static, KeyPair>,
     dir: PathBuf,
-    /// The authority's certificate, as a file.
+    /// Path of the CA's certificate.
     pub file: String,
 }
 
-/// A certificate and its key, as files.
+/// Paths of a certificate and its key.
 #[derive(Clone, Debug)]
 pub struct Pair {
     pub cert: String,
@@ -25,8 +26,8 @@ pub struct Pair {
 }
 
 impl Authority {
-    /// Creates an authority. Its files, and those of all certificates that it signs, are in this
-    /// folder. Authorities in the same folder need different names.
+    /// Creates a CA. Its files, and those of all certificates that it signs, go in `dir`. CAs in
+    /// the same directory need different names.
     pub fn new(dir: &Path, name: &str) -> Authority {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);
@@ -79,15 +80,14 @@ impl Authority {
     }
 }
 
-/// Certificates made with openssl, as most guides do it. It can also make kinds that `rcgen`
-/// cannot.
+/// Makes certificates with openssl, as most guides do. It can also make kinds that `rcgen` cannot.
 #[derive(Debug)]
 pub struct Guide {
     dir: PathBuf,
 }
 
 impl Guide {
-    /// `None` if openssl is not installed. Prints a line about that.
+    /// Returns `None`, and prints a `SKIPPED` line, if openssl is not installed.
     pub fn in_folder(dir: &Path) -> Option<Guide> {
         if Command::new("openssl").arg("version").output().is_err() {
             crate::skip::skip("openssl is not installed");
@@ -96,7 +96,7 @@ impl Guide {
         Some(Guide { dir: dir.to_owned() })
     }
 
-    /// Path of a file with this name and ending, whether or not it exists.
+    /// Path of a file with this name and extension, whether or not it exists.
     pub fn path(&self, name: &str, end: &str) -> String {
         self.dir.join(format!("{name}.{end}")).to_str().expect("a path in UTF-8").to_owned()
     }
@@ -107,8 +107,8 @@ impl Guide {
         assert!(output.status.success(), "openssl {words:?}: {output:?}");
     }
 
-    /// Makes a private key, and returns its file. `kind`: `RSA:bits`, `ED25519`, or the name of a
-    /// curve.
+    /// Generates a private key, and returns its path. `kind` is `RSA:bits`, `ED25519`, or the name
+    /// of a curve.
     fn key(&self, name: &str, kind: &str) -> String {
         let path = self.path(name, "key");
         let (algorithm, option) = match kind.split_once(':') {
@@ -124,7 +124,7 @@ impl Guide {
         path
     }
 
-    /// Makes a certificate authority. `hash`: option for the hash of its signature.
+    /// Makes a CA. `hash` is the openssl option for the hash of its signature.
     pub fn authority(&self, name: &str, key: &str, hash: &str) {
         let (key, cert) = (self.key(name, key), self.path(name, "crt"));
         let subject = format!("/CN={name}");
@@ -134,7 +134,7 @@ impl Guide {
         self.openssl(&words);
     }
 
-    /// Makes a self-signed certificate that is no authority. `says`: an extension.
+    /// Makes a self-signed certificate that is not a CA, with one extension.
     pub fn alone(&self, name: &str, key: &str, says: &str) -> Pair {
         let (key, cert) = (self.key(name, key), self.path(name, "crt"));
         let subject = format!("/CN={name}");
@@ -145,14 +145,14 @@ impl Guide {
         Pair { cert, key }
     }
 
-    /// Makes a certificate that the authority `by` signs. `says`: extensions, one per line.
+    /// Makes a certificate signed by the CA `issuer`. `extension_text` has one extension per line.
     pub fn issue(&self, name: &str, key: &str, by: &str, hash: &str, says: &str) -> Pair {
         let extensions = self.path(name, "ext");
         fs::write(&extensions, says).expect("a file is written");
         self.sign(name, key, by, &[hash, "-extfile", &extensions])
     }
 
-    /// Makes a certificate without extensions, and so without hosts and purposes. openssl up to 3.1
+    /// Makes a certificate without extensions, and so without SANs or key usages. openssl up to 3.1
     /// gives it version 1.
     pub fn issue_plain(&self, name: &str, key: &str, by: &str) -> Pair {
         self.sign(name, key, by, &["-sha256"])

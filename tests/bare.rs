@@ -38,8 +38,7 @@ pub async fn call(
     call_with(address, path, headers, 0, &message.encode_to_vec()).await
 }
 
-/// Calls with a message that is encoded already. `flag` is the byte before it, which says whether
-/// it is compressed.
+/// Calls with an already encoded message. `flag` is the compression flag byte that precedes it.
 ///
 /// # Errors
 /// The server ended the stream or the connection without a status.
@@ -51,7 +50,7 @@ pub async fn call_with(
     message: &[u8],
 ) -> Result<Ended, String> {
     let call = try_call(address, path, headers, framed(flag, message));
-    timeout(Duration::from_secs(20), call).await.map_err(|_| "nothing came".to_owned())?
+    timeout(Duration::from_secs(20), call).await.map_err(|_| "timed out".to_owned())?
 }
 
 async fn try_call(
@@ -90,7 +89,7 @@ impl Connection {
         self.ask(path, &[], framed(0, &message.encode_to_vec())).await
     }
 
-    /// Calls a method and waits only for the headers of the answer. The caller may read the rest.
+    /// Calls a method and waits only for the response headers. The caller may read the rest.
     ///
     /// # Errors
     /// The server ended the stream or the connection without headers.
@@ -153,8 +152,8 @@ async fn ask(
     if !ending.contains_key("grpc-status") {
         while let Some(data) = body.data().await {
             let data: Bytes = data?;
-            // The flow-control windows are large enough for these answers, but real clients release
-            // capacity, too.
+            // The flow-control windows are large enough for these responses, but real clients
+            // release capacity too.
             let _ = body.flow_control().release_capacity(data.len());
         }
         ending = body.trailers().await?.unwrap_or_default();
@@ -164,6 +163,6 @@ async fn ask(
     };
     let code = text("grpc-status")
         .and_then(|code| code.parse().ok())
-        .expect("every answer has a grpc-status");
+        .expect("every response has a grpc-status");
     Ok(Ended { code, message: text("grpc-message").unwrap_or_default() })
 }

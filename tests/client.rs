@@ -1,5 +1,5 @@
 //! Typed gRPC calls with deadlines, to one endpoint and without retries, so that a test sees the
-//! server's own answers.
+//! server's own responses.
 
 use std::time::Duration;
 
@@ -120,7 +120,7 @@ impl Client {
         let mut answers = self.bounded(lease.lease_keep_alive(requests)).await?;
         match timeout(self.limit, answers.message()).await {
             Ok(Ok(Some(answer))) => Ok(answer),
-            Ok(Ok(None)) => Err(Status::unknown("the keepalive stream ended without an answer")),
+            Ok(Ok(None)) => Err(Status::unknown("the keepalive stream ended without a response")),
             Ok(Err(status)) => Err(status),
             Err(_) => Err(Status::deadline_exceeded("the test's own deadline")),
         }
@@ -198,15 +198,15 @@ impl Client {
     /// Opens a watch stream without waiting, because the server may send nothing, not even headers,
     /// before the first create request.
     pub fn open_watch(&self) -> WatchStream {
-        // The limit shows mistakes in tests: none may send this many requests without reading an
-        // answer.
+        // The bound catches mistakes in tests: none may send this many requests without reading a
+        // response.
         let (requests, receiver) = mpsc::channel(1024);
         let mut watch = self.watch.clone();
         let opening = tokio::spawn(async move { watch.watch(ReceiverStream::new(receiver)).await });
         WatchStream { requests, answers: Answers::Opening(opening), limit: self.limit }
     }
 
-    /// Opens a stream with one watcher, and reads the answer to its creation.
+    /// Opens a stream with one watcher, and reads its create response.
     pub async fn watch(&self, create: WatchCreateRequest) -> WatchStream {
         let mut stream = self.open_watch();
         let created = stream.create(create).await;
@@ -252,7 +252,7 @@ impl WatchStream {
         self.send(RequestUnion::CreateRequest(create)).await;
     }
 
-    /// Sends a create request, and reads one answer.
+    /// Sends a create request, and reads one response.
     pub async fn create(&mut self, create: WatchCreateRequest) -> WatchResponse {
         self.send_create(create).await;
         self.next().await
@@ -266,12 +266,12 @@ impl WatchStream {
         self.send(RequestUnion::ProgressRequest(WatchProgressRequest {})).await;
     }
 
-    /// Closes the client's side of the stream. Answers can still come.
+    /// Closes the client's side of the stream. Responses can still arrive.
     pub fn half_close(&mut self) {
         self.requests = mpsc::channel(1).0;
     }
 
-    /// The next answer. `None`: there was none within `limit`, and the stream can still be used.
+    /// The next response, or `None` if there was none within `limit`. The stream remains usable.
     pub async fn next_within(&mut self, limit: Duration) -> Option<Result<WatchResponse, Status>> {
         match timeout(limit, self.answers.message()).await {
             Ok(Ok(Some(answer))) => Some(Ok(answer)),
@@ -281,12 +281,12 @@ impl WatchStream {
         }
     }
 
-    /// The next answer. Panics if there is none in time, or if the stream ends.
+    /// The next response. Panics if there is none in time, or if the stream ends.
     pub async fn next(&mut self) -> WatchResponse {
         match self.next_within(self.limit).await {
             Some(Ok(answer)) => answer,
             Some(Err(status)) => panic!("the watch stream ended: {status:?}"),
-            None => panic!("no watch answer after {:?}", self.limit),
+            None => panic!("no watch response after {:?}", self.limit),
         }
     }
 

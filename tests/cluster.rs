@@ -43,7 +43,7 @@ impl Cluster {
         self.servers.iter().map(Server::client_url).collect()
     }
 
-    /// Members that do not run, and traces of panics in the logs.
+    /// Members that are not running, and panics in the logs.
     pub fn problems(&mut self) -> Vec<String> {
         let mut problems = Vec::new();
         for server in &mut self.servers {
@@ -85,7 +85,7 @@ impl Cluster {
     pub async fn assert_same_hash(&self) -> u32 {
         let clients = self.clients();
         // After a linearizable read, a member has applied everything that any member had applied
-        // before it. Writes may go on meanwhile.
+        // before it. Writes may continue in the meantime.
         let read = crate::req::get("no such key");
         let newest = clients[0].range(read.clone()).await.expect("a read");
         let revision = newest.header.expect("a header").revision;

@@ -24,7 +24,7 @@ impl Output {
     }
 }
 
-/// Runs a command to its end. If that takes longer than `limit`, kills it and panics.
+/// Runs a command to completion. If that takes longer than `limit`, kills it and panics.
 pub fn run(command: &mut Command, limit: Duration) -> Output {
     let child = command
         .stdin(Stdio::null())
@@ -138,11 +138,12 @@ pub fn server_is_etcd() -> bool {
     server_path().file_name().is_some_and(|n| n.to_string_lossy().starts_with("etcd"))
 }
 
-/// Folder in which `.ci/etcd-tools` builds etcd's own programs.
+/// Directory in which `.ci/etcd-tools` builds etcd's own programs.
 const TOOLS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/etcd-tools");
 
-/// Path of one of etcd's tools: the value of the variable, or the one in `TOOLS`. `None`: it does
-/// not exist. That prints a line, and the test passes as skipped.
+/// Path of one of etcd's tools: the value of the variable, or the one in `TOOLS`. If it does not
+/// exist, prints a `SKIPPED` line and returns `None`. The test then passes, and `cargo test` shows
+/// that line only with `--nocapture` or `--show-output`.
 pub fn tool(variable: &str, name: &str) -> Option<PathBuf> {
     let usual = || PathBuf::from(TOOLS).join(name);
     let path = std::env::var_os(variable).map_or_else(usual, PathBuf::from);

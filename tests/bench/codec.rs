@@ -1,5 +1,4 @@
-//! Benchmarks of encoding and decoding: requests and replies, records of the logs, and messages
-//! between members.
+//! Benchmarks of encoding and decoding: requests and replies, log records, and peer messages.
 
 use std::hint::black_box;
 use std::time::Duration;

@@ -19,13 +19,12 @@ use crate::records::{Records, key, store, value};
 
 mod records;
 
-/// Number of keys that are drawn before the measurement. They are too many for the processor's
-/// cache.
+/// Number of keys that are drawn before the measurement: too many for the CPU cache.
 const DRAWN: u64 = 100_000;
 const SIZES: [(u64, &str); 2] = [(10_000, "10k"), (1_000_000, "1M")];
 /// Records in a step of a compaction. The server does a step of this size between two requests.
 const COMPACT_RECORDS: usize = 1000;
-/// Measuring time for changes. It is short, because all that is put stays in memory.
+/// Measurement time for writes. It is short, because everything that is put stays in memory.
 const CHANGES_TIME: Duration = Duration::from_secs(1);
 
 /// Draws keys that exist.
@@ -34,15 +33,14 @@ fn drawn(keys: u64) -> Vec<Bytes> {
     (0..DRAWN).map(|_| key(rng.below(keys))).collect()
 }
 
-/// The next element. After the last comes the first.
+/// The next element, wrapping around.
 fn next<'a, T>(drawn: &'a [T], at: &mut usize) -> &'a T {
     *at = (*at + 1) % drawn.len();
     &drawn[*at]
 }
 
-/// Measures reads before changes. The blocks of a copied index are shared, and the first change of
-/// each would copy it, so changes are made in the original. Its history grows, but only for a short
-/// time.
+/// Measures reads before writes. The blocks of a cloned index are shared, and the first write to
+/// each would copy it, so writes go to the original. Its history grows, but only briefly.
 fn stores(c: &mut Criterion) {
     for (keys, size) in SIZES {
         let (mut store, records) = store(keys, 1);
@@ -78,7 +76,7 @@ fn ranges(group: &mut BenchmarkGroup<'_, WallTime>, store: &Store, records: &Rec
             black_box(store.range(records, &request))
         });
     });
-    // These start keys have at least a thousand keys behind them.
+    // These start keys have at least a thousand keys after them.
     let mut rng = Rng::new(1);
     let starts: Vec<Bytes> = (0..DRAWN).map(|_| key(rng.below(keys - 1000))).collect();
     group.bench_function("range_limit_1000", |b| {

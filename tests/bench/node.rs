@@ -26,7 +26,7 @@ const BATCH: u64 = 64;
 /// the simulated disk.
 const SNAPSHOT_COUNT: u64 = 10_000;
 
-/// Receiver that counts replies and drops them.
+/// A sink that counts replies and drops them.
 #[derive(Default)]
 struct Sink {
     replies: u64,
@@ -55,7 +55,7 @@ struct Single {
 }
 
 impl Single {
-    /// A cluster of one member that leads, with `KEYS` keys.
+    /// A single-member cluster with a leader and `KEYS` keys.
     fn new() -> Single {
         let url = "http://n1:2380";
         let member = Member::new("n1", vec![url.into()], "t", None);
@@ -78,7 +78,7 @@ impl Single {
         single
     }
 
-    /// Runs one turn with these requests. All are answered in it, because this disk needs no time.
+    /// Runs one turn with these requests. All complete within it, because this disk has no latency.
     fn calls(&mut self, method: Method, bodies: impl IntoIterator<Item = Bytes>) {
         let token = &mut self.token;
         let inputs = bodies.into_iter().map(|body| {

@@ -1,4 +1,4 @@
-//! Benchmarks of consensus without disk and network: the way of an entry through `RawNode`, with
+//! Benchmarks of consensus without disk or network: the path of an entry through `RawNode`, with
 //! writes that are durable at once.
 
 use std::hint::black_box;
@@ -27,7 +27,7 @@ fn member(id: u64, voters: u64) -> RawNode {
     RawNode::new(config, storage).expect("a valid configuration")
 }
 
-/// Carries out a `Ready`, and returns it.
+/// Handles a `Ready`, and returns it.
 fn persist(node: &mut RawNode) -> Ready {
     let mut ready = node.ready();
     let storage = node.storage_mut();
@@ -70,7 +70,7 @@ fn leader(voters: u64) -> RawNode {
     node
 }
 
-/// Acknowledges all entries in the name of all other members.
+/// Acknowledges all entries on behalf of all other members.
 fn acknowledge(node: &mut RawNode, voters: u64) {
     let last = node.last_index();
     for from in 2..=voters {

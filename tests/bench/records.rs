@@ -47,7 +47,7 @@ impl Values for Records {
     }
 }
 
-/// A key as Kubernetes makes it: 43 bytes long, with a beginning that many keys share.
+/// A Kubernetes-style key: 43 bytes long, with a prefix that many keys share.
 pub(crate) fn key(n: u64) -> Bytes {
     format!("/registry/pods/namespace-{:04}/pod-{n:09}", n / 1000).into()
 }

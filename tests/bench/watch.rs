@@ -1,4 +1,4 @@
-//! Benchmarks of watchers: the cost to tell them of a transaction, and to bring one up to date from
+//! Benchmarks of watchers: the cost of notifying them of a transaction, and of catching one up from
 //! history.
 
 use std::hint::black_box;
@@ -83,7 +83,8 @@ fn fan_out(c: &mut Criterion) {
     let (store, records) = (Store::new(), Records::default());
     let mut group = c.benchmark_group("watch");
     for (name, mut watchers, changed, responses) in request {
-        // Each round needs a new revision, because a watcher is told of each revision only once.
+        // Each round needs a new revision, because a watcher is notified of each revision only
+        // once.
         let mut main = 1;
         group.throughput(Throughput::Elements(responses));
         group.bench_function(name, |b| {
@@ -106,7 +107,7 @@ fn fan_out(c: &mut Criterion) {
     group.finish();
 }
 
-/// Measures a single watcher that begins a thousand revisions ago.
+/// Measures a single watcher that starts a thousand revisions ago.
 fn catch_up(c: &mut Criterion) {
     let (store, records) = store(1000, 1);
     let header = header(store.current());

@@ -1,4 +1,4 @@
-//! The final check: compares the answers to clients with the data of every member.
+//! The final check: compares the responses that clients got with the data of every member.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ pub struct History {
 /// Key and value of every revision, as the watch of one member reports them.
 type Events = BTreeMap<i64, (String, u64)>;
 
-/// `first`: a revision that is not compacted, and not after the first write of a client.
+/// `first` is a revision that is not compacted, and not after any client's first write.
 pub async fn check(cluster: &Cluster, logs: &[Log], first: i64) -> (History, Vec<String>) {
     let mut problems: Vec<String> = logs.iter().flat_map(|l| l.problems.clone()).collect();
     let mut histories = Vec::new();

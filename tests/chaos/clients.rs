@@ -1,4 +1,4 @@
-//! The load. Each client writes its own keys, each value only once, and logs the answers.
+//! The workload. Each client writes its own keys, each value only once, and logs the responses.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,16 +11,16 @@ use norn_tests::{Client, pb};
 use tokio::time::timeout;
 
 const KEYS_PER_CLIENT: u64 = 4;
-/// Time limit of a call. Without an answer by then, its outcome is unknown.
+/// Timeout of a call. Without a response by then, its outcome is unknown.
 const CALL_LIMIT: Duration = Duration::from_secs(2);
-/// Share of reads among the calls, in per cent.
+/// Percentage of the calls that are reads.
 const READS: u64 = 10;
 
 /// A write. Its value is the key's counter.
 #[derive(Debug, Clone, Copy)]
 pub struct Write {
     pub value: u64,
-    /// Revision in the acknowledgement. `None`: there was no answer.
+    /// Revision in the acknowledgement, or `None` if there was no response.
     pub revision: Option<i64>,
 }
 
@@ -28,7 +28,7 @@ pub struct Write {
 pub struct Log {
     pub writes: BTreeMap<String, Vec<Write>>,
     pub reads: usize,
-    /// Broken promises that the client noticed during the run.
+    /// Invariant violations that the client noticed during the run.
     pub problems: Vec<String>,
 }
 
@@ -42,7 +42,7 @@ impl Log {
     }
 }
 
-/// `pause`: time between two requests.
+/// Runs one client until `stop` is set, with `pause` between requests.
 pub async fn run(number: usize, urls: Vec<String>, pause: Duration, stop: Arc<AtomicBool>) -> Log {
     // One connection to each member, as a real client has.
     let clients: Vec<Client> = urls.iter().map(|u| Client::with_limit(u, CALL_LIMIT)).collect();
@@ -59,7 +59,7 @@ pub async fn run(number: usize, urls: Vec<String>, pause: Duration, stop: Arc<At
         };
         if failed {
             at = (at + 1) % clients.len();
-            // Without this pause, a client would ask three refusing members in a busy loop.
+            // Without this pause, a client would busy-loop over three failing members.
             tokio::time::sleep(Duration::from_millis(20)).await;
         } else if !pause.is_zero() {
             tokio::time::sleep(pause).await;
@@ -68,7 +68,7 @@ pub async fn run(number: usize, urls: Vec<String>, pause: Duration, stop: Arc<At
     log
 }
 
-/// Makes a write. True if the call failed.
+/// Makes a write. Returns true if the call failed.
 async fn write(client: &Client, key: &str, last_revision: &mut i64, log: &mut Log) -> bool {
     let writes = log.writes.entry(key.to_owned()).or_default();
     let value = writes.len() as u64 + 1;
@@ -106,8 +106,8 @@ async fn read(client: &Client, key: &str, last_revision: &mut i64, log: &mut Log
         (Some(w), Some(a)) if w.value == a.value => {
             (a.revision != Some(mod_revision)).then_some("another revision than acknowledged")
         }
-        // The value is not the last acknowledged one. It must come from a later write that had no
-        // answer.
+        // The value is not the last acknowledged one. It must come from a later write that got no
+        // response.
         (Some(w), Some(a)) => (w.revision.is_some() || mod_revision < a.revision.unwrap_or(0))
             .then_some("older than the last acknowledged write"),
         (Some(_), None) => None,

@@ -1,8 +1,8 @@
 //! Rounds of corruption: each damages a byte or a sector of one file of one member.
 //!
-//! A round may do what happens without an operator: start a member that has ended, as a supervisor
-//! does, and scrub, as the member itself does later. `member replace` is allowed only when a start
-//! refuses a WAL that was damaged while the member was stopped.
+//! A round may do what happens without an operator: restart a member that has exited, as a
+//! supervisor does, and scrub, as the member itself does later. `member replace` is allowed only
+//! when a start rejects a WAL that was damaged while the member was stopped.
 
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
@@ -28,7 +28,7 @@ const SECTOR: u64 = 512;
 /// Share of the offsets that are in the used part of a file, in per cent. The rest of a WAL segment
 /// is zeros, and is nearly all of it.
 const IN_USED_PART: u64 = 90;
-/// Time limit of each step of a round.
+/// Timeout of each step of a round.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(50);
 /// A value that stays live, in the first WAL segment and in the store.
@@ -103,7 +103,7 @@ struct Round<'a> {
     is_stopped: bool,
     /// Kind of the damaged file.
     kind: String,
-    /// What the member has logged since the damage, in processes that have ended.
+    /// What the member has logged since the damage, in processes that have exited.
     log: Vec<String>,
 }
 
@@ -272,7 +272,7 @@ impl Round<'_> {
         }
     }
 
-    /// The `nornctl` beside the server.
+    /// The `nornctl` next to the server binary.
     fn nornctl(&mut self, endpoints: &str) -> Command {
         let mut command = Command::new(self.server().setup.binary.with_file_name("nornctl"));
         command.arg(format!("--endpoints={endpoints}"));
@@ -301,7 +301,7 @@ impl Round<'_> {
     }
 }
 
-/// Repeats a request while the cluster elects a leader. The error is the last one.
+/// Retries a request while the cluster elects a leader. On timeout, returns the last error.
 async fn until<T>(what: &str, request: impl AsyncFn() -> Result<T, String>) -> Result<T, String> {
     let start = Instant::now();
     loop {

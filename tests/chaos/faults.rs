@@ -1,5 +1,4 @@
-//! Faults of the processes: `kill -9`, a pause of the leader, and a follower that loses its disk
-//! and joins again.
+//! Process faults: `kill -9`, pausing the leader, and a follower that loses its disk and rejoins.
 
 use std::time::Duration;
 
@@ -25,7 +24,7 @@ impl Faults {
         Self { rng, wipe, kills: 0, stops: 0, wipes: 0 }
     }
 
-    /// Waits a while, causes one fault, and waits until the cluster has recovered. At most one
+    /// Waits a while, injects one fault, and waits until the cluster has recovered. At most one
     /// member is missing at a time.
     pub async fn next(&mut self, cluster: &mut Cluster) {
         pause(self.rng.between(500, 2500)).await;
@@ -34,8 +33,8 @@ impl Faults {
             2..4 if self.wipe => self.wipe_follower(cluster).await,
             _ => self.kill_one(cluster).await,
         }
-        // Each fault needs a whole cluster. Two at a time may cost the quorum, which breaks no
-        // promise, but stops all progress.
+        // Each fault needs a healthy cluster. Two at a time may lose the quorum, which violates no
+        // invariant but stops all progress.
         cluster.leader().await;
     }
 

@@ -1,5 +1,5 @@
 //! norn-chaos: three real processes under load. They are killed, paused and wiped, and afterwards
-//! every promise is checked.
+//! every invariant is checked.
 //!
 //! ```text
 //! norn-chaos --server /path/to/nornd --seconds 60 --seed 1 --clients 16 [--wipe]
@@ -10,13 +10,13 @@
 //!
 //! Checks ([`check`]):
 //!   - every acknowledged write is in the history of every member, at its revision, with its value;
-//!   - a key's last value is the last acknowledged one, or a later one whose call had no answer;
+//! - a key's last value is the last acknowledged one, or a later one whose call got no response;
 //!   - the history has only values that were written, and each of them only once;
 //!   - a client never sees the revision go backwards, and reads its own writes;
 //!   - the members have the same hash at the same revision.
 //!
-//! The seed, which is printed, decides the faults ([`faults`]), but not their interleaving with the
-//! work of the processes.
+//! The seed, which is printed, determines the faults ([`faults`]), but not their interleaving with
+//! the work of the processes.
 
 mod check;
 mod clients;
@@ -104,7 +104,8 @@ async fn run(options: &Options) -> Vec<String> {
         logs.push(client.await.expect("a client does not panic"));
     }
 
-    // A member that finds damage may end with a fatal error, which the rounds have judged.
+    // A member that finds damage may exit with a fatal error, which the rounds have already
+    // checked.
     let is_judged = |line: &String| options.rounds > 0 && line.contains("\"level\":\"fatal\"");
     problems.extend(cluster.problems().into_iter().filter(|line| !is_judged(line)));
     let mut found = check::History::default();
@@ -122,7 +123,7 @@ async fn run(options: &Options) -> Vec<String> {
         }
     }
     println!(
-        "norn-chaos: seed {}: {} acknowledged ({}/s), {} without answer, {} reads, {}, {} revisions, hash {:08x}, {} problems",
+        "norn-chaos: seed {}: {} acknowledged ({}/s), {} without response, {} reads, {}, {} revisions, hash {:08x}, {} problems",
         options.seed,
         acknowledged,
         acknowledged as u64 * 1000 / took.as_millis().max(1) as u64,

@@ -20,7 +20,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-/// Time that a call may take. Writes wait this long for a store without a leader.
+/// Timeout of a call. Writes wait this long for a store without a leader.
 const CALL_LIMIT: Duration = Duration::from_secs(20);
 
 pub const MERGE_PATCH: &str = "application/merge-patch+json";
@@ -48,7 +48,7 @@ impl Answer {
 }
 
 impl Access {
-    /// Reads a file of kubeadm, such as `super-admin.conf`.
+    /// Reads a kubeconfig written by kubeadm, such as `super-admin.conf`.
     pub fn read(kubeconfig: &Path, address: String) -> Result<Arc<Access>, String> {
         let text = std::fs::read_to_string(kubeconfig).map_err(|e| e.to_string())?;
         let file = |key: &str| -> Result<Vec<u8>, String> {
@@ -83,7 +83,7 @@ impl Access {
     }
 }
 
-/// A connection to the apiserver. It is opened again when it breaks.
+/// A connection to the apiserver. It reconnects when it breaks.
 pub struct Api {
     access: Arc<Access>,
     sender: Option<SendRequest<Full<Bytes>>>,
@@ -114,7 +114,7 @@ impl Api {
         self.call(Method::DELETE, path, JSON, body).await
     }
 
-    /// Sends a request once. After an error, a write may have happened.
+    /// Sends a request once. After an error, a write may still have taken effect.
     async fn call(
         &mut self,
         method: Method,
@@ -126,7 +126,7 @@ impl Api {
             let response = self.send(method, path, kind, body).await?;
             let status = response.status().as_u16();
             let body = response.into_body().collect().await.map_err(|e| e.to_string())?.to_bytes();
-            // Some paths, such as /readyz, answer in plain text.
+            // Some paths, such as /readyz, respond in plain text.
             let body = serde_json::from_slice(&body)
                 .unwrap_or_else(|_| Value::from(String::from_utf8_lossy(&body).into_owned()));
             Ok(Answer { status, body })
@@ -173,7 +173,7 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Opens a watch. The error has the status and the message with which the apiserver refuses it.
+    /// Opens a watch. If the apiserver rejects it, the error has the status and the message.
     pub async fn open(access: &Arc<Access>, path: &str) -> Result<Watch, String> {
         let mut api = Api::new(access);
         let opened = timeout(CALL_LIMIT, api.send(Method::GET, path, JSON, &Value::Null)).await;

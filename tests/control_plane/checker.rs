@@ -1,5 +1,5 @@
-//! Checker: clients that write without a pause during faults, and one that watches them.
-//! Afterwards, all acknowledged writes must be there, and the watch must have reported each write
+//! A consistency checker: clients that write continuously during faults, and one that watches them.
+//! Afterwards, all acknowledged writes must be present, and the watch must have reported each write
 //! once and in order.
 
 use std::collections::BTreeSet;
@@ -17,9 +17,9 @@ const WRITERS: usize = 4;
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 /// Pause of a writer between two writes.
 const PACE: Duration = Duration::from_millis(20);
-/// Pause after a failure, so that a dead apiserver is not asked a thousand times a second.
+/// Pause after a failure, so that a dead apiserver is not called a thousand times a second.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(100);
-/// Time for the store to answer again, and for the watch to hear of the last write.
+/// Time allowed for the store to respond again, and for the watch to report the last write.
 const SETTLE_LIMIT: Duration = Duration::from_secs(60);
 
 /// Log of one writer. Each write puts the next number into the writer's object.
@@ -28,10 +28,10 @@ struct Written {
     /// Highest number that the apiserver has confirmed.
     acknowledged: u64,
     confirmed: u64,
-    /// Numbers of writes that ended with an error. They may have happened.
+    /// Numbers of the writes that returned an error. They may have taken effect.
     unknown: BTreeSet<u64>,
     longest_wait: Duration,
-    /// Words of the first failure.
+    /// Message of the first failure.
     failure: Option<String>,
     problems: Vec<String>,
 }
@@ -55,7 +55,7 @@ struct Seen {
 }
 
 impl Seen {
-    /// Takes in an object. A list may repeat a known number, but an event may not.
+    /// Records an object. A list may repeat a known number, but an event may not.
     fn learn(&mut self, object: &Value, is_from_list: bool) {
         let name = object["metadata"]["name"].as_str().unwrap_or_default();
         let writer = name.rsplit_once('-').and_then(|(_, writer)| writer.parse::<usize>().ok());
@@ -72,7 +72,7 @@ pub struct Summary {
     pub writes: u64,
     pub failed: usize,
     pub longest_wait: Duration,
-    /// Words of the first failure.
+    /// Message of the first failure.
     pub failure: Option<String>,
     pub problems: Vec<String>,
 }
@@ -121,7 +121,7 @@ async fn write(mut api: Api, label: String, writer: usize, stop: Arc<AtomicBool>
     let mut since = Instant::now();
     while !stop.load(Ordering::Relaxed) {
         if revision.is_empty() {
-            // After a failure, the writer reads the present number and revision first.
+            // After a failure, the writer first reads the current number and revision.
             let found = api.get(&path).await.ok().filter(|answer| answer.is_good());
             let Some((number, now)) = found.and_then(|answer| state(&answer.body)) else {
                 sleep(PAUSE_AFTER_FAILURE).await;
@@ -163,8 +163,8 @@ async fn write(mut api: Api, label: String, writer: usize, stop: Arc<AtomicBool>
     written
 }
 
-/// Lists and watches as Kubernetes clients do. After a break, the watch goes on from the last
-/// revision. Only if the apiserver demands it, a new list comes first.
+/// Lists and watches as Kubernetes clients do. After a disconnect, the watch resumes from the last
+/// revision. It relists only if the apiserver demands it.
 async fn watch(
     access: Arc<Access>,
     label: String,
@@ -200,7 +200,7 @@ async fn watch(
             let Ok(event) = timeout(PAUSE_AFTER_FAILURE, watch.next()).await else { continue };
             let Some(event) = event else { break };
             if event["type"] == "ERROR" {
-                println!("  the watch begins anew: {}", event["object"]["message"]);
+                println!("  the watch relists: {}", event["object"]["message"]);
                 revision.clear();
                 break;
             }
@@ -232,7 +232,7 @@ impl Checker {
         let mut stored = Vec::new();
         for writer in 0..WRITERS {
             let path = format!("{MAPS}/{}", object(&self.label, writer));
-            let answer = crate::wait_for("an answer of the apiserver", SETTLE_LIMIT, async || {
+            let answer = crate::wait_for("a response from the apiserver", SETTLE_LIMIT, async || {
                 let answer = api.get(&path).await?;
                 state(&answer.body).ok_or_else(|| answer.message().to_owned())
             });
@@ -243,7 +243,7 @@ impl Checker {
         let mut problems = Vec::new();
         let Ok(seen) = timeout(SETTLE_LIMIT, self.watcher).await else {
             let told = self.told.load(Ordering::Relaxed);
-            return Err(format!("the watch is stuck: it has told {told} of {stored:?}"));
+            return Err(format!("the watch is stuck: it has reported {told} of {stored:?}"));
         };
         let seen = seen.map_err(|e| e.to_string())?;
         problems.extend(seen.problems);
@@ -259,7 +259,7 @@ impl Checker {
             let numbers = &seen.numbers[writer];
             if let Some(pair) = numbers.windows(2).find(|pair| pair[0] >= pair[1]) {
                 problems
-                    .push(format!("writer {writer}: the watch told {} after {}", pair[1], pair[0]));
+                    .push(format!("writer {writer}: the watch reported {} after {}", pair[1], pair[0]));
             }
             // After a second list, the watch may have missed numbers, and only the newest one is
             // required.
@@ -267,7 +267,7 @@ impl Checker {
             let missing = (numbers.first().copied().unwrap_or(1)..=written.acknowledged)
                 .find(|number| !told.contains(number) && !written.unknown.contains(number));
             if let (Some(number), 1) = (missing, seen.lists) {
-                problems.push(format!("writer {writer}: the watch never told {number}"));
+                problems.push(format!("writer {writer}: the watch never reported {number}"));
             }
         }
         Ok(Summary {

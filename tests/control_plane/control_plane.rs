@@ -13,9 +13,9 @@ use crate::programs::Program;
 use crate::store::{self, Store};
 use crate::{Options, machines, wait_for};
 
-/// Time for the apiserver to answer /readyz, with a store that starts at the same time.
+/// Time allowed for the apiserver to pass /readyz, with a store that starts at the same time.
 const READY_LIMIT: Duration = Duration::from_secs(90);
-/// Time for objects to get where controllers, scheduler and nodes bring them.
+/// Time allowed for controllers, scheduler and nodes to bring objects to their desired state.
 pub const SETTLE_LIMIT: Duration = Duration::from_secs(60);
 
 /// Secrets are encrypted before they reach the store.
@@ -65,7 +65,7 @@ impl ControlPlane {
         apiserver.set("etcd-compaction-interval", &format!("{COMPACTION_SECONDS}s"));
         let mut controllers = [program("kube-controller-manager"), program("kube-scheduler")];
         for controller in &mut controllers {
-            // The default is 20 calls per second, for which the tests would wait.
+            // The default of 20 calls per second would slow the tests down.
             controller.set("kube-api-qps", "300");
             controller.set("kube-api-burst", "600");
         }
@@ -119,7 +119,7 @@ impl ControlPlane {
         .await
     }
 
-    /// Starts the apiserver and the controllers again if they have ended. Controllers end when they
+    /// Restarts the apiserver and the controllers if they have exited. Controllers exit when they
     /// lose their lease.
     pub fn revive(&mut self) {
         self.apiserver.revive();

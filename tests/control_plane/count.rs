@@ -1,5 +1,5 @@
-//! Counts of the apiserver's requests to its store: while nothing happens, while pods are created,
-//! and while they are deleted. `nornbench kube --nodes` is derived from these numbers.
+//! Counts the apiserver's requests to its store: while idle, while pods are created, and while they
+//! are deleted. `nornbench kube --nodes` is derived from these numbers.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

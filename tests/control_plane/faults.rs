@@ -1,4 +1,4 @@
-//! Faults of the store under a running control plane. Nothing may be lost, stuck or told twice.
+//! Store faults under a running control plane. Nothing may be lost, stuck or delivered twice.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::features::{create_deployment, good, scale};
 use crate::machines::COUNT;
 use crate::{Report, wait_for};
 
-/// Time that a member is away: several elections long.
+/// How long a member is down: several election timeouts.
 const AWAY: Duration = Duration::from_secs(6);
 /// Bytes of each write that fills the quota.
 const LARGE_BYTES: u64 = 900 << 10;
@@ -27,12 +27,12 @@ pub async fn all(cluster: &mut ControlPlane, report: &mut Report) {
         cluster.store.members[leader - 1].start();
     })
     .await;
-    beside(cluster, report, "a follower stands still", async |cluster| {
+    beside(cluster, report, "a follower is paused", async |cluster| {
         let follower = cluster.store.leader() % COUNT + 1;
         pause(cluster, follower).await;
     })
     .await;
-    beside(cluster, report, "the leader stands still", async |cluster| {
+    beside(cluster, report, "the leader is paused", async |cluster| {
         let leader = cluster.store.leader();
         pause(cluster, leader).await;
     })
@@ -42,7 +42,7 @@ pub async fn all(cluster: &mut ControlPlane, report: &mut Report) {
         cluster.store.replace(lost);
     })
     .await;
-    report.step(cluster, "the quota fills, and is cleared by the book", quota).await;
+    report.step(cluster, "the quota fills, and is cleared as documented", quota).await;
     report.step(cluster, "a backup is restored", restore).await;
 }
 
@@ -53,7 +53,7 @@ async fn pause(cluster: &ControlPlane, machine: usize) {
     member.signal(Signal::CONT);
 }
 
-/// A fault while clients write and watch. Afterwards the controllers must still do their work.
+/// Injects a fault while clients write and watch. Afterwards the controllers must still work.
 async fn beside(
     cluster: &mut ControlPlane,
     report: &mut Report,
@@ -79,8 +79,9 @@ async fn beside(
     }
 }
 
-/// Large secrets are written until the store refuses. Then the steps of docs/configuration.md free the space.
-/// Each has a name of its own: the apiserver compacts meanwhile, and would free what one name held before.
+/// Writes large secrets until the store rejects one, then frees the space with the steps of
+/// docs/configuration.md. Each secret has its own name: the apiserver compacts in the meantime, and
+/// would free the old values of a single name.
 async fn quota(cluster: &mut ControlPlane) -> Result<(), String> {
     let name = |n: u64| format!("large-{n}");
     let mut written = 0;
@@ -99,7 +100,7 @@ async fn quota(cluster: &mut ControlPlane) -> Result<(), String> {
         }
     };
     if !refused.contains("database space exceeded") {
-        return Err(format!("the full store said: {refused}"));
+        return Err(format!("the full store returned: {refused}"));
     }
     let first = format!("{SECRETS}/{}", name(0));
     good(cluster.api.get(&first).await).map_err(|e| format!("reads go on: {e}"))?;
@@ -119,7 +120,7 @@ async fn quota(cluster: &mut ControlPlane) -> Result<(), String> {
     scale(cluster, "web", 10).await
 }
 
-/// Numbers that no compression makes smaller, as text in base64.
+/// Incompressible random data, as base64 text.
 fn random_base64(seed: u64) -> String {
     const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let mut rng = norn_tests::rng::Rng::new(seed);
@@ -161,7 +162,7 @@ async fn restore(cluster: &mut ControlPlane) -> Result<(), String> {
         })
         .await?;
     }
-    // (A client that goes on where it was is told to list anew.)
+    // A client that resumes its watch is told to relist.
     let path = format!("/api/v1/namespaces/default/pods?watch=1&resourceVersion={old}");
     let mut watch = crate::api::Watch::open(&cluster.access, &path).await;
     let first = match &mut watch {

@@ -40,7 +40,7 @@ pub async fn join(cluster: &mut ControlPlane) -> Result<(), String> {
 
 pub async fn all(cluster: &mut ControlPlane, report: &mut Report) {
     let event = report.step(cluster, "an event is written", write_event).await;
-    report.step(cluster, "a deployment grows, and its watch tells each pod once", deployment).await;
+    report.step(cluster, "a deployment grows, and its watch reports each pod once", deployment).await;
     report.step(cluster, "a job completes", job).await;
     report.step(cluster, "custom resources up to the size limit", custom_resources).await;
     report.step(cluster, "a namespace is deleted with all that is in it", namespace).await;
@@ -56,7 +56,7 @@ pub async fn all(cluster: &mut ControlPlane, report: &mut Report) {
     }
 }
 
-/// The answer if the call succeeded. Otherwise, the error is the apiserver's message.
+/// The response if the call succeeded. Otherwise, the error is the apiserver's message.
 pub fn good(answer: Result<Answer, String>) -> Result<Answer, String> {
     let answer = answer?;
     if answer.is_good() {
@@ -135,7 +135,7 @@ async fn deployment(cluster: &mut ControlPlane) -> Result<(), String> {
     };
     tokio::time::timeout(SETTLE_LIMIT, told).await.map_err(|_| "the watch is stuck")??;
     if added.len() != after - before || added.values().any(|times| *times != 1) {
-        return Err(format!("the watch told of new pods: {added:?}"));
+        return Err(format!("the watch reported new pods: {added:?}"));
     }
     Ok(())
 }
@@ -212,8 +212,8 @@ async fn namespace(cluster: &mut ControlPlane) -> Result<(), String> {
     if left.trim().is_empty() { Ok(()) } else { Err(format!("left in the store: {left}")) }
 }
 
-/// Lists many objects in pages. Returns the `continue` token of the second page, which is of no use
-/// after compactions.
+/// Lists many objects in pages. Returns the `continue` token of the second page, which compactions
+/// invalidate.
 async fn pages(cluster: &mut ControlPlane) -> Result<String, String> {
     good(cluster.api.post("/api/v1/namespaces", &json!({"metadata": {"name": "many"}})).await)?;
     let maps = "/api/v1/namespaces/many/configmaps";
@@ -268,7 +268,7 @@ async fn secret(cluster: &mut ControlPlane) -> Result<(), String> {
     if stored.starts_with("k8s:enc:aescbc:v1:key1:") {
         Ok(())
     } else {
-        Err("it is stored as it is".to_owned())
+        Err("it is stored unencrypted".to_owned())
     }
 }
 
@@ -281,7 +281,7 @@ async fn cache(cluster: &mut ControlPlane) -> Result<(), String> {
             && line.contains("\"configmaps\"")
     };
     let lines: Vec<&str> = text.lines().filter(of_maps).collect();
-    // If the store does not answer progress requests, the cache passes lists on to it.
+    // If the store ignores progress requests, the cache passes lists through to it.
     let from_cache = lines
         .iter()
         .any(|line| line.contains("success=\"true\"") && line.contains("fallback=\"false\""));

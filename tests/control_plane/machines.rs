@@ -1,6 +1,6 @@
-//! Three machines on one network, which are network namespaces on a bridge. The program itself must
-//! run in its own namespaces, which `.ci/control-plane` makes. So nothing outside is touched, and
-//! everything ends with the program.
+//! Three machines on one network, modelled as network namespaces on a bridge. The program itself
+//! must run in its own namespaces, which `.ci/control-plane` creates, so nothing outside is touched
+//! and everything goes away with the program.
 
 use std::path::Path;
 use std::process::Command;
@@ -34,8 +34,8 @@ fn ip(arguments: &str) {
     run(Command::new("ip").args(arguments.split(' ')), Duration::from_secs(10)).ok();
 }
 
-/// Command that runs a program on a machine. The child's process id is that of `program`, because
-/// `ip` replaces itself.
+/// A command that runs a program on a machine. The child's PID is that of `program`, because `ip`
+/// execs it.
 pub fn command(machine: usize, program: &Path) -> Command {
     let mut command = Command::new("ip");
     command.args(["netns", "exec", &format!("m{machine}")]).arg(program);

@@ -1,4 +1,5 @@
-//! norn-control-plane: a real control plane of Kubernetes on three members, and what happens to it in a bad month.
+//! norn-control-plane: runs a real Kubernetes control plane on three members, through everyday
+//! operations and store faults.
 //!
 //! ```text
 //! .ci/control-plane                                        # finds the programs, and makes a network for itself
@@ -44,7 +45,7 @@ const USAGE: &str = "usage: norn-control-plane --kubernetes FOLDER [--server PAT
 /// Pause between two checks of a condition.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// Number of steps that are always done, because all others need them.
+/// Number of initial steps that always run, because all others need them.
 const STEPS_OF_THE_START: usize = 3;
 
 pub struct Options {
@@ -54,7 +55,7 @@ pub struct Options {
     nodes: usize,
     /// Number of rounds of all faults. 0: none.
     rounds: usize,
-    /// Text in the names of the steps that are done, after the start. Empty: all.
+    /// After the setup, only steps whose name contains this text run. If empty, all run.
     only: String,
     /// Pods whose requests are counted, instead of all other steps. 0: none.
     count: usize,
@@ -120,8 +121,8 @@ pub struct Report {
 }
 
 impl Report {
-    /// Does a step, and prints how long it took and how much processor time the store used. If a
-    /// step fails, this is a problem, and the next steps are still done.
+    /// Runs a step, and prints how long it took and how much CPU time the store used. A failed step
+    /// is recorded as a problem, and later steps still run.
     pub async fn step<T>(
         &mut self,
         cluster: &mut ControlPlane,
@@ -153,7 +154,7 @@ impl Report {
     }
 }
 
-/// Repeats `ask` until it succeeds. After `limit`, returns its last error.
+/// Retries `attempt` until it succeeds. After `limit`, returns its last error.
 pub async fn wait_for<T>(
     what: &str,
     limit: Duration,

@@ -50,7 +50,7 @@ pub async fn start(access: &Arc<Access>, count: usize) -> Result<(), String> {
     Ok(())
 }
 
-/// The present time as Kubernetes writes it.
+/// The current time in Kubernetes' format.
 fn now() -> String {
     norn_go::timestamp(SystemTime::now().duration_since(UNIX_EPOCH).expect("a time after 1970"))
 }
@@ -100,7 +100,7 @@ async fn renew(mut api: Api, first: usize, count: usize) {
                 if is_new { api.post(LEASES, lease).await } else { api.put(&path, lease).await };
             match renewed {
                 Ok(answer) if answer.is_good() => *lease = answer.body,
-                // After an error, the present state of the lease is not known.
+                // After an error, the current state of the lease is unknown.
                 _ => {
                     if let Ok(found) = api.get(&path).await
                         && found.is_good()

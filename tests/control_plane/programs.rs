@@ -10,7 +10,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::machines;
 
-/// Time limit from SIGTERM to the end. kube-apiserver waits for its requests first.
+/// Time allowed from SIGTERM to exit. kube-apiserver drains its requests first.
 const END_LIMIT: Duration = Duration::from_secs(60);
 /// Lines of a log that an error shows.
 const TAIL_LINES: usize = 12;
@@ -90,12 +90,12 @@ impl Program {
         self.child = None;
     }
 
-    /// Starts the program again if it has ended by itself, as the kubelet does. Controllers end
-    /// when they lose their lease.
+    /// Restarts the program if it has exited by itself, as the kubelet does. Controllers exit when
+    /// they lose their lease.
     pub fn revive(&mut self) {
         let ended = self.child.as_mut().is_some_and(|child| !matches!(child.try_wait(), Ok(None)));
         if ended {
-            println!("  {} had ended, and is started again", self.name);
+            println!("  {} had exited, and is restarted", self.name);
             self.start();
         }
     }
@@ -105,8 +105,8 @@ impl Program {
         let Some(child) = &self.child else { return self.earlier_cpu };
         let stat =
             std::fs::read_to_string(format!("/proc/{}/stat", child.id())).unwrap_or_default();
-        // The program's name in brackets may have spaces. The 12th and 13th field behind it are the
-        // times.
+        // The program's name in parentheses may contain spaces. The times are the 12th and 13th
+        // fields after it.
         let fields =
             stat.rsplit_once(") ").map_or("", |(_, rest)| rest).split(' ').skip(11).take(2);
         let ticks: u64 = fields.filter_map(|field| field.parse::<u64>().ok()).sum();

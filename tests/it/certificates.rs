@@ -1,6 +1,6 @@
-//! Certificates made with openssl, as most guides do it. Norn accepts and refuses the same ones as
-//! etcd, from clients, servers and members. Tests that need openssl or etcd's programs are skipped
-//! without them, and print that.
+//! Certificates made with openssl, as most guides do. Norn accepts and rejects the same ones as
+//! etcd, from clients, servers and peers. Tests that need openssl or etcd's programs are skipped if
+//! those are missing.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -25,7 +25,7 @@ fn ctls() -> Vec<PathBuf> {
     [Some(nornctl_path().to_owned()), etcdctl()].into_iter().flatten().collect()
 }
 
-/// All trusted authorities in one file, with other text between them.
+/// Writes all trusted CAs to one file, with other text between them.
 fn trusted(guide: &Guide) -> String {
     guide.authority("root", "RSA:2048", "-sha256");
     guide.authority("small", "RSA:1024", "-sha512");
@@ -116,7 +116,7 @@ fn clients_show_whatever_etcd_takes() {
     }
 }
 
-/// The server's files are replaced while it runs. New files count from the next connection on.
+/// The server's files are replaced while it runs. New files take effect from the next connection.
 #[test]
 fn servers_show_whatever_etcd_takes() {
     let dir = tempfile::tempdir().unwrap();
@@ -150,7 +150,7 @@ fn servers_show_whatever_etcd_takes() {
         server.setup.binary = binary;
         server.launch();
         server.wait_ready();
-        // etcd reads the files only after the line that says it is ready.
+        // etcd reads the files only after it logs that it is ready.
         server.wait_log("serving client traffic securely");
         let put = |program: &Path| ctl(program, &server, &trusted, None, &["put", "a", "b"]);
         for pair in &good {
@@ -160,7 +160,7 @@ fn servers_show_whatever_etcd_takes() {
                 assert!(output.status.success(), "{}: {output:#?}", pair.cert);
             }
         }
-        // The client refuses these, but only after its timeout, so one server is enough.
+        // The client rejects these, but only after its timeout, so one server is enough.
         for (pair, text) in refused.iter().filter(|_| server.setup.binary == server_path()) {
             show(pair);
             for program in ctls() {
@@ -177,7 +177,7 @@ fn servers_show_whatever_etcd_takes() {
     }
 }
 
-/// A server with an invalid file names it at its start, with the reason.
+/// A server with an invalid file names it at startup, with the reason.
 #[test]
 fn files_that_are_no_use_are_named() {
     let dir = tempfile::tempdir().unwrap();
@@ -206,8 +206,8 @@ fn files_that_are_no_use_are_named() {
     }
 }
 
-/// Members of Norn and of etcd in one cluster. Their certificates are their own (etcd makes P-521
-/// ones), or those of an authority with a small key.
+/// Norn and etcd members in one cluster. Their certificates are self-signed (etcd generates P-521
+/// ones), or issued by a CA with a small key.
 #[tokio::test]
 async fn members_trust_what_etcds_members_trust() {
     let dir = tempfile::tempdir().unwrap();

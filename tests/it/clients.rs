@@ -1,5 +1,5 @@
-//! etcd's own etcdctl and etcdutl against the server. Without them, these tests are skipped, and
-//! print that.
+//! Runs etcd's own etcdctl and etcdutl against the server. The tests are skipped if those are
+//! missing.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};

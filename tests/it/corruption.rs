@@ -1,5 +1,5 @@
-//! Members with different data: found before they serve, by periodic checks, and by the hashes of
-//! compactions.
+//! Members with divergent data are detected at startup, by periodic checks, and by compaction
+//! hashes.
 
 use std::time::Duration;
 
@@ -16,8 +16,8 @@ use crate::offline::nornutl;
 
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// Three stopped members. The last was restored from another snapshot than the others: it has the
-/// same keys and revisions with other values.
+/// Three stopped members. The last was restored from a different snapshot: it has the same keys and
+/// revisions, but other values.
 async fn with_other_data(flag: &str) -> Cluster {
     let mut cluster = Cluster::start_with(3, &Setup::default().flag(flag));
     for server in &mut cluster.servers {
@@ -63,7 +63,7 @@ async fn start(cluster: &mut Cluster, count: usize) {
     }
 }
 
-/// Id of the member that a CORRUPT alarm names.
+/// ID of the member that a CORRUPT alarm names.
 async fn alarmed(cluster: &Cluster) -> u64 {
     let client = cluster.servers[0].client();
     let alarm = until_async("an alarm", LIMIT, async || {
@@ -92,7 +92,7 @@ async fn a_member_with_other_data_does_not_start() {
     cluster.servers[1].wait_ready();
 }
 
-/// A member with wrong data is found, named and replaced, while a client writes whenever it can.
+/// A divergent member is detected, named and replaced, while a client writes whenever it can.
 #[tokio::test]
 async fn a_member_with_other_data_is_found_named_and_replaced() {
     let mut cluster = with_other_data("--corrupt-check-time=1s").await;
@@ -103,7 +103,7 @@ async fn a_member_with_other_data_is_found_named_and_replaced() {
     cluster.servers[2].wait_ready();
     let wrong = id(&cluster.servers[2]).await;
     let named = alarmed(&cluster).await;
-    // The leader takes its own data for correct. If the wrong member was elected meanwhile, it
+    // The leader assumes that its own data is correct. If the divergent member has been elected, it
     // names another one.
     assert!(named == wrong || cluster.leader().await == 2, "{named:x} instead of {wrong:x}");
     let client = cluster.servers[0].client();

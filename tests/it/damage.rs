@@ -1,5 +1,5 @@
-//! Damage on the disk: changed bytes are reported with file and offset, never served, and repaired
-//! if the data is anywhere else.
+//! Disk corruption: changed bytes are reported with file and offset, never served, and repaired if
+//! the data exists anywhere else.
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
@@ -102,8 +102,8 @@ async fn a_damaged_index_image_costs_a_scan_and_a_line() {
     assert_eq!(server.client().hash_kv(0).await.unwrap().hash, before);
 }
 
-/// Checks that the process ends, and names the file, an offset at or before the damage, and what to
-/// do.
+/// Checks that the process exits, and reports the file, an offset at or before the damage, and what
+/// to do.
 fn assert_ends_naming(server: &mut Server, file: &Path, at: u64) {
     let status = server.wait_exit(LIMIT);
     assert!(!status.success(), "{status:?}");
@@ -117,7 +117,8 @@ fn assert_ends_naming(server: &mut Server, file: &Path, at: u64) {
     assert!(said.contains("remove this member from the cluster"), "{said}");
 }
 
-/// Makes the data look as if an etcd had begun it. Then the WAL may not rebuild the store.
+/// Makes the data look as if it had been taken over from etcd. The WAL then cannot be used to
+/// rebuild the store.
 pub fn pretend_takeover(server: &Server) {
     std::fs::write(server.data_dir().join("member/snap/old-etcd-db-at-entry-1"), "db").unwrap();
 }
@@ -147,7 +148,7 @@ async fn a_bit_flipped_before_the_checkpoint_is_repaired_from_the_wal_or_ends_th
     }
 }
 
-/// Waits until a member that restarts within its process has all data, and has kept the old store.
+/// Waits until a member that restarts in-process has all data, and has quarantined the old store.
 async fn assert_serves_again(server: &Server, hash: u32) {
     let value =
         until_async("the value", LIMIT, async || server.client().range(get("k05")).await.ok());

@@ -12,7 +12,7 @@ use norn_tests::{Server, Setup};
 const LIMIT: Duration = Duration::from_secs(30);
 const WAITS: &str = "waiting until it has ended";
 
-/// A server with the data directory of another one, at its own ports.
+/// A server that shares another one's data directory, but has its own ports.
 fn second(first: &Server, program: PathBuf) -> Server {
     let mut second = Server::prepare(Setup::of(program).quickly());
     let data = format!("--data-dir={}", first.data_dir().display());
@@ -20,7 +20,7 @@ fn second(first: &Server, program: PathBuf) -> Server {
     second
 }
 
-/// Checks that the second server has all acknowledged writes of the first, and that never both
+/// Checks that the second server has all acknowledged writes of the first, and that they never both
 /// serve.
 async fn takes_over(mut first: Server, mut second: Server) {
     second.launch();
@@ -52,8 +52,8 @@ async fn a_server_waits_for_an_etcd_that_still_runs() {
     takes_over(first, second).await;
 }
 
-/// etcd must start neither beside a server of Norn nor after it, because it would begin without the
-/// data.
+/// etcd must not start on Norn's data directory, whether or not Norn is running, because it would
+/// start without the data.
 #[tokio::test]
 async fn an_etcd_does_not_start_on_data_of_norn() {
     let Some(etcd) = tool("NORN_TEST_ETCD", "etcd") else { return };

@@ -1,4 +1,4 @@
-//! A process with few file descriptors. New clients must wait for others, but the store never lacks
+//! File descriptor exhaustion. New clients may have to wait, but the store never runs out of
 //! descriptors.
 
 use std::net::TcpStream;
@@ -14,19 +14,19 @@ use norn_tests::req::{all, get, put};
 use norn_tests::{Cluster, Server, Setup};
 use tempfile::TempDir;
 
-/// Hard limit for the server's file descriptors. It keeps 150 of them for itself.
+/// Hard limit on the server's file descriptors. It reserves 150 of them for itself.
 const DESCRIPTORS: usize = 170;
 
 /// Connections to one port. Two ports together get more than the server may open, but one alone
-/// fits into the system's queue of 128 and the server's own slots.
+/// fits in the listen backlog of 128 plus the server's own slots.
 const CROWD: usize = 135;
 
 fn crowd(address: &str, count: usize) -> Vec<TcpStream> {
-    (0..count).map(|_| TcpStream::connect(address).expect("the system's queue")).collect()
+    (0..count).map(|_| TcpStream::connect(address).expect("room in the listen backlog")).collect()
 }
 
-/// Settings for a server that starts with lower limits. The soft limit is half of the hard one, as
-/// distributions have it.
+/// A setup for a server that starts with low limits. The soft limit is half the hard one, as on
+/// common distributions.
 fn limited(dir: &TempDir) -> Setup {
     let path = dir.path().join("limited");
     let server = server_path();
@@ -48,26 +48,26 @@ async fn clients_without_number_keep_no_file_from_being_opened() {
     let client = server.client();
     client.put(put("a", "0")).await.unwrap();
 
-    // These are more connections than the server accepts. Half of them wait in the system's queue.
+    // More connections than the server accepts. Half of them wait in the listen backlog.
     let crowd = crowd(&server.client_address(), CROWD);
     for i in 0..100 {
         client.put(put("a", &i.to_string())).await.unwrap();
     }
     assert!(server.is_running(), "{}", server.tail());
 
-    // A new client is served only after others have gone.
+    // A new client is served only after others have disconnected.
     let late = server.client();
     let waiting = tokio::time::timeout(Duration::from_millis(300), late.range(get("a"))).await;
     assert!(waiting.is_err(), "served beyond the limit: {waiting:?}");
     drop(crowd);
-    until_async("a place for the client that waited", Duration::from_secs(20), async || {
+    until_async("a slot for the waiting client", Duration::from_secs(20), async || {
         late.range(get("a")).await.ok().filter(|answer| answer.kvs[0].value == "99")
     })
     .await;
     assert!(server.panics().is_empty());
 }
 
-/// Silent connections to the peer port must neither separate the members nor take descriptors from
+/// Idle connections to the peer port must neither partition the members nor take descriptors from
 /// the store.
 #[tokio::test]
 async fn strangers_without_number_do_not_keep_members_apart() {
@@ -77,7 +77,7 @@ async fn strangers_without_number_do_not_keep_members_apart() {
     let (besieged, other) = ((leader + 1) % 3, (leader + 2) % 3);
     let members = crowd(&cluster.servers[besieged].peer_address(), CROWD);
     let clients = crowd(&cluster.servers[besieged].client_address(), CROWD);
-    // Without the third member, every write needs the crowded one, and so does an election.
+    // Without the third member, every write needs the flooded one, and so does an election.
     cluster.servers[other].kill();
     let client = cluster.servers[leader].client();
     for i in 0..100 {

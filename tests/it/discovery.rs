@@ -1,5 +1,5 @@
-//! Discovery: a new cluster without a list of its members, by a registry in another cluster, or by
-//! DNS records.
+//! Discovery: bootstrapping a cluster without a member list, from a registry in another cluster or
+//! from DNS SRV records.
 
 use std::net::UdpSocket;
 use std::time::Duration;
@@ -50,7 +50,7 @@ async fn members_find_each_other_in_a_registry() {
         .flag(format!("--discovery-endpoints={}", registry.client_address()));
     let mut cluster = launch_all(&setup, 3);
     assert_one_cluster(&mut cluster).await;
-    // A further member is refused, because the cluster is complete.
+    // An additional member is rejected, because the cluster is full.
     let mut fourth = launch_all(&setup, 1).servers.remove(0);
     fourth.launch();
     fourth.wait_log("discovery: cluster is full");
@@ -97,7 +97,7 @@ async fn a_registry_may_speak_tls() {
     }
 }
 
-/// Answers DNS questions for SRV records of members without TLS.
+/// Answers DNS queries for the SRV records of members without TLS.
 fn answer_questions(socket: &UdpSocket, ports: &[u16]) {
     let mut bytes = [0; 4096];
     while let Ok((length, asker)) = socket.recv_from(&mut bytes) {

@@ -68,7 +68,7 @@ async fn a_downgrade_is_validated_enabled_and_canceled() {
     let status = client.status().await.unwrap();
     assert_eq!((status.version.as_str(), status.downgrade_info), ("3.7.1", Some(target)));
 
-    // The leader may have raised the version again before this answer.
+    // The leader may have raised the version again before this response.
     ask(&client, Cancel, "nonsense").await.unwrap();
     assert_eq!(info().await, none);
     assert_eq!(enabled(), "false");

@@ -1,6 +1,6 @@
-//! Exchange of data with etcd. Both programs open the same logs, which are cut at any place. They
-//! recover the same data, or both refuse. Without etcd's programs, these tests are skipped, and
-//! print that.
+//! On-disk compatibility with etcd. Both programs open the same logs, truncated at arbitrary
+//! points, and either recover the same data or both refuse. The tests are skipped if etcd's
+//! programs are missing.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,14 +14,14 @@ use norn_tests::req::*;
 use norn_tests::rng::Rng;
 use norn_tests::{Client, Server, Setup};
 
-/// Time limit for a program to become ready or to give up.
+/// Timeout for a program to become ready or give up.
 const LIMIT: Duration = Duration::from_secs(60);
 const READY: &str = "ready to serve client requests";
-/// Number of cuts of each log. Both programs open each of them.
+/// Number of truncations of each log. Both programs open each of them.
 const CUTS: usize = 4;
 const SECTOR_BYTES: usize = 512;
 
-/// Result of a program's start on a directory.
+/// Result of starting a program on a directory.
 #[derive(Debug, PartialEq)]
 enum Outcome {
     Serves(Box<Content>),
@@ -107,7 +107,7 @@ fn log_end(dir: &Path) -> (PathBuf, usize) {
     (newest.strip_prefix(dir).unwrap().to_owned(), end)
 }
 
-/// Cuts off a file at `at`. With `keeps_length`, the rest is filled with zeros.
+/// Truncates a file at `at`. With `keeps_length`, the rest is filled with zeros.
 fn shorten(path: &Path, at: usize, keeps_length: bool) {
     let file = fs::OpenOptions::new().write(true).open(path).unwrap();
     let whole = file.metadata().unwrap().len();
@@ -123,8 +123,8 @@ struct Case {
     server: Server,
     kept: PathBuf,
     name: String,
-    /// Offset at which the log ended when the database was saved. If the log is cut before it, both
-    /// programs only wait.
+    /// Offset at which the log ended when the database was saved. If the log is truncated before
+    /// it, both programs just wait.
     db_end: usize,
 }
 
@@ -180,9 +180,10 @@ impl Case {
         outcome
     }
 
-    /// Cuts the newest segment at random places. Both programs recover the same if the file ends
-    /// there, or has zeros from a sector on. If the zeros begin anywhere, as after a write that was
-    /// cut short in the page cache, Norn recovers all whole records, and etcd mostly refuses.
+    /// Truncates the newest segment at random offsets. Both programs recover the same state if the
+    /// file ends there, or is zeroed from a sector boundary. If the zeros start at an arbitrary
+    /// offset, as after a partial write to the page cache, Norn recovers all complete records, and
+    /// etcd usually refuses.
     async fn cut(&mut self, etcd: &Path, rng: &mut Rng) {
         let (segment, end) = log_end(&self.kept);
         let bytes = fs::read(self.kept.join(&segment)).unwrap();
@@ -205,7 +206,7 @@ impl Case {
         }
     }
 
-    /// Checks that both programs recover the same from the log, whole and cut.
+    /// Checks that both programs recover the same state from the log, whole and truncated.
     async fn compare(&mut self, etcd: &Path, rng: &mut Rng) {
         let theirs = self.open(etcd, |_| ()).await;
         assert!(matches!(theirs, Outcome::Serves(_)), "{theirs:?}");

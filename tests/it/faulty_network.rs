@@ -1,5 +1,5 @@
-//! `norn_testing`: tests of an application against real servers with faults. The application's
-//! mistake only shows when a member is cut off.
+//! Shows `norn_testing` in use: tests of an application against real servers with injected faults.
+//! The application's bug only shows when a member is partitioned.
 
 use std::time::{Duration, Instant};
 
@@ -9,8 +9,8 @@ use norn_tests::pb::compare::{CompareResult, TargetUnion};
 use norn_tests::pb::{LeaseGrantRequest, PutRequest};
 use norn_tests::req::{compare, get, op_put, put, txn};
 
-/// Time to live of the lease on the job, in seconds. After that, the job of a worker that has ended
-/// is free.
+/// TTL of the lease on the job, in seconds. After that, the job of a worker that has exited is
+/// free.
 const JOB_TTL: i64 = 2;
 
 /// One of several workers. Only one of them at a time may do the job.
@@ -36,8 +36,7 @@ impl Worker {
         answer.is_ok_and(|answer| answer.succeeded)
     }
 
-    /// Asks whether this worker has the job. The mistake: a serializable read may be answered with
-    /// old state.
+    /// Checks whether this worker has the job. The bug: a serializable read may return stale state.
     async fn has_job_it_seems(&self) -> bool {
         let read = norn_tests::pb::RangeRequest { serializable: true, ..get("job") };
         self.is_named(read).await
@@ -65,7 +64,7 @@ async fn a_partition_reveals_two_workers_at_one_job() {
 
     cluster.isolate(far);
     cluster.wait_for("bert gets the job", async |_| bert.take_job().await.then_some(())).await;
-    assert!(anna.has_job_it_seems().await, "both work, and this is the mistake");
+    assert!(anna.has_job_it_seems().await, "both work, and this is the bug");
     assert!(!anna.has_job().await);
 
     cluster.heal();
@@ -78,7 +77,7 @@ async fn members_are_killed_paused_and_lead_as_a_test_wants() {
     let mut cluster = Cluster::start(3).expect("a cluster");
     let first = cluster.wait_for("a leader", async |cluster| cluster.leader().await).await;
     let second = (first + 1) % 3;
-    cluster.move_leader(second).await.expect("the lead moves");
+    cluster.move_leader(second).await.expect("a leadership transfer");
     assert_eq!(cluster.leader().await, Some(second));
 
     let clients: Vec<Client> = cluster.endpoints().iter().map(|url| Client::new(url)).collect();
@@ -93,14 +92,13 @@ async fn members_are_killed_paused_and_lead_as_a_test_wants() {
         assert_eq!(clients[second].range(get(key)).await.expect("a read").count, 1, "{key}");
     }
 
-    // A leader that is paused has lost its office when it goes on.
+    // A paused leader has been deposed by the time it resumes.
     cluster.pause(third);
     let next = async |cluster: &mut Cluster| cluster.leader().await;
     let next = cluster.wait_for("a leader that moves", next).await;
     assert_ne!(next, third);
     cluster.resume(third);
-    // Requests that it gets before it learns of that are lost and get no answer in time. etcd does
-    // the same.
+    // Requests that it receives before it notices are lost and time out. etcd does the same.
     let is_put = async |_: &mut Cluster| clients[third].put(put("c", "3")).await.ok();
     cluster.wait_for("a put after the pause", is_put).await;
 }

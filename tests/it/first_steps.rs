@@ -1,5 +1,5 @@
-//! Programs of docs/clients.md, with the client libraries that the page names. `.ci/clients`
-//! downloads these.
+//! Runs the programs of docs/clients.md, with the client libraries that the page names.
+//! `.ci/clients` downloads them.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -8,14 +8,14 @@ use std::time::Duration;
 use norn_tests::Server;
 use norn_tests::command::run;
 
-/// Time limit for a program. Java takes seconds to start on a busy machine.
+/// Timeout for a program. Java takes seconds to start on a busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
 
 fn repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-/// Folder with the libraries of a language. `None`: they were not downloaded.
+/// Directory with a language's libraries, or `None` if they were not downloaded.
 fn libraries(language: &str) -> Option<PathBuf> {
     let folder = repository().join("target/clients").join(language);
     if !folder.exists() {
@@ -46,7 +46,7 @@ fn in_python() {
 #[test]
 fn in_node() {
     let Some(libraries) = libraries("node") else { return };
-    // Node.js searches modules beside the program.
+    // Node.js looks for modules next to the program.
     let program = libraries.join("first.mjs");
     std::fs::copy(repository().join("docs/clients/first.mjs"), &program).expect("a copy");
     try_out(Command::new("node").arg(program));

@@ -1,4 +1,4 @@
-//! Flags: each has its effect, or a line in the log says why it has none.
+//! Every flag has an effect, or a log line explains why it has none.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -14,7 +14,7 @@ const LIMIT: Duration = Duration::from_secs(30);
 
 /// Evidence that a flag has an effect.
 enum Shown {
-    /// The server's log line about its start has this value: flag, field, value.
+    /// The server's startup log line has this value: flag, field, value.
     AtStart(&'static str, &'static str, fn() -> Value),
     /// A server with this flag logs a line: flag, text.
     InLog(&'static str, &'static str),
@@ -42,11 +42,11 @@ const FLAGS: &[(&str, Shown)] = &[
     ("max-snapshots", AtStart("7", "max-snapshots", || json!(7))),
     ("max-wals", AtStart("8", "max-wals", || json!(8))),
     ("memory-mlock", In("flags.rs")),
-    ("quota-backend-bytes", In("room.rs")),
+    ("quota-backend-bytes", In("space_reuse.rs")),
     ("backend-bbolt-freelist-type", InLog("map", "there is no bbolt backend")),
     ("backend-batch-interval", InLog("1s", "--backend-batch-interval has no effect")),
     ("backend-batch-limit", InLog("5", "--backend-batch-limit has no effect")),
-    ("max-txn-ops", In("refuse.rs")),
+    ("max-txn-ops", In("invalid_input.rs")),
     ("max-request-bytes", In("limits.rs")),
     ("max-concurrent-streams", In("keepalive.rs")),
     ("grpc-keepalive-min-time", In("keepalive.rs")),
@@ -61,7 +61,7 @@ const FLAGS: &[(&str, Shown)] = &[
     ("initial-advertise-peer-urls", In("addresses.rs")),
     ("advertise-client-urls", In("tls.rs")),
     ("initial-cluster", In("corruption.rs")),
-    ("initial-cluster-state", In("refuse.rs")),
+    ("initial-cluster-state", In("invalid_input.rs")),
     ("initial-cluster-token", In("member.rs")),
     ("discovery-token", In("discovery.rs")),
     ("discovery-endpoints", In("discovery.rs")),
@@ -86,7 +86,7 @@ const FLAGS: &[(&str, Shown)] = &[
     ("discovery-srv", In("discovery.rs")),
     ("discovery-srv-name", In("discovery.rs")),
     ("strict-reconfig-check", In("flags.rs")),
-    ("pre-vote", In("refuse.rs")),
+    ("pre-vote", In("invalid_input.rs")),
     ("auto-compaction-retention", AtStart("9h", "auto-compaction-retention", || json!("9h"))),
     ("auto-compaction-mode", In("flags.rs")),
     ("v2-deprecation", InLog("write-only", "--v2-deprecation is deprecated")),
@@ -156,7 +156,7 @@ const FLAGS: &[(&str, Shown)] = &[
     ("flight-recorder-max-bytes", In("flight.rs")),
     ("unsafe-no-fsync", In("flags.rs")),
     ("config-file", In("config.rs")),
-    ("version", In("refuse.rs")),
+    ("version", In("invalid_input.rs")),
 ];
 
 fn is_set_in(file: &str, flag: &str) -> bool {
@@ -201,7 +201,7 @@ fn every_flag_counts() {
             missing.push(*flag);
         }
     }
-    assert!(missing.is_empty(), "nothing shows that these count: {missing:?}\n{line:#}");
+    assert!(missing.is_empty(), "no evidence that these have an effect: {missing:?}\n{line:#}");
 }
 
 #[tokio::test]
@@ -229,13 +229,13 @@ async fn places_and_limits() {
     assert!(std::fs::read_dir(&wal).unwrap().count() > 0, "the log is elsewhere");
     let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
     let is_locked = !status.contains("VmLck:\t       0 kB");
-    // Without the strict check, a cluster of one member accepts two members that do not run.
+    // Without the strict check, a single-member cluster accepts two members that are not running.
     for url in ["http://127.0.0.1:1", "http://127.0.0.1:2"] {
         let added = tokio::time::timeout(Duration::from_millis(500), client.member_add(url, false));
         assert!(!matches!(added.await, Ok(Err(status)) if status.message().contains("unhealthy")));
     }
     let text = std::fs::read_to_string(&log).unwrap();
-    assert!(text.lines().all(|line| !line.starts_with('{')), "for people: {text}");
+    assert!(text.lines().all(|line| !line.starts_with('{')), "expected console format: {text}");
     assert!(is_locked || text.contains("memory is not locked"), "{status}");
     for line in ["request stats", "apply request took too long"] {
         assert!(text.contains(line), "{line}: {text}");
@@ -276,8 +276,8 @@ fn wrong_values_are_refused() {
     }
 }
 
-/// With `--serve-without-leader`, the only survivor of three members answers serializable reads and
-/// saves snapshots.
+/// With `--serve-without-leader`, the only survivor of three members serves serializable reads and
+/// snapshots.
 #[tokio::test]
 async fn a_member_without_the_others_shows_what_it_has() {
     if server_is_etcd() {

@@ -1,4 +1,4 @@
-//! The flight recorder: `norn-sim flight` repeats what real members did.
+//! The flight recorder: `norn-sim flight` replays what real members did.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,7 +9,7 @@ use norn_tests::req::*;
 use norn_tests::{Cluster, Server, Setup};
 
 const LIMIT: Duration = Duration::from_secs(120);
-const AS_RECORDED: &str = "every turn gave what it had given";
+const AS_RECORDED: &str = "every turn reproduced its recorded output";
 
 fn replay(dir: &Path, more: &[&str]) -> Output {
     run(Command::new(norn_sim_path()).arg("flight").arg(dir).args(more), LIMIT)
@@ -49,7 +49,7 @@ async fn a_cluster_is_replayed_byte_for_byte() {
 
     let page = dir.path().join("page.html");
     let told = replay(dir.path(), &["--out", page.to_str().unwrap()]).ok();
-    assert!(told.contains(AS_RECORDED) && told.contains("no promise was broken"), "{told}");
+    assert!(told.contains(AS_RECORDED) && told.contains("no invariant was violated"), "{told}");
     assert!(told.contains("2 starts"), "{told}");
     let drawn = std::fs::read_to_string(page).unwrap();
     assert!(drawn.contains("MsgSnap"), "the page has every message");
@@ -61,7 +61,8 @@ async fn a_cluster_is_replayed_byte_for_byte() {
     assert!(told.contains("before-the-kill"), "what came before the kill is shown too");
 }
 
-/// The oldest parts are deleted first. The rest begins in the middle of the member's life.
+/// The oldest parts are deleted first, so the recording then starts in the middle of the member's
+/// run.
 #[tokio::test]
 async fn a_recording_begins_anew_when_it_is_full() {
     if server_is_etcd() {
@@ -71,7 +72,7 @@ async fn a_recording_begins_anew_when_it_is_full() {
     let recorder = format!("--flight-recorder={}", dir.path().display());
     let setup = Setup::quick()
         .flag(recorder)
-        // Room for two parts with a copy of the store each, and for a third that has just begun.
+        // Space for two parts with a copy of the store each, and for a third that has just started.
         .flag("--flight-recorder-max-bytes=6000000")
         .flag("--snapshot-catchup-entries=20");
     let mut server = Server::start_with(setup);
@@ -87,11 +88,11 @@ async fn a_recording_begins_anew_when_it_is_full() {
     }
     drop(server);
     let member = std::fs::read_dir(dir.path()).unwrap().next().unwrap().unwrap().path();
-    assert!(!member.join("000001").exists(), "the first part makes room");
+    assert!(!member.join("000001").exists(), "the first part is deleted");
     let told = replay(dir.path(), &[]).ok();
-    assert!(told.contains(AS_RECORDED) && told.contains("no promise was broken"), "{told}");
+    assert!(told.contains(AS_RECORDED) && told.contains("no invariant was violated"), "{told}");
     assert!(
-        told.contains("a member was compared with what it had been: it was the same"),
+        told.contains("comparisons with a recorded state image matched"),
         "{told}"
     );
 }
@@ -114,7 +115,7 @@ async fn a_recording_for_others_has_nothing_but_digests() {
     drop(cluster);
     let trace = dir.path().join("trace.txt");
     let told = replay(dir.path(), &["--trace", trace.to_str().unwrap()]).ok();
-    assert!(told.contains("digests stand for") && told.contains("no promise was broken"), "{told}");
+    assert!(told.contains("has only digests") && told.contains("no invariant was violated"), "{told}");
     let trace = std::fs::read_to_string(trace).unwrap();
     let digest = trace.split_once("Put { key: b\"#").expect("puts are shown").1;
     assert!(trace.matches(&digest[..12]).count() >= 3, "equal keys have equal digests");
@@ -154,7 +155,7 @@ async fn a_recording_that_is_damaged_or_foreign_is_refused() {
     );
 
     std::fs::write(&file, &whole[..whole.len() / 2]).unwrap();
-    assert!(replay(dir.path(), &[]).ok().contains(AS_RECORDED), "what there is of it");
+    assert!(replay(dir.path(), &[]).ok().contains(AS_RECORDED), "the intact prefix is replayed");
     let told = replay(&dir.path().join("nothing"), &[]);
     assert!(!told.status.success() && told.stderr.contains("nothing"), "{told:?}");
 }

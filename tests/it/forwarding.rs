@@ -28,7 +28,7 @@ impl Drop for Forwarder {
 }
 
 impl Forwarder {
-    /// Starts a forwarder. `command`: the program, with flags that name the members.
+    /// Starts a forwarder. `command` is the program, with flags that name the members.
     pub fn start(command: &mut Command) -> Forwarder {
         let port = Port::take().expect("a free port");
         let mut child = command
@@ -74,7 +74,7 @@ async fn flags_may_stand_before_the_command() {
     for name in ["gateway", "grpc-proxy"] {
         let mut command = Command::new(server_path());
         let forwarder = Forwarder::start(command.args([name, &endpoints(&cluster), "start"]));
-        Client::new(&forwarder.port.url()).put(put("a", name)).await.expect("a way to the member");
+        Client::new(&forwarder.port.url()).put(put("a", name)).await.expect("a route to the member");
     }
 }
 
@@ -132,7 +132,7 @@ async fn a_proxy_shows_a_part_of_the_keys() {
     assert_eq!(keys(&outside).await, ["b"]);
 }
 
-/// The proxy caches answers to serializable reads, until a write goes through the same proxy.
+/// The proxy caches responses to serializable reads, until a write goes through the same proxy.
 #[tokio::test]
 async fn a_proxy_keeps_answers_until_they_are_written_over() {
     let cluster = Cluster::start_with(1, &Setup::quick());
@@ -182,12 +182,12 @@ async fn proxies_that_meet_are_listed_as_members() {
     .await;
 }
 
-/// A client resumes all watches of a stream after the revision of the answer. A watch that began
-/// while the request was under way must have its old events by then.
+/// A client resumes all watches of a stream after the revision of a progress response. A watch
+/// created while the request was in flight must have received its old events by then.
 #[tokio::test]
 async fn progress_through_a_proxy_waits_for_a_watch_that_has_just_begun() {
     if server_is_etcd() {
-        return; // etcd's proxy answers no progress requests.
+        return; // etcd's proxy ignores progress requests.
     }
     let cluster = Cluster::start_with(1, &Setup::quick());
     let proxy = Forwarder::proxy(&cluster, &[]);
@@ -201,7 +201,8 @@ async fn progress_through_a_proxy_waits_for_a_watch_that_has_just_begun() {
     waitpid(Pid::from_raw(member.pid().cast_signed()), WaitOptions::UNTRACED).expect("it stops");
     stream.ask_progress().await;
     stream.send_create(WatchCreateRequest { start_revision: 1, ..watch("old") }).await;
-    // The proxy refuses a used id by itself. So it has handled the requests before this one.
+    // The proxy rejects a duplicate ID by itself, which shows that it has handled the earlier
+    // requests.
     assert!(stream.create(quiet).await.canceled);
     member.signal(Signal::CONT);
 
@@ -214,12 +215,12 @@ async fn progress_through_a_proxy_waits_for_a_watch_that_has_just_begun() {
     assert_eq!((progress.watch_id, progress.header.unwrap().revision), (-1, 2));
 }
 
-/// Every revision is an event of one of two watches. So an answer is right only if it names the
-/// newest event, and none before it is missing.
+/// Every revision is an event of one of two watches. So a progress response is correct only if it
+/// names the newest event, and no earlier one is missing.
 #[tokio::test]
 async fn progress_through_a_proxy_fits_all_watches_of_a_busy_stream() {
     if server_is_etcd() {
-        return; // etcd's proxy answers no progress requests.
+        return; // etcd's proxy ignores progress requests.
     }
     let cluster = Cluster::start_with(1, &Setup::quick());
     let proxy = Forwarder::proxy(&cluster, &[]);
@@ -237,7 +238,7 @@ async fn progress_through_a_proxy_fits_all_watches_of_a_busy_stream() {
         assert!(began.elapsed() < 2 * LIMIT, "only {answers} answers among {events} events");
         if events >= asks_at {
             stream.ask_progress().await;
-            // A request may stay without an answer.
+            // A request may get no response.
             asks_at = events + 500;
         }
         let response = stream.next().await;
@@ -260,7 +261,7 @@ async fn a_watch_through_a_proxy_works_right_after_one_of_the_same_key_was_cance
     let mut stream = client.open_watch();
     let mut id = stream.create(watch("k")).await.watch_id;
     for _ in 0..10 {
-        // Both requests leave in one piece, so the proxy does nothing between them.
+        // Both requests are sent in one write, so the proxy does nothing between them.
         stream.cancel(id).await;
         assert!(stream.create(watch("k")).await.canceled);
         id = stream.next().await.watch_id;

@@ -1,4 +1,5 @@
-//! Every call with invalid bytes: refused with grpc-go's error texts, and without any effect.
+//! Malformed messages: every method rejects them with grpc-go's error texts, and they have no
+//! effect.
 
 use std::time::Duration;
 
@@ -69,8 +70,8 @@ fn calls() -> Vec<Call> {
     methods.iter().map(call).collect()
 }
 
-/// The first answer, or the error. `None`: there was neither within `limit`, because some calls
-/// wait.
+/// The first response or error. `None` if there was neither within `limit`, because some calls
+/// block.
 async fn ask(
     client: &Client,
     call: &Call,
@@ -102,8 +103,8 @@ async fn bytes_that_are_no_message_are_refused_by_every_call() {
     assert!(calls.len() >= 45, "{}", calls.len());
     for call in &calls {
         for body in [
-            // Invalid bytes: a tag of no field, a length beyond the end, a number that does not
-            // end, and a group that does not end.
+            // Invalid bytes: an invalid tag, a length past the end, an unterminated varint, and an
+            // unterminated group.
             &b"\x07"[..],
             b"\x0a\xff\xff\xff\xff\x07",
             b"\x0a\x05a",
@@ -158,7 +159,7 @@ async fn random_bytes_leave_nothing_behind() {
             // Small numbers are more often valid tags and lengths.
             let len = rng.below(40);
             let body: Vec<u8> = (0..len).map(|_| (rng.below(256) >> rng.below(6)) as u8).collect();
-            // Some calls wait for more. That is accepted, too.
+            // Some calls wait for more input. That is acceptable too.
             all.push(ask(&client, call, body.into(), Duration::from_millis(500)));
         }
         for thrown in all {

@@ -1,10 +1,10 @@
-//! The gateway: calls as JSON over HTTP.
+//! The gRPC gateway: calls as JSON over HTTP.
 
 use norn_tests::http::{Answer, Lines, exchange, exchange_with, get, post};
 use norn_tests::{Server, Setup};
 use serde_json::{Value, json};
 
-/// Posts JSON to a path below `/v3`, and checks the status of the answer.
+/// Posts JSON to a path below `/v3`, and checks the response status.
 #[track_caller]
 fn asked(server: &Server, status: u16, path: &str, question: &Value) -> Value {
     let answer = exchange(
@@ -18,7 +18,7 @@ fn asked(server: &Server, status: u16, path: &str, question: &Value) -> Value {
     answer.json()
 }
 
-/// Removes the ids, which differ between clusters.
+/// Removes the IDs, which differ between clusters.
 fn plain(mut answer: Value) -> Value {
     if let Some(header) = answer["header"].as_object_mut() {
         assert!(header.remove("cluster_id").is_some() && header.remove("member_id").is_some());
@@ -106,8 +106,7 @@ fn refusals_have_the_code_the_text_and_a_status() {
         let expected = json!({ "code": 12, "message": "Method Not Allowed" });
         assert_eq!((answer.status, answer.json()), (501, expected), "{method}");
     }
-    // An empty body stands for the empty message. A body that ends early, or has another type, is
-    // refused.
+    // An empty body means the empty message. A truncated body, or one of another type, is rejected.
     assert_eq!(post(&address, "/v3/lease/leases", b"").status, 200);
     assert_eq!(post(&address, "/v3/maintenance/status", b" \n").status, 200);
     let cut = post(&address, "/v3/kv/range", br#"{"key":"#);
@@ -115,7 +114,7 @@ fn refusals_have_the_code_the_text_and_a_status() {
     assert_eq!(get(&address, "/health").status, 200);
 }
 
-/// Parses an answer. Go's protobuf varies the kind of space behind its name with every build.
+/// Parses a response. Go's protobuf varies the kind of space after its name from build to build.
 fn narrow(answer: &Answer) -> Value {
     serde_json::from_str(&answer.text().replace('\u{a0}', " ")).expect("an answer is JSON")
 }
@@ -239,7 +238,7 @@ fn paths_and_headers_are_read_as_etcd_reads_them() {
     for (name, value, status, text) in cases {
         assert_eq!(with(name, value, path), (status, text.to_owned()), "{name}: {value}");
     }
-    // A stream without answers has no content type, but a chunked encoding.
+    // A stream without responses has no content type, but uses chunked encoding.
     let silent = post(&address, "/v3/lease/keepalive", b"x");
     assert_eq!((silent.status, silent.text().as_str()), (200, ""));
     assert_eq!(
@@ -263,7 +262,7 @@ fn streams_are_a_line_for_each_answer() {
     let events = json!([{ "type": "DELETE", "kv": { "key": "Zm9v", "mod_revision": "3" } }]);
     assert_eq!(next(), json!({ "header": header("3"), "events": events }));
 
-    // Two requests get two answers, and then the stream ends.
+    // Two requests get two responses, and then the stream ends.
     asked(&server, 200, "/lease/grant", &json!({ "ID": "7", "TTL": "600" }));
     let renewals = Lines::post(&address, "/v3/lease/keepalive", br#"{"ID":"7"} {"ID":"8"}"#);
     let renewals: Vec<Value> = renewals.unwrap().map(|mut l| plain(l["result"].take())).collect();

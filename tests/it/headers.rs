@@ -1,4 +1,4 @@
-//! Headers of all answers.
+//! The response headers of all methods.
 
 use norn_tests::Server;
 use norn_tests::pb::downgrade_request::DowngradeAction;
@@ -6,7 +6,7 @@ use norn_tests::pb::*;
 use norn_tests::poll::until_async;
 use norn_tests::req::*;
 
-/// `None`: an answer without a header.
+/// `None` for a response without a header.
 type Header = Option<ResponseHeader>;
 
 #[tokio::test]
@@ -27,7 +27,7 @@ async fn every_answer_has_the_header_that_etcd_gives_it() {
     ];
     let mut lock = client.lock.clone();
     let locked = lock.lock(norn_tests::lockpb::LockRequest { name: bytes("lock"), lease: 7 });
-    // The version of the cluster is decided a moment after the start.
+    // The cluster version is decided shortly after startup.
     let validate =
         DowngradeRequest { action: DowngradeAction::Validate.into(), version: "3.6".into() };
     let validated = async || client.downgrade(validate.clone()).await.ok();

@@ -1,4 +1,4 @@
-//! Answers of the client port and the peer port to HTTP/1.1.
+//! HTTP/1.1 endpoints of the client port and the peer port.
 
 use norn_tests::http::{exchange, get, post, try_exchange};
 use norn_tests::pb::{AlarmRequest, AlarmType, alarm_request::AlarmAction};
@@ -187,7 +187,7 @@ fn a_profile_shows_where_the_time_goes_one_at_a_time() {
         let address = address.clone();
         move || get(&address, "/debug/pprof/profile?seconds=2")
     });
-    // The two requests may arrive in any order. The later one is refused.
+    // The two requests may arrive in either order. The later one is rejected.
     let second = get(&address, "/debug/pprof/profile?seconds=1");
     let first = taking.join().expect("an answer");
     let (taken, refused) = if first.status == 200 { (first, second) } else { (second, first) };
@@ -241,8 +241,8 @@ async fn the_metrics_that_dashboards_read_are_there() {
     let server = Server::start();
     server.client().put(put("a", "1")).await.unwrap();
     let address = server.client_address();
-    // The version of the cluster is decided a moment after the start, and gauges are updated after
-    // an answer.
+    // The cluster version is decided shortly after startup, and gauges are updated after the
+    // response is sent.
     let mut missing = Vec::new();
     let start = std::time::Instant::now();
     while start.elapsed() < Duration::from_secs(10) {

@@ -1,5 +1,5 @@
-//! HTTP/2 as Go's server accepts it and other servers do not: masses of small frames, large
-//! headers, and strange authorities.
+//! HTTP/2 input that Go's server accepts and other servers do not: floods of small frames, large
+//! headers, and unusual authorities.
 
 use std::process::Command;
 
@@ -87,11 +87,12 @@ async fn metadata_may_be_large() {
     }
 }
 
-/// A case that fails if the answer is complete before all of the client's frames are sent. So it is tested alone, with an answer that takes long.
+/// A case that fails if the response completes before the client has sent all its frames. It is
+/// therefore run alone, against a slow endpoint.
 const TOO_LATE: &str = "increasing the flow control window to above 2^31-1 on a stream";
 
-/// The program `h2spec` breaks every rule of the RFC that a client can break. The port serves only gRPC: where it speaks HTTP/1.1 as well, other bytes
-/// are answered as HTTP/1.1.
+/// `h2spec` violates every rule of the RFC that a client can violate. The port serves only gRPC
+/// here: a port that also speaks HTTP/1.1 treats other bytes as HTTP/1.1.
 #[test]
 fn h2spec_finds_nothing() {
     let Some(h2spec) = tool("NORN_TEST_H2SPEC", "h2spec") else { return };
@@ -117,7 +118,7 @@ fn h2spec_finds_nothing() {
         } else if let Some(got) = line.strip_prefix("Actual: ").filter(|_| !case.contains(TOO_LATE))
         {
             // h2spec writes frame by frame, so a valid response may overtake the offending frame.
-            // That decides nothing, and the case is repeated with a response that takes long.
+            // That is inconclusive, and the case is repeated against a slow endpoint.
             assert!(got.ends_with("stream_id:1)"), "{all}");
             undecided.push(format!("http2/{section}/{}", case.split(':').next().unwrap()));
         }

@@ -28,7 +28,7 @@ struct Frame {
     payload: Vec<u8>,
 }
 
-/// An HTTP/2 connection, frame by frame.
+/// A raw HTTP/2 connection, driven frame by frame.
 #[derive(Debug)]
 pub struct Wire<S>(S);
 
@@ -58,16 +58,15 @@ impl<S: Read + Write> Wire<S> {
         let _ = self.0.write_all(&frame);
     }
 
-    /// Opens a stream. `ends`: the client sends nothing more on it. Otherwise, the call waits for
-    /// the client.
+    /// Opens a stream. If `ends` is set, the client sends nothing more on it. Otherwise the call
+    /// waits for the client.
     pub fn ask(&mut self, stream: u32, path: &str, ends: bool) {
         let block = Self::block(path, "norn");
         let flags = END_HEADERS | if ends { END_STREAM } else { 0 };
         self.send(HEADERS, flags, stream, &block);
     }
 
-    /// Opens a stream to a server that the client knows by this authority, and sends nothing more
-    /// on it.
+    /// Opens a stream with this `:authority`, and sends nothing more on it.
     pub fn ask_at(&mut self, stream: u32, path: &str, authority: &str) {
         self.send(HEADERS, END_HEADERS | END_STREAM, stream, &Self::block(path, authority));
     }
@@ -109,7 +108,7 @@ impl<S: Read + Write> Wire<S> {
         block
     }
 
-    /// Whether the next frame on this stream is an answer and not its end.
+    /// Whether the next frame on this stream is a response rather than a reset.
     pub fn is_answered(&mut self, stream: u32) -> bool {
         loop {
             let frame = self.next().expect("the server keeps the connection");
@@ -171,13 +170,13 @@ impl<S: Read + Write> Wire<S> {
         self.0.write_all(all.0.get_ref()).expect("the server reads");
     }
 
-    /// Sends a ping, and checks that its answer comes next.
+    /// Sends a ping, and checks that its ack comes next.
     pub fn ping_is_fine(&mut self) {
         self.ping();
         assert_eq!(self.wait(), Some((PING, b"12345678".to_vec())));
     }
 
-    /// Sends a ping, and waits for its answer. Other answers may come before.
+    /// Sends a ping and waits for its ack. Responses may arrive first.
     pub fn still_serves(&mut self) {
         self.ping();
         loop {
@@ -192,7 +191,7 @@ impl<S: Read + Write> Wire<S> {
     fn is_sent_away(&mut self) {
         loop {
             match self.wait() {
-                // The server may or may not answer the last ping.
+                // The server may or may not ack the last ping.
                 Some((PING, _)) => {}
                 Some((GO_AWAY, payload)) => {
                     assert_eq!(payload[4..8], [0, 0, 0, 0xb], "ENHANCE_YOUR_CALM");
@@ -230,8 +229,8 @@ fn with_a_stream_the_interval_counts() {
     wire.ping();
     wire.is_sent_away();
 
-    // A client that waits for each answer never pings too soon here. The server's own tests check
-    // how intervals are counted.
+    // A client that waits for each ack never pings too soon here. The server's unit tests check how
+    // intervals are counted.
     let lenient = Server::start_with(flag("1ns"));
     let mut wire = Wire::connect(&lenient);
     wire.ask(1, "/etcdserverpb.Watch/Watch", false);
@@ -258,7 +257,7 @@ fn a_client_that_does_not_answer_pings_is_left() {
     let server = Server::start_with(setup.flag("--grpc-keepalive-timeout=500ms"));
     let mut wire = Wire::connect(&server);
     let started = Instant::now();
-    assert_eq!(wire.wait().map(|(kind, _)| kind), Some(PING), "is somebody there?");
+    assert_eq!(wire.wait().map(|(kind, _)| kind), Some(PING), "the server's keepalive ping");
     while let Some((kind, _)) = wire.wait() {
         assert_ne!(kind, PING);
     }

@@ -542,7 +542,7 @@ async fn the_space_alarm_refuses_puts_and_allows_deletes() {
     assert!(client.put(put("b", "1")).await.is_ok());
 }
 
-/// Fields with default values are not printed, such as a member id of 0.
+/// Fields with default values, such as a member ID of 0, are not printed.
 #[tokio::test]
 async fn status_names_the_alarms() {
     let (_server, client) = server_with(&[]).await;
@@ -586,7 +586,7 @@ async fn concurrent_increments_by_compare_and_swap_lose_nothing() {
     assert_eq!((&kv.value[..], kv.version), (&b"80"[..], 81));
 }
 
-/// The list is longer than the server's pieces, and is read in every order and by every method.
+/// The list is larger than the server's chunks, and is read in every order and by every method.
 #[tokio::test]
 async fn a_list_of_thousands_of_keys_is_whole_while_others_write() {
     let (server, client) = server_with(&[]).await;

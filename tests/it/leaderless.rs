@@ -1,5 +1,5 @@
 //! Clusters without a reachable leader: which calls wait, for how long, and with which error they
-//! end.
+//! fail.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ use crate::assert_refused;
 
 const LIMIT: Duration = Duration::from_secs(20);
 const ELECTION: Duration = Duration::from_millis(500);
-/// Time limit of the server for a request: five seconds and two election timeouts.
+/// The server's request timeout: five seconds plus two election timeouts.
 const REQUEST: Duration = Duration::from_secs(6);
 
 const NO_LEADER: &str = "etcdserver: no leader";
@@ -64,7 +64,7 @@ fn assert_waited((answer, took): (Result<(), Status>, Duration), code: Code, tex
     assert_refused(answer, code, text);
     // The server's clock may be a tick behind.
     let least = REQUEST - Duration::from_millis(100);
-    // A read that comes during a round of read-index requests waits for the next round.
+    // A read that arrives during a ReadIndex round waits for the next round.
     assert!(took >= least && took < 2 * REQUEST + Duration::from_secs(3), "{text} after {took:?}");
 }
 
@@ -120,10 +120,10 @@ async fn without_a_leader_writes_and_sure_reads_wait_and_end() {
     };
     tokio::join!(writes, reads, leases, local(&client));
     let read = client.range(RangeRequest { serializable: true, ..get("a") }).await.unwrap();
-    assert_eq!(read.kvs[0].value, bytes("1"), "none of them was done");
+    assert_eq!(read.kvs[0].value, bytes("1"), "none of the writes was applied");
 }
 
-/// Calls that a member answers by itself at once.
+/// Checks the calls that a member serves locally and at once.
 async fn local(client: &Client) {
     let began = Instant::now();
     let read = RangeRequest { serializable: true, ..get("a") };
@@ -167,7 +167,7 @@ async fn who_asks_for_a_leader_is_refused_at_once_without_one() {
     refused(maintenance.status(asking(StatusRequest {}, &["true"])).await.unwrap_err());
     let mut lease = client.lease.clone();
     refused(lease.lease_leases(asking(LeaseLeasesRequest {}, &["true"])).await.unwrap_err());
-    // Only the first value counts, and only `true` demands a leader.
+    // Only the first value counts, and only `true` requires a leader.
     refused(kv.range(asking(local(), &["true", "false"])).await.unwrap_err());
     for values in [&["false", "true"][..], &["TRUE"], &["1"], &[""], &[]] {
         kv.range(asking(local(), values)).await.unwrap();
@@ -213,7 +213,7 @@ async fn open_streams_that_asked_for_a_leader_end_without_one() {
         assert_eq!(stream.message().await.unwrap().unwrap().ttl, 600);
     }
 
-    // The server ends streams only after its third check without a leader. An election takes less
+    // The server closes streams only after its third check without a leader. An election takes less
     // time.
     cluster.servers[leader].kill();
     let other = cluster.leader().await;
@@ -226,13 +226,13 @@ async fn open_streams_that_asked_for_a_leader_end_without_one() {
     let began = Instant::now();
     let ended = timeout(LIMIT, strict.message()).await.expect("the watch stream ends");
     assert_refused(ended, Code::Unavailable, NO_LEADER);
-    assert!(began.elapsed() > ELECTION, "three looks after {:?}", began.elapsed());
+    assert!(began.elapsed() > ELECTION, "three checks after {:?}", began.elapsed());
     let ended = timeout(LIMIT, strict_lease.message()).await.expect("the keepalive stream ends");
     assert_refused(ended, Code::Unavailable, NO_LEADER);
     let nothing = Duration::from_millis(50);
     assert!(timeout(nothing, patient.message()).await.is_err(), "open, and silent");
     assert!(timeout(nothing, patient_lease.message()).await.is_err(), "open, and silent");
-    // The other streams go on when there is a leader again.
+    // The other streams continue once there is a leader again.
     for i in 1..3 {
         cluster.servers[(last + i) % 3].launch();
     }
@@ -249,8 +249,8 @@ async fn a_write_that_got_lost_says_what_may_have_been_the_cause() {
     cluster.servers[old].client().put(put("a", "1")).await.unwrap();
     let ids = ids(&cluster).await;
     cluster.servers[old].signal(Signal::STOP);
-    // Until another leader is elected, followers send their proposals to the old one, which does
-    // not answer.
+    // Until another leader is elected, followers forward their proposals to the old one, which does
+    // not respond.
     let followers = [(old + 1) % 3, (old + 2) % 3];
     let clients = followers.map(|f| cluster.servers[f].client());
     let mut calls = [Vec::new(), Vec::new()];
@@ -265,18 +265,19 @@ async fn a_write_that_got_lost_says_what_may_have_been_the_cause() {
     .await;
     let [first, second] = calls;
     let (to_leader, to_other) = if new == 0 { (first, second) } else { (second, first) };
-    // The old leader restarts and leads again. The follower was not connected with it all the time.
+    // The old leader restarts and is elected again. The follower was not continuously connected to
+    // it.
     cluster.servers[old].kill();
     cluster.servers[old].launch();
     cluster.servers[old].wait_ready();
     let moved = async || clients[new].move_leader(ids[old]).await.ok();
-    until_async("the old leader back in office", LIMIT, moved).await;
+    until_async("the old leader to lead again", LIMIT, moved).await;
     let fail = "etcdserver: request timed out, possibly due to previous leader failure";
     let texts = texts(to_leader).await;
     assert!(texts.contains(&fail.to_owned()), "{texts:?}");
-    // As in etcd, an election is given as the cause only for requests that began at most two
-    // election timeouts before it. For older ones, the cause depends on the present leader. That is
-    // the old one, which was not connected all the time.
+    // As in etcd, an election is given as the cause only for requests that started at most two
+    // election timeouts before it. For older ones, the cause depends on the current leader. That is
+    // the old one, which was not continuously connected.
     let lost = "etcdserver: request timed out, possibly due to connection lost";
     assert!(texts.iter().all(|text| [fail, lost, TIMEOUT].contains(&text.as_str())), "{texts:?}");
     let texts = self::texts(to_other).await;

@@ -127,7 +127,7 @@ async fn keepalives_keep_a_lease_beyond_its_time() {
     client.put(PutRequest { lease: 7, ..put("a", "1") }).await.unwrap();
     let start = Instant::now();
     let beyond = Duration::from_secs(ttl as u64 * 3);
-    until_async("three lives of the lease", Duration::from_secs(30), async || {
+    until_async("three TTLs of the lease", Duration::from_secs(30), async || {
         assert_eq!(client.keep_alive(7).await.unwrap().ttl, ttl);
         (start.elapsed() > beyond).then_some(())
     })
@@ -165,7 +165,7 @@ async fn leases_and_attachments_survive_a_restart() {
     assert_eq!(client.range(get("a")).await.unwrap().count, 0);
 }
 
-/// Number of connections to a port, also those that were closed within the last minute.
+/// Number of connections to a port, including those closed within the last minute.
 fn connections_to(address: &str) -> usize {
     let port: u16 = address.rsplit_once(':').unwrap().1.parse().unwrap();
     let all = std::fs::read_to_string("/proc/net/tcp").unwrap();

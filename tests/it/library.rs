@@ -1,6 +1,5 @@
-//! Client libraries: test programs with the official Go client (`tests/golang`) and with the Rust
-//! crate `etcd-client` (`tests/etcd-client`). Without these programs, the tests are skipped, and
-//! print that.
+//! Client libraries: test programs that use the official Go client (`tests/golang`) and the Rust
+//! crate `etcd-client` (`tests/etcd-client`). The tests are skipped if these programs are missing.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
@@ -32,8 +31,8 @@ fn the_rust_client_works_with_three_members() {
     rust_client(3, &Setup::default());
 }
 
-/// The Go client repeats a write if an error says that the time of this attempt is over, but not
-/// that of its caller.
+/// The Go client retries a write if an error says that the attempt timed out but the caller's
+/// deadline has not passed.
 #[test]
 fn the_go_client_writes_late_puts_once() {
     let Some(program) = tool("NORN_TEST_GOLANG", "norn-golang") else { return };
@@ -66,7 +65,7 @@ fn the_go_client_works_through_a_proxy_that_finds_the_members_by_their_domain() 
 fn through(forwarder: impl Fn(&Cluster) -> Forwarder) {
     let Some(program) = tool("NORN_TEST_GOLANG", "norn-golang") else { return };
     if server_is_etcd() {
-        return; // etcd's proxy answers no progress requests.
+        return; // etcd's proxy ignores progress requests.
     }
     let mut cluster = Cluster::start_with(3, &Setup::default());
     let forwarder = forwarder(&cluster);
@@ -86,8 +85,8 @@ fn rust_client(count: usize, setup: &Setup) {
     run(Command::new(program).arg(cluster.urls().join(",")), &mut cluster, 9);
 }
 
-/// Runs a program to its end, and causes the faults that it asks for. The program limits its own
-/// time, so every read of its output ends.
+/// Runs a program to completion, and injects the faults that it requests. The program has its own
+/// timeout, so reading its output cannot block forever.
 fn run(program: &mut Command, cluster: &mut Cluster, parts_wanted: usize) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let _entered = runtime.enter();

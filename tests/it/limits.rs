@@ -1,4 +1,4 @@
-//! Limits for requests, and the metadata of a call.
+//! Request limits, quotas, and call metadata.
 
 use std::time::Duration;
 
@@ -36,7 +36,8 @@ fn puts(count: usize) -> Vec<RequestOp> {
     (0..count).map(|i| op_put(put(&format!("k{i}"), "v"))).collect()
 }
 
-/// Checks that the server refuses all writes that need space. It is full, or has such an alarm.
+/// Checks that the server rejects all writes that need space, because it is full or has a NOSPACE
+/// alarm.
 async fn assert_writes_refused(client: &Client) {
     assert_no_space(client.put(put("a", "1")).await);
     assert_no_space(client.txn(txn(vec![], puts(1), vec![])).await);
@@ -65,7 +66,7 @@ async fn who_has_no_room_refuses_what_costs_some_before_looking_at_it() {
     // These requests are invalid, too, but the quota is checked first.
     assert_no_space(client.put(put("", "1")).await);
     let full = AlarmMember { member_id: me, alarm: AlarmType::Nospace.into() };
-    assert_eq!(alarms(&client).await, [full], "raised before the answer");
+    assert_eq!(alarms(&client).await, [full], "raised before the response");
     assert_no_space(client.txn(txn(vec![], puts(200), vec![])).await);
     assert_no_space(client.txn(txn(vec![], vec![op_put(put("", ""))], vec![])).await);
     assert_no_space(client.lease_grant(7, i64::MAX).await);
@@ -83,7 +84,7 @@ async fn the_costs_of_puts_and_transactions_are_exact() {
     let flag = format!("--quota-backend-bytes={QUOTA}");
     let server = Server::start_with(Setup::quick().flag(flag));
     let client = server.client();
-    // The version of the cluster is the last entry that the server writes by itself.
+    // The cluster version is the last entry that the server writes by itself.
     until("the cluster version", Duration::from_secs(20), || {
         let version = page(&server.client_address(), "/version").json();
         (version["etcdcluster"] == "3.7.0").then_some(())
@@ -154,7 +155,7 @@ async fn an_alarm_refuses_what_makes_it_worse() {
     client.lease_revoke(7).await.unwrap();
     client.delete(del("a")).await.unwrap();
     client.compact(3).await.unwrap();
-    // Member id 0 does not stand for all members.
+    // Member ID 0 does not mean all members.
     let nobody = AlarmRequest {
         action: AlarmAction::Deactivate.into(),
         member_id: 0,
@@ -298,8 +299,8 @@ async fn the_number_of_learners_is_a_flag() {
     assert_eq!(client.member_list().await.unwrap().members.len(), 3);
 }
 
-/// A list may have any length. The part that a slow client has not read must not fill the server's
-/// memory.
+/// A range response may have any size. The part that a slow client has not read must not fill the
+/// server's memory.
 #[tokio::test]
 async fn long_lists_of_slow_clients_need_little_memory() {
     const VALUES: usize = 1_000;
@@ -331,7 +332,7 @@ async fn long_lists_of_slow_clients_need_little_memory() {
     assert_eq!(list.trailers().await.unwrap().unwrap()["grpc-status"], "0");
 }
 
-/// The server holds a part of each answer until its client reads it, so their number is limited.
+/// The server buffers part of each response until its client reads it, so their number is limited.
 #[tokio::test]
 async fn more_long_lists_than_anybody_needs_are_refused() {
     const LISTS_MAX: usize = 500;

@@ -1,4 +1,4 @@
-//! Load: a client that writes all the time, whatever happens to the servers.
+//! A background client that writes continuously, whatever happens to the servers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,10 +8,10 @@ use norn_tests::req::{prefix, put};
 use norn_tests::{Client, Server};
 use tokio::task::JoinHandle;
 
-/// Pause before a failed write is repeated.
+/// Delay before a failed write is retried.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// A client that writes one key after the other to one server, and repeats each write until it is
+/// A client that writes one key after another to one server, and retries each write until it is
 /// acknowledged.
 pub struct Load {
     acknowledged: Arc<AtomicU64>,
@@ -47,7 +47,7 @@ impl Load {
         .await;
     }
 
-    /// Ends the load, and checks that the server has every acknowledged write, and at most one
+    /// Stops the writer, and checks that the server has every acknowledged write, and at most one
     /// more.
     pub async fn assert_kept(self, server: &Server) {
         self.task.abort();

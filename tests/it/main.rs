@@ -75,7 +75,7 @@ mod websocket;
 use norn_tests::pb::ResponseHeader;
 use tonic::{Code, Status};
 
-/// Checks that a call was refused with exactly this code and text.
+/// Checks that a call was rejected with exactly this code and message.
 #[track_caller]
 fn assert_refused<T: std::fmt::Debug>(answer: Result<T, Status>, code: Code, text: &str) {
     match answer {

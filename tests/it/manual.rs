@@ -16,7 +16,7 @@ use norn_tests::port::Port;
 use norn_tests::{Cluster, Server, req};
 use regex::Regex;
 
-/// Time limit for a recipe, on a machine that is busy with other tests.
+/// Timeout for a recipe, on a machine that is busy with other tests.
 const LIMIT: Duration = Duration::from_secs(120);
 
 fn docs() -> PathBuf {
@@ -124,12 +124,12 @@ fn all_flags_are_on_their_page() {
     if std::env::var_os("NORN_WRITE_DOCS").is_some() {
         fs::write(docs().join("flags.md"), &page).expect("the page is written");
     }
-    assert!(read("flags.md") == page, "docs/flags.md is old: run this test with NORN_WRITE_DOCS=1");
+    assert!(read("flags.md") == page, "docs/flags.md is out of date: run this test with NORN_WRITE_DOCS=1");
 }
 
-/// Names of metrics in a query: all words that are no function, label or keyword.
+/// Names of the metrics in a query: all words that are not a function, label or keyword.
 fn metrics(query: &str) -> BTreeSet<String> {
-    // Texts are removed first, because they may have brackets.
+    // Strings are removed first, because they may contain brackets.
     let aside = [
         r#""[^"]*""#,
         r"\{[^}]*\}",
@@ -160,8 +160,8 @@ fn names_are_found_in_queries() {
     assert_eq!(names("histogram_quantile(0.99, a_bucket)"), ["a_bucket"]);
 }
 
-/// Queries in `alerts.yml`: the text behind `expr:`, or the lines below `expr: |` with a deeper
-/// indent.
+/// Queries in `alerts.yml`: the text after `expr:`, or the more deeply indented lines below `expr:
+/// |`.
 fn alert_queries() -> Vec<String> {
     let text = read("monitoring/alerts.yml");
     let mut lines = text.lines().peekable();

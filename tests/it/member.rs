@@ -1,4 +1,4 @@
-//! Members: their ids, and how they are added and removed.
+//! Membership: member IDs, and adding and removing members.
 
 use std::time::Duration;
 
@@ -37,8 +37,8 @@ async fn three_members_agree_on_who_they_are() {
 
 #[tokio::test]
 async fn ids_are_derived_as_etcd_derives_them() {
-    // A member's id is the SHA-1 of its peer URL and the token. The cluster's id is the SHA-1 of
-    // the member ids.
+    // A member's ID is the SHA-1 of its peer URL and the token. The cluster ID is the SHA-1 of the
+    // member IDs.
     let server = Server::start_with(Setup::quick().flag("--initial-cluster-token=token"));
     let header = server.client().member_list().await.unwrap().header.unwrap();
     let sha = |input: &[u8]| {
@@ -107,7 +107,7 @@ async fn a_learner_joins_catches_up_and_is_promoted() {
         local.range_stream(RangeRequest { serializable: true, ..get("k1") }).await;
     assert!(chunks.is_empty());
     assert_refused(refused.map_or(Ok(()), Err), Code::FailedPrecondition, text);
-    // A learner refuses streams when they are opened, and also calls about the server itself.
+    // A learner rejects streams when they are opened, and also calls about the server itself.
     let refused = Ended::new(Code::FailedPrecondition, text);
     for path in [
         "/etcdserverpb.Watch/Watch",
@@ -116,8 +116,8 @@ async fn a_learner_joins_catches_up_and_is_promoted() {
         "/grpc.health.v1.Health/Check",
         "/grpc.health.v1.Health/Watch",
     ] {
-        // The learner refuses the call before it checks the client's version, and whether there is
-        // a leader.
+        // The learner rejects the call before it checks the client's version and whether there is a
+        // leader.
         let headers = [("client-api-version", &b"\xff"[..]), ("hasleader", b"true")];
         let ended = call(&learner.client_address(), path, &headers, &()).await;
         assert_eq!(ended.as_ref(), Ok(&refused), "{path}");
@@ -150,7 +150,7 @@ async fn a_removed_member_stops_and_the_rest_goes_on() {
     let client = cluster.servers[leader].client();
     let away = (leader + 1) % 3;
     let id = cluster.servers[away].client().status().await.unwrap().header.unwrap().member_id;
-    // The change is refused until the members have been connected for five seconds.
+    // The change is rejected until the members have been connected for five seconds.
     until_async("the removal", LIMIT, async || match client.member_remove(id).await {
         Ok(answer) => {
             assert_eq!(answer.members.len(), 2);
@@ -173,8 +173,8 @@ async fn a_removed_member_stops_and_the_rest_goes_on() {
     assert_eq!(client.member_list().await.unwrap().members.len(), 2);
 }
 
-/// A client writes one key after the other. It learns the outcome of each write, and repeats those
-/// that the removed member did not begin.
+/// A client writes one key after another. It learns the outcome of each write, and can retry those
+/// that the removed member did not start.
 #[tokio::test]
 async fn a_removed_member_sends_its_clients_to_the_others() {
     let mut cluster = Cluster::start(3);
@@ -253,7 +253,7 @@ async fn changes_that_make_no_sense_are_refused() {
     client.put(put("a", "1")).await.unwrap();
 }
 
-/// etcd accepts this, and crashes at this entry of its log at every start.
+/// etcd accepts this, and then crashes on that log entry at every start.
 #[tokio::test]
 async fn the_last_member_stays_also_without_the_strict_check() {
     let server = Server::start_with(Setup::quick().flag("--strict-reconfig-check=false"));

@@ -1,4 +1,4 @@
-//! Certificates that the other side does not accept. The log gives the reason once.
+//! Certificates that the other side rejects. The reason is logged once.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ fn a_certificate_for_other_addresses_is_named_by_both_sides() {
     let line = cluster.servers[0].wait_log("certificate is valid for 10.9.9.9, not 127.0.0.1");
     assert_eq!(field(&line, "msg"), "cannot connect to a member", "{line}");
     assert_eq!(field(&line, "url"), other, "{line}");
-    // (Connections are rejected for other reasons, too, while members start.)
+    // Connections are also rejected for other reasons while members start.
     let line = cluster.servers[1].wait_log("and was reached at 127.0.0.1");
     assert_eq!(field(&line, "msg"), "rejected connection on peer endpoint", "{line}");
     let reason = field(&line, "reason");
@@ -54,9 +54,9 @@ fn a_trouble_that_lasts_is_one_line() {
     let get = |ca: &str, own| ctl(nornctl_path(), &server, ca, own, &["get", "a"]);
     let client = ours.issue("client");
     for _ in 0..3 {
-        assert!(!get(&other.file, Some(&client)).status.success(), "a server of somebody else");
+        assert!(!get(&other.file, Some(&client)).status.success(), "an untrusted server");
     }
-    // This refusal's line is the last one.
+    // This rejection is the last to be logged.
     assert!(!get(&ours.file, Some(&other.issue("stranger"))).status.success());
     server.wait_log("signed by unknown authority");
     let lines = server.lines();
@@ -74,7 +74,8 @@ fn a_member_that_is_away_is_one_line() {
     server.launch();
     let line = server.wait_log("cannot connect to a member");
     assert!(field(&line, "error").contains("refused"), "{line}");
-    // Elections are repeated after a second or more. Meanwhile, the member was dialled many times.
+    // Elections are retried after a second or more. In the meantime the peer has been dialled many
+    // times.
     let term = |line: &str| {
         line.contains("became pre-candidate") || line.contains("is starting a new election")
     };

@@ -36,7 +36,7 @@ fn lose_first(cluster: &mut Cluster, auth: &[&str]) -> String {
     line.split(',').next().unwrap().to_owned()
 }
 
-/// Runs the command to its end, and starts the first member with the flags that it prints.
+/// Runs the command to completion, and starts the first member with the flags that it prints.
 fn replace_first(cluster: &mut Cluster, args: &[&str]) -> String {
     let mut command = nornctl(cluster, &["member", "replace", "--wait=60s"]);
     let mut child =

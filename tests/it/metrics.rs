@@ -1,5 +1,5 @@
-//! The page for Prometheus. It has every metric of etcd, with its type, labels and buckets, and
-//! values that dashboards use change.
+//! The Prometheus metrics page. It has every etcd metric, with its type, labels and buckets, and
+//! the values that dashboards use change as expected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
@@ -67,7 +67,7 @@ impl Page {
         }
     }
 
-    /// Sum of all samples with this name whose labels contain all of these words.
+    /// Sum of all samples with this name whose labels contain all of these substrings.
     fn sum(&self, name: &str, words: &[&str]) -> f64 {
         let is_meant = |key: &str| {
             let base = key.split_once('{').map_or(key, |(base, _)| base);
@@ -126,7 +126,7 @@ async fn every_name_is_there_as_etcd_has_it_and_no_other() {
     client.range(req::get("a1")).await.unwrap();
     let expected: Vec<&str> = FAMILIES.lines().collect();
     let address = server.client_address();
-    // The version of the cluster is decided a moment after the start.
+    // The cluster version is decided shortly after startup.
     let page = until("the cluster version", Duration::from_secs(10), || {
         let page = Page::of(&address);
         page.types.contains_key("etcd_cluster_version").then_some(page)
@@ -208,7 +208,7 @@ async fn what_the_dashboard_shows_of_one_member_moves() {
         "etcd_debugging_mvcc_db_compaction_last",
         "etcd_debugging_mvcc_compact_revision",
     ];
-    let page = until("what moves", Duration::from_secs(10), || {
+    let page = until("the metrics to increase", Duration::from_secs(10), || {
         let page = Page::of(&address);
         moved.iter().all(|name| page.sum(name, &[]) > before.sum(name, &[])).then_some(page)
     });
@@ -304,7 +304,7 @@ async fn what_the_dashboard_shows_of_three_members_moves() {
     cluster.servers[lost].kill();
     let remote = format!("Remote=\"{}\"", ids[lost]);
     let to = format!("To=\"{}\"", ids[lost]);
-    until_async("what a lost member leaves", Duration::from_secs(30), async || {
+    until_async("the metrics to show the lost member", Duration::from_secs(30), async || {
         clients[leader].put(req::put("a", "1")).await.unwrap();
         let page = Page::of(&addresses[leader]);
         let is_gone = page.sum("etcd_network_active_peers", &[&remote]) == 0.0
@@ -319,7 +319,7 @@ async fn what_the_dashboard_shows_of_three_members_moves() {
 fn is_cut_off(page: &Page, remote: &str) -> bool {
     let alerts = include_str!("../../docs/monitoring/alerts.yml");
     let query = "expr: etcd_network_active_peers == 0 and on (job, instance, Local, Remote) etcd_network_known_peers > 0\n";
-    assert!(alerts.contains(query), "this function asks for something else than the alert");
+    assert!(alerts.contains(query), "this function no longer matches the alert's query");
     page.sum("etcd_network_active_peers", &[remote]) == 0.0
         && page.sum("etcd_network_known_peers", &[remote]) > 0.0
 }

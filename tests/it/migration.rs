@@ -1,5 +1,5 @@
 //! `nornctl migrate`: the servers of a running cluster are replaced under load, from etcd to Norn
-//! and back. Without etcd, these tests are skipped, and print that.
+//! and back. Tests that need etcd are skipped without it.
 
 use std::io::{BufRead, BufReader, Read as _, Write as _};
 use std::path::PathBuf;
@@ -14,8 +14,8 @@ use norn_tests::{Cluster, Server, Setup, req};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Replaces the oldest member by one of `program`. The command gets only the client URL of the
-/// member at index `asked`.
+/// Replaces the oldest member with one that runs `program`. The command is only given the client
+/// URL of the member at index `endpoint`.
 async fn replace(cluster: &mut Cluster, name: &str, program: PathBuf, asked: usize) {
     let setup = Setup { name: name.to_owned(), existing: true, ..Setup::of(program) };
     let mut new = Server::prepare(setup);
@@ -70,7 +70,8 @@ fn wait_version(server: &Server, version: &str) {
     });
 }
 
-/// Migrates under load from the official Go client. Its watch must get every event once.
+/// Migrates under load from the official Go client. Its watch must receive every event exactly
+/// once.
 async fn move_to_norn_and_back(etcd: PathBuf, version: &str) {
     let Some(client) = tool("NORN_TEST_GOLANG", "norn-golang") else { return };
     let mut cluster = Cluster::start_with(3, &Setup::of(etcd.clone()));
@@ -100,7 +101,7 @@ async fn move_to_norn_and_back(etcd: PathBuf, version: &str) {
     writeln!(stdin, "stop").expect("the client is there");
     let said = finish(client, LIMIT, "the client").ok();
     assert!(said.contains("passed: load"), "{said}");
-    // A leader of etcd drops requests that arrive while it hands over the leadership. One of Norn
+    // An etcd leader drops requests that arrive during a leadership transfer. A Norn leader
     // forwards them.
     let all_norn = all_norn.duration_since(UNIX_EPOCH).expect("after 1970").as_millis();
     for line in said.lines().filter(|line| line.contains("failed at first")) {

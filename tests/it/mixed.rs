@@ -1,5 +1,5 @@
-//! Norn with etcd's own server: Norn takes over its data directory, and members of both form one
-//! cluster. Without etcd's program, these tests are skipped, and print that.
+//! Interoperation with etcd's own server: Norn takes over its data directory, and members of both
+//! form one cluster. The tests are skipped if etcd is missing.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -82,8 +82,8 @@ async fn an_etcd_data_directory_is_taken_over() {
     }
 }
 
-/// A cluster with two members of `founders`. A member of `late` is added after so many writes that
-/// it needs a snapshot.
+/// A cluster of two members that run `initial`. A member that runs `late` is added after so many
+/// writes that it needs a snapshot.
 async fn grow(founders: PathBuf, late: PathBuf) -> Cluster {
     let setup = Setup { binary: founders, ..Setup::default() }
         .flag("--snapshot-count=50")
@@ -108,7 +108,7 @@ async fn grow(founders: PathBuf, late: PathBuf) -> Cluster {
     cluster
 }
 
-/// Moves the leadership to each member in turn. Each accepts writes as leader and as follower.
+/// Transfers leadership to each member in turn. Each accepts writes as leader and as follower.
 async fn leadership_goes_round(cluster: &mut Cluster) {
     for target in [2, 0, 2, 1] {
         let leader = cluster.leader().await;

@@ -1,5 +1,4 @@
-//! `nornutl` on real data: a server starts on its results, and commands that only read change
-//! nothing.
+//! `nornutl` on real data: a server starts on its output, and read-only commands change nothing.
 
 use std::path::Path;
 use std::process::Command;
@@ -44,7 +43,7 @@ async fn a_directory_is_examined_and_defragmented_in_place() {
     client.compact(30).await.unwrap();
     let hash = client.hash_kv(0).await.unwrap();
     let dir = server.data_dir();
-    // A server still runs on this directory.
+    // A server is still running on this directory.
     let busy = nornutl(&["hashkv", text(&dir), "--timeout=100ms"]);
     assert!(!busy.status.success() && busy.stderr.contains("a server is running"), "{busy:?}");
     server.kill();
@@ -58,8 +57,8 @@ async fn a_directory_is_examined_and_defragmented_in_place() {
     assert_full(&client, 40).await;
 }
 
-/// Two of three members lose their disks for good while a client writes. The cluster is recovered
-/// with all data of the third member, and new members join it.
+/// Two of three members permanently lose their disks while a client writes. The cluster is
+/// recovered with all data of the third member, and new members join it.
 #[tokio::test]
 async fn a_cluster_is_recovered_from_the_one_disk_that_is_left() {
     let mut cluster = Cluster::start(3);
@@ -75,7 +74,7 @@ async fn a_cluster_is_recovered_from_the_one_disk_that_is_left() {
     }
     let dir = cluster.servers[0].data_dir();
     let before = nornutl(&["hashkv", text(&dir)]).ok();
-    // Without `--yes` or an answer, nothing is changed.
+    // Without `--yes` or a confirmation, nothing is changed.
     let asked = nornutl(&["recover", text(&dir)]);
     assert!(!asked.status.success() && asked.stdout.contains("n2 and n3"), "{asked:?}");
     assert_eq!(nornutl(&["hashkv", text(&dir)]).ok(), before);
@@ -88,7 +87,7 @@ async fn a_cluster_is_recovered_from_the_one_disk_that_is_left() {
     let client = first.client();
     assert_full(&client, 50).await;
     assert_eq!(client.member_list().await.unwrap().members.len(), 1);
-    // Revisions are raised, so that no client takes a new one for one that may have been lost.
+    // Revisions are bumped, so that no client mistakes a new one for one that may have been lost.
     let revision = client.put(put("new", "1")).await.unwrap().header.unwrap().revision;
     assert!(revision > 1_000_000_000, "{revision}");
     for place in 1..3 {
@@ -110,7 +109,7 @@ async fn a_cluster_is_recovered_from_the_one_disk_that_is_left() {
     load.assert_kept(&cluster.servers[2]).await;
 }
 
-/// etcd's flag `--force-new-cluster` does the same, and the survivor keeps its id.
+/// etcd's `--force-new-cluster` flag does the same, and the survivor keeps its ID.
 #[tokio::test]
 async fn a_survivor_goes_on_alone_when_it_is_forced() {
     let mut cluster = Cluster::start(3);
@@ -175,7 +174,7 @@ async fn save(server: &mut Server) {
     server.wipe();
 }
 
-/// Restores the snapshot of [`save`] as the server's data.
+/// Restores the snapshot of [`save_snapshot_and_wipe`] as the server's data.
 fn restore(server: &Server, words: &[&str]) -> Output {
     let url = server.peer_port.url();
     let (file, dir) = (server.dir().join("backup.db"), server.data_dir());
@@ -186,8 +185,8 @@ fn restore(server: &Server, words: &[&str]) -> Output {
     run(command.args(words), LIMIT)
 }
 
-/// Revisions are raised, so that clients do not take new ones for old ones. A gap that brings them
-/// near the end of their range is refused.
+/// Revisions are bumped, so that clients do not mistake new ones for old ones. A bump that brings
+/// them near the end of their range is rejected.
 #[tokio::test]
 async fn a_snapshot_is_restored_behind_a_gap_of_revisions() {
     let mut server = Server::start_with(Setup::quick());
@@ -209,7 +208,7 @@ async fn a_snapshot_is_restored_behind_a_gap_of_revisions() {
     assert_full(&client, 11).await;
 }
 
-/// The number of leases is higher than what the server writes into a snapshot in one piece.
+/// There are more leases than the server writes to a snapshot in one chunk.
 #[tokio::test]
 async fn a_snapshot_has_thousands_of_leases() {
     const LEASES: i64 = 2_500;

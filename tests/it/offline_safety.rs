@@ -136,7 +136,8 @@ async fn files_with_the_names_of_temporary_ones_and_replaced_files_are_kept() {
     }
 }
 
-/// Only root can give files away. For another user the owner is that user, with no message.
+/// Only root can change a file's owner. For any other user the owner is that user, and nothing is
+/// printed.
 #[tokio::test]
 async fn new_files_belong_to_the_owner_of_the_directory() {
     let (server, backup) = stopped_server().await;

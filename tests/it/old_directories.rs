@@ -1,4 +1,4 @@
-//! Data directories that released versions have written open completely.
+//! Data directories written by released versions open with all their data.
 //!
 //! Each has a compaction at revision 30, a defragmentation, checkpoints, a lease and users from
 //! before the last checkpoint and after it, and authentication. The server was killed, and the
@@ -20,7 +20,7 @@ fn nornctl(server: &Server, user: &str, line: &str) -> String {
     run(command.args(line.split(' ')), Duration::from_secs(30)).ok()
 }
 
-/// `hash`: HashKV at revision 80, as the old version has reported it.
+/// `hash` is the HashKV at revision 80, as the old version reported it.
 fn assert_complete(server: &Server, hash: u32) {
     let root = |line: &str| nornctl(server, ROOT, line);
     let hashes = root("endpoint hashkv --rev=80 -w json");

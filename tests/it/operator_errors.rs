@@ -47,7 +47,7 @@ const REMEDIES: [&str; 7] = [
     "--initial-cluster-state=existing",
 ];
 
-/// All that clients have stored. The hash stands for the values and the history.
+/// Everything that clients have stored. The hash covers the values and the history.
 #[derive(Debug, PartialEq)]
 pub struct Contents {
     keys: Vec<mvccpb::KeyValue>,
@@ -104,7 +104,8 @@ fn image_of(server: &mut Server) -> Image {
     Image::read(&server.data_dir())
 }
 
-/// Founds a cluster of one on an empty directory. Returns copies of it after each of two rounds.
+/// Bootstraps a single-member cluster in an empty directory. Returns copies of it after each of two
+/// rounds.
 async fn found(server: &mut Server, value: &str) -> (Image, Image, Contents) {
     files::remove(&server.data_dir());
     server.try_start().unwrap();
@@ -186,7 +187,7 @@ impl Mistake<'_> {
     }
 }
 
-/// What a start has done.
+/// The outcome of a start.
 #[derive(Debug, PartialEq)]
 enum Outcome {
     ServesAll,
@@ -255,7 +256,7 @@ impl<'a> Trial<'a> {
         }
     }
 
-    /// Judges the start after a mistake, undoes the mistake, and judges the next start.
+    /// Checks the start after a mistake, undoes the mistake, and checks the next start.
     async fn judge(&mut self, case: &str, undo: impl FnOnce(&mut Server)) -> Outcome {
         let outcome = self.start().await;
         println!("{case}: {outcome:?}");
@@ -297,7 +298,7 @@ impl<'a> Trial<'a> {
         self.judge(&format!("{name}: {how}"), |server| server.setup = right).await
     }
 
-    /// Adds, changes and drops each flag that says who the member is.
+    /// Adds, changes and drops each flag that determines the member's identity.
     async fn identity_flags(&mut self, other_url: &str) {
         let other_cluster = format!("{}={other_url}", self.server.setup.name);
         for (name, value) in [

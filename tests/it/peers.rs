@@ -1,5 +1,5 @@
-//! The protocol between members. A test plays one of them: a silent member, a removed one, and one
-//! that forwards a client's request.
+//! The peer protocol. Each test plays a member: a silent one, a removed one, or one that forwards a
+//! client's request.
 
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -17,13 +17,13 @@ use crate::assert_refused;
 use crate::auth::{guard, token, with};
 
 const LIMIT: Duration = Duration::from_secs(30);
-/// Limit for the connections to a member: four for posted messages, two streams, and those that
-/// check its health and version.
+/// Maximum number of connections to a member: four for pipelined messages, two streams, and those
+/// that probe its health and version.
 const CONNECTIONS_MAX: usize = 10;
-/// Time after which a connection without answers is given up.
+/// Time after which an unresponsive connection is abandoned.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// The silent member accepts every connection and never answers, like a machine whose disk hangs.
+/// The silent member accepts every connection and never responds, like a machine whose disk hangs.
 #[tokio::test]
 async fn a_silent_member_is_called_a_few_times_and_not_for_every_message() {
     let mut cluster = Cluster::start_with(3, &Setup::default().flag("--heartbeat-interval=20"));
@@ -33,7 +33,7 @@ async fn a_silent_member_is_called_a_few_times_and_not_for_every_message() {
     let listener = TcpListener::bind(cluster.servers[silent].peer_address()).expect("its port");
     let calls = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&calls);
-    // This thread ends with the process of the tests.
+    // This thread ends with the test process.
     std::thread::spawn(move || {
         let mut kept = Vec::new();
         while let Ok((stream, _)) = listener.accept() {
@@ -52,7 +52,7 @@ async fn a_silent_member_is_called_a_few_times_and_not_for_every_message() {
     assert!(calls <= 2 * CONNECTIONS_MAX * rounds, "{calls} in {:?}", start.elapsed());
 }
 
-/// etcd ignores the status of an answer without a version header. A removed member of etcd would
+/// etcd ignores the status of a response without a version header, so a removed etcd member would
 /// never learn of its removal.
 #[tokio::test]
 async fn whoever_is_refused_a_stream_learns_why_and_by_which_version() {

@@ -1,5 +1,5 @@
-//! The playground in a browser: clicks with the mouse, and a link that restores the same moment.
-//! Without the page (built by `sim/browser/build`) or Chromium, this is skipped, and prints that.
+//! The playground in a browser: mouse clicks, and a link that restores the same moment. Skipped
+//! without the page (built by `sim/browser/build`) or Chromium.
 
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
@@ -20,7 +20,7 @@ const LEADER: &str = r#"(() => {
     return term ? place : -1;
 })()"#;
 
-/// A browser page, controlled through Chromium's own protocol.
+/// A browser page, controlled through the Chrome DevTools Protocol.
 struct Page {
     browser: Child,
     tab: WebSocket,

@@ -43,7 +43,7 @@ fn output_that_nobody_reads_ends_a_program_without_a_word() {
         let status = end_within(LIMIT, &mut child).expect("it ends");
         let mut said = String::new();
         child.stderr.take().unwrap().read_to_string(&mut said).unwrap();
-        // A shell reports the same status after an end by SIGPIPE.
+        // A shell reports the same status for a process killed by SIGPIPE.
         assert_eq!((status.code(), said.as_str()), (Some(141), ""), "{command:?}");
     }
 }

@@ -1,5 +1,5 @@
-//! Idle connections. The system must check with TCP keepalive whether the other end still exists.
-//! Otherwise, firewalls forget the connection, and a watcher waits for ever.
+//! Idle connections must use TCP keepalive to check that the other end still exists. Otherwise
+//! firewalls drop the connection, and a watcher waits forever.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -29,7 +29,7 @@ fn connections() -> Vec<(SocketAddr, SocketAddr, bool)> {
         .collect()
 }
 
-/// Waits until there are such connections, and keepalive is active on all of them.
+/// Waits until there are matching connections, and keepalive is active on all of them.
 fn wait_asked(what: &str, is_meant: impl Fn(u16, u16) -> bool) {
     until(what, LIMIT, || {
         let mut meant = connections();
@@ -43,15 +43,15 @@ async fn the_server_asks_silent_clients() {
     let server = Server::start();
     let _watch = server.client().watch(watch("a")).await;
     let port = server.client_port.number;
-    wait_asked("questions to a client", |own, _| own == port);
+    wait_asked("keepalive to a client", |own, _| own == port);
 }
 
 #[tokio::test]
 async fn members_ask_each_other() {
     let cluster = Cluster::start(2);
     let ports = cluster.servers.iter().map(|server| server.peer_port.number).collect::<Vec<_>>();
-    wait_asked("questions to who has come", |own, _| ports.contains(&own));
-    wait_asked("questions to who was dialled", |_, other| ports.contains(&other));
+    wait_asked("keepalive on accepted connections", |own, _| ports.contains(&own));
+    wait_asked("keepalive on dialled connections", |_, other| ports.contains(&other));
 }
 
 #[tokio::test]
@@ -61,6 +61,6 @@ async fn the_gateway_asks_both_sides() {
     let client = norn_tests::Client::new(&gateway.port.url());
     let _watch = client.watch(watch("a")).await;
     let (member, own) = (cluster.servers[0].client_port.number, gateway.port.number);
-    wait_asked("questions to the client", |at, _| at == own);
-    wait_asked("questions to the member", |_, other| other == member);
+    wait_asked("keepalive to the client", |at, _| at == own);
+    wait_asked("keepalive to the member", |_, other| other == member);
 }

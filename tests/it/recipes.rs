@@ -83,7 +83,7 @@ async fn a_lock_is_a_key_that_lives_with_its_lease() {
     assert_eq!((&held.key[..], revision(&held.header)), (&b"l/1f"[..], 2));
     let kv = client.range(get("l/1f")).await.unwrap().kvs.remove(0);
     assert_eq!((&kv.value[..], kv.lease, kv.version), (&b""[..], 0x1f, 1));
-    // A second call with the same lease has the same place in the queue, which is the first.
+    // A second call with the same lease has the same position in the queue: the first.
     let again = lock(&client, "l", 0x1f).await.unwrap();
     assert_eq!((&again.key[..], revision(&again.header)), (&b"l/1f"[..], 2));
     let other = lock(&client, "other", -0x1f).await.unwrap();
@@ -137,7 +137,7 @@ async fn a_lock_goes_from_one_to_the_next_in_order() {
     assert_eq!(&second.key[..], b"l/2");
     assert_eq!(revision(&second.header), revision(&freed.header));
     assert!(!last.is_finished());
-    // The end of the lease releases the lock, too.
+    // Revoking the lease releases the lock too.
     client.lease_revoke(2).await.unwrap();
     assert_eq!(&last.await.unwrap().unwrap().key[..], b"l/4");
     queued(&client, "l", 1).await;

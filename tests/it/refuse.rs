@@ -1,4 +1,4 @@
-//! Invalid input: it is refused with the right text, and the server works as before.
+//! Invalid input is rejected with the right message, and the server keeps working.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -15,7 +15,7 @@ use crate::{assert_refused, revision};
 
 const LIMIT: Duration = Duration::from_secs(20);
 
-/// Runs a server that must end by itself. `change` is applied to its command.
+/// Runs a server that must exit by itself. `change` is applied to its command.
 fn ends(server: &Server, change: impl FnOnce(&mut Command)) -> Output {
     let mut command = server.command();
     change(&mut command);
@@ -163,8 +163,8 @@ fn an_occupied_data_directory_is_left_alone() {
     let mut second = Server::prepare(Setup::quick());
     let data = format!("--data-dir={}", first.data_dir().display());
     second.setup = second.setup.clone().flag(data);
-    // etcd waits for the lock of the other process. Norn may also print an error and end. Neither
-    // may serve.
+    // etcd waits for the other process's lock. Norn may also print an error and exit. Neither may
+    // serve.
     second.launch();
     norn_tests::poll::until("a second server to wait or end", LIMIT, || {
         let lines = second.lines();
@@ -351,7 +351,7 @@ async fn unknown_methods_and_services_are_unimplemented() {
     }
 }
 
-/// Makes a request to a peer port in the name of another cluster. Returns status and body.
+/// Sends a request to a peer port with another cluster's ID. Returns the status and the response.
 fn ask_as_stranger(address: &str, method: &str, path: &str, member: u64) -> (u16, String) {
     let mut stream = TcpStream::connect(address).expect("the peer port accepts");
     stream.set_read_timeout(Some(LIMIT)).expect("a timeout");
@@ -381,14 +381,14 @@ async fn a_peer_of_another_cluster_is_not_let_in() {
         let (status, answer) = ask_as_stranger(&address, method, path, member);
         assert!(status == 412 && answer.contains("cluster ID mismatch"), "{path}: {answer}");
     }
-    // This server has the same addresses, but belongs to another cluster because of its token. Its
-    // messages must be refused.
+    // This server has the same addresses, but its token makes it part of another cluster. Its
+    // messages must be rejected.
     let mut stranger = Server::prepare(Setup { name: "n4".to_owned(), ..Setup::default() });
     let members = norn_tests::cluster::initial_cluster(&cluster.servers);
     stranger.setup.initial_cluster = Some(format!("{members},n4={}", stranger.peer_port.url()));
     stranger.setup = stranger.setup.clone().flag("--initial-cluster-token=other");
     stranger.launch();
-    // The server asks for votes after a second. It may also give up by itself.
+    // The server requests votes after a second. It may also exit by itself.
     norn_tests::poll::until("the stranger to campaign", LIMIT, || {
         let campaigns = |s: &Server| s.lines().iter().any(|l| l.contains("MsgPreVote request to"));
         (!stranger.is_running() || campaigns(&stranger)).then_some(())

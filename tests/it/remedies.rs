@@ -1,4 +1,4 @@
-//! Errors at the start of a server name a remedy. An operator who follows it gets a running member.
+//! Startup errors name a remedy. An operator who follows it gets a running member.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use norn_tests::{Cluster, Server, Setup};
 
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// Starts a server that must give up, and returns its last error.
+/// Starts a server that must fail, and returns its fatal error.
 fn refusal(server: &mut Server) -> String {
     server.launch();
     let line = server.wait_log("\"level\":\"fatal\"");
@@ -16,7 +16,7 @@ fn refusal(server: &mut Server) -> String {
     line
 }
 
-/// Starts a server with the flags that a refusal names, on an empty directory.
+/// Starts a server on an empty directory, with the flags that its startup error suggests.
 fn follow(server: &mut Server, refusal: &str) {
     let flags = "--initial-cluster-state=existing --initial-cluster=";
     let (_, list) = refusal.split_once(flags).unwrap_or_else(|| panic!("no {flags} in {refusal}"));
@@ -28,7 +28,7 @@ fn follow(server: &mut Server, refusal: &str) {
     server.wait_ready();
 }
 
-/// With the flags of its first start, the server would be the removed member again, for ever.
+/// With the flags of its first start, the server would come back as the removed member, forever.
 #[tokio::test]
 async fn a_member_that_was_added_again_is_told_that_it_joins() {
     let mut cluster = Cluster::start(3);

@@ -1,4 +1,4 @@
-//! Restarts: data that survives the end of a process.
+//! Restarts: data survives the exit of the process.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -207,8 +207,8 @@ async fn a_restarted_server_is_ready_only_when_it_has_caught_up() {
             client.put(put(&format!("k{i}"), &round.to_string())).await.unwrap();
         }
         server.crash_and_restart();
-        // The status is the server's local state, and shows what it had applied when it reported to
-        // be ready.
+        // The status is the server's local state, and shows what it had applied when it reported
+        // ready.
         let status = server.client().status().await.unwrap();
         assert_eq!(status.header.unwrap().revision, 10 * round + 1, "round {round}");
     }
@@ -221,8 +221,8 @@ async fn a_member_that_is_sent_a_snapshot_while_it_runs_keeps_what_follows() {
         .flag("--snapshot-catchup-entries=10");
     let mut cluster = Cluster::start_with(3, &setup);
     let behind = (cluster.leader().await + 1) % 3;
-    // The sockets of a paused member hold an unknown number of messages. So the log may be enough
-    // to catch up, and this is repeated until a snapshot is sent.
+    // The sockets of a paused member buffer an unknown number of messages, so the log may be enough
+    // to catch up. Repeat until a snapshot is sent.
     let start = std::time::Instant::now();
     while !cluster.servers[behind].lines().iter().any(|l| l.contains("applied snapshot")) {
         assert!(start.elapsed() < Duration::from_secs(90), "no snapshot was ever sent");
@@ -244,8 +244,8 @@ async fn a_member_that_is_sent_a_snapshot_while_it_runs_keeps_what_follows() {
     cluster.servers[behind].assert_alive();
 }
 
-/// Pauses a member, fills its connection until the leader gives it up, writes more than the log
-/// keeps, and lets the member go on. Other than a killed member, it keeps its files open.
+/// Pauses a member, fills its connection until the leader marks it inactive, writes more than the
+/// log retains, and resumes the member. Unlike a killed member, it keeps its files open.
 async fn leave_behind(cluster: &mut Cluster, behind: usize) {
     let others: Vec<Client> = (1..3).map(|i| cluster.servers[(behind + i) % 3].client()).collect();
     let given_up = |cluster: &Cluster| {

@@ -1,4 +1,4 @@
-//! Space of deleted keys is reused, again and again, with the documented steps for a full database.
+//! The space of deleted keys is reused, repeatedly, with the documented steps for a full database.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ async fn fill(client: &Client) -> usize {
             assert_eq!(status.code(), Code::ResourceExhausted, "{status}");
             return i;
         }
-        assert!(i < 100, "the quota is not looked at");
+        assert!(i < 100, "the quota is not enforced");
     }
     unreachable!("it returns")
 }

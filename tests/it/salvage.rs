@@ -88,7 +88,7 @@ fn salvage(server: &Server, flags: &[&str]) -> (Output, PathBuf) {
     (nornutl(&[&["salvage", text(&dir), "--output", text(&file)], flags].concat()), file)
 }
 
-/// Replaces the server's data by a snapshot or another directory, and starts it.
+/// Replaces the server's data with a snapshot or another directory, and starts it.
 fn start_from(server: &mut Server, from: &Path, flags: &[&str]) -> String {
     let (new, url) = (server.dir().join("new"), server.peer_port.url());
     let (cluster, urls) =
@@ -266,7 +266,7 @@ async fn authentication_is_not_turned_off_without_consent() {
     token(&client, "alice", "wonder").await.unwrap();
 }
 
-/// A zeroed record says nothing about its key, but the index image does.
+/// A zeroed record does not reveal its key, but the index image does.
 #[tokio::test]
 async fn the_index_image_names_lost_keys() {
     let mut server = Server::start_with(crate::damage::setup());
@@ -290,7 +290,7 @@ async fn a_key_whose_deletion_was_compacted_is_dropped_or_listed() {
     let mut server = Server::start_with(Setup::quick());
     let client = server.client();
     client.put(put("gone", "1")).await.unwrap();
-    // So little of this segment dies that it is not rewritten.
+    // So little of this segment becomes garbage that it is not rewritten.
     client.put(put("large", &"v".repeat(100_000))).await.unwrap();
     client.defragment().await.unwrap();
     client.delete(del("gone")).await.unwrap();

@@ -78,7 +78,7 @@ async fn only_root_may_scrub() {
     let stdout = scrub(&server, &["--user=root:secret"]).ok();
     assert!(stdout.starts_with("Finished scrubbing"), "{stdout}");
 
-    // The restart of a repair invalidates the token, and the command must go on with a new one.
+    // The restart for a repair invalidates the token, and the command must continue with a new one.
     damage(&files::newest(&server.data_dir().join("member/rev"), "seg"), "precious");
     let stdout = scrub(&server, &["--user=root:secret"]).ok();
     assert!(stdout.contains("restarts to rebuild") && stdout.contains("Finished"), "{stdout}");
@@ -97,7 +97,8 @@ async fn put_and_damage(server: &Server) {
     damage(&segment(), "precious");
 }
 
-/// A peer that asks for a snapshot causes the same export, and must not stop this member either.
+/// A peer that requests a snapshot triggers the same export, which must not stop this member
+/// either.
 #[tokio::test]
 async fn a_snapshot_that_meets_damage_fails_and_starts_a_scrub() {
     let mut server = Server::start();

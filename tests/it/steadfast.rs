@@ -1,4 +1,5 @@
-//! `nornctl` keeps working while members are down, silent or cut off, or have lost their tokens.
+//! `nornctl` keeps working while members are down, unresponsive or partitioned, or have lost their
+//! tokens.
 
 use std::ffi::OsStr;
 use std::io::Read as _;
@@ -108,7 +109,7 @@ fn a_lease_is_kept_while_the_server_is_away() {
     let began = Instant::now();
     while began.elapsed() < Duration::from_secs(8) {
         assert!(!kept.is_over());
-        assert!(left() > Some(0), "the lease has ended");
+        assert!(left() > Some(0), "the lease has expired");
         std::thread::sleep(Duration::from_millis(500));
     }
 }
@@ -144,7 +145,7 @@ fn a_mirror_and_a_lock_outlive_their_tokens() {
         "sleep",
         "60",
     ]));
-    // With this server's flags, simple tokens live for two seconds after their last use.
+    // With this server's flags, simple tokens expire two seconds after their last use.
     std::thread::sleep(Duration::from_secs(8));
     assert!(!lock.is_over());
     run(as_root(&original).args(["put", "k", "2"]), LIMIT).ok();

@@ -1,4 +1,4 @@
-//! Members that start without their data, with another member's, or with old data: which are
+//! Members that start without their data, with another member's, or with stale data: which are
 //! refused, and how an operator repairs that.
 
 use std::path::Path;
@@ -14,7 +14,7 @@ use crate::exchange::copy;
 const LIMIT: Duration = Duration::from_secs(30);
 const FATAL: &str = "\"level\":\"fatal\"";
 
-/// Starts a server that must give up, and returns its last error.
+/// Starts a server that must fail, and returns its fatal error.
 fn refusal(server: &mut Server) -> String {
     server.launch();
     let line = server.wait_log(FATAL);
@@ -56,8 +56,8 @@ async fn a_member_without_its_disk_is_refused_when_it_joins() {
     assert_precious(&cluster.servers[1]).await;
 }
 
-/// All members start at once with their first flags, as after a power failure. No member runs yet
-/// that could tell the wiped one of its past.
+/// All members start at once with their original flags, as after a power failure. No member is
+/// running yet that could tell the wiped one that it was bootstrapped before.
 #[tokio::test]
 async fn a_founder_without_its_disk_votes_for_nobody() {
     let mut cluster = with_a_wiped_member().await;
@@ -94,7 +94,7 @@ async fn removed_and_added_it_is_a_member_again() {
     server.launch();
     server.wait_ready();
     assert_precious(server).await;
-    // Once it has data, the member starts with any flags about the cluster.
+    // Once it has data, the member starts whatever its cluster flags are.
     server.crash_and_restart();
     cluster.assert_same_hash().await;
 }
@@ -117,9 +117,9 @@ async fn the_directory_of_another_member_is_refused() {
     cluster.servers[0].wait_ready();
 }
 
-/// The first member returns to a majority that went on without a committed write, because one of
-/// them runs on an old copy of its directory. The first member's log shows the difference, or its
-/// data does, if both sides have counted the same terms.
+/// The first member returns to a majority that has lost a committed write, because one of them runs
+/// on an old copy of its directory. The first member's log shows the divergence, or its data does
+/// if both sides went through the same terms.
 #[tokio::test]
 async fn a_majority_that_has_forgotten_a_write_does_not_go_unnoticed() {
     let mut cluster = Cluster::start(3);
@@ -146,13 +146,13 @@ async fn a_majority_that_has_forgotten_a_write_does_not_go_unnoticed() {
     cluster.servers[0].launch();
     let texts = ["is committed here with term", "members hold different data"];
     let is_told = |line: &String| texts.iter().any(|text| line.contains(text));
-    until("somebody to say so", LIMIT, || {
+    until("a member to report it", LIMIT, || {
         cluster.servers.iter().flat_map(Server::lines).find(is_told).map(drop)
     });
 }
 
-/// Both members have entries with the same terms and indexes, but other values. Only their data
-/// shows the difference.
+/// Both members have entries with the same terms and indexes, but different values. Only their data
+/// shows the divergence.
 #[tokio::test]
 async fn members_with_other_data_under_the_same_revision_are_reported() {
     let mut cluster = Cluster::start(1);
@@ -165,8 +165,7 @@ async fn members_with_other_data_under_the_same_revision_are_reported() {
     cluster.servers.push(second);
     let kept = cluster.servers[1].dir().join("kept");
     let mut shapes = Vec::new();
-    // The runs are repeated until two of them end with the same term and index. These vary with the
-    // elections.
+    // Repeat until two runs end with the same term and index, which vary with the elections.
     for value in ["one", "two", "three", "four", "five", "six", "seven", "eight"] {
         for server in &mut cluster.servers {
             server.launch();
@@ -207,7 +206,7 @@ async fn members_with_other_data_under_the_same_revision_are_reported() {
             server.wipe();
         }
     }
-    panic!("no two of these logs are of one shape: {shapes:?}");
+    panic!("no two of these logs have the same term and index: {shapes:?}");
 }
 
 /// A new cluster with the same URLs, another token and empty directories. A member of the old
@@ -230,8 +229,8 @@ async fn a_new_cluster_starts_in_place_of_an_old_one() {
     until_async("a write", LIMIT, async || client.put(put("a", "1")).await.ok()).await;
 }
 
-/// The first released version has written `tests/data/norn-1`, with a checkpoint, a compaction and
-/// a lease, and was killed.
+/// `tests/data/norn-1` was written by the first released version, with a checkpoint, a compaction
+/// and a lease, and the server was then killed.
 #[tokio::test]
 async fn data_of_the_first_format_opens_complete() {
     let mut server = Server::prepare(Setup::quick());

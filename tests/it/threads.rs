@@ -1,4 +1,4 @@
-//! Connections that move to another thread while their calls go on.
+//! Connections that migrate to another thread while their calls are in flight.
 
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -16,7 +16,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 /// Number of writes after the connection has moved.
 const WRITES: usize = 500;
 
-/// Number of reads of each kind, so that some come while the connection is elsewhere.
+/// Number of reads of each kind, so that some arrive while the connection is on another thread.
 const READS: usize = 200;
 
 /// Name of the threads as Linux shows it: fifteen characters at most.
@@ -40,7 +40,7 @@ impl Drop for Load {
     }
 }
 
-/// Whether a thread for connections has worked.
+/// Whether a connection thread has been started.
 fn is_shared(server: &Server) -> bool {
     let threads =
         std::fs::read_dir(format!("/proc/{}/task", server.pid())).expect("the server runs");
@@ -82,7 +82,7 @@ async fn calls_go_on_while_connections_move() {
     assert_eq!(norn_tests::server::ended_by(server.terminate()), Some(15));
 }
 
-/// A thread that reads by itself must refuse what the node refuses.
+/// A thread that serves reads by itself must reject what the node rejects.
 #[tokio::test]
 async fn reads_on_other_threads_follow_the_same_rules() {
     let setup = Setup::quick().flag("--connection-threads=3").flag("--bcrypt-cost=4");

@@ -1,4 +1,4 @@
-//! TLS: access by certificates, the pages on each port, and connections between members.
+//! TLS: access by certificate, the HTTP endpoints on each port, and peer connections.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -35,8 +35,7 @@ pub fn shows(pair: &Pair) -> [String; 2] {
     [format!("--cert-file={}", pair.cert), format!("--key-file={}", pair.key)]
 }
 
-/// Runs nornctl or etcdctl with a trusted authority, and with a client certificate, if `own` has
-/// one.
+/// Runs nornctl or etcdctl with a trusted CA, and with the client certificate in `own`, if any.
 pub fn ctl(
     program: &Path,
     server: &Server,
@@ -84,8 +83,8 @@ fn connect(
     Ok(StreamOwned::new(session, stream))
 }
 
-/// Reads a page over HTTP/1.1 and TLS. An error: one side refused the other's certificate, or the
-/// answer was cut short.
+/// Fetches a page over HTTP/1.1 and TLS. Fails if one side rejected the other's certificate, or the
+/// response was truncated.
 fn page(address: &str, ca: &str, own: Option<&Pair>, path: &str) -> io::Result<String> {
     let mut stream = connect(address, ca, own)?;
     let request = format!("GET {path} HTTP/1.1\r\nHost: norn\r\nConnection: close\r\n\r\n");
@@ -133,7 +132,8 @@ fn clients_with_a_certificate_are_served_and_others_are_not() {
     server.assert_alive();
 }
 
-/// Go's HTTP server has such connections in etcd, and counts no pings. Without TLS, the fourth ends the connection.
+/// In etcd, Go's HTTP server handles TLS connections, and does not count pings. Without TLS, the
+/// fourth ping closes the connection.
 #[test]
 fn with_tls_a_client_pings_as_often_as_it_likes() {
     let dir = tempfile::tempdir().unwrap();
@@ -169,7 +169,7 @@ fn one_port_serves_with_tls_and_without() {
     assert_eq!(ctl(nornctl_path(), &server, &ours.file, None, &["get", "a"]).ok(), "a\n1\n");
 }
 
-/// With only `--client-cert-auth`, the CommonName of the client's certificate is the user.
+/// With only `--client-cert-auth`, the Common Name of the client's certificate is the user.
 #[test]
 fn the_name_in_a_certificate_is_who_asks() {
     let dir = tempfile::tempdir().unwrap();
@@ -326,9 +326,9 @@ async fn members_elect_replicate_send_databases_and_join() {
     cluster.assert_same_hash().await;
     let sent =
         |server: &Server| server.lines().iter().any(|l| l.contains("sent database snapshot"));
-    poll::until("a database by TLS", LIMIT, || cluster.servers.iter().any(sent).then_some(()));
+    poll::until("a snapshot over TLS", LIMIT, || cluster.servers.iter().any(sent).then_some(()));
 
-    // A joining member must ask the others for the membership, over TLS, too.
+    // A joining member must fetch the membership from the others, also over TLS.
     let mut joining =
         members(1, &Setup { name: "n1".to_owned(), ..setup.clone() }).servers.remove(0);
     joining.setup.name = "n4".to_owned();
@@ -344,7 +344,7 @@ async fn members_elect_replicate_send_databases_and_join() {
     cluster.servers.push(joining);
     cluster.assert_same_hash().await;
 
-    // A client without a certificate, or with one of another authority, gets no answer.
+    // A client without a certificate, or with one from another CA, gets no response.
     let address = cluster.servers[leader].peer_address();
     let stranger = other.issue("member2");
     let ask = |own| page(&address, &ours.file, own, "/version");

@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 
 const LIMIT: Duration = Duration::from_secs(30);
 
-// Messages of OTLP, with only those fields that the tests need.
+// OTLP messages, with only the fields that the tests need.
 #[derive(Clone, PartialEq, Message)]
 struct Export {
     #[prost(message, repeated, tag = "1")]
@@ -102,7 +102,7 @@ async fn collector() -> (String, mpsc::UnboundedReceiver<(HeaderMap, Export)>) {
 #[tokio::test]
 async fn a_span_shows_where_the_time_of_a_put_went() {
     if server_is_etcd() {
-        return; // etcd's spans have other parts.
+        return; // etcd's spans have different children.
     }
     let (address, mut exports) = collector().await;
     let setup = Setup::quick()

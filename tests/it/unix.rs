@@ -44,11 +44,11 @@ fn clients_are_served_on_a_file_whatever_was_there_before() {
     Wire::begin(stream).ping_is_fine();
     assert_eq!(get(&server.client_address(), "/health").status, 200, "and the other URL");
     server.terminate();
-    assert!(!path.exists(), "an orderly end takes the file along");
+    assert!(!path.exists(), "a graceful shutdown removes the file");
 }
 
-/// The path of a member's socket is the host of its URL, relative to the working directory. So all
-/// members share one here.
+/// The path of a member's socket is the host of its URL, relative to the working directory, so all
+/// members share one directory here.
 #[test]
 fn members_meet_on_files() {
     let dir = tempfile::tempdir().unwrap();

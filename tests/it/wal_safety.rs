@@ -16,7 +16,7 @@ use crate::operator_errors::{Contents, fill, setup_of_three};
 const TIMEOUT: Duration = Duration::from_secs(20);
 const SECTOR: usize = 512;
 
-/// Starts a server that must refuse and change no file. Returns the reason.
+/// Starts a server that must refuse to start and change no file. Returns the reason.
 fn refusal(server: &mut Server) -> String {
     let before = files::stamps(server.dir());
     let end = server.try_start().expect_err("a refusal");
@@ -190,7 +190,7 @@ async fn a_member_whose_directory_is_removed_exits() {
     assert!(!server.data_dir().exists(), "a later start would take it for a member's");
 }
 
-/// Start scripts ask `test -f member/snap/db`, and replace a member that has no such file.
+/// Start scripts run `test -f member/snap/db`, and replace a member that has no such file.
 #[test]
 fn a_member_with_data_has_a_file_where_etcd_has_its_database() {
     let mut server = Server::start();

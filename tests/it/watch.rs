@@ -151,7 +151,7 @@ async fn a_compacted_start_is_created_and_then_canceled() {
     assert_eq!(watch.events(1).await, ["PUT a=3@4"]);
 }
 
-/// Checks that a watch was created and cancelled at once, with id -1.
+/// Checks that a watch was created and cancelled at once, with ID -1.
 fn assert_refused_create(answer: &WatchResponse, reason: &str) {
     assert!(answer.created && answer.canceled, "{answer:?}");
     assert_eq!((answer.watch_id, answer.compact_revision), (-1, 0));
@@ -228,7 +228,7 @@ async fn a_progress_request_is_answered_for_the_whole_stream() {
     assert_eq!(revision(&progress.header), 3);
 }
 
-/// A watcher that begins at a future revision delays the answer to a progress request until that
+/// A watcher that starts at a future revision delays the response to a progress request until that
 /// revision.
 #[tokio::test]
 async fn a_watcher_of_the_future_holds_progress_back() {
@@ -237,8 +237,8 @@ async fn a_watcher_of_the_future_holds_progress_back() {
     stream.create(from(3, watch("x"))).await;
     client.put(put("elsewhere", "1")).await.unwrap();
     stream.ask_progress().await;
-    // Requests on a stream are answered in order, so the progress request was handled before this
-    // answer.
+    // Requests on a stream are handled in order, so the progress request was handled before this
+    // response.
     let refused = stream.create(from(-1, watch("x"))).await;
     assert!(refused.created && refused.canceled, "{refused:?}");
     client.put(put("elsewhere", "2")).await.unwrap();
@@ -340,14 +340,14 @@ async fn a_restarted_server_serves_the_same_history() {
     assert_eq!(client.watch(from(1, watch_prefix(""))).await.events(3).await, expected);
 }
 
-/// If a client does not read the answers to its create requests, the server stops reading from it,
+/// If a client does not read the responses to its create requests, the server stops reading from it
 /// instead of using more memory.
-// Two threads are needed, because the flood of requests must go on while this one makes others.
+// Two threads are needed, because the flood of requests must continue while this one makes others.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_creates_and_never_reads_is_held_back() {
     const CREATES: usize = 40_000;
     let (mut server, client) = written(&[("a", "1")]).await;
-    // With a small window, only a few hundred answers fit into the connection, and the others wait
+    // With a small window, only a few hundred responses fit in the connection, and the others wait
     // in the server.
     let endpoint = tonic::transport::Endpoint::from_shared(server.client_url()).unwrap();
     let channel = endpoint.initial_stream_window_size(8_192).connect().await.unwrap();
@@ -364,12 +364,12 @@ async fn a_client_that_creates_and_never_reads_is_held_back() {
             }
             counter.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         }
-        // The stream must stay open until the answers were read.
+        // The stream must stay open until the responses have been read.
         requests.closed().await;
     });
     let requests = tokio_stream::wrappers::ReceiverStream::new(receiver);
     let mut answers = flood.watch(requests).await.unwrap().into_inner();
-    // Time is measured by the puts of another client, because these must go on.
+    // Time is measured in puts of another client, because those must keep succeeding.
     let mut before = 0;
     loop {
         for _ in 0..300 {
@@ -383,7 +383,7 @@ async fn a_client_that_creates_and_never_reads_is_held_back() {
         before = now;
     }
     server.assert_alive();
-    // No answer is lost: the client can still read all of them.
+    // No response is lost: the client can still read all of them.
     for i in 0..CREATES {
         let answer = answers.message().await.unwrap().expect("an answer");
         assert!(answer.created, "{answer:?}");

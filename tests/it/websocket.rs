@@ -14,7 +14,7 @@ fn open(server: &Server, path: &str) -> WebSocket {
     socket
 }
 
-/// The next answer, without its header.
+/// The next response, without its header.
 #[track_caller]
 fn result(socket: &mut WebSocket) -> Value {
     let Said::Text(text) = socket.hear() else { panic!("no text") };
@@ -59,7 +59,7 @@ fn a_watch_is_made_and_told_in_messages() {
     assert_eq!(socket.hear(), Said::Pong(b"there?".to_vec()));
     socket.text(r#"{"cancel_request":{"watch_id":"1"}}"#);
     assert_eq!(result(&mut socket), json!({ "watch_id": "1", "canceled": true }));
-    // An invalid request ends only the client's side of the stream. The watch goes on.
+    // An invalid request closes only the client's side of the stream. The watch keeps running.
     socket.text("nonsense");
     put(&server);
     assert_eq!(result(&mut socket)["events"][0]["kv"]["version"], "2");
@@ -75,7 +75,7 @@ fn leases_are_renewed_and_the_end_is_the_end() {
         socket.text(r#"{"ID":"7"}"#);
         assert_eq!(result(&mut socket), json!({ "ID": "7", "TTL": "600" }));
     }
-    // An invalid request ends the client's side, and so this call.
+    // An invalid request closes the client's side, which ends this call.
     socket.text("nonsense");
     assert_eq!(socket.hear(), Said::End);
     let mut socket = open(&server, "/v3/lease/keepalive");
