@@ -269,7 +269,7 @@ impl fmt::Display for What {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let n = |node: usize| format!("n{}", node + 1);
         match *self {
-            What::Start { node, life } => write!(f, "start     {} (life {life})", n(node)),
+            What::Start { node, life } => write!(f, "start     {} (incarnation {life})", n(node)),
             What::StartCut { node } => write!(f, "start cut {}", n(node)),
             What::Crash { node, power: true } => write!(f, "power off {}", n(node)),
             What::Crash { node, .. } => write!(f, "killed    {}", n(node)),

@@ -9,11 +9,11 @@
 //! With `--rounds`, the faults are damaged files instead ([`corruption`]).
 //!
 //! Checks ([`check`]):
-//!   - every acknowledged write is in the history of every member, at its revision, with its value;
+//! - every acknowledged write is in the history of every member, at its revision, with its value;
 //! - a key's last value is the last acknowledged one, or a later one whose call got no response;
-//!   - the history has only values that were written, and each of them only once;
-//!   - a client never sees the revision go backwards, and reads its own writes;
-//!   - the members have the same hash at the same revision.
+//! - the history has only values that were written, and each of them only once;
+//! - a client never sees the revision go backwards, and reads its own writes;
+//! - the members have the same hash at the same revision.
 //!
 //! The seed, which is printed, determines the faults ([`faults`]), but not their interleaving with
 //! the work of the processes.

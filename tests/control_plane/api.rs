@@ -133,7 +133,7 @@ impl Api {
         };
         let answer = timeout(CALL_LIMIT, whole)
             .await
-            .unwrap_or_else(|_| Err(format!("no answer within {CALL_LIMIT:?}")));
+            .unwrap_or_else(|_| Err(format!("no response within {CALL_LIMIT:?}")));
         if answer.is_err() {
             self.sender = None;
         }
