@@ -261,7 +261,12 @@ pub static COMMANDS: &[Spec] = &[
     ),
     top(
         CLUSTER,
-        leaf("move-leader", "<transferee-member-id>", "Transfers leadership to another member", &[]),
+        leaf(
+            "move-leader",
+            "<transferee-member-id>",
+            "Transfers leadership to another member",
+            &[],
+        ),
     ),
     top(UTILITY, leaf("options", "", "Shows the global options", &[])),
     top(
@@ -423,12 +428,7 @@ pub static COMMANDS: &[Spec] = &[
     ),
     top(
         UTILITY,
-        leaf(
-            "completion",
-            "bash|fish|powershell|zsh",
-            "Prints a shell completion script",
-            &[],
-        ),
+        leaf("completion", "bash|fish|powershell|zsh", "Prints a shell completion script", &[]),
     ),
     top(
         UTILITY,

@@ -208,7 +208,8 @@ fn loads(options: &Options, idle: &Options, long: &mut Happens<'_>) -> Result<([
     std::thread::scope(|scope| {
         let idle = scope.spawn(|| block_on(workload(idle)));
         let (report, took) = beside(options, long)?;
-        let idle = idle.join().map_err(|_| "a thread of the load generator panicked".to_owned())??;
+        let idle =
+            idle.join().map_err(|_| "a thread of the load generator panicked".to_owned())??;
         let ([p99, longest], [idle, _]) = (waits(&report), waits(&idle));
         Ok(([p99, longest, idle], took))
     })
@@ -273,7 +274,9 @@ fn lists(options: &Options, times: usize, request: pb::RangeRequest) -> Result {
 fn at_once(times: usize, does: impl Fn() -> Result + Sync) -> Result {
     std::thread::scope(|scope| {
         let threads: Vec<_> = (0..times).map(|_| scope.spawn(&does)).collect();
-        threads.into_iter().try_for_each(|thread| thread.join().expect("the load generator does not panic"))
+        threads
+            .into_iter()
+            .try_for_each(|thread| thread.join().expect("the load generator does not panic"))
     })
 }
 

@@ -76,7 +76,8 @@ static GLOBALS: &[Flag] = &[
     flag("json", Bool, "false", "one JSON object instead of a table"),
 ];
 
-const SERIALIZABLE: Flag = flag("serializable", Bool, "false", "read from the member's local state");
+const SERIALIZABLE: Flag =
+    flag("serializable", Bool, "false", "read from the member's local state");
 const LIMIT: Flag = flag("limit", Int, "1000", "keys per range");
 const COUNT_ONLY: Flag = flag("count-only", Bool, "false", "only the number of keys");
 const KEYS_ONLY: Flag = flag("keys-only", Bool, "false", "keys without values");
@@ -94,14 +95,14 @@ static COMMANDS: &[Spec] = &[
             NORN,
             ETCD,
             REPORT,
-            flag(
-                "nodes",
-                Int,
-                "1",
-                "members of the cluster; the long operations go to its leader",
-            ),
+            flag("nodes", Int, "1", "members of the cluster; the long operations go to its leader"),
             flag("rounds", Int, "5", "rounds per measurement"),
-            flag("only", List, "", "only operations whose name contains one of these, such as \"list\""),
+            flag(
+                "only",
+                List,
+                "",
+                "only operations whose name contains one of these, such as \"list\"",
+            ),
         ],
     ),
     spec(
@@ -165,12 +166,7 @@ static COMMANDS: &[Spec] = &[
         OTHER,
         "strain",
         "Starts each server and measures latency at half its peak throughput, and overload at twice it",
-        &[
-            NORN,
-            ETCD,
-            REPORT,
-            flag("overload", Time, "60s", "duration of the overload"),
-        ],
+        &[NORN, ETCD, REPORT, flag("overload", Time, "60s", "duration of the overload")],
     ),
     spec(LOAD, "txn", "One comparison and one put", &[]),
     spec(

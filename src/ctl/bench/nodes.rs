@@ -274,7 +274,7 @@ fn conditional(object: &Object, request: Request) -> Vec<u8> {
 fn learn(object: &mut Object, answer: &[u8]) -> Result<(), Failure> {
     let answer = pb::TxnResponse::decode(answer).map_err(|e| Failure::new(e.to_string()))?;
     if !answer.succeeded {
-        return Err(Failure::new(format!("{} has changed, and nobody did it", object.key)));
+        return Err(Failure::new(format!("{} was modified unexpectedly", object.key)));
     }
     object.revision = answer.header.map_or(0, |header| header.revision);
     Ok(())

@@ -88,7 +88,8 @@ pub fn beside<T: Send>(
         let thread = scope.spawn(|| happens(&over));
         let report = block_on(workload(load));
         over.store(true, Ordering::Relaxed);
-        let happened = thread.join().map_err(|_| "a thread of the load generator panicked".to_owned())?;
+        let happened =
+            thread.join().map_err(|_| "a thread of the load generator panicked".to_owned())?;
         Ok((report?, happened?))
     })
 }

@@ -67,7 +67,7 @@ impl Statuses {
             _ => {}
         });
         if read.is_err() {
-            return Some(Err(Failure::new("headers that cannot be read".to_owned())));
+            return Some(Err(Failure::new("invalid headers".to_owned())));
         }
         match (code, http) {
             (Some(0), _) => Some(Ok(())),

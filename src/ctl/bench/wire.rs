@@ -282,7 +282,7 @@ impl Wire {
                     events.push(Event::Messages { stream, count, last });
                 }
                 if flags & END_STREAM != 0 {
-                    let outcome = Err(Failure::new("an end without a status".to_owned()));
+                    let outcome = Err(Failure::new("stream ended without a status".to_owned()));
                     self.end(stream, outcome, events);
                 }
             }
