@@ -1,29 +1,11 @@
-//! Compiles the .proto files with a pure-Rust compiler (no `protoc` needed) into Rust.
-
-use std::path::PathBuf;
+//! Generates Rust from `descriptors.bin`, the compiled form of the `.proto` files. That file is
+//! committed so that a build needs no protobuf compiler; `tests/descriptors.rs` keeps it current.
 
 use prost::Message as _;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    const FILES: &[&str] = &[
-        "auth.proto",
-        "etcdserver.proto",
-        "kv.proto",
-        "lease.proto",
-        "membership.proto",
-        "norn.proto",
-        "raft_internal.proto",
-        "rpc.proto",
-        "v3election.proto",
-        "v3lock.proto",
-    ];
-    println!("cargo:rerun-if-changed=etcd");
-    let mut descriptors = protox::compile(FILES, ["etcd"])?;
-    for file in &mut descriptors.file {
-        file.source_code_info = None;
-    }
-    let out = PathBuf::from(std::env::var_os("OUT_DIR").expect("cargo says where"));
-    std::fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
+    println!("cargo:rerun-if-changed=descriptors.bin");
+    let descriptors = prost_types::FileDescriptorSet::decode(&*std::fs::read("descriptors.bin")?)?;
     #[cfg(feature = "grpc")]
     tonic_prost_build::configure().bytes(".").build_transport(false).compile_fds(descriptors)?;
     #[cfg(not(feature = "grpc"))]

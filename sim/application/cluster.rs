@@ -174,7 +174,10 @@ impl Cluster {
             if let Some(found) = look(self).await {
                 return found;
             }
-            assert!(began.elapsed() < WAIT_LIMIT, "timed out after {WAIT_LIMIT:?} waiting for {what}");
+            assert!(
+                began.elapsed() < WAIT_LIMIT,
+                "timed out after {WAIT_LIMIT:?} waiting for {what}"
+            );
             sleep(LOOK_EVERY).await;
         }
     }

@@ -45,9 +45,9 @@ pub fn run<T>(seed: u64, members: usize, application: impl AsyncFnOnce(Cluster) 
 /// # Panics
 /// A run fails. The message names its seed.
 pub fn seeds(seeds: Range<u64>, members: usize, application: impl AsyncFn(Cluster) + Send + Sync) {
-    let only = std::env::var(SEED)
-        .ok()
-        .map(|text| text.parse::<u64>().unwrap_or_else(|_| panic!("{SEED}={text} is not a number")));
+    let only = std::env::var(SEED).ok().map(|text| {
+        text.parse::<u64>().unwrap_or_else(|_| panic!("{SEED}={text} is not a number"))
+    });
     for seed in only.map_or(seeds, |seed| seed..seed + 1) {
         let tried = std::thread::scope(|scope| {
             scope.spawn(|| run(seed, members, async |cluster| application(cluster).await)).join()

@@ -80,7 +80,8 @@ impl Client {
         let first = if options.begins_with_first { 0 } else { dialler.world.random() as usize };
         let pool = Pool::new(dialler, &options.endpoints.0, first)?;
         let token = options.token.as_ref().map(|token| token.parse()).transpose();
-        let token = token.map_err(|_| Error::Setup("the token contains invalid characters".to_owned()))?;
+        let token =
+            token.map_err(|_| Error::Setup("the token contains invalid characters".to_owned()))?;
         let mut headers = HeaderMap::new();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         headers.insert(TE, HeaderValue::from_static("trailers"));

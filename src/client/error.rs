@@ -55,14 +55,18 @@ impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Error::Refused(status) => f.write_str(&status.message),
-            Error::NotSent(status) => write!(f, "no member accepted the request: {}", status.message),
+            Error::NotSent(status) => {
+                write!(f, "no member accepted the request: {}", status.message)
+            }
             Error::Unanswered(status) => {
                 write!(f, "no response, the request may have taken effect: {}", status.message)
             }
             Error::Compacted { revision } => {
                 write!(f, "the revisions before {revision} are compacted")
             }
-            Error::SessionLost => f.write_str("the session's lease has expired or may have expired"),
+            Error::SessionLost => {
+                f.write_str("the session's lease has expired or may have expired")
+            }
             Error::Setup(text) => f.write_str(text),
         }
     }

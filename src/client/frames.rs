@@ -62,7 +62,10 @@ impl Frames {
         };
         let len = u32::from_be_bytes(*length) as usize;
         if *is_compressed != 0 {
-            return Err(Status::new(Code::Internal, "the server sent an unexpected compressed message"));
+            return Err(Status::new(
+                Code::Internal,
+                "the server sent an unexpected compressed message",
+            ));
         }
         if len > self.bytes_max {
             let text =

@@ -232,7 +232,11 @@ impl KeyHistory {
             let older = Arc::make_mut(self.older.get_or_insert_default());
             older.current.push(self.newest.modified);
         } else {
-            debug_assert_eq!(self.current().len(), 0, "a deleted key has a current generation: {self:?}");
+            debug_assert_eq!(
+                self.current().len(),
+                0,
+                "a deleted key has a current generation: {self:?}"
+            );
             self.newest.created = revision.main;
         }
         self.newest.modified = revision;

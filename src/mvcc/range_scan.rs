@@ -375,7 +375,10 @@ impl RangeScan {
                 }
                 let found = &runs[*run][*at..];
                 let found = &found[..found.len().min(keys_max).min(room)];
-                assert!(!found.is_empty(), "a sorted response makes no progress at key {at} of run {run}");
+                assert!(
+                    !found.is_empty(),
+                    "a sorted response makes no progress at key {at} of run {run}"
+                );
                 *at += found.len();
                 if *at >= runs[*run].len() {
                     (*run, *at) = (*run + 1, 0);

@@ -33,11 +33,7 @@ enum Check {
 #[non_exhaustive]
 pub enum ScrubError {
     /// The file does not have the bytes that were written.
-    Corrupt {
-        file: FileName,
-        offset: u64,
-        what: &'static str,
-    },
+    Corrupt { file: FileName, offset: u64, what: &'static str },
     /// The file could not be read.
     Disk(DiskError),
 }

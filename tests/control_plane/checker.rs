@@ -232,10 +232,11 @@ impl Checker {
         let mut stored = Vec::new();
         for writer in 0..WRITERS {
             let path = format!("{MAPS}/{}", object(&self.label, writer));
-            let answer = crate::wait_for("a response from the apiserver", SETTLE_LIMIT, async || {
-                let answer = api.get(&path).await?;
-                state(&answer.body).ok_or_else(|| answer.message().to_owned())
-            });
+            let answer =
+                crate::wait_for("a response from the apiserver", SETTLE_LIMIT, async || {
+                    let answer = api.get(&path).await?;
+                    state(&answer.body).ok_or_else(|| answer.message().to_owned())
+                });
             stored.push(answer.await?.0);
         }
         self.expected.store(stored.iter().sum(), Ordering::Relaxed);
@@ -258,8 +259,10 @@ impl Checker {
             }
             let numbers = &seen.numbers[writer];
             if let Some(pair) = numbers.windows(2).find(|pair| pair[0] >= pair[1]) {
-                problems
-                    .push(format!("writer {writer}: the watch reported {} after {}", pair[1], pair[0]));
+                problems.push(format!(
+                    "writer {writer}: the watch reported {} after {}",
+                    pair[1], pair[0]
+                ));
             }
             // After a second list, the watch may have missed numbers, and only the newest one is
             // required.

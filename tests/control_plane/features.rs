@@ -40,7 +40,9 @@ pub async fn join(cluster: &mut ControlPlane) -> Result<(), String> {
 
 pub async fn all(cluster: &mut ControlPlane, report: &mut Report) {
     let event = report.step(cluster, "an event is written", write_event).await;
-    report.step(cluster, "a deployment grows, and its watch reports each pod once", deployment).await;
+    report
+        .step(cluster, "a deployment grows, and its watch reports each pod once", deployment)
+        .await;
     report.step(cluster, "a job completes", job).await;
     report.step(cluster, "custom resources up to the size limit", custom_resources).await;
     report.step(cluster, "a namespace is deleted with all that is in it", namespace).await;

@@ -81,7 +81,8 @@ fn modules_stand_in_the_order_that_the_docs_give() {
         let place = |name: &String| rows.iter().position(|row| row == name);
         for (from, to) in modules.edges().remove(&Names::new()).unwrap_or_default() {
             for to in to.iter().filter(|to| place(to) < place(&from)) {
-                faults.push(format!("{}/{from} imports {to}, which is listed above it", source.root));
+                faults
+                    .push(format!("{}/{from} imports {to}, which is listed above it", source.root));
             }
         }
     }

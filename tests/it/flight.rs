@@ -91,10 +91,7 @@ async fn a_recording_begins_anew_when_it_is_full() {
     assert!(!member.join("000001").exists(), "the first part is deleted");
     let told = replay(dir.path(), &[]).ok();
     assert!(told.contains(AS_RECORDED) && told.contains("no invariant was violated"), "{told}");
-    assert!(
-        told.contains("comparisons with a recorded state image matched"),
-        "{told}"
-    );
+    assert!(told.contains("comparisons with a recorded state image matched"), "{told}");
 }
 
 #[tokio::test]
@@ -115,7 +112,10 @@ async fn a_recording_for_others_has_nothing_but_digests() {
     drop(cluster);
     let trace = dir.path().join("trace.txt");
     let told = replay(dir.path(), &["--trace", trace.to_str().unwrap()]).ok();
-    assert!(told.contains("has only digests") && told.contains("no invariant was violated"), "{told}");
+    assert!(
+        told.contains("has only digests") && told.contains("no invariant was violated"),
+        "{told}"
+    );
     let trace = std::fs::read_to_string(trace).unwrap();
     let digest = trace.split_once("Put { key: b\"#").expect("puts are shown").1;
     assert!(trace.matches(&digest[..12]).count() >= 3, "equal keys have equal digests");

@@ -74,7 +74,10 @@ async fn flags_may_stand_before_the_command() {
     for name in ["gateway", "grpc-proxy"] {
         let mut command = Command::new(server_path());
         let forwarder = Forwarder::start(command.args([name, &endpoints(&cluster), "start"]));
-        Client::new(&forwarder.port.url()).put(put("a", name)).await.expect("a route to the member");
+        Client::new(&forwarder.port.url())
+            .put(put("a", name))
+            .await
+            .expect("a route to the member");
     }
 }
 

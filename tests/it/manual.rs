@@ -124,7 +124,10 @@ fn all_flags_are_on_their_page() {
     if std::env::var_os("NORN_WRITE_DOCS").is_some() {
         fs::write(docs().join("flags.md"), &page).expect("the page is written");
     }
-    assert!(read("flags.md") == page, "docs/flags.md is out of date: run this test with NORN_WRITE_DOCS=1");
+    assert!(
+        read("flags.md") == page,
+        "docs/flags.md is out of date: run this test with NORN_WRITE_DOCS=1"
+    );
 }
 
 /// Names of the metrics in a query: all words that are not a function, label or keyword.

@@ -67,9 +67,7 @@ fn told(summary: &Summary) -> String {
     }
     for difference in &summary.differences {
         let (node, at) = (difference.node + 1, difference.at_us as f64 / 1e6);
-        text += &format!(
-            "n{node} diverges from its recording, {at:.6} s after the first start\n"
-        );
+        text += &format!("n{node} diverges from its recording, {at:.6} s after the first start\n");
         if difference.failed == (true, false) {
             text += "  it failed there, because of its disk or another external cause\n";
         }
@@ -78,9 +76,7 @@ fn told(summary: &Summary) -> String {
     }
     let images: u64 = summary.members.iter().map(|member| member.images).sum();
     if images > 0 {
-        text += &format!(
-            "{images} comparisons with a recorded state image matched\n"
-        );
+        text += &format!("{images} comparisons with a recorded state image matched\n");
     }
     if summary.members.iter().any(|member| member.is_only_shown) {
         text += "the recording has only digests of keys and values: it can be shown, but not replayed\n";

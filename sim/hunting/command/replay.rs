@@ -36,9 +36,7 @@ pub fn replay(args: &Args) -> Result<Exit, String> {
         ran.promise.as_deref().unwrap_or("passed"),
     );
     if kept.commit != commit() {
-        println!(
-            "Another commit may behave differently: try the one that it was saved at."
-        );
+        println!("Another commit may behave differently: try the one that it was saved at.");
     }
     Ok(Exit::Difference)
 }

@@ -79,7 +79,8 @@ impl World {
                 guests::change_roles(mix(self.now)).unwrap_or(change)
             }
         };
-        self.trace.tell(self.now, What::Log { node }, || format!("the auth admin requests {call:?}"));
+        self.trace
+            .tell(self.now, What::Log { node }, || format!("the auth admin requests {call:?}"));
         let waiting = Waiting::Steward { order: self.guests.is_done };
         self.ask_as(node, waiting, Method::Auth(call), body, self.regular());
     }

@@ -72,10 +72,7 @@ pub enum BoltError {
     /// The sink failed for a reason of its own.
     Sink(String),
     /// The bytes of this page are not what bbolt writes.
-    Corrupt {
-        page: u64,
-        what: &'static str,
-    },
+    Corrupt { page: u64, what: &'static str },
     /// Neither meta page is valid.
     NotABoltFile,
 }

@@ -218,7 +218,12 @@ impl<R: DiskRead> RevisionLog<R> {
         let Some(mut saving) = self.saving.take() else { return false };
         let segment = self.segments.iter_mut().find(|segment| segment.uid == saving.uid);
         let segment = segment.expect("looked for above");
-        assert_eq!(saving.version, segment.next_live_version(), "{}: two .live files are being written", segment.file);
+        assert_eq!(
+            saving.version,
+            segment.next_live_version(),
+            "{}: two .live files are being written",
+            segment.file
+        );
         assert!(
             saving.slots <= segment.slots.len(),
             "{}: {} slots are being saved, and only {} are left",
@@ -241,7 +246,11 @@ impl<R: DiskRead> RevisionLog<R> {
     }
 
     fn begin_saving(&mut self, ops: &mut Vec<DiskOp>) {
-        assert_eq!(self.saving.as_ref().map(|saving| saving.uid), None, "a .live file is still open");
+        assert_eq!(
+            self.saving.as_ref().map(|saving| saving.uid),
+            None,
+            "a .live file is still open"
+        );
         let pending = self.pending.as_ref().map(|pending| pending.ticket);
         assert_eq!(pending, None, "a .live file is started during a checkpoint");
         let active = self.active().uid;

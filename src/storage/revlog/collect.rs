@@ -278,7 +278,11 @@ impl<R: DiskRead> RevisionLog<R> {
         while let Some((uid, deaths)) = run.sources.get(run.source) {
             let segment = self.segments.iter().find(|segment| segment.uid == *uid);
             let segment = segment.expect("sources stay while a run is not overtaken");
-            debug_assert_eq!(segment.deaths, *deaths, "{}: records died during the copy", segment.file);
+            debug_assert_eq!(
+                segment.deaths, *deaths,
+                "{}: records died during the copy",
+                segment.file
+            );
             let Some(slot) = segment.slots.get(run.slot) else {
                 (run.source, run.slot) = (run.source + 1, 0);
                 chunk = Chunk::default();

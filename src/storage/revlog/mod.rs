@@ -312,15 +312,9 @@ pub enum RevLogError {
     /// A disk operation failed.
     Disk(DiskError),
     /// The bytes in the file are not those that were written.
-    Corrupt {
-        file: FileName,
-        offset: u64,
-        what: &'static str,
-    },
+    Corrupt { file: FileName, offset: u64, what: &'static str },
     /// A file that the checkpoint lists is not there.
-    Missing {
-        file: FileName,
-    },
+    Missing { file: FileName },
 }
 
 impl fmt::Display for RevLogError {

@@ -193,40 +193,17 @@ pub enum WalError {
     /// A disk operation failed.
     Disk(DiskError),
     /// No segment covers the start position.
-    NotFound {
-        dir: FileName,
-        index: u64,
-    },
+    NotFound { dir: FileName, index: u64 },
     /// `create` was called for a directory that has segments.
-    Exists {
-        dir: FileName,
-    },
+    Exists { dir: FileName },
     /// Sequences are not consecutive.
-    Gap {
-        dir: FileName,
-        before: u64,
-        after: u64,
-    },
+    Gap { dir: FileName, before: u64, after: u64 },
     /// The bytes at `offset` are corrupt, and not a torn tail.
-    Corrupt {
-        file: FileName,
-        offset: u64,
-        what: &'static str,
-    },
+    Corrupt { file: FileName, offset: u64, what: &'static str },
     /// An entry does not follow the one before it.
-    EntryGap {
-        file: FileName,
-        offset: u64,
-        expected: u64,
-        found: u64,
-    },
+    EntryGap { file: FileName, offset: u64, expected: u64, found: u64 },
     /// The snapshot record of the start position has another term.
-    SnapshotMismatch {
-        file: FileName,
-        offset: u64,
-        expected: u64,
-        found: u64,
-    },
+    SnapshotMismatch { file: FileName, offset: u64, expected: u64, found: u64 },
 }
 
 impl fmt::Display for WalError {
