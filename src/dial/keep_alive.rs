@@ -1,5 +1,5 @@
-//! TCP keepalive: the system asks on silent connections whether the other end is there. Firewalls,
-//! NAT and load balancers forget connections that are quiet for some minutes, and tell neither end.
+//! TCP keepalive: the kernel probes idle connections. Firewalls, NAT and load balancers silently
+//! drop connections that are idle for a few minutes.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -7,29 +7,29 @@ use std::time::Duration;
 
 use rustix::net::sockopt;
 
-/// Times of `SO_KEEPALIVE`.
+/// Parameters of `SO_KEEPALIVE`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeepAlive {
-    /// Silence before the first probe.
+    /// Idle time before the first probe.
     pub idle: Duration,
     /// Time from one unanswered probe to the next.
     pub interval: Duration,
-    /// Number of unanswered probes after which the connection is over.
+    /// Number of unanswered probes after which the connection is dropped.
     pub questions_max: u32,
 }
 
 impl KeepAlive {
-    /// Times for connections that we open: the defaults of Go's library.
+    /// Parameters for outgoing connections: the defaults of Go's standard library.
     pub const DIALLED: KeepAlive = KeepAlive {
         idle: Duration::from_secs(15),
         interval: Duration::from_secs(15),
         questions_max: 9,
     };
-    /// Times for connections that a server accepts: those of etcd's listeners.
+    /// Parameters for accepted connections: those of etcd's listeners.
     pub const ACCEPTED: KeepAlive =
         KeepAlive { idle: Duration::from_secs(30), ..KeepAlive::DIALLED };
 
-    /// Sets these times on a TCP socket. Connections inherit them from their listener.
+    /// Enables keepalive on a TCP socket. Accepted connections inherit it from their listener.
     pub fn set(self, socket: &impl AsFd) -> io::Result<()> {
         sockopt::set_tcp_keepidle(socket, self.idle)?;
         sockopt::set_tcp_keepintvl(socket, self.interval)?;
@@ -38,7 +38,7 @@ impl KeepAlive {
         Ok(())
     }
 
-    /// The times that are set on a TCP socket. `None`: keepalive is off.
+    /// Reads the parameters of a TCP socket. `None` if keepalive is off.
     pub fn of(socket: &impl AsFd) -> io::Result<Option<KeepAlive>> {
         if !sockopt::socket_keepalive(socket)? {
             return Ok(None);

@@ -1,4 +1,4 @@
-//! Connections to servers by name: all addresses of the name are tried, and TCP keepalive is on.
+//! Dials servers by name, with Happy Eyeballs and TCP keepalive.
 
 pub mod keep_alive;
 pub mod race;
@@ -11,11 +11,11 @@ use tokio::time::sleep;
 
 use self::keep_alive::KeepAlive;
 
-/// Connects to `host:port`, with the first address of the host that answers. The system finds the
-/// addresses: by its file of hosts, its search list, and whatever else it was told to ask.
+/// Connects to `host:port`, using the first of the host's addresses that accepts. The name is
+/// resolved by the system resolver.
 ///
 /// # Errors
-/// The name has no address, or the first address that was tried refused.
+/// The name does not resolve, or all addresses fail.
 pub async fn connect(address: &str) -> io::Result<TcpStream> {
     first_of(lookup_host(address).await?.collect()).await
 }
@@ -24,11 +24,10 @@ async fn first_of(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     race::first(race::in_turns(addresses), |address| dial(None, address), sleep).await
 }
 
-/// Connects as [`connect`] does, but from a given address of this machine.
+/// Like [`connect`], but binds to the given local address.
 ///
 /// # Errors
-/// The name has no address of the same kind (IPv4 or IPv6), or the first address that was tried
-/// refused.
+/// The name has no address of the same family (IPv4 or IPv6), or all addresses fail.
 pub async fn connect_from(local: IpAddr, address: &str) -> io::Result<TcpStream> {
     let addresses = lookup_host(address).await?.filter(|to| to.is_ipv4() == local.is_ipv4());
     let addresses: Vec<SocketAddr> = addresses.collect();
@@ -56,13 +55,13 @@ mod tests {
 
     use super::*;
 
-    /// A listener that never answers: its queue has one place, which is taken.
+    /// A listener that never accepts: its backlog of one is already full.
     async fn silent(address: &str) -> (TcpListener, TcpStream) {
         let socket = TcpSocket::new_v4().expect("a socket");
         socket.bind(address.parse().expect("an address")).expect("a port");
         let listener = socket.listen(0).expect("a listener");
         let first = TcpStream::connect(listener.local_addr().expect("an address")).await;
-        (listener, first.expect("the only place"))
+        (listener, first.expect("the only backlog slot"))
     }
 
     #[tokio::test]

@@ -1,6 +1,5 @@
-//! Several addresses of one server, tried one after the other, each with a short head start before
-//! the next (RFC 8305). A silent address then costs its head start, and not the minutes after which
-//! the system gives up.
+//! Happy Eyeballs (RFC 8305): staggered connection attempts to the addresses of one server. An
+//! unresponsive address costs a short delay instead of the system's connect timeout of minutes.
 
 use std::future::{Future, pending, poll_fn};
 use std::io::{self, ErrorKind};
@@ -9,11 +8,11 @@ use std::pin::Pin;
 use std::task::Poll;
 use std::time::Duration;
 
-/// Time that an address has before the next is tried, too. The same as in Go's library.
+/// Delay before the next address is tried in parallel. The same as in Go's standard library.
 const HEAD_START: Duration = Duration::from_millis(300);
 
-/// Lets IPv6 and IPv4 take turns, beginning with the kind that the system has put first. Otherwise
-/// the order stays.
+/// Interleaves IPv6 and IPv4 addresses, starting with the family that the resolver put first. The
+/// order within a family is kept.
 pub fn in_turns(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     let is_first = addresses.first().map(SocketAddr::is_ipv4);
     let (some, others): (Vec<_>, Vec<_>) =
@@ -30,8 +29,8 @@ pub fn in_turns(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     }
 }
 
-/// The first connection that comes about. If an address refuses, the next one begins at once.
-/// `sleep` waits until a head start is over.
+/// Returns the first connection that succeeds. When an attempt fails, the next starts at once.
+/// `sleep` provides the delay between attempts.
 ///
 /// # Errors
 /// All addresses have failed. The error is that of the first to fail.
@@ -98,12 +97,12 @@ mod tests {
         assert_eq!(order(&[]), []);
     }
 
-    /// Outcome of a try: after so many milliseconds a connection, or not. `None`: the address is
-    /// silent.
+    /// Milliseconds until an attempt completes, and whether it succeeds. `None` if it never
+    /// completes.
     type Answer = Option<(u64, bool)>;
 
-    /// Runs a race. Returns the port whose connection was taken, or whose error, and the times at
-    /// which each address was tried, in milliseconds.
+    /// Runs a race. Returns the port that won or whose error was returned, and the start time of
+    /// each attempt in milliseconds.
     async fn race(answers: &[Answer]) -> (Result<u16, String>, Vec<u64>) {
         let (start, tried) = (Instant::now(), RefCell::new(Vec::new()));
         let to = (0..answers.len() as u16).map(|port| SocketAddr::from(([10, 0, 0, 1], port)));

@@ -1,18 +1,18 @@
-//! Finds servers by their domain: SRV records say which hosts offer a service, and at which ports.
+//! DNS SRV discovery: finds the hosts and ports that offer a service in a domain.
 //!
-//! The C library can only ask for addresses, so this crate asks DNS servers itself. It blocks,
-//! because these questions are asked at a start, before there is other work.
+//! The C library only resolves addresses, so this crate queries DNS servers itself. It blocks,
+//! because it is only used at startup.
 
 mod question;
 mod servers;
 
 pub use question::{Target, lookup};
 
-/// Hosts and ports of a cluster's members, found by the names that etcd gives its services. `name`
-/// is the suffix of `--discovery-srv-name`.
+/// Looks up the members of a cluster under etcd's SRV service names. `name` is the suffix from
+/// `--discovery-srv-name`.
 ///
 /// # Errors
-/// Neither service is found. The text has Go's words for both.
+/// Neither the TLS nor the plain service is found. The message has Go's error for both.
 pub fn targets(
     service: &str,
     name: &str,

@@ -1,4 +1,4 @@
-//! One question, sent to one DNS server after the other.
+//! Sends an SRV query to each DNS server in turn.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream, UdpSocket};
@@ -9,13 +9,13 @@ use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE};
 
 use crate::servers;
 
-/// Time limit for one answer. Each server is asked twice, as by the C library.
+/// Timeout of one query. As in the C library, each server is tried twice.
 const TIMEOUT: Duration = Duration::from_secs(5);
 const ROUNDS: usize = 2;
-/// Longest answer over UDP.
+/// Maximum size of a UDP response.
 const DATAGRAM_BYTES: usize = 4096;
 
-/// Place of a service.
+/// The target of an SRV record.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Target {
     /// Targets with the lowest priority come first.
@@ -29,14 +29,14 @@ pub struct Target {
 /// The SRV records of a name, in order.
 ///
 /// # Errors
-/// The name has no SRV records, or no server answers. The text is in Go's words.
+/// The name has no SRV records, or no server responds. The message is Go's.
 pub fn lookup(name: &str) -> Result<Vec<Target>, String> {
     let failed = |server: SocketAddr, reason: &str| format!("lookup {name} on {server}: {reason}");
     let mut last = format!("lookup {name}: no DNS server");
     for server in (0..ROUNDS).flat_map(|_| servers::all()) {
         match ask(server, name) {
             Ok(Some(targets)) if !targets.is_empty() => return Ok(targets),
-            // No other server would know better.
+            // A negative response is final.
             Ok(Some(_)) => return Err(failed(server, "no such host")),
             Ok(None) => last = failed(server, "server misbehaving"),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
@@ -48,12 +48,12 @@ pub fn lookup(name: &str) -> Result<Vec<Target>, String> {
     Err(last)
 }
 
-/// Asks one server. `None`: the server cannot say.
+/// Queries one server. `None` if it responds with a server error.
 fn ask(server: SocketAddr, name: &str) -> io::Result<Option<Vec<Target>>> {
     let invalid = |error: simple_dns::SimpleDnsError| {
         io::Error::new(io::ErrorKind::InvalidInput, error.to_string())
     };
-    // An attacker who forges an answer must guess this id, and the port, which the system chooses.
+    // To spoof a response, an attacker must guess this id and the ephemeral port.
     let id = rand::random();
     let mut question = Packet::new_query(id);
     question.set_flags(PacketFlag::RECURSION_DESIRED);
@@ -82,7 +82,7 @@ fn over_udp(server: SocketAddr, question: &[u8], id: u16) -> io::Result<Vec<u8>>
         let left = deadline.saturating_duration_since(Instant::now());
         socket.set_read_timeout(Some(left.max(Duration::from_millis(1))))?;
         let length = socket.recv(&mut bytes)?;
-        // A late answer to another question is ignored.
+        // Late responses to other queries are ignored.
         if bytes[..length].starts_with(&id.to_be_bytes()) {
             bytes.truncate(length);
             return Ok(bytes);

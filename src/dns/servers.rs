@@ -1,13 +1,13 @@
-//! The DNS servers that are asked.
+//! The DNS servers to query.
 
 use std::net::{IpAddr, SocketAddr};
 
-/// Variable that names another server than the system's, as `address:port`. The system's file has
-/// no place for a port.
+/// Environment variable that overrides the system's servers, as `address:port`. `resolv.conf`
+/// cannot specify a port.
 const VARIABLE: &str = "NORN_DNS_SERVER";
 const FILE: &str = "/etc/resolv.conf";
 const PORT: u16 = 53;
-/// Most servers that are asked, the same as in the C library.
+/// Maximum number of servers, as in the C library.
 const SERVERS_MAX: usize = 3;
 
 pub(super) fn all() -> Vec<SocketAddr> {
@@ -15,7 +15,7 @@ pub(super) fn all() -> Vec<SocketAddr> {
         return vec![server];
     }
     let servers = in_file(&std::fs::read_to_string(FILE).unwrap_or_default());
-    // If the file names no server, this machine is asked, as by the C library.
+    // Like the C library, falls back to localhost if the file lists no server.
     if servers.is_empty() { vec![SocketAddr::new([127, 0, 0, 1].into(), PORT)] } else { servers }
 }
 

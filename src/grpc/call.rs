@@ -1,4 +1,4 @@
-//! The layer of gRPC above HTTP/2: messages and their compression, deadlines, and the status with which a call ends.
+//! The gRPC layer above HTTP/2: message framing, compression, deadlines and status codes.
 
 pub mod compression;
 pub mod message;

@@ -1,4 +1,4 @@
-//! One connection: bytes in, requests out; answers in, bytes out.
+//! The state machine of one HTTP/2 connection: decodes requests and encodes responses.
 
 mod answers;
 mod requests;
@@ -18,88 +18,100 @@ use crate::window::{self, Receiving, Sending};
 pub use self::answers::Field;
 pub use self::requests::Inbound;
 
-/// Data is put into frames only while less than this waits to be written. So a small answer never waits behind more of a large one.
+/// DATA frames are only produced while the send buffer is below this size, so that a small response
+/// does not queue after much of a large one.
 const OUTPUT_BYTES_MAX: usize = 64 << 10;
-/// While more than this waits to be written, the client is not read. Only a client that sends and does not read gets here: it would fill the memory with
-/// answers to its pings and settings.
+/// Backpressure: input is not read while the send buffer exceeds this size. Only a client that
+/// sends without reading gets here. It would fill the memory with PING and SETTINGS
+/// acknowledgements.
 const UNREAD_BYTES_MAX: usize = 1 << 20;
-/// Number of frames that a client may send in [`UNANSWERED_WITHIN`] without getting any answer. Data does not count. A client that gives up its calls
-/// sends two for each, and some have thousands.
+/// Flood protection: number of frames that a client may send within [`FLOOD_WINDOW`] without
+/// getting a response. Non-empty DATA frames do not count. A client sends two for each call that it
+/// cancels, and some have thousands of calls.
 const UNANSWERED_MAX: u32 = 100_000;
-/// Time after which frames are counted anew. A quiet client that pings every few seconds would otherwise reach the limit within weeks.
+/// Interval after which the frame count is reset. Otherwise an idle client that pings every few
+/// seconds would reach the limit within weeks.
 const UNANSWERED_WITHIN: Time = Time::from_secs(60);
-/// Data that may wait for the client to take it. A thousand answers of a megabyte are more than any client asks for at a time. One that never reads
-/// would fill the memory.
+/// Limit on buffered response data. No client requests a thousand 1 MiB responses at a time, and
+/// one that never reads would fill the memory.
 const WAITING_BYTES_MAX: usize = 1 << 30;
-/// Number of streams that are remembered because we ended them early. Frames that are under way meanwhile would otherwise pass for mistakes.
+/// Number of locally reset streams to remember. Frames in flight for them would otherwise be
+/// treated as errors.
 const ABANDONED_MAX: usize = 1_000;
-/// Time that a client has to confirm that it has heard of our leaving. Go's server waits as long.
+/// Time for the client to acknowledge the PING after the first GOAWAY. grpc-go's server waits as
+/// long.
 const LEAVE_PATIENCE: Time = Time::from_secs(5);
-/// Content of the ping that goes with the announcement of our leaving.
+/// Payload of the PING that follows the first GOAWAY.
 const LEAVE_PING: [u8; 8] = *b"leaving.";
-/// Content of a ping that asks whether the client is there.
+/// Payload of a keepalive PING.
 const PULSE_PING: [u8; 8] = *b"\0\0\0\0\0\0\0\0";
-/// Words that Go's clients look for when their pings end a connection. They then ping less often.
+/// GOAWAY debug data that makes grpc-go clients ping less often.
 const TOO_MANY_PINGS: &[u8] = b"too_many_pings";
 
 /// Limits of a connection.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
+    /// Maximum number of concurrent streams.
     pub streams_max: u32,
-    /// Bytes that a client may send on one stream, and on all of them, before they are taken.
+    /// Receive window of each stream, in bytes.
     pub stream_window: u32,
+    /// Receive window of the connection, in bytes. At least the initial window of the RFC.
     pub connection_window: u32,
-    /// Size of all header fields of a request together.
+    /// Maximum size of a request's header list.
     pub header_bytes_max: u32,
+    /// Keepalive intervals and the ping enforcement policy.
     pub keepalive: Rules,
 }
 
-/// A change that a task may wait for.
+/// A stream event that a task may wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// Data or the end of a request came, and [`Connection::take`] had said that there was none.
+    /// Data or the end of the request arrived after [`Connection::take`] had found none.
     Readable(u32),
-    /// The client takes more of an answer, and [`Connection::has_room`] had said that it does not.
+    /// The stream has send capacity again after [`Connection::has_room`] had found none.
     Writable(u32),
-    /// The stream is over, although the client had not sent everything: it has withdrawn its request, or we have answered early.
+    /// The stream closed before the client had sent everything: the client cancelled it, or the
+    /// server responded early.
     Reset(u32),
 }
 
+/// The server side of an HTTP/2 connection. It performs no I/O: the caller passes received bytes to
+/// [`receive`](Self::receive) and writes [`output`](Self::output).
 #[derive(Debug)]
 pub struct Connection {
     limits: Limits,
     cutter: Cutter,
     decoder: Decoder,
-    /// Whether the client's settings have come. They must be its first frame.
+    /// Whether the client's SETTINGS frame has arrived. It must be the first frame.
     is_greeted: bool,
-    /// A header block whose end has not come.
+    /// A header block that is waiting for CONTINUATION frames.
     block: Option<requests::Block>,
     streams: Streams,
-    /// The highest number of a stream that the client has used.
+    /// The highest stream id that the client has used.
     last_stream: u32,
-    /// Streams that we ended before the client had sent everything, oldest first.
+    /// Streams that we reset before the client had sent everything, oldest first.
     abandoned: VecDeque<u32>,
-    /// New streams whose requests were not handed out.
+    /// New streams that `next_request` has not returned yet.
     requests: VecDeque<u32>,
     receiving: Receiving,
 
     encoder: Encoder,
     sending: Sending,
-    /// Size with which the windows of new streams begin.
+    /// Initial send window of new streams.
     client_window: u32,
-    /// Streams that have something to send, in their order.
+    /// Streams with something to send, in round-robin order.
     queue: VecDeque<u32>,
-    /// Streams with data for which the connection's window has no room.
+    /// Streams whose data is blocked by the connection's send window.
     blocked: Vec<u32>,
-    /// Streams whose server waits for room in the connection.
+    /// Streams whose handler waits for connection-level send capacity.
     thirsty: Vec<u32>,
-    /// Bytes of data that wait for room in the client's windows.
+    /// Bytes of response data that are buffered in streams.
     waiting_bytes: usize,
     output: Output,
 
     changes: Vec<Change>,
     keepalive: Keepalive,
-    /// Frames since the last answer, and since this time.
+    /// Frames received since the last response and since `unanswered_since`.
     unanswered: u32,
     unanswered_since: Time,
     leaving: Leaving,
@@ -108,21 +120,24 @@ pub struct Connection {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Leaving {
     No,
-    /// The client was told that we will leave. It may not have heard it before this time.
+    /// The first GOAWAY was sent. The client has until this time to acknowledge it.
     Announced {
         until: Time,
     },
-    /// New streams are ignored. The others go on.
+    /// The final GOAWAY was sent: new streams are ignored, open ones continue.
     Last,
-    /// Nothing more is read.
+    /// The connection has failed. No more input is read.
     Over,
 }
 
 impl Connection {
+    /// Creates a connection and queues the server's SETTINGS frame.
+    ///
+    /// Panics if `limits.connection_window` is below the initial window of the RFC.
     pub fn new(limits: Limits, now: Time) -> Connection {
         assert!(
             limits.connection_window >= window::INITIAL_BYTES,
-            "a window can only grow, and {} bytes are fewer than the RFC begins with",
+            "a window can only grow, and {} bytes are below the initial window size",
             limits.connection_window
         );
         let mut output = Output::default();
@@ -163,7 +178,7 @@ impl Connection {
         }
     }
 
-    /// Takes bytes of the client. They may end anywhere.
+    /// Processes bytes from the client. They need not end at a frame boundary.
     pub fn receive(&mut self, mut bytes: &[u8], now: Time) {
         self.keepalive.hear(now);
         let mut cutter = std::mem::take(&mut self.cutter);
@@ -192,7 +207,7 @@ impl Connection {
             self.is_greeted = true;
         }
         if self.block.is_some() && head.kind != frame::CONTINUATION {
-            // RFC, section 6.10: nothing comes between the parts of a header block.
+            // RFC, section 6.10: the frames of a header block must be contiguous.
             return protocol_error;
         }
         if head.kind != frame::DATA || payload.is_empty() {
@@ -213,16 +228,16 @@ impl Connection {
             frame::SETTINGS => self.settings(head, payload),
             frame::PING => self.ping(head, payload, now),
             frame::WINDOW_UPDATE => self.window_update(head, payload),
-            // The client ends the connection when it has all answers.
+            // The client closes the connection once it has all responses.
             frame::GOAWAY if head.stream == 0 => Ok(()),
-            // A client pushes nothing (RFC, section 8.4).
+            // Clients cannot push (RFC, section 8.4).
             frame::GOAWAY | frame::PUSH_PROMISE => protocol_error,
-            // RFC, section 4.1: unknown frames are passed over.
+            // RFC, section 4.1: unknown frame types are ignored.
             _ => Ok(()),
         }
     }
 
-    /// Notes that something is sent on a stream.
+    /// Records that a frame is sent on a stream.
     fn speak(&mut self) {
         self.keepalive.speak();
         self.unanswered = 0;
@@ -232,14 +247,14 @@ impl Connection {
         match self.streams.get(&stream) {
             Some(open) if open.is_read => State::HalfClosed,
             Some(_) => State::Open,
-            // Numbers of clients are odd (RFC, section 5.1.1).
+            // Client-initiated streams have odd ids (RFC, section 5.1.1).
             None if stream > self.last_stream || stream.is_multiple_of(2) => State::Idle,
             None if self.abandoned.contains(&stream) => State::Abandoned,
             None => State::Closed,
         }
     }
 
-    /// Whether a frame of this kind is to be acted upon.
+    /// Whether the frame should be processed, given the state of its stream.
     fn accepts(&self, head: FrameHead) -> Result<bool, Fault> {
         match self.state(head.stream).judge(head.kind) {
             Verdict::Accept => Ok(true),
@@ -250,7 +265,7 @@ impl Connection {
     }
 
     fn priority(&self, head: FrameHead, payload: &[u8]) -> Result<(), Fault> {
-        // RFC, section 6.3. All streams are served in turn, whatever their priority.
+        // RFC, section 6.3. Streams are served round-robin, regardless of priority.
         match payload {
             _ if head.stream == 0 => Err(Fault::Connection(Reason::ProtocolError)),
             [a, b, c, d, _] if requests::is_itself(head.stream, [*a, *b, *c, *d]) => {
@@ -302,7 +317,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Lets the client finish, and then ends the connection. The client hears of it first, because a request may be on its way.
+    /// Starts a graceful shutdown (RFC, section 6.8). The first GOAWAY has the highest possible
+    /// stream id, because requests may be in flight.
     pub fn leave(&mut self, now: Time) {
         if self.leaving == Leaving::No {
             self.leaving = Leaving::Announced { until: now.saturating_add(LEAVE_PATIENCE) };
@@ -316,7 +332,7 @@ impl Connection {
         self.go_away(self.last_stream, Reason::NoError, b"");
     }
 
-    /// Ends the connection at once, with a reason.
+    /// Fails the connection: sends GOAWAY and resets all streams.
     fn fail(&mut self, reason: Reason, words: &[u8]) {
         self.go_away(self.last_stream, reason, words);
         self.leaving = Leaving::Over;
@@ -326,7 +342,8 @@ impl Connection {
         }
     }
 
-    /// Whether the client broke the rules, or a limit. Then the connection is closed at once, also if the client does not take our last words.
+    /// Whether the client violated the protocol or a limit. The connection should then be closed at
+    /// once, even if the client does not read the GOAWAY.
     pub fn has_failed(&self) -> bool {
         self.leaving == Leaving::Over
     }
@@ -345,7 +362,8 @@ impl Connection {
         }
     }
 
-    /// Does what is due at this time. Returns when to call again. `None`: the client has gone.
+    /// Handles keepalive and shutdown timers. Returns the next deadline, or `None` if the keepalive
+    /// timed out.
     pub fn look(&mut self, now: Time) -> Option<Time> {
         let next = match self.keepalive.look(now) {
             Pulse::Lost => return None,
@@ -363,34 +381,35 @@ impl Connection {
         Some(next)
     }
 
-    /// Whether more bytes of the client should be read.
+    /// Whether the caller should read more bytes from the client.
     pub fn wants_input(&self) -> bool {
         self.leaving != Leaving::Over && self.output.len() < UNREAD_BYTES_MAX
     }
 
-    /// Bytes for the client. What was written is noted with [`wrote`](Self::wrote).
+    /// The send buffer. Report written bytes with [`wrote`](Self::wrote).
     pub fn output(&self) -> &Output {
         &self.output
     }
 
-    /// Removes bytes that were written, and makes more of what waits.
+    /// Drops `count` written bytes from the send buffer, and refills it from streams with pending
+    /// data.
     pub fn wrote(&mut self, count: usize) {
         self.output.advance(count);
         self.pump();
     }
 
-    /// Changes since the last call.
+    /// Drains the stream events since the last call.
     pub fn changes(&mut self) -> std::vec::Drain<'_, Change> {
         self.changes.drain(..)
     }
 
-    /// Numbers of the streams that are not over.
+    /// Ids of the open streams.
     pub fn open_streams(&self) -> impl Iterator<Item = u32> {
         self.streams.keys().copied()
     }
 }
 
-/// Writes a frame of the connection as a whole.
+/// Writes a control frame on stream 0.
 fn control(output: &mut Output, kind: u8, flags: u8, payload: &[u8]) {
     FrameHead { len: payload.len(), kind, flags, stream: 0 }.write(&mut output.tail);
     output.tail.extend_from_slice(payload);

@@ -1,16 +1,26 @@
-//! Frames: nine bytes of head, and a payload (RFC, section 4.1).
+//! HTTP/2 frames: a nine-byte header and a payload (RFC, section 4.1).
 
 use crate::reason::{Fault, Reason};
 
+/// Frame type DATA (RFC, section 6.1).
 pub const DATA: u8 = 0;
+/// Frame type HEADERS (RFC, section 6.2).
 pub const HEADERS: u8 = 1;
+/// Frame type PRIORITY (RFC, section 6.3).
 pub const PRIORITY: u8 = 2;
+/// Frame type RST_STREAM (RFC, section 6.4).
 pub const RST_STREAM: u8 = 3;
+/// Frame type SETTINGS (RFC, section 6.5).
 pub const SETTINGS: u8 = 4;
+/// Frame type PUSH_PROMISE (RFC, section 6.6).
 pub const PUSH_PROMISE: u8 = 5;
+/// Frame type PING (RFC, section 6.7).
 pub const PING: u8 = 6;
+/// Frame type GOAWAY (RFC, section 6.8).
 pub const GOAWAY: u8 = 7;
+/// Frame type WINDOW_UPDATE (RFC, section 6.9).
 pub const WINDOW_UPDATE: u8 = 8;
+/// Frame type CONTINUATION (RFC, section 6.10).
 pub const CONTINUATION: u8 = 9;
 
 /// Flag of DATA and HEADERS: the sender sends no more on this stream.
@@ -24,28 +34,36 @@ pub const PADDED: u8 = 0x8;
 /// Flag of HEADERS: five bytes of priority come first.
 pub const PRIORITIZED: u8 = 0x20;
 
+/// Length of a frame header.
 pub const HEAD_BYTES: usize = 9;
 /// Size of the largest payload that we accept. It is the smallest limit that the RFC allows, and the default of all clients.
 pub const PAYLOAD_BYTES_MAX: usize = 16 << 10;
 /// The first bytes of every connection (RFC, section 3.4).
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// Capacity that a connection keeps for the next broken frame. Larger buffers are given back, because most connections are idle.
+/// Buffer capacity kept for the next partial frame. Larger buffers are shrunk, because most
+/// connections are idle.
 const HELD_BYTES_KEPT: usize = 512;
 
+/// The header of a frame.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FrameHead {
     /// Length of the payload in bytes.
     pub len: usize,
+    /// The frame type, such as [`DATA`].
     pub kind: u8,
+    /// Flags, whose meaning depends on the frame type.
     pub flags: u8,
+    /// The stream id, or 0 for the connection.
     pub stream: u32,
 }
 
 impl FrameHead {
+    /// Whether `flag` is set.
     pub fn has(self, flag: u8) -> bool {
         self.flags & flag != 0
     }
 
+    /// Decodes a frame header.
     pub fn read(bytes: &[u8; HEAD_BYTES]) -> FrameHead {
         let [a, b, c, kind, flags, stream @ ..] = *bytes;
         // The highest bit is reserved, and ignored.
@@ -54,32 +72,35 @@ impl FrameHead {
         FrameHead { len, kind, flags, stream }
     }
 
+    /// Encodes the frame header.
     pub fn bytes(self) -> [u8; HEAD_BYTES] {
         let [_, a, b, c] = (self.len as u32).to_be_bytes();
         let [d, e, f, g] = self.stream.to_be_bytes();
         [a, b, c, self.kind, self.flags, d, e, f, g]
     }
 
+    /// Appends the encoded header to `out`.
     pub fn write(self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.bytes());
     }
 }
 
-/// Cuts the client's bytes into frames, whatever pieces they come in.
+/// Splits the client's byte stream into frames, regardless of chunk boundaries.
 #[derive(Debug, Default)]
 pub struct Cutter {
-    /// Bytes of the preface that have come.
+    /// Number of connection preface bytes received.
     preface: usize,
-    /// The beginning of a frame whose rest has not come, or the whole frame that was returned last.
+    /// A partial frame, or the complete frame that was returned last.
     held: Vec<u8>,
     is_returned: bool,
 }
 
 impl Cutter {
-    /// Takes the next whole frame from the front of `bytes`. `None`: more bytes are needed, and `bytes` is empty.
+    /// Decodes the next frame from the front of `bytes`. `None` means that `bytes` is consumed and
+    /// more input is needed.
     ///
     /// # Errors
-    /// The bytes do not begin like HTTP/2, or the frame is too large.
+    /// The connection preface is invalid, or the frame is too large.
     pub fn next<'a, 'b: 'a>(
         &'a mut self,
         bytes: &mut &'b [u8],
@@ -119,7 +140,7 @@ impl Cutter {
         Ok(Some((head, &self.held[HEAD_BYTES..])))
     }
 
-    /// Moves bytes from the front until `wanted` are held.
+    /// Moves input into the buffer until it holds `wanted` bytes.
     fn hold(&mut self, wanted: usize, bytes: &mut &[u8]) {
         let count = wanted.saturating_sub(self.held.len()).min(bytes.len());
         let (front, rest) = bytes.split_at(count);
@@ -183,7 +204,7 @@ mod tests {
                 }
                 assert!(piece.is_empty());
             }
-            assert_eq!(found, frames, "in pieces of {size}");
+            assert_eq!(found, frames, "in chunks of {size}");
         }
     }
 

@@ -3,18 +3,20 @@
 use crate::hpack::Field;
 use crate::hpack::field::Kind;
 
-/// Header fields with a method and a path. The fields whose names begin with a colon come first.
+/// The validated header fields of a request. Pseudo-headers come first.
 #[derive(Clone, Debug)]
 pub struct Head {
     fields: Vec<Field>,
     method: u8,
     path: u8,
+    /// The value of `content-length`, if present.
     pub content_length: Option<u64>,
 }
 
 impl Head {
-    /// Checks the fields of a request (RFC, section 8.3). `None`: they are malformed. The authority may be anything, because clients of etcd send
-    /// URLs, lists of addresses and paths of sockets in it.
+    /// Validates the fields of a request (RFC, section 8.3). `None` if they are malformed. Any
+    /// `:authority` is accepted, because etcd clients send URLs, address lists and socket paths in
+    /// it.
     pub fn new(fields: Vec<Field>) -> Option<Head> {
         let (mut method, mut path, mut scheme, mut authority) = (None, None, None, None);
         let (mut content_length, mut is_behind) = (None, false);
@@ -38,7 +40,7 @@ impl Head {
                     continue;
                 }
             };
-            // A pseudo-header comes once, and in front of all others.
+            // A pseudo-header appears at most once, and before all regular fields.
             if is_behind || place.replace(at as u8).is_some() {
                 return None;
             }
@@ -48,6 +50,7 @@ impl Head {
         (!head.path().is_empty()).then_some(head)
     }
 
+    /// The value of `:method`.
     pub fn method(&self) -> &[u8] {
         self.fields[usize::from(self.method)].value()
     }

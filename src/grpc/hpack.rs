@@ -1,4 +1,4 @@
-//! HPACK: header fields in few bytes (RFC 7541).
+//! HPACK header compression (RFC 7541).
 
 pub mod decoder;
 pub mod encoder;
@@ -10,7 +10,7 @@ pub use decoder::Decoder;
 pub use encoder::Encoder;
 pub use field::Field;
 
-/// Size that each field counts in a table or a list, besides its name and value (RFC 7541, section 4.1).
+/// Per-field overhead that counts towards table and header list sizes (RFC 7541, section 4.1).
 pub const FIELD_OVERHEAD_BYTES: usize = 32;
 /// Size of the dynamic table, in both directions. It is the default, and stock clients keep it.
 pub const TABLE_BYTES: usize = 4_096;

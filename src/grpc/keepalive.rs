@@ -1,27 +1,30 @@
-//! Signs of life: pings of the client, and our own.
+//! Keepalive: server pings, and enforcement of the client's ping rate.
 //!
-//! The rules are those of Go's gRPC server. A ping that comes too soon after the one before is a strike. Anything that the server sends on a stream
-//! takes all strikes back. The third strike ends the connection.
+//! The rules are those of grpc-go's server. A ping that follows the previous one too soon is a
+//! strike. Anything that the server sends on a stream resets the strikes. The third strike closes
+//! the connection.
 
 use std::time::Duration;
 
 use crate::Time;
 
-/// Number of strikes without a consequence.
+/// Number of strikes that are tolerated.
 const STRIKES_MAX: u32 = 2;
-/// Shortest time between two pings without an open stream, when there is nothing to keep alive.
+/// Minimum interval between client pings while no stream is open.
 const IDLE_MIN: Duration = Duration::from_secs(2 * 3600);
 
+/// Keepalive parameters and the ping enforcement policy.
 #[derive(Clone, Copy, Debug)]
 pub struct Rules {
-    /// Shortest time between two pings of the client while it has streams. Zero: it may ping as it likes.
+    /// Minimum interval between client pings while streams are open. Zero disables enforcement.
     pub ping_min: Duration,
-    /// Time without a sign of the client after which it is pinged.
+    /// Idle time after which the server pings the client.
     pub interval: Duration,
-    /// Time that the client has for its answer.
+    /// Time that the client has to respond to a ping.
     pub timeout: Duration,
 }
 
+/// The keepalive state of one connection.
 #[derive(Debug)]
 pub struct Keepalive {
     rules: Rules,
@@ -29,37 +32,41 @@ pub struct Keepalive {
     strikes: u32,
     /// Whether the server has sent something on a stream since the last ping.
     has_spoken: bool,
-    /// Time at which the client was last heard.
+    /// When data was last received from the client.
     heard: Time,
-    /// Time until which the client must be heard, when a ping of ours is under way.
+    /// Deadline for the client's response while a ping is in flight.
     asked: Option<Time>,
 }
 
-/// Result of a look at the clock.
+/// What to do after checking the keepalive timer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pulse {
-    /// The next look is due at this time.
+    /// Check again at this time.
     Later(Time),
-    /// The client must be pinged now. The next look is due at this time.
+    /// Send a ping now, and check again at this time.
     Ping(Time),
+    /// The ping timed out: close the connection.
     Lost,
 }
 
 impl Keepalive {
+    /// Starts the idle timer at `now`.
     pub fn new(rules: Rules, now: Time) -> Keepalive {
         Keepalive { rules, last_ping: None, strikes: 0, has_spoken: false, heard: now, asked: None }
     }
 
+    /// Records that data arrived from the client.
     pub fn hear(&mut self, now: Time) {
         self.heard = now;
         self.asked = None;
     }
 
+    /// Records that the server sent on a stream, which resets the ping strikes.
     pub fn speak(&mut self) {
         self.has_spoken = true;
     }
 
-    /// Counts a ping of the client. Returns whether the client may go on.
+    /// Counts a client ping. Returns `false` if the client has too many strikes.
     #[must_use]
     pub fn allows_ping(&mut self, now: Time, has_streams: bool) -> bool {
         let since = self.last_ping.replace(now).map(|last| now.saturating_sub(last));
@@ -77,6 +84,7 @@ impl Keepalive {
         self.strikes <= STRIKES_MAX
     }
 
+    /// Checks the timer and returns what to do.
     pub fn look(&mut self, now: Time) -> Pulse {
         if let Some(until) = self.asked {
             return if now < until { Pulse::Later(until) } else { Pulse::Lost };
@@ -103,7 +111,7 @@ mod tests {
         Keepalive::new(Rules { ping_min: MIN, interval, timeout }, Time::ZERO)
     }
 
-    /// Number of pings that are allowed, of twenty with this distance.
+    /// Sends twenty pings at this interval and returns how many are allowed.
     fn allowed(has_streams: bool, apart: Duration) -> usize {
         let mut keepalive = keepalive();
         (1..=20).take_while(|n| keepalive.allows_ping(apart * *n, has_streams)).count()

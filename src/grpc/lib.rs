@@ -1,14 +1,14 @@
-//! The server's side of gRPC over HTTP/2, as a state machine without input or output of its own.
+//! The server side of gRPC over HTTP/2, as a sans-I/O state machine.
 //!
 //! ```text
-//!   bytes of the client ──> Connection::receive ──> requests, changes of streams
-//!   answers ──────────────> Connection::respond ──> bytes for the client (Connection::output)
+//!   bytes from the client ──> Connection::receive ──────> requests, stream events
+//!   responses ──────────────> Connection::send_headers ──> bytes to the client (Connection::output)
 //! ```
 //!
-//! [`call`] reads what is in a request, and knows nothing of connections.
+//! [`call`] decodes the content of a request, independently of connections.
 //!
-//! The caller tells the time. The crate knows no socket, thread or task, and nothing of what calls are about. "RFC" in comments is
-//! RFC 9113, unless another is named.
+//! The caller supplies the time. The crate uses no sockets, threads or tasks, and does not
+//! interpret messages. "RFC" in comments means RFC 9113, unless another is named.
 
 pub mod call;
 pub mod connection;
@@ -26,5 +26,5 @@ pub use connection::{Change, Connection, Inbound, Limits};
 pub use head::Head;
 pub use reason::Reason;
 
-/// Time since any fixed moment. The caller chooses the moment.
+/// Time since an epoch that the caller chooses.
 pub type Time = std::time::Duration;

@@ -1,20 +1,21 @@
-//! Bytes that wait to be written to the client.
+//! The send buffer of a connection.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
 
 use bytes::{Buf as _, Bytes};
 
-/// Size from which on data is not copied. A piece of its own costs about as much as copying this many bytes.
+/// Data above this size is not copied. A separate I/O slice costs about as much as copying this
+/// many bytes.
 const COPIED_MAX: usize = 4 << 10;
 /// Capacity that an idle connection keeps.
 const KEPT_BYTES: usize = 1 << 10;
 
-/// Small pieces are copied together. Large ones stay where they are.
+/// A send buffer that coalesces small chunks and keeps large ones without copying.
 #[derive(Debug, Default)]
 pub struct Output {
     large: VecDeque<Bytes>,
-    /// Bytes behind the large pieces.
+    /// Bytes that follow the large chunks.
     pub(crate) tail: Vec<u8>,
     /// Bytes of `tail` that are written.
     written: usize,
@@ -22,10 +23,12 @@ pub struct Output {
 }
 
 impl Output {
+    /// Whether everything has been written.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
+    /// Number of bytes that remain to be written.
     pub fn len(&self) -> usize {
         self.large_bytes + self.tail.len() - self.written
     }
@@ -45,7 +48,7 @@ impl Output {
         self.large.push_back(data);
     }
 
-    /// Fills in the next pieces, in their order. Returns their number.
+    /// Fills `slices` for a vectored write and returns how many it filled.
     pub fn pieces<'a>(&'a self, pieces: &mut [IoSlice<'a>]) -> usize {
         let rest = &self.tail[self.written..];
         let all = self.large.iter().map(|data| &data[..]).chain(std::iter::once(rest));

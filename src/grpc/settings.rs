@@ -1,22 +1,28 @@
-//! Settings of both sides (RFC, section 6.5).
+//! The SETTINGS frame (RFC, section 6.5).
 
 use crate::reason::{Fault, Reason};
 use crate::window;
 
+/// Maximum size of the HPACK dynamic table, in bytes.
 pub const HEADER_TABLE_SIZE: u16 = 1;
+/// Whether server push is allowed.
 pub const ENABLE_PUSH: u16 = 2;
+/// Maximum number of concurrent streams.
 pub const MAX_CONCURRENT_STREAMS: u16 = 3;
+/// Initial flow-control window of streams, in bytes.
 pub const INITIAL_WINDOW_SIZE: u16 = 4;
+/// Maximum size of a frame payload, in bytes.
 pub const MAX_FRAME_SIZE: u16 = 5;
+/// Maximum size of a header list, in bytes.
 pub const MAX_HEADER_LIST_SIZE: u16 = 6;
 
 const SETTING_BYTES: usize = 6;
 const FRAME_SIZES: std::ops::RangeInclusive<u32> = 1 << 14..=(1 << 24) - 1;
 
-/// Reads the settings of a frame: numbers with their values.
+/// Parses a SETTINGS payload into identifiers and values.
 ///
 /// # Errors
-/// The frame has the wrong size, or a value that its setting cannot have.
+/// The frame has the wrong size, or a value is out of range.
 pub fn read(payload: &[u8]) -> Result<impl Iterator<Item = (u16, u32)>, Fault> {
     let (settings, rest) = payload.as_chunks::<SETTING_BYTES>();
     if !rest.is_empty() {
@@ -37,6 +43,7 @@ pub fn read(payload: &[u8]) -> Result<impl Iterator<Item = (u16, u32)>, Fault> {
     Ok(settings)
 }
 
+/// Encodes identifiers and values as a SETTINGS payload.
 pub fn write(settings: &[(u16, u32)]) -> Vec<u8> {
     let each =
         |(setting, value): &(u16, u32)| [&setting.to_be_bytes()[..], &value.to_be_bytes()].concat();

@@ -1,4 +1,4 @@
-//! Streams: what may come on them, and what waits to be sent (RFC, section 5.1).
+//! Stream states and per-stream buffers (RFC, section 5.1).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -10,32 +10,37 @@ use crate::head::Head;
 use crate::reason::Reason;
 use crate::window::{Receiving, Sending};
 
-/// State of a stream as the client sees it. The server never begins streams, so half of the RFC's states do not exist here.
+/// State of a stream. The server never initiates streams, so half of the RFC's states do not occur.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
+    /// The client has not used this stream id.
     Idle,
+    /// Both sides may send.
     Open,
-    /// The client has sent everything, and waits for the end of the answer.
+    /// The client has sent END_STREAM and waits for the end of the response.
     HalfClosed,
-    /// The stream is over.
+    /// The stream is closed.
     Closed,
-    /// We ended the stream early. Frames that the client sent before it knew of that are still on their way.
+    /// We reset the stream. Frames that the client sent before it saw the reset may still be in
+    /// flight.
     Abandoned,
 }
 
-/// Consequence of a frame.
+/// What to do with a received frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
+    /// Process the frame.
     Accept,
+    /// Discard the frame.
     Ignore,
-    /// The stream ends with this reason.
+    /// A stream error with this code.
     EndStream(Reason),
-    /// The connection ends with this reason.
+    /// A connection error with this code.
     EndConnection(Reason),
 }
 
 impl State {
-    /// The table of the RFC's section 5.1: which frames a client may send in which state.
+    /// Decides how to treat a frame of type `kind` in this state (RFC, section 5.1).
     pub fn judge(self, kind: u8) -> Verdict {
         use State::{Abandoned, Closed, HalfClosed, Idle, Open};
         match (self, kind) {
@@ -54,49 +59,57 @@ impl State {
     }
 }
 
-/// One stream that is not over.
+/// An open or half-closed stream.
 #[derive(Debug)]
 pub struct Stream {
+    /// The request headers.
     pub head: Arc<Head>,
-    /// Whether the client has sent everything.
+    /// Whether the client has sent END_STREAM.
     pub is_read: bool,
+    /// Request data that the handler has not read.
     pub inbound: Unread,
-    /// Whether the server waits for data.
+    /// Whether the handler is waiting for data.
     pub wants_data: bool,
+    /// The stream's receive window.
     pub receiving: Receiving,
-    /// Bytes of data that the client has announced and not sent. `None`: it has announced nothing.
+    /// Bytes of `content-length` that have yet to arrive. `None` without that header.
     pub announced: Option<u64>,
+    /// The stream's send window.
     pub sending: Sending,
-    /// Data that waits for room in the client's windows.
+    /// Response data that waits for flow control.
     pub outbound: VecDeque<Bytes>,
+    /// How the response ends after `outbound`.
     pub ending: Ending,
-    /// Whether the stream stands in the queue of those that may send.
+    /// Whether the stream is in the connection's send queue.
     pub is_queued: bool,
-    /// Whether the server waits for room on this stream.
+    /// Whether the handler is waiting for send capacity on this stream.
     pub wants_room: bool,
 }
 
-/// Data of the client that was not taken yet.
+/// Received request data that the handler has not read.
 #[derive(Debug, Default)]
 pub struct Unread {
     pieces: VecDeque<Bytes>,
-    /// Small frames behind the pieces, joined.
+    /// Coalesced small frames that follow `chunks`.
     tail: Vec<u8>,
     len: usize,
 }
 
-/// Size up to which frames are joined. A client that renews its leases sends thousands of frames with 15 bytes each.
+/// Size up to which frames are coalesced. Lease keep-alives arrive as thousands of 15-byte frames.
 const JOINED_MAX: usize = 4 << 10;
 
 impl Unread {
+    /// Number of buffered bytes.
     pub fn len(&self) -> usize {
         self.len
     }
 
+    /// Whether no data is buffered.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
+    /// Appends a copy of `data`.
     pub fn push(&mut self, data: &[u8]) {
         self.len += data.len();
         if self.tail.len() + data.len() > JOINED_MAX && !self.tail.is_empty() {
@@ -108,7 +121,7 @@ impl Unread {
         }
     }
 
-    /// Takes the oldest piece. `None`: there is no data.
+    /// Removes and returns the oldest chunk, if any.
     pub fn pop(&mut self) -> Option<Bytes> {
         let next = self.pieces.pop_front().unwrap_or_else(|| std::mem::take(&mut self.tail).into());
         self.len -= next.len();
@@ -116,18 +129,19 @@ impl Unread {
     }
 }
 
-/// End of an answer, behind all of its data.
+/// How a response ends after its data.
 #[derive(Debug, Default)]
 pub enum Ending {
+    /// The response is not finished.
     #[default]
     NotYet,
-    /// The last frame of data ends the stream.
+    /// An empty DATA frame ends the stream.
     Plain,
-    /// These fields do.
+    /// These trailers end the stream.
     Trailers(Box<[(Bytes, Bytes)]>),
 }
 
-/// The streams of one connection by their numbers. Boxes keep the map from moving whole streams about.
+/// The streams of a connection by id. They are boxed so that the map does not move large values.
 pub type Streams = BTreeMap<u32, Box<Stream>>;
 
 #[cfg(test)]

@@ -1,41 +1,42 @@
-//! Windows: how many bytes of data one side may send before the other side has taken some (RFC, section 5.2).
+//! Flow-control windows (RFC, section 5.2).
 
 use crate::reason::Reason;
 
 /// Size of each window at the start of a connection (RFC, section 6.9.2).
 pub const INITIAL_BYTES: u32 = 65_535;
-/// Size that no window may pass (RFC, section 6.9.1).
+/// Maximum size of a window (RFC, section 6.9.1).
 pub const BYTES_MAX: u32 = (1 << 31) - 1;
 
-/// Bytes that the client may still send.
+/// A receive window: how many bytes the client may still send.
 #[derive(Clone, Copy, Debug)]
 pub struct Receiving {
     size: u32,
     room: u32,
-    /// Bytes that were taken, and that the client does not know of yet.
+    /// Bytes that were consumed but not yet announced in a WINDOW_UPDATE.
     taken: u32,
 }
 
 impl Receiving {
+    /// Creates a window of `size` bytes. Panics above [`BYTES_MAX`].
     pub fn new(size: u32) -> Receiving {
         assert!(size <= BYTES_MAX, "a window of {size} bytes");
         Receiving { size, room: size, taken: 0 }
     }
 
     /// # Errors
-    /// The client has sent more than it may.
+    /// The client has exceeded the window.
     pub fn receive(&mut self, bytes: u32) -> Result<(), Reason> {
         self.room = self.room.checked_sub(bytes).ok_or(Reason::FlowControlError)?;
         Ok(())
     }
 
-    /// Makes room for bytes that were taken. Returns how many the client should be told of: none until half of the window is free, because each
-    /// message costs as much as a small answer.
+    /// Releases consumed bytes. Returns the increment for a WINDOW_UPDATE, but only once half of
+    /// the window is released, because each update costs as much as a small response.
     pub fn take(&mut self, bytes: u32) -> Option<u32> {
         self.taken += bytes;
         assert!(
             self.room + self.taken <= self.size,
-            "{} bytes were taken, {} may come, and the window has {}",
+            "{} bytes released and {} available exceed the window of {}",
             self.taken,
             self.room,
             self.size
@@ -48,21 +49,25 @@ impl Receiving {
     }
 }
 
-/// Bytes that we may still send. A client that makes its windows smaller can bring this below zero.
+/// A send window: how many bytes we may still send. It becomes negative if the client lowers its
+/// initial window size.
 #[derive(Clone, Copy, Debug)]
 pub struct Sending(i64);
 
 impl Sending {
+    /// Creates a window of `size` bytes.
     pub fn new(size: u32) -> Sending {
         Sending(i64::from(size))
     }
 
+    /// Bytes that may be sent now.
     pub fn room(self) -> usize {
         usize::try_from(self.0).unwrap_or(0)
     }
 
+    /// Consumes `bytes` of the window. Panics if they are not available.
     pub fn send(&mut self, bytes: usize) {
-        assert!(bytes <= self.room(), "{bytes} bytes are sent, and the client takes {}", self.0);
+        assert!(bytes <= self.room(), "{bytes} bytes exceed the send window of {}", self.0);
         self.0 -= bytes as i64;
     }
 

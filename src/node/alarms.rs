@@ -1,4 +1,4 @@
-//! Alarms: members raise them for the whole cluster, and only an operator takes them back.
+//! Alarms: a member raises one for the whole cluster, and only an operator disarms it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,21 +13,21 @@ use crate::cost::txn_cost;
 use crate::wire::{Header, Writer};
 use crate::{Error, Reader};
 
-/// Alarms that are counted for operators. Beyond this number, alarms that were taken back as often
-/// as raised are forgotten: clients choose the member ids in alarms, and could name any number of
-/// them.
+/// Number of alarm counters above which those at zero are dropped. Clients choose the member ids in
+/// alarms, so their number is unbounded.
 const ALARM_COUNTS_MAX: usize = 1_000;
 
-/// An alarm: the member, and what is wrong with it (`pb::AlarmType`).
+/// An alarm: the member id and the `pb::AlarmType`.
 pub(crate) type Alarm = (u64, i32);
 
 #[derive(Debug, Default)]
 pub(crate) struct Alarms {
     pub(crate) raised: BTreeSet<Alarm>,
-    /// Number of times that each alarm was raised since the start, less those that it was taken
-    /// back. An alarm that is raised again counts again, as in etcd.
+    /// Activations minus deactivations of each alarm since startup. As in etcd, raising an active
+    /// alarm counts again.
     pub(crate) counts: BTreeMap<Alarm, i64>,
-    /// Request id of the proposal for this member's NOSPACE alarm. The proposal may get lost.
+    /// Request id of the pending proposal for this member's NOSPACE alarm. The proposal may be
+    /// lost.
     pub(crate) proposed: Option<u64>,
 }
 
@@ -43,7 +43,7 @@ impl Alarms {
         *self.counts.entry(alarm).or_default() += change;
     }
 
-    /// Refuses a request that a raised alarm forbids. This comes before all other checks.
+    /// Rejects a request that an active alarm forbids. This precedes all other checks.
     pub(crate) fn check(&self, command: &Command) -> Result<(), Error> {
         if self.raised.is_empty() {
             return Ok(());
@@ -74,7 +74,7 @@ impl Alarms {
         Ok(())
     }
 
-    /// Applies a request about alarms. `header`: header of the answer.
+    /// Applies an alarm request and returns the encoded response with `header`.
     pub(crate) fn apply<R: Reader>(
         &mut self,
         backend: &mut Backend<R>,

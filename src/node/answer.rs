@@ -1,35 +1,35 @@
-//! The answer to a call: what there is to say now, or what has to happen first.
+//! The result of dispatching a call: a response, or what must happen first.
 
 use bytes::Bytes;
 
 use crate::command::Command;
 use crate::names::LeaseId;
 
-/// Answer of the part that a call is about.
+/// What a subsystem's handler returns for a call.
 #[derive(Clone, Debug)]
 #[allow(clippy::large_enum_variant)]
 pub(crate) enum Answer {
     Now(Bytes),
-    /// The request goes through the log. Its caller is answered when it is applied here.
+    /// The request is proposed to raft. The caller gets its response when this member applies it.
     Propose(Command),
-    /// The leader must be confirmed, and everything that it had committed by then be applied here.
+    /// A linearizable read: waits for ReadIndex, and for this member to apply up to that index.
     Confirm(ReadKind),
-    /// Everything that is committed now must be applied here. For leases, whose clocks only the
-    /// leader runs: it needs no confirmation.
+    /// Waits until the current commit index is applied, without confirming leadership. Used for
+    /// leases, whose timers only the leader runs.
     CatchUp(ReadKind),
-    /// The revocation of this lease must be applied.
+    /// Waits until the revocation of this lease is applied.
     Revoke(LeaseId),
-    /// The part has kept the call, and answers it later.
+    /// The subsystem has kept the call and responds later.
     Later,
 }
 
-/// The work of a read when it is released.
+/// What a read does once its barrier is passed.
 #[derive(Clone, Debug)]
 pub(crate) enum ReadKind {
     Range(norn_mvcc::RangeRequest),
     Txn(norn_mvcc::TxnRequest),
     MemberList,
-    /// Renewal of this lease, once leadership is proved.
+    /// Renews this lease once leadership is confirmed.
     LeaseRenew(LeaseId),
     /// Renewal of this lease, once everything committed is applied: the lease may be granted or
     /// revoked by then.
@@ -44,8 +44,7 @@ pub(crate) enum ReadKind {
     Barrier,
 }
 
-/// A downgrade call, once it is known to be well-formed. The numbers are major and minor of the
-/// target version.
+/// A validated downgrade request. The numbers are the major and minor of the target version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Downgrade {
     Validate((u64, u64)),

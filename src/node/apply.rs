@@ -1,4 +1,4 @@
-//! Applied requests about keys: the same effects, revisions and hashes on every member.
+//! Applies key-value requests, with the same effects, revisions and hashes on every member.
 
 use bytes::Bytes;
 use norn_mvcc::{Change, DeleteRequest, Event};
@@ -16,7 +16,8 @@ use crate::turn::Turn;
 use crate::watch::watchers::Watchers;
 use crate::{Error, Reader, convert};
 
-/// Answers a read in the log, which only the member does whose caller waits for it.
+/// Serves a range request that went through the log. Only the member whose client waits for it does
+/// this.
 pub(crate) fn range<R: Reader>(
     state: &mut State<R>,
     caller: &Caller,
@@ -66,7 +67,7 @@ pub(crate) fn delete<R: Reader>(
     assert_eq!(
         changes.len() as i64,
         result.deleted,
-        "deleted keys, and those that the client hears of"
+        "number of changes vs. the deleted count in the response"
     );
     changed(state, watchers, &changes)?;
     Ok(convert::delete_reply(&state.header_at(result.revision), &result))
@@ -92,7 +93,7 @@ pub(crate) fn txn<R: Reader>(
     Ok(convert::txn_reply(&state.header_at(result.revision), &result))
 }
 
-/// Puts the revisions before this one out of reach. They are removed later, in pieces.
+/// Makes revisions below this one unreadable. They are removed later, incrementally.
 pub(crate) fn compaction<R: Reader>(state: &mut State<R>, revision: i64) -> Result<Bytes, Error> {
     state.store.compact(revision).map_err(Error::from_infallible)?;
     let (key, len) = norn_mvcc::Revision::new(revision, 0).to_bytes(false);
@@ -101,7 +102,7 @@ pub(crate) fn compaction<R: Reader>(state: &mut State<R>, revision: i64) -> Resu
     Ok(convert::header_reply(&state.header()))
 }
 
-/// Updates the log, the leases and the watchers after a transaction.
+/// Updates the revision log, the leases and the watchers after a transaction.
 pub(crate) fn changed<R: Reader>(
     state: &mut State<R>,
     watchers: &mut Watchers,

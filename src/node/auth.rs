@@ -1,9 +1,8 @@
 //! Authentication: users, roles, and their permissions (api.md 3.12).
 //!
-//! Everything but the tokens is replicated: only applied entries change it, in the same way on
-//! every member, and it is kept in three small tables. The header of an entry has the name of the
-//! user who asked, and the revision of the user store at that time. Permissions are checked when
-//! the entry is applied.
+//! Everything but the tokens is replicated: only applied entries change it, identically on every
+//! member, and it is stored in three small tables. The header of an entry carries the requesting
+//! user and the auth revision at that time. Permissions are checked when the entry is applied.
 
 mod apply;
 mod granted;
@@ -18,7 +17,7 @@ pub use request::{AuthCall, AuthRequest};
 pub(crate) use store::{Auth, FIRST_REVISION};
 pub(crate) use tokens::log_index;
 
-/// Name of the user and of the role that may do everything.
+/// Name of the superuser and of its role.
 pub(crate) const ROOT: &str = "root";
 
 /// Identity that comes with a call.
@@ -26,22 +25,21 @@ pub(crate) const ROOT: &str = "root";
 pub enum Credentials {
     #[default]
     None,
-    /// A simple token, from the answer to `Authenticate`.
+    /// A simple token, as returned by `Authenticate`.
     Token(Arc<str>),
-    /// User of a signed token (JWT), and the revision of the user store in it. The signature was
-    /// verified.
+    /// The user and auth revision of a JWT whose signature was verified.
     Signed { user: Arc<str>, revision: u64 },
     /// Common name of the client's certificate, which was verified.
     Name(Arc<str>),
-    /// The server itself, or another member that has checked its client already.
+    /// The server itself, or another member that has already authenticated its client.
     Server,
 }
 
-/// User of a request, as the header of its log entry names it.
+/// The user of a request, as recorded in the header of its log entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Caller {
     pub(crate) name: String,
-    /// Revision of the user store when this caller was checked. 0: not checked.
+    /// The auth revision at which this caller was authenticated. 0 if it was not.
     pub(crate) revision: u64,
 }
 

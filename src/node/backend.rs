@@ -1,5 +1,5 @@
-//! The revision log as the state machine sees it: values by revision, and everything one turn
-//! applied as one batch.
+//! The state machine's view of the revision log: reads values by revision, and appends everything
+//! applied in a turn as one batch.
 
 use std::ops::ControlFlow;
 
@@ -17,14 +17,14 @@ use crate::Reader;
 pub(crate) struct Backend<R> {
     pub(crate) log: RevisionLog<R>,
     reader: R,
-    /// Revisions that were applied in this turn and are not appended yet. They can be read.
+    /// Revisions applied in this turn and not yet appended. They are readable.
     revisions: Vec<RevisionRecord>,
     tables: Vec<TableRecord>,
     /// Bytes of `revisions`.
     bytes: usize,
 }
 
-/// An error when a value is read.
+/// An error while reading a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BackendError {
     Log(RevLogError),
@@ -86,12 +86,12 @@ impl<R: Reader> Backend<R> {
         self.tables.push(TableRecord { table, key: key.into(), value: None });
     }
 
-    /// Appends what was applied since the last call, with the index of the entry that came last.
+    /// Appends everything applied since the last call, with the index and term of the last entry.
     pub(crate) fn commit(&mut self, index: u64, term: u64, ops: &mut Vec<DiskOp>) -> AppendId {
         let before = self.log.applied_index();
         assert!(index >= before, "entry {index} is recorded as applied after entry {before}");
         let (bytes, count) = (self.bytes, self.revisions.len());
-        assert!(bytes == 0 || count > 0, "{bytes} bytes of no revision");
+        assert!(bytes == 0 || count > 0, "{bytes} bytes without a revision");
         let batch =
             Batch { applied_index: index, term, revisions: &self.revisions, tables: &self.tables };
         let id = self.log.append(&batch, ops);

@@ -1,4 +1,4 @@
-//! Start of a node: it bootstraps a cluster, joins one, or goes on from its disk.
+//! Node startup: bootstraps a cluster, joins one, or restarts from disk.
 //!
 //! ```text
 //!   survey          plan                   store, identity
@@ -70,7 +70,7 @@ impl Config {
     }
 }
 
-/// Source from which a start rebuilds the store.
+/// The source from which startup rebuilds the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RepairSource {
@@ -80,7 +80,7 @@ pub enum RepairSource {
     Peer,
 }
 
-/// A data directory that was read and found fit for a start. Nothing has been written to it.
+/// A data directory that was read and found fit to start from. Nothing has been written to it.
 pub struct Inspection<R> {
     reader: R,
     plan: Plan,
@@ -93,7 +93,7 @@ impl<R: Reader> Inspection<R> {
     /// Reads a data directory, and decides how a node starts on it. [`Config::start`] is not used.
     ///
     /// # Errors
-    /// The start is refused. The text names the file, the problem and the remedy.
+    /// Startup is refused. The message names the file, the problem and the remedy.
     pub fn new(reader: R, config: &Config) -> Result<Inspection<R>, BootError> {
         let survey = survey::survey(&reader, config)?;
         let plan = plan::decide(&survey.findings, config.force_new_cluster)
@@ -126,7 +126,7 @@ impl<R: Reader> Inspection<R> {
         self.survey.log.as_ref().map(|log| (log.owner.member, log.owner.cluster))
     }
 
-    /// The members, as far as the files tell.
+    /// The members, as far as they are known from the files.
     pub fn members(&self) -> &Members {
         &self.members
     }
@@ -137,8 +137,8 @@ impl<R: Reader> Inspection<R> {
         self.missing_state.as_deref()
     }
 
-    /// Where the start gets what a damaged, missing or outdated store lacks. `None`: the store needs
-    /// no repair, or has no source yet.
+    /// Where startup gets the data that a damaged, missing or outdated store lacks. `None` if no
+    /// repair is needed or there is no source yet.
     pub fn repair_source(&self) -> Option<RepairSource> {
         let base = self.survey.log.as_ref()?.start();
         match self.plan {
@@ -151,7 +151,7 @@ impl<R: Reader> Inspection<R> {
         }
     }
 
-    /// Carries out the start. The files must not have changed since the inspection.
+    /// Starts the node. The files must not have changed since the inspection.
     ///
     /// # Errors
     /// The state is [missing](Inspection::missing_state), or the disk fails.
@@ -283,10 +283,9 @@ fn open_wal<D: Disk, R: Reader>(
     Ok(OpenWal { owner, start, wal, replay })
 }
 
-/// Records a peer's state in the WAL, as a snapshot from a leader would be. That state is
-/// committed, so every entry that this member has acknowledged is in it or can never be committed.
-/// The term and the vote stay, unless the state is of a later term, in which this member has not
-/// voted.
+/// Records a peer's state in the WAL, like a snapshot from a leader. That state is committed, so
+/// every entry that this member has acknowledged is either in it or can never be committed. Term
+/// and vote are kept, unless the state has a later term, in which this member has not voted.
 fn skip_to<D: Disk, R: Reader>(
     files: &mut Files<D, R>,
     open: &mut OpenWal,
@@ -313,8 +312,8 @@ fn skip_to<D: Disk, R: Reader>(
 
 impl<R: Reader> Node<R> {
     /// Opens a node on a disk: [`Inspection::new`], then [`Inspection::open`]. `reader` is a second
-    /// handle of the same disk, kept for reads. The error tells the operator what prevents the
-    /// start, with file and offset if bytes are damaged.
+    /// handle to the same disk, kept for reads. The error tells the operator what prevents startup,
+    /// with file and offset for corrupt data.
     pub fn open<D: Disk>(
         disk: &mut D,
         reader: R,
@@ -332,8 +331,8 @@ impl<R: Reader> Node<R> {
         notes: Vec<Note>,
         now: Time,
     ) -> Node<R> {
-        assert!(config.tick_ms > 0, "time goes on in ticks of {} ms", config.tick_ms);
-        assert!(config.compact_records > 0, "long work is done in pieces of no record");
+        assert!(config.tick_ms > 0, "invalid tick interval of {} ms", config.tick_ms);
+        assert!(config.compact_records > 0, "compact_records must be positive");
         let (scanned_bytes, image) = (restored.scanned_bytes, restored.image);
         let image_refused = restored.image_refused.clone();
         let Identity { id, cluster_id, raft, wal, saved: _ } = identity;

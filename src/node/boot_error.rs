@@ -1,4 +1,4 @@
-//! The error of a node that does not start.
+//! The error of a failed node startup.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Calls of this member's clients, until they are answered.
+//! Client calls that this member has not yet responded to.
 
 mod early;
 mod forwarded;
@@ -20,17 +20,17 @@ pub(crate) use hashes::Hashes;
 pub(crate) use proposals::{PROPOSAL_BYTES, Proposal, Proposals};
 pub(crate) use transfers::Transfers;
 
-/// A call that ended since the last turn, and whether its caller still waits for an answer.
+/// A call that ended since the last turn, and whether its caller still waits for a response.
 pub(crate) type Ended = (Token, bool);
 
-/// Calls that are not answered yet.
+/// Pending calls.
 #[derive(Default)]
 pub(crate) struct Calls {
     pub(crate) proposals: Proposals,
     pub(crate) forwarded: Forwarded,
     pub(crate) hashes: Hashes,
     pub(crate) early: EarlyCalls,
-    /// Calls that ended before they were done, since the last turn.
+    /// Calls that were cancelled or timed out since the last turn.
     pub(crate) ended: Vec<Ended>,
     pub(crate) transfers: Transfers,
 }

@@ -1,5 +1,5 @@
-//! Commands: the content of normal log entries. The format is etcd's `InternalRaftRequest`, but
-//! only one header and one request are built, and never the message with its forty fields.
+//! Commands: the payload of normal log entries. The format is etcd's `InternalRaftRequest`, but
+//! only the header and one request are built, never the whole forty-field message.
 
 pub(crate) mod old_request;
 
@@ -11,7 +11,7 @@ use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_f
 use crate::auth::{AuthCall, AuthRequest, Caller};
 use crate::command::old_request::OldRequest;
 
-/// Header of a command: the user who asked, and the request id, by which a member finds the caller
+/// Header of a command: the requesting user, and the request id by which a member finds the call
 /// that waits for this entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CommandHeader {
@@ -47,7 +47,7 @@ pub enum Command {
     DowngradeVersionTest,
 }
 
-/// Error for bytes that are no request, or none that this version knows.
+/// The bytes are not a request, or not one that this version knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CommandError {
     Malformed(String),
@@ -67,7 +67,7 @@ impl std::error::Error for CommandError {}
 
 const HEADER: u32 = 100;
 
-/// Names by which etcd counts requests.
+/// The operation names in etcd's metrics.
 pub const OPS: [&str; 16] = [
     "Range",
     "Put",
@@ -88,7 +88,7 @@ pub const OPS: [&str; 16] = [
 ];
 
 impl Command {
-    /// Place of the command in [`OPS`].
+    /// Index of the command in [`OPS`].
     pub(crate) fn op(&self) -> usize {
         match self {
             Command::Range(_) => 0,
@@ -109,8 +109,8 @@ impl Command {
         }
     }
 
-    /// Encodes the command. Fields come in ascending order, as etcd writes them, so the header is
-    /// before or behind the request.
+    /// Encodes the command. Fields are in ascending order, as etcd writes them, so the header may
+    /// come before or after the request.
     pub fn encode(&self, header: &CommandHeader) -> Bytes {
         let (field, len) = self.field_and_len();
         let mut out = Vec::with_capacity(len + header.username.len() + 48);
@@ -235,7 +235,7 @@ fn put_field(field: u32, len: usize, out: &mut Vec<u8>) {
     prost::encoding::encode_varint(len as u64, out);
 }
 
-/// Id, name and client URLs that an entry publishes. `None`: the entry is about something else.
+/// The member id, name and client URLs that an entry publishes. `None` for other entries.
 pub(crate) fn published(data: &Bytes) -> Option<(u64, String, Vec<String>)> {
     match OldRequest::read(data) {
         Some(OldRequest::Attributes { member, attributes }) => {

@@ -1,5 +1,4 @@
-//! Configuration of a node. The program that parses the flags checks it. The node takes it as
-//! given.
+//! Node configuration. The program that parses the flags validates it; the node does not.
 
 use norn_storage::FileName;
 use norn_storage::revlog::RevLogOptions;
@@ -11,8 +10,8 @@ use crate::watch::watchers::Watchers;
 
 /// Tick interval of an offline member: so long that no election timeout and no lease expires.
 const OFFLINE_TICK_MS: u64 = 1 << 40;
-/// Shortest lease that an offline member grants, in seconds: that of the default election timeout.
-/// One derived from its own timeout would be stored, and would last for centuries.
+/// Minimum lease TTL of an offline member, in seconds: that of the default election timeout. One
+/// derived from its own timeout would be stored, and would last for centuries.
 const OFFLINE_LEASE_TTL_MIN: i64 = 2;
 
 #[derive(Clone, Debug)]
@@ -24,10 +23,10 @@ pub struct Config {
     pub snap_dir: FileName,
     pub rev_dir: FileName,
     pub start: Start,
-    /// Whether a founder ignores the messages of another founder until that one has confirmed that
-    /// this member is new ([`crate::Input::Vouched`]).
+    /// Whether an initial member ignores another initial member's messages until that one has
+    /// confirmed that this member is new ([`crate::Input::Vouched`]).
     pub asks_founders: bool,
-    /// Whether a restart removes all other members, because their quorum is lost for good.
+    /// Whether a restart removes all other members, after permanent quorum loss.
     pub force_new_cluster: bool,
     /// URLs at which other members reach this one. Used if the log does not know them.
     pub peer_urls: Vec<String>,
@@ -36,7 +35,7 @@ pub struct Config {
     /// Milliseconds between heartbeats: one tick.
     pub tick_ms: u64,
     pub election_ticks: u32,
-    /// Whether a fresh node waits less for its first election.
+    /// Whether a new node fast-forwards the ticks before its first election.
     pub tick_advance: bool,
     pub pre_vote: bool,
     pub strict_reconfig_check: bool,
@@ -45,7 +44,7 @@ pub struct Config {
     pub quota_bytes: i64,
     pub request_bytes_max: usize,
     pub txn_ops_max: usize,
-    /// Payload bytes of the entries in one message to a member, at most.
+    /// Maximum payload bytes of the entries in one message to a member.
     pub message_bytes_max: u64,
     /// Applied entries between two checkpoints. There are more if checkpoints would come too often,
     /// or would cost more than they save.
@@ -60,33 +59,33 @@ pub struct Config {
     pub wals_max: usize,
     pub snapshots_max: usize,
     pub wal_segment_bytes: u64,
-    /// Pieces in which the next segment is prepared.
+    /// Number of chunks in which the next WAL segment is preallocated.
     pub wal_spare_pieces: u64,
     pub revlog_segment_bytes: u64,
     pub cache_bytes: usize,
-    /// Bytes appended to the revision log before a new index image is worth its write, at the
-    /// least. A restart that finds no image reads them in a tenth of a second.
+    /// Minimum number of bytes appended to the revision log before a new index image is written. A
+    /// restart reads that many in a tenth of a second.
     pub image_debt_bytes: u64,
-    /// Bytes of an index image, or of the `.live` files for a checkpoint, that are encoded per
-    /// turn, at most: a fraction of a millisecond of work.
+    /// Maximum bytes of an index image, or of a checkpoint's `.live` files, encoded per turn: a
+    /// fraction of a millisecond of work.
     pub image_step_bytes: usize,
     pub auto_compaction: AutoCompaction,
-    /// Records that a compaction looks at in one piece, about. A thousand take two milliseconds if
-    /// keys have long histories.
+    /// Approximate number of records per compaction step. A thousand take two milliseconds if keys
+    /// have long histories.
     pub compact_records: usize,
-    /// Pause between two pieces of a compaction while clients ask for something. Without it, half
-    /// of the thread's time would go to the compaction.
+    /// Pause between compaction steps while clients are active. Without it, compaction would take
+    /// half of the thread's time.
     pub compact_pause_ms: u64,
-    /// Pause between two pieces of an export, an index image, or the collector's work.
+    /// Pause between steps of an export, an index image or garbage collection.
     pub work_pause_ms: u64,
     pub watch_progress_interval_ms: u64,
     pub watch_limits: WatchLimits,
     pub limits: Limits,
     pub lease_checkpoint: bool,
-    /// Time that a simple token lives after its last use.
+    /// TTL of a simple token, counted from its last use.
     pub auth_token_ttl_ms: u64,
-    /// Interval at which the leader looks whether a downgrade is complete. `None`: a downgrade goes
-    /// on until it is canceled.
+    /// Interval at which the leader checks whether a downgrade is complete. With `None`, a
+    /// downgrade stays enabled until it is canceled.
     pub downgrade_check_ms: Option<u64>,
     /// Seed of everything random in the node, and of request ids, which must not repeat after a
     /// restart. It must be different at each start.
@@ -95,11 +94,11 @@ pub struct Config {
     pub unix_ms_at_zero: u64,
 }
 
-/// Kind of the first start, when there is no WAL yet. Later starts ignore it, unless the first one
-/// did not get beyond the founding.
+/// How a member starts when it has no WAL yet. Later starts ignore it, unless the first one did not
+/// get past bootstrap.
 #[derive(Clone, Debug)]
 pub enum Start {
-    /// Founds a cluster of these members. This one is among them, and is found by its name.
+    /// Bootstraps a cluster of these members. This member is the one with its name.
     New { members: Vec<Member>, token: String },
     /// Joins a cluster that already counts this node as a member.
     Join { cluster_id: u64, member_id: u64, members: Vec<Member> },
@@ -179,7 +178,7 @@ impl Config {
         }
     }
 
-    /// Whether these are the settings of [`Config::offline`], which must not end up in the data.
+    /// Whether these are the settings of [`Config::offline`], which must not be persisted.
     pub(crate) fn is_offline(&self) -> bool {
         self.tick_ms == OFFLINE_TICK_MS
     }
@@ -188,7 +187,7 @@ impl Config {
         self.tick_ms * u64::from(self.election_ticks)
     }
 
-    /// Time that a proposal or a read-index round may take.
+    /// Timeout of a proposal or a ReadIndex round.
     pub fn request_timeout_ms(&self) -> u64 {
         self.limits.request_ms + 2 * self.election_ms()
     }
@@ -211,7 +210,7 @@ impl Config {
         ((self.seed ^ self.seed >> 32) as u32).max(1)
     }
 
-    /// Payload bytes that may be on their way to one member. One message must fit.
+    /// Maximum payload bytes in flight to one member. One message must fit.
     pub(crate) fn inflight_bytes(&self) -> u64 {
         self.limits.inflight_bytes.max(self.message_bytes_max)
     }
@@ -228,7 +227,7 @@ impl Config {
     }
 }
 
-/// Quota in bytes that a value of `--quota-backend-bytes` stands for. Below 0: no limit.
+/// The effective quota in bytes for a value of `--quota-backend-bytes`. Negative means no limit.
 pub fn quota_in_force(quota_bytes: i64) -> i64 {
     match quota_bytes {
         0 => 2 << 30,

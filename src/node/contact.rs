@@ -1,4 +1,5 @@
-//! Contact with the other members: who is connected, who leads, and whether this member was awake.
+//! Peer liveness: which members are connected, which one leads, and whether this member has
+//! stalled.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,33 +11,31 @@ use crate::members::{Members, quorum};
 use crate::turn::Turn;
 use crate::{Error, Time};
 
-/// Ticks after which a leader that was not awake asks the others whether it still leads, as in
-/// etcd.
+/// Number of missed ticks after which a leader must reconfirm its leadership, as in etcd.
 const STALL_TICKS: u64 = 3;
 
-/// Knowledge of this member about the others, beside the membership.
+/// What this member knows about its peers, apart from the membership.
 pub(crate) struct Contact {
     pub(crate) next_tick: Time,
     pub(crate) last_tick: Time,
-    /// Whether the first election was already brought forward.
+    /// Whether the ticks before the first election were already fast-forwarded.
     pub(crate) ticks_advanced: bool,
-    /// Request id from the moment when this member noticed that it had stood still. Only the answer
-    /// to a read-index round with a higher id shows that it still leads, or still reaches the
-    /// leader. `None`: there is no doubt.
+    /// The request id from when this member noticed a stall. Only a ReadIndex round with a higher
+    /// id shows that it still leads, or still reaches the leader. `None` if no stall is unresolved.
     pub(crate) doubt: Option<u64>,
     pub(crate) last_leader: NodeId,
     pub(crate) leader_elected_at: Option<Time>,
     pub(crate) peers: BTreeMap<NodeId, PeerInfo>,
-    /// Founders that have confirmed that this member is new.
+    /// Initial members that have confirmed that this member is new.
     pub(crate) vouchers: BTreeSet<NodeId>,
 }
 
-/// Knowledge about another member.
+/// What is known about one peer.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct PeerInfo {
     pub(crate) active_since: Option<Time>,
     pub(crate) version: Option<(u64, u64)>,
-    /// Whether the connection has ended, and nothing was heard of the member since.
+    /// Whether the connection was lost and nothing has been received from the peer since.
     pub(crate) is_lost: bool,
 }
 
@@ -54,7 +53,7 @@ impl Contact {
         }
     }
 
-    /// Lets a tick pass in raft, if it is time. Returns whether it did.
+    /// Ticks raft if a tick is due. Returns whether it did.
     pub(crate) fn tick(&mut self, turn: &mut Turn, raft: &mut RawNode, members: &Members) -> bool {
         let tick_ms = turn.config.tick_ms;
         if turn.now < self.next_tick {
@@ -83,12 +82,12 @@ impl Contact {
         if self.next_tick.since(turn.now) > tick_ms {
             self.next_tick = turn.now + tick_ms;
         }
-        assert!(self.next_tick > turn.now, "the next tick is now, and so is the one after it");
+        assert!(self.next_tick > turn.now, "the next tick must be in the future");
         true
     }
 
-    /// Shortens the wait for the first election: lets all ticks of an election timeout pass at
-    /// once, but for `left`. Only the first call does this.
+    /// Shortens the wait for the first election by fast-forwarding all but `left` ticks of the
+    /// election timeout. Only the first call has an effect.
     pub(crate) fn advance_ticks(&mut self, turn: &Turn, raft: &mut RawNode, left: u32) {
         if !std::mem::replace(&mut self.ticks_advanced, true) && turn.config.tick_advance {
             for _ in left..turn.config.election_ticks {
@@ -101,12 +100,13 @@ impl Contact {
         turn.now.since(self.last_tick) > STALL_TICKS * turn.config.tick_ms
     }
 
-    /// Takes the answer to the read-index round with this id, which ends older doubts.
+    /// Handles the confirmation of the ReadIndex round with this id, which clears an older stall
+    /// barrier.
     pub(crate) fn confirmed(&mut self, id: u64) {
         self.doubt = self.doubt.filter(|doubt| *doubt > id);
     }
 
-    /// Notes who leads. Returns whether that has changed.
+    /// Records the current leader. Returns whether it changed.
     pub(crate) fn leader_changed(&mut self, turn: &mut Turn, leader: NodeId, role: Role) -> bool {
         if leader == self.last_leader {
             return false;
@@ -128,12 +128,11 @@ impl Contact {
         peer.is_lost = !is_active;
     }
 
-    /// Whether proposals can be given to raft now: it puts them into the log, or forwards them to
-    /// the leader.
+    /// Whether proposals can be submitted to raft now, to be appended or forwarded to the leader.
     ///
-    /// A member that stood still keeps its proposals until the leader has answered it. Meanwhile
-    /// the other members may have closed their connections to it, or elected another leader. A
-    /// proposal that is lost that way cannot be sent again, because it could happen twice.
+    /// After a stall, a member queues its proposals until the leader has responded. The other
+    /// members may have closed their connections to it, or elected another leader. A proposal lost
+    /// that way cannot be retried, because it could be applied twice.
     pub(crate) fn takes_proposals(&self, raft: &RawNode) -> bool {
         let is_heard = self.doubt.is_none();
         !raft.leader().is_none()
@@ -153,12 +152,12 @@ impl Contact {
         self.peers.get(&id)?.active_since
     }
 
-    /// Whether there has been a connection to the member for this long.
+    /// Whether the member has been connected for at least `for_ms`.
     pub(crate) fn is_connected(&self, now: Time, id: NodeId, for_ms: u64) -> bool {
         self.active_since(id).is_some_and(|since| now.since(since) >= for_ms)
     }
 
-    /// The error for a request that was given to a leader at `started` and has no answer yet.
+    /// The error for a request that was submitted to a leader at `started` and has timed out.
     pub(crate) fn timeout_cause(
         &self,
         turn: &Turn,
@@ -185,8 +184,8 @@ impl Contact {
         if is_cut_off { Error::TimeoutDueToConnectionLost } else { Error::Timeout }
     }
 
-    /// Hands leadership to the voter whose connection is oldest: before the server stops, or when
-    /// its disk is full.
+    /// Transfers leadership to the longest-connected voter: before the server stops, or when its
+    /// disk is full.
     pub(crate) fn hand_over(&self, turn: &mut Turn, raft: &mut RawNode, members: &Members) {
         if !raft.is_leader() {
             return;
@@ -206,13 +205,13 @@ impl Contact {
     }
 }
 
-/// Whether the other founders must confirm that this member is new, because its log has only the
-/// founding. It may also have lost its disk. Then it has forgotten its votes, and which entries it
-/// has acknowledged. The others know whether it has run before.
+/// Whether the other initial members must confirm that this member is new, because its log has only
+/// the bootstrap entries. It could also have lost its disk, and with it its votes and acknowledged
+/// entries. The others know whether it has run before.
 pub(crate) fn wants_vouchers(turn: &Turn, raft: &RawNode) -> bool {
     let Start::New { members, .. } = &turn.config.start else { return false };
     let log = raft.storage();
-    // The founding entries have term 1. A leader is elected in a later term.
+    // Bootstrap entries have term 1. The first leader is elected in a later term.
     let is_newborn = || log.term(log.last_index()).is_ok_and(|term| term.0 <= 1);
     turn.config.asks_founders
         && members.len() > 1

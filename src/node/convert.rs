@@ -1,5 +1,5 @@
-//! Conversion of requests into the types of the key space, and of its results into encoded replies.
-//! Requests are checked here, and nothing behind this point checks them again.
+//! Converts protobuf requests to MVCC types, and MVCC results to encoded responses. Requests are
+//! validated here and not again later.
 
 use bytes::Bytes;
 use norn_mvcc as mvcc;
@@ -76,8 +76,8 @@ fn txn_at_depth(r: &pb::TxnRequest, depth: usize) -> Result<mvcc::TxnRequest, Er
             .map(|op| {
                 Ok(match &op.request {
                     None => mvcc::Op::Bad(mvcc::CheckError::KeyNotFound),
-                    // A bad range is refused only when its turn comes: a mistake before it must
-                    // win.
+                    // An invalid range is reported in operation order, so that an earlier error
+                    // takes precedence.
                     Some(OpRequest::RequestRange(r)) => match range_request(r) {
                         Ok(range) => mvcc::Op::Range(range),
                         Err(Error::InvalidSortOption) => {
@@ -108,8 +108,7 @@ fn compare(c: &pb::Compare) -> mvcc::Compare {
         Ok(CompareResult::NotEqual) => mvcc::CompareOp::NotEqual,
         Err(_) => mvcc::CompareOp::Unknown,
     };
-    // Only the member of the union that belongs to the target is read. Another one counts as
-    // absent.
+    // Only the union member that matches the target is read. Any other counts as absent.
     let union = &c.target_union;
     let number = |pick: fn(&TargetUnion) -> Option<i64>| union.as_ref().and_then(pick).unwrap_or(0);
     let target = match CompareTarget::try_from(c.target) {
@@ -179,7 +178,7 @@ impl<V: std::fmt::Display> From<mvcc::ApplyError<V>> for Error {
     }
 }
 
-/// Header inside a transaction, which has nothing but a revision.
+/// The header of a response inside a transaction, which has only a revision.
 pub(crate) fn bare(revision: i64) -> Header {
     Header { revision, ..Header::default() }
 }
@@ -270,7 +269,7 @@ pub(crate) fn txn_reply(header: &Header, result: &mvcc::TxnResult) -> Bytes {
     w.finish()
 }
 
-/// Encoded beginning of a `TxnResponse`, before its responses.
+/// Encodes the fields of a `TxnResponse` that precede its responses.
 pub(crate) fn txn_begins(header: &Header, succeeded: bool) -> Bytes {
     let mut w = Writer::default();
     w.header(header);
@@ -278,8 +277,7 @@ pub(crate) fn txn_begins(header: &Header, succeeded: bool) -> Bytes {
     w.finish()
 }
 
-/// Writes the beginning of a response in a `TxnResponse` that is a `RangeResponse` of this many
-/// bytes.
+/// Writes the tags and lengths that precede a `RangeResponse` of this size inside a `TxnResponse`.
 pub(crate) fn txn_range_begins(w: &mut Writer, bytes: u64) {
     w.begins(3, field_bytes(bytes));
     w.begins(1, bytes);

@@ -1,8 +1,8 @@
-//! Costs of requests, by etcd's estimates.
+//! Quota costs of requests, using etcd's estimates.
 
 use norn_proto::etcdserverpb as pb;
 
-/// Cost of a key beside its bytes, for the quota, by etcd's estimate.
+/// Per-key overhead in addition to its bytes, as etcd estimates it.
 const KEY_COST: u64 = 256;
 pub(crate) const LEASE_COST: u64 = 64;
 

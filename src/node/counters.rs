@@ -1,18 +1,17 @@
-//! Counters of a node, for operators. They are only numbers of events: the host has a clock, and
-//! measures how long something took.
+//! Event counters for metrics. Durations are measured by the host, which has the clock.
 
 use norn_mvcc::{DeleteRequest, Op, OpResult, PutRequest, TxnRequest, TxnResult};
 
 use crate::command::OPS;
 
-/// Counters since the start of the node. They never fall.
+/// Monotonic counters since the node started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
     pub leader_changes: u64,
     pub proposals_committed: u64,
     pub proposals_applied: u64,
     pub proposals_failed: u64,
-    /// Requests applied, by their place in [`OPS`]: failed ones, and successful ones.
+    /// Applied requests by their index in [`OPS`], as `[failed, succeeded]`.
     pub applied: [[u64; 2]; OPS.len()],
     pub puts: u64,
     /// Bytes of the keys and values put.
@@ -21,7 +20,7 @@ pub struct Counters {
     /// Transactions of more than one operation.
     pub txns: u64,
     pub ranges: u64,
-    /// Calls of Range that were answered: failed ones, and successful ones.
+    /// Completed Range calls, as `[failed, succeeded]`.
     pub range_calls: [u64; 2],
     pub compactions: u64,
     pub keys_compacted: u64,
@@ -29,13 +28,13 @@ pub struct Counters {
     pub leases_revoked: u64,
     pub leases_renewed: u64,
     pub leases_expired: u64,
-    /// Leases granted, by their time to live: up to one second, two, four, and so on. The last
-    /// number counts those above all bounds.
+    /// Histogram of granted TTLs, with buckets of up to one second, two, four and so on. The last
+    /// bucket counts those above all bounds.
     pub lease_ttls: [u64; LEASE_TTL_BOUNDS + 1],
     pub lease_ttl_seconds: u64,
     pub read_indexes_slow: u64,
     pub read_indexes_failed: u64,
-    /// Heartbeats that left more than an interval late.
+    /// Heartbeats sent more than one interval late.
     pub heartbeats_late: u64,
 }
 
@@ -61,8 +60,7 @@ impl Counters {
     }
 }
 
-/// Operations on keys by one request. If the client wants the previous value, this counts as a
-/// range, as in etcd.
+/// The key operations of one request. As in etcd, reading the previous value counts as a range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Work {
     ranges: u64,

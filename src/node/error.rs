@@ -1,8 +1,8 @@
-//! Errors that clients get: etcd's codes and texts, in one table.
+//! Client-facing errors, with etcd's codes and messages in one table.
 
 use std::fmt;
 
-/// gRPC status codes that a service can answer with.
+/// The gRPC status codes that a service can return.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Code {
@@ -26,8 +26,8 @@ pub enum Code {
 
 macro_rules! errors {
     ($($(#[$doc:meta])* $name:ident = $code:ident, $text:literal;)*) => {
-        /// A refused or failed request. Clients of etcd map these by text, so code and text are
-        /// both exact.
+        /// A rejected or failed request. etcd clients match these by message, so both code and
+        /// message are exact.
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub enum Error {
             $($(#[$doc])* $name,)*
@@ -35,14 +35,14 @@ macro_rules! errors {
             Malformed(String),
             /// The method exists, but this version of Norn does not serve it.
             Unimplemented(&'static str),
-            /// The answer would have this many bytes, more than a gRPC message may have.
+            /// The response would have this many bytes, more than a gRPC message allows.
             ReplyTooLong(u64),
             /// The store could not read its own data. The node stops, unless the call was an export.
             Storage(String),
         }
 
         impl Error {
-            /// Every error that has a fixed text.
+            /// Every error with a fixed message.
             pub const FIXED: &[Error] = &[$(Error::$name),*];
 
             pub fn code(&self) -> Code {
@@ -114,7 +114,7 @@ errors! {
         "etcdserver: authentication failed, invalid user ID or password";
     NoPasswordUser = Unknown,
         "auth: authentication failed, password was given for no password user";
-    BadPasswordHash = Unknown, "auth: a password's hash is no base64";
+    BadPasswordHash = Unknown, "auth: password hash is not valid base64";
     PermissionNotGiven = InvalidArgument, "etcdserver: permission not given";
     PermissionDenied = PermissionDenied, "etcdserver: permission denied";
     RoleNotGranted = FailedPrecondition, "etcdserver: role is not granted to the user";

@@ -1,23 +1,23 @@
-//! Holdings: everything that a node holds for others now, with its limits. The simulator compares
-//! both after every turn.
+//! Resource usage: everything that a node buffers on behalf of others, with its limits. The
+//! simulator checks the limits after every turn.
 
 use norn_raft::Inflights;
 
 use crate::{Node, Reader};
 
-/// A kind of thing that a node holds, with its amount and its limit.
+/// The current amount and the limit of one resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Holding {
     pub what: &'static str,
     pub count: usize,
-    /// Limit at which the amount stops growing. An amount in bytes may pass it by one request.
-    /// Responses may pass it by those that a client asked for.
+    /// The limit at which the amount stops growing. A byte count may exceed it by one request.
+    /// Responses may exceed it by those that a client requested.
     pub limit: usize,
     pub is_bytes: bool,
 }
 
 impl<R: Reader> Node<R> {
-    /// Everything that this node holds for others, with the limits.
+    /// The usage and limit of every bounded resource.
     pub fn holdings(&self) -> [Holding; 15] {
         let limits = &self.turn.config.limits;
         let count = |what, count, limit| Holding { what, count, limit, is_bytes: false };
@@ -50,13 +50,13 @@ impl<R: Reader> Node<R> {
             bytes(
                 "uncommitted proposals",
                 to_usize(self.log.raft.uncommitted_bytes()),
-                // One message of proposals is always taken if there are no others.
+                // One proposal message is always accepted if there are no others.
                 to_usize(limits.uncommitted_bytes).max(crate::calls::PROPOSAL_BYTES),
             ),
             bytes(
                 "entries on their way to a member",
                 to_usize(in_flight().map(Inflights::bytes).max().unwrap_or(0)),
-                // The last message may pass the limit with almost all its bytes.
+                // The last message may exceed the limit by almost its whole size.
                 to_usize(self.turn.config.inflight_bytes() + self.turn.config.message_bytes_max),
             ),
             bytes(
@@ -67,7 +67,7 @@ impl<R: Reader> Node<R> {
             bytes(
                 "responses of a watch stream, in bytes",
                 response_bytes,
-                // The last response may have a whole step of catching up, with the previous values.
+                // The last response may hold a whole catch-up step, with previous values.
                 watch.bytes_in_flight.saturating_add(2 * watch.catch_up_bytes),
             ),
             bytes(
@@ -88,8 +88,8 @@ impl<R: Reader> Node<R> {
         ]
     }
 
-    /// Number of unanswered calls that can be forgotten. Ordinary proposals are not among them,
-    /// because they are in the log, or on their way to it.
+    /// Number of pending calls that can be cancelled. Ordinary proposals do not count, because they
+    /// are in the log or on their way to it.
     pub fn waiting_calls(&self) -> usize {
         self.reads.len()
             + self.membership.changes.len()

@@ -1,5 +1,5 @@
-//! The host of a node: it passes inputs to the node, and obeys each Ready in the one legal order.
-//! Server and simulator differ only in what is behind the ports.
+//! The driver loop of a node: feeds it inputs and processes each Ready in the required order.
+//! Server and simulator differ only in how they implement the ports.
 
 use bytes::Bytes;
 use norn_raft::Message;
@@ -9,35 +9,35 @@ use crate::input::{Input, NodeEvent, Ready};
 use crate::names::{StreamId, Token};
 use crate::{Error, Node, RangePieces, Reader, Time};
 
-/// Receiver of a node's output, beside the disk. None of the methods may block.
+/// Receives a node's output other than disk writes. No method may block.
 pub trait Ports {
     /// Sends messages to other members. Messages to one member should stay in order. They may get
     /// lost.
     fn send(&mut self, messages: Vec<Message>);
     fn reply(&mut self, token: Token, result: Result<Bytes, Error>);
-    /// An answer that is to be read piece by piece. There are none before
+    /// Delivers a range response that must be read in chunks. Only called after
     /// [`Host::with_long_ranges`].
     fn range(&mut self, _token: Token, _pieces: RangePieces) {}
     /// The next response of a watch stream.
     fn watch(&mut self, stream: StreamId, response: Bytes);
     fn event(&mut self, event: NodeEvent);
-    /// Called when the disk has completed a batch, for measurements. A quick disk does so in the
-    /// turn that submitted the batch.
+    /// Called when the disk has completed a batch, for metrics. A fast disk does so in the turn
+    /// that submitted it.
     fn disk_done(&mut self) {}
-    /// Called at the moments of a turn that are needed to repeat the turn, or to compare it.
+    /// Called with the events of a turn that are needed to replay or compare it.
     fn witness(&mut self, _moment: Moment<'_>) {}
 }
 
-/// A moment of a turn: everything that decides how the turn goes, beside its time and its inputs,
-/// and its results.
+/// An event within a turn. Together with the time and the inputs, these determine the turn and its
+/// results.
 #[derive(Debug)]
 pub enum Moment<'a> {
     /// The disk has completed a batch.
     Done(&'a Completion),
-    /// The disk has completed nothing more so far. It goes on while the node works, and is asked
-    /// more than once in a turn.
+    /// The disk was polled and has no more completions. It works concurrently with the node, and is
+    /// polled more than once per turn.
     Looked,
-    /// The node has given orders to its host.
+    /// The node has produced a Ready.
     Ready(&'a Ready),
 }
 
@@ -59,7 +59,7 @@ impl<D: Disk, R: Reader> Host<D, R> {
         self
     }
 
-    /// Passes the answers to long ranges to [`Ports::range`], to be read piece by piece.
+    /// Passes responses to long ranges to [`Ports::range`], to be read in chunks.
     #[must_use]
     pub fn with_long_ranges(mut self) -> Host<D, R> {
         self.node.hand_out_long_ranges();
@@ -79,9 +79,9 @@ impl<D: Disk, R: Reader> Host<D, R> {
         &mut self.disk
     }
 
-    /// Does one turn: passes all inputs, and does everything that follows from them. Returns the
-    /// time when the next turn is due at the latest. `now`: it is due as soon as other work on this
-    /// thread had its turn.
+    /// Runs one turn: feeds all inputs and processes everything that follows from them. Returns the
+    /// deadline of the next turn. If that is `now`, the caller should only yield to other work
+    /// first.
     pub fn turn(
         &mut self,
         now: Time,
@@ -92,8 +92,8 @@ impl<D: Disk, R: Reader> Host<D, R> {
     }
 }
 
-/// Does one turn of a node that its owner keeps without a [`Host`], for example where other threads
-/// may look at it. `install` is usually [`Node::install`]. For the rest see [`Host::turn`].
+/// Runs one turn of a node that is not owned by a [`Host`], for example because other threads read
+/// it. `install` is usually [`Node::install`]. See [`Host::turn`].
 pub fn turn<D: Disk, R: Reader>(
     node: &mut Node<R>,
     disk: &mut D,

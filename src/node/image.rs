@@ -1,5 +1,5 @@
-//! Images: a whole node as bytes, and a node made from them. With an image, a recording can begin
-//! in the middle of a node's life.
+//! Node images: serializes a whole node and restores it, so that a recording can start in the
+//! middle of a node's life.
 
 use norn_storage::DiskBatch;
 use norn_storage::revlog::{RevisionLog, Table};
@@ -22,8 +22,8 @@ use crate::upkeep::Upkeep;
 use crate::{Node, Reader};
 
 impl<R: Reader> Node<R> {
-    /// Whether an image can be made now. It cannot have a snapshot, a hash or a watch response that
-    /// is being made, or a membership change that is waited for. All of these pass.
+    /// Whether an image can be taken now. An image cannot represent a snapshot, hash or watch
+    /// response in progress, or a pending membership change. All of these are transient.
     pub fn can_be_imaged(&self) -> bool {
         self.snapshots.exports.len() == 0
             && self.calls.hashes.is_idle()
@@ -34,12 +34,12 @@ impl<R: Reader> Node<R> {
             && !self.turn.is_failed
     }
 
-    /// The image of the node, between two turns. Its large parts are encoded later.
+    /// Takes an image of the node between two turns. Its large parts are encoded later.
     ///
     /// # Panics
     /// Unless [`Node::can_be_imaged`].
     pub fn image(&self) -> Image {
-        assert!(self.can_be_imaged() && !self.is_out, "not now");
+        assert!(self.can_be_imaged() && !self.is_out, "the node cannot be imaged now");
         let Node {
             turn,
             log,
@@ -118,16 +118,15 @@ impl<R: Reader> Node<R> {
         image
     }
 
-    /// Batches that the disk has, and that are not done. The disk that belongs to an image must
-    /// still do them.
+    /// Disk batches in flight. The disk that belongs to an image must still execute them.
     pub fn writes_under_way(&self) -> impl Iterator<Item = &DiskBatch> {
         self.log.work.under_way()
     }
 
-    /// Makes a node that goes on from an image, with the files as they were then.
+    /// Restores a node from an image, given the files as they were at that time.
     ///
     /// # Errors
-    /// The bytes are no image, or one of another build.
+    /// The bytes are not an image, or come from another build.
     pub fn resume(reader: R, mut from: Bytes) -> Result<(Node<R>, Readers), Damage> {
         let from = &mut from;
         let config: crate::Config = Word::take(from)?;
@@ -175,7 +174,7 @@ impl<R: Reader> Node<R> {
         let (next_scan, next_version_check, next_downgrade_check) = Word::take(from)?;
         let (last_leader, leader_elected_at, keys_compacted) = Word::take(from)?;
         if !from.is_empty() {
-            return Err(Damage(format!("{} bytes are left of an image", from.len())));
+            return Err(Damage(format!("{} trailing bytes after the image", from.len())));
         }
         let node = Node {
             turn: Turn {
@@ -187,7 +186,7 @@ impl<R: Reader> Node<R> {
                 out: Ready::default(),
                 is_failed: false,
                 has_lost_entries: false,
-                // The other counters are for operators only.
+                // The other counters are only metrics.
                 counters: Counters { keys_compacted, ..Counters::default() },
             },
             log: Log { raft, wal, work },

@@ -1,5 +1,4 @@
-//! Inputs and outputs of a node: everything that can arrive at it, and everything that it can ask
-//! for.
+//! The inputs and outputs of a node.
 
 use bytes::Bytes;
 use norn_raft::{LogLine, Message, NodeId};
@@ -10,8 +9,7 @@ use crate::names::{StreamId, Token};
 use crate::range_pieces::RangePieces;
 use crate::{Error, Time};
 
-/// Unary methods that a node answers by itself: request message in, response message out, both
-/// encoded.
+/// The unary methods that a node serves. Requests and responses are encoded messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Method {
     Range,
@@ -36,18 +34,17 @@ pub enum Method {
     Hash,
     HashKv,
     MoveLeader,
-    /// A call about users and roles. The message is that of the log, so passwords are already
-    /// hashed.
+    /// An auth call. The message has the form used in the log, so passwords are already hashed.
     Auth(AuthCall),
-    /// Hash of a user's password, by the user's name. The read is linearizable. Behind the hash,
-    /// the reply has the revision of the user store, in eight bytes.
+    /// A linearizable read of a user's password hash, by name. The reply is the hash, followed by
+    /// the auth revision in eight bytes.
     Password,
-    /// Checks the identity of the caller, and does nothing else.
+    /// Only authenticates the caller.
     Identify,
     /// Checks whether the caller may read a range, which is then read elsewhere.
     MayRead,
     Downgrade,
-    /// Waits for a confirmed read index, and does nothing else. For health checks.
+    /// Only waits for a confirmed read index. For health checks.
     Barrier,
     /// Writes the state as a bbolt file; the reply is its name. For Maintenance.Snapshot.
     Export,
@@ -55,7 +52,7 @@ pub enum Method {
 
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// The beginning of a turn. Perhaps nothing has happened but that time has passed.
+    /// Starts a turn. Possibly nothing has happened except that time has passed.
     Wake,
     Call {
         token: Token,
@@ -63,21 +60,21 @@ pub enum Input {
         body: Bytes,
         by: Credentials,
     },
-    /// The caller is gone, and wants no reply.
+    /// The call was cancelled and needs no reply.
     Forget {
         token: Token,
     },
-    /// The caller's time is over. It gets an error that tells what is known of its request. If an
-    /// answer is already on its way, that one comes first, and counts.
+    /// The call's deadline has passed. It gets an error that reflects what is known about its
+    /// request, unless a reply was already sent, which takes precedence.
     Overdue {
         token: Token,
     },
     Peer(Message),
-    /// The founder `by` has confirmed that this member is new.
+    /// The initial member `by` has confirmed that this member is new.
     Vouched {
         by: u64,
     },
-    /// A founder says that this member has run before, although its log knows nothing of that.
+    /// An initial member reports that this member has run before, although its log is new.
     Disowned {
         reason: String,
     },
@@ -90,12 +87,12 @@ pub enum Input {
         id: u64,
         active: bool,
     },
-    /// Version of a member, as (major, minor). `None`: the member could not be asked.
+    /// A member's version as (major, minor). `None` if it could not be queried.
     PeerVersion {
         id: u64,
         version: Option<(u64, u64)>,
     },
-    /// A snapshot that was handed out for sending has arrived, or has not.
+    /// The outcome of sending a snapshot.
     SnapshotSent {
         to: u64,
         ok: bool,
@@ -122,7 +119,7 @@ pub enum Input {
     WatchClose {
         stream: StreamId,
     },
-    /// The connection has taken `count` responses of the stream.
+    /// The connection has consumed `count` responses of the stream.
     WatchDrained {
         stream: StreamId,
         count: usize,
@@ -131,27 +128,26 @@ pub enum Input {
     ReadFailed {
         reason: String,
     },
-    /// Leadership is to be handed over, because the server stops.
+    /// Transfer leadership, because the server is stopping.
     TransferLeadership,
 }
 
-/// Orders of a node to its host, to be done in this order. Then the host calls
-/// [`crate::Node::advance`]. Everything that has to wait for the disk is held back inside the node
-/// until the completion of the batch arrives. So all that is listed here may leave at once.
+/// The work that a node hands to its host, to be done in field order, followed by
+/// [`crate::Node::advance`]. Anything that must wait for the disk stays inside the node until its
+/// batch completes, so everything here may be sent at once.
 #[derive(Debug, Default)]
 pub struct Ready {
     /// Disk batches. They are submitted first: the sooner a sync starts, the sooner it ends.
     pub disk: Vec<DiskBatch>,
     pub messages: Vec<Message>,
     pub replies: Vec<(Token, Result<Bytes, Error>)>,
-    /// Answers that are read piece by piece. There are none before
-    /// [`crate::Node::hand_out_long_ranges`].
+    /// Range responses that are read in chunks. Empty unless [`crate::Node::hand_out_long_ranges`]
+    /// was called.
     pub ranges: Vec<(Token, RangePieces)>,
     /// Encoded `WatchResponse`s, in order per stream.
     pub watch: Vec<(StreamId, Bytes)>,
     pub events: Vec<NodeEvent>,
-    /// Time of the next step, at the latest. If there is no other input, the step is
-    /// [`Input::Wake`].
+    /// Deadline of the next step. If there is no other input by then, the step is [`Input::Wake`].
     pub deadline: Time,
 }
 
@@ -166,18 +162,18 @@ impl Ready {
     }
 }
 
-/// News for the host of the node, or for the operator.
+/// An event for the node's host or for the operator.
 #[derive(Clone, Debug, PartialEq)]
 pub enum NodeEvent {
     /// A line of raft's own log.
     Raft(LogLine),
-    /// A line for the operator: severity, text, fields.
+    /// A log line: severity, message and fields.
     Log {
         level: Severity,
         text: &'static str,
         fields: Vec<(&'static str, String)>,
     },
-    /// A request of the node's own was applied.
+    /// An internal proposal was applied.
     Proposed {
         op: &'static str,
         took_ms: u64,
@@ -190,14 +186,14 @@ pub enum NodeEvent {
     MembersChanged,
     /// The node knows its cluster and can serve clients.
     Serving,
-    /// A database file is ready to go to a member with this message.
+    /// A database file is ready to be sent to a member with this message.
     SendSnapshot {
         message: Message,
         file: FileName,
     },
     /// This member was removed from the cluster.
     Removed,
-    /// The node has failed. Nothing more will come from it.
+    /// The node has failed and produces no more output.
     Failed {
         reason: String,
     },

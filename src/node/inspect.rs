@@ -16,13 +16,13 @@ use crate::watch::watchers::Watchers;
 use crate::wire::Header;
 use crate::{Config, Error, Node, Reader, Time};
 
-/// Methods that change nothing.
+/// Read-only accessors.
 impl<R: Reader> Node<R> {
     pub fn id(&self) -> u64 {
         self.state.id.0
     }
 
-    /// Whether the node has stopped for good.
+    /// Whether the node has failed permanently.
     pub fn has_failed(&self) -> bool {
         self.turn.is_failed
     }
@@ -47,8 +47,8 @@ impl<R: Reader> Node<R> {
         &self.state.store
     }
 
-    /// Hash of all keys at a revision, computed at once. 0: the present revision. Only for callers
-    /// that keep no client waiting. The errors are those of HashKV.
+    /// Computes the hash of all keys at a revision synchronously; 0 means the current revision.
+    /// Only for callers that keep no client waiting. The errors are those of HashKV.
     pub fn hash(&self, revision: i64) -> Result<KvHash, Error> {
         let mut scan = match self.state.store.hash(revision).map_err(Error::from_infallible)? {
             Ok(known) => return Ok(known),
@@ -67,20 +67,20 @@ impl<R: Reader> Node<R> {
         &self.state.lessor
     }
 
-    /// The members, with names and URLs from entries that are not applied yet. Founders use this to
-    /// tell whether one of them has run before. After a restart a member knows that only from
-    /// entries which it cannot take for committed yet.
+    /// The members, including names and URLs from unapplied entries. Initial members use this to
+    /// tell whether one of them has run before: after a restart, that may only show in entries not
+    /// yet known to be committed.
     pub fn members_in_log(&self) -> Members {
         members_in_log(&self.state, &self.log.raft)
     }
 
-    /// Whether the other founders must confirm that this member is new, because its log has only
-    /// the founding.
+    /// Whether the other initial members must confirm that this member is new, because its log has
+    /// only the bootstrap entries.
     pub fn wants_vouchers(&self) -> bool {
         wants_vouchers(&self.turn, &self.log.raft)
     }
 
-    /// Whether a client asked for something a moment ago.
+    /// Whether a client request arrived recently.
     pub fn is_asked(&self) -> bool {
         self.turn.is_asked()
     }
@@ -93,8 +93,7 @@ impl<R: Reader> Node<R> {
         &self.watchers
     }
 
-    /// Number of times that each alarm was raised since the start, less those that it was taken
-    /// back, by member and type.
+    /// Activations minus deactivations of each alarm since startup, by member and type.
     pub fn alarm_counts(&self) -> impl Iterator<Item = ((u64, i32), i64)> + '_ {
         self.state.alarms.counts.iter().map(|(alarm, count)| (*alarm, *count))
     }
@@ -132,12 +131,12 @@ impl<R: Reader> Node<R> {
         self.state.storage_version()
     }
 
-    /// Version to which the cluster goes back, as it was set. `None`: there is no downgrade.
+    /// The target version of the downgrade, if one is enabled.
     pub fn downgrade_target(&self) -> Option<String> {
         self.state.downgrade_target()
     }
 
-    /// The answer to a call about downgrades: a header, and the present version of the cluster.
+    /// The Downgrade response: a header and the current cluster version.
     pub fn downgrade_reply(&self) -> Bytes {
         self.state.downgrade_reply()
     }
@@ -179,7 +178,7 @@ impl<R: Reader> Node<R> {
         self.log.work.durable_commit()
     }
 
-    /// Milliseconds for which the disk has held up a WAL write, or committed entries.
+    /// Milliseconds for which the disk has stalled a WAL write or committed entries.
     pub fn disk_stall_ms(&self) -> u64 {
         u64::from(self.stall.ticks()) * self.turn.config.tick_ms
     }
@@ -199,12 +198,12 @@ impl<R: Reader> Node<R> {
         (known, self.state.backend.log.live_revisions())
     }
 
-    /// Number of exports that are under way or wait.
+    /// Number of running and queued exports.
     pub fn exports(&self) -> usize {
         self.snapshots.exports.len()
     }
 
-    /// Whether a database that a leader sent waits to become the state.
+    /// Whether a snapshot from a leader is waiting to be installed.
     pub fn is_taking_snapshot(&self) -> bool {
         !self.snapshots.received.waiting.is_empty()
     }
@@ -213,7 +212,7 @@ impl<R: Reader> Node<R> {
         self.calls.proposals.len()
     }
 
-    /// Time since when there is a live connection to this member.
+    /// When the live connection to this member was established.
     pub fn active_since(&self, id: u64) -> Option<Time> {
         self.contact.peers.get(&NodeId(id))?.active_since
     }

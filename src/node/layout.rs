@@ -10,7 +10,7 @@ pub(crate) const TAKEN_OVER: &str = "old-etcd-db-at-entry-";
 pub(crate) const UNUSED: &str = "unused-db-at-entry-";
 
 impl Config {
-    /// The file in which etcd keeps its database. A server of Norn has a placeholder there.
+    /// The file in which etcd keeps its database. Norn keeps a placeholder there.
     pub fn etcd_database_file(&self) -> FileName {
         self.snap_dir.join("db")
     }
@@ -41,9 +41,9 @@ impl Config {
         self.rev_dir.join("verify")
     }
 
-    /// A marker that the WAL lacks entries which this member has acknowledged. It is in the WAL's
-    /// directory, so that it goes away if the operator puts the right one back. etcd passes over
-    /// names with this ending.
+    /// A marker that the WAL lacks entries which this member has acknowledged. It is in the WAL
+    /// directory, so it disappears when the operator restores the right one. etcd ignores names
+    /// with this suffix.
     pub(crate) fn lost_entries_marker(&self) -> FileName {
         self.wal_dir.join("lost-entries.broken")
     }

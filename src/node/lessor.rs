@@ -1,9 +1,9 @@
-//! The leases, their keys, and the leader's clocks.
+//! Leases, their attached keys, and the leader's expiry timers.
 //!
 //! Grants, revocations and checkpoints come from the log, so every member knows the same leases and
-//! keys. Only the leader runs clocks. When it begins to lead, it restarts them all with the full or
-//! the checkpointed time, plus one election timeout so that no lease expires early. It proposes a
-//! revocation for each lease that runs out.
+//! keys. Only the leader runs timers. On promotion it restarts them with the full or checkpointed
+//! TTL, plus one election timeout so that no lease expires early. It proposes a revocation for each
+//! expired lease.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -15,16 +15,16 @@ use crate::Time;
 /// Longest time to live, in seconds, as in etcd: a longer one would overflow a clock in
 /// nanoseconds.
 pub(crate) const TTL_MAX: i64 = 9_000_000_000;
-/// Leases revoked per scan, at most, as in etcd: bounds the burst of revocations.
+/// Maximum number of leases revoked per scan, as in etcd. It bounds bursts of revocations.
 pub(crate) const EXPIRED_MAX: usize = 500;
-/// Number of leases from which on a new leader spreads expiries that would come together.
+/// Number of leases from which a new leader spreads out simultaneous expiries.
 const SPREAD_FROM: usize = 1000;
 /// Expiries per second after a change of leader: three quarters of what the scans can revoke in a
 /// second.
 const SPREAD_PER_SECOND: usize = 750;
 /// Interval between checkpoints of a lease. Leases that are not longer than this have none.
 pub(crate) const CHECKPOINT_INTERVAL_MS: u64 = 300_000;
-/// Checkpoints per proposal, at most.
+/// Maximum number of checkpoints per proposal.
 pub(crate) const CHECKPOINTS_MAX: usize = 1000;
 
 #[derive(Clone, Debug)]
@@ -33,9 +33,9 @@ struct Lease {
     ttl: i64,
     /// Seconds left at the last checkpoint. 0: no checkpoint since the last renewal.
     remaining_ttl: i64,
-    /// Time when the lease runs out. `None`: this member does not lead.
+    /// Expiry time. `None` unless this member leads.
     expires: Option<Time>,
-    /// Time under which `Lessor::due` lists the lease, so that it is found there without a search.
+    /// The lease's key in `Lessor::due`, so that it can be removed without a search.
     /// `checkpoint_due` is the same for `Lessor::checkpoints_due`.
     due: Option<Time>,
     checkpoint_due: Option<Time>,
@@ -53,15 +53,15 @@ impl Lease {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RenewError {
     NotFound,
-    /// This member does not lead, so it has no clocks.
+    /// This member is not the leader, so it runs no timers.
     NotPrimary,
-    /// The lease ran out, and its revocation is under way.
+    /// The lease has expired and is being revoked.
     Expired,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseTime {
-    /// Whole seconds left. May be 0 or less while the revocation is under way.
+    /// Whole seconds left. May be 0 or less while the lease is being revoked.
     pub remaining: i64,
     pub granted: i64,
 }
@@ -81,7 +81,7 @@ pub struct Lessor {
     checkpoints_due: BTreeSet<(Time, i64)>,
 }
 
-/// Moves a lease to the time `next` in the list `all`. `None`: removes it from the list.
+/// Reschedules a lease in `all` to the time `next`, or removes it for `None`.
 fn schedule(all: &mut BTreeSet<(Time, i64)>, at: &mut Option<Time>, id: i64, next: Option<Time>) {
     if let Some(old) = std::mem::replace(at, next) {
         assert!(all.remove(&(old, id)), "lease {id} is not listed at {old:?}");
@@ -196,12 +196,12 @@ impl Lessor {
         if let Some(old) = self.keys.remove(key)
             && let Some(lease) = self.leases.get_mut(&old)
         {
-            assert!(lease.keys.remove(key), "{} is no key of lease {old}", key.escape_ascii());
+            assert!(lease.keys.remove(key), "{} is not attached to lease {old}", key.escape_ascii());
         }
     }
 
-    /// Starts all clocks, because this member leads now. Each lease gets `extend_ms` more than it
-    /// has left.
+    /// Starts all timers, because this member is now the leader. Each lease is extended by
+    /// `extend_ms`.
     pub fn promote(&mut self, now: Time, extend_ms: u64) {
         self.stop_clocks();
         self.is_primary = true;
@@ -227,7 +227,7 @@ impl Lessor {
             self.set_expiry(id, expires, now);
         }
         let (clocks, leases) = (self.due.len(), self.leases.len());
-        assert!(clocks == leases, "{clocks} clocks of {leases} leases run on the leader");
+        assert!(clocks == leases, "{clocks} timers for {leases} leases on the leader");
     }
 
     pub fn demote(&mut self) {
@@ -243,8 +243,8 @@ impl Lessor {
         }
     }
 
-    /// Restarts the clock of a lease. Returns the full time to live in seconds, and whether a
-    /// checkpoint must be undone in the log.
+    /// Restarts a lease's timer. Returns the full TTL in seconds, and whether a checkpoint must be
+    /// reset through the log.
     pub fn renew(&mut self, id: i64, now: Time) -> Result<(i64, bool), RenewError> {
         if !self.is_primary {
             return Err(RenewError::NotPrimary);
@@ -279,12 +279,12 @@ impl Lessor {
         ids
     }
 
-    /// Time when the next lease runs out.
+    /// When the next lease expires.
     pub fn next_due(&self) -> Option<Time> {
         self.due.first().map(|(time, _)| *time)
     }
 
-    /// Whether the time of a lease is over. Only the leader knows.
+    /// Whether a lease has expired. Only the leader knows.
     pub fn has_run_out(&self, id: i64, now: Time) -> bool {
         let expires = self.leases.get(&id).and_then(|lease| lease.expires);
         expires.is_some_and(|expires| expires <= now)
@@ -293,7 +293,7 @@ impl Lessor {
     /// Leases whose revocation must be proposed, at most `EXPIRED_MAX`. They stay here until it is applied. Each is due again `retry_ms` later, in case its
     /// revocation gets lost.
     pub fn take_expired(&mut self, now: Time, retry_ms: u64) -> Vec<i64> {
-        assert!(self.is_primary || self.due.is_empty(), "{} clocks run", self.due.len());
+        assert!(self.is_primary || self.due.is_empty(), "{} timers run on a follower", self.due.len());
         let due = self.due.iter().take_while(|(time, _)| *time <= now);
         let expired: Vec<i64> = due.take(EXPIRED_MAX).map(|(_, id)| *id).collect();
         for id in &expired {
@@ -339,10 +339,10 @@ impl Lessor {
     }
 
     fn start_clock(&mut self, id: i64, now: Time) {
-        assert!(self.is_primary, "lease {id} gets a clock on a member that does not lead");
+        assert!(self.is_primary, "lease {id} gets a timer on a member that does not lead");
         let Some(lease) = self.leases.get(&id) else { return };
         let expires = now + lease.left_ms();
-        assert!(expires > now, "lease {id} has run out before it can be renewed: {lease:?}");
+        assert!(expires > now, "lease {id} expires before it can be renewed: {lease:?}");
         self.set_expiry(id, expires, now);
     }
 
@@ -387,7 +387,7 @@ mod tests {
         lessor.promote(start, 1000);
         assert!(lessor.take_expired(start + 2999, 7000).is_empty());
         assert_eq!(lessor.take_expired(start + 3000, 7000), [1]);
-        assert!(lessor.take_expired(start + 3001, 7000).is_empty(), "asked for once");
+        assert!(lessor.take_expired(start + 3001, 7000).is_empty(), "returned only once");
         assert_eq!(lessor.take_expired(start + 10_000, 7000), [1], "and again when it got lost");
         assert_eq!(lessor.renew(1, start + 3500), Err(RenewError::Expired));
     }
@@ -438,8 +438,7 @@ mod tests {
         assert_eq!((due(9_999), due(10_000), due(11_000), due(12_000)), (0, 750, 1500, 2000));
     }
 
-    /// A lease is listed once among those that are due, whatever happens to it, and is gone from
-    /// there after its removal.
+    /// A lease is scheduled exactly once, whatever happens to it, and not at all after its removal.
     #[test]
     fn a_lease_is_due_once_however_often_it_is_renewed() {
         let mut lessor = Lessor::new(2);

@@ -10,19 +10,20 @@
 //!                             └──── advance(ticket)
 //! ```
 //!
-//! Calling order: [`Node::step`] any number of times, [`Node::ready`], obey the [`Ready`] from top
-//! to bottom, [`Node::advance`] with its ticket. Anything else asserts. [`Host`] is that loop.
+//! Calling order: [`Node::step`] any number of times, [`Node::ready`], process the [`Ready`] from
+//! top to bottom, then [`Node::advance`] with its ticket. Any other order panics. [`Host`]
+//! implements this loop.
 //!
-//! Durable before visible: an acknowledgement, a vote or a reply may promise something. It leaves
-//! the node only after the disk batch that makes the promise durable is complete, and the
-//! completion has come back as an input. Everything that a Ready lists may leave at once.
+//! Durable before visible: an acknowledgement, a vote or a reply leaves the node only after the
+//! disk batch that it depends on has completed and that completion has come back as an input.
+//! Everything in a Ready may be sent at once.
 //!
-//! Made of parts: the log, the state, the calls that wait, and others. Each part owns its fields, is
-//! given what it needs of the others, and adds what it wants done to the Ready. Only `node` knows all
-//! parts, and its `take_turn` shows the order in which they work.
+//! Subsystems: the log, the state, pending calls and others. Each owns its fields, borrows what it
+//! needs from the others, and adds its output to the Ready. Only `node` knows them all, and its
+//! `take_turn` shows the order in which they run.
 //!
 //! Deterministic: the same inputs give the same outputs. Neither this crate nor those below it use
-//! a clock, thread, socket, file or random source. A node knows only what its inputs tell it.
+//! a clock, thread, socket, file or random source.
 
 mod alarms;
 mod answer;

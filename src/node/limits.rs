@@ -1,49 +1,47 @@
-//! Limits on what a node holds before it refuses, waits or forgets.
+//! Limits on what a node buffers before it rejects, waits or drops.
 //!
-//! Everything that grows with the requests of clients and members has a limit, here or in the
-//! configuration. `Node::holdings` lists these limits with the present amounts, and the simulator
-//! compares them after every turn.
+//! Everything that grows with requests from clients and peers has a limit, here or in the
+//! configuration. `Node::resource_usage` lists these limits with the current amounts, and the
+//! simulator checks them after every turn.
 
-/// Limits on what is held for others. They are not flags, because only simulations have a use for
-/// other values.
+/// Limits on what is buffered for clients and peers. They are not flags, because only simulations
+/// need other values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Proposals kept while no leader is known. Further ones are refused as overload. 16 k of them
-    /// come in a few seconds of a busy server, which is how long an election takes.
+    /// Proposals queued while no leader is known. Further ones are rejected as overload. A busy
+    /// server receives 16 k in the few seconds that an election takes.
     pub held_proposals: usize,
     /// Entries that may be committed and not applied before proposals are refused, as in etcd.
     pub apply_gap: u64,
-    /// Bytes of applied changes that are not on the disk of the revision log yet. Beyond this limit
-    /// nothing more is applied. It is the memory that a slow or full disk costs.
+    /// Bytes of applied changes not yet written to the revision log. Applying pauses above this
+    /// limit, which bounds the memory that a slow or full disk costs.
     pub unwritten_bytes: usize,
-    /// Payload bytes that are committed and not applied. From this limit on a member drops further
-    /// entries, as if the network had lost them. That does not last for ever: only the disk is
-    /// behind, and committed entries are applied.
+    /// Payload bytes that are committed but not applied. At this limit a member drops further
+    /// entries, as if the network had lost them. This is temporary: committed entries are applied
+    /// as the disk catches up.
     pub unapplied_bytes: u64,
-    /// Payload bytes that a leader holds uncommitted before it refuses proposals. etcd has no such
-    /// limit. Here it is memory for several seconds of a busy server whose quorum is unreachable.
+    /// Uncommitted payload bytes at which a leader rejects proposals. etcd has no such limit. It
+    /// covers several seconds of a busy server whose quorum is unreachable.
     pub uncommitted_bytes: u64,
-    /// Messages with entries on their way to one member, as in etcd.
+    /// Append messages in flight to one member, as in etcd.
     pub inflight_messages: usize,
-    /// Payload bytes of these messages. One message may always be on its way. etcd has no such
-    /// limit. Here it is what a member that comes back may not have acknowledged yet: 40 MB/s over
-    /// a round trip of 200 ms.
+    /// Payload bytes of those messages. One message may always be in flight. etcd has no such
+    /// limit. It allows a member that is catching up 40 MB/s at a round-trip time of 200 ms.
     pub inflight_bytes: u64,
     /// Payload bytes after which a member is sent nothing more in the same turn: half a millisecond
     /// of work.
     pub turn_bytes: u64,
-    /// Milliseconds that a request may take beside two election timeouts, as in etcd.
+    /// Request timeout in milliseconds, in addition to two election timeouts, as in etcd.
     pub request_ms: u64,
-    /// Rounds of reads that wait for the leader's quorum. Members ask for one at a time and ask
-    /// again.
+    /// ReadIndex rounds that wait for the leader's quorum. Members request one at a time and retry.
     pub reads: usize,
-    /// Bytes of applied entries kept in memory for members that are behind. A member that needs
-    /// older entries is sent a snapshot. Until it has caught up from there, the limit is the size of
-    /// the database if that is more.
+    /// Bytes of applied entries kept in memory for lagging members. A member that needs older
+    /// entries is sent a snapshot. Until it has caught up from there, the limit is the database
+    /// size if that is larger.
     pub log_bytes: usize,
-    /// Size of the database from which on an export is synced as it is written. A smaller export
-    /// stays in the page cache until it is sent, and the log has the disk to itself. A larger one
-    /// would be written by the system at a moment of its own choice, all at once.
+    /// Database size from which an export is synced as it is written. A smaller export stays in the
+    /// page cache until it is sent, leaving the disk to the WAL. The kernel would write a larger
+    /// one back all at once, at an arbitrary time.
     pub export_unsynced_bytes: u64,
 }
 

@@ -1,4 +1,4 @@
-//! The log: raft, the write-ahead log, and what is on its way to the disk.
+//! The log: raft, the write-ahead log, and pending disk writes.
 
 pub(crate) mod writes;
 
@@ -8,7 +8,7 @@ use norn_storage::wal::{Wal, WalSnapshot};
 use crate::log::writes::DiskWork;
 use crate::turn::Turn;
 
-/// The entries, with everything that makes them durable.
+/// The raft log and everything that makes it durable.
 pub(crate) struct Log {
     pub(crate) raft: RawNode,
     pub(crate) wal: Wal,
@@ -21,16 +21,16 @@ impl Log {
         !self.raft.leader().is_none()
     }
 
-    /// Gives raft a message to itself, from one of its storage threads.
+    /// Steps raft with a local message from one of its storage threads.
     pub(crate) fn step_self(&mut self, turn: &mut Turn, message: Message) {
         if let Err(error) = self.raft.step(message) {
             turn.warn("own message refused by raft", vec![("error", error.to_string())]);
         }
     }
 
-    /// Gives raft a message of another member. It is dropped if it claims to come from this one, or
-    /// from its storage threads: raft would believe that. Only a request that other members have
-    /// passed on may come back to where it began.
+    /// Steps raft with a peer's message. One that claims to come from this member or its storage
+    /// threads is dropped, because raft would trust it. Only a forwarded request may return to its
+    /// origin.
     pub(crate) fn step_peer(&mut self, turn: &mut Turn, message: Message) {
         use MessageKind::{Prop, ReadIndex, TransferLeader};
         let is_passed_on = matches!(message.kind, Prop | ReadIndex | TransferLeader);
@@ -43,7 +43,7 @@ impl Log {
         if let Err(StepError::Broken(breach)) = self.raft.step(message) {
             turn.has_lost_entries |= matches!(breach, Breach::Lost { .. });
             turn.fail(&format!(
-                "{breach}: a member has lost its data and has voted nevertheless, or data was copied from another time. What was \
+                "{breach}: a member has voted after losing its data, or data was copied from another time. What was \
                  acknowledged may be missing on one side: keep a copy of this data directory, compare it with what the cluster \
                  has, then remove this member ({}) from the cluster and add it again with an empty directory (nornctl member replace)",
                 self.raft.id()
@@ -51,7 +51,7 @@ impl Log {
         }
     }
 
-    /// Frees the segments before a checkpoint, because the log has recorded it.
+    /// Releases the WAL segments before a checkpoint that the WAL has recorded.
     pub(crate) fn recorded(&mut self, turn: &mut Turn, checkpoint: &WalSnapshot) {
         let committed = self.raft.committed().0;
         assert!(checkpoint.index <= committed, "{checkpoint:?}, and {committed} is committed");
@@ -59,13 +59,13 @@ impl Log {
         self.wal.release_to(checkpoint.index);
     }
 
-    /// Payload bytes of the stable entries that are applied. The other entries do not count,
-    /// because they must be there.
+    /// Payload bytes of the stable entries that are applied. Other entries do not count, because
+    /// they cannot be dropped.
     pub(crate) fn applied_bytes(&self, applied: Index) -> u64 {
         self.raft.storage().payload_bytes(Index(0), applied)
     }
 
-    /// Whether more is committed than this member can apply.
+    /// Whether committed but unapplied entries have reached their limit.
     pub(crate) fn is_swamped(&self, turn: &Turn, applied: Index) -> bool {
         let waiting = self.raft.storage().payload_bytes(applied, self.raft.committed());
         waiting >= turn.config.limits.unapplied_bytes

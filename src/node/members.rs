@@ -1,7 +1,7 @@
 //! The members of the cluster: ids, URLs, learners, and the rules for changing them.
 //!
-//! Two sources agree on every member: log entries (`ConfChange` with a JSON context) and the tables
-//! of the revision log, which hold the same JSON. Ids of removed members never come back.
+//! Members are described by the same JSON in two places: the context of `ConfChange` entries, and
+//! the tables of the revision log. Ids of removed members are never reused.
 
 pub(crate) mod old_store;
 pub(crate) mod recorded;
@@ -59,8 +59,8 @@ impl Member {
         NodeId(self.id)
     }
 
-    /// Makes a member. Its id is a hash of its URLs, the cluster's token and, if it is added later,
-    /// the time.
+    /// Creates a member. Its id is a hash of its URLs, the cluster token and, for a member added
+    /// later, the time.
     pub fn new(
         name: &str,
         mut peer_urls: Vec<String>,
@@ -125,7 +125,7 @@ pub fn cluster_id(members: impl IntoIterator<Item = u64>) -> u64 {
     first_eight(&hash.finalize())
 }
 
-/// The present members, and the ids of all that ever left.
+/// The current members, and the ids of all removed ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members {
     members: BTreeMap<u64, Member>,
@@ -174,7 +174,7 @@ impl Members {
         ConfState { voters: ids(false), learners: ids(true), ..ConfState::default() }
     }
 
-    /// Checks whether a committed change may take effect. The answer is the same on every member.
+    /// Checks whether a committed change may take effect. The result is the same on every member.
     pub fn check(
         &self,
         kind: ConfChangeKind,
@@ -230,7 +230,7 @@ impl Members {
         }
     }
 
-    /// Makes a checked change. Returns the member as it is now. `None`: it was removed.
+    /// Applies a validated change. Returns the updated member, or `None` if it was removed.
     pub fn apply(
         &mut self,
         kind: ConfChangeKind,
@@ -243,7 +243,7 @@ impl Members {
                 member.is_learner = false;
             }
             ConfChangeKind::AddNode | ConfChangeKind::AddLearnerNode => {
-                assert!(!self.removed.contains(&id), "member {id:x} comes back");
+                assert!(!self.removed.contains(&id), "member {id:x} is added again after its removal");
                 self.members.insert(id, change.member.clone());
             }
             ConfChangeKind::RemoveNode => {
@@ -295,8 +295,8 @@ impl Members {
         self.started_voters() + 1 >= quorum(self.voters().count() + 1)
     }
 
-    /// The members as the tree of etcd's v2 store, in JSON. It travels in `.snap` files and
-    /// snapshot messages.
+    /// The members as the JSON tree of etcd's v2 store, which `.snap` files and snapshot messages
+    /// carry.
     pub fn v2_store_json(&self, cluster_version: Option<&str>) -> String {
         let leaf = |path: String, value: String| {
             serde_json::json!({
@@ -358,8 +358,8 @@ pub fn quorum(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-/// Whether members can use this URL for each other. It has a scheme, a host and a port, and nothing
-/// behind them, such as `http://10.0.0.1:2380`.
+/// Whether this is a valid peer URL: a scheme, a host and a port with nothing after them, such as
+/// `http://10.0.0.1:2380`.
 pub fn is_peer_url(url: &str) -> bool {
     let Some((scheme, rest)) = url.split_once("://") else { return false };
     match scheme {

@@ -11,7 +11,7 @@ use crate::config::Config;
 use crate::membership::changes::Changes;
 use crate::membership::publish::Publish;
 
-/// Work on the membership: changes that are waited for, and what is to be decided or published.
+/// Membership state: pending changes, attribute publishing and version checks.
 pub(crate) struct Membership {
     pub(crate) changes: Changes,
     pub(crate) publish: Publish,

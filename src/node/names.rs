@@ -1,11 +1,10 @@
-//! Names of calls and streams. The server chooses them, and recognizes the answers of a node by
-//! them.
+//! Ids of calls and streams. The server assigns them and uses them to route the node's responses.
 
-/// Name of a call until its reply. Chosen by the server, never reused.
+/// Identifies a call until its reply. Assigned by the server, never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Token(pub u64);
 
-/// Name of a gRPC stream of watchers. Chosen by the server, never reused.
+/// Identifies a watch stream. Assigned by the server, never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StreamId(pub u64);
 

@@ -1,7 +1,7 @@
-//! The node: all parts of a server, and the order in which a turn gives them their work.
+//! The node: all subsystems of a server, and the order in which a turn runs them.
 //!
-//! Only this module knows all parts. Each part owns its fields, is given what it needs of the others,
-//! and adds what it wants done to the [`Turn`].
+//! Only this module knows all subsystems. Each owns its fields, borrows what it needs from the
+//! others, and adds its output to the [`Turn`].
 
 mod applying;
 mod between_turns;
@@ -33,7 +33,7 @@ use crate::upkeep::Upkeep;
 use crate::watch::watchers::Watchers;
 use crate::{Error, Reader, Time};
 
-/// A whole server as one state machine. See the crate's page for the calling order.
+/// A whole server as one state machine. See the crate documentation for the calling order.
 pub struct Node<R> {
     pub(crate) turn: Turn,
     pub(crate) log: Log,
@@ -49,19 +49,19 @@ pub struct Node<R> {
     pub(crate) mail: Mail,
     pub(crate) snapshots: Snapshots<R>,
     pub(crate) upkeep: Upkeep,
-    /// Whether the host has a Ready that it has not obeyed yet.
+    /// Whether the host holds a Ready that it has not finished processing.
     pub(crate) is_out: bool,
 }
 
-/// Proof that a [`Ready`] was taken. The host gives it back when it has obeyed the Ready.
+/// Proof that a [`Ready`] was taken. The host returns it after processing the Ready.
 #[must_use]
 #[derive(Debug)]
 pub struct Ticket(());
 
 impl<R: Reader> Node<R> {
-    /// Takes one input. Time must not go back.
+    /// Handles one input. Time must not go backwards.
     pub fn step(&mut self, now: Time, input: Input) {
-        assert!(!self.is_out, "an input while a Ready is out: advance first");
+        assert!(!self.is_out, "an input while a Ready is pending: advance first");
         if self.turn.is_failed {
             return;
         }
@@ -120,11 +120,10 @@ impl<R: Reader> Node<R> {
         }
     }
 
-    /// Does everything that the inputs since the last call make possible, and lists what the host
-    /// must do now. `None`: nothing. The host then waits for input, until [`Node::deadline`] at the
-    /// latest.
+    /// Processes the inputs since the last call and returns the work for the host. If there is
+    /// none, the host waits for input until [`Node::deadline`].
     pub fn ready(&mut self) -> Option<(Ready, Ticket)> {
-        assert!(!self.is_out, "a second Ready while one is out: advance first");
+        assert!(!self.is_out, "a second Ready while one is pending: advance first");
         if !self.turn.is_failed {
             self.take_turn();
         }
@@ -139,14 +138,14 @@ impl<R: Reader> Node<R> {
         Some((ready, Ticket(())))
     }
 
-    /// Takes back the ticket of a Ready that the host has obeyed.
+    /// Reports that the host has processed a Ready.
     pub fn advance(&mut self, ticket: Ticket) {
         let Ticket(()) = ticket;
         assert!(self.is_out, "advance without a Ready");
         self.is_out = false;
     }
 
-    /// The order of a turn: calls, proposals, raft and its log, reads, messages, upkeep.
+    /// The order of a turn: calls, proposals, raft and its log, reads, messages, background tasks.
     fn take_turn(&mut self) {
         self.tick();
         self.take_early();
@@ -167,8 +166,8 @@ impl<R: Reader> Node<R> {
                 break;
             }
         }
-        // A node that has failed may have applied an entry by half, which no client may see. A
-        // failed read ends the turn, too.
+        // A failed node may have half-applied an entry, which no client may see. A failed read also
+        // ends the turn.
         if !self.turn.is_failed {
             self.release_reads();
         }
@@ -185,7 +184,7 @@ impl<R: Reader> Node<R> {
         self.assert_agreement();
     }
 
-    /// Does what has to be done once in a tick.
+    /// Runs the per-tick work, if a tick is due.
     fn tick(&mut self) {
         let Node { turn, log, state, contact, calls, membership, .. } = self;
         let proposals = &mut calls.proposals;
@@ -207,8 +206,7 @@ impl<R: Reader> Node<R> {
         log.write_rest(turn);
     }
 
-    /// Begins an election at once if this member is the only voter: it has no other member to wait
-    /// for.
+    /// Campaigns immediately if this member is the only voter.
     fn campaign_alone(&mut self) {
         let Node { log: Log { raft, .. }, state, .. } = self;
         let is_idle = raft.role() == Role::Follower && raft.leader().is_none();
@@ -221,8 +219,8 @@ impl<R: Reader> Node<R> {
         }
     }
 
-    /// Gives raft what is to go through the log. Without a leader, or while another member takes
-    /// over, it waits.
+    /// Submits queued proposals to raft. They stay queued without a leader or during a leadership
+    /// transfer.
     fn propose(&mut self) {
         let Node { turn, log, state, contact, calls, membership, .. } = self;
         membership.publish(turn, &log.raft, state, &mut calls.proposals);
@@ -240,10 +238,10 @@ impl<R: Reader> Node<R> {
         }
     }
 
-    /// Asks the leader for a read index, if reads wait for one.
+    /// Requests a read index if reads are waiting for one.
     ///
-    /// If this member stood still, it asks even without a read: its proposals wait until the leader
-    /// has answered it.
+    /// After a stall, it requests one even without a read, because its proposals wait until the
+    /// leader has responded.
     fn ask_read_index(&mut self) {
         let Node { turn, log, contact, calls, membership, .. } = self;
         let holds = calls.proposals.held() > 0
@@ -265,9 +263,9 @@ impl<R: Reader> Node<R> {
             self.contact.confirmed(id);
             self.reads.confirmed(&state.context, state.index);
         }
-        // A candidate has voted for itself in a new term, and this vote must be durable before it
-        // asks for others. Otherwise it could become the leader of a term, forget that in a crash,
-        // and lead the same term again, with other entries.
+        // A candidate's vote for itself must be durable before it requests other votes. Otherwise
+        // it could win a term, forget that in a crash, and lead the same term again with different
+        // entries.
         let is_vote = |message: &mut Message| message.kind == MessageKind::Vote;
         let mut votes: Vec<Message> = ready.messages.extract_if(.., is_vote).collect();
         votes.retain(|message| !self.state.members.is_removed(message.to.0));
@@ -295,7 +293,7 @@ impl<R: Reader> Node<R> {
                 _ => mail.post(turn, &log.raft, message),
             }
         }
-        debug_assert!(votes.is_empty(), "a candidate's term is new, and so to be written");
+        debug_assert!(votes.is_empty(), "a candidate's term is new, so it must be written");
     }
 
     fn leader_changed(&mut self, leader: NodeId, role: Role) {
@@ -323,16 +321,16 @@ impl<R: Reader> Node<R> {
         if !contact.vouchers.contains(&message.from) && wants_vouchers(turn, &log.raft) {
             return;
         }
-        // The member may have ways to reach this one that do not count as a connection.
+        // The peer may reach this member in ways that do not count as a connection.
         if let Some(peer) = contact.peers.get_mut(&message.from) {
             peer.is_lost = false;
         }
         let is_swamped = log.is_swamped(turn, state.applied);
         if message.kind == MessageKind::App && !message.entries.is_empty() && is_swamped {
-            // The message counts as lost: the leader stops sending, and asks again.
+            // Drops the message as if it were lost: the leader pauses and probes again.
             return;
         }
-        // A proposal must not be dropped, because no member sends it again.
+        // A proposal must not be dropped, because no member retransmits it.
         let must_wait = is_swamped || !contact.takes_proposals(&log.raft);
         if message.kind == MessageKind::Prop && must_wait {
             return self.calls.forwarded.wait(turn.now, message);
@@ -340,7 +338,7 @@ impl<R: Reader> Node<R> {
         log.step_peer(turn, message);
     }
 
-    /// Does what a completed batch makes possible.
+    /// Handles the completion of a disk batch.
     fn disk_done(&mut self, completion: Completion) {
         let Node { turn, log, state, contact, calls, snapshots, upkeep, .. } = self;
         match log.done(turn, completion) {
@@ -387,7 +385,7 @@ impl<R: Reader> Node<R> {
         }
     }
 
-    /// Does a bounded piece of each kind of background work, until one fails.
+    /// Runs one bounded step of each background task, stopping if one fails.
     fn background(&mut self) {
         self.state.commit(&self.turn, &mut self.log.work);
         let pieces: [fn(&mut Self); 7] = [
@@ -412,7 +410,7 @@ impl<R: Reader> Node<R> {
         }
     }
 
-    /// Feeds watchers that are behind.
+    /// Sends history to lagging watchers.
     fn catch_up(&mut self) {
         let Node { turn, log: Log { work, .. }, state, watchers, .. } = self;
         if watchers.catching_up_count() == 0 && !watchers.has_backlog() {
@@ -461,9 +459,8 @@ impl<R: Reader> Node<R> {
         due.into_iter().flatten().fold(self.contact.next_tick, Time::min)
     }
 
-    /// Checks the order of the log's indexes, from forgotten entries to committed ones. Release
-    /// builds check it, too: a server that went on after a violation could acknowledge writes that
-    /// are lost.
+    /// Asserts the order of the log's indexes, from compacted to committed. Release builds check it
+    /// too: a server that continued after a violation could acknowledge writes that are lost.
     fn assert_order(&self) {
         let forgotten = self.log.raft.storage().first_index().prev();
         let (applied, committed) = (self.state.applied, self.log.raft.committed());
@@ -477,12 +474,12 @@ impl<R: Reader> Node<R> {
         );
         assert!(checkpoint <= applied, "checkpoint of {checkpoint}, and applied only {applied}");
         assert!(applied <= committed, "applied entry {applied} of {committed} committed ones");
-        assert!(known <= applied, "raft takes {known} for applied, and {applied} is");
+        assert!(known <= applied, "raft's applied index {known} is ahead of the state's {applied}");
         assert!(committed <= last, "committed entry {committed} of {last}");
         assert!(durable <= committed, "recorded {durable} of {committed} committed entries");
     }
 
-    /// Checks that the parts of the state agree between two turns, when other threads read it.
+    /// Asserts that the state is consistent between turns, when other threads read it.
     fn assert_agreement(&self) {
         let State { applied, backend, store, lessor, members, .. } = &self.state;
         let (saved, last) = (backend.log.applied_index(), backend.log.last_main());
@@ -491,8 +488,8 @@ impl<R: Reader> Node<R> {
         assert!(last <= current, "the revision log has revision {last}, the index {current}");
         let raft = &self.log.raft;
         let leads = raft.is_leader();
-        assert!(leads || !lessor.is_primary(), "leases end by the clock of a former leader");
-        // raft knows the members of a snapshot, and of the founding, before they are applied.
+        assert!(leads || !lessor.is_primary(), "a former leader still runs lease timers");
+        // Raft knows the members of a snapshot, and the initial members, before they are applied.
         if *applied == raft.committed() {
             let (voters, known) = (&raft.membership().voters.incoming, members.voters());
             let are_equal = known.map(Member::node_id).eq(voters.iter().copied());

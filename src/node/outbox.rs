@@ -1,19 +1,17 @@
-//! The outbox of a leader: a queue of messages with entries for each member, and rules for when how
-//! much of it is sent.
+//! The leader's outbox: a queue of append messages per member, and the rules for pacing them.
 //!
-//! A member that was away, or has just taken in a snapshot, may be sent megabytes as soon as it
-//! answers. If one turn sent them all, every client would wait while they are encoded, and the
-//! member's own disk and thread would be busy for longer still. So a turn sends only a limited
-//! amount to a member. The rest is sent in the next turns, and clients are served between them.
+//! A member that was away, or has just installed a snapshot, may be owed megabytes as soon as it
+//! responds. Sending them in one turn would make every client wait while they are encoded, and keep
+//! the member's disk and thread busy for even longer. So each turn sends a limited amount per
+//! member, and clients are served in between.
 //!
-//! Learners are sent even less, and later: their acknowledgements count in no quorum, so no client
-//! waits for them. A busy leader has thousands of turns a second, with a few entries each. A
-//! message, a write, a sync and an acknowledgement for every turn would cost a learner as much as a
-//! voter, and cost the leader and the disk as well. So messages to learners wait until there are
-//! more of them.
+//! Messages to learners are also batched: their acknowledgements count towards no quorum, so no
+//! client waits for them. A busy leader runs thousands of turns per second with a few entries each.
+//! A message, a write, a sync and an acknowledgement per turn would make a learner as expensive as
+//! a voter.
 //!
-//! A learner that catches up does so twice as fast as the log grows, and not as fast as it can.
-//! That would take a processor core, and there may be other members on the machine.
+//! A learner catches up at twice the rate at which the log grows, not at full speed. That would
+//! take a whole core, and other members may share the machine.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -23,20 +21,19 @@ use crate::Time;
 use crate::members::Members;
 use crate::turn::Turn;
 
-/// Time that messages to a learner wait, at most. The learner would take its leader for lost only
-/// after a hundred times as long.
+/// Maximum delay of messages to a learner. Its election timeout is a hundred times as long.
 const WAIT_MS: u64 = 5;
-/// Payload bytes from which on messages to a learner do not wait for more.
+/// Payload bytes at which a batch to a learner is sent without further delay.
 const COMPANY_BYTES: u64 = 64 << 10;
-/// Pause between two sends to a learner that catches up, while clients ask for something.
+/// Pause between two sends to a learner that is catching up, while clients are active.
 const PAUSE_MS: u64 = 2;
-/// Bytes that a learner is sent each time beyond the growth of the log, at the least: 8 MB/s. It is
-/// sent twice the growth if that is more.
+/// Minimum bytes per send to a learner in addition to the log's growth: 8 MB/s. It gets twice the
+/// growth if that is more.
 const MORE_BYTES_MIN: u64 = 16 << 10;
-/// Payload bytes that a learner is sent each time, at most: no log grows by 250 MB/s for long.
+/// Maximum payload bytes per send to a learner. No log grows by 250 MB/s for long.
 const LEARNER_BYTES_MAX: u64 = 1 << 20;
 
-/// Messages that wait for one member.
+/// The messages queued for one member.
 #[derive(Debug, Default)]
 struct Queue {
     messages: VecDeque<Message>,
@@ -44,22 +41,21 @@ struct Queue {
     bytes: u64,
     /// The last heartbeat, which replaces all earlier ones.
     heartbeat: Option<Message>,
-    /// Time since when something waits. `None`: nothing does.
+    /// Since when the queue has been non-empty.
     since: Option<Time>,
     sent_at: Time,
     /// Payload bytes sent in this turn.
     sent_in_turn: u64,
-    /// `Mail::grown` when something was sent last, or when the queue was still empty.
+    /// `Outbox::log_bytes` at the last send, or when the queue was last empty.
     grown_before: u64,
-    /// Payload bytes that a learner was sent beyond what it was allowed, because messages are sent
-    /// whole.
+    /// Payload bytes sent to a learner beyond its budget, because messages are sent whole.
     ahead: u64,
 }
 
 impl Queue {
-    /// Adds an append message, and drops the waiting ones that do not begin before it. If there are
-    /// any, raft has begun anew, and goes on from this message. It does so at each refusal of a
-    /// member that lacks entries, and such a member may refuse every one of a long row of appends.
+    /// Adds an append message, and drops queued ones that start at or after it: raft has rewound
+    /// and continues from this message. It does so on every rejection by a member that lacks
+    /// entries, and such a member may reject a long run of appends.
     fn add(&mut self, message: Message, now: Time) {
         while let Some(said) = self.messages.back().filter(|last| last.index >= message.index) {
             self.bytes -= payload_bytes(said);
@@ -70,8 +66,7 @@ impl Queue {
         self.messages.push_back(message);
     }
 
-    /// Passes on a later commit index with a message that waits anyway, if this is possible.
-    /// Returns whether it was.
+    /// Piggybacks a newer commit index on a queued message, if possible. Returns whether it did.
     fn told(&mut self, message: &Message) -> bool {
         let Some(last) = self.messages.back_mut().filter(|_| message.entries.is_empty()) else {
             return false;
@@ -84,7 +79,7 @@ impl Queue {
         is_next
     }
 
-    /// Time when this queue is to be sent. `None`: nothing waits.
+    /// When this queue is due to be sent. `None` if it is empty.
     fn due(&self, turn: &Turn, is_learner: bool) -> Option<Time> {
         let count = self.messages.len();
         assert!(self.since.is_some() || count == 0, "{count} messages wait, and are never due");
@@ -97,8 +92,8 @@ impl Queue {
         Some(due.max(self.sent_at + pause_ms))
     }
 
-    /// Sends messages until they have this many payload bytes, and the heartbeat. Returns the
-    /// payload bytes sent.
+    /// Sends messages up to this many payload bytes, and the heartbeat. Returns the payload bytes
+    /// sent.
     fn send(&mut self, bytes: u64, now: Time, out: &mut Vec<Message>) -> u64 {
         let mut sent = 0;
         while sent < bytes
@@ -109,7 +104,7 @@ impl Queue {
         }
         out.extend(self.heartbeat.take());
         self.bytes -= sent;
-        assert!(self.bytes == 0 || !self.messages.is_empty(), "{} bytes of nothing", self.bytes);
+        assert!(self.bytes == 0 || !self.messages.is_empty(), "{} bytes without a message", self.bytes);
         self.sent_in_turn += sent;
         self.sent_at = now;
         self.since = (!self.messages.is_empty()).then_some(now);
@@ -117,11 +112,11 @@ impl Queue {
     }
 }
 
-/// Queues for the members that were sent something.
+/// The per-member send queues.
 #[derive(Debug, Default)]
 pub(crate) struct Mail {
     queues: BTreeMap<NodeId, Queue>,
-    /// Payload bytes of all entries that this member has added to its log since its start.
+    /// Payload bytes of all entries that this member has appended since startup.
     grown: u64,
 }
 
@@ -131,19 +126,19 @@ impl Mail {
         self.grown += payload_bytes(append);
     }
 
-    /// Begins a turn, in which each member may be sent the full amount again.
+    /// Resets each member's per-turn send budget.
     pub(crate) fn turn_begins(&mut self) {
         for queue in self.queues.values_mut() {
             queue.sent_in_turn = 0;
         }
     }
 
-    /// Drops the messages that wait for a member: raft takes them for lost.
+    /// Drops the messages queued for a member, which raft now treats as lost.
     pub(crate) fn forget(&mut self, member: NodeId) {
         self.queues.remove(&member);
     }
 
-    /// Sends all that waits for a member.
+    /// Sends everything queued for a member.
     pub(crate) fn hurry(&mut self, member: NodeId, now: Time, out: &mut Vec<Message>) {
         if let Some(mut queue) = self.queues.remove(&member) {
             queue.send(u64::MAX, now, out);
@@ -155,7 +150,7 @@ impl Mail {
         self.queues.values().map(|queue| queue.bytes).max().unwrap_or(0)
     }
 
-    /// Sends a message to another member, or keeps it until it is time.
+    /// Sends a message to another member, or queues it until it is due.
     pub(crate) fn post(&mut self, turn: &mut Turn, raft: &RawNode, message: Message) {
         let is_learner = learns(raft, message.to);
         let waits = match message.kind {
@@ -174,21 +169,21 @@ impl Mail {
             queue.since.get_or_insert(turn.now);
             queue.heartbeat = Some(message);
         } else if queue.bytes >= turn.config.inflight_bytes() {
-            // The message counts as lost. There should be no more messages than raft counts as on
-            // their way, but raft begins to count anew when it has doubts.
+            // Drops the message. Raft's in-flight limit should prevent this, but raft resets its
+            // count when it goes back to probing.
         } else if !is_learner || !queue.told(&message) {
             queue.add(message, turn.now);
         }
     }
 
-    /// Time when the next messages are to be sent. `None`: none wait.
+    /// When the next messages are due. `None` if none are queued.
     pub(crate) fn due(&self, turn: &Turn, raft: &RawNode) -> Option<Time> {
         // A node that has failed sends nothing more.
         let queues = self.queues.iter().filter(|_| !turn.is_failed);
         queues.filter_map(|(id, queue)| queue.due(turn, learns(raft, *id))).min()
     }
 
-    /// Sends the messages that are due, as far as this turn may.
+    /// Sends the messages that are due, within this turn's budget.
     pub(crate) fn post_what_is_due(&mut self, turn: &mut Turn, raft: &RawNode, members: &Members) {
         if self.queues.values().all(|queue| queue.since.is_none()) {
             return;
@@ -217,7 +212,7 @@ impl Mail {
         }
     }
 
-    /// Drops all messages that wait, because this member does not lead.
+    /// Drops all queued messages after losing leadership.
     pub(crate) fn leader_lost(&mut self) {
         self.queues.clear();
     }

@@ -1,14 +1,13 @@
-//! Pace of background work, for which no client waits. It is done in pieces. While clients ask for
-//! something, there is a pause after each piece. So the work takes only a small share of the thread
-//! and of the disk, however much of it there is.
+//! Pacing of background work. It runs in steps, with a pause after each while clients are active,
+//! so that it takes only a small share of the thread and the disk.
 
 use crate::Time;
 use crate::turn::Turn;
 
-/// Pace of one kind of background work.
+/// Paces one background task.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Pace {
-    /// Time when the last piece was done.
+    /// When the last step ran.
     stepped_at: Time,
 }
 
@@ -17,7 +16,7 @@ impl Pace {
         self.stepped_at = now;
     }
 
-    /// Time when the next piece may be done.
+    /// When the next step may run.
     pub(crate) fn due(self, turn: &Turn, pause_ms: u64) -> Time {
         let pause_ms = if turn.is_asked() { pause_ms } else { 0 };
         (self.stepped_at + pause_ms).max(turn.now)

@@ -1,8 +1,8 @@
-//! The answer to long ranges, which is read piece by piece. All pieces show one revision.
+//! Responses to long ranges, read in chunks that all show the same revision.
 //!
 //! ```text
-//!   turn that answers: the first keys ──> not all? ──> of each range: sort, measure
-//!     ──> of each range: read, read, read ──> over
+//!   first turn: the first keys ──> more left? ──> for each range: sort, measure
+//!     ──> for each range: read, read, read ──> done
 //! ```
 
 use std::sync::Arc;
@@ -13,28 +13,28 @@ use norn_mvcc::{RangeScan, Store, Values};
 use crate::wire::{Header, Writer, field_bytes};
 use crate::{Error, convert};
 
-/// Keys that are looked at in the time in which one record is read.
+/// Number of keys that can be visited in the time it takes to read one record.
 const KEYS_PER_RECORD: usize = 4;
-/// Length of the longest message that gRPC knows.
+/// Maximum length of a gRPC message.
 const REPLY_BYTES_MAX: u64 = i32::MAX as u64;
 
-/// The answer to a long range, or to a transaction that only reads and has long ones.
+/// The incrementally read response to a long range, or to a read-only transaction with long ranges.
 #[derive(Debug)]
 pub struct RangePieces {
-    /// Encoded beginning of a transaction's answer, before its ranges. `None`: the answer is that
-    /// of a range.
+    /// The encoded prefix of a transaction response, before its ranges. `None` for a Range
+    /// response.
     txn: Option<Bytes>,
     parts: Vec<Part>,
-    /// Index of the current part. After the last part the answer is complete.
+    /// Index of the current range. The response is complete after the last one.
     at: usize,
     stage: Stage,
     piece_records: usize,
-    /// Bytes that were handed out.
+    /// Bytes returned so far.
     sent: u64,
     _held: Arc<()>,
 }
 
-/// A range of the answer.
+/// One range of the response.
 #[derive(Debug)]
 pub(crate) struct Part {
     pub(crate) header: Header,
@@ -57,32 +57,32 @@ enum Stage {
     Preparing,
     /// The length is measured, with a copy of the scan.
     Measuring(Box<RangeScan>),
-    /// Keys and values are read. The flag tells whether some of this part were handed out already.
+    /// Keys and values are being read. The flag is true once some of this range have been returned.
     Reading(bool),
 }
 
-/// Result of one step of a long answer.
+/// The result of one step of a [`ChunkedRange`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Piece {
-    /// Nothing yet: the answer needs more steps.
+    /// No output yet; more steps are needed.
     Later,
-    /// Length of the whole answer. Comes once, before all bytes.
+    /// Length of the whole response. Returned once, before any bytes.
     Length(u64),
-    /// Next bytes of the encoded answer.
+    /// The next bytes of the encoded response.
     Bytes(Bytes),
     Over,
 }
 
 impl RangePieces {
-    /// `txn`: encoded beginning of a transaction's answer, if the parts are ranges of a
-    /// transaction. `held`: while it lives, compactions do not remove what is still to be read.
+    /// `txn` is the encoded prefix of a transaction response, if the parts are a transaction's
+    /// ranges. While `held` lives, compaction keeps the revisions that are still to be read.
     pub(crate) fn new(
         txn: Option<Bytes>,
         parts: Vec<Part>,
         piece_records: usize,
         held: Arc<()>,
     ) -> RangePieces {
-        assert!(piece_records > 0, "an answer in pieces of nothing has no end");
+        assert!(piece_records > 0, "a step must read at least one record");
         assert!(txn.is_some() || parts.len() == 1, "one range with {} answers", parts.len());
         RangePieces {
             txn,
@@ -95,7 +95,7 @@ impl RangePieces {
         }
     }
 
-    /// Does a bounded piece of work. An error ends the answer.
+    /// Runs one bounded step. An error ends the response.
     pub(crate) fn step<V: Values>(&mut self, store: &Store, values: &V) -> Result<Piece, Error>
     where
         Error: From<norn_mvcc::Error<V::Error>>,
@@ -154,23 +154,23 @@ impl RangePieces {
                 self.sent += w.len() as u64;
                 let (sent, length) = (self.sent, self.length());
                 let is_whole = self.at == self.parts.len();
-                debug_assert!(sent <= length, "{sent} bytes are sent, and {length} were promised");
-                debug_assert!(!is_whole || sent == length, "{sent} bytes are all, not {length}");
+                debug_assert!(sent <= length, "{sent} bytes are sent, and {length} were announced");
+                debug_assert!(!is_whole || sent == length, "{sent} bytes were sent in total, not {length}");
                 Ok(Piece::Bytes(w.finish()))
             }
         }
     }
 
-    /// Frees a bounded part of the memory of an answer that is not wanted any more. Returns `true`
-    /// when the rest may be dropped at once.
+    /// Frees a bounded amount of the memory of an abandoned response. Returns `true` once the rest
+    /// can be dropped cheaply.
     pub fn let_go(&mut self) -> bool {
-        // The copy of the scan may share the sorted keys, so it goes first.
+        // The copy of the scan may share the sorted keys, so it is dropped first.
         self.stage = Stage::Preparing;
         let runs = self.piece_records;
         self.parts.iter_mut().all(|part| part.scan.let_go(runs))
     }
 
-    /// Length of the whole answer, once all parts are measured.
+    /// Length of the whole response, once all ranges are measured.
     fn length(&self) -> u64 {
         match &self.txn {
             None => self.parts.iter().map(|part| part.bytes).sum(),

@@ -1,5 +1,5 @@
-//! Linearizable reads. Each waits until the leader has confirmed that it still leads, and then
-//! until everything that it had committed by then is applied here.
+//! Linearizable reads with ReadIndex. Each waits until the leader has confirmed its leadership, and
+//! then until its commit index at that time is applied here.
 //!
 //! One read-index round serves all reads that were registered before it began. Later reads form the
 //! next round.
@@ -18,14 +18,14 @@ use crate::names::Token;
 use crate::turn::Turn;
 use crate::{Error, Time};
 
-/// Time after which an unanswered round is asked again, with a new id.
+/// Time after which an unanswered round is retried with a new id.
 const RETRY_MS: u64 = 500;
 
-/// Time that a read on the leader may wait until everything committed is applied. Only reads about
-/// leases wait this way.
+/// How long a read on the leader may wait for the commit index to be applied. Only lease reads wait
+/// this way.
 const APPLY_WAIT_MS: u64 = 1_000;
 
-/// A read that waits. `kind` is what it does when it is released.
+/// A pending read. `kind` is what it does when released.
 #[derive(Clone, Debug)]
 pub(crate) struct Read {
     pub(crate) token: Token,
@@ -43,7 +43,7 @@ impl Read {
 
 #[derive(Debug)]
 struct Round {
-    /// Ids of all requests for this round. An answer to any of them will do.
+    /// Contexts of all requests sent for this round. A response to any of them confirms it.
     contexts: Vec<Bytes>,
     started: Time,
     ask_again_at: Time,
@@ -71,8 +71,8 @@ impl Reads {
         self.waiting.push(read);
     }
 
-    /// Whether a round is to be asked for: a new one, or the current one again. `is_needed`: a new
-    /// one is due even without a read. The caller must give the round a new id, with
+    /// Whether to request a round: a new one, or a retry of the current one. `is_needed` forces a
+    /// new one even without a read. The caller must then register a new context with
     /// [`Reads::asked`].
     pub(crate) fn wants_round(&self, now: Time, is_needed: bool) -> bool {
         match &self.round {
@@ -81,7 +81,7 @@ impl Reads {
         }
     }
 
-    /// Whether the current round has no answer after [`RETRY_MS`].
+    /// Whether the current round has had no response for [`RETRY_MS`].
     fn is_round_late(&self, now: Time) -> bool {
         self.round.as_ref().is_some_and(|round| now.since(round.started) >= RETRY_MS)
     }
@@ -105,8 +105,8 @@ impl Reads {
         }
     }
 
-    /// Makes the current round due again at once: an entry of a new term was committed, so an
-    /// answer is possible now.
+    /// Makes the current round due for an immediate retry: an entry of the new term was committed,
+    /// so the leader can now respond.
     pub(crate) fn ask_again(&mut self) {
         if let Some(round) = &mut self.round {
             round.ask_again_at = Time::default();
@@ -148,14 +148,13 @@ impl Reads {
         late
     }
 
-    /// Gives up the current round, because its answer can no longer be trusted. Returns its
-    /// callers.
+    /// Abandons the current round, whose result can no longer be trusted. Returns its calls.
     pub(crate) fn leader_changed(&mut self) -> Vec<Token> {
         let round = self.round.take();
         round.into_iter().flat_map(|round| round.reads).map(|read| read.token).collect()
     }
 
-    /// Gives up the current round if it took too long. Returns its callers.
+    /// Abandons the current round if it has timed out. Returns its calls.
     pub(crate) fn take_expired(&mut self, now: Time, timeout_ms: u64) -> Vec<Token> {
         if self.round.as_ref().is_none_or(|round| now.since(round.started) < timeout_ms) {
             return Vec::new();
@@ -178,8 +177,8 @@ impl Reads {
         round.chain(&self.waiting).map(|read| read.started).min()
     }
 
-    /// Asks the leader for a read index, if a round is due. `is_needed`: one is due even without a
-    /// read.
+    /// Requests a read index from the leader if a round is due. `is_needed` forces one even without
+    /// a read.
     pub(crate) fn ask(&mut self, turn: &mut Turn, raft: &mut RawNode, is_needed: bool) {
         if !self.wants_round(turn.now, is_needed) {
             return;
@@ -195,7 +194,7 @@ impl Reads {
         raft.read_index(context);
     }
 
-    /// Refuses the reads that have waited too long.
+    /// Fails the reads that have timed out.
     pub(crate) fn expire(&mut self, turn: &mut Turn) {
         for token in self.take_expired(turn.now, turn.config.request_timeout_ms()) {
             turn.counters.read_indexes_failed += 1;

@@ -1,9 +1,8 @@
-//! Scrubbing and repair, as far as a running node takes part.
+//! The running node's part in scrubbing and repair.
 //!
-//! The host verifies the files on a thread of its own, because that takes long. It reports a
-//! damaged file with [`Node::rewrite`], and the node writes it again from memory. Only a live
-//! revision cannot be written again. For that the host stops the node, and the next start replaces
-//! the store.
+//! The host verifies the files on a separate thread, because that is slow. It reports a corrupt
+//! file with [`Node::rewrite`], and the node rewrites it from memory. Only live revisions cannot be
+//! rewritten. For those the host stops the node, and the next start replaces the store.
 
 use bytes::Bytes;
 use norn_storage::scrub::{ScrubError, ScrubTarget};
@@ -14,8 +13,8 @@ use crate::log::writes::BulkPart;
 use crate::{Node, Reader};
 
 impl<R: Reader> Node<R> {
-    /// The files that a start or an etcd would read, as they must be now. Files that are being
-    /// written or replaced are left out.
+    /// The files that Norn or etcd would read at startup, with their expected state. Files being
+    /// written or replaced are excluded.
     pub fn scrub_targets(&self) -> Vec<ScrubTarget> {
         let Node { turn, log, state, upkeep, .. } = self;
         let config = &turn.config;
@@ -69,13 +68,13 @@ impl<R: Reader> Node<R> {
             || self.state.backend.log.has_segment_to_rewrite()
     }
 
-    /// The damaged revision that a read has met. The node fails then, and a start can repair it.
+    /// The corrupt revision that a read has hit. The node then fails, and a restart can repair it.
     pub fn store_damage(&self) -> Option<ScrubError> {
         self.state.backend.log.damage().cloned().map(ScrubError::from)
     }
 
-    /// Leaves on the disk what the next start must know of a failure: that the store is suspect,
-    /// or that this member must not vote again. No batch may be in flight.
+    /// Persists what the next start must know about a failure: that the store is suspect, or that
+    /// this member must not vote again. No batch may be in flight.
     ///
     /// # Errors
     /// The disk cannot be written to.
@@ -99,7 +98,7 @@ impl<R: Reader> Node<R> {
 }
 
 fn write_marker(disk: &mut impl Disk, file: FileName, text: &'static str) -> Result<(), DiskError> {
-    // The name alone counts, and it needs no space.
+    // Only the file's existence matters, and that needs no space.
     disk.execute(&DiskOp::Create { file: file.clone() })?;
     disk.execute(&DiskOp::SyncDir { dir: file.parent() })?;
     let data = Bytes::from_static(text.as_bytes());

@@ -1,12 +1,12 @@
 //! Request ids: unique over members and restarts, without coordination.
 //!
-//! An id has 16 bits of the member's id, and a counter of 48 bits. The counter begins at a place
-//! that depends on the seed of this start, and 256 ids further for each millisecond of the clock.
+//! An id consists of 16 bits of the member id and a 48-bit counter. The counter starts at an offset
+//! derived from this run's seed, plus 256 for each millisecond of wall-clock time.
 //!
-//! etcd has only the clock. A start in the same millisecond, after the clock was set back, or after
-//! more than 256 requests per millisecond would use ids of the previous life again. If an entry of
-//! that life were applied now, it would pass for a new request, and the caller would get an answer
-//! before anything was done.
+//! etcd uses only the clock. A restart within the same millisecond, after the clock was set back,
+//! or after more than 256 requests per millisecond would reuse ids of the previous run. An entry
+//! from that run could then be mistaken for a new request, whose caller would get a response before
+//! anything was done.
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RequestIds {

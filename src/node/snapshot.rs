@@ -1,5 +1,5 @@
-//! The state as one file in etcd's format. It is written for clients and for members that are
-//! behind, and read when it comes from a leader or from the data directory of an etcd.
+//! The state as a single file in etcd's format. It is exported for clients and lagging members, and
+//! imported from a leader or an etcd data directory.
 
 pub(crate) mod export;
 pub(crate) mod import;
@@ -10,11 +10,11 @@ use crate::snapshot::export::Exports;
 use crate::snapshot::received::Received;
 use crate::snapshot::replace::Replacement;
 
-/// Snapshots on their way out and in.
+/// Outgoing and incoming snapshots.
 pub(crate) struct Snapshots<R> {
     pub(crate) exports: Exports,
     pub(crate) received: Received,
-    /// The next state, which is being made from a received database.
+    /// The next state, being built from a received database.
     pub(crate) replacement: Option<Replacement<R>>,
 }
 

@@ -1,4 +1,4 @@
-//! A stalled disk: it neither completes a write nor fails it.
+//! Detects a stalled disk: one that neither completes nor fails a write.
 //!
 //! The node's thread never waits for the disk, so a leader with such a disk goes on sending
 //! heartbeats, and its followers commit without it. But it applies nothing, and so serves nothing:
@@ -24,7 +24,7 @@ const LOG_EVERY_TIMEOUTS: u32 = 10;
 
 #[derive(Debug, Default)]
 pub(crate) struct Stall {
-    /// The WAL write that was in flight at the last tick, and the ticks that it has been.
+    /// The WAL write that was in flight at the last tick, and for how many ticks it has been.
     write: Option<BatchId>,
     write_ticks: u32,
     /// The applied index at the last tick, and the ticks for which committed entries have waited
@@ -79,8 +79,8 @@ impl Stall {
         self.write_ticks.max(self.apply_ticks)
     }
 
-    /// Whether lease renewals may be waiting for the disk. One tick does not tell: on a busy leader
-    /// an entry often waits across a tick.
+    /// Whether lease renewals may be waiting for the disk. One tick is not enough to tell: on a
+    /// busy leader an entry often waits across a tick.
     pub(crate) fn delays_renewals(&self) -> bool {
         self.apply_ticks > 1
     }

@@ -1,4 +1,4 @@
-//! The replicated state: what committed entries have made of it, the same on every member.
+//! The replicated state: the result of applying committed entries, identical on every member.
 
 pub(crate) mod buckets;
 mod downgrade;
@@ -38,7 +38,7 @@ pub(crate) struct State<R> {
 }
 
 impl<R: Reader> State<R> {
-    /// The state that `backend` has, of which `restored` is in memory.
+    /// Assembles the state from `backend` and the in-memory data restored from it.
     pub(crate) fn new(
         id: NodeId,
         cluster_id: u64,
@@ -88,7 +88,7 @@ impl<R: Reader> State<R> {
         self.members.member(self.id.0).is_some_and(|member| member.is_learner)
     }
 
-    /// Stores what the last request has changed in the tables of users and roles.
+    /// Stores the last request's changes to the auth tables.
     pub(crate) fn store_users(&mut self) {
         for (table, key, value) in self.auth.take_rows() {
             match value {
@@ -98,7 +98,7 @@ impl<R: Reader> State<R> {
         }
     }
 
-    /// Gives everything applied so far to the revision log, as one batch.
+    /// Appends everything applied so far to the revision log as one batch.
     pub(crate) fn commit(&mut self, turn: &Turn, work: &mut DiskWork) {
         if !std::mem::take(&mut work.has_applied) || turn.is_failed {
             return;
@@ -107,16 +107,16 @@ impl<R: Reader> State<R> {
         work.next_bulk.add_applied(|ops| self.backend.commit(index, term, ops));
     }
 
-    /// Snapshot of the present state, for raft and for members of etcd 3.6. Its data is the tree of
-    /// the v2 store, the old form of the membership.
+    /// A raft snapshot of the current state. Its data is the v2 store tree, the old form of the
+    /// membership, for etcd 3.6 members.
     pub(crate) fn snapshot(&self, conf_state: ConfState) -> Snapshot {
         let data = Bytes::from(self.members.v2_store_json(self.cluster_version.as_deref()));
         Snapshot { data, index: self.applied, term: self.applied_term, conf_state }
     }
 }
 
-/// A consistent view of the keys and of their history. It changes nothing, and needs nothing else
-/// of the node: between two turns, any number of threads may read it.
+/// A consistent, read-only view of the keys and their history. It needs nothing else of the node,
+/// so any number of threads may read it between two turns.
 pub(crate) struct View<'a, R> {
     /// Header of replies that show the present revision.
     pub(crate) header: Header,

@@ -1,4 +1,4 @@
-//! Time as an input: milliseconds since some moment before the node started, never going back.
+//! Time as an input: monotonic milliseconds since an arbitrary epoch before the node started.
 
 use std::ops::{Add, Sub};
 

@@ -1,5 +1,5 @@
-//! State that all parts of a node share in a turn: settings, time, the caller, and the list of what the
-//! host must do.
+//! The context that all subsystems share during a turn: configuration, time, the caller, and the
+//! output for the host.
 
 use bytes::Bytes;
 use norn_raft::MessageKind;
@@ -12,13 +12,11 @@ use crate::names::Token;
 use crate::request_ids::RequestIds;
 use crate::{Error, Time};
 
-/// Time without requests after which no client counts as asking. The time since the last piece
-/// would not do: clients that all wait for an answer ask for nothing, and within a turn no client
-/// can ask.
+/// Time without requests after which clients count as idle. The time since the last step would not
+/// do: clients that all wait for responses send nothing, and no request can arrive within a turn.
 const ASKED_MS: u64 = 100;
 
-/// The present turn. Every part is given it, reads the settings and the time, and adds what it wants
-/// done.
+/// The current turn. Every subsystem reads the configuration and time from it, and adds its output.
 pub(crate) struct Turn {
     pub(crate) config: Config,
     pub(crate) now: Time,
@@ -49,7 +47,7 @@ impl Turn {
         }
     }
 
-    /// Notes the time of an input, and whether a client waits for what it begins.
+    /// Records the time of an input, and whether it is client activity.
     pub(crate) fn arrived(&mut self, now: Time, input: &Input) {
         self.now = self.now.max(now);
         if asks(input) {
@@ -57,7 +55,7 @@ impl Turn {
         }
     }
 
-    /// Whether a client asked for something a moment ago.
+    /// Whether a client request arrived recently.
     pub(crate) fn is_asked(&self) -> bool {
         self.asked_at + ASKED_MS >= self.now
     }
@@ -66,8 +64,7 @@ impl Turn {
         self.out.replies.push((token, result));
     }
 
-    /// Answers a call with an error. A member that cannot read its own data stops: its next answer
-    /// may be wrong.
+    /// Fails a call. A storage error also stops the node, because its next response could be wrong.
     pub(crate) fn refuse(&mut self, token: Token, error: Error) {
         if let Error::Storage(reason) = &error {
             self.fail(reason);
@@ -87,7 +84,7 @@ impl Turn {
         self.tell(NodeEvent::Log { level: Severity::Warn, text, fields });
     }
 
-    /// Stops the node for good. Acknowledged writes are safe, and no more will be acknowledged.
+    /// Stops the node permanently. Acknowledged writes are safe, and no more will be acknowledged.
     pub(crate) fn fail(&mut self, reason: &str) {
         if !self.is_failed {
             self.is_failed = true;
@@ -96,7 +93,7 @@ impl Turn {
     }
 }
 
-/// Whether a client waits for what this input begins, on this member or on its leader.
+/// Whether a client, of this member or of its leader, waits for the result of this input.
 fn asks(input: &Input) -> bool {
     match input {
         Input::Call { .. } => true,

@@ -1,4 +1,4 @@
-//! Upkeep: work that no client waits for. It keeps restarts short, and disk and memory small.
+//! Background tasks that no client waits for. They keep restarts fast, and disk and memory use low.
 
 pub(crate) mod auto_compaction;
 pub(crate) mod checkpoints;
@@ -44,7 +44,7 @@ pub(crate) struct Upkeep {
 }
 
 impl Upkeep {
-    /// `log`: the revision log as it was found. `images`: what its index came from.
+    /// `log` is the revision log as found at startup. `images` describes where its index came from.
     pub(crate) fn new<R: Reader>(
         config: &Config,
         now: Time,
@@ -63,19 +63,19 @@ impl Upkeep {
         }
     }
 
-    /// Begins anew with `log`, the revision log of a received snapshot. `scanned`: bytes that were
-    /// read to make the state.
+    /// Resets the tasks for `log`, the revision log of a received snapshot. `scanned` is the number
+    /// of bytes read to build the state.
     pub(crate) fn replaced<R: Reader>(&mut self, log: &RevisionLog<R>, scanned: u64) {
-        assert!(!self.checkpoints.is_writing, "a checkpoint of the old state is on its way");
-        assert!(!self.collector.is_writing, "a step of the old state's collector is on its way");
+        assert!(!self.checkpoints.is_writing, "a checkpoint of the old state is in flight");
+        assert!(!self.collector.is_writing, "a step of the old state's collector is in flight");
         let (applied, appended) = (Index(log.applied_index()), log.appended_bytes());
         self.checkpoints.replaced(applied, appended);
         self.log_memory.replaced(applied);
         self.images = Images::new(appended + scanned, None);
     }
 
-    /// Does the upkeep of a turn: purging, spare segments, checkpoints, collecting, and the log in
-    /// memory.
+    /// Runs a turn's background work: purging, spare segments, checkpoints, garbage collection, and
+    /// trimming the in-memory log.
     pub(crate) fn step<R: Reader>(
         &mut self,
         turn: &mut Turn,
@@ -95,8 +95,9 @@ impl Upkeep {
         if !log.work.may_do_upkeep(turn) {
             return;
         }
-        // The WAL is purged here, and not when segments become free: operations emitted here are
-        // submitted in the same turn. An installation forgets operations that were not submitted.
+        // The WAL is purged here rather than when segments are released, because operations emitted
+        // here are submitted in the same turn. Installing a snapshot discards unsubmitted
+        // operations.
         let emitted = log.work.next_bulk.ops().len();
         log.wal.purge(turn.config.wals_max, log.work.next_bulk.ops());
         if log.work.next_bulk.ops().len() > emitted {
@@ -117,16 +118,16 @@ impl Upkeep {
         received.sweep(&mut log.work, state.applied);
     }
 
-    /// Takes a checkpoint if one is due. The revision log's `.live` files are written first, in
-    /// pieces, then an index image if that is due, too.
+    /// Takes a checkpoint if one is due. First the revision log's `.live` files are written
+    /// incrementally, then an index image if that is due too.
     fn check_point<R: Reader>(&mut self, turn: &Turn, log: &mut Log, state: &mut State<R>) {
         let Upkeep { checkpoints, images, .. } = self;
         if checkpoints.is_writing {
             return;
         }
         if images.is_busy() {
-            // A step of the collector that is on its way may be its last, and then there can be no
-            // checkpoint yet.
+            // A garbage collection step in flight may be its last, and then no checkpoint is
+            // possible yet.
             if images.step(turn, &mut log.work, state) && !self.collector.is_writing {
                 // A segment may have become full while the image was written, and its `.live` file
                 // must be written before the checkpoint, too.
@@ -180,12 +181,12 @@ impl Upkeep {
         }
     }
 
-    /// Whether nothing else is under way that reads history, or that counts on deaths.
+    /// Whether no other task is running that reads history or relies on the set of dead records.
     fn others_rest(&self, exports: &Exports) -> bool {
         !exports.is_busy() && !self.images.is_busy() && !self.checkpoints.is_saving
     }
 
-    /// Time when the collector may go on. `None`: it has nothing to do, or must wait.
+    /// When the garbage collector may run next. `None` if it has nothing to do or is blocked.
     pub(crate) fn collector_due<R: Reader>(
         &self,
         turn: &Turn,
@@ -197,13 +198,12 @@ impl Upkeep {
         self.collector.due(turn, state, self.others_rest(exports)).filter(|_| may_go_on)
     }
 
-    /// Time when the next piece of a compaction may be done. `None`: there is none, or it must
-    /// wait.
+    /// When the next compaction step may run. `None` if there is none or it is blocked.
     ///
-    /// Exports, hashes and long ranges read history: the revisions that they still need must not be
-    /// removed. An index image counts only if no revision dies before its checkpoint. The same is
-    /// true of `.live` files that were already written for a checkpoint: they would have to be
-    /// written again.
+    /// Exports, hashes and long ranges read history, so the revisions that they still need must not
+    /// be removed. An index image is only valid if no revision is removed before its checkpoint.
+    /// The same holds for `.live` files already written for a checkpoint, which would have to be
+    /// rewritten.
     pub(crate) fn compaction_due<R: Reader>(
         &self,
         turn: &Turn,

@@ -1,6 +1,6 @@
 //! Versions of the server and of the cluster, as etcd has them.
 
-/// Version that clients and members are told. They detect features by it.
+/// The version reported to clients and members, which detect features by it.
 pub const SERVER_VERSION: &str = "3.7.1";
 /// Highest cluster version that this server takes part in.
 pub const CLUSTER_VERSION: &str = "3.7.0";

@@ -1,4 +1,4 @@
-//! Watches: the watchers of keys, and events on their way to them.
+//! Watches: watchers of keys, and the delivery of events to them.
 
 mod backlog;
 pub(crate) mod by_key;

@@ -1,5 +1,5 @@
-//! Encoding of protobuf without building messages first: replies are encoded straight into their
-//! buffer, and stored `KeyValue` bytes are copied in as they are.
+//! Direct protobuf encoding: responses are written straight into their buffer without building
+//! messages first, and stored `KeyValue` bytes are copied as they are.
 
 use bytes::Bytes;
 use norn_words::put_varint;
@@ -18,11 +18,11 @@ pub(crate) fn field_bytes(message: u64) -> u64 {
     1 + varint_len(message) as u64 + message
 }
 
-/// Bytes reserved for a header, which has at most 43, and for the few numbers that follow it in
-/// most answers.
+/// Bytes reserved for a header, which has at most 43, and the few numbers that follow it in most
+/// responses.
 const HEADER_ROOM: usize = 64;
 
-/// Makes the bytes that a transport sends before a message of this length.
+/// Builds the transport's prefix for a message of this length.
 pub(crate) type MessageHead = fn(usize) -> [u8; 5];
 
 /// An encoded message under construction.
@@ -36,7 +36,7 @@ impl Writer {
         Writer { out: Vec::with_capacity(bytes) }
     }
 
-    /// Begins a message of exactly this many bytes, behind its head if it has one.
+    /// Starts a message of exactly this many bytes, after its prefix if it has one.
     pub(crate) fn behind(head: Option<MessageHead>, bytes: usize) -> Writer {
         let Some(head) = head.map(|head| head(bytes)) else { return Writer::with_capacity(bytes) };
         let mut writer = Writer::with_capacity(head.len() + bytes);
@@ -79,14 +79,14 @@ impl Writer {
         }
     }
 
-    /// Writes an encoded message, even if it is empty: then it is there, with nothing set.
+    /// Writes an encoded message, even an empty one, which marks the field as present.
     pub fn message(&mut self, field: u32, encoded: &[u8]) {
         self.tag(field, 2);
         self.varint(encoded.len() as u64);
         self.out.extend_from_slice(encoded);
     }
 
-    /// Begins a message of this many bytes, which the caller writes next.
+    /// Writes the tag and length of a message that the caller writes next.
     pub fn begins(&mut self, field: u32, bytes: u64) {
         self.tag(field, 2);
         self.varint(bytes);

@@ -1,4 +1,4 @@
-//! The API for clients: accepts connections, and answers over gRPC, HTTP/1.1 and WebSockets.
+//! The client API: accepts connections and serves gRPC, HTTP/1.1 and WebSockets.
 
 pub mod auth;
 pub mod grpc;

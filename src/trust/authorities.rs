@@ -1,4 +1,4 @@
-//! Trusted authorities, and chains of certificates that lead to them, by Go's rules.
+//! The trust store and certificate chain verification, following Go's rules.
 
 use std::collections::BTreeMap;
 
@@ -6,34 +6,33 @@ use rustls::DistinguishedName;
 
 use crate::{Certificate, pem, read};
 
-/// Number of signatures that are checked for one certificate. Otherwise a client could send many
-/// certificates to keep us busy.
+/// Maximum number of signature checks per verification. Otherwise a client could send many
+/// certificates to waste our CPU.
 const SIGNATURES_MAX: usize = 100;
 
-/// Certificates that are trusted: authorities, and single certificates.
+/// Trusted certificates: CAs and individual leaf certificates.
 #[derive(Debug, Default)]
 pub struct Authorities {
     by_subject: BTreeMap<Vec<u8>, Vec<Certificate>>,
-    /// Names of the authorities. A server sends them to its clients, so that they know which
-    /// certificate to show.
+    /// Subjects of the CAs. A server sends them to clients so that they can choose a certificate.
     pub(crate) names: Vec<DistinguishedName>,
 }
 
-/// The purpose for which a certificate is shown.
+/// The extended key usage that a certificate is verified for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
     Server,
     Client,
 }
 
-/// The reason why a certificate is refused.
+/// Why a certificate was rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     pub text: String,
     pub kind: Kind,
 }
 
-/// The kind of refusal, as the other side is told.
+/// The class of a verification error, which selects the TLS alert.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Bad,
@@ -51,7 +50,7 @@ impl From<String> for Refusal {
 type Chain<'a> = Vec<&'a Certificate>;
 
 impl Authorities {
-    /// Reads the authorities in a file.
+    /// Loads the CA certificates in a PEM file.
     ///
     /// # Errors
     /// The file cannot be read, or has an invalid certificate.
@@ -71,7 +70,7 @@ impl Authorities {
         Ok(authorities)
     }
 
-    /// Reads the authorities that the system trusts.
+    /// Loads the system's trusted CAs.
     pub fn of_system() -> Authorities {
         let mut authorities = Authorities::default();
         for der in rustls_native_certs::load_native_certs().certs {
@@ -92,11 +91,11 @@ impl Authorities {
         self.by_subject.get(subject).map_or(&[], Vec::as_slice)
     }
 
-    /// Checks whether a certificate is trusted. `between` has the other certificates that were
-    /// shown. `now` is in seconds since 1970.
+    /// Verifies a leaf certificate. `intermediates` are the other certificates that the peer
+    /// presented. `now` is Unix time in seconds.
     ///
     /// # Errors
-    /// The reason for the refusal, in Go's words.
+    /// The certificate is not trusted. The message is Go's.
     pub fn check(
         &self,
         own: &Certificate,
@@ -142,7 +141,7 @@ impl Authorities {
     }
 }
 
-/// Applies the constraints of each certificate in the chain to all certificates before it.
+/// Applies the name constraints of each certificate in the chain to all certificates before it.
 fn check_constraints(chain: &[&Certificate]) -> Result<(), String> {
     for (at, authority) in chain.iter().enumerate() {
         let Some(constraints) = &authority.constraints else { continue };
@@ -161,8 +160,8 @@ enum Role {
 }
 
 impl Certificate {
-    /// Checks this certificate for its place in a chain. `behind` has the certificates before it,
-    /// from the leaf on.
+    /// Validates this certificate for its role in a chain. `descendants` are the certificates
+    /// before it, starting with the leaf.
     fn check_as(&self, role: Role, behind: &[&Certificate], now: i64) -> Result<(), Refusal> {
         if self.has_unknown_conditions {
             return Err("x509: unhandled critical extension".to_owned().into());
@@ -211,14 +210,13 @@ struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
-    /// Finds all chains that begin with `begun` and end with a trusted certificate.
+    /// Finds all chains that extend `partial_chain` to a trusted certificate.
     fn chains(&mut self, begun: &[&'a Certificate]) -> Result<Vec<Chain<'a>>, Refusal> {
         let Some(last) = begun.last() else { return Ok(Vec::new()) };
         let trusted = self.authorities.named(&last.issuer).iter().map(|one| (Role::Trusted, one));
         let between = self.between.iter().filter(|one| one.subject == last.issuer);
         let mut chains = Vec::new();
-        // The last reason why a possible issuer was refused, and a hint for the case that there is
-        // no issuer at all.
+        // The last error of a candidate issuer, and a hint for the "unknown authority" error.
         let (mut refusal, mut hint) = (None, None);
         for (role, candidate) in trusted.chain(between.map(|one| (Role::Between, one))) {
             self.signatures += 1;
@@ -261,8 +259,8 @@ impl<'a> Search<'a> {
 }
 
 impl Certificate {
-    /// Whether two certificates are of the same owner and key. A chain must not go in circles, not
-    /// even through another certificate for the same key.
+    /// Whether two certificates have the same subject, key and names. A chain must not contain a
+    /// cycle, even through another certificate for the same key.
     fn is_same_owner(&self, other: &Certificate) -> bool {
         self.subject == other.subject
             && self.key == other.key
@@ -286,7 +284,7 @@ fn unknown(hint: Option<(String, &Certificate)>) -> Refusal {
     Refusal { text, kind: Kind::Unknown }
 }
 
-/// A time in seconds since 1970, in the format of RFC 3339.
+/// Formats Unix time in seconds as RFC 3339.
 fn date(seconds: i64) -> String {
     let Ok(time) = x509_parser::time::ASN1Time::from_timestamp(seconds) else {
         return format!("@{seconds}");

@@ -1,4 +1,4 @@
-//! The content of a certificate, as far as the checks need it.
+//! Parses the parts of an X.509 certificate that verification needs.
 
 use std::net::IpAddr;
 
@@ -13,7 +13,7 @@ use crate::signature::Key;
 #[derive(Clone, Debug)]
 pub struct Certificate {
     pub common_name: Option<String>,
-    /// Alternative names for hosts. The CommonName does not count as the name of a host.
+    /// DNS subject alternative names. The CommonName does not count as a host name.
     pub dns_names: Vec<String>,
     pub ip_addresses: Vec<IpAddr>,
     pub(crate) emails: Vec<String>,
@@ -23,30 +23,29 @@ pub struct Certificate {
     pub(crate) has_alternative_names: bool,
     pub(crate) subject: Vec<u8>,
     pub(crate) issuer: Vec<u8>,
-    /// First and last second of validity, since 1970.
+    /// NotBefore and NotAfter, as Unix time in seconds.
     pub(crate) valid: (i64, i64),
     pub(crate) key: Key,
-    /// Whether this is an authority. `None`: the certificate does not say. Only version 3 can say
-    /// it.
+    /// The basic constraints extension, if present. Only version 3 has extensions.
     pub(crate) authority: Option<Authority>,
     pub(crate) is_version_3: bool,
-    /// Whether the key may sign certificates. `None`: it may be used for everything.
+    /// Whether the key usage includes keyCertSign. `None` if key usage is unrestricted.
     pub(crate) signs_certificates: Option<bool>,
-    /// Purposes of the key. `None`: all.
+    /// The extended key usage. `None` if it is unrestricted.
     pub(crate) purposes: Option<Purposes>,
     pub(crate) constraints: Option<Constraints>,
-    /// Whether the certificate has a critical extension that we do not know.
+    /// Whether the certificate has a critical extension that we do not handle.
     pub(crate) has_unknown_conditions: bool,
     pub(crate) signed: Vec<u8>,
     pub(crate) signed_by: Vec<u8>,
     pub(crate) signature: Vec<u8>,
 }
 
-/// The extension that says whether a certificate is an authority.
+/// The basic constraints extension.
 #[derive(Clone, Copy, Debug)]
 pub struct Authority {
     pub is_one: bool,
-    /// Number of other authorities that may be between this one and a leaf. `None`: no limit.
+    /// Maximum number of intermediate CAs between this one and a leaf. `None` means no limit.
     pub length: Option<u32>,
 }
 
@@ -64,7 +63,7 @@ impl Certificate {
     }
 
     /// # Errors
-    /// The certificate is malformed. The text is Go's.
+    /// The certificate is malformed. The message is Go's.
     pub fn read(der: &[u8]) -> Result<Certificate, String> {
         let (rest, parsed) = X509Certificate::from_der(der)
             .map_err(|error| format!("x509: malformed certificate: {}", reason(&error)))?;
@@ -146,7 +145,7 @@ impl Certificate {
                 let length = said.path_len_constraint;
                 self.authority = Some(Authority { is_one: said.ca, length });
             }
-            // Without any bit, the extension says nothing.
+            // A key usage without any bit set restricts nothing.
             ParsedExtension::KeyUsage(usage) if usage.flags != 0 => {
                 self.signs_certificates = Some(usage.key_cert_sign());
             }
@@ -165,12 +164,12 @@ impl Certificate {
             ParsedExtension::AuthorityInfoAccess(_) if extension.critical => {
                 return Err("x509: authority info access incorrectly marked critical".to_owned());
             }
-            // Go checks policies along the chain. We do not, so a certificate that demands one is
-            // not trusted.
+            // Go validates policies along the chain. We do not, so a certificate that requires an
+            // explicit policy is not trusted.
             ParsedExtension::PolicyConstraints(said) if said.require_explicit_policy.is_some() => {
                 return Ok(false);
             }
-            // These extensions have no influence here.
+            // These extensions do not affect verification.
             ParsedExtension::KeyUsage(_)
             | ParsedExtension::ExtendedKeyUsage(_)
             | ParsedExtension::SubjectKeyIdentifier(_)
@@ -217,7 +216,7 @@ fn says_something(usage: &ExtendedKeyUsage<'_>) -> bool {
     known.into_iter().any(|is_said| *is_said) || !other.is_empty()
 }
 
-/// Whether Go reads this extension. Errors in other extensions do not matter.
+/// Whether Go parses this extension. Errors in other extensions are ignored.
 fn is_read(extension: &X509Extension<'_>) -> bool {
     let oid = extension.oid.to_id_string();
     let known = [14, 15, 17, 19, 30, 31, 32, 33, 35, 36, 37, 54];
@@ -225,8 +224,7 @@ fn is_read(extension: &X509Extension<'_>) -> bool {
     last.is_some_and(|last: u8| known.contains(&last)) || oid == "1.3.6.1.5.5.7.1.1"
 }
 
-/// The signed part of a certificate, and the identifier of the signature's algorithm, both as raw
-/// bytes.
+/// Returns the raw TBSCertificate and the raw signature algorithm identifier.
 fn signed(der: &[u8]) -> Option<(&[u8], &[u8])> {
     let (_, whole) = Any::from_der(der).ok()?;
     let (rest, _) = Any::from_der(whole.data).ok()?;
@@ -234,8 +232,8 @@ fn signed(der: &[u8]) -> Option<(&[u8], &[u8])> {
     Some((&whole.data[..whole.data.len() - rest.len()], algorithm.data))
 }
 
-/// The CommonName. Of several, the last one counts, as in Go. All other parts of the name must be
-/// text, too.
+/// Returns the CommonName. If there are several, the last one wins, as in Go. All other attributes
+/// must be valid strings too.
 fn common_name(name: &X509Name<'_>) -> Result<Option<String>, String> {
     let mut common_name = None;
     for part in name.iter_attributes() {
@@ -279,7 +277,7 @@ fn ip_address(bytes: &[u8]) -> Option<IpAddr> {
 
 fn reason(error: &x509_parser::nom::Err<x509_parser::error::X509Error>) -> String {
     match error {
-        x509_parser::nom::Err::Incomplete(_) => "it is cut off".to_owned(),
+        x509_parser::nom::Err::Incomplete(_) => "it is truncated".to_owned(),
         x509_parser::nom::Err::Error(error) | x509_parser::nom::Err::Failure(error) => {
             error.to_string()
         }

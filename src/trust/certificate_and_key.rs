@@ -7,8 +7,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 use crate::{Certificate, pem, private_key, read};
 
-/// Paths of a certificate and its key. The certificate's file may also have those between it and
-/// its authority.
+/// Paths of a certificate and its key. The certificate file may also contain intermediates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pair {
     pub cert: String,
@@ -20,11 +19,11 @@ impl Pair {
         self.cert.is_empty() && self.key.is_empty()
     }
 
-    /// Reads the files as they are now.
+    /// Reads and parses both files.
     ///
     /// # Errors
-    /// A file cannot be read or is invalid, or the key does not belong to the certificate. The text
-    /// has Go's words first, then the file.
+    /// A file is unreadable or invalid, or the key does not match the certificate. The message is
+    /// Go's, followed by the path.
     pub fn read(&self) -> Result<Arc<SingleCertAndKey>, String> {
         self.understand(&read(&self.cert)?, &read(&self.key)?)
     }
@@ -51,9 +50,8 @@ impl Pair {
     }
 }
 
-/// A pair whose files may be replaced at any time. They are read for every handshake, but parsed
-/// only when they have changed. With an RSA key, parsing takes as long as the rest of the
-/// handshake.
+/// A key pair whose files may be replaced at any time. They are read for every handshake but parsed
+/// only when they change, because parsing an RSA key takes as long as the rest of the handshake.
 #[derive(Debug)]
 pub struct Renewed {
     pair: Pair,
@@ -87,7 +85,7 @@ impl Renewed {
         Ok(understood)
     }
 
-    /// Reads the certificate as its file is now. Returns also the path of the file.
+    /// Reads the current leaf certificate. Also returns the path of its file.
     ///
     /// # Errors
     /// The file cannot be read, or has no valid certificate.

@@ -1,4 +1,4 @@
-//! Constraints of authorities: some may issue certificates only for one domain or network.
+//! X.509 name constraints, which restrict a CA to certain domains or networks.
 
 use std::net::IpAddr;
 
@@ -18,7 +18,7 @@ pub struct Constraints {
     excluded: Names,
 }
 
-/// Names of each kind. An empty list means that this kind is not limited.
+/// Constraints by name type. An empty list does not restrict that type.
 #[derive(Clone, Debug, Default)]
 struct Names {
     domains: Vec<String>,
@@ -30,10 +30,10 @@ struct Names {
 }
 
 impl Constraints {
-    /// Reads the constraints. The flag says whether all of them were understood.
+    /// Parses the extension. The flag is true if all constraints have a supported type.
     ///
     /// # Errors
-    /// A constraint is malformed. The text is Go's.
+    /// A constraint is malformed. The message is Go's.
     pub fn read(said: &NameConstraints<'_>) -> Result<(Constraints, bool), String> {
         let mut is_whole = true;
         let mut names = |list: &Option<Vec<GeneralSubtree<'_>>>| {
@@ -55,13 +55,13 @@ impl Constraints {
     }
 
     /// # Errors
-    /// A name is not allowed. The text names it.
+    /// A name is not permitted. The message includes it.
     pub fn check(&self, names: &AlternativeNames<'_>) -> Result<(), String> {
         let Constraints { permitted, excluded } = self;
         for name in names.dns_names {
             let (yes, no) = (&permitted.domains, &excluded.domains);
             judge("DNS name", name, yes, no, |domain| is_within(name, domain))?;
-            // A name with a star may stand for an excluded name.
+            // A wildcard may cover an excluded name.
             if let Some(rest) = name.strip_prefix("*.")
                 && no.iter().any(|domain| domain.split_once('.').is_some_and(|(_, d)| d == rest))
             {
@@ -111,8 +111,8 @@ fn judge<T>(
     }
 }
 
-/// Whether a name is in a domain: the domain itself or anything below it. With a leading dot, only
-/// what is below it counts.
+/// Whether a name is the domain or one of its subdomains. With a leading dot, only subdomains
+/// match.
 fn is_within(name: &str, domain: &str) -> bool {
     let (name, domain) = (name.to_ascii_lowercase(), domain.to_ascii_lowercase());
     match name.strip_suffix(&domain) {

@@ -1,11 +1,11 @@
-//! The reasons of failed handshakes, in the words of Go's TLS. Operators and their tests search for
-//! them.
+//! Handshake errors with the messages of Go's `crypto/tls`, which operators and their tests search
+//! for.
 
 use std::io;
 
 use rustls::{AlertDescription, CertificateError, Error, InvalidMessage, PeerIncompatible};
 
-/// A system error in Go's words.
+/// Formats an I/O error as Go does.
 pub fn in_go(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::NotFound => "no such file or directory".to_owned(),
@@ -14,7 +14,7 @@ pub fn in_go(error: &io::Error) -> String {
     }
 }
 
-/// The reason of a failed handshake, for the log.
+/// Describes a handshake error for the log.
 pub fn why(error: &io::Error) -> String {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
         Some(error) => tls(error),

@@ -5,10 +5,10 @@ use std::net::IpAddr;
 use crate::Certificate;
 
 impl Certificate {
-    /// Compares the host with the alternative names: addresses, or host names.
+    /// Matches the host against the IP or DNS subject alternative names.
     ///
     /// # Errors
-    /// The certificate is for other hosts. The text is Go's.
+    /// The certificate is not valid for the host. The message is Go's.
     pub fn check_host(&self, host: &str) -> Result<(), String> {
         if let Ok(address) = host.trim_matches(['[', ']']).parse::<IpAddr>() {
             let address = address.to_canonical();
@@ -48,7 +48,7 @@ impl Certificate {
 }
 
 const OLD_NAME: &str = "x509: certificate relies on legacy Common Name field, use SANs instead";
-/// Number of names from which on they are only counted, not listed.
+/// From this many names on, an error counts them instead of listing them.
 const LISTED_MAX: usize = 100;
 
 fn listed(what: &str, own: &[String], host: &str) -> String {
@@ -60,7 +60,7 @@ fn listed(what: &str, own: &[String], host: &str) -> String {
     }
 }
 
-/// Whether a host fits a pattern. A star stands for the whole first part of a name.
+/// Whether a host matches a pattern. A wildcard matches exactly the leftmost label.
 fn is_like(host: &str, pattern: &str) -> bool {
     let host = host.strip_suffix('.').unwrap_or(host);
     if host.is_empty() || pattern == "*" {

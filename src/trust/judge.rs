@@ -1,5 +1,5 @@
-//! The rules in the form that `rustls` needs. There is one judge for each handshake, and it
-//! remembers in words why the handshake failed.
+//! Certificate verification for `rustls`. Each handshake has its own verifier, which records why it
+//! rejected the peer.
 
 use std::fmt::Debug;
 use std::io;
@@ -14,19 +14,18 @@ use crate::authorities::Kind;
 use crate::signature::RSA_BITS_MAX;
 use crate::{Authorities, Certificate, Purpose, Refusal, error_texts, provider};
 
-/// An additional rule for certificates that an authority has signed.
+/// An additional check for certificates whose chain is trusted.
 pub trait Rule: Debug + Send + Sync {
-    /// Checks the certificates that were shown. The first is that of the other side, and the others
-    /// lead to its authority.
+    /// Checks the presented certificates: the peer's leaf, followed by its intermediates.
     ///
     /// # Errors
-    /// The certificate is refused. The text is for the log.
+    /// The certificate is rejected. The message is for the log.
     fn check(&self, shown: &[Certificate]) -> Result<(), String>;
 }
 
 #[derive(Debug, Default)]
 pub struct Judge {
-    /// Trusted authorities. `None`: every certificate is accepted, if the other side has its key.
+    /// Trusted CAs. With `None`, any certificate is accepted if the peer holds its key.
     authorities: Option<Arc<Authorities>>,
     rule: Option<Arc<dyn Rule>>,
     refusal: OnceLock<String>,
@@ -37,7 +36,7 @@ impl Judge {
         Judge { authorities, rule, refusal: OnceLock::new() }
     }
 
-    /// The reason why the handshake failed, in Go's words.
+    /// Describes why the handshake failed, with Go's message.
     pub fn why(&self, error: &io::Error) -> String {
         self.refusal.get().cloned().unwrap_or_else(|| error_texts::why(error))
     }
@@ -66,7 +65,7 @@ impl Judge {
             match (purpose, kind) {
                 (Purpose::Client, Kind::Unknown) => CertificateError::UnknownIssuer,
                 (Purpose::Client, Kind::Expired) => CertificateError::Expired,
-                // The other side is told "bad certificate", as by Go.
+                // The peer gets a "bad certificate" alert, as from Go.
                 _ => CertificateError::BadEncoding,
             }
             .into()
@@ -100,7 +99,7 @@ fn check_signature(
     certificate.key.has_shaken(is_13, message, signed)
 }
 
-/// The methods that check signatures of a handshake. Both sides have the same.
+/// The handshake signature methods, which are the same for client and server verifiers.
 macro_rules! judges_handshakes {
     () => {
         fn verify_tls12_signature(

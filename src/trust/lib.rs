@@ -1,11 +1,9 @@
-//! Certificates and keys: which are accepted, which of them are trusted, and with which messages
-//! the others are refused.
+//! X.509 certificates and keys: parsing, chain verification and error messages.
 //!
 //! The rules are those of Go's `crypto/tls` and `crypto/x509`, because etcd's servers and clients
-//! follow them. Operators who come from etcd bring certificates that they made by a guide years
-//! ago, and look for the known messages in the log. `rustls` implements the protocol. Its own
-//! verifier, `webpki`, is made for the public web, and refuses many certificates of private
-//! authorities.
+//! follow them. Operators who migrate from etcd bring old certificates and search the log for
+//! familiar messages. `rustls` implements the protocol. Its own verifier, `webpki`, targets the
+//! public web and rejects many certificates from private CAs.
 
 mod authorities;
 mod certificate;
@@ -28,7 +26,7 @@ pub use pem::{Block, blocks};
 pub use revocation_list::Revoked;
 pub use small_rsa::{SmallRsa, SmallRsaPublic};
 
-/// The cryptography for `rustls`. It has the curve P-521, which `ring` lacks.
+/// The crypto provider for `rustls`. Unlike `ring`, it supports P-521.
 pub fn provider() -> rustls::crypto::CryptoProvider {
     rustls::crypto::aws_lc_rs::default_provider()
 }
@@ -44,7 +42,7 @@ pub fn public_key(certificate: &[u8]) -> Option<Vec<u8>> {
 /// Reads a file.
 ///
 /// # Errors
-/// The file cannot be read. The text is Go's, and names the file.
+/// The file cannot be read. The message is Go's and includes the path.
 pub fn read(path: &str) -> Result<Vec<u8>, String> {
     std::fs::read(path).map_err(|error| format!("open {path}: {}", error_texts::in_go(&error)))
 }

@@ -1,6 +1,6 @@
-//! Reads PEM files as leniently as Go. Text around the blocks, empty lines, other line ends and
-//! truncated blocks are skipped. The available libraries stop at one of these, or do not return the
-//! label of a block.
+//! Parses PEM as leniently as Go: text around blocks, empty lines and truncated blocks are skipped,
+//! and CRLF is accepted. The available libraries fail on one of these or do not return a block's
+//! label.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -9,8 +9,8 @@ use base64::prelude::BASE64_STANDARD;
 pub struct Block {
     /// The text `…` in `-----BEGIN …-----`.
     pub label: String,
-    /// Whether a header says that the block is encrypted. That is the old form; the new one has a
-    /// label of its own.
+    /// Whether a legacy `Proc-Type` header marks the block as encrypted. Encrypted PKCS#8 has its
+    /// own label instead.
     pub is_encrypted: bool,
     pub bytes: Vec<u8>,
 }

@@ -13,7 +13,7 @@ use crate::small_rsa::SmallRsa;
 /// Reads a key in PKCS#1, PKCS#8 or SEC1. The label does not matter, as in Go.
 ///
 /// # Errors
-/// The key is encrypted, or of an unknown kind. The text has Go's words first, then the reason.
+/// The key is encrypted or of an unsupported type. The message is Go's, followed by the reason.
 pub fn key(block: &Block) -> Result<Arc<dyn SigningKey>, String> {
     let bytes = block.bytes.as_slice();
     if block.is_encrypted || block.label == "ENCRYPTED PRIVATE KEY" {
@@ -27,14 +27,14 @@ pub fn key(block: &Block) -> Result<Arc<dyn SigningKey>, String> {
         PrivateKeyDer::Sec1(bytes.into()),
     ];
     let read = wrapped.iter().find_map(|key| any_supported_type(key).ok());
-    // `rustls` reads some kinds of keys that no client of etcd knows.
+    // `rustls` accepts some key types that no etcd client supports.
     if let Some(key) = read.filter(|key| is_known(key.algorithm())) {
         return Ok(key);
     }
     match SmallRsa::read(bytes) {
         Some(key) => Ok(Arc::new(key)),
-        None => Err("tls: failed to parse private key: it is no RSA key of 1,024 to 8,192 bits, \
-                     none for ECDSA with P-256, P-384 or P-521, and none for Ed25519"
+        None => Err("tls: failed to parse private key: it is neither an RSA key of 1,024 to 8,192 bits, \
+                     nor an ECDSA key on P-256, P-384 or P-521, nor an Ed25519 key"
             .into()),
     }
 }

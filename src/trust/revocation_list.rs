@@ -1,4 +1,4 @@
-//! Lists of revoked certificates.
+//! Certificate revocation lists (CRLs).
 
 use std::collections::BTreeSet;
 
@@ -13,11 +13,11 @@ use crate::{Certificate, read};
 pub struct Revoked(BTreeSet<Vec<u8>>);
 
 impl Revoked {
-    /// Reads a list in DER. Its signature is not checked, as in etcd, because the file is the
-    /// operator's own.
+    /// Reads a DER-encoded CRL. As in etcd, its signature is not verified, because the operator
+    /// supplies the file.
     ///
     /// # Errors
-    /// The file cannot be read, or is no list of version 2 in DER.
+    /// The file cannot be read, or is not a DER-encoded version 2 CRL.
     pub fn read(path: &str) -> Result<Revoked, String> {
         let file = read(path)?;
         let (_, list) = CertificateRevocationList::from_der(&file)

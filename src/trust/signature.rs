@@ -18,7 +18,7 @@ pub const RSA_BITS_MAX: usize = 8_192;
 pub struct Key {
     /// The whole `SubjectPublicKeyInfo`.
     info: Vec<u8>,
-    /// Kind of the key: the content of an `AlgorithmIdentifier`.
+    /// The key algorithm: the content of an `AlgorithmIdentifier`.
     algorithm: Vec<u8>,
     bits: Vec<u8>,
     pub rsa_bits: Option<usize>,
@@ -26,7 +26,7 @@ pub struct Key {
 
 impl Key {
     /// # Errors
-    /// The key is malformed. The text is Go's.
+    /// The key is malformed. The message is Go's.
     pub fn read(info: &SubjectPublicKeyInfo<'_>) -> Result<Key, String> {
         let algorithm = kind(info.raw).ok_or("x509: malformed spki")?;
         let rsa_bits = match info.parsed() {
@@ -59,10 +59,11 @@ impl Key {
         self.rsa_bits.is_some_and(|bits| bits < SMALL_RSA_ENDS)
     }
 
-    /// Checks a certificate's signature. `by` is the algorithm that the certificate names.
+    /// Verifies a certificate's signature. `algorithm_id` is the signature algorithm named in the
+    /// certificate.
     ///
     /// # Errors
-    /// The signature is wrong, or its algorithm is insecure or unknown. The text is Go's.
+    /// The signature is invalid, or its algorithm is insecure or unknown. The message is Go's.
     pub fn has_signed(&self, by: &[u8], message: &[u8], signature: &[u8]) -> Result<(), String> {
         let wrong = || match self.rsa_bits {
             Some(_) => "crypto/rsa: verification error".to_owned(),
@@ -129,7 +130,7 @@ impl Key {
     }
 }
 
-/// Kind of the key in a `SubjectPublicKeyInfo`.
+/// Extracts the algorithm identifier from a `SubjectPublicKeyInfo`.
 fn kind(info: &[u8]) -> Option<&[u8]> {
     let (_, info) = Any::from_der(info).ok()?;
     let (_, algorithm) = Any::from_der(info.data).ok()?;

@@ -1,6 +1,5 @@
-//! RSA keys of 1,024 to 2,047 bits. Old authorities have them, and Go accepts them. `aws-lc-rs`
-//! cannot sign with them, and checks only some of their signatures. So the crate `rsa` does the
-//! computation.
+//! RSA keys of 1,024 to 2,047 bits. Old CAs use them, and Go accepts them. `aws-lc-rs` cannot sign
+//! with them and verifies only some of their signatures, so the `rsa` crate is used instead.
 
 use std::sync::Arc;
 
@@ -13,8 +12,8 @@ use rustls::pki_types::SubjectPublicKeyInfoDer;
 use rustls::sign::{Signer, SigningKey};
 use rustls::{Error, SignatureAlgorithm, SignatureScheme};
 
-/// Signature schemes. The first that the other side accepts is used. PSS with SHA-512 is missing,
-/// because its signature does not fit into 1,024 bits.
+/// Signature schemes in order of preference. PSS with SHA-512 is omitted because it does not fit a
+/// 1,024-bit key.
 const SCHEMES: [SignatureScheme; 5] = [
     SignatureScheme::RSA_PSS_SHA256,
     SignatureScheme::RSA_PSS_SHA384,
@@ -23,7 +22,7 @@ const SCHEMES: [SignatureScheme; 5] = [
     SignatureScheme::RSA_PKCS1_SHA512,
 ];
 
-/// Size in bits from which on `aws-lc-rs` does the computation.
+/// Smallest key size in bits that `aws-lc-rs` handles.
 const LARGE_BITS: usize = 2_048;
 
 #[derive(Clone, Debug)]
@@ -47,7 +46,7 @@ impl SmallRsa {
         &self.public
     }
 
-    /// Signs a message. `None`: the signature does not fit into so small a key.
+    /// Signs a message. `None` if the key is too small for the scheme.
     pub fn sign(&self, scheme: SignatureScheme, message: &[u8]) -> Option<Vec<u8>> {
         Signing { key: Arc::clone(&self.key), scheme }.sign(message).ok()
     }
@@ -96,8 +95,8 @@ impl Signer for Signing {
 pub struct SmallRsaPublic(PublicKey);
 
 impl SmallRsaPublic {
-    /// Reads a key in PKCS#1, or as `SubjectPublicKeyInfo`. `None`: it is no RSA key, or large
-    /// enough for `aws-lc-rs`.
+    /// Parses a key in PKCS#1 or as `SubjectPublicKeyInfo`. `None` if it is not an RSA key, or is
+    /// large enough for `aws-lc-rs`.
     pub fn read(der: &[u8]) -> Option<SmallRsaPublic> {
         let key = PublicKey::from_pkcs1_der(der).ok();
         let key = key.or_else(|| PublicKey::from_public_key_der(der).ok())?;
@@ -110,7 +109,7 @@ impl SmallRsaPublic {
     }
 }
 
-/// Whether the owner of the key has signed the message.
+/// Whether the signature is valid for this PKCS#1 public key.
 pub fn has_signed(key: &[u8], scheme: SignatureScheme, message: &[u8], signature: &[u8]) -> bool {
     PublicKey::from_pkcs1_der(key).is_ok_and(|key| is_signed(&key, scheme, message, signature))
 }

@@ -1,4 +1,4 @@
-//! Compression of a client's messages: none, or gzip, which Go's server accepts, too.
+//! Decompression of request messages. Like grpc-go's server, it supports identity and gzip.
 
 use std::io::Read;
 
@@ -8,18 +8,21 @@ use flate2::read::MultiGzDecoder;
 use super::Refusal;
 use super::status::{RESOURCE_EXHAUSTED, UNIMPLEMENTED};
 
+/// The message encoding of a call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Compression {
+    /// Messages are not compressed (`identity`).
     #[default]
     None,
+    /// Messages may be compressed with gzip.
     Gzip,
 }
 
 impl Compression {
-    /// The compression that a call names in its header `grpc-encoding`.
+    /// Parses the `grpc-encoding` header of a call.
     ///
     /// # Errors
-    /// We cannot unpack what the call names.
+    /// The encoding is not supported.
     pub fn named(encoding: Option<&[u8]>) -> Result<Compression, Refusal> {
         match encoding {
             None | Some(b"" | b"identity") => Ok(Compression::None),
@@ -33,8 +36,8 @@ impl Compression {
         }
     }
 
-    /// Unpacks one message. `flag` is the first byte of its gRPC frame: 0 is plain, 1 is
-    /// compressed.
+    /// Decompresses one message. `flag` is the first byte of its gRPC frame: 0 is uncompressed, 1
+    /// is compressed.
     ///
     /// # Errors
     /// The flag does not match the compression of the call, or the message is larger than
@@ -47,8 +50,8 @@ impl Compression {
                 internal("grpc: compressed flag set with identity or empty encoding".to_owned())
             }
             (1, Compression::Gzip) => {
-                // A few bytes can stand for gigabytes. One byte more than the limit is enough to
-                // see that it is passed.
+                // Guards against decompression bombs: one byte over the limit is enough to detect
+                // them.
                 let mut some = MultiGzDecoder::new(&message[..]).take(bytes_max as u64 + 1);
                 let mut unpacked = Vec::new();
                 if let Err(error) = some.read_to_end(&mut unpacked) {

@@ -1,20 +1,20 @@
-//! Messages of a call: each has a head of five bytes, and comes in pieces of any length.
+//! gRPC message framing: each message has a five-byte prefix and may arrive in chunks of any size.
 
 use bytes::{Buf, Bytes, BytesMut};
 
 use super::status::RESOURCE_EXHAUSTED;
 use super::{Compression, Refusal};
 
-/// Length of the head of a message.
+/// Length of the message prefix.
 pub const HEAD_BYTES: usize = 5;
 
-/// The head of a message: a byte that says "not compressed", and the length of the message.
+/// Returns the prefix of an uncompressed message: the compression flag and the length.
 pub fn head(len: usize) -> [u8; HEAD_BYTES] {
     let [a, b, c, d] = (len as u32).to_be_bytes();
     [0, a, b, c, d]
 }
 
-/// A message behind its head.
+/// Returns the message with its prefix.
 pub fn framed(message: &[u8]) -> Bytes {
     let mut frame = Vec::with_capacity(message.len() + HEAD_BYTES);
     frame.extend_from_slice(&head(message.len()));
@@ -22,7 +22,7 @@ pub fn framed(message: &[u8]) -> Bytes {
     frame.into()
 }
 
-/// Lengths of the messages in these frames.
+/// Returns the lengths of the messages in these frames.
 pub fn lengths(mut frames: &[u8]) -> impl Iterator<Item = usize> {
     std::iter::from_fn(move || {
         let (head, rest) = frames.split_first_chunk::<HEAD_BYTES>()?;
@@ -34,7 +34,7 @@ pub fn lengths(mut frames: &[u8]) -> impl Iterator<Item = usize> {
 }
 
 /// # Errors
-/// The message is too long. The text is that of gRPC.
+/// The message is too long. The error message is grpc-go's.
 pub fn check_len(len: usize, bytes_max: usize) -> Result<(), Refusal> {
     if len <= bytes_max {
         return Ok(());
@@ -43,21 +43,22 @@ pub fn check_len(len: usize, bytes_max: usize) -> Result<(), Refusal> {
     Err(Refusal { code: RESOURCE_EXHAUSTED, message })
 }
 
-/// Cuts the body of a request into messages.
+/// Splits a request body into messages.
 pub struct Messages {
     buffer: BytesMut,
-    /// Arrived in one piece and not copied.
+    /// The only pending chunk, kept without copying.
     whole: Option<Bytes>,
     compression: Compression,
     bytes_max: usize,
 }
 
 impl Messages {
-    /// `bytes_max`: length of the longest message that is accepted.
+    /// Creates a decoder that accepts messages of up to `bytes_max` bytes.
     pub fn new(bytes_max: usize, compression: Compression) -> Messages {
         Messages { buffer: BytesMut::new(), whole: None, compression, bytes_max }
     }
 
+    /// Appends a chunk of the request body.
     pub fn push(&mut self, data: Bytes) {
         if self.buffer.is_empty() && self.whole.is_none() {
             self.whole = Some(data);
@@ -69,7 +70,8 @@ impl Messages {
         self.buffer.extend_from_slice(&data);
     }
 
-    /// The next complete message. A length beyond the limit is refused before anything is kept for it.
+    /// Returns the next complete message. A length over the limit is rejected before memory is
+    /// reserved for it.
     pub fn next_message(&mut self) -> Result<Option<Bytes>, Refusal> {
         let head: &[u8] = self.whole.as_deref().unwrap_or(&self.buffer);
         if head.len() < HEAD_BYTES {
@@ -113,7 +115,7 @@ mod tests {
                     got.push(message);
                 }
             }
-            assert_eq!(got, ["hello", "", "world"], "in pieces of {step}");
+            assert_eq!(got, ["hello", "", "world"], "in chunks of {step}");
         }
         let mut frames = Messages::new(10, Compression::None);
         frames.push(Bytes::from_static(&[0, 0xff, 0xff, 0xff, 0xff]));

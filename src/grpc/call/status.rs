@@ -1,14 +1,19 @@
-//! The status of a call, as far as this crate decides it.
+//! The gRPC status codes and messages that this crate produces.
 
-/// Codes that this crate uses, by gRPC's numbers.
+/// gRPC status code: a limit was exceeded.
 pub const RESOURCE_EXHAUSTED: u8 = 8;
+/// gRPC status code: the operation or encoding is not supported.
 pub const UNIMPLEMENTED: u8 = 12;
+/// gRPC status code: the request violates the protocol, or an internal error occurred.
 pub const INTERNAL: u8 = 13;
 
-/// The reason for which a call is not served. Clients show code and message to their users, so the texts are those of Go's server.
+/// The error status of a call. Clients show code and message to their users, so the messages are
+/// those of grpc-go's server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
+    /// The gRPC status code.
     pub code: u8,
+    /// The value of the `grpc-message` trailer, before percent-encoding.
     pub message: String,
 }
 
@@ -18,7 +23,8 @@ impl Refusal {
     }
 }
 
-/// Encodes a text for the trailer `grpc-message`: everything but printable ASCII, and `%` itself, is escaped.
+/// Encodes a string for the `grpc-message` trailer: `%` and everything but printable ASCII is
+/// escaped.
 pub fn percent_encoded(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for byte in text.bytes() {
@@ -31,7 +37,7 @@ pub fn percent_encoded(text: &str) -> String {
     out
 }
 
-/// Reads the trailer `grpc-message`. Bytes that are no text are replaced.
+/// Decodes the `grpc-message` trailer. Invalid UTF-8 is replaced.
 pub fn percent_decoded(text: &[u8]) -> String {
     let digit = |at: usize| text.get(at).and_then(|byte| (*byte as char).to_digit(16));
     let mut out = Vec::with_capacity(text.len());
@@ -63,6 +69,6 @@ mod tests {
             assert!(encoded.bytes().all(|byte| (0x20..0x7f).contains(&byte)), "{encoded}");
             assert_eq!(percent_decoded(encoded.as_bytes()), text);
         }
-        assert_eq!(percent_decoded(b"50% of %4"), "50% of %4", "not encoded by everybody");
+        assert_eq!(percent_decoded(b"50% of %4"), "50% of %4", "some peers do not encode the message");
     }
 }

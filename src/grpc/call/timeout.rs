@@ -1,13 +1,13 @@
-//! The time that a client gives its call, in the header `grpc-timeout`: up to eight digits and a unit.
+//! The `grpc-timeout` header: up to eight digits and a unit.
 
 use std::time::Duration;
 
 use super::Refusal;
 
-/// Reads the value of `grpc-timeout`.
+/// Parses the value of `grpc-timeout`.
 ///
 /// # Errors
-/// The value is malformed. The text is that of Go's server.
+/// The value is malformed. The error message is that of grpc-go's server.
 pub fn read(value: &[u8]) -> Result<Duration, Refusal> {
     let text = String::from_utf8_lossy(value);
     let malformed = |what: String| Refusal::internal(format!("malformed grpc-timeout: {what}"));

@@ -1,4 +1,4 @@
-//! Answers: headers, data and trailers for the client.
+//! The send side of a connection: response headers, data and trailers.
 
 use bytes::Bytes;
 
@@ -8,11 +8,12 @@ use crate::hpack::Encoder;
 use crate::reason::{Fault, Reason};
 use crate::stream::Ending;
 
-/// A field of an answer: its name in lower case, and its value.
+/// A response header field: lowercase name and value.
 pub type Field<'a> = (&'a [u8], &'a [u8]);
 
 impl Connection {
-    /// Sends a whole answer: headers, one piece of data in two parts, and trailers. This is the way of nearly all answers, and the cheapest.
+    /// Sends a complete response: headers, one DATA frame given in two parts, and trailers. This is
+    /// the fast path for unary calls.
     pub fn answer(
         &mut self,
         id: u32,
@@ -39,7 +40,7 @@ impl Connection {
         self.close(id);
     }
 
-    /// Sends the headers of an answer. With `is_over` they are all of it.
+    /// Sends the response headers. With `end_stream`, they are the whole response.
     pub fn respond(&mut self, id: u32, status: u16, fields: &[Field<'_>], is_over: bool) {
         if !self.streams.contains_key(&id) {
             return;
@@ -52,12 +53,12 @@ impl Connection {
         }
     }
 
-    /// Sends data behind what was sent before. It waits here until the client has room for it.
+    /// Queues response data. It is buffered until flow control allows sending it.
     pub fn send(&mut self, id: u32, data: Bytes) {
         if let Some(stream) = self.streams.get_mut(&id)
             && !data.is_empty()
         {
-            assert!(matches!(stream.ending, Ending::NotYet), "data behind the end of stream {id}");
+            assert!(matches!(stream.ending, Ending::NotYet), "data after the end of stream {id}");
             self.waiting_bytes += data.len();
             stream.outbound.push_back(data);
             self.queue(id);
@@ -68,7 +69,7 @@ impl Connection {
         }
     }
 
-    /// Ends an answer behind all of its data, with these fields if there are any.
+    /// Ends the response after its queued data, with trailers if there are any.
     pub fn finish(&mut self, id: u32, trailers: &[Field<'_>]) {
         if let Some(stream) = self.streams.get_mut(&id) {
             let owned = |(name, value): &Field<'_>| {
@@ -83,7 +84,7 @@ impl Connection {
         }
     }
 
-    /// Ends a stream at once.
+    /// Resets a stream with RST_STREAM.
     pub fn reset(&mut self, id: u32, reason: Reason) {
         let was_open = self.forget(id).is_some();
         self.abandon(id, reason);
@@ -92,7 +93,8 @@ impl Connection {
         }
     }
 
-    /// Ends a stream that gets no more of an answer. An answer that is complete, and only waits for room, goes on.
+    /// Cancels a stream whose response is incomplete. A complete response that only waits for flow
+    /// control is still sent.
     pub fn give_up(&mut self, id: u32) {
         if self.streams.get(&id).is_some_and(|stream| matches!(stream.ending, Ending::NotYet)) {
             self.reset(id, Reason::Cancel);
@@ -109,7 +111,8 @@ impl Connection {
         self.abandoned.push_back(id);
     }
 
-    /// Whether data on this stream would be sent at once. If not, [`Change::Writable`] tells when to ask again. `None`: the stream is over.
+    /// Whether data on this stream would be sent at once. If not, [`Change::Writable`] signals when
+    /// to try again. `None` if the stream is closed.
     pub fn has_room(&mut self, id: u32) -> Option<bool> {
         let is_free = self.sending.room() > 0 && self.output.len() < OUTPUT_BYTES_MAX;
         let stream = self.streams.get_mut(&id)?;
@@ -123,20 +126,22 @@ impl Connection {
         Some(is_free)
     }
 
+    /// Whether the stream exists and is not closed.
     pub fn is_open(&self, id: u32) -> bool {
         self.streams.contains_key(&id)
     }
 
-    /// Removes a stream whose answer is complete. A client that still sends is told to stop (RFC, section 8.1).
+    /// Removes a stream whose response is complete. If the client is still sending, resets it with
+    /// NO_ERROR (RFC, section 8.1).
     fn close(&mut self, id: u32) {
         if self.forget(id).is_some_and(|stream| !stream.is_read) {
             self.abandon(id, Reason::NoError);
-            // The server may still wait for more of the request.
+            // The handler may still be waiting for request data.
             self.changes.push(Change::Reset(id));
         }
     }
 
-    /// Lets a stream send when its turn comes.
+    /// Adds a stream to the round-robin send queue.
     fn queue(&mut self, id: u32) {
         if let Some(stream) = self.streams.get_mut(&id)
             && !std::mem::replace(&mut stream.is_queued, true)
@@ -145,7 +150,7 @@ impl Connection {
         }
     }
 
-    /// Puts data into frames, a frame of each stream in turn, until enough waits to be written.
+    /// Frames queued data round-robin until the send buffer is full.
     pub(super) fn pump(&mut self) {
         while self.output.len() < OUTPUT_BYTES_MAX
             && let Some(id) = self.queue.pop_front()
@@ -175,7 +180,7 @@ impl Connection {
             };
             let len = data.len().min(PAYLOAD_BYTES_MAX).min(stream.sending.room());
             if len == 0 {
-                // The client's next word on this stream's window queues it again.
+                // The next WINDOW_UPDATE for this stream queues it again.
                 continue;
             }
             let len = len.min(self.sending.room());
@@ -214,7 +219,7 @@ impl Connection {
                 return Err(Fault::Connection(Reason::ProtocolError));
             }
             self.sending.grow(bytes).map_err(Fault::Connection)?;
-            // (They count as queued already.)
+            // These streams are still marked as queued.
             self.queue.extend(self.blocked.drain(..));
         } else {
             let is_accepted = self.accepts(head)?;
@@ -255,7 +260,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Writes header fields, in as many frames as they need.
+    /// Writes a HEADERS frame, and CONTINUATION frames if needed.
     fn header_frame(&mut self, id: u32, flags: u8, status: Option<u16>, fields: &[Field<'_>]) {
         let out = &mut self.output.tail;
         let start = out.len();

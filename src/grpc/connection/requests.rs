@@ -1,4 +1,4 @@
-//! Requests: headers and data of the client.
+//! The receive side of a connection: request headers and data.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::reason::{Fault, Reason};
 use crate::stream::{Ending, Stream, Unread};
 use crate::window::{Receiving, Sending};
 
-/// The beginning of a header block that comes in several frames.
+/// An incomplete header block that spans several frames.
 #[derive(Debug)]
 pub struct Block {
     stream: u32,
@@ -22,15 +22,16 @@ pub struct Block {
     bytes: Vec<u8>,
 }
 
-/// The next part of a request's body.
+/// The result of reading a request body.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Inbound {
+    /// The next chunk of the body.
     Data(Bytes),
-    /// Nothing has come. [`Change::Readable`] tells when there is more.
+    /// No data is available. [`Change::Readable`] signals when there is more.
     Later,
     /// The client has sent everything.
     End,
-    /// The stream is over.
+    /// The stream is closed.
     Gone,
 }
 
@@ -40,7 +41,8 @@ pub fn is_itself(stream: u32, dependency: [u8; 4]) -> bool {
 }
 
 impl Connection {
-    /// Returns the next new request, with the number of its stream. Requests that were withdrawn meanwhile are left out.
+    /// Returns the next new request with its stream id. Skips requests that were cancelled in the
+    /// meantime.
     pub fn next_request(&mut self) -> Option<(u32, Arc<Head>)> {
         loop {
             let id = self.requests.pop_front()?;
@@ -50,7 +52,7 @@ impl Connection {
         }
     }
 
-    /// Takes some data of a stream. This makes room for more.
+    /// Reads the next chunk of a request body and releases its flow-control capacity.
     pub fn take(&mut self, id: u32) -> Inbound {
         let Some(stream) = self.streams.get_mut(&id) else { return Inbound::Gone };
         let Some(data) = stream.inbound.pop() else {
@@ -67,7 +69,7 @@ impl Connection {
         Inbound::Data(data)
     }
 
-    /// Makes room in the connection's window.
+    /// Releases capacity in the connection's receive window.
     pub(super) fn give_back(&mut self, bytes: u32) {
         if let Some(bytes) = self.receiving.take(bytes) {
             window_update(&mut self.output, 0, bytes);
@@ -114,7 +116,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Notes that the client has sent everything on a stream.
+    /// Handles END_STREAM from the client.
     fn is_read(&mut self, id: u32) -> Result<(), Fault> {
         let stream = self.streams.get_mut(&id).expect("an open stream");
         if stream.announced.is_some_and(|left| left > 0) {
@@ -167,11 +169,11 @@ impl Connection {
         if !head.has(frame::END_HEADERS) {
             return Ok(());
         }
-        let block = self.block.take().expect("it was there a moment ago");
+        let block = self.block.take().expect("checked above");
         self.fields(block.stream, block.ends_stream, block.is_itself, &block.bytes)
     }
 
-    /// Takes a whole header block: a new request, or what follows the data of one.
+    /// Handles a complete header block: a new request, or its trailers.
     fn fields(
         &mut self,
         id: u32,
@@ -179,14 +181,14 @@ impl Connection {
         depends_on_itself: bool,
         block: &[u8],
     ) -> Result<(), Fault> {
-        // Every block must be read, because it changes the table of fields.
+        // Every block must be decoded, because it updates the HPACK dynamic table.
         let fields = self.decoder.decode(block, self.limits.header_bytes_max as usize);
         let fields = fields.map_err(|_| Fault::Connection(Reason::CompressionError))?;
         let malformed = Err(Fault::Stream(id, Reason::ProtocolError));
         let head = FrameHead { kind: frame::HEADERS, stream: id, ..FrameHead::default() };
         let is_accepted = self.accepts(head)?;
         if id <= self.last_stream {
-            // Trailers say nothing that a server of gRPC reads.
+            // A gRPC server does not use request trailers.
             let is_sound = match fields {
                 Fields::Complete(fields) => {
                     let may_follow = |kind| matches!(kind, Kind::Ordinary | Kind::ContentLength);
@@ -202,7 +204,7 @@ impl Connection {
         }
         self.last_stream = id;
         if self.leaving == Leaving::Last {
-            // RFC, section 6.8: the client knows that it must ask elsewhere.
+            // RFC, section 6.8: the GOAWAY tells the client to retry elsewhere.
             return Ok(());
         }
         if self.streams.len() >= self.limits.streams_max as usize {
@@ -245,7 +247,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Removes a stream that is over. Data that was not taken makes room in the connection's window.
+    /// Removes a closed stream and releases the connection capacity of its unread data.
     pub(super) fn forget(&mut self, id: u32) -> Option<Box<Stream>> {
         let stream = self.streams.remove(&id)?;
         self.waiting_bytes -= stream.outbound.iter().map(Bytes::len).sum::<usize>();

@@ -1,21 +1,22 @@
-//! Reads header blocks of a client.
+//! Decodes request header blocks.
 
 use std::collections::VecDeque;
 
 use super::huffman::{self, Malformed};
 use super::{Field, TABLE_BYTES, static_table};
 
-/// Bytes that an integer may have. More than this stand for no number that fits into memory.
+/// Maximum number of continuation bytes in an integer. Longer ones cannot be a valid size or index.
 const INTEGER_BYTES_MAX: u32 = 5;
 
+/// An HPACK decoder with its dynamic table.
 #[derive(Debug)]
 pub struct Decoder {
-    /// Fields that the client may name by their number, newest first.
+    /// The dynamic table, newest entry first.
     table: VecDeque<Field>,
     table_bytes: usize,
     /// Limit that the client has set for the table. It is never above [`TABLE_BYTES`].
     table_bytes_max: usize,
-    /// Memory for the field that is being read.
+    /// Scratch buffer for the field being decoded.
     text: Vec<u8>,
 }
 
@@ -30,25 +31,28 @@ impl Default for Decoder {
     }
 }
 
-/// The fields of a block.
+/// The result of decoding a header block.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Fields {
+    /// All fields, in order.
     Complete(Vec<Field>),
-    /// All fields together are larger than the limit. The table was kept up all the same, so that later blocks can be read.
+    /// The header list exceeds the limit. The dynamic table was still updated, so later blocks can
+    /// be decoded.
     TooLarge,
 }
 
 impl Decoder {
-    /// Reads a whole header block. `bytes_max` limits the size of its fields.
+    /// Decodes a complete header block. `bytes_max` limits the header list size.
     ///
     /// # Errors
-    /// The block is malformed. The connection cannot go on, because the two tables may differ from now on.
+    /// The block is malformed. This is a connection error, because the peers' tables may now
+    /// differ.
     pub fn decode(&mut self, block: &[u8], bytes_max: usize) -> Result<Fields, Malformed> {
         let mut block = Block(block);
         let mut fields = Vec::with_capacity(FIELDS_EXPECTED);
         let (mut bytes, mut may_resize) = (0, true);
         while let Some(first) = block.peek() {
-            // RFC 7541, section 6: the first bits say what follows.
+            // RFC 7541, section 6: the leading bits select the representation.
             let field = match first {
                 0x80.. => {
                     let index = block.integer(7)?;
@@ -61,7 +65,7 @@ impl Decoder {
                 }
                 0x20.. => {
                     let wanted = block.integer(5)?;
-                    // RFC 7541, section 4.2: only in front of the first field.
+                    // RFC 7541, section 4.2: a size update must precede the first field.
                     if !may_resize || wanted > TABLE_BYTES {
                         return Err(Malformed);
                     }
@@ -82,7 +86,7 @@ impl Decoder {
         Ok(if bytes <= bytes_max { Fields::Complete(fields) } else { Fields::TooLarge })
     }
 
-    /// The field with an index that counts from 1: first the static table, then the dynamic one.
+    /// Looks up a 1-based index: first the static table, then the dynamic one.
     fn at(&self, index: usize) -> Option<Field> {
         let at = index.checked_sub(1)?;
         match at.checked_sub(static_table::FIELDS.len()) {
@@ -91,7 +95,7 @@ impl Decoder {
         }
     }
 
-    /// Reads a field whose value, and perhaps name, is written out.
+    /// Decodes a literal field with an indexed or literal name.
     fn literal(&mut self, block: &mut Block<'_>, prefix: u32) -> Result<Field, Malformed> {
         let mut text = std::mem::take(&mut self.text);
         text.clear();
@@ -128,12 +132,12 @@ impl Decoder {
     }
 }
 
-/// Number of fields for which a list begins with room. Clients of gRPC send eight to twelve.
+/// Initial capacity of a header list. gRPC clients send eight to twelve fields.
 const FIELDS_EXPECTED: usize = 12;
-/// Memory that a connection keeps for the next field.
+/// Largest scratch buffer that is kept for the next field.
 const TEXT_BYTES_KEPT: usize = 256;
 
-/// The rest of a header block.
+/// A cursor over the remaining bytes of a header block.
 struct Block<'a>(&'a [u8]);
 
 impl Block<'_> {
@@ -219,15 +223,15 @@ mod tests {
     fn malformed_blocks() {
         let refused: [&[u8]; 10] = [
             b"\x80",                          // index 0
-            b"\xbe",                          // an index behind the table
-            b"\xff",                          // an integer without its end
+            b"\xbe",                          // an index past the table
+            b"\xff",                          // a truncated integer
             b"\xff\xff\xff\xff\xff\xff\x01",  // an integer that is too long
             b"\x3f\xe2\x1f",                  // a table of 4,097 bytes
-            b"\x82\x20",                      // a new size behind a field
-            b"\x00\x05abc",                   // a string without its end
+            b"\x82\x20",                      // a size update after a field
+            b"\x00\x05abc",                   // a truncated string
             b"\x00\x01a\x82\xff\xff",         // padding of more than seven bits
             b"\x00\x01a\x81\x18",             // padding that is not ones
-            b"\x00\x01a\x84\xff\xff\xff\xff", // the end of a text, written out
+            b"\x00\x01a\x84\xff\xff\xff\xff", // an explicit EOS symbol
         ];
         for block in refused {
             assert_eq!(Decoder::default().decode(block, 1_000), Err(Malformed), "{block:x?}");
@@ -253,7 +257,7 @@ mod tests {
     }
 
     proptest! {
-        /// Another library writes the blocks.
+        /// Differential test against another HPACK encoder.
         #[test]
         fn what_others_encode_is_read(blocks in prop::collection::vec(prop::collection::vec(field(), 0..9), 1..20)) {
             let (mut encoder, mut decoder) = (loona_hpack::Encoder::new(), Decoder::default());

@@ -1,15 +1,18 @@
-//! Writes header blocks for a client.
+//! Encodes response header blocks.
 
 use super::{FIELD_OVERHEAD_BYTES, TABLE_BYTES, static_table};
 
-/// Names of fields that nearly every answer has, with few values. From the second time on, such a field takes one byte.
+/// Fields that nearly every response has, with few distinct values. They are indexed, so that
+/// repeats take one byte.
 const USUAL: [&[u8]; 2] = [b"content-type", b"grpc-status"];
-/// Sizes of all fields in the client's table together. Below this limit no field is ever removed, so their numbers are simple to know.
+/// Limit on the total size of indexed fields. Below it nothing is evicted, which keeps indexes
+/// simple.
 const KEPT_BYTES_MAX: usize = TABLE_BYTES;
 
+/// An HPACK encoder. It indexes only a few common fields and does not use Huffman coding.
 #[derive(Debug, Default)]
 pub struct Encoder {
-    /// Fields in the client's table, oldest first.
+    /// Entries of the dynamic table, oldest first.
     kept: Vec<Kept>,
     kept_bytes: usize,
     table: ClientTable,
@@ -18,18 +21,18 @@ pub struct Encoder {
 /// A name and its value.
 type Kept = (Box<[u8]>, Box<[u8]>);
 
-/// The client's table for our fields.
+/// State of the dynamic table in the client's decoder.
 #[derive(Debug, Default, PartialEq, Eq)]
 enum ClientTable {
     #[default]
     Usable,
-    /// The client wants a smaller table. The next block must say that we use none.
+    /// The client asked for a smaller table. The next block must set its size to 0.
     ToBeGivenUp,
     GivenUp,
 }
 
 impl Encoder {
-    /// The client limits the table in its settings.
+    /// Applies the client's SETTINGS_HEADER_TABLE_SIZE.
     pub fn limit_table(&mut self, bytes_max: u32) {
         if (bytes_max as usize) < TABLE_BYTES && self.table == ClientTable::Usable {
             self.table = ClientTable::ToBeGivenUp;
@@ -46,6 +49,7 @@ impl Encoder {
         }
     }
 
+    /// Writes the `:status` pseudo-header.
     pub fn status(out: &mut Vec<u8>, status: u16) {
         if status == 200 {
             return out.push(0x80 | static_table::STATUS_200);
@@ -76,7 +80,7 @@ impl Encoder {
     }
 }
 
-/// Writes an integer into the lowest `prefix` bits of a byte, and behind it (RFC 7541, section 5.1).
+/// Writes an integer with a `prefix`-bit prefix (RFC 7541, section 5.1).
 fn integer(out: &mut Vec<u8>, first: u8, prefix: u32, value: usize) {
     let limit = (1 << prefix) - 1;
     if value < limit {
@@ -112,7 +116,7 @@ mod tests {
         out
     }
 
-    /// Another library reads the blocks.
+    /// Differential test against another HPACK decoder.
     #[test]
     fn others_read_what_we_write() {
         let (mut encoder, mut decoder) = (Encoder::default(), loona_hpack::Decoder::new());

@@ -1,13 +1,15 @@
-//! One header field, in one piece of memory that all requests with this field share.
+//! A header field, stored in one allocation that all requests with this field share.
 
 use std::fmt;
 use std::sync::Arc;
 
 use super::static_table;
 
+/// A header field. Cloning it is cheap.
 #[derive(Clone)]
 pub struct Field {
     text: Text,
+    /// How the connection treats the field.
     pub kind: Kind,
 }
 
@@ -15,19 +17,24 @@ pub struct Field {
 enum Text {
     /// Position in the static table.
     Static(u8),
-    /// The name, and the value behind it.
+    /// The name, followed by the value.
     Own { text: Arc<[u8]>, name_len: u32 },
 }
 
 /// The meaning of a field for the connection (RFC, sections 8.2 and 8.3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
+    /// The `:method` pseudo-header.
     Method,
+    /// The `:scheme` pseudo-header.
     Scheme,
+    /// The `:authority` pseudo-header.
     Authority,
+    /// The `:path` pseudo-header.
     Path,
+    /// The `content-length` header.
     ContentLength,
-    /// A field for the server above us.
+    /// A regular field, passed on to the application.
     Ordinary,
     /// A field that no request may have.
     Forbidden,
@@ -43,6 +50,7 @@ impl Field {
         })
     }
 
+    /// Creates a field by copying its name and value.
     pub fn new(name: &[u8], value: &[u8]) -> Field {
         let mut text = Vec::with_capacity(name.len() + value.len());
         text.extend_from_slice(name);
@@ -50,13 +58,14 @@ impl Field {
         Field::joined(&text, name.len())
     }
 
-    /// A field from its name with its value behind it.
+    /// Creates a field from its name followed by its value.
     pub fn joined(text: &[u8], name_len: usize) -> Field {
         let (name, value) = text.split_at(name_len);
         let kind = Kind::of(name, value);
         Field { text: Text::Own { text: text.into(), name_len: name_len as u32 }, kind }
     }
 
+    /// The field name.
     pub fn name(&self) -> &[u8] {
         match &self.text {
             Text::Static(at) => static_table::FIELDS[usize::from(*at)].0.as_bytes(),
@@ -64,6 +73,7 @@ impl Field {
         }
     }
 
+    /// The field value.
     pub fn value(&self) -> &[u8] {
         match &self.text {
             Text::Static(at) => static_table::FIELDS[usize::from(*at)].1.as_bytes(),

@@ -1,7 +1,7 @@
 //! HPACK's Huffman code (RFC 7541, appendix B).
 //!
-//! Codes of one length follow each other in the order of their bytes, and the first of a length follows the last of the length before. So a list of
-//! the bytes by length is the whole code.
+//! The code is canonical: codes of one length are consecutive in byte order, and each length
+//! continues where the previous one ended. A list of the bytes by code length therefore defines it.
 
 /// Bytes by the length of their code in bits, each with the lowest first.
 #[rustfmt::skip]
@@ -26,7 +26,7 @@ const BYTES: [(u32, &[u8]); 21] = [
     (26, b"\xc0\xc1\xc8\xc9\xca\xcd\xd2\xd5\xda\xdb\xee\xf0\xf2\xf3\xff"),
     (27, b"\xcb\xcc\xd3\xd4\xd6\xdd\xde\xdf\xf1\xf4\xf5\xf6\xf7\xf8\xfa\xfb\xfc\xfd\xfe"),
     (28, b"\x02\x03\x04\x05\x06\x07\x08\x0b\x0c\x0e\x0f\x10\x11\x12\x13\x14\x15\x17\x18\x19\x1a\x1b\x1c\x1d\x1e\x1f\x7f\xdc\xf9"),
-    // (The code after these three stands for the end of a text. It is never sent.)
+    // The code after these three is EOS, which is never sent.
     (30, b"\n\r\x16"),
 ];
 
@@ -42,7 +42,8 @@ const FIRST: [u32; BYTES.len()] = {
     first
 };
 
-/// The byte whose code begins a text with these eight bits, and the length of the code. Length 0: the code is longer.
+/// Lookup table from the next eight bits to the decoded byte and its code length. Length 0 means
+/// that the code is longer.
 const SHORT: [(u8, u8); 256] = {
     let mut short = [(0, 0); 256];
     let mut at = 0;
@@ -63,17 +64,17 @@ const SHORT: [(u8, u8); 256] = {
     short
 };
 
-/// The text is not encoded as RFC 7541 wants it.
+/// The input is not valid HPACK.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Malformed;
 
-/// Appends the text behind a code.
+/// Decodes a Huffman-coded string and appends it to `text`.
 ///
 /// # Errors
-/// The code has bits that stand for nothing.
+/// The input contains EOS or invalid padding.
 pub fn decode(code: &[u8], text: &mut Vec<u8>) -> Result<(), Malformed> {
     let mut code = code.iter();
-    // The next bits, from the highest on, and their number.
+    // The bit buffer, most significant bit first, and the number of bits in it.
     let (mut bits, mut have) = (0_u64, 0_u32);
     loop {
         while have <= 56
@@ -96,7 +97,7 @@ pub fn decode(code: &[u8], text: &mut Vec<u8>) -> Result<(), Malformed> {
             }
         }
         if length > have {
-            // The last byte is filled up with ones.
+            // The last byte is padded with ones.
             let is_padding = have < 8 && bits.leading_ones() >= have;
             return if is_padding { Ok(()) } else { Err(Malformed) };
         }

@@ -1,5 +1,6 @@
-//! Fields that every HTTP/2 program knows (RFC 7541, appendix A). The first has index 1.
+//! The HPACK static table (RFC 7541, appendix A).
 
+/// Names and values of the static table. The first entry has index 1.
 #[rustfmt::skip]
 pub const FIELDS: [(&str, &str); 61] = [
     (":authority", ""), (":method", "GET"), (":method", "POST"), (":path", "/"), (":path", "/index.html"),

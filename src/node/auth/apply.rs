@@ -1,4 +1,4 @@
-//! Applied requests about users and roles, and their answers.
+//! Applies auth requests and encodes their responses.
 
 use bytes::Bytes;
 use norn_proto::authpb;
@@ -10,14 +10,13 @@ use super::{Auth, Caller, ROOT};
 use crate::wire::Writer;
 use crate::{Error, Time};
 
-/// Requests that do not need the role `root`: every caller may make them, or they have a rule of
-/// their own.
+/// Requests that do not require the `root` role: they are open to all, or have their own check.
 const OPEN: [AuthCall; 4] =
     [AuthCall::Authenticate, AuthCall::Status, AuthCall::UserGet, AuthCall::RoleGet];
 
 impl Auth {
-    /// Applies a request about users and roles. `w` has the header of the answer already. `applied`:
-    /// index of the entry.
+    /// Applies an auth request. `w` already holds the response header. `applied` is the index of
+    /// the entry.
     pub(crate) fn apply(
         &mut self,
         caller: &Caller,
@@ -74,8 +73,8 @@ impl Auth {
     }
 }
 
-/// The log line for a change, in etcd's words. It never contains a password. `None`: the request
-/// changes nothing.
+/// Returns etcd's log message and fields for a change, never with a password. `None` for read-only
+/// requests.
 pub(crate) fn line(request: &AuthRequest) -> Option<(&'static str, Vec<(&'static str, String)>)> {
     let of_user = |name: &String| ("user-name", name.clone());
     let of_role = |name: &String| ("role-name", name.clone());

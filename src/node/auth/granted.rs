@@ -1,5 +1,5 @@
-//! The keys that a user may read and write: the permissions of all its roles, joined where they
-//! touch.
+//! The keys that a user may read and write: the permissions of all its roles, merged into disjoint
+//! ranges.
 
 use bytes::Bytes;
 use norn_mvcc::KeyRange;
@@ -7,7 +7,7 @@ use norn_proto::authpb::{Permission, permission};
 
 use super::Access;
 
-/// A range of keys: its first key, and its end, which is not part of it. `None`: there is no end.
+/// A key range: inclusive start and exclusive end. `None` means unbounded.
 type Span = (Bytes, Option<Bytes>);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -39,7 +39,8 @@ impl Granted {
             Access::Write => &self.write,
         };
         let (start, end) = span(range);
-        // Spans do not touch each other, so a range is granted only if a single span contains it.
+        // Spans are disjoint and not adjacent, so a range is granted only if a single span contains
+        // it.
         let before = spans.partition_point(|(from, _)| *from <= start);
         let Some((_, to)) = before.checked_sub(1).map(|i| &spans[i]) else { return false };
         match (to, end) {
@@ -69,7 +70,7 @@ fn joined(mut spans: Vec<Span>) -> Vec<Span> {
             Some((_, None)) => break,
             Some((_, Some(end))) if from <= *end => match to {
                 Some(to) => *end = to.max(std::mem::take(end)),
-                None => all.last_mut().expect("it was there").1 = None,
+                None => all.last_mut().expect("matched above").1 = None,
             },
             _ => all.push((from, to)),
         }
@@ -104,18 +105,17 @@ mod tests {
         ];
         let granted = Granted::new(all.iter());
         let has = |access, key, end| granted.has(access, &KeyRange::new(bytes(key), bytes(end)));
-        assert!(has(Access::Read, "b", "e"), "over the border of two");
+        assert!(has(Access::Read, "b", "e"), "spans two permissions");
         assert!(has(Access::Read, "a", "f") && !has(Access::Read, "a", "f\0"));
         assert!(has(Access::Read, "k", "") && !has(Access::Read, "k", "l"));
         assert!(!has(Access::Write, "b", "") && has(Access::Write, "c", ""));
         assert!(has(Access::Write, "x", "\0") && has(Access::Write, "y", "z"));
-        assert!(!has(Access::Read, "x", ""), "who may write may not read for that");
+        assert!(!has(Access::Read, "x", ""), "write permission does not imply read permission");
         assert!(!has(Access::Write, "w", "\0"));
     }
 
     proptest! {
-        /// Permissions and ranges over keys of one letter: a range gives the same answer as its
-        /// keys one by one.
+        /// With single-letter keys, checking a range agrees with checking each of its keys.
         #[test]
         fn a_range_is_granted_if_each_of_its_keys_is(
             given in prop::collection::vec((0u8..12, 1u8..6), 0..6),

@@ -1,4 +1,4 @@
-//! Requests about users and roles, as the log holds them.
+//! Auth requests, as stored in the raft log.
 
 use bytes::Bytes;
 use norn_proto::etcdserverpb as pb;

@@ -20,22 +20,22 @@ use crate::{Error, Time};
 const ENABLED: &[u8] = b"authEnabled";
 const REVISION: &[u8] = b"authRevision";
 
-/// Row of the first revision. etcd stores it from its first start on, Norn only after a change. It
-/// sorts after the other rows of its table.
+/// The row for the initial auth revision. etcd stores it from its first start, Norn only after a
+/// change. It sorts after the other rows of its table.
 pub(crate) const FIRST_REVISION: (&[u8], &[u8]) = (REVISION, &1u64.to_be_bytes());
 
-/// A change of one row: table, key and new value. `None`: the row is removed.
+/// A change to one row: table, key and new value. `None` removes the row.
 pub(crate) type Row = (Table, Bytes, Option<Bytes>);
 
 #[derive(Debug)]
 pub(crate) struct Auth {
     is_enabled: bool,
-    /// Grows by one with each change, from 1 on.
+    /// Starts at 1 and increases with each change.
     revision: u64,
     users: BTreeMap<String, User>,
     roles: BTreeMap<String, Role>,
     tokens: Tokens,
-    /// Permissions of users that made a request since the last change.
+    /// Cached permissions of users that made a request since the last change.
     granted: BTreeMap<String, Granted>,
     /// Changed rows that are still to be stored.
     rows: Vec<Row>,
@@ -78,7 +78,7 @@ impl Auth {
         self.revision
     }
 
-    /// Checks that the last request has left no row to be stored. A refused request changes none.
+    /// Asserts that the rows of the last request were stored. A rejected request changes none.
     pub(super) fn assert_stored(&self) {
         let count = self.rows.len();
         assert!(count == 0, "{count} rows of the last request are not stored");
@@ -91,7 +91,7 @@ impl Auth {
 
     // Identity.
 
-    /// Returns the user of a token, or an error if the token is unknown or has run out.
+    /// Returns the user of a token, or an error if the token is unknown or expired.
     pub(crate) fn token_user(
         &mut self,
         token: &str,
@@ -102,8 +102,8 @@ impl Auth {
         Ok(user.to_owned())
     }
 
-    /// Takes over the tokens of `before`, the store that a snapshot has replaced. Snapshots have no
-    /// tokens, and clients must be able to go on with theirs.
+    /// Takes over the tokens of `before`, the store that a snapshot replaced. Snapshots contain no
+    /// tokens, and clients' tokens must stay valid.
     pub(crate) fn take_tokens(&mut self, before: &mut Auth) {
         if self.is_enabled {
             self.tokens = std::mem::take(&mut before.tokens);
@@ -202,8 +202,8 @@ impl Auth {
         }
     }
 
-    /// Gives a user a new token, and returns it. It consists of `request.simple_token`, which comes
-    /// from the member that was asked, and `index`.
+    /// Issues a new token for a user. It consists of `request.simple_token`, chosen by the member
+    /// that received the request, and `index`.
     pub(crate) fn authenticate(
         &mut self,
         request: &pb::InternalAuthenticateRequest,
@@ -217,7 +217,7 @@ impl Auth {
         if ttl_ms == 0 || self.users.get(&request.name).is_none_or(has_no_password) {
             return Err(Error::AuthFailed);
         }
-        // A member with signed tokens asks for no simple token.
+        // A member that uses JWTs requests no simple token.
         if request.simple_token.is_empty() {
             return Ok(String::new());
         }
@@ -363,13 +363,13 @@ impl Auth {
         }
         let mut role = self.roles.get(&r.name).ok_or(Error::RoleNotFound)?.clone();
         let all = &mut role.key_permission;
-        // Only the first permission with the key is looked at, as in etcd.
+        // As in etcd, only the first permission with this key is considered.
         let at = all.partition_point(|other| other.key < *key);
         let is_same = |other: &&mut Permission| other.key == *key && other.range_end == *end;
         match all.get_mut(at).filter(is_same) {
             Some(other) => other.perm_type = permission.perm_type,
             None => {
-                // Slices would keep all entries in memory that came with this one.
+                // Copies the keys: slices would keep the buffer of the whole entry batch alive.
                 let [key, range_end] = [key, end].map(|bytes| Bytes::copy_from_slice(bytes));
                 all.push(Permission { key, range_end, ..permission });
                 all.sort_by(|a, b| a.key.cmp(&b.key));
@@ -410,7 +410,7 @@ impl Auth {
         self.rows.push((table, Bytes::copy_from_slice(key), Some(value.into())));
     }
 
-    /// Counts a change. Permissions that were worked out before it are forgotten.
+    /// Increments the auth revision and invalidates the permission cache.
     fn changed(&mut self) {
         self.revision += 1;
         self.granted.clear();
@@ -430,7 +430,8 @@ fn has_no_password(user: &User) -> bool {
     matches!(user.options, Some(UserAddOptions { no_password: true }))
 }
 
-/// Decodes a password hash from its form in the log. The member that was asked has made the hash.
+/// Decodes a password hash from its form in the log. The member that received the request computed
+/// the hash.
 fn hash(encoded: &str) -> Result<Bytes, Error> {
     BASE64_STANDARD.decode(encoded).map(Bytes::from).map_err(|_| Error::BadPasswordHash)
 }

@@ -1,6 +1,6 @@
-//! Simple tokens. Each has sixteen letters from the member that was asked, a dot, and a log index.
-//! The entry behind that index tells every member of the token. Tokens live in memory, and are gone
-//! after a restart.
+//! Simple tokens: sixteen letters chosen by the member that received the request, a dot, and a log
+//! index. Every member learns the token from the entry after that index. Tokens are kept in memory
+//! and lost on restart.
 
 use std::collections::BTreeMap;
 
@@ -8,9 +8,8 @@ use norn_raft::Index;
 
 use crate::Time;
 
-/// Tokens that may be alive, of all users. Further ones are refused until some have run out. Each
-/// takes a tenth of a second of a processor, so honest clients cannot get as many within the life
-/// of a token.
+/// Maximum number of live tokens of all users. Further ones are refused until some expire. Each
+/// costs 0.1 s of CPU for bcrypt, so legitimate clients cannot reach this within a token's TTL.
 const TOKENS_MAX: usize = 100_000;
 
 #[derive(Debug)]
@@ -34,7 +33,7 @@ impl Tokens {
         true
     }
 
-    /// The user of a token. Each use prolongs the token's life, on this member only.
+    /// Returns the user of a token. Each use extends the token's TTL, on this member only.
     pub(super) fn user(&mut self, token: &str, now: Time, ttl_ms: u64) -> Option<&str> {
         let found = self.all.get_mut(token).filter(|found| now < found.ends_at)?;
         found.ends_at = now + ttl_ms;
@@ -58,8 +57,8 @@ impl Tokens {
     }
 }
 
-/// Log index of the entry that a token comes from: the index in the token plus one. A member that
-/// has not applied that entry does not know the token yet.
+/// Log index of the entry that issued a token: the index in the token plus one. A member does not
+/// know the token until it has applied that entry.
 pub(crate) fn log_index(token: &str) -> Option<Index> {
     let (_, before) = token.split_once('.')?;
     before.parse::<u64>().ok()?.checked_add(1).map(Index)

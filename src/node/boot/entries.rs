@@ -6,7 +6,7 @@ use norn_storage::{DiskError, DiskRead, FileName, identity, revlog};
 use crate::config::Config;
 use crate::layout::{TAKEN_OVER, UNUSED};
 
-/// Names that one log line lists. An operator needs examples, not the whole directory.
+/// Maximum number of names in one log line. An operator needs examples, not the whole directory.
 const UNKNOWN_LISTED_MAX: usize = 20;
 
 pub(super) fn is_directory(disk: &impl DiskRead, path: &FileName) -> Result<bool, DiskError> {
@@ -19,7 +19,7 @@ fn list(disk: &impl DiskRead, dir: &FileName) -> Result<Vec<String>, DiskError> 
     if disk.len(dir)?.is_some() { Ok(Vec::new()) } else { disk.list(dir) }
 }
 
-/// Checks that the directories can be listed, and that their entries lead somewhere.
+/// Checks that the directories can be listed and that their entries are accessible.
 pub(super) fn check_access(disk: &impl DiskRead, config: &Config) -> Result<(), DiskError> {
     for dir in [&config.wal_dir, &config.rev_dir, &config.snap_dir] {
         for name in disk.list(dir)? {
@@ -29,8 +29,9 @@ pub(super) fn check_access(disk: &impl DiskRead, config: &Config) -> Result<(), 
     Ok(())
 }
 
-/// A file that looks like data, and that a start would otherwise ignore: a backup copied into the
-/// directory that older versions had in place of `snap/db`, or a member at the wrong depth.
+/// Finds a file that looks like data but that startup would ignore: a backup copied into the
+/// directory that older versions had in place of `snap/db`, or a member directory at the wrong
+/// depth.
 pub(super) fn misplaced(
     disk: &impl DiskRead,
     config: &Config,
@@ -57,7 +58,7 @@ pub(super) fn misplaced(
     Ok(None)
 }
 
-/// A file beside the store and the WAL that only a member with a WAL has written.
+/// Finds a file outside the store and the WAL that only a member with a WAL would have written.
 pub(super) fn of_a_member(
     disk: &impl DiskRead,
     config: &Config,
@@ -79,7 +80,7 @@ pub(super) fn of_a_member(
     Ok(files.into_iter().next())
 }
 
-/// Whether a file in the snapshot directory is an unfinished one of Norn or etcd.
+/// Whether a file in the snapshot directory is a temporary file of Norn or etcd.
 pub(super) fn is_temporary(name: &str) -> bool {
     let is_etcds = name.strip_prefix("tmp").is_some_and(|rest| rest.parse::<u64>().is_ok());
     is_etcds
@@ -88,7 +89,7 @@ pub(super) fn is_temporary(name: &str) -> bool {
             .any(|own| name.starts_with(own))
 }
 
-/// Entries that neither Norn nor etcd has written. A start leaves them alone, and says so.
+/// Lists entries that neither Norn nor etcd wrote. Startup logs them and leaves them alone.
 pub(super) fn unknown(disk: &impl DiskRead, config: &Config) -> Result<Vec<FileName>, DiskError> {
     let mut unknown = Vec::new();
     let mut collect = |dir: &FileName, is_known: &dyn Fn(&str) -> bool| {

@@ -1,4 +1,4 @@
-//! Identity of a node, and its raft: made at the first start, or read from the disk.
+//! A node's identity and raft state: created at the first start, or read from disk.
 
 use bytes::Bytes;
 use norn_proto::etcdserverpb as pb;
@@ -26,7 +26,7 @@ pub(super) struct Identity {
     pub(super) saved: WalState,
 }
 
-/// Makes the identity at the first start, at which a node founds a cluster or joins one.
+/// Creates the identity at the first start, when a node bootstraps a cluster or joins one.
 pub(super) fn begin<D: Disk>(disk: &mut D, config: &Config) -> Result<Identity, BootError> {
     let (id, cluster_id, peers) = match &config.start {
         Start::New { members, .. } => {
@@ -41,8 +41,8 @@ pub(super) fn begin<D: Disk>(disk: &mut D, config: &Config) -> Result<Identity, 
             let peers = members
                 .iter()
                 .map(|m| {
-                    // Founders are recorded with their names. A member that joins later has none
-                    // until it publishes it.
+                    // Initial members are recorded with their names. A member that joins later has
+                    // none until it publishes it.
                     let founded = Member { name: m.name.clone(), ..m.clone() };
                     Peer { id: NodeId(m.id), context: founded.to_json().into() }
                 })
@@ -68,7 +68,7 @@ pub(super) struct OpenWal {
     pub(super) replay: Replay,
 }
 
-/// Makes the identity of a member that has run before. Its store has applied the entry `applied`,
+/// Restores the identity of a member that has run before. Its store has applied the entry `applied`
 /// and has these members.
 pub(super) fn restart<D: Disk>(
     disk: &mut D,
@@ -86,8 +86,8 @@ pub(super) fn restart<D: Disk>(
         "entry {applied} is not in {start:?}..={last}"
     );
     // A commit index alone is not synced, so the revision log may have applied more.
-    // The first write has a term behind its entries. Without one the write was cut short, and no
-    // other member heard of these entries.
+    // The first write has the hard state after its entries. Without a term, that write was torn,
+    // and no other member has seen these entries.
     let is_unused = start.index == 0 && saved.term == 0 && applied == 0;
     if is_unused {
         entries.clear();
@@ -112,14 +112,14 @@ pub(super) fn restart<D: Disk>(
     };
     let storage = MemStorage::recovered(snapshot, hard_state, entries);
     let mut raft = new_raft(config, id, Index(applied), storage)?;
-    // A member that joined is not a founder, whatever its flags say at its next start: it waits for
-    // the leader.
+    // A member that joined is not an initial member, whatever its flags say at the next start: it
+    // waits for the leader.
     if is_unused
         && let Start::New { members, .. } = &config.start
         && members.iter().any(|member| member.id == id)
     {
-        // All founding entries are made again. With a part of them, the member would know too few
-        // others to ever hear of the rest.
+        // Recreates all bootstrap entries. With only some of them, the member would know too few
+        // peers to ever learn the rest.
         let mut members = members.clone();
         members.sort_by_key(|m| m.id);
         let peers = members
@@ -139,13 +139,13 @@ pub(super) fn decode_entries(entries: &[WalEntry]) -> Result<Vec<Entry>, BootErr
     entries.iter().map(decode).collect()
 }
 
-/// Last entry that must be committed, judging by the entries of a log: the last membership change
-/// but one. No leader proposes a change before it has applied the one before.
+/// The last entry that the log itself proves committed: the second-to-last membership change. A
+/// leader proposes a change only after applying the previous one.
 ///
-/// The commit index says so, too, but is written behind the entries that came with it, and a crash
-/// can come between them. Without this rule the member could be elected by a majority of the
-/// configuration before both changes. Such a majority need not overlap with one of the
-/// configuration after them.
+/// The commit index shows this too, but it is written after the entries that came with it, and a
+/// crash can separate them. Without this rule, the member could be elected by a majority of the
+/// configuration before both changes, which need not overlap with a majority of the configuration
+/// after them.
 fn proven_commit(entries: &[Entry]) -> u64 {
     let mut changes = entries.iter().rev().filter(|entry| entry.kind != EntryKind::Normal);
     changes.nth(1).map_or(0, |entry| entry.index.0)

@@ -1,5 +1,5 @@
-//! `--force-new-cluster`: a member whose quorum is lost for good goes on alone, under its own id
-//! and with all that it has.
+//! `--force-new-cluster`: after permanent quorum loss, a member continues as a single-member
+//! cluster, with its own id and all its data.
 
 use bytes::Bytes;
 use norn_raft::{ConfChange, ConfChangeKind, Entry, EntryKind, Index, NodeId, Term, codec};
@@ -12,7 +12,7 @@ use crate::log::writes::wal_entry;
 use crate::members::recorded::{Note, replay_change};
 use crate::members::{ChangeContext, Member, Members};
 
-/// A member that is to go on alone, with the content of its log.
+/// The member that forms the new cluster, with its log.
 pub(super) struct Survivor<'a> {
     pub(super) id: u64,
     /// Members as of the entry `applied`.
@@ -23,7 +23,7 @@ pub(super) struct Survivor<'a> {
 }
 
 impl Survivor<'_> {
-    /// Removes every other member, durably. A member that is alone already stays as it is.
+    /// Durably removes every other member. Does nothing if this member is already the only one.
     ///
     /// All entries count as committed: this member cannot know which of the last ones were
     /// acknowledged, and none of these may be lost.
@@ -33,8 +33,8 @@ impl Survivor<'_> {
         wal: &mut Wal,
         config: &Config,
     ) -> Result<(WalState, Vec<Note>), BootError> {
-        // The new entries get a new term. If another member comes back, it must not take its old
-        // entries for these.
+        // The new entries get a new term, so that a returning member cannot mistake its old entries
+        // for them.
         let term = self.state.term + 1;
         let changed = self.stay_a_member(term);
         let last = self.entries.last().map_or(0, |entry| entry.index.0);
@@ -46,8 +46,8 @@ impl Survivor<'_> {
             }
         }
         let changes = self.changes(config);
-        // The last entries may already remove the other members. To be committed in the usual way,
-        // these entries would need those members.
+        // The last entries may already remove the other members. Committing them normally would
+        // need those members.
         let is_settled = commit == self.state.commit;
         if changes.is_empty() && is_settled && changed.is_none() {
             return Ok((self.state, Vec::new()));
@@ -74,8 +74,8 @@ impl Survivor<'_> {
         Ok((state, vec![("forcing restart member", fields)]))
     }
 
-    /// Replaces uncommitted entries that would remove this member itself by empty ones: the
-    /// majority that was to agree is gone. Returns the position from which on entries are new.
+    /// Replaces uncommitted entries that would remove this member with empty ones, since the
+    /// majority that could commit them is gone. Returns the position of the first changed entry.
     fn stay_a_member(&mut self, term: u64) -> Option<usize> {
         let (commit, id) = (self.state.commit, self.id);
         let removes = |entry: &Entry| {
@@ -95,8 +95,8 @@ impl Survivor<'_> {
         Some(first)
     }
 
-    /// Changes that leave this member alone. It becomes a voter before the others are removed, so
-    /// that there is always a voter.
+    /// The configuration changes that make this the only member. It becomes a voter before the
+    /// others are removed, so that there is always a voter.
     fn changes(&self, config: &Config) -> Vec<ConfChange> {
         let own = self.members.member(self.id);
         let mut changes = Vec::new();

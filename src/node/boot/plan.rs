@@ -1,17 +1,18 @@
-//! The decision of a start: a pure function from what is on the disk to a plan or a refusal.
-//! `docs/data-safety.md` has it as a table.
+//! The startup decision: a pure function from the findings on disk to a plan or a refusal.
+//! `docs/data-safety.md` shows it as a table.
 //!
-//! The WAL holds promises that only this member knows, so nothing can replace it. The store holds
-//! results that every member has, so any state that the WAL continues can replace it.
+//! The WAL holds votes and acknowledgements that only this member knows, so nothing can replace it.
+//! The store holds results that every member has, so any state that the WAL continues can replace
+//! it.
 
 use norn_storage::FileName;
 use norn_storage::wal::{WalMark, WalPosition};
 
-/// What a start has found on the disk.
+/// What startup found on disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Findings {
     pub(super) wal: WalFinding,
-    /// A file that an operator has put where no start looks for data.
+    /// A data file in a location that startup does not read.
     pub(super) misplaced: Option<FileName>,
     pub(super) states: States,
 }
@@ -20,7 +21,7 @@ pub(super) struct Findings {
 pub(super) enum WalFinding {
     /// There is no segment. `evidence`: a file that only a member with a WAL writes.
     Absent { evidence: Option<FileName> },
-    /// A record that a start needs is damaged. The text names file and offset.
+    /// A required record is corrupt. The message names the file and offset.
     Damaged(String),
     /// A leader has proved that acknowledged entries are missing.
     LostEntries,
@@ -39,7 +40,7 @@ pub(super) struct Owner {
     pub(super) cluster: u64,
 }
 
-/// The states from which a member could go on. Only an intact WAL makes them worth reading.
+/// The candidate states that a member could resume from. They are only read if the WAL is intact.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct States {
     /// The revision log.
@@ -50,7 +51,7 @@ pub(super) struct States {
     pub(super) received: State,
     /// The database that was fetched from a peer for a repair.
     pub(super) fetched: State,
-    /// The empty state, if the WAL is known to describe all that the member ever stored.
+    /// The empty state, if the WAL is known to contain the member's entire history.
     pub(super) empty: State,
     /// Whether Norn or etcd has left anything beside the WAL.
     pub(super) is_data_dir_used: bool,
@@ -62,7 +63,7 @@ pub(super) enum State {
     Absent,
     /// An import that was interrupted. It holds nothing that its source does not.
     Unfinished,
-    /// The text names the file and the damage.
+    /// The message names the file and the corruption.
     Damaged(String),
     /// A database whose cluster does not have this member.
     Foreign,
@@ -135,7 +136,8 @@ pub(super) fn decide(findings: &Findings, is_forced: bool) -> Result<Plan, Refus
 
 fn choose_state(states: &States, base: u64, last: u64, is_forced: bool) -> Result<Plan, Refusal> {
     let States { store, database, received, fetched, empty, is_data_dir_used } = states;
-    // The WAL is written before the state. So these have outlived entries that were acknowledged.
+    // The WAL is written before the state, so a state that is ahead of it proves that acknowledged
+    // entries were lost.
     for (source, state) in [(Source::Store, store), (Source::Database, database)] {
         if let State::Intact { index, fit: Fit::Ahead } = *state {
             return Err(Refusal::AheadOfWal { source, index, last });
@@ -158,7 +160,7 @@ fn choose_state(states: &States, base: u64, last: u64, is_forced: bool) -> Resul
         State::Intact { index, fit: Fit::Continues(start) } => Some((index, source, start)),
         _ => None,
     });
-    // The newest state. Of equal ones the first, because the store needs no import.
+    // Picks the newest state. On a tie the first wins, because the store needs no import.
     match usable.rev().max_by_key(|(index, ..)| *index) {
         Some((_, source, start)) => Ok(Plan::Resume { source, start }),
         None if *is_data_dir_used => Ok(Plan::Fetch),

@@ -1,4 +1,4 @@
-//! The texts of refused starts. Each names the file, the problem, and a remedy that works.
+//! Error messages for refused starts. Each names the file, the problem and a working remedy.
 
 use norn_storage::{ACCESS_REMEDY, DiskError, REMEDY};
 
@@ -59,12 +59,12 @@ pub(super) fn explain(refusal: Refusal, config: &Config) -> BootError {
     })
 }
 
-/// The error for a file that is out of reach, and not known to be damaged.
+/// The error for a file that is inaccessible but not known to be corrupt.
 pub(super) fn inaccessible(error: &DiskError) -> BootError {
     BootError(format!("{error}. {ACCESS_REMEDY}"))
 }
 
-/// Says why no state on the disk fits the WAL, whose newest snapshot has the index `base`.
+/// Explains why no state on disk fits the WAL, whose newest snapshot has the index `base`.
 pub(super) fn missing_state(states: &States, base: u64, config: &Config) -> String {
     let files = [
         (config.rev_dir.clone(), &states.store),

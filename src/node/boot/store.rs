@@ -1,4 +1,4 @@
-//! Carries out the plan of a start for the store: opens it, or replaces it.
+//! Executes the startup plan for the store: opens or replaces it.
 //!
 //! A crash at any step leaves a directory for which the next start makes the same plan. A database
 //! keeps its name until its import is durable, and until then the store has applied nothing.
@@ -20,7 +20,7 @@ use crate::snapshot::import::{import, run};
 use crate::snapshot::replace::{clear_leftovers, remove_store};
 use crate::state::restored::Restored;
 
-/// The files of a member that starts, and the lines that the operator is to get about them.
+/// The files of a starting member, and the warnings to log about them.
 pub(super) struct Files<'a, D, R> {
     pub(super) disk: &'a mut D,
     pub(super) reader: &'a R,
@@ -28,7 +28,7 @@ pub(super) struct Files<'a, D, R> {
     pub(super) notes: Vec<Note>,
 }
 
-/// The revision log, and what it has in memory.
+/// The revision log and the in-memory state restored from it.
 pub(super) type Store<R> = (RevisionLog<R>, Restored);
 
 impl<D: Disk, R: Reader> Files<'_, D, R> {
@@ -66,7 +66,7 @@ impl<D: Disk, R: Reader> Files<'_, D, R> {
         Ok(())
     }
 
-    /// Quarantines a file that the start does not need. On a full disk it stays where it is.
+    /// Quarantines a file that startup does not need. On a full disk it stays in place.
     fn quarantine_unneeded(&mut self, file: &FileName, reason: &str) -> Result<(), DiskError> {
         match self.quarantine(file, reason) {
             Err(DiskError::NoSpace { .. }) => Ok(()),
@@ -82,7 +82,7 @@ impl<D: Disk, R: Reader> Files<'_, D, R> {
         Ok(())
     }
 
-    /// Opens the store that the start has read.
+    /// Opens the store that startup inspected.
     pub(super) fn open(&mut self, store: InspectedLog<R>) -> Result<RevisionLog<R>, BootError> {
         let cut = store.recovered().cut.clone();
         let (log, kept) = store.open(self.disk, Some(&self.config.quarantine_dir()))?;
@@ -121,7 +121,7 @@ impl<D: Disk, R: Reader> Files<'_, D, R> {
         Ok((log, restored))
     }
 
-    /// Takes the present store out of the way of one from `source`.
+    /// Removes or quarantines the current store to make way for one from `source`.
     pub(super) fn set_aside(&mut self, store: &State, source: Source) -> Result<(), BootError> {
         let dir = self.config.rev_dir.clone();
         if self.disk.list(&dir)?.is_empty() {
@@ -129,7 +129,7 @@ impl<D: Disk, R: Reader> Files<'_, D, R> {
         }
         match store {
             State::Damaged(what) => self.quarantine(&dir, what)?,
-            // The leader's snapshot supersedes it, and the disk may have no room for both.
+            // The leader's snapshot supersedes it, and the disk may not have space for both.
             State::Intact { .. } if source == Source::Received => {
                 remove_store(self.disk, self.config)?;
             }
@@ -160,7 +160,7 @@ impl<D: Disk, R: Reader> Files<'_, D, R> {
         Ok((log, restored))
     }
 
-    /// Deals with the databases and markers that the store has made obsolete. `base`: the index of
+    /// Cleans up the databases and markers that the store has made obsolete. `base` is the index of
     /// the WAL's newest snapshot.
     pub(super) fn finish(
         &mut self,
@@ -174,8 +174,8 @@ impl<D: Disk, R: Reader> Files<'_, D, R> {
             State::Damaged(what) => self.quarantine(&config.etcd_database_file(), what)?,
             State::Absent | State::Unfinished | State::Foreign => {}
         }
-        // A database has no checksums for its values. It must not stay, to be imported after the
-        // store and it were damaged.
+        // A database has no checksums for its values. If it stayed, it could be imported later,
+        // when both it and the store are corrupt.
         let mut obsolete = vec![config.fetched_database_file(), config.verify_marker()];
         obsolete
             .extend((store.durable_index() >= base).then(|| config.received_database_file(base)));
@@ -186,7 +186,7 @@ impl<D: Disk, R: Reader> Files<'_, D, R> {
                 run(self.disk, &[DiskOp::Remove { file }, DiskOp::SyncDir { dir }])?;
             }
         }
-        // This only informs. The data directory itself need not be readable.
+        // This is informational only. The data directory itself need not be readable.
         let unknown = entries::unknown(self.disk, config).unwrap_or_default();
         if !unknown.is_empty() {
             let files = unknown.iter().map(FileName::as_str).collect::<Vec<_>>().join(", ");
@@ -196,8 +196,8 @@ impl<D: Disk, R: Reader> Files<'_, D, R> {
         Ok(())
     }
 
-    /// Renames `snap/db`, which has applied the entry `index`. A backup script that copies this
-    /// name would otherwise save the day of the takeover for ever.
+    /// Renames `snap/db`, which has applied the entry `index`. Otherwise a backup script that
+    /// copies this file would forever save the data as of the takeover.
     fn retire_database(&mut self, index: u64, applied: u64) -> Result<(), BootError> {
         let (prefix, text) = match index >= applied {
             true => (
@@ -213,7 +213,7 @@ impl<D: Disk, R: Reader> Files<'_, D, R> {
         let names = self.disk.list(&dir)?;
         let name = format!("{prefix}{index}");
         let mut choices = std::iter::once(name.clone()).chain((2..).map(|n| format!("{name}.{n}")));
-        let to = dir.join(&choices.find(|name| !names.contains(name)).expect("numbers do not end"));
+        let to = dir.join(&choices.find(|name| !names.contains(name)).expect("the iterator is infinite"));
         self.notes.push((text, vec![("from", from.to_string()), ("to", to.to_string())]));
         run(self.disk, &[DiskOp::Rename { from, to }, DiskOp::SyncDir { dir }])
     }

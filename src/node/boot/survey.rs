@@ -1,4 +1,4 @@
-//! Reads everything that a start decides on, and changes nothing.
+//! Reads everything that the startup decision depends on, without writing.
 
 use std::ops::ControlFlow;
 
@@ -18,7 +18,7 @@ use crate::layout::TAKEN_OVER;
 use crate::snapshot::import::{self, Summary};
 use crate::state::restored::Restored;
 
-/// The findings, and what was read for them and need not be read again.
+/// The findings, and the data read for them, kept to avoid reading it again.
 pub(super) struct Survey<R> {
     pub(super) findings: Findings,
     /// The WAL, if it is intact.
@@ -29,7 +29,7 @@ pub(super) struct Survey<R> {
     pub(super) fetched: Option<Summary>,
 }
 
-/// The WAL from one of its snapshots on.
+/// The WAL, read from one of its snapshots onwards.
 pub(super) struct LogOnDisk {
     pub(super) owner: Owner,
     /// `None`: the beginning of the log.
@@ -70,13 +70,13 @@ impl LogOnDisk {
         self.wal.replay().entries.get(at).map(|entry| entry.term)
     }
 
-    /// The empty state, as a source for a member that Norn has run.
+    /// The empty state as a candidate, for a member that Norn has run.
     pub(super) fn empty_state<R: Reader>(
         &self,
         reader: &R,
         config: &Config,
     ) -> Result<State, BootError> {
-        // An etcd can be started on a database without a WAL, so its WAL may not describe its data.
+        // etcd can be started on a database without a WAL, so its WAL may not describe its data.
         // Older versions give the placeholder the same name as a database that they take over.
         for name in
             reader.list(&config.snap_dir)?.iter().filter(|name| name.starts_with(TAKEN_OVER))
@@ -103,8 +103,8 @@ impl LogOnDisk {
             Err(WalError::Disk(error)) => return Err(inaccessible(&error)),
             Err(_) => return Ok(Fit::TooOld),
         };
-        // Entries lead to every checkpoint. They do not lead to a snapshot that a leader sent, nor
-        // to a restored database: its snapshot is in term 1, before any leader.
+        // Replaying entries reaches every checkpoint. It does not reach a snapshot sent by a
+        // leader, or a restored database, whose snapshot is in term 1, before any leader.
         let is_checkpoint =
             |at: &WalPosition| at.term > 1 && older.term_at(at.index) == Some(at.term);
         let mut crossed =
@@ -121,7 +121,7 @@ fn position(snapshot: &WalSnapshot) -> WalPosition {
 /// Reads the data directory.
 ///
 /// # Errors
-/// A file is out of reach, or the store is intact and not for this version.
+/// A file is inaccessible, or the store is intact but incompatible with this version.
 pub(super) fn survey<R: Reader>(reader: &R, config: &Config) -> Result<Survey<R>, BootError> {
     let has_wal = match Wal::exists(reader, &config.wal_dir) {
         Err(WalError::Disk(error)) => return Err(inaccessible(&error)),
@@ -176,8 +176,8 @@ fn read_wal<R: Reader>(
     Ok((WalFinding::Intact { base: log.start().index, last: log.last_index() }, Some(log)))
 }
 
-/// A file which shows that a member has run here. A first start that was interrupted before it had
-/// a WAL leaves an empty store, or etcd's empty database: these do not count.
+/// Finds a file that shows that a member has run here. The empty store or empty etcd database of a
+/// first start that was interrupted before it had a WAL does not count.
 fn evidence_of_wal<R: Reader>(reader: &R, config: &Config) -> Result<Option<FileName>, BootError> {
     match InspectedLog::read(
         reader,
@@ -226,7 +226,7 @@ impl<R: Reader> Survey<R> {
                 let id = log.owner.member;
                 let knows_us = members.member(id).is_some() || members.is_removed(id);
                 // `etcdctl` 3.4 restores a database with the members of its old cluster, at the
-                // index of the WAL's snapshot. A member that joins is not yet in its own database.
+                // index of the WAL's snapshot. A joining member is not yet in its own database.
                 let is_etcds_own =
                     *index >= base && !matches!(store, State::Intact { index: 1.., .. });
                 match knows_us || is_etcds_own || members.is_empty() {
@@ -274,7 +274,8 @@ impl<R: Reader> Survey<R> {
     ) -> Result<State, BootError> {
         let damaged = |error: RevLogError| match error {
             RevLogError::Disk(error) if !error.is_media_error() => Err(inaccessible(&error)),
-            // Without the remedy in the error's own text: the start may repair the store.
+            // Leaves out the remedy in the error's own message, because startup may repair the
+            // store.
             error => Ok(State::Damaged(ScrubError::from(error).to_string())),
         };
         let (dir, options) = (config.rev_dir.clone(), config.revlog_options());
@@ -319,7 +320,7 @@ impl<R: Reader> Survey<R> {
         };
         let Summary { index, term, .. } = summary;
         self.fetched = Some(summary);
-        // Beyond its commit index, this log may have the entries of a deposed leader.
+        // Past its commit index, this log may contain entries of a deposed leader.
         let commit = log.wal.replay().state.map_or(0, |state| state.commit);
         let diverges = index > commit && log.term_at(index) != Some(term);
         let fit = if diverges { Fit::Ahead } else { log.fit(reader, config, index)? };

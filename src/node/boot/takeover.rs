@@ -1,5 +1,5 @@
-//! What the WAL and the `.snap` files say of the members. It corrects a database that is taken
-//! over, and names the peers of a member whose store is lost.
+//! The membership recorded in the WAL and the `.snap` files. It corrects a database that is taken
+//! over, and identifies the peers of a member whose store is lost.
 
 use norn_raft::{Index, Snapshot, Term, codec};
 use norn_storage::snap_file::{self, SnapName};
@@ -33,8 +33,8 @@ pub(super) fn recorded<D: DiskRead>(
     Ok(Recorded { snapshot, entries: decode_entries(&entries[..count])? })
 }
 
-/// Reads a snapshot file. `None`: it does not exist, or is damaged. The log's own record of the
-/// snapshot has the members' ids, too.
+/// Reads a snapshot file. `None` if it is missing or corrupt. The WAL's snapshot record has the
+/// member ids too.
 fn read_snapshot<D: DiskRead>(disk: &D, file: &FileName) -> Result<Option<Snapshot>, BootError> {
     let Some(len) = disk.len(file)? else { return Ok(None) };
     let body = disk.read_at(file, 0, usize::try_from(len).unwrap_or(usize::MAX))?;

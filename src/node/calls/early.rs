@@ -1,5 +1,5 @@
-//! Early calls: their token comes from a log entry that this member has not applied yet, because
-//! the client got it from a member that is ahead of this one.
+//! Early calls: their auth token comes from a log entry that this member has not applied yet,
+//! because the client got it from a member that is further ahead.
 
 use bytes::Bytes;
 use norn_raft::Index;
@@ -11,7 +11,7 @@ use crate::state::State;
 use crate::turn::Turn;
 use crate::{Error, Reader, Time};
 
-/// A call whose token comes from the entry `index`.
+/// A call whose auth token comes from the entry `index`.
 #[derive(Debug)]
 pub(crate) struct Early {
     pub(crate) token: Token,
@@ -28,7 +28,7 @@ pub(crate) struct EarlyCalls {
 }
 
 impl EarlyCalls {
-    /// Keeps the call if it is early. Returns whether it was kept.
+    /// Defers the call if it is early. Returns whether it was deferred.
     pub(crate) fn keep<R: Reader>(
         &mut self,
         turn: &Turn,
@@ -53,7 +53,7 @@ impl EarlyCalls {
         Ok(true)
     }
 
-    /// Removes and returns the calls whose entry is applied, or whose time is over.
+    /// Removes and returns the calls whose entry is applied or whose deadline has passed.
     pub(crate) fn take_due(&mut self, now: Time, applied: Index) -> Vec<Early> {
         let due = |early: &mut Early| early.index <= applied || early.deadline <= now;
         self.waiting.extract_if(.., due).collect()

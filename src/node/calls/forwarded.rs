@@ -1,7 +1,6 @@
-//! Proposals that other members forward while this member cannot put them into the log: leadership
-//! is being transferred, or there is no leader. Raft would drop them, and their callers would get a
-//! timeout after seconds, without knowing whether the request happened. Here the proposals wait, as
-//! this member's own do.
+//! Proposals forwarded by other members while this member cannot append them, because leadership is
+//! being transferred or there is no leader. Raft would drop them, and their callers would time out
+//! with an unknown outcome. They are queued here instead, like this member's own.
 
 use std::collections::VecDeque;
 
@@ -12,11 +11,11 @@ use crate::Time;
 use crate::outbox::payload_bytes;
 use crate::turn::Turn;
 
-/// Payload bytes of the proposals that may wait; further ones are dropped. A leader is replaced
-/// within milliseconds, in which no member forwards as much.
+/// Maximum payload bytes of queued proposals; further ones are dropped. A leadership transfer takes
+/// milliseconds, in which no member forwards that much.
 const WAITING_BYTES: u64 = 16 * PROPOSAL_BYTES as u64;
 
-/// Forwarded proposals that wait, oldest first, and their payload bytes.
+/// Queued forwarded proposals, oldest first, and their payload bytes.
 #[derive(Debug, Default)]
 pub(crate) struct Forwarded {
     waiting: VecDeque<(Time, Message)>,
@@ -36,11 +35,11 @@ impl Forwarded {
         self.waiting.is_empty()
     }
 
-    /// Removes and returns the proposals that have waited. Proposals older than two election
-    /// timeouts are dropped: their callers may have given up.
+    /// Removes and returns the queued proposals. Those older than two election timeouts are
+    /// dropped, since their callers may have given up.
     pub(crate) fn take(&mut self, turn: &Turn) -> Vec<Message> {
         let (bytes, count) = (self.bytes, self.waiting.len());
-        assert!(bytes == 0 || count > 0, "{bytes} bytes of no proposal");
+        assert!(bytes == 0 || count > 0, "{bytes} bytes without a proposal");
         let patience = 2 * turn.config.election_ms();
         let waiting = std::mem::take(self).waiting.into_iter();
         let fresh = waiting.filter(|(since, _)| turn.now.since(*since) <= patience);

@@ -1,5 +1,5 @@
-//! Hashes for HashKV (the keys at a revision) and Hash (everything that is stored). They are
-//! computed piece by piece, and other requests are served between the pieces.
+//! Hashes for HashKV (the keys at a revision) and Hash (everything stored). They are computed
+//! incrementally, and other requests are served between the steps.
 
 use std::collections::VecDeque;
 
@@ -16,16 +16,16 @@ use crate::turn::Turn;
 use crate::wire::{Header, Writer};
 use crate::{Error, Reader, Time};
 
-/// Hash calls that may wait; further ones are refused. Each may take seconds, and no operator
-/// compares more members at a time.
+/// Maximum number of queued hash calls; further ones are rejected. Each may take seconds, and no
+/// operator compares more members at once.
 const WAITING_MAX: usize = 100;
-/// Records hashed in one turn, at most: a fifth of a millisecond of work. `Config::compact_records`
-/// can lower it, for shorter pauses.
+/// Maximum number of records hashed per turn: about 0.2 ms of work. `Config::compact_records` can
+/// lower it.
 const RECORDS_MAX: usize = 200;
 
 #[derive(Debug, Default)]
 pub(crate) struct Hashes {
-    /// Calls that wait, and what each asked for, oldest first.
+    /// Queued calls and their targets, oldest first.
     waiting: VecDeque<(Token, Asked)>,
     running: Option<Running>,
 }
@@ -41,7 +41,7 @@ enum Asked {
 struct Running {
     token: Token,
     asked: Asked,
-    /// Header of the reply, from the moment when the hash began.
+    /// The response header as of the start of the hash.
     header: Header,
     scan: Scan,
 }
@@ -61,7 +61,7 @@ impl Hashes {
         })
     }
 
-    /// Begins the running hash anew, because the state was replaced.
+    /// Restarts the running hash, because the state was replaced.
     pub(crate) fn restart(&mut self) {
         if let Some(running) = self.running.take() {
             self.waiting.push_front((running.token, running.asked));
@@ -77,7 +77,7 @@ impl Hashes {
         self.running.is_none() && self.waiting.is_empty()
     }
 
-    /// Takes a call for the hash of the keys at a revision.
+    /// Handles a HashKV call.
     pub(crate) fn hash_kv<R: Reader>(
         &mut self,
         state: &State<R>,
@@ -91,7 +91,7 @@ impl Hashes {
         self.wait(token, Asked::At(r.revision))
     }
 
-    /// Takes a call for the hash of everything that is stored.
+    /// Handles a Hash call.
     pub(crate) fn hash_all(&mut self, token: Token, body: Bytes) -> Result<Answer, Error> {
         decode::<pb::HashRequest>(body)?;
         self.wait(token, Asked::All)
@@ -105,12 +105,13 @@ impl Hashes {
         Ok(Answer::Later)
     }
 
-    /// Time for the next piece: at once, since a client waits. `None`: there is nothing to hash.
+    /// When the next step is due: immediately, since a client is waiting. `None` if there is
+    /// nothing to hash.
     pub(crate) fn due(&self, turn: &Turn) -> Option<Time> {
         (!turn.is_failed && !self.is_idle()).then_some(turn.now)
     }
 
-    /// Computes the next piece.
+    /// Runs the next step.
     pub(crate) fn step<R: Reader>(&mut self, turn: &mut Turn, state: &State<R>) {
         let Some(mut running) = self.running.take().or_else(|| self.next(turn, state)) else {
             return;
@@ -124,8 +125,8 @@ impl Hashes {
             }
             Scan::At(scan) => {
                 let hash = scan.step(state.store.index(), &state.backend, records);
-                // A compaction at this revision may have stored its own hash meanwhile. From then
-                // on that one is the answer, as in etcd.
+                // A compaction at this revision may have stored its own hash in the meantime. That
+                // one then takes precedence, as in etcd.
                 let known = |hash: KvHash| {
                     let known = state.store.compaction_hash(hash.hash_revision);
                     hash_kv_reply(header, &known.unwrap_or(hash))
@@ -143,8 +144,8 @@ impl Hashes {
         }
     }
 
-    /// Begins the next hash that has to be computed. Calls before it whose hash is known are
-    /// answered.
+    /// Starts the next hash that must be computed. Earlier calls whose hash is already known get
+    /// their response.
     fn next<R: Reader>(&mut self, turn: &mut Turn, state: &State<R>) -> Option<Running> {
         while let Some((token, asked)) = self.waiting.pop_front() {
             let header = state.header();

@@ -1,4 +1,4 @@
-//! Calls about keys: those that only read are answered from the state, all others are proposed.
+//! Key-value calls: reads are served from the state, and writes are proposed.
 
 use bytes::Bytes;
 use norn_proto::etcdserverpb as pb;

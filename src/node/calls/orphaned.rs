@@ -1,27 +1,28 @@
-//! Proposals that were given to a leader that was lost. Most of them are lost, too. Their callers
-//! are told as soon as that is likely, and do not wait for the whole request timeout.
+//! Proposals submitted to a leader that was then lost. Most of them are lost too. Their callers get
+//! an error as soon as that is likely, instead of waiting for the request timeout.
 
 use crate::Time;
 use crate::turn::Turn;
 
-/// The proposals that an earlier leader was given. Request ids grow, so the last id is enough to
-/// find them.
+/// Tracks the proposals submitted to an earlier leader. Request ids increase, so the last id
+/// identifies them.
 #[derive(Debug, Default)]
 pub(crate) struct Orphaned {
-    /// The term in which raft took the last proposal, and the proposal's id. (0, 0): none yet.
+    /// The term in which raft accepted the last proposal, and that proposal's id. (0, 0) before the
+    /// first.
     last_given: (u64, u64),
-    /// Id of the last proposal that was given in an earlier term. 0: all of these have ended.
+    /// Id of the last proposal submitted in an earlier term. 0 if all of those have ended.
     until: u64,
-    /// Time since when this member applies entries of the present leader. `None`: it does not yet.
+    /// When this member began to apply entries of the current leader. `None` if it has not yet.
     since: Option<Time>,
 }
 
 impl Orphaned {
-    /// Records that raft took proposals up to this id.
+    /// Records that raft accepted proposals up to this id.
     pub(super) fn given(&mut self, term: u64, id: u64) {
         self.enter(term);
         let (_, last_id) = self.last_given;
-        debug_assert!(last_id < id, "request {id:x} is given after {last_id:x}");
+        debug_assert!(last_id < id, "request {id:x} is submitted after {last_id:x}");
         self.last_given = (term, id);
     }
 
@@ -35,11 +36,12 @@ impl Orphaned {
         }
     }
 
-    /// Id up to which all proposals are lost that are still pending. `None`: none are.
+    /// Returns the id up to which all pending proposals are lost, if any are.
     ///
-    /// The new leader's first entry comes after everything that the log kept of earlier terms. A
-    /// proposal that is missing then may still come, because an old leader that still runs forwards
-    /// what it holds. This takes milliseconds, and an election timeout is allowed for it.
+    /// The new leader's first entry follows everything that the log kept from earlier terms. A
+    /// proposal that is missing by then may still arrive, because an old leader that is still
+    /// running forwards what it has queued. That takes milliseconds, and one election timeout is
+    /// allowed for it.
     pub(super) fn take_lost(&mut self, turn: &Turn, term: u64, applied_term: u64) -> Option<u64> {
         self.enter(term);
         if self.until == 0 || applied_term != term {

@@ -1,5 +1,5 @@
-//! Proposals: requests that go through the log. They are given to raft, and fail when their time is
-//! over.
+//! Proposals: requests that go through the raft log. They are submitted in batches and fail at
+//! their deadline.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -16,8 +16,8 @@ use crate::state::State;
 use crate::turn::Turn;
 use crate::{Error, Reader, Time};
 
-/// Payload bytes in one proposal message to raft, at most; a single longer request is sent alone. A
-/// follower forwards each message to its leader as it is.
+/// Maximum payload bytes in one proposal message; a single larger request is sent alone. A follower
+/// forwards each message to its leader unchanged.
 pub(crate) const PROPOSAL_BYTES: usize = 1 << 20;
 
 /// Proposals of this member's clients, and its own, until they are applied.
@@ -25,21 +25,21 @@ pub(crate) const PROPOSAL_BYTES: usize = 1 << 20;
 pub(crate) struct Proposals {
     /// Proposals that are not applied yet, by request id.
     pending: BTreeMap<u64, Proposal>,
-    /// Deadline and request id of each proposal. In order, because all wait equally long.
+    /// Deadline and request id of each proposal. Sorted, because all have the same timeout.
     deadlines: VecDeque<(Time, u64)>,
-    /// Request ids and encoded requests that raft gets at the end of the turn, as one batch.
-    /// Without a leader they wait for one.
+    /// Request ids and encoded requests to submit to raft as one batch at the end of the turn.
+    /// Without a leader they stay queued.
     held: Vec<(u64, Bytes)>,
     orphaned: Orphaned,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct Proposal {
-    /// Caller that waits for the answer. `None`: the proposal is the node's own, or its caller has
+    /// The call that waits for the response. `None` for an internal proposal, or if the caller is
     /// gone.
     pub(crate) token: Option<Token>,
     pub(crate) started: Time,
-    /// Whether this is a compaction that is answered only when the removal is complete.
+    /// Whether this is a physical compaction, which responds only when the removal is complete.
     pub(crate) is_physical: bool,
 }
 
@@ -66,8 +66,7 @@ impl Proposals {
         self.pending.range(..=id).map(|(id, _)| *id).collect()
     }
 
-    /// Removes the proposals that still wait for a leader and whose caller `is_meant`. Returns
-    /// their callers.
+    /// Removes the queued proposals whose call satisfies `predicate`. Returns those calls.
     pub(crate) fn take_back(&mut self, mut is_meant: impl FnMut(Token) -> bool) -> Vec<Token> {
         let mut callers = Vec::new();
         let pending = &mut self.pending;
@@ -81,7 +80,7 @@ impl Proposals {
         callers
     }
 
-    /// Removes the node's own proposals that still wait for a leader and whose command `is_meant`.
+    /// Removes the queued internal proposals whose command satisfies `predicate`.
     pub(crate) fn drop_own(&mut self, is_meant: impl Fn(&Command) -> bool) {
         let pending = &mut self.pending;
         self.held.retain(|(id, data)| {
@@ -95,8 +94,8 @@ impl Proposals {
         });
     }
 
-    /// Leaves proposals on their way, but without their callers, if the caller `is_meant`. Returns
-    /// these callers, and when the proposal of each was made.
+    /// Detaches the calls that satisfy `predicate` from their proposals, which continue. Returns
+    /// those calls with the start time of each proposal.
     pub(crate) fn abandon(
         &mut self,
         mut is_meant: impl FnMut(&Token) -> bool,
@@ -128,7 +127,7 @@ impl Proposals {
         if self.held.len() >= turn.config.limits.held_proposals {
             return Err(Error::TooManyRequests);
         }
-        // A client that asks for a token has no user yet.
+        // A client that is authenticating has no user yet.
         let is_authenticate = matches!(command, Command::Auth(AuthRequest::Authenticate(_)));
         let caller = if is_authenticate { Caller::default() } else { state.caller(turn)? };
         let id = turn.ids.next();
@@ -142,7 +141,7 @@ impl Proposals {
         Ok(())
     }
 
-    /// Proposes a request of the node's own. Returns the request id.
+    /// Proposes an internal request. Returns the request id.
     pub(crate) fn propose_own(&mut self, turn: &mut Turn, auth: &Auth, command: &Command) -> u64 {
         let id = turn.ids.next();
         let caller = match auth.is_enabled() {
@@ -168,11 +167,11 @@ impl Proposals {
         assert!(pending <= deadlines, "{deadlines} of {pending} proposals have a deadline");
     }
 
-    /// Hands the turn's proposals to raft, which takes proposals now.
+    /// Submits the queued proposals to raft, which must be accepting proposals.
     pub(crate) fn hand_over(&mut self, turn: &mut Turn, raft: &mut RawNode) {
         let all = std::mem::take(&mut self.held);
         let has_leader = !raft.leader().is_none();
-        assert!(has_leader, "{} proposals are given to raft, which would drop them", all.len());
+        assert!(has_leader, "{} proposals are submitted to raft, which would drop them", all.len());
         let mut rest = all.into_iter().peekable();
         while rest.peek().is_some() {
             let (mut ids, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);
@@ -205,7 +204,7 @@ impl Proposals {
         }
     }
 
-    /// Ends the proposals whose time is over, and those that were lost with an earlier leader.
+    /// Fails the proposals whose deadline has passed, and those lost with an earlier leader.
     pub(crate) fn expire<R: Reader>(
         &mut self,
         turn: &mut Turn,
@@ -232,7 +231,8 @@ impl Proposals {
         if late.is_empty() {
             return;
         }
-        // A proposal that was never given to a leader was never accepted, and will not be now.
+        // A proposal that was never submitted to a leader has definitely not been applied, and now
+        // never will be.
         late.sort_unstable();
         let is_late = |(id, _): &mut (u64, Bytes)| late.binary_search(id).is_ok();
         let mut held: Vec<u64> = self.held.extract_if(.., is_late).map(|(id, _)| id).collect();

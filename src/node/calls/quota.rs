@@ -1,4 +1,4 @@
-//! The quota for the size of the database, and whether a request still fits.
+//! The database size quota.
 
 use norn_proto::etcdserverpb as pb;
 
@@ -8,10 +8,10 @@ use crate::state::State;
 use crate::turn::Turn;
 use crate::{Error, Reader};
 
-/// Refuses a request that does not fit into the quota, and raises the alarm.
+/// Rejects a request that exceeds the quota, and raises the NOSPACE alarm.
 ///
-/// If the request is applied already, it is executed all the same, and only its caller gets the
-/// error: members differ in size, but must not differ in content.
+/// During apply, the request is still executed and only its caller gets the error: members differ
+/// in size, but must not differ in content.
 pub(crate) fn charge<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,

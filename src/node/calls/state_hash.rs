@@ -1,6 +1,5 @@
-//! Checksum of everything that a member stores, with its history: CRC-32C over all buckets in the
-//! order of their names, each with its name, keys and values. Rows that differ between members are
-//! left out.
+//! Checksum of everything that a member stores, including history: CRC-32C over the name, keys and
+//! values of all buckets in name order. Rows that differ between members are skipped.
 
 use std::ops::ControlFlow;
 
@@ -18,11 +17,10 @@ const BEFORE_KEYS: [Table; 5] =
 /// Tables that are hashed after the keys and the leases.
 const BEHIND_KEYS: [Table; 3] = [Table::Members, Table::MembersRemoved, Table::Meta];
 const SKIPPED: [&[u8]; 3] = [b"term", b"consistent_index", b"storageVersion"];
-/// Bytes for which a long record counts as one more record in the work of a step.
+/// Every this many bytes of a record count as one more record against the budget of a step.
 const LONG_BYTES: usize = 1 << 10;
 
-/// A hash under way, of the state as it was when the hash began. No history may be removed until it
-/// is done.
+/// An incremental hash of the state as of its start. No history may be removed until it is done.
 #[derive(Debug)]
 pub(super) struct StateHash {
     crc: u32,
@@ -49,7 +47,7 @@ impl StateHash {
         }
     }
 
-    /// Reads about `records_max` more revisions. Returns the checksum when that was all.
+    /// Reads about `records_max` more revisions. Returns the checksum once it is complete.
     pub(super) fn step<R: Reader>(
         &mut self,
         backend: &Backend<R>,
@@ -98,8 +96,8 @@ impl StateHash {
     }
 }
 
-/// Checksum of each table that depends on the log alone. The keys are left out, because each member
-/// removes compacted revisions at its own pace. So is `meta`, which says how far that is.
+/// Checksum of each table that depends only on the log. The keys are excluded, because each member
+/// removes compacted revisions at its own pace. So is `meta`, which records that progress.
 pub(crate) fn of_tables<R: Reader>(backend: &Backend<R>) -> Vec<(&'static str, u32)> {
     let all = BEFORE_KEYS.into_iter().chain([Table::Lease, Table::Members, Table::MembersRemoved]);
     all.map(|table| (bucket_name(table), tables(backend, &[table]).0)).collect()
@@ -120,8 +118,8 @@ fn tables<R: Reader>(backend: &Backend<R>, tables: &[Table]) -> (u32, usize) {
                 add(&value);
             }
         }
-        // A member that was sent a database has this row from the start. That must make no
-        // difference.
+        // A member that received a database has this row from the start, which must not affect the
+        // hash.
         let (key, first) = FIRST_REVISION;
         if *table == Table::Auth && backend.log.table(Table::Auth).get(key).is_none() {
             add(key);

@@ -1,4 +1,4 @@
-//! The answer to Status: what a member reports about itself.
+//! The Status response: what a member reports about itself.
 
 use bytes::Bytes;
 use norn_proto::etcdserverpb as pb;
@@ -17,7 +17,7 @@ pub(crate) fn status<R: Reader>(turn: &Turn, log: &Log, state: &State<R>) -> Byt
     if !log.has_leader() {
         errors.push(Error::NoLeader.to_string());
     }
-    // Alarms are written in protobuf's text format, which leaves zeros out.
+    // Alarms are formatted as protobuf text, which omits zero values.
     for (member, kind) in &state.alarms.raised {
         let mut fields = Vec::new();
         if *member != 0 {

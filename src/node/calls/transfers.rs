@@ -1,4 +1,4 @@
-//! Leadership transfers that clients have asked for.
+//! Leadership transfers requested by clients (MoveLeader).
 
 use bytes::Bytes;
 use norn_proto::etcdserverpb as pb;
@@ -11,7 +11,7 @@ use crate::names::Token;
 use crate::turn::Turn;
 use crate::{Error, Time};
 
-/// Calls that wait for a transfer: token, wanted leader, deadline.
+/// Calls that wait for a transfer: call id, transferee and deadline.
 #[derive(Debug, Default)]
 pub(crate) struct Transfers {
     waiting: Vec<(Token, u64, Time)>,
@@ -42,10 +42,10 @@ impl Transfers {
         Ok(Answer::Later)
     }
 
-    /// Answers the calls that wanted this leader.
+    /// Responds to the calls that requested this leader.
     pub(crate) fn leader_changed(&mut self, turn: &mut Turn, leader: NodeId) {
         for (token, _, _) in self.waiting.extract_if(.., |(_, wanted, _)| *wanted == leader.0) {
-            // MoveLeader's answer has no header.
+            // MoveLeader's response has no header.
             turn.reply(token, Ok(Bytes::new()));
         }
     }

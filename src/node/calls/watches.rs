@@ -1,4 +1,4 @@
-//! Requests on streams of watchers.
+//! Requests on watch streams.
 
 use bytes::Bytes;
 use norn_proto::etcdserverpb as pb;

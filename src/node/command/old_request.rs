@@ -1,17 +1,17 @@
-//! Requests for the v2 store, which etcd 3.5 and older write into the log: `etcdserverpb.Request`,
-//! without an `InternalRaftRequest` around it.
+//! v2 store requests, which etcd 3.5 and older write to the log: a bare `etcdserverpb.Request`, not
+//! wrapped in an `InternalRaftRequest`.
 //!
-//! Members of 3.5 publish their name and URLs this way at every start, and the leader publishes the
-//! cluster's version. Older health checks leave reads, and keys with a time to live leave `SYNC`s.
-//! All of these are applied, or can be ignored. Keys of the v2 store are the exception: no server
-//! since 3.6 has a place for them.
+//! 3.5 members publish their name and URLs this way at every start, and the leader publishes the
+//! cluster version. Older health checks leave reads, and keys with a TTL leave `SYNC`s. All of
+//! these are applied or can be ignored. The exception is v2 keys, which no server since 3.6 can
+//! store.
 
 use bytes::{Buf, Bytes};
 use prost::DecodeError;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use serde::Deserialize;
 
-/// A request for the v2 store, by its meaning.
+/// A v2 store request, classified by its effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum OldRequest {
     /// A member publishes its name and client URLs.
@@ -20,7 +20,7 @@ pub(crate) enum OldRequest {
         attributes: Attributes,
     },
     ClusterVersion(String),
-    /// A read, or the removal of something that is not kept here anyway.
+    /// A read, or the removal of something that is not stored here anyway.
     Nothing,
     /// A write of a key that only the v2 store could keep.
     Key(String),
@@ -37,11 +37,11 @@ pub(crate) struct Attributes {
     pub(crate) client_urls: Option<Vec<String>>,
 }
 
-/// First byte of every old request: field 1, a number. No request of today begins with it.
+/// First byte of every v2 request: field 1, a varint. No v3 request begins with it.
 const ID_KEY: u8 = 0x08;
 
 impl OldRequest {
-    /// Reads a request for the v2 store. `None`: the entry is of today's form.
+    /// Parses a v2 store request. `None` if the entry is a v3 request.
     pub(crate) fn read(data: &Bytes) -> Option<OldRequest> {
         if data.first() != Some(&ID_KEY) {
             return None;
@@ -77,8 +77,8 @@ fn text_fields(mut data: Bytes) -> Result<[String; 3], DecodeError> {
         match (field, wire) {
             (2..=4, WireType::LengthDelimited) => {
                 let len = usize::try_from(decode_varint(&mut data)?).unwrap_or(usize::MAX);
-                // A length beyond the end means that this is no such request. The next reader of
-                // the entry will report it.
+                // A length past the end means that this is not a v2 request. The v3 decoder will
+                // report it.
                 let text = data.get(..len).and_then(|text| std::str::from_utf8(text).ok());
                 texts[field as usize - 2] = text.unwrap_or_default().to_owned();
                 data.advance(len.min(data.remaining()));

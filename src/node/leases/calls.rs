@@ -1,4 +1,4 @@
-//! Calls about leases, and the leader's proposals to revoke those that ran out.
+//! Lease calls, and the leader's proposals to revoke expired leases.
 
 use std::collections::BTreeMap;
 
@@ -21,13 +21,13 @@ use crate::turn::Turn;
 use crate::wire::{Header, Writer};
 use crate::{Error, Reader, Time};
 
-/// Interval at which the leader looks for leases that ran out.
+/// Interval at which the leader scans for expired leases.
 const LEASE_SCAN_MS: u64 = 500;
 
-/// Renewals that wait, and the time of the next look for leases that ran out.
+/// Pending renewals, and the time of the next expiry scan.
 pub(crate) struct Leases {
     pub(crate) next_scan: Time,
-    /// Calls that renew leases which ran out. They are answered when the revocation is applied.
+    /// Renewals of expired leases. They get their response when the revocation is applied.
     pub(crate) waits: BTreeMap<LeaseId, Vec<Token>>,
 }
 
@@ -47,14 +47,13 @@ impl Leases {
         }
     }
 
-    /// Number of renewals that wait.
+    /// Number of pending renewals.
     pub(crate) fn waiting(&self) -> usize {
         self.waits.values().map(Vec::len).sum()
     }
 
-    /// Proposes to revoke leases that ran out, and to record how much time long leases have left.
-    /// Only the leader does this, and not while its proposals would have to wait: hundreds of
-    /// leases may run out at once.
+    /// Proposes revocations of expired leases, and checkpoints of long ones. Only the leader does
+    /// this, and only while it can propose at once, since hundreds of leases may expire together.
     pub(crate) fn expire<R: Reader>(
         &mut self,
         turn: &mut Turn,
@@ -87,8 +86,8 @@ impl Leases {
         }
     }
 
-    /// Gives up the clocks, because this member does not lead: the new leader may have renewed the
-    /// leases. Revocations and checkpoints that wait to be proposed are dropped.
+    /// Stops the lease timers after losing leadership, since the new leader may have renewed the
+    /// leases. Queued revocations and checkpoints are dropped.
     pub(crate) fn leader_lost<R: Reader>(
         &mut self,
         turn: &mut Turn,
@@ -137,8 +136,8 @@ pub(crate) fn keep_alive<R: Reader>(
     let r: pb::LeaseKeepAliveRequest = decode(body)?;
     let caller = state.caller(turn)?;
     state.check_lease(&caller, Access::Write, LeaseId(r.id))?;
-    // Members with faster disks apply entries, and answer their clients, before the leader does. So
-    // the lease may be revoked already.
+    // Members with faster disks may apply entries and respond before the leader does, so the lease
+    // may already be revoked.
     if raft.is_leader() && raft.committed() > state.applied {
         // The lease must not expire while its renewal waits. The response comes from a second
         // renewal, after the wait.
@@ -150,9 +149,9 @@ pub(crate) fn keep_alive<R: Reader>(
 
 /// Renews a lease.
 ///
-/// A leader that cannot reach the others may go on renewing, but never for longer than the time by
-/// which its successor extends all leases. A leader that stood still must first prove that it leads,
-/// because it does not know how long there has been a successor.
+/// A partitioned leader may keep renewing, but never for longer than its successor extends all
+/// leases. A leader that has stalled must first confirm its leadership, because it does not know
+/// how long a successor has existed.
 pub(crate) fn renew<R: Reader>(
     turn: &mut Turn,
     raft: &RawNode,
@@ -175,13 +174,12 @@ pub(crate) fn renew<R: Reader>(
             turn.counters.leases_renewed += 1;
             ttl
         }
-        // The lease may be granted already: members with faster disks apply entries, and answer
-        // their clients, before the leader does.
+        // The lease may already be granted: members with faster disks may apply entries and respond
+        // before the leader does.
         Err(RenewError::NotFound) if may_wait && raft.committed() > state.applied => {
             return Ok(Answer::CatchUp(ReadKind::LeaseRenewApplied(id)));
         }
-        // There may be a new leader that knows the lease: no client is told without proof that a
-        // lease is gone.
+        // A new leader may know the lease, so leadership is confirmed before reporting it as gone.
         Err(RenewError::NotFound) if may_wait => {
             return Ok(Answer::Confirm(ReadKind::LeaseRenew(id)));
         }
@@ -192,7 +190,7 @@ pub(crate) fn renew<R: Reader>(
     Ok(Answer::Now(keep_alive_reply(&header, id, ttl)))
 }
 
-/// Restarts the clock of a lease, and takes back a checkpoint of its remaining time. Returns its TTL.
+/// Restarts a lease's timer and resets any checkpoint of its remaining time. Returns its TTL.
 fn extend<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,
@@ -208,8 +206,8 @@ fn extend<R: Reader>(
     Ok(ttl)
 }
 
-/// Answers when everything committed is applied: if a faster member has answered a put, its key must
-/// show here.
+/// Responds once everything committed is applied: if a faster member has acknowledged a put, its
+/// key must be listed.
 pub(crate) fn time_to_live<R: Reader>(
     turn: &mut Turn,
     raft: &RawNode,

@@ -1,4 +1,4 @@
-//! Applied entries about leases: grants, revocations and checkpoints, the same on every member.
+//! Applies lease grants, revocations and checkpoints, identically on every member.
 
 use bytes::Bytes;
 use norn_proto::{etcdserverpb as pb, leasepb};
@@ -48,7 +48,7 @@ pub(crate) fn grant<R: Reader>(
 }
 
 impl Leases {
-    /// Revokes a lease, deletes its keys, and answers the renewals that came too late.
+    /// Revokes a lease, deletes its keys, and responds to renewals that came too late.
     pub(crate) fn revoke<R: Reader>(
         &mut self,
         turn: &mut Turn,
@@ -59,7 +59,8 @@ impl Leases {
         let Some(keys) = state.lessor.keys_of(id.0) else { return Err(Error::LeaseNotFound) };
         let keys: Vec<Bytes> = keys.cloned().collect();
         turn.counters.leases_revoked += 1;
-        // The leader counts, as in etcd: each lease once, however often its revocation was proposed.
+        // As in etcd, only the leader counts, and each lease once, however often its revocation was
+        // proposed.
         turn.counters.leases_expired += u64::from(state.lessor.has_run_out(id.0, turn.now));
         turn.counters.add(&Work::deletes(keys.len()));
         let count = keys.len();
@@ -68,7 +69,7 @@ impl Leases {
             txn.delete_range(&norn_mvcc::KeyRange::Key(key));
         }
         let changes = txn.finish();
-        assert_eq!(changes.len(), count, "keys that end with {id:?}");
+        assert_eq!(changes.len(), count, "keys deleted with {id:?}");
         changed(state, watchers, &changes)?;
         state.lessor.remove(id.0);
         state.backend.unset(Table::Lease, id.0.to_be_bytes().to_vec());

@@ -1,7 +1,7 @@
-//! Writes of a node, and what follows when they are done.
+//! A node's disk writes and the handling of their completions.
 //!
-//! There are two queues, each with at most one batch on its way to the disk. Operations that come
-//! up meanwhile form the next batch:
+//! There are two queues, each with at most one batch in flight. Operations that arise in the
+//! meantime form the next batch:
 //!
 //! ```text
 //!          writes                                 who waits    when it is done
@@ -9,12 +9,12 @@
 //!   bulk   revision log, checkpoints, segments    no client    release memory, purge, go on
 //! ```
 //!
-//! A commit index alone is not worth a write: it is written with the next entries, or at the next
-//! tick. Small changes of the revision log wait for more of them in the same way.
+//! A commit index alone is not worth a write: it goes out with the next entries or at the next
+//! tick. Small changes to the revision log are batched in the same way.
 //!
-//! A membership change is the exception. Once its caller is told, the operator may switch machines
-//! off. A member that forgot the commit index in a power failure would then wait for their votes
-//! for ever. So the commit index of such a change is synced before the caller is told.
+//! Membership changes are the exception. Once the caller has its response, the operator may switch
+//! machines off. A member that lost the commit index in a power failure would then wait for their
+//! votes forever. So that commit index is synced before the response is sent.
 
 use std::collections::VecDeque;
 
@@ -31,28 +31,29 @@ use crate::names::Token;
 use crate::turn::Turn;
 use crate::{Error, Time};
 
-/// Time after which a write that met a full disk is tried again.
+/// Delay before retrying a write that failed on a full disk.
 const RETRY_MS: u64 = 500;
-/// Bytes of applied changes for which a bulk batch is written before the next tick. No client waits
-/// for these changes, since the write-ahead log has them, and a write of a few kilobytes costs as
-/// much as one of many. Meanwhile they are read from memory.
+/// Bytes of applied changes that trigger a bulk batch before the next tick. No client waits for
+/// these changes, since the write-ahead log has them, and a small write costs as much as a large
+/// one. Until then they are read from memory.
 const BULK_BYTES_MIN: usize = 256 << 10;
 
 #[derive(Debug)]
 pub(crate) struct DiskWork {
     next_batch: u64,
-    /// Append messages of raft that are not on their way to the disk.
+    /// Raft append messages not yet submitted to the disk.
     pub(crate) appends: VecDeque<Message>,
-    /// Apply messages of raft that wait, because too many applied changes are not on disk.
+    /// Raft apply messages that are held back because too many applied changes are unwritten.
     pub(crate) applies: VecDeque<Message>,
     log: Option<LogWrite>,
     bulk: Option<BulkWrite>,
     pub(crate) next_bulk: NextBulk,
-    /// A spare segment of the WAL is being made.
+    /// Whether a spare WAL segment is being preallocated.
     pub(crate) is_preparing_spare: bool,
     /// raft's hard state as the WAL has it, synced or not.
     pub(crate) saved: WalState,
-    /// Newest commit index that was synced since the start: a restart will know it. 0: none yet.
+    /// The newest commit index synced since startup, which a restart will recover. 0 if there is
+    /// none.
     synced_commit: u64,
     /// Hard state with a commit index that the WAL does not have yet.
     unsaved: Option<WalState>,
@@ -61,15 +62,15 @@ pub(crate) struct DiskWork {
     changes: VecDeque<ChangeWait>,
     /// Whether something was applied that the revision log does not have yet.
     pub(crate) has_applied: bool,
-    /// Whether watchers are behind and have room.
+    /// Whether lagging watchers have capacity for more events.
     pub(crate) catch_up_more: bool,
-    /// A snapshot that is durable, and that will replace the state.
+    /// A durable snapshot that will replace the state.
     pub(crate) install: Option<Install>,
-    /// What the identity file is to say: it names the newest record of the WAL that is synced.
+    /// The desired content of the identity file, which names the newest synced WAL record.
     pub(crate) identity: Identity,
-    /// What the file says, once the emitted writes are done. `None`: it has to be created.
+    /// The file's content once the emitted writes are done. `None` if it must be created.
     identity_on_disk: Option<Identity>,
-    /// Whether the WAL is damaged, and is to be written anew when it records a checkpoint.
+    /// Whether the WAL is corrupt and must be rewritten when it next records a checkpoint.
     pub(crate) rewrites_wal: bool,
 }
 
@@ -77,7 +78,7 @@ pub(crate) struct DiskWork {
 #[derive(Debug, Default)]
 pub(crate) struct NextBulk {
     ops: Vec<DiskOp>,
-    /// Parts of the batch. They say what to do when it is done.
+    /// The parts of the batch, which determine what happens on completion.
     parts: Vec<BulkPart>,
     /// Bytes of applied changes.
     bytes: usize,
@@ -91,7 +92,7 @@ impl DiskWork {
         !self.changes.is_empty() || self.install.is_some()
     }
 
-    /// Batches that the disk has, and that are neither done nor refused.
+    /// Batches submitted to the disk that have neither completed nor failed.
     pub(crate) fn under_way(&self) -> impl Iterator<Item = &DiskBatch> {
         let log = self.log.iter().filter(|write| write.retry_at.is_none());
         let bulk = self.bulk.iter().filter(|write| write.retry_at.is_none());
@@ -100,12 +101,12 @@ impl DiskWork {
 }
 
 impl NextBulk {
-    /// The list for the operations of the next part, which [`NextBulk::end_part`] ends.
+    /// The list to add the next part's operations to. [`NextBulk::end_part`] ends that part.
     pub(crate) fn ops(&mut self) -> &mut Vec<DiskOp> {
         &mut self.ops
     }
 
-    /// Ends a part. Its operations, if it has any, are listed already.
+    /// Ends a part whose operations, if any, were already added.
     pub(crate) fn end_part(&mut self, part: BulkPart) {
         self.parts.push(part);
     }
@@ -124,14 +125,14 @@ impl NextBulk {
         self.end_part(BulkPart::Appended(id));
     }
 
-    /// Drops the batch, and returns its parts. None may be one that upkeep waits for.
+    /// Drops the batch and returns its parts. No background task may be waiting for any of them.
     pub(crate) fn forget(&mut self) -> Vec<BulkPart> {
         use BulkPart::{Checkpoint, Collected, Prepared};
         self.ops.clear();
         self.bytes = 0;
         let parts = std::mem::take(&mut self.parts);
         let is_awaited = |part| matches!(part, &Checkpoint { .. } | Collected(_) | Prepared);
-        assert!(!parts.iter().any(is_awaited), "upkeep would wait for ever: {parts:?}");
+        assert!(!parts.iter().any(is_awaited), "a background task would wait forever: {parts:?}");
         parts
     }
 
@@ -169,7 +170,7 @@ struct BulkWrite {
     retry_at: Option<Time>,
 }
 
-/// Part of a bulk batch. It says what to do when the batch is done.
+/// One part of a bulk batch. It determines what happens when the batch completes.
 #[derive(Debug)]
 pub(crate) enum BulkPart {
     Appended(AppendId),
@@ -183,30 +184,30 @@ pub(crate) enum BulkPart {
     Other,
 }
 
-/// Work that a completed batch makes possible.
+/// The outcome of a disk batch.
 #[derive(Debug)]
 pub(crate) enum Done {
-    /// The log has these messages of raft. `recorded`: the checkpoint that it has recorded.
+    /// These raft messages are in the WAL. `recorded` is the checkpoint that it recorded, if any.
     Log {
         recorded: Option<WalSnapshot>,
         appends: Vec<Message>,
     },
     Bulk(Vec<BulkPart>),
-    /// The disk was full. The batch is tried again.
+    /// The disk was full. The batch will be retried.
     DiskFull,
-    /// The disk has no room for the next state beside the present one.
+    /// The disk has no space for the new state next to the current one.
     NoRoomForTwo,
 }
 
-/// A received snapshot that is durable, and is to become the state.
+/// A received snapshot that is durable and will become the state.
 #[derive(Debug)]
 pub(crate) struct Install {
     pub(crate) file: FileName,
     pub(crate) snapshot: Snapshot,
-    /// Messages of raft to itself about the snapshot and the entries after it, which are all
-    /// durable. raft gets them when the state is replaced.
+    /// Raft's local messages about the snapshot and the entries after it, all of them durable. Raft
+    /// is stepped with them once the state is replaced.
     pub(crate) for_raft: Vec<Message>,
-    /// Whether all is done that can be done while the old state serves.
+    /// Whether all preparation that can run while the old state serves is done.
     pub(crate) is_ready: bool,
 }
 
@@ -217,10 +218,10 @@ impl Install {
 }
 
 impl DiskWork {
-    /// Begins with the hard state that the WAL has. Entries that the revision log has applied are
-    /// committed, even if the WAL lost their commit index, which alone is not synced. The WAL must
-    /// have that index before it records a snapshot: a snapshot beyond the commit index would not
-    /// be believed.
+    /// Starts from the WAL's hard state. Entries that the revision log has applied are committed,
+    /// even if the WAL lost their commit index, which is not synced on its own. The WAL must have
+    /// that index before it records a snapshot, because a snapshot past the commit index is
+    /// ignored.
     pub(crate) fn new(saved: WalState, applied: Index, identity: Identity) -> DiskWork {
         DiskWork {
             next_batch: 0,
@@ -243,7 +244,8 @@ impl DiskWork {
         }
     }
 
-    /// Emits what brings the identity file in `dir` up to date. `on_disk`: its present content.
+    /// Emits the operations that bring the identity file in `dir` up to date. `on_disk` is its
+    /// current content.
     pub(crate) fn update_identity(
         &mut self,
         dir: &FileName,
@@ -273,11 +275,12 @@ impl DiskWork {
     }
 }
 
-/// Prepares the rest of a log batch for another try, after its operation at `ran` met a full disk.
+/// Prepares the rest of a log batch for a retry, after its operation at `ran` failed on a full
+/// disk.
 ///
-/// A write that did not fit ends somewhere within a sector. If it were continued there, a power
-/// loss could bring back that sector with zeros at its end, between newer ones: a record that does
-/// not look torn. So the file is first cut back, durably, to where this batch began to write it.
+/// A write that did not fit ends in the middle of a sector. If it were continued there, a power
+/// loss could restore that sector with trailing zeros between newer ones, leaving a record that
+/// does not look torn. So the file is first durably truncated to where this batch began writing it.
 fn rewind(ops: &mut Vec<DiskOp>, ran: usize) {
     let Some(DiskOp::Write { file, .. }) = ops.get(ran) else {
         ops.drain(..ran);
@@ -291,9 +294,9 @@ fn rewind(ops: &mut Vec<DiskOp>, ran: usize) {
 }
 
 impl Log {
-    /// Starts the next log write, if there is one. `to_record`: a durable checkpoint that the write
-    /// is to record. Returns true when raft's messages were completed without a write: then raft may
-    /// have more to do.
+    /// Starts the next WAL write, if there is one. `to_record` is a durable checkpoint for the
+    /// write to record. Returns true if raft's messages completed without a write, in which case
+    /// raft may have more to do.
     pub(crate) fn write(&mut self, turn: &mut Turn, to_record: &mut Option<WalSnapshot>) -> bool {
         let (is_installing, is_ready) =
             self.work.install.as_ref().map_or((false, false), |install| (true, install.is_ready));
@@ -309,11 +312,11 @@ impl Log {
         let Gathered { appends, entries, state, snapshot, mut ops } =
             self.work.gather(&turn.config.snap_dir);
         let is_second = snapshot.is_some() && is_installing;
-        assert!(!is_second, "{snapshot:?} comes while another one becomes the state");
+        assert!(!is_second, "{snapshot:?} arrives while another one is being installed");
         let saved = self.work.saved;
         let voted = state.is_some_and(|s| (s.term, s.vote) != (saved.term, saved.vote));
-        // A received snapshot outdates a checkpoint that is still to be recorded: a record of it
-        // behind the snapshot's would send the next start back to before the gap.
+        // A received snapshot supersedes a checkpoint that is not recorded yet. Recording it after
+        // the snapshot would send the next start back to before the gap.
         let is_outdated = snapshot.is_some() || is_installing;
         let recorded = to_record.take().filter(|_| !is_outdated);
         let record = snapshot.or_else(|| recorded.clone());
@@ -324,8 +327,8 @@ impl Log {
             }
             return true;
         }
-        // The unsaved state is older. If it were written later, it would take the commit index
-        // back, and the next start would not believe newer snapshots.
+        // The unsaved state is older. Written later, it would lower the commit index, and the next
+        // start would ignore newer snapshots.
         let mut state = state.or(self.work.unsaved);
         self.work.unsaved = None;
         if let Some(index) = last_change {
@@ -337,7 +340,7 @@ impl Log {
             assert!(!falls, "{state:?} is written after {saved:?}");
         }
         if let Some(record) = &record {
-            // The next start does not believe a snapshot beyond the commit index.
+            // The next start ignores a snapshot past the commit index.
             let commit = state.unwrap_or(saved).commit;
             assert!(record.index <= commit, "{record:?} is recorded, and {commit} is committed");
         }
@@ -353,8 +356,8 @@ impl Log {
         false
     }
 
-    /// Replaces a damaged WAL by one that begins at a durable checkpoint, and has the stable
-    /// entries and the hard state from memory. Returns whether it did.
+    /// Replaces a corrupt WAL with one that starts at a durable checkpoint and has the stable
+    /// entries and hard state from memory. Returns whether it did.
     fn rewrite_wal(
         &mut self,
         turn: &mut Turn,
@@ -366,7 +369,7 @@ impl Log {
         }
         let storage = self.raft.storage();
         let (from, to) = (Index(checkpoint.index).next(), storage.last_index().next());
-        // A checkpoint that was begun before the damage was known may be too old. Another follows.
+        // A checkpoint started before the corruption was found may be too old. Another one follows.
         let Ok(entries) = storage.entries(from, to, u64::MAX) else { return false };
         let entries: Vec<WalEntry> = entries.iter().map(wal_entry).collect();
         let saved = self.work.saved;
@@ -381,7 +384,7 @@ impl Log {
         true
     }
 
-    /// Writes what has waited for more: applied changes, and a commit index. Called at each tick.
+    /// Flushes deferred writes: applied changes and the commit index. Called on every tick.
     pub(crate) fn write_rest(&mut self, turn: &mut Turn) {
         self.retry_writes(turn);
         self.work.next_bulk.is_due = true;
@@ -410,8 +413,7 @@ impl Log {
         });
     }
 
-    /// Takes the completion of a batch. `None`: nothing follows from it, because the node has
-    /// failed.
+    /// Handles the completion of a batch. `None` if the node has failed.
     pub(crate) fn done(&mut self, turn: &mut Turn, completion: Completion) -> Option<Done> {
         let Completion { id, ran, result } = completion;
         if let Some(write) = self.work.log.take_if(|write| write.batch.id == id) {
@@ -421,7 +423,7 @@ impl Log {
             assert!(write.retry_at.is_none(), "{id:?} is done twice");
             self.bulk_done(turn, write, ran, result)
         } else {
-            panic!("completion of {id:?}, which is not on its way");
+            panic!("completion of {id:?}, which is not in flight");
         }
     }
 
@@ -466,7 +468,7 @@ impl Log {
         Some(Done::Log { recorded: write.recorded, appends: write.appends })
     }
 
-    /// Completes an append message of raft, which is durable or needed no write.
+    /// Completes a raft append message that is durable or needed no write.
     pub(crate) fn appended(&mut self, turn: &mut Turn, append: Message) {
         assert!(append.kind == MessageKind::StorageAppend, "not for the disk: {append:?}");
         let storage = self.raft.storage_mut();
@@ -526,8 +528,7 @@ impl Log {
         }
     }
 
-    /// Frees the spare segment of the log, finished or not. `left`: operations that are still to be
-    /// done.
+    /// Frees the spare WAL segment, complete or not. `left` holds the remaining operations.
     fn give_up_spare(&mut self, left: &mut Vec<DiskOp>) {
         let spares: Vec<FileName> = self.wal.give_up_spare();
         left.retain(|op| op.file().is_none_or(|file| !spares.contains(file)));
@@ -556,13 +557,13 @@ impl Log {
     }
 }
 
-/// Append messages of raft for one write, and what the write-ahead log is to have of them.
+/// The raft append messages for one write, and the WAL records that they produce.
 struct Gathered {
     appends: Vec<Message>,
     entries: Vec<WalEntry>,
     state: Option<WalState>,
     snapshot: Option<WalSnapshot>,
-    /// Operations that come before the log's own: they write the file of the snapshot.
+    /// Operations that precede the WAL write: they write the snapshot file.
     ops: Vec<DiskOp>,
 }
 
@@ -589,7 +590,7 @@ impl DiskWork {
             if is_snapshot && (self.install.is_some() || !gathered.appends.is_empty()) {
                 break;
             }
-            let append = self.appends.pop_front().expect("looked at above");
+            let append = self.appends.pop_front().expect("checked above");
             gathered.add(&append, snap_dir);
             gathered.appends.push(append);
             if is_snapshot {
@@ -633,20 +634,20 @@ impl DiskWork {
     }
 
     /// Holds the reply to a membership change, the last entry applied, until its commit index is
-    /// synced: then a restart knows of the change, too.
+    /// synced, so that the change survives a restart.
     pub(crate) fn await_change(
         &mut self,
         index: Index,
         reply: Option<(Token, Result<Bytes, Error>)>,
     ) {
         let last = self.changes.back().map(|change| change.index);
-        assert!(last < Some(index), "change {index} is applied behind change {last:?}");
+        assert!(last < Some(index), "change {index} is applied after change {last:?}");
         self.changes.push_back(ChangeWait { index, reply });
     }
 
     fn changes_are_durable(&mut self, turn: &mut Turn, commit: Index) {
         while self.changes.front().is_some_and(|change| change.index <= commit) {
-            let change = self.changes.pop_front().expect("looked at above");
+            let change = self.changes.pop_front().expect("checked above");
             if let Some((token, result)) = change.reply {
                 turn.reply(token, result);
             }
@@ -658,7 +659,7 @@ impl DiskWork {
         self.changes.is_empty()
     }
 
-    /// Newest commit index that was synced since the start. 0: none yet.
+    /// The newest commit index synced since startup. 0 if there is none.
     pub(crate) fn durable_commit(&self) -> u64 {
         self.synced_commit
     }
@@ -687,7 +688,7 @@ impl DiskWork {
     }
 
     pub(crate) fn submit_bulk(&mut self, turn: &mut Turn, ops: Vec<DiskOp>, parts: Vec<BulkPart>) {
-        assert!(self.bulk.is_none(), "two bulk batches on their way");
+        assert!(self.bulk.is_none(), "two bulk batches in flight");
         let batch = self.batch(DiskQueue::Bulk, ops);
         turn.out.disk.push(batch.clone());
         self.bulk = Some(BulkWrite { batch, parts, retry_at: None });
@@ -698,17 +699,18 @@ impl DiskWork {
         self.log.as_ref().filter(|write| write.retry_at.is_none()).map(|write| write.batch.id)
     }
 
-    /// Whether a bulk batch is on its way to the disk.
+    /// Whether a bulk batch is in flight.
     pub(crate) fn bulk_is_busy(&self) -> bool {
         self.bulk.is_some()
     }
 
-    /// Whether nothing is on its way to the disk.
+    /// Whether no write is in flight.
     pub(crate) fn is_idle(&self) -> bool {
         self.log.is_none() && self.bulk.is_none()
     }
 
-    /// Whether upkeep may go on: no bulk batch is on its way, and the state is not being replaced.
+    /// Whether background tasks may run: no bulk batch is in flight, and the state is not being
+    /// replaced.
     pub(crate) fn may_do_upkeep(&self, turn: &Turn) -> bool {
         !self.bulk_is_busy() && self.install.is_none() && !turn.is_failed
     }

@@ -1,5 +1,5 @@
-//! The v2 store in snapshots: a tree in JSON, in which etcd 3.5 keeps its members. Newer servers
-//! write the same tree for older ones, from their database: see [`Members::v2_store_json`].
+//! The v2 store in snapshots: a JSON tree in which etcd 3.5 keeps its members. Newer servers
+//! generate the same tree from their database for older ones: see [`Members::v2_store_json`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,12 +56,12 @@ impl TreeNode {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct OldStore {
     pub(crate) members: Members,
-    /// A key that users of the v2 API have left. `None`: there is none.
+    /// Any key left by users of the v2 API.
     pub(crate) user_key: Option<String>,
 }
 
 impl OldStore {
-    /// Reads a tree. The error says what is wrong with it.
+    /// Parses a tree.
     pub(crate) fn read(json: &[u8]) -> Result<OldStore, String> {
         let tree: Tree = serde_json::from_slice(json).map_err(|error| error.to_string())?;
         let user_key = tree.root.child("1").and_then(TreeNode::some_key).map(str::to_owned);

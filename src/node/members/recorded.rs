@@ -1,9 +1,8 @@
 //! The membership in raft's log: that of a snapshot, with the changes that were committed after it.
 //!
-//! An etcd database has the members, too, but is not always right. etcd 3.5.1 does not record there
-//! that a learner was promoted, and `etcdctl` 3.4 restores a backup with the members of the cluster
-//! that it was taken from. raft has gone by its log, so the database is corrected before it becomes
-//! the state.
+//! An etcd database has the members too, but they can be wrong. etcd 3.5.1 does not record a
+//! learner's promotion there, and `etcdctl` 3.4 restores a backup with the members of the original
+//! cluster. Raft has followed its log, so the database is corrected before it becomes the state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,14 +16,14 @@ use crate::command::published;
 use crate::members::old_store::OldStore;
 use crate::members::{ChangeContext, Member, Members};
 
-/// A line for the operator: a text, and fields.
+/// A log line: message and fields.
 pub(crate) type Note = (&'static str, Vec<(&'static str, String)>);
 
-/// Everything that raft's log says of the members.
+/// The membership information in the raft log.
 #[derive(Debug, Default)]
 pub(crate) struct Recorded {
-    /// Snapshot with which the log begins. Its data is the tree of the v2 store, if that is there.
-    /// An empty snapshot: the log is whole.
+    /// The snapshot at which the log starts. Its data is the v2 store tree, if available. It is
+    /// empty if the log is complete.
     pub(crate) snapshot: Snapshot,
     /// Entries after the snapshot.
     pub(crate) entries: Vec<Entry>,
@@ -32,7 +31,7 @@ pub(crate) struct Recorded {
 
 impl Recorded {
     /// Corrects the members in a database that has applied all entries up to `applied`. The notes
-    /// tell what was wrong.
+    /// describe the corrections.
     ///
     /// # Errors
     /// The log names a member whose URLs are unknown, or a key that only the v2 store could keep.
@@ -59,12 +58,12 @@ impl Recorded {
         Ok(notes)
     }
 
-    /// The members after the last entry, as far as the log alone tells.
+    /// The members after the last entry, according to the log alone.
     pub(crate) fn known_members(&self) -> Members {
         self.members(u64::MAX, &Members::default()).ok().flatten().unwrap_or_default()
     }
 
-    /// The members after the entry `applied`. `None`: the log does not say.
+    /// The members after the entry `applied`. `None` if the log does not determine them.
     fn members(&self, applied: u64, stored: &Members) -> Result<Option<Members>, BootError> {
         let Some(mut members) = self.members_of_snapshot(stored)? else { return Ok(None) };
         for entry in self.entries.iter().take_while(|entry| entry.index.0 <= applied) {
@@ -159,7 +158,7 @@ pub(crate) fn stored(tables: &[TableRecord]) -> Result<Members, BootError> {
     Ok(Members::new(members.into_values(), removed))
 }
 
-/// Applies what a member publishes about itself in an entry. The database has applied everything
+/// Applies the attributes that a member publishes in an entry. The database has applied everything
 /// else.
 fn replay_attributes(entry: &Entry, members: &mut Members) -> Result<(), BootError> {
     if let Some(OldRequest::Key(key)) = OldRequest::read(&entry.data) {
@@ -171,7 +170,7 @@ fn replay_attributes(entry: &Entry, members: &mut Members) -> Result<(), BootErr
     Ok(())
 }
 
-/// Makes the membership change of an entry. The entry may be older than `stored`, the members in
+/// Applies the membership change of an entry. The entry may be older than `stored`, the members in
 /// the database.
 pub(crate) fn replay_change(
     entry: &Entry,
@@ -184,8 +183,7 @@ pub(crate) fn replay_change(
     let context = ChangeContext::read(&change.context)
         .map_err(|error| at(format!("member JSON: {error}")))?;
     let id = change.node_id.0;
-    // The limit on learners was a flag of that time. The database shows whether a learner was
-    // accepted.
+    // The learner limit was a flag at that time. The database shows whether a learner was accepted.
     let learners = members.iter().filter(|member| member.is_learner).count();
     let is_known = stored.member(id).is_some() || stored.is_removed(id);
     let is_one_too_many =
@@ -196,9 +194,9 @@ pub(crate) fn replay_change(
     Ok(())
 }
 
-/// A note for every member about which the database is wrong: whether it is one, whether it votes,
-/// or its peer URLs. Client URLs are not compared: databases of etcd 3.5.1 never have them, and
-/// every member publishes them again at its start.
+/// Returns a note for every member whose existence, role or peer URLs are wrong in the database.
+/// Client URLs are not compared: etcd 3.5.1 databases never have them, and every member republishes
+/// them at startup.
 fn differences(stored: &Members, members: &Members) -> Vec<Note> {
     let ids: BTreeSet<u64> = stored.iter().chain(members.iter()).map(|member| member.id).collect();
     let describe = |member: Option<&Member>| match member {

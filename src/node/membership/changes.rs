@@ -1,5 +1,5 @@
-//! Membership changes: members are added, removed, updated and promoted. A change is proposed here,
-//! and made when its entry is applied.
+//! Membership changes: add, remove, update and promote. A change is proposed here and takes effect
+//! when its entry is applied.
 
 use std::collections::BTreeMap;
 
@@ -22,19 +22,18 @@ use crate::state::State;
 use crate::turn::Turn;
 use crate::{Error, Reader, Time};
 
-/// Age from which on a connection counts, when a membership change needs connected members.
+/// Minimum age of a connection for a member to count as connected in the reconfiguration check.
 const CONNECTED_MS: u64 = 5_000;
 
-/// Changes that may wait for a leader. Operators need no more than a few, since a cluster makes
-/// changes one at a time.
+/// Maximum number of changes queued for a leader. A cluster makes one at a time, so a few suffice.
 const HELD_MAX: usize = 64;
 
-/// Membership changes that callers of this member wait for.
+/// Membership changes requested by this member's clients.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
-    /// Changes that no leader was given yet: the caller, since when it waits, and the change.
+    /// Changes not yet submitted to a leader: the call, its start time and the change.
     pub(crate) held: Vec<(Token, Time, ConfChange)>,
-    /// Changes that a leader was given, by request id: the caller, and since when it waits.
+    /// Changes submitted to a leader, by request id: the call and its start time.
     proposed: BTreeMap<u64, (Token, Time)>,
 }
 
@@ -43,20 +42,19 @@ impl Changes {
         self.held.len() + self.proposed.len()
     }
 
-    /// Forgets a caller that wants no answer. A change that a leader was given may still happen.
+    /// Drops a cancelled call. A change that was already submitted may still be applied.
     pub(crate) fn forget(&mut self, token: Token) {
         self.held.retain(|(other, _, _)| *other != token);
         self.proposed.retain(|_, (other, _)| *other != token);
     }
 
-    /// Removes the changes that still wait for a leader and whose caller `is_meant`. Returns their
-    /// callers.
+    /// Removes the queued changes whose call satisfies `predicate`. Returns those calls.
     pub(crate) fn take_back(&mut self, is_meant: impl Fn(Token) -> bool) -> Vec<Token> {
         let is_meant = |(token, _, _): &mut (Token, Time, ConfChange)| is_meant(*token);
         self.held.extract_if(.., is_meant).map(|(token, _, _)| token).collect()
     }
 
-    /// Callers of changes that a leader was given, and since when each waits.
+    /// The calls of submitted changes, with their start times.
     pub(crate) fn asked(&self) -> impl Iterator<Item = (Token, Time)> + '_ {
         self.proposed.values().copied()
     }
@@ -131,8 +129,8 @@ impl Changes {
         self.hold(turn, token, ConfChangeKind::UpdateNode, r.id, Some(&context))
     }
 
-    /// Promotes a learner. Only the leader knows how far the learner is. Other members refuse with
-    /// [`Error::NotLeader`], and the server passes the call on to the leader.
+    /// Promotes a learner. Only the leader knows the learner's progress. Other members return
+    /// [`Error::NotLeader`], and the server forwards the call to the leader.
     pub(crate) fn promote(
         &mut self,
         turn: &mut Turn,
@@ -161,9 +159,8 @@ impl Changes {
         self.hold(turn, token, ConfChangeKind::AddNode, r.id, Some(&context))
     }
 
-    /// Queues a change for the end of the turn. raft refuses a change while another one is pending,
-    /// and writes an empty entry instead. The caller then waits in vain until its own deadline, as
-    /// in etcd.
+    /// Queues a change for the end of the turn. Raft refuses a change while another is pending and
+    /// appends an empty entry instead. The caller then waits until its own deadline, as in etcd.
     fn hold(
         &mut self,
         turn: &mut Turn,
@@ -181,7 +178,7 @@ impl Changes {
         Ok(Answer::Later)
     }
 
-    /// Hands the turn's changes to raft, which takes proposals now.
+    /// Submits the queued changes to raft, which must be accepting proposals.
     pub(crate) fn hand_over(&mut self, turn: &mut Turn, raft: &mut RawNode) {
         for (token, started, change) in std::mem::take(&mut self.held) {
             let id = change.id;
@@ -194,8 +191,8 @@ impl Changes {
         }
     }
 
-    /// Applies the change in an entry. The change is made if the members allow it, which is the same
-    /// on every member.
+    /// Applies the change in an entry if it is valid for the current members, which is decided
+    /// identically on every member.
     pub(crate) fn apply<R: Reader>(
         &mut self,
         turn: &mut Turn,
@@ -209,7 +206,7 @@ impl Changes {
         let change = match codec::decode_conf_change(data) {
             Ok(change) => change,
             Err(error) => {
-                return turn.fail(&format!("entry {applied} is no membership change: {error}"));
+                return turn.fail(&format!("entry {applied} is not a membership change: {error}"));
             }
         };
         let context = match ChangeContext::read(&change.context) {
@@ -253,8 +250,8 @@ impl Changes {
     }
 }
 
-/// Tells a member that is about to be removed what is committed, up to its removal. It hears nothing
-/// more from raft, and would otherwise go on taking requests that are never answered.
+/// Sends the commit index, which covers its removal, to a member that is being removed. Raft sends
+/// it nothing more, so it would otherwise keep accepting requests that never complete.
 fn say_goodbye(turn: &mut Turn, raft: &RawNode, mail: &mut Mail, change: &ConfChange) {
     let to = change.node_id;
     if change.kind != ConfChangeKind::RemoveNode || !raft.is_leader() || to == raft.id() {
@@ -278,7 +275,7 @@ fn say_goodbye(turn: &mut Turn, raft: &RawNode, mail: &mut Mail, change: &ConfCh
     turn.out.messages.push(last);
 }
 
-/// Updates the members and their tables after raft has applied a change, and tells the host.
+/// Updates the members and their tables after raft has applied a change, and notifies the host.
 fn member_changed<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,
@@ -319,7 +316,7 @@ fn member_changed<R: Reader>(
     }
 }
 
-/// The answer to a membership change. `added`: the id of the member that the change has added.
+/// The response to a membership change. `added` is the id of the member that it added.
 fn change_reply<R: Reader>(state: &State<R>, added: Option<u64>) -> Bytes {
     let Some(member) = added.and_then(|id| state.members.member(id)) else {
         return list_reply(state);
@@ -328,13 +325,13 @@ fn change_reply<R: Reader>(state: &State<R>, added: Option<u64>) -> Bytes {
     pb::MemberAddResponse { header, member, members: list(state) }.encode_to_vec().into()
 }
 
-/// The answer to a call that lists the members.
+/// The MemberList response.
 pub(crate) fn list_reply<R: Reader>(state: &State<R>) -> Bytes {
     let header = Some(header(state));
     pb::MemberListResponse { header, members: list(state) }.encode_to_vec().into()
 }
 
-/// Header of the answers about members, which never has a revision.
+/// The header of membership responses, which never has a revision.
 fn header<R: Reader>(state: &State<R>) -> pb::ResponseHeader {
     pb::ResponseHeader {
         cluster_id: state.cluster_id,
@@ -348,8 +345,8 @@ fn list<R: Reader>(state: &State<R>) -> Vec<pb::Member> {
     state.members.iter().map(to_proto).collect()
 }
 
-/// Number of voters with a connection that is old enough, this member included. `without`: a voter
-/// that does not count.
+/// Number of voters that have been connected long enough, including this member and excluding
+/// `without`.
 fn connected_count<R: Reader>(
     turn: &Turn,
     state: &State<R>,

@@ -1,9 +1,9 @@
-//! Downgrades: a cluster goes back by one minor version. An operator enables this, and the leader
-//! lowers the cluster's version. Then members are replaced by older ones, one by one. A leader that
-//! sees only older ones ends the downgrade.
+//! Downgrades of a cluster by one minor version. An operator enables one, and the leader lowers the
+//! cluster version. Members are then replaced with older ones, one by one. A leader that sees only
+//! older ones ends the downgrade.
 //!
-//! Members of this version never see the end of their own downgrade. But one of them may lead a
-//! cluster that comes from the next version.
+//! Members of this version never see the end of their own downgrade, but one may lead a cluster
+//! that is downgrading from the next version.
 
 use norn_proto::{etcdserverpb as pb, membershippb};
 use norn_raft::RawNode;
@@ -19,8 +19,8 @@ use crate::turn::Turn;
 use crate::versions::{SERVER_VERSION, parse_version};
 use crate::{Error, Reader};
 
-/// Begins a call about downgrades. A read-index round is needed to know whether a downgrade is under
-/// way, because this member may be behind.
+/// Starts a Downgrade call. This member may be lagging, so it needs a ReadIndex round to know
+/// whether a downgrade is in progress.
 pub(crate) fn begin<R: Reader>(
     state: &State<R>,
     r: &pb::DowngradeRequest,
@@ -38,7 +38,7 @@ pub(crate) fn begin<R: Reader>(
     Ok(Answer::Confirm(ReadKind::Downgrade(downgrade)))
 }
 
-/// Goes on with a call about downgrades, once this member knows all that is decided.
+/// Continues a Downgrade call after its ReadIndex round.
 pub(crate) fn confirmed<R: Reader>(
     state: &State<R>,
     downgrade: Downgrade,
@@ -68,8 +68,8 @@ pub(crate) fn confirmed<R: Reader>(
     Ok(Answer::Propose(Command::DowngradeInfoSet(set)))
 }
 
-/// Version that the cluster should get while it goes back to `target`. `None`: the one that it has.
-/// `lowest`: the lowest version that a member runs.
+/// The cluster version to set during a downgrade to `target`, or `None` to keep the current one.
+/// `lowest` is the lowest version that a member runs.
 pub(super) fn lowered(
     turn: &mut Turn,
     target: &str,
@@ -107,7 +107,7 @@ impl Membership {
         if turn.now < self.next_downgrade_check {
             return;
         }
-        // All members keep this time, so that a new leader does not begin anew.
+        // All members advance this timer, so that a new leader does not start over.
         self.next_downgrade_check = turn.now + every_ms;
         if !raft.is_leader() || !state.lessor.is_primary() {
             return;

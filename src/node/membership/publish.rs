@@ -1,5 +1,5 @@
-//! Publishing: each member tells the cluster its name and client URLs. It serves no clients before
-//! these are known.
+//! Each member publishes its name and client URLs to the cluster, and serves no clients until they
+//! are applied.
 
 use norn_proto::membershippb;
 use norn_raft::{EntryKind, Index, RawNode};
@@ -23,9 +23,9 @@ pub(crate) enum Publish {
     Done,
 }
 
-/// The members, with names and URLs from entries that are not applied yet. Founders use this to tell
-/// whether one of them has run before. After a restart a member knows that only from entries which
-/// it cannot take for committed yet.
+/// The members, including names and URLs from unapplied entries. Initial members use this to tell
+/// whether one of them has run before: after a restart, that may only show in entries not yet known
+/// to be committed.
 pub(crate) fn members_in_log<R: Reader>(state: &State<R>, raft: &RawNode) -> Members {
     let mut members = state.members.clone();
     let unapplied = state.applied.0 + 1..=raft.last_index().0;
@@ -70,8 +70,8 @@ impl Membership {
         turn.tell(NodeEvent::MembersChanged);
     }
 
-    /// Begins to serve clients, once the other members know this one, and it knows the cluster's
-    /// version, on which its answers depend.
+    /// Starts serving clients once this member's attributes are published and it knows the cluster
+    /// version, on which its responses depend.
     pub(crate) fn serve_clients<R: Reader>(&mut self, turn: &mut Turn, state: &State<R>) {
         let is_ready = self.publish == Publish::Done && state.cluster_version.is_some();
         if is_ready && !std::mem::replace(&mut self.is_serving, true) {
@@ -95,12 +95,13 @@ impl Membership {
         if !is_due || raft.leader().is_none() || state.members.member(state.id.0).is_none() {
             return;
         }
-        // A tool does not know the member's flags, and must not replace its name and URLs.
+        // An offline tool does not know the member's flags, and must not overwrite its name and
+        // URLs.
         if turn.config.is_offline() {
             return;
         }
-        // A founder first waits until its log has more than the founding. If it published itself
-        // and crashed before that, it would look as if its data had been lost.
+        // An initial member waits until its log has more than the bootstrap entries. If it
+        // published itself and crashed before that, it would appear to have lost its data.
         if wants_vouchers(turn, raft) {
             return;
         }

@@ -16,9 +16,9 @@ use crate::state::State;
 use crate::turn::Turn;
 use crate::versions::{CLUSTER_VERSION, SERVER_VERSION, parse_version, short_version};
 
-/// Interval at which the leader looks at the members' versions.
+/// Interval at which the leader checks the members' versions.
 const VERSION_CHECK_MS: u64 = 4_000;
-/// First version of a cluster when some member cannot be asked for its own.
+/// The initial cluster version if some member's version is unknown.
 const VERSION_UNSURE: &str = "3.0.0";
 
 impl Membership {
@@ -95,7 +95,7 @@ impl Membership {
     }
 }
 
-/// Version that the cluster should get. `None`: the one that it has.
+/// The cluster version to set, or `None` to keep the current one.
 fn decide<R: Reader>(turn: &mut Turn, state: &State<R>, contact: &Contact) -> Option<String> {
     let mut lowest = parse_version(SERVER_VERSION);
     for member in state.members.iter().filter(|m| m.node_id() != state.id) {

@@ -1,5 +1,5 @@
-//! Committed entries, applied in order: each changes the state, and ends a call if its caller waits
-//! here.
+//! Applies committed entries in order. Each changes the state, and completes a call if its caller
+//! waits on this member.
 
 use bytes::Bytes;
 use norn_raft::{Entry, EntryKind, MessageKind};
@@ -17,8 +17,7 @@ use crate::wire::Writer;
 use crate::{Error, Reader, apply, convert};
 
 impl<R: Reader> Node<R> {
-    /// Applies the entries that raft has handed over, as long as the disk of the revision log keeps
-    /// up.
+    /// Applies the entries that raft has handed over, as long as the revision log's disk keeps up.
     pub(super) fn apply_held(&mut self) {
         while let Some(message) = self.log.work.applies.pop_front() {
             assert!(message.kind == MessageKind::StorageApply, "not to be applied: {message:?}");
@@ -37,7 +36,7 @@ impl<R: Reader> Node<R> {
             }
             let (last, applied) = (message.entries.last(), self.state.applied);
             let is_applied = last.is_none_or(|last| last.index <= applied);
-            assert!(is_applied, "raft is told of {last:?}, and {applied} is applied");
+            assert!(is_applied, "{last:?} is reported as applied, but the applied index is {applied}");
             for response in message.responses {
                 self.log.step_self(&mut self.turn, response);
             }
@@ -49,7 +48,8 @@ impl<R: Reader> Node<R> {
         assert_eq!(entry.index, state.applied.next(), "entries are applied without gaps");
         let committed = log.raft.committed();
         assert!(entry.index <= committed, "applied {}, and committed {committed}", entry.index);
-        // The term may also fall: a database that was taken over can have a higher one than the log.
+        // The term may also decrease: a database that was taken over can have a higher one than the
+        // log.
         let was_first_of_term = entry.term > state.applied_term;
         state.applied = entry.index;
         state.applied_term = entry.term;
@@ -69,9 +69,9 @@ impl<R: Reader> Node<R> {
         self.turn.counters.proposals_applied += 1;
     }
 
-    /// Applies an empty entry. The first one of a term is that with which the leader begins, and
-    /// starts the clocks of leases. Later ones are membership changes that raft has refused. If
-    /// they started the clocks again, a lease could be renewed whose revocation is on its way.
+    /// Applies an empty entry. The first of a term is the leader's no-op, and starts the lease
+    /// timers. Later ones are membership changes that raft refused. If those restarted the timers,
+    /// a lease could be renewed while its revocation is in flight.
     fn new_term(&mut self, is_first: bool) {
         if !is_first {
             return;
@@ -84,8 +84,7 @@ impl<R: Reader> Node<R> {
         }
     }
 
-    /// Applies a request for the v2 store. The log of an etcd 3.5 has such requests, and its leader
-    /// sends them.
+    /// Applies a v2 store request, which etcd 3.5 logs contain and 3.5 leaders send.
     fn apply_old(&mut self, request: OldRequest) {
         let Node { turn, state, membership, .. } = self;
         match request {
@@ -141,7 +140,8 @@ impl<R: Reader> Node<R> {
         }
     }
 
-    /// Gives a request to the part that it changes. `is_local`: its caller waits here.
+    /// Dispatches a command to the subsystem that it changes. `is_local` is true if its caller
+    /// waits on this member.
     fn apply_command(
         &mut self,
         caller: &Caller,

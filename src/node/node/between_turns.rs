@@ -1,5 +1,5 @@
-//! Short ranges that are read between two turns, by any thread that may look at the node. A turn
-//! only says from when on a linearizable one may be read: the answer to [`Method::Barrier`].
+//! Short ranges that any thread with access to the node can read between two turns. A linearizable
+//! one only needs a turn for its read barrier, [`Method::Barrier`].
 //!
 //! [`Method::Barrier`]: crate::Method::Barrier
 
@@ -20,25 +20,25 @@ pub struct ShortRange {
 }
 
 impl ShortRange {
-    /// Reads an encoded `RangeRequest`. `None`: it is malformed, and a turn tells the client so.
+    /// Decodes a `RangeRequest`. `None` if it is malformed; a turn then reports the error.
     pub fn read(body: Bytes) -> Option<ShortRange> {
         let r: pb::RangeRequest = decode(body).ok()?;
         let request = convert::range_request(&r).ok()?;
         Some(ShortRange { request, is_linearizable: !r.serializable })
     }
 
-    /// Whether a barrier must be answered between the request and its answer.
+    /// Whether a read barrier must complete between the request and its response.
     pub fn is_linearizable(&self) -> bool {
         self.is_linearizable
     }
 
-    /// Whether it is about one key, so that it takes only a moment.
+    /// Whether it reads a single key, and is therefore fast.
     pub fn is_one_key(&self) -> bool {
         matches!(self.request.range, KeyRange::Key(_))
     }
 
-    /// The answer from the present state. `None`: only a turn can give it, because the range is
-    /// long, permissions must be checked, or this member is a learner or has failed.
+    /// Serves the range from the current state. `None` if it needs a turn: the range is long,
+    /// permissions must be checked, or this member is a learner or has failed.
     pub fn answer<R: Reader>(&self, node: &Node<R>) -> Option<Result<Bytes, Error>> {
         let state = &node.state;
         let is_voter = state.members.member(state.id.0).is_some_and(|member| !member.is_learner);
@@ -56,7 +56,7 @@ impl ShortRange {
         }
     }
 
-    /// Whether so many keys are in the range that it is not worth a beginning.
+    /// Whether the range has so many keys that starting to read it here is pointless.
     fn is_surely_long(&self, store: &Store) -> bool {
         let RangeRequest { range, limit, count_only, .. } = &self.request;
         let is_limited = (1..=FIRST_RECORDS as i64).contains(limit);

@@ -1,5 +1,4 @@
-//! Calls of clients. Each goes to the part that it is about, and that part says what has to happen
-//! before there is an answer.
+//! Dispatches client calls to their subsystem, which returns a response or what must happen first.
 
 use bytes::Bytes;
 use norn_proto::etcdserverpb as pb;
@@ -29,7 +28,8 @@ impl<R: Reader> Node<R> {
         self.answer(token, answer);
     }
 
-    /// Makes the early calls whose token is known now, and refuses those whose time is over.
+    /// Retries the early calls whose auth token is now known, and rejects those past their
+    /// deadline.
     pub(super) fn take_early(&mut self) {
         let applied = self.state.applied;
         for early in self.calls.early.take_due(self.turn.now, applied) {
@@ -41,7 +41,7 @@ impl<R: Reader> Node<R> {
         }
     }
 
-    /// Gives a call to the part that it is about.
+    /// Dispatches a call to its subsystem.
     fn ask(&mut self, token: Token, method: Method, body: Bytes) -> Result<Answer, Error> {
         let Node { turn, log, state, contact, calls, membership, .. } = self;
         if state.is_learner() && !is_for_learners(method, &body)? {
@@ -115,7 +115,7 @@ impl<R: Reader> Node<R> {
         }
     }
 
-    /// Answers a call, or puts it where it waits for its answer.
+    /// Responds to a call, or queues it where it waits for its response.
     fn answer(&mut self, token: Token, answer: Result<Answer, Error>) {
         let Node { turn, log, state, calls, reads, stall, .. } = self;
         match answer {
@@ -142,7 +142,7 @@ impl<R: Reader> Node<R> {
         }
     }
 
-    /// Answers the reads that may see the present state.
+    /// Serves the reads whose index has been applied.
     pub(super) fn release_reads(&mut self) {
         for read in self.reads.take_released(self.state.applied) {
             let Read { token, by, kind, started: _ } = read;
@@ -184,11 +184,11 @@ impl<R: Reader> Node<R> {
     }
 }
 
-/// Whether a learner answers this call.
+/// Whether a learner serves this call.
 fn is_for_learners(method: Method, body: &Bytes) -> Result<bool, Error> {
     Ok(match method {
-        // HashKV is allowed, because members compare their data with a learner's, too. The server
-        // refuses clients that ask a learner for a hash.
+        // HashKV is allowed because members also compare their data with a learner's. The server
+        // rejects it for clients.
         Method::Status | Method::Export | Method::Barrier | Method::HashKv => true,
         Method::Range => decode::<pb::RangeRequest>(body.clone())?.serializable,
         _ => false,

@@ -1,8 +1,8 @@
-//! Calls that end before they are done: the caller went away, or its time is over.
+//! Calls that end early: they were cancelled, or their deadline has passed.
 //!
-//! The error decides whether the client sends a write again. After "deadline exceeded" etcd's
-//! client does. So this error is only for requests that have not happened and will not: reads, and
-//! proposals that were never given to a leader.
+//! The error determines whether the client retries a write: etcd's client does after "deadline
+//! exceeded". So that error is only used for requests that have had no effect and never will:
+//! reads, and proposals never submitted to a leader.
 
 use super::Node;
 use crate::calls::Ended;
@@ -10,7 +10,7 @@ use crate::names::Token;
 use crate::{Error, Reader};
 
 impl<R: Reader> Node<R> {
-    /// Ends a call whose caller has gone. It gets no answer.
+    /// Ends a cancelled call without a response.
     pub(super) fn forget(&mut self, token: Token) {
         self.stop_waiting(token);
         self.calls.ended.push((token, false));
@@ -27,9 +27,8 @@ impl<R: Reader> Node<R> {
         self.leases.forget(token);
     }
 
-    /// Ends the calls of a turn: takes back their proposals that still wait for a leader, and
-    /// answers the callers that still wait. All calls are ended together, because proposals are not
-    /// listed by caller.
+    /// Finishes the calls that ended in this turn: withdraws their queued proposals and responds to
+    /// those that timed out. They are handled together because proposals are not indexed by call.
     pub(super) fn end_calls(&mut self) {
         if self.calls.ended.is_empty() {
             return;
@@ -61,7 +60,7 @@ impl<R: Reader> Node<R> {
         self.calls.ended = ended;
     }
 
-    /// Collects the errors for requests that may have happened, or may still happen.
+    /// Collects the errors for requests whose outcome is unknown.
     fn explain(&mut self, find: &impl Fn(Token) -> Option<Ended>, words: &mut Vec<(Token, Error)>) {
         let Node { turn, log, state, contact, calls, .. } = self;
         let is_asked = |token: &Token| find(*token).is_some_and(|(_, is_asked)| is_asked);

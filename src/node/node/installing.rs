@@ -1,4 +1,4 @@
-//! A received snapshot takes the place of the state.
+//! Replaces the state with a received snapshot.
 
 use norn_storage::Disk;
 
@@ -18,8 +18,8 @@ impl<R: Reader> Node<R> {
         is_ready && is_idle && !self.turn.is_failed
     }
 
-    /// Replaces the state by a received snapshot. Blocks for a moment. If the disk has no room for
-    /// two states, it blocks for as long as reading the database takes.
+    /// Replaces the state with a received snapshot. Blocks briefly, or for the whole import if the
+    /// disk has no space for two states.
     pub fn install<D: Disk>(&mut self, disk: &mut D) {
         assert!(self.wants_install(), "nothing to install, or the disk is busy");
         let Some(install) = self.log.work.install.take() else { return };

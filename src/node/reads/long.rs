@@ -1,6 +1,6 @@
-//! Long ranges. One turn reads the first keys. The host of the node reads the others piece by
-//! piece, between the turns, and no faster than the client takes them. A compaction waits if it
-//! would remove revisions that are still to be read.
+//! Long ranges. One turn reads the first keys. The host reads the rest in chunks between turns, no
+//! faster than the client consumes them. A compaction waits if it would remove revisions that are
+//! still to be read.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -18,29 +18,28 @@ use crate::state::View;
 use crate::turn::Turn;
 use crate::{Error, Reader, Time, convert};
 
-/// Records read in the turn that answers: twice as many as kube-apiserver asks for at a time. They
-/// take a quarter of a millisecond.
+/// Records read in the first turn: twice kube-apiserver's page size. They take a quarter of a
+/// millisecond.
 pub(crate) const FIRST_RECORDS: usize = 1_000;
-/// Records read in one piece: a twentieth of a millisecond, for which all other requests wait.
+/// Records read per step: 0.05 ms, during which all other requests wait.
 pub(crate) const PIECE_RECORDS: usize = 200;
-/// Time that a compaction waits for a reader: enough for two gigabytes at four megabytes a second.
-/// Then the reader gets an error.
+/// How long a compaction waits for a reader: enough for 2 GB at 4 MB/s. The reader then gets an
+/// error.
 const HELD_MS_MAX: u64 = 600_000;
 
-/// Long answers that were still being read when an image of the node was taken. The program that
-/// resumes the image must drop each one at the moment when it was dropped in the recording.
+/// Guards for the long responses that were being read when an image was taken. Whoever resumes the
+/// image must drop each at the point where it was dropped in the recording.
 pub type Readers = BTreeMap<Token, Arc<()>>;
 
-/// Long answers that are being read. They hold back compactions.
+/// Long responses that are being read. They hold back compactions.
 #[derive(Debug, Default)]
 pub(crate) struct LongRanges {
-    /// Whether the host of this node reads long answers piece by piece. If not, one turn reads them
-    /// whole.
+    /// Whether the host reads long responses in chunks. If not, a single turn reads them.
     are_handed_out: bool,
-    /// Answers that are being read. Their end is noticed only when a turn begins: readers end at
-    /// any moment, and a turn must not depend on that.
+    /// Responses that are being read. Their end is only noticed at the start of a turn: readers can
+    /// finish at any moment, and a turn must not depend on that.
     held: Vec<Held>,
-    /// Calls whose answer ended after the last turn had begun, and before this one did.
+    /// Calls whose reader finished between the start of the last turn and the start of this one.
     over: Vec<Token>,
 }
 
@@ -53,24 +52,24 @@ struct Held {
 }
 
 impl LongRanges {
-    /// Notices which answers have ended. Called when a turn begins.
+    /// Collects the readers that have finished. Called at the start of a turn.
     pub(crate) fn look(&mut self) {
         self.over.clear();
         let over = self.held.extract_if(.., |held| held.by.strong_count() == 0);
         self.over.extend(over.map(|held| held.of));
     }
 
-    /// Whether an answer still needs revisions that a compaction at this revision removes.
+    /// Whether a reader still needs revisions that a compaction at this revision removes.
     pub(crate) fn reads_below(&self, compaction: i64, now: Time) -> bool {
         self.held.iter().any(|held| now.since(held.since) < HELD_MS_MAX && held.main < compaction)
     }
 
-    /// The answers that are being read: call, revision, and the time when each began.
+    /// The active readers: call, revision and start time.
     pub(crate) fn readers(&self) -> Vec<(Token, i64, Time)> {
         self.held.iter().map(|held| (held.of, held.main, held.since)).collect()
     }
 
-    /// Goes on from an image. Only nodes that hand out long answers have images.
+    /// Restores the readers from an image. Only nodes with chunked ranges have images.
     pub(crate) fn resume(readers: Vec<(Token, i64, Time)>) -> (LongRanges, Readers) {
         let mut ranges = LongRanges { are_handed_out: true, ..LongRanges::default() };
         let hold = |(of, main, since)| (of, ranges.hold(of, main, since));
@@ -86,17 +85,17 @@ impl LongRanges {
         held
     }
 
-    /// Hands out long answers from now on.
+    /// Enables reading long responses in chunks.
     pub(crate) fn hand_out_all(&mut self) {
         self.are_handed_out = true;
     }
 
-    /// Calls whose answer ended between the last two turns.
+    /// Calls whose reader finished between the last two turns.
     pub(crate) fn over(&self) -> &[Token] {
         &self.over
     }
 
-    /// Answers a range. If it is long, the host reads the answer piece by piece.
+    /// Serves a range. If it is long, the host reads the response in chunks.
     pub(crate) fn answer<R: Reader>(
         &mut self,
         turn: &mut Turn,
@@ -121,8 +120,7 @@ impl LongRanges {
         }
     }
 
-    /// Answers a transaction that changes nothing. If it is long, the host reads the answer piece by
-    /// piece.
+    /// Serves a read-only transaction. If it is long, the host reads the response in chunks.
     pub(crate) fn answer_txn<R: Reader>(
         &mut self,
         turn: &mut Turn,
@@ -172,20 +170,20 @@ impl LongRanges {
     }
 }
 
-/// Records that the turn which answers reads at most. `Config::compact_records` can lower it, for
-/// shorter pauses.
+/// Maximum number of records read in the first turn. `Config::compact_records` can lower it.
 fn first_records(turn: &Turn) -> usize {
     // One more record shows whether there are more than a client's limit of a thousand.
     turn.config.compact_records.min(FIRST_RECORDS) + 1
 }
 
-/// The answer to a range, or its beginning.
+/// A complete range response, or the start of a long one.
 pub(crate) enum Begun {
     Whole(Bytes),
     Part(Box<Part>),
 }
 
-/// Answers a range if it is short: it is one key, or has fewer records than these.
+/// Serves a range completely if it is a single key or has fewer than `records` records. Otherwise
+/// reads its first records.
 pub(crate) fn begin_answer<R: Reader>(
     view: &View<'_, R>,
     request: &RangeRequest,
@@ -207,7 +205,7 @@ fn answer_whole<R: Reader>(view: &View<'_, R>, request: &RangeRequest) -> Result
     Ok(convert::range_reply(&view.header_at(result.revision), &result))
 }
 
-/// Reads the first keys of a range. The flag tells whether these are all.
+/// Reads the first keys of a range. The flag is true if there are no more.
 fn begin_range<R: Reader>(
     view: &View<'_, R>,
     request: &RangeRequest,

@@ -1,4 +1,5 @@
-//! A range read in chunks, all at one revision. Other requests are served between its pieces.
+//! RangeStream: a range sent in chunks, all at one revision. Other requests are served between its
+//! steps.
 
 use bytes::Bytes;
 use norn_mvcc::{RangeRequest, RangeScan, SortOrder, SortTarget};
@@ -12,18 +13,18 @@ use crate::{Error, Reader, convert};
 /// Keys of the first chunk. The next one has twice as many if this one was short, and half as many
 /// if it was long, as in etcd.
 const FIRST_KEYS: usize = 10;
-/// Bytes that a chunk should have, or `Config::request_bytes_max` if that is less. Memory for
-/// longer chunks would come from the system each time, and that takes longer than to read the keys.
+/// Target size of a chunk, or `Config::request_bytes_max` if that is less. Larger chunks would be
+/// allocated from the system each time, which takes longer than reading the keys.
 const CHUNK_BYTES: usize = 64 << 10;
-/// Bytes after which a chunk ends, however many keys it may have: values can become longer within a
-/// range.
+/// Size at which a chunk ends regardless of its key limit, since values can grow within a range.
 const CHUNK_BYTES_MAX: usize = 1 << 20;
 
-/// A stream of the keys of a range. Each call of [`RangeStream::next`] reads a piece.
+/// A stream of the keys of a range. Each call of [`RangeStream::next`] runs one step.
 #[derive(Debug)]
 pub struct RangeStream {
     request: RangeRequest,
-    /// The header of the last chunk, and the rest of the range. `None` before the first piece.
+    /// The header for the last chunk, and the scan of the remaining keys. `None` before the first
+    /// step.
     begun: Option<(Header, RangeScan)>,
     /// Encoded `KeyValue`s of the next chunk.
     chunk: Vec<Bytes>,
@@ -32,12 +33,12 @@ pub struct RangeStream {
     is_first_chunk: bool,
     is_done: bool,
     pub is_serializable: bool,
-    /// Sort target of the answer if it is a single chunk. `None`: the key.
+    /// The sort target if the response is a single chunk. `None` means the key.
     sort_target: Option<SortTarget>,
     head: Option<MessageHead>,
 }
 
-/// The next part of a stream.
+/// The result of one step of a [`RangeStream`].
 #[derive(Debug)]
 pub enum Chunk {
     /// No chunk is complete yet.
@@ -62,8 +63,8 @@ impl RangeStream {
         if bounds.iter().any(|bound| *bound != 0) {
             return Err(Error::RangeStreamFilter);
         }
-        // A sort target without an order sorts an answer of a single chunk, as in etcd. Several
-        // chunks come in key order: if each were sorted by itself, keys would be left out.
+        // As in etcd, a sort target without an order sorts a single-chunk response. Multiple chunks
+        // are in key order: sorting each one separately would skip keys.
         let sort_target = std::mem::replace(&mut request.sort_target, SortTarget::Key);
         Ok(RangeStream {
             begun: None,
@@ -80,14 +81,14 @@ impl RangeStream {
         })
     }
 
-    /// Lets each chunk begin with the transport's head for its length. That saves a copy of it.
+    /// Prefixes each chunk with the transport's length prefix, which saves copying it.
     #[must_use]
     pub fn with_heads(self, head: MessageHead) -> RangeStream {
         RangeStream { head: Some(head), ..self }
     }
 
-    /// Does a bounded piece of work. An error ends the stream. `chunk_bytes_max`: bytes that a chunk
-    /// should have at most.
+    /// Runs one bounded step. An error ends the stream. `chunk_bytes_max` is the upper target size
+    /// of a chunk.
     pub(crate) fn step<R: Reader>(
         &mut self,
         view: &View<'_, R>,
@@ -126,8 +127,8 @@ impl RangeStream {
             }
             return Ok(Chunk::Message(convert::range_last_chunk(header, &result, self.head)));
         }
-        // An answer with a sort target must be a single chunk if it is one in etcd, so the limit is
-        // etcd's.
+        // A response with a sort target must be a single chunk whenever it is one in etcd, so
+        // etcd's limit applies.
         let target = match self.sort_target {
             Some(_) => chunk_bytes_max,
             None => chunk_bytes_max.min(CHUNK_BYTES),

@@ -1,9 +1,9 @@
-//! Exports: the state as a bbolt file, for `snapshot save` and for members that are too far behind.
-//! The file is written next to the snapshots in bounded steps, while the node goes on serving.
+//! Exports the state as a bbolt file, for `snapshot save` and for members that lag too far. The
+//! file is written to the snapshot directory in bounded steps while the node keeps serving.
 //!
-//! An export shows the state at the index at which it began. The tables are copied at that moment.
-//! History up to that moment's revision is read step by step, and no compaction may remove any of
-//! it meanwhile.
+//! An export shows the state at the index at which it started. The tables are copied at that point.
+//! History up to that revision is read incrementally, and no compaction may remove any of it in the
+//! meantime.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
@@ -27,11 +27,10 @@ use crate::state::buckets::{KEY_BUCKET, TABLES, bucket_name};
 use crate::turn::Turn;
 use crate::{Error, Reader, Time};
 
-/// Exports that may wait to begin. If there is no place for a member's export, raft tries again
-/// later.
+/// Maximum number of queued exports. If a member's export does not fit, raft retries later.
 pub(crate) const QUEUE_MAX: usize = 16;
-/// Revisions written per step, and their bytes, since a single record may have a megabyte: half a
-/// millisecond of work.
+/// Revisions per step, and a byte limit since one record may be a megabyte: half a millisecond of
+/// work.
 const STEP_RECORDS: usize = 1_024;
 const STEP_BYTES: usize = 256 << 10;
 /// Bytes of a large export that are synced at a time.
@@ -68,13 +67,13 @@ struct Job {
     /// synced yet.
     is_large: bool,
     unsynced: usize,
-    /// Whether a step is on its way to the disk.
+    /// Whether a step's write is in flight.
     is_writing: bool,
     is_complete: bool,
 }
 
 impl Job {
-    /// Writes the next piece into memory, from where it goes to the disk.
+    /// Encodes the next step into memory, from where it is written to disk.
     fn step<R: Reader>(&mut self, turn: &Turn, state: &State<R>) -> Result<(), String> {
         if let Some(leases) = self.leases.take() {
             self.write_leases(leases).map_err(|error| format!("export: {error:?}"))?;
@@ -82,7 +81,7 @@ impl Job {
                 return Ok(());
             }
         }
-        let writer = self.writer.as_mut().ok_or("an export goes on after its end")?;
+        let writer = self.writer.as_mut().ok_or("export stepped after it finished")?;
         // `Config::compact_records` can lower the number, for shorter pauses.
         let step_records = turn.config.compact_records.min(STEP_RECORDS);
         let (mut count, mut bytes) = (0, 0);
@@ -113,7 +112,7 @@ impl Job {
                 self.next = next;
             }
             None => {
-                let writer = self.writer.take().ok_or("an export ends once")?;
+                let writer = self.writer.take().ok_or("export finished twice")?;
                 writer.finish().map_err(|error| format!("export: {error:?}"))?;
                 self.is_complete = true;
             }
@@ -121,9 +120,9 @@ impl Job {
         Ok(())
     }
 
-    /// Hands out the file.
+    /// Delivers the file to the client or member.
     fn finish(self, turn: &mut Turn) {
-        assert!(self.writer.is_none(), "{} is handed out, and not at its end", self.file);
+        assert!(self.writer.is_none(), "{} is delivered before it is complete", self.file);
         match self.purpose {
             Purpose::Client(token) => {
                 turn.reply(token, Ok(Bytes::copy_from_slice(self.file.as_str().as_bytes())));
@@ -186,7 +185,7 @@ impl Exports {
         }
     }
 
-    /// Takes a call for a file with the state.
+    /// Queues an export for a client.
     pub(crate) fn ask(&mut self, token: Token) -> Result<Answer, Error> {
         if self.queue.len() >= QUEUE_MAX {
             return Err(Error::TooManyRequests);
@@ -195,8 +194,8 @@ impl Exports {
         Ok(Answer::Later)
     }
 
-    /// Queues an export for a member to which raft sends a snapshot. The member gets the state of
-    /// the moment when its export begins. Returns `false` if there is no place for it.
+    /// Queues an export for a member to which raft sends a snapshot. The member gets the state as
+    /// of the start of its export. Returns `false` if the queue is full.
     pub(crate) fn send(&mut self, message: Message) -> bool {
         let has_place = self.queue.len() < QUEUE_MAX;
         if has_place {
@@ -205,15 +204,15 @@ impl Exports {
         has_place
     }
 
-    /// Time when the next piece may be written. `None`: there is none, or it must wait. The pauses
-    /// are half as long as those of other background work, because a member that waits for an
-    /// export falls further behind.
+    /// When the next step may run. `None` if there is none or it is blocked. The pauses are half
+    /// those of other background work, because a member that waits for an export falls further
+    /// behind.
     pub(crate) fn due(&self, turn: &Turn) -> Option<Time> {
         let can_step = !turn.is_failed && self.can_step();
         can_step.then(|| self.pace.due(turn, turn.config.work_pause_ms / 2))
     }
 
-    /// Writes the next piece, if it is time.
+    /// Runs the next step if it is due.
     pub(crate) fn step<R: Reader>(
         &mut self,
         turn: &mut Turn,
@@ -233,8 +232,8 @@ impl Exports {
                 return job.finish(turn);
             }
             if let Err(reason) = job.step(turn, state) {
-                // A backup or a peer's repair reads revisions that no client may need. The member
-                // goes on serving, and its host can look for a source first.
+                // A backup or a peer's repair reads revisions that clients may never need. The
+                // member keeps serving, so that its host can first look for a repair source.
                 if let Purpose::Client(token) = job.purpose
                     && state.backend.log.take_damage().is_some()
                 {
@@ -259,15 +258,15 @@ impl Exports {
         self.job = Some(job);
     }
 
-    /// Notes that the last piece is on the disk.
+    /// Records that the last step is on disk.
     pub(crate) fn written(&mut self) {
         if let Some(job) = &mut self.job {
-            assert!(job.is_writing, "a piece of {} is durable, and was not written", job.file);
+            assert!(job.is_writing, "a step of {} completed but was not in flight", job.file);
             job.is_writing = false;
         }
     }
 
-    /// Begins an unfinished export anew, because the state was replaced.
+    /// Restarts an unfinished export, because the state was replaced.
     pub(crate) fn restart(&mut self, work: &mut DiskWork) {
         if let Some(job) = self.job.take_if(|job| !job.is_complete || job.is_writing) {
             remove(work, &job.file);
@@ -328,7 +327,7 @@ fn write_tables<R: Reader>(
     state: &State<R>,
     conf_state: &ConfState,
 ) -> Result<(), BoltError> {
-    // There may be a million leases, so they are written in pieces.
+    // There may be a million leases, so they are written incrementally.
     for table in TABLES.into_iter().filter(|table| *table != Table::Lease) {
         writer.bucket(bucket_name(table).as_bytes())?;
         let mut rows: BTreeMap<Bytes, Bytes> = state.backend.log.table(table).iter().collect();

@@ -1,9 +1,8 @@
-//! Imports: a bbolt database becomes the state. It is a snapshot from a leader, or comes from the
-//! data directory of an etcd.
+//! Imports a bbolt database as the state: a snapshot from a leader, or the database of an etcd data
+//! directory.
 //!
-//! The revision log is written from nothing. Only its last batch has the applied index. Before that
-//! batch the log claims to have applied nothing, so an interrupted import is recognized, and done
-//! again.
+//! The revision log is written from scratch. Only its last batch carries the applied index, so an
+//! interrupted import claims to have applied nothing, and is detected and repeated.
 
 use std::ops::ControlFlow;
 
@@ -24,12 +23,12 @@ use crate::members::Members;
 use crate::members::recorded::{Note, Recorded, stored};
 use crate::state::buckets::{KEY_BUCKET, TABLES, bucket_name};
 
-/// Revisions per batch, and bytes of their values. A batch needs little memory beyond one value,
-/// and is half a millisecond of work, after which the thread may rest.
+/// Revisions and value bytes per batch. A batch needs little memory beyond one value and takes half
+/// a millisecond, after which the thread can yield.
 const BATCH_RECORDS: usize = 256;
 const BATCH_BYTES: usize = 128 << 10;
 
-/// What a start needs to know of a database.
+/// What startup needs to know about a database.
 pub(crate) struct Summary {
     /// Index and term of the last entry that it has applied. 0: none.
     pub(crate) index: u64,
@@ -89,7 +88,7 @@ fn small_tables<S: PageSource>(
     Ok((index, term, tables))
 }
 
-/// A database on its way to become a revision log, piece by piece.
+/// An incremental import of a database into a revision log.
 pub(crate) struct Import<R> {
     reader: R,
     file: FileName,
@@ -120,8 +119,8 @@ pub(crate) struct Piece {
 }
 
 impl<R: Reader> Import<R> {
-    /// Begins to import the database `file` into the empty `log`. `recorded` is what raft's log
-    /// says of the members, and corrects the database. The notes tell what was wrong.
+    /// Starts importing the database `file` into the empty `log`. `recorded` is the membership in
+    /// the raft log, and corrects the database. The notes describe the corrections.
     pub(crate) fn begin(
         log: RevisionLog<R>,
         reader: R,
@@ -137,7 +136,7 @@ impl<R: Reader> Import<R> {
         Ok((Import { reader, file, log, index, term, tables, stage, last }, notes))
     }
 
-    /// Emits the next piece. `None`: there are no more.
+    /// Emits the next batch, or `None` when the import is complete.
     pub(crate) fn step(&mut self, ops: &mut Vec<DiskOp>) -> Result<Option<Piece>, BootError> {
         // Opening the database again costs two small reads.
         let db = BoltReader::open(FileSource { disk: &self.reader, file: self.file.clone() })?;
@@ -170,9 +169,8 @@ impl<R: Reader> Import<R> {
     }
 }
 
-/// Makes the revision log, of which there is none, from the database `file`, and blocks until that
-/// is done. `recorded` is what raft's log says of the members, and corrects the database. The notes
-/// tell what was wrong.
+/// Creates the revision log from the database `file`, blocking until it is done. `recorded` is the
+/// membership in the raft log, and corrects the database. The notes describe the corrections.
 pub(crate) fn import<D: Disk, R: Reader>(
     disk: &mut D,
     reader: &R,
@@ -189,7 +187,7 @@ pub(crate) fn import<D: Disk, R: Reader>(
         import.log.written(piece.id);
     }
     let mut log = import.log;
-    let ticket = log.checkpoint(&mut ops).ok_or(BootError("checkpoint under way".into()))?;
+    let ticket = log.checkpoint(&mut ops).ok_or(BootError("checkpoint already in progress".into()))?;
     run(disk, &ops)?;
     log.checkpointed(ticket, true);
     Ok((log, notes))
@@ -262,8 +260,7 @@ fn records<S: PageSource>(
     }
 }
 
-/// Reads an element of the key bucket, which must come after the revision `last`. The error says
-/// what is wrong with it.
+/// Parses an element of the key bucket, which must come after the revision `last`.
 fn record(key: &[u8], value: &[u8], last: (i64, i64)) -> Result<RevisionRecord, String> {
     // The value is copied, because a slice would keep a whole page of the database in memory.
     let value = Bytes::copy_from_slice(value);
@@ -278,8 +275,8 @@ fn record(key: &[u8], value: &[u8], last: (i64, i64)) -> Result<RevisionRecord, 
     // The value is checked strictly, because clients get it as it is.
     let kv = mvccpb::KeyValue::decode(value.clone())
         .map_err(|error| format!("revision {main}.{sub}: {error}"))?;
-    // An empty value is sound. etcd's restore writes one for a revision that it makes up, to go on
-    // behind it.
+    // An empty value is valid. etcd's restore writes one for the artificial revision that it bumps
+    // the store to.
     let is_sound = (0..=main).contains(&kv.create_revision)
         && (0..=Revision::MAIN_MAX).contains(&kv.version)
         && value.len() <= VALUE_BYTES_MAX;
@@ -289,8 +286,8 @@ fn record(key: &[u8], value: &[u8], last: (i64, i64)) -> Result<RevisionRecord, 
     Ok(RevisionRecord { main, sub, tombstone, value })
 }
 
-/// Whether a row has a revision from which a server cannot go on counting. Keys go on behind the
-/// last compaction, users and roles behind `authRevision`.
+/// Whether a row holds a revision from which a server cannot continue counting. Key revisions
+/// continue after the last compaction, and the auth store after `authRevision`.
 fn is_beyond(table: Table, key: &[u8], value: &Bytes) -> bool {
     let main = match (table, key) {
         (Table::Meta, b"finishedCompactRev" | b"scheduledCompactRev") => {

@@ -1,5 +1,5 @@
-//! Databases that leaders sent. Each waits until the log has its snapshot, becomes the state, and
-//! is removed.
+//! Databases received from leaders. Each waits until the WAL has its snapshot, becomes the state,
+//! and is then removed.
 
 use std::collections::BTreeMap;
 
@@ -12,15 +12,15 @@ use crate::log::writes::{BulkPart, DiskWork, Install};
 use crate::members::Members;
 use crate::turn::Turn;
 
-/// Databases that may wait: one that is about to be read, and a newer one for which raft gave up
-/// the first. More of them would fill up a disk that stands still while leaders go on sending.
+/// Maximum number of pending databases: one about to be read, and a newer one that superseded it in
+/// raft. More would fill a stalled disk while leaders keep sending.
 pub(crate) const WAITING_MAX: usize = 2;
 
 #[derive(Debug, Default)]
 pub(crate) struct Received {
-    /// Databases that wait, by the index of their snapshot.
+    /// Pending databases by the index of their snapshot.
     pub(crate) waiting: BTreeMap<u64, FileName>,
-    /// Files whose removal is on its way. It would also hit a new file of the same name.
+    /// Files whose removal is pending. It would also remove a new file of the same name.
     removing: Vec<FileName>,
 }
 
@@ -42,7 +42,7 @@ impl Received {
         }
     }
 
-    /// Takes a database that a leader has sent, and its message for raft.
+    /// Accepts a database from a leader, and steps raft with its message.
     pub(crate) fn take(
         &mut self,
         turn: &mut Turn,
@@ -66,16 +66,16 @@ impl Received {
             assert!(self.waiting.len() <= WAITING_MAX, "{:?} wait", self.waiting);
             log.step_peer(turn, message);
         }
-        // A snapshot that raft refused is too old, or comes from a former leader. A snapshot
-        // without room counts as lost: its sender will ask, and send another.
+        // A snapshot that raft refused is too old or from a former leader. One that does not fit
+        // counts as lost: the leader will probe and send another.
         if before >= index || log.raft.committed().0 != index {
             self.waiting.remove(&index);
             self.remove(&mut log.work, file);
         }
     }
 
-    /// Takes the messages of raft that the log has now. If there is a snapshot among them, its
-    /// database is to become the state.
+    /// Completes raft append messages that are now in the WAL. If one has a snapshot, its database
+    /// is scheduled for installation.
     pub(crate) fn appended(&self, turn: &mut Turn, log: &mut Log, appends: Vec<Message>) {
         for append in appends {
             if let Some(snapshot) = append.snapshot.clone().filter(|s| !s.is_empty()) {
@@ -102,8 +102,8 @@ impl Received {
         }
     }
 
-    /// Removes the oldest snapshot files and databases, but no database that waits. `recorded`: the
-    /// index of the checkpoint that the log has just recorded.
+    /// Removes the oldest snapshot files and databases, except pending ones. `recorded` is the
+    /// index of the checkpoint that the WAL has just recorded.
     pub(crate) fn purge<R: Reader>(
         &mut self,
         turn: &Turn,
@@ -112,7 +112,7 @@ impl Received {
         recorded: u64,
     ) {
         let mut ops = Vec::new();
-        // A file whose removal is on its way may still be listed. A replay must not depend on that.
+        // A file whose removal is pending may still be listed. A replay must not depend on that.
         let is_left = |file: &FileName| {
             self.waiting.values().chain(&self.removing).any(|other| other == file)
         };

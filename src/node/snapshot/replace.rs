@@ -1,18 +1,18 @@
 //! Replacement of a running node's state by a database that a leader sent.
 //!
-//! The database is read piece by piece. It becomes a revision log beside the one that serves, and
-//! an index beside the one in memory. Meanwhile the member answers from its old state, and
-//! acknowledges the entries that follow the snapshot. At the end directories are renamed:
+//! The database is imported incrementally into a second revision log and a second key index.
+//! Meanwhile the member serves from its old state and acknowledges the entries after the snapshot.
+//! At the end, the directories are renamed:
 //!
 //! ```text
 //!   member/rev        serves                        -> member/rev.old, removed
 //!   member/rev.next   written from the database     -> member/rev
 //! ```
 //!
-//! After a crash before the end, the next start finds the database, and makes the state from it.
+//! After a crash before the end, the next start finds the database and builds the state from it.
 //!
-//! If the disk has no room for both states, the old one is removed first, and the member stands
-//! still until the new one is there.
+//! If the disk has no space for both states, the old one is removed first, and the member is
+//! blocked until the new one is ready.
 
 use norn_mvcc::Revision;
 use norn_storage::revlog::{AppendId, CheckpointTicket, Recovered, RevisionLog};
@@ -29,15 +29,14 @@ use crate::state::restored::{Keys, Restored};
 use crate::turn::Turn;
 use crate::{Reader, Time};
 
-/// Factor by which the pauses are shorter than those of other background work: this member is
-/// behind until the last piece is done.
+/// Divisor for the usual background pause, since this member lags until the last step is done.
 const HURRY: u64 = 5;
 
-/// The next state, while it is being made.
+/// The next state while it is being built.
 pub(crate) struct Replacement<R> {
     import: Import<R>,
     keys: Keys,
-    /// The part that is on its way to the disk.
+    /// The write in flight.
     writing: Writing,
     pace: Pace,
 }
@@ -46,7 +45,7 @@ enum Writing {
     /// A checkpoint of the empty log, or of the whole log.
     Checkpoint(CheckpointTicket),
     Piece(AppendId),
-    /// A piece of the log's `.live` files.
+    /// A chunk of the log's `.live` files.
     Places,
     Nothing,
 }
@@ -73,9 +72,9 @@ impl<R: Reader> Replacement<R> {
         Ok((Replacement { import, keys, writing, pace: Pace::default() }, notes))
     }
 
-    /// Emits the next piece. After the last one there is none.
+    /// Emits the next step. Must not be called after the last one.
     fn step(&mut self, places_bytes: usize, ops: &mut Vec<DiskOp>) -> Result<(), BootError> {
-        assert!(matches!(self.writing, Writing::Nothing), "two pieces on their way");
+        assert!(matches!(self.writing, Writing::Nothing), "two writes in flight");
         self.writing = if let Some(piece) = self.import.step(ops)? {
             for lease in piece.leases.into_iter().filter_map(|row| row.value) {
                 self.keys.take_lease(lease)?;
@@ -95,10 +94,10 @@ impl<R: Reader> Replacement<R> {
         Ok(())
     }
 
-    /// Notes that a piece is on the disk. Returns whether it was the last one.
+    /// Records that a step is on disk. Returns whether it was the last.
     fn written(&mut self) -> bool {
         let written = std::mem::replace(&mut self.writing, Writing::Nothing);
-        assert!(!matches!(written, Writing::Nothing), "a piece is durable, and none was written");
+        assert!(!matches!(written, Writing::Nothing), "a write completed but none was in flight");
         match written {
             Writing::Checkpoint(ticket) => self.import.log.checkpointed(ticket, true) > 0,
             Writing::Piece(id) => {
@@ -118,8 +117,7 @@ impl Install {
 }
 
 impl<R: Reader> Snapshots<R> {
-    /// Time when the next piece of the next state may be written. `None`: there is none, or it must
-    /// wait.
+    /// When the next step of the replacement may run. `None` if there is none or it is blocked.
     pub(crate) fn replacement_due(&self, turn: &Turn, work: &DiskWork) -> Option<Time> {
         let install = work.install.as_ref()?;
         let pace = self.replacement.as_ref().map(|new| new.pace).unwrap_or_default();
@@ -127,7 +125,7 @@ impl<R: Reader> Snapshots<R> {
         can_step.then(|| pace.due(turn, turn.config.work_pause_ms / HURRY))
     }
 
-    /// Writes the next piece of the next state, if it is time. `reader`: handle of the disk.
+    /// Runs the next step of the replacement if it is due.
     pub(crate) fn step_replacement(&mut self, turn: &mut Turn, work: &mut DiskWork, reader: &R) {
         if self.replacement_due(turn, work).is_none_or(|due| due > turn.now) {
             return;
@@ -152,18 +150,18 @@ impl<R: Reader> Snapshots<R> {
         }
     }
 
-    /// Notes that a piece is on the disk.
+    /// Records that a step of the replacement is on disk.
     pub(crate) fn replacement_written(&mut self, work: &mut DiskWork) {
         let is_made = self.replacement.is_some() && work.install.is_some();
-        assert!(is_made, "a piece of a state that nobody makes is durable: {:?}", work.install);
+        assert!(is_made, "a replacement write completed without a replacement: {:?}", work.install);
         let is_complete = self.replacement.as_mut().is_some_and(Replacement::written);
         if let Some(install) = &mut work.install {
             install.is_ready |= is_complete;
         }
     }
 
-    /// Gives up the next state, because there is no room for two. It will be made in place of the
-    /// old one.
+    /// Abandons the replacement because there is no space for two states. The new state will be
+    /// built in place of the old one.
     pub(crate) fn found_no_room(&mut self, turn: &mut Turn, work: &mut DiskWork) {
         self.replacement = None;
         if let Some(install) = &mut work.install {
@@ -175,8 +173,7 @@ impl<R: Reader> Snapshots<R> {
         );
     }
 
-    /// Puts the received state in the place of the present one on the disk, and reads it. `reader`:
-    /// handle of the disk.
+    /// Replaces the current state on disk with the received one, and loads it.
     pub(crate) fn install<D: Disk>(
         &mut self,
         turn: &mut Turn,
@@ -191,7 +188,7 @@ impl<R: Reader> Snapshots<R> {
     }
 }
 
-/// Renames the directories, so that the next state takes the place of the one that served.
+/// Renames the directories so that the next state replaces the current one.
 fn change_places<D: Disk, R: Reader>(
     config: &Config,
     disk: &mut D,
@@ -213,7 +210,7 @@ fn change_places<D: Disk, R: Reader>(
     Ok((log, state))
 }
 
-/// Removes the old state, and makes the next one in its place.
+/// Removes the old state, and builds the next one in its place.
 fn make_way<D: Disk, R: Reader>(
     turn: &mut Turn,
     disk: &mut D,
@@ -229,7 +226,7 @@ fn make_way<D: Disk, R: Reader>(
     Ok((log, state))
 }
 
-/// Lists the removal of the state that was replaced.
+/// Schedules the removal of the replaced state.
 pub(crate) fn remove_old<D: Disk>(
     config: &Config,
     disk: &D,
@@ -277,8 +274,8 @@ pub(crate) fn clear_leftovers<D: Disk>(disk: &mut D, config: &Config) -> Result<
     run(disk, &ops)
 }
 
-/// Removes a state that a database on the disk supersedes. It loses its name first, so that a crash
-/// leaves no part of it that looks like a damaged state.
+/// Removes a store that a database on disk supersedes. It is renamed first, so that a crash leaves
+/// no remnant that looks like a corrupt store.
 pub(crate) fn remove_store<D: Disk>(disk: &mut D, config: &Config) -> Result<(), BootError> {
     clear_leftovers(disk, config)?;
     let (from, [_, to]) = (config.rev_dir.clone(), config.next_and_old_dirs());

@@ -1,4 +1,4 @@
-//! Names of the buckets that etcd's database has for the parts of the state.
+//! The bucket names of etcd's database.
 
 use norn_storage::revlog::Table;
 

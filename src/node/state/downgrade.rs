@@ -1,4 +1,4 @@
-//! The downgrade that the cluster has agreed on, as it is stored.
+//! The cluster's downgrade state, as stored.
 
 use bytes::Bytes;
 use norn_proto::membershippb;
@@ -20,14 +20,14 @@ struct Stored {
 }
 
 impl<R: Reader> State<R> {
-    /// Version to which the cluster goes back, as it was set. `None`: there is no downgrade.
+    /// The target version of the downgrade, if one is enabled.
     pub(crate) fn downgrade_target(&self) -> Option<String> {
         let table = self.backend.log.table(Table::Cluster);
         let stored: Stored = serde_json::from_slice(&table.get(&b"downgrade"[..])?).ok()?;
         stored.enabled.then_some(stored.target_version)
     }
 
-    /// The answer to a call about downgrades: a header, and the present version of the cluster.
+    /// The Downgrade response: a header and the current cluster version.
     pub(crate) fn downgrade_reply(&self) -> Bytes {
         let mut w = Writer::default();
         w.header(&self.header());

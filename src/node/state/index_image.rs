@@ -6,10 +6,10 @@
 //!   u64 bytes of the entries | i64 reach
 //! ```
 //!
-//! The leased keys are newer than the index: each piece has them as they are when it is written.
-//! Changes in between are records behind the image's revision, and a start reads these again, if
-//! the log still has them. So the image says how far it reaches: the revision when its last piece
-//! was written. A log that lost its unsynced end before that revision cannot use the image.
+//! The leased keys are newer than the index: each chunk has them as of when it was written. Changes
+//! in between are records after the image's revision, which startup replays if the log still has
+//! them. So the image records its reach: the revision at which its last chunk was written. A log
+//! that lost its unsynced tail before that revision cannot use the image.
 
 use std::ops::Bound;
 
@@ -18,11 +18,10 @@ use norn_mvcc::KeyIndex;
 
 use crate::lessor::Lessor;
 
-/// Version of this format. An image of another version is not used, which only makes the start
-/// longer.
+/// Version of this format. An image of another version is ignored, which only slows down startup.
 pub(crate) const VERSION: u8 = 2;
 
-/// Appends leased keys behind `after`; returns the last one, or `None` if that was all.
+/// Appends leased keys that follow `after`. Returns the last one, or `None` if there are no more.
 pub(crate) fn encode_leases(
     lessor: &Lessor,
     after: Option<Bytes>,
@@ -41,8 +40,8 @@ pub(crate) fn encode_leases(
     None
 }
 
-/// Reads an image: returns the index, and attaches the leased keys. `last`: the main revision at
-/// which the log ends. The error says why the image cannot be used.
+/// Decodes an image: returns the index and attaches the leased keys. `last` is the main revision at
+/// which the log ends. The error says why the image is unusable.
 pub(crate) fn decode(
     image: &[u8],
     last: i64,
@@ -51,11 +50,11 @@ pub(crate) fn decode(
     const DAMAGED: &str = "not an image";
     let (version, rest) = image.split_first().ok_or(DAMAGED)?;
     if *version != VERSION {
-        return Err("of another version's format");
+        return Err("unsupported format version");
     }
     let (rest, reach) = rest.split_last_chunk::<8>().ok_or(DAMAGED)?;
     if i64::from_le_bytes(*reach) > last {
-        return Err("the log lost what its leases are of");
+        return Err("the index image is newer than the revision log");
     }
     let (rest, index_bytes) = rest.split_last_chunk::<8>().ok_or(DAMAGED)?;
     let index_bytes = usize::try_from(u64::from_le_bytes(*index_bytes)).map_err(|_| DAMAGED)?;
@@ -133,7 +132,7 @@ mod tests {
         assert!(decode(&good, REACH, &mut lessor()).is_ok());
         let mut newer = good.clone();
         newer[0] = VERSION + 1;
-        assert_eq!(decode(&newer, REACH, &mut lessor()).err(), Some("of another version's format"));
+        assert_eq!(decode(&newer, REACH, &mut lessor()).err(), Some("unsupported format version"));
         for len in 0..good.len() {
             assert!(decode(&good[..len], REACH, &mut lessor()).is_err(), "{len}");
         }
@@ -148,7 +147,7 @@ mod tests {
         let image = image(&index, &with, 1);
         let mut found = lessor();
         let refused = decode(&image, REACH - 1, &mut found).err();
-        assert_eq!(refused, Some("the log lost what its leases are of"));
+        assert_eq!(refused, Some("the index image is newer than the revision log"));
         assert_eq!(found.keys_of(7).unwrap().count(), 0);
         assert!(decode(&image, REACH, &mut found).is_ok());
     }

@@ -1,6 +1,5 @@
-//! Permissions: the user of a call, and whether that user may make it. Calls that are answered here
-//! are checked before the answer. Requests that go through the log are checked when they are
-//! applied.
+//! Authorization: identifies the user of a call and checks permissions. Calls served locally are
+//! checked before responding. Requests that go through the log are checked when they are applied.
 
 use std::sync::Arc;
 
@@ -38,8 +37,8 @@ impl<R: Reader> State<R> {
         Ok(Caller { name, revision })
     }
 
-    /// Checks what a method needs from every caller, whatever keys it is about: the role `root`, or
-    /// a user name.
+    /// Checks what a method requires regardless of keys: the `root` role, or any authenticated
+    /// user.
     pub(crate) fn check_method(&mut self, turn: &mut Turn, method: Method) -> Result<(), Error> {
         if !self.auth.is_enabled() {
             return Ok(());
@@ -68,7 +67,7 @@ impl<R: Reader> State<R> {
                 true => Err(Error::UserEmpty),
                 false => Ok(()),
             },
-            // Methods with rules about keys, or with rules of their own.
+            // Methods that are checked per key, or have their own rules.
             Method::Range
             | Method::MayRead
             | Method::Put

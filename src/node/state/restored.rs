@@ -1,4 +1,4 @@
-//! The state as the revision log has it: read at a start, or after a snapshot has replaced it.
+//! Restores the state from the revision log, at startup or after installing a snapshot.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -20,7 +20,7 @@ use crate::members::{Member, Members};
 use crate::state::{State, index_image};
 use crate::versions::{CLUSTER_VERSION, parse_version};
 
-/// Parts of the state that are read from the revision log.
+/// The in-memory state read from the revision log.
 pub(crate) struct Restored {
     pub(crate) store: Store,
     pub(crate) lessor: Lessor,
@@ -28,8 +28,8 @@ pub(crate) struct Restored {
     pub(crate) auth: Auth,
     pub(crate) alarms: BTreeSet<(u64, i32)>,
     pub(crate) cluster_version: Option<String>,
-    /// Revision of the image that the index comes from. `None`: the index comes from the log alone.
-    /// `scanned_bytes` are the bytes read behind the image.
+    /// Revision of the image that the index was loaded from, or `None` if it was built from the log
+    /// alone. `scanned_bytes` counts the bytes read after the image.
     pub(crate) image: Option<i64>,
     pub(crate) scanned_bytes: u64,
     /// Reason why an existing image was not used for the index.
@@ -62,7 +62,7 @@ impl Restored {
         Ok(Restored { image, image_refused, ..Restored::of(log, keys)? })
     }
 
-    /// Completes the state for keys and leases that were read before.
+    /// Completes the state from keys and leases that were already read.
     pub(crate) fn of<R: Reader>(log: &RevisionLog<R>, keys: Keys) -> Result<Restored, BootError> {
         let meta = log.table(Table::Meta);
         let revision = |key: &[u8]| {
@@ -108,8 +108,8 @@ impl Restored {
     }
 }
 
-/// Describes a damaged index image. The index is rebuilt, so the operator has nothing to do, and
-/// the remedy in the error's own text would cost data.
+/// Describes a corrupt index image. The index is rebuilt, so the operator has nothing to do, and
+/// the remedy in the error's own message would lose data.
 fn without_remedy(error: RevLogError) -> String {
     match error {
         RevLogError::Corrupt { file, offset, what } => {
@@ -121,7 +121,7 @@ fn without_remedy(error: RevLogError) -> String {
 }
 
 impl<R: Reader> State<R> {
-    /// Becomes the state of a received snapshot, which `log` has.
+    /// Replaces the state with that of a received snapshot, stored in `log`.
     pub(crate) fn replace(&mut self, log: RevisionLog<R>, new: Restored) {
         let (before, applied) = (self.applied, Index(log.applied_index()));
         assert!(applied >= before, "a snapshot of entry {applied} replaces entry {before}");
@@ -151,7 +151,7 @@ pub(crate) fn stored_members<R: Reader>(log: &RevisionLog<R>) -> Result<Members,
     Ok(Members::new(members, removed))
 }
 
-/// Keys and leases while they are read: first all leases, then the revisions.
+/// Rebuilds the key index and the leases: first all leases, then the revisions.
 pub(crate) struct Keys {
     index: KeyIndex,
     lessor: Lessor,
@@ -195,7 +195,7 @@ impl Keys {
         Ok(())
     }
 
-    /// Reads the log behind the image of this revision. `None`: reads the whole log.
+    /// Reads the log after the image's revision, or all of it for `None`.
     fn read_on<R: Reader>(
         &mut self,
         log: &RevisionLog<R>,

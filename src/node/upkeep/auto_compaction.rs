@@ -14,7 +14,7 @@ use crate::turn::Turn;
 use crate::{Reader, Time};
 
 const HOUR_MS: u64 = 3_600_000;
-/// Interval at which the revision mode looks.
+/// Check interval of the revision mode.
 const REVISION_CHECK_MS: u64 = 300_000;
 /// Samples per compaction interval of the periodic mode.
 const SAMPLES_PER_INTERVAL: u64 = 10;

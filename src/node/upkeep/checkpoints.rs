@@ -1,9 +1,8 @@
-//! Checkpoints: all that is applied becomes durable as a whole, so that a restart reads little of
-//! the log.
+//! Checkpoints make everything applied durable, so that a restart replays little of the log.
 //!
 //! ```text
-//!   [index image, in pieces ->] checkpoint -> recorded in the WAL
-//!     -> older segments and snapshots go
+//!   [index image, in steps ->] checkpoint -> recorded in the WAL
+//!     -> older segments and snapshots are removed
 //! ```
 
 use norn_raft::{Index, RawNode, codec};
@@ -20,15 +19,15 @@ use crate::{Reader, Time};
 /// Bytes appended to the revision log after which a checkpoint is taken even if the entries were
 /// few. A restart reads these bytes again, and the WAL is kept for them.
 const CHECKPOINT_BYTES: u64 = 64 << 20;
-/// Factor by which a checkpoint may be late: it waits for up to this many times
-/// `Config::snapshot_count` entries, if it would come soon after the last one, or would write more
-/// than was appended since. Each checkpoint writes all leases, and a busy server would do little
-/// else than sync them.
+/// A checkpoint may be delayed up to this many times `Config::snapshot_count` entries, if it would
+/// follow the last one too soon or write more than was appended since. Each checkpoint writes all
+/// leases, and a busy server would do little but sync them.
 const CHECKPOINT_STRETCH: u64 = 10;
-/// Bytes for each revision that must be appended between two checkpoints during a compaction: four
-/// times its place in a `.live` file.
+/// Bytes per live revision that must be appended between two checkpoints during a compaction: four
+/// times its entry in a `.live` file.
 const COMPACTING_BYTES_PER_REVISION: u64 = 80;
-/// Revisions from which on that rule holds. The `.live` files of fewer are written in a moment.
+/// Number of revisions from which that rule applies. The `.live` files of fewer are written
+/// quickly.
 const MANY_REVISIONS: u64 = 50_000;
 
 #[derive(Debug, Default)]
@@ -38,13 +37,13 @@ pub(crate) struct Checkpoints {
     /// `RevisionLog::appended_bytes` at the last checkpoint.
     appended: u64,
     taken_at: Time,
-    /// Whether a checkpoint is on its way to the disk.
+    /// Whether a checkpoint write is in flight.
     pub(crate) is_writing: bool,
-    /// Whether a checkpoint is due, and the revision log's `.live` files are being written for it,
-    /// a piece per turn.
+    /// Whether a checkpoint is due and the revision log's `.live` files are being written for it,
+    /// one step per turn.
     pub(crate) is_saving: bool,
     saver: Pace,
-    /// Whether a checkpoint is to replace a damaged file, however little was applied.
+    /// Whether a checkpoint is needed to replace a corrupt file, however little was applied.
     pub(crate) is_wanted: bool,
     /// A durable checkpoint that is to be recorded in the WAL with the next write.
     pub(crate) to_record: Option<WalSnapshot>,
@@ -61,12 +60,13 @@ impl Checkpoints {
         self.index
     }
 
-    /// Begins anew after the state was replaced by a snapshot, which is durable as a whole.
+    /// Resets after the state was replaced by a snapshot, which is already durable.
     pub(crate) fn replaced(&mut self, index: Index, appended: u64) {
         (self.index, self.appended, self.is_saving) = (index, appended, false);
     }
 
-    /// Whether it is time for a checkpoint. `is_wanted`: a round of reclaiming or a repair waits for one.
+    /// Whether a checkpoint is due. `is_wanted` is true if space reclamation or a repair waits for
+    /// one.
     pub(super) fn is_due<R: Reader>(
         &self,
         turn: &Turn,
@@ -77,8 +77,9 @@ impl Checkpoints {
         let log = &state.backend.log;
         assert!(log.appended_bytes() >= self.appended, "fewer than {} bytes", self.appended);
         let appended = log.appended_bytes() - self.appended;
-        // A compaction marks deaths in all segments, and stands still while a checkpoint writes their
-        // `.live` files again. With a checkpoint every second, a large one would hardly go on.
+        // A compaction marks records dead in all segments, and pauses while a checkpoint rewrites
+        // their `.live` files. With a checkpoint every second, a large compaction would barely
+        // progress.
         if state.store.is_compacting() && !is_wanted {
             let revisions = log.live_revisions();
             if revisions >= MANY_REVISIONS && appended < revisions * COMPACTING_BYTES_PER_REVISION {
@@ -98,15 +99,14 @@ impl Checkpoints {
         is_due && state.applied > Index::ZERO
     }
 
-    /// Time when the next piece of the `.live` files may be written. `None`: there is none, or it
-    /// must wait.
+    /// When the next chunk of the `.live` files may be written. `None` if there is none or it is
+    /// blocked.
     pub(crate) fn saving_due(&self, turn: &Turn, work: &DiskWork) -> Option<Time> {
         (self.is_saving && work.may_do_upkeep(turn))
             .then(|| self.saver.due(turn, turn.config.work_pause_ms))
     }
 
-    /// Writes the next piece of the `.live` files, if it is time. Returns whether there is more to
-    /// write.
+    /// Writes the next chunk of the `.live` files if it is due. Returns whether more remains.
     pub(super) fn save_some<R: Reader>(
         &mut self,
         turn: &Turn,
@@ -124,8 +124,8 @@ impl Checkpoints {
         self.is_saving
     }
 
-    /// Whether it is this member's turn to do what each voter does once in `period` entries. The
-    /// turns are spread evenly, so that the other voters are a quorum that does not have to wait.
+    /// Whether this member has reached its slot, which each voter has once per `period` entries.
+    /// The slots are staggered so that the other voters form a quorum that is not delayed.
     fn is_its_turn(&self, raft: &RawNode, applied: Index, period: u64) -> bool {
         let voters = &raft.conf_state().voters;
         let rank = voters.iter().position(|id| *id == raft.id()).unwrap_or(0);
@@ -134,7 +134,7 @@ impl Checkpoints {
         turn(applied) > turn(self.index)
     }
 
-    /// Takes a checkpoint. Returns `false` if there can be none now.
+    /// Takes a checkpoint. Returns `false` if that is not possible now.
     pub(super) fn take<R: Reader>(
         &mut self,
         turn: &Turn,
@@ -164,9 +164,9 @@ impl Checkpoints {
         true
     }
 
-    /// Notes that a checkpoint is durable. The log records it with its next write.
+    /// Marks the checkpoint as durable. The WAL records it with its next write.
     pub(crate) fn written(&mut self, snapshot: WalSnapshot) {
-        assert!(self.is_writing, "{snapshot:?} is durable, and was not on its way");
+        assert!(self.is_writing, "{snapshot:?} is durable, but was not in flight");
         assert!(snapshot.index == self.index.0, "{snapshot:?} is durable, not {}", self.index);
         self.is_writing = false;
         self.to_record = Some(snapshot);

@@ -1,5 +1,5 @@
-//! The collector gives the space of dead records back: it copies live records out of old segments
-//! of the revision log, and removes these segments.
+//! Garbage collection of the revision log: copies live records out of old segments and removes
+//! those segments.
 
 use norn_storage::revlog::CollectProgress;
 
@@ -15,7 +15,7 @@ const COLLECT_BYTES: u64 = 512 << 10;
 
 #[derive(Debug, Default)]
 pub(crate) struct Collector {
-    /// Whether a step is on its way to the disk.
+    /// Whether a step's write is in flight.
     pub(crate) is_writing: bool,
     /// Whether there is more to collect after the last step.
     pub(crate) goes_on: bool,
@@ -23,8 +23,8 @@ pub(crate) struct Collector {
 }
 
 impl Collector {
-    /// Time when the collector may go on. `None`: it has nothing to do, or must wait. `is_alone`:
-    /// no other work is under way that reads history.
+    /// When the collector may run next. `None` if it has nothing to do or is blocked.
+    /// `is_exclusive` is true if no other task reads history.
     pub(super) fn due<R: Reader>(
         &self,
         turn: &Turn,
@@ -35,9 +35,9 @@ impl Collector {
             .then(|| self.pace.due(turn, turn.config.work_pause_ms))
     }
 
-    /// Notes that the last step is on the disk.
+    /// Records that the last step is on disk.
     pub(crate) fn written(&mut self) {
-        assert!(self.is_writing, "a step of the collector is durable, and was not on its way");
+        assert!(self.is_writing, "a step of the collector completed but was not in flight");
         self.is_writing = false;
     }
 
@@ -45,7 +45,7 @@ impl Collector {
         !self.is_writing && is_alone && !state.store.is_compacting()
     }
 
-    /// Collects some space, if it is time. Returns whether there was nothing to collect.
+    /// Runs one step if it is due. Returns whether there was nothing to collect.
     pub(super) fn step<R: Reader>(
         &mut self,
         turn: &mut Turn,

@@ -1,5 +1,5 @@
-//! The work of a compaction, in pieces with pauses, as in etcd. Compacted revisions are out of
-//! reach from the start, so only callers of a physical compaction wait for the work.
+//! Removes compacted revisions in steps with pauses, as etcd does. They are unreadable from the
+//! start, so only callers of a physical compaction wait for the removal.
 
 use bytes::Bytes;
 use norn_mvcc::CompactProgress;
@@ -12,9 +12,9 @@ use crate::state::State;
 use crate::turn::Turn;
 use crate::{Error, Reader, Time};
 
-/// Time after which a compaction makes shorter pauses, and the factor. kube-apiserver compacts every
-/// five minutes, and space is freed only between two compactions. Ten million keys take longer with
-/// whole pauses.
+/// Time after which a compaction shortens its pauses, and the divisor. kube-apiserver compacts
+/// every five minutes, and space is only freed between two compactions. With full pauses, ten
+/// million keys take longer than that.
 const HURRIES_AFTER_MS: u64 = 120_000;
 const HURRY: u64 = 5;
 
@@ -23,7 +23,7 @@ pub(crate) struct Compaction {
     pace: Pace,
     /// Time when the running compaction began, and `Counters::keys_compacted` at that time.
     begun: Option<(Time, u64)>,
-    /// Calls of physical compactions that are not complete: revision, caller, and reply.
+    /// Calls waiting for a physical compaction: revision, call id and reply.
     waiting: Vec<(i64, Token, Result<Bytes, Error>)>,
 }
 
@@ -41,7 +41,7 @@ impl Compaction {
         self.waiting.retain(|(_, other, _)| *other != token);
     }
 
-    /// Time when the next piece may be done.
+    /// When the next step may run.
     pub(super) fn due(&self, turn: &Turn) -> Time {
         let is_late =
             self.begun.is_some_and(|(since, _)| turn.now.since(since) >= HURRIES_AFTER_MS);
@@ -63,7 +63,7 @@ impl Compaction {
         turn.counters.keys_compacted += dead.len() as u64;
         let compacted = store.compacted();
         for revision in dead {
-            assert!(revision.main <= compacted, "{revision} died by a compaction at {compacted}");
+            assert!(revision.main <= compacted, "{revision} was removed by a compaction at {compacted}");
             backend.log.mark_dead(revision.main, revision.sub);
         }
         match step {
@@ -76,8 +76,7 @@ impl Compaction {
         }
     }
 
-    /// Ends a compaction whose removals are all done, and answers the callers that have waited for
-    /// it.
+    /// Finishes a compaction whose removals are done, and responds to the calls that waited for it.
     fn finished<R: Reader>(&mut self, turn: &mut Turn, state: &mut State<R>, main: i64) {
         let compacted = state.store.compacted();
         assert!(main <= compacted, "removed what is before {main}, and {compacted} can be read");

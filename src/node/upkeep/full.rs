@@ -1,8 +1,9 @@
-//! A full disk: what this member gives up to get room, and what the cluster is told.
+//! Handling of a full disk: what this member frees, and when it raises the NOSPACE alarm.
 //!
-//! The cluster can go on without one member's disk. A leader hands leadership over. A follower
-//! falls behind, and catches up when there is room again. The alarm that stops writes is raised
-//! only if no other member can take over. Deletions and compactions can then use what is left.
+//! The cluster can continue without one member's disk. A leader transfers leadership. A follower
+//! falls behind, and catches up when there is space again. The alarm that stops writes is raised
+//! only if no other member can take over. Deletions and compactions can then use the remaining
+//! space.
 
 use norn_raft::RawNode;
 
@@ -13,33 +14,34 @@ use crate::state::State;
 use crate::turn::Turn;
 use crate::{Reader, Time};
 
-/// Time after which a spare segment of the log is made again. If there is still no room for it, it
-/// is given up again.
+/// Time after which the spare WAL segment is preallocated again. If there is still no space, it is
+/// released again.
 const ROOM_CHECK_MS: u64 = 10_000;
-/// Time within which a leader that has handed over must not lead again. If it does, the other
-/// members have no room, either.
+/// If a member leads again within this time after transferring leadership, the other members have
+/// no space either.
 const HANDED_OVER_MS: u64 = 60_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct FullDisk {
-    /// Time until which no file is made that can wait.
+    /// No optional files are created until this time.
     until: Option<Time>,
     handed_over_at: Option<Time>,
 }
 
 impl FullDisk {
-    /// Whether the disk was full a moment ago.
+    /// Whether the disk was full recently.
     pub(crate) fn is_short_of_room(&self, turn: &Turn) -> bool {
         self.until.is_some_and(|until| turn.now < until)
     }
 
-    /// Lets the log have its spare segment again, because space was given back. Deletions need it
-    /// when the disk is full again.
+    /// Allows the spare WAL segment again, because space was freed. Deletions need it the next time
+    /// the disk is full.
     pub(super) fn room_is_back(&mut self) {
         self.until = None;
     }
 
-    /// Notes that a write has met a full disk, and tells the cluster if that is needed.
+    /// Handles a write that failed on a full disk: transfers leadership or raises the alarm, as
+    /// needed.
     pub(crate) fn met<R: Reader>(
         &mut self,
         turn: &mut Turn,

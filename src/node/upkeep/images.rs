@@ -1,10 +1,10 @@
 //! Index images: copies of the key index on disk, which make a restart independent of the number of
 //! revisions.
 //!
-//! At a checkpoint, if enough was appended since the last image, the key index is written beside
-//! the revision log, a bounded piece per turn, as it was at the moment it was begun; the checkpoint
-//! itself follows the last piece. Compaction and the collector wait meanwhile: an image counts only
-//! if the checkpoint knows the same deaths.
+//! At a checkpoint, if enough was appended since the last image, the key index as of that moment is
+//! written next to the revision log, one bounded chunk per turn. The checkpoint follows the last
+//! chunk. Compaction and garbage collection wait meanwhile, because an image is only valid if the
+//! checkpoint has the same set of dead records.
 
 use std::ops::ControlFlow;
 
@@ -20,28 +20,27 @@ use crate::state::index_image::{VERSION, encode_leases};
 use crate::turn::Turn;
 use crate::{Reader, Time};
 
-/// Bytes of history read per turn to find damage. A slow disk gives them in a millisecond.
+/// Bytes of history verified per turn. A slow disk delivers them in a millisecond.
 const VERIFY_BYTES: usize = 256 << 10;
-/// Times its own length that must be appended before an image is renewed, so that images are a
-/// small share of what is written. An image that a restart would not accept, because of a
-/// compaction, is renewed after once its length.
+/// An image is rewritten after this many times its size was appended, so that images are a small
+/// share of all writes. One that a compaction has invalidated is rewritten after once its size.
 const DEBT_FACTOR: u64 = 4;
-/// Pieces of an image, about. Its steps are as small as that allows, down to a quarter of
-/// `Config::image_step_bytes`. With three members on one machine at half of what they can do, one
-/// put in a hundred waited 7 ms with whole steps, and 5 ms with quarters.
+/// Target number of steps per image. Steps shrink accordingly, down to a quarter of
+/// `Config::image_step_bytes`. With three members on one machine at half load, the p99 put latency
+/// was 7 ms with full steps and 5 ms with quarter steps.
 const PIECES: usize = 1_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Images {
     job: Option<Job>,
     pace: Pace,
-    /// Bytes behind the newest image that this start has read. 0: a newer image was written since.
-    /// A restart would read these bytes, and all that was appended since `appended_at`. That is
-    /// `RevisionLog::appended_bytes` when the newest image was begun.
+    /// Bytes after the newest image that startup had to read; 0 once a newer image is written. A
+    /// restart would read these, plus everything appended since `appended_at`, which is
+    /// `RevisionLog::appended_bytes` at the start of the newest image.
     scanned_bytes: u64,
     appended_at: u64,
-    /// History that this start has not read yet: the next revision, and the last main revision,
-    /// which is the image's. `None`: all of it is verified.
+    /// History not yet verified since startup: the next revision, and the image's main revision.
+    /// `None` once all is verified.
     unverified: Option<(Revision, i64)>,
 }
 
@@ -63,19 +62,19 @@ enum Part {
         after: Option<Bytes>,
         index_bytes: u64,
     },
-    /// All pieces are written. `finish_image` makes the image count.
+    /// All chunks are written. `finish` makes the image valid.
     Whole,
 }
 
 impl Images {
-    /// `scanned_bytes`: bytes that this start had to read behind the image that it found. `image`:
-    /// the main revision of that image.
+    /// `image` is the main revision of the image found at startup, and `scanned_bytes` is how much
+    /// had to be read after it.
     pub(crate) fn new(scanned_bytes: u64, image: Option<i64>) -> Images {
         let unverified = image.map(|main| (Revision::default(), main));
         Images { scanned_bytes, unverified, ..Images::default() }
     }
 
-    /// Notes that the image is gone: a restart would read all `log_bytes` of the revision log.
+    /// Records that the image is gone: a restart would read all `log_bytes` of the revision log.
     pub(crate) fn lost(&mut self, log_bytes: u64) {
         self.scanned_bytes = log_bytes;
     }
@@ -90,7 +89,7 @@ impl Images {
 
     pub(crate) fn written(&mut self) {
         if let Some(job) = &mut self.job {
-            assert!(job.is_writing, "a piece of {:?} is durable, and was not written", job.part);
+            assert!(job.is_writing, "a step of {:?} completed but was not in flight", job.part);
             job.is_writing = false;
         }
     }
@@ -108,10 +107,10 @@ impl Images {
         is_worth_it && !state.store.is_compacting() && state.alarms.raised.is_empty()
     }
 
-    /// Reads the next piece of the history that this start did not read, because the index came
-    /// from an image. A damaged record would never be served, because every read verifies its
-    /// checksum. But the operator should hear of it soon after the start that follows the damage,
-    /// and not from a client that happens to want the record.
+    /// Verifies the next chunk of the history that startup skipped because the index came from an
+    /// image. A corrupt record would never be served, since every read checks its checksum. But the
+    /// operator should learn of it soon after the restart, not from a client that happens to read
+    /// it.
     pub(crate) fn verify<R: Reader>(&mut self, turn: &mut Turn, backend: &Backend<R>) {
         let Some((from, to_main)) = self.unverified.take() else { return };
         let mut bytes = 0;
@@ -131,7 +130,7 @@ impl Images {
         }
     }
 
-    /// Begins an image. The log first gets everything that was applied, because the image must not
+    /// Starts an image. Everything applied is appended to the log first, because the image must not
     /// be ahead of it.
     pub(super) fn begin<R: Reader>(
         &mut self,
@@ -151,15 +150,15 @@ impl Images {
         self.job = Some(Job { writer, part, appended_at, is_writing: false });
     }
 
-    /// Time when the next piece may be written. `None`: there is none, or it must wait.
+    /// When the next chunk may be written. `None` if there is none or it is blocked.
     pub(crate) fn due(&self, turn: &Turn, work: &DiskWork) -> Option<Time> {
         let can_step = self.job.as_ref().is_some_and(|job| !job.is_writing);
         (can_step && work.may_do_upkeep(turn))
             .then(|| self.pace.due(turn, turn.config.work_pause_ms))
     }
 
-    /// Emits the next piece. Returns true when the last piece is on the disk: then the checkpoint
-    /// follows.
+    /// Emits the next chunk. Returns true once the last one is on disk and the checkpoint can
+    /// follow.
     pub(super) fn step<R: Reader>(
         &mut self,
         turn: &Turn,
@@ -202,12 +201,12 @@ impl Images {
         false
     }
 
-    /// Emits the operations that make the image count. The checkpoint must follow in the same
+    /// Emits the operations that make the image valid. The checkpoint must follow in the same
     /// batch.
     pub(super) fn finish<R: Reader>(&mut self, work: &mut DiskWork, backend: &mut Backend<R>) {
         let Some(job) = self.job.take() else { return };
         assert!(matches!(job.part, Part::Whole), "an image ends in {:?}", job.part);
-        assert!(!job.is_writing, "an image counts before its last piece is on the disk");
+        assert!(!job.is_writing, "an image is finished before its last chunk is on disk");
         backend.log.finish_index(job.writer, work.next_bulk.ops());
         let (begun, before) = (job.appended_at, self.appended_at);
         assert!(begun >= before, "an image of {begun} appended bytes replaces one of {before}");

@@ -1,5 +1,5 @@
-//! Applied entries in memory: kept for members that are behind, and forgotten when no member in
-//! reach will ask for them.
+//! Retention of applied entries in memory: they are kept for lagging members, and trimmed when no
+//! reachable member needs them.
 
 use bytes::Bytes;
 use norn_raft::{Index, ProgressState};
@@ -10,28 +10,28 @@ use crate::state::State;
 use crate::turn::Turn;
 use crate::{Reader, Time};
 
-/// Entries that are forgotten per turn, unless more were applied: a quarter of a millisecond.
+/// Entries trimmed per turn, unless more were applied: a quarter of a millisecond.
 const FORGET_ENTRIES: u64 = 8_192;
-/// Time for which the log is kept after a member was sent a snapshot, so that the member can go on
-/// from there.
+/// How long the log is retained after a member was sent a snapshot, so that it can continue from
+/// there.
 const SNAPSHOT_GRACE_MS: u64 = 30_000;
-/// Bytes of the database for which that time is a second longer. A member reads its database ten
-/// times as fast, and must then catch up with all that was written since the export began.
+/// That time grows by one second per this many bytes of the database. A member imports its database
+/// ten times as fast, and must then catch up with everything written since the export began.
 const GRACE_BYTES_PER_S: u64 = 5 << 20;
-/// Megabytes of the database for each megabyte of entries that is kept, beyond
-/// `Config::catch_up_entries`. Those are half a second of a busy cluster. A member that pauses a
-/// little longer should not need a snapshot of gigabytes.
+/// One megabyte of entries is retained per this many megabytes of database, beyond
+/// `Config::catch_up_entries`. Those cover half a second of a busy cluster, and a slightly longer
+/// pause should not cost a snapshot of gigabytes.
 const DATABASE_PER_KEPT: u64 = 16;
 
 #[derive(Debug, Default)]
 pub(crate) struct LogMemory {
-    /// Applied index when it was last decided what to keep.
+    /// Applied index at the last retention decision.
     decided_at: Index,
-    /// Last entry that is to be forgotten. Each turn forgets some.
+    /// The last entry to trim. Each turn trims some.
     forget_to: Index,
-    /// Applied index when entries were last forgotten.
+    /// Applied index at the last trim.
     forgot_at: Index,
-    /// Number of snapshots on their way to members.
+    /// Number of snapshots being sent to members.
     pub(crate) sending: usize,
     /// Time until which the log is kept for the member that was last sent a snapshot.
     keep_until: Time,
@@ -42,12 +42,12 @@ impl LogMemory {
         LogMemory { decided_at: applied, forgot_at: applied, ..LogMemory::default() }
     }
 
-    /// Begins anew after the state was replaced by a snapshot.
+    /// Resets after the state was replaced by a snapshot.
     pub(crate) fn replaced(&mut self, applied: Index) {
         self.decided_at = applied;
     }
 
-    /// Forgets entries that no member in reach will ask for.
+    /// Trims entries that no reachable member needs.
     pub(super) fn forget_some<R: Reader>(
         &mut self,
         turn: &Turn,
@@ -57,8 +57,8 @@ impl LogMemory {
     ) {
         self.choose_what_to_forget(turn, log, state, contact);
         let (to, applied) = (self.forget_to, state.applied);
-        assert!(to <= applied, "entries up to {to} are to be forgotten, and {applied} is applied");
-        // At least twice as many entries are forgotten as came, or the log in memory would grow.
+        assert!(to <= applied, "entries up to {to} are to be trimmed, and {applied} is applied");
+        // Trims at least twice as many entries as were applied, or the in-memory log would grow.
         let forgot_at = std::mem::replace(&mut self.forgot_at, state.applied);
         let came = state.applied.since(forgot_at);
         let count = FORGET_ENTRIES.max(2 * came);
@@ -70,22 +70,22 @@ impl LogMemory {
         }
     }
 
-    /// Whether there are still entries to forget.
+    /// Whether entries remain to be trimmed.
     pub(crate) fn forgets_more(&self, log: &Log) -> bool {
         let may_forget = log.work.install.is_none() && !log.work.rewrites_wal;
         may_forget && self.forget_to >= log.raft.storage().first_index()
     }
 
-    /// Whether a member is being sent a snapshot, or catches up after one.
+    /// Whether a member is being sent a snapshot, or is catching up after one.
     fn is_awaited(&self, now: Time) -> bool {
         self.sending > 0 || now < self.keep_until
     }
 
     /// Limit for the bytes of applied entries.
     ///
-    /// A large database travels for minutes, and its member needs all entries of that time. Without
-    /// them it would be sent one snapshot after the other for ever. So they are kept until they are
-    /// more than the database itself.
+    /// A large database takes minutes to send, and its receiver needs all entries from that time.
+    /// Without them it would be sent one snapshot after another forever. So they are retained until
+    /// they outgrow the database itself.
     pub(crate) fn bytes_max<R: Reader>(&self, turn: &Turn, state: &State<R>) -> u64 {
         let usual = turn.config.limits.log_bytes as u64;
         if self.is_awaited(turn.now) { usual.max(state.backend.log.size_in_use()) } else { usual }
@@ -131,7 +131,7 @@ impl LogMemory {
         self.forget_to = keep_from.max(self.forget_to);
     }
 
-    /// Notes that a snapshot is no longer on its way to a member. `ok`: it has arrived.
+    /// Records that sending a snapshot has ended. `ok` is true if it arrived.
     pub(crate) fn snapshot_sent(&mut self, now: Time, ok: bool, database_bytes: u64) {
         self.sending = self.sending.saturating_sub(1);
         if ok {
@@ -140,8 +140,8 @@ impl LogMemory {
     }
 }
 
-/// The last entry that each member has, or will have from a snapshot. Members that are not
-/// connected, or cannot go on from this leader's log, are left out.
+/// The last entry that each member has, or will have from a snapshot. Members that are
+/// disconnected, or cannot continue from this leader's log, are skipped.
 fn places<'a>(log: &'a Log, contact: &'a Contact) -> impl Iterator<Item = Index> + 'a {
     let forgotten = log.raft.storage().first_index().prev();
     let is_lost = |id| contact.peers.get(&id).is_some_and(|peer| peer.is_lost);

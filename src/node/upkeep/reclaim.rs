@@ -1,13 +1,13 @@
-//! Reclaiming: space that compactions have freed goes back to the disk, even when nothing is
-//! written any more.
+//! Space reclamation: returns the space freed by compactions to the file system, even when there
+//! are no more writes.
 //!
-//! The collector takes only full segments whose deaths are in a durable checkpoint, and both come
-//! with writes. So a round begins a new segment, takes a checkpoint, and lets the collector run to
-//! its end:
+//! The garbage collector only takes full segments whose dead records are in a durable checkpoint,
+//! and both normally come with writes. So a round starts a new segment, takes a checkpoint, and
+//! runs the collector to completion:
 //!
 //! ```text
 //!   a client defragments, or much is dead
-//!     -> new segment -> checkpoint -> collector, thoroughly -> answer
+//!     -> new segment -> checkpoint -> full garbage collection -> response
 //! ```
 
 use bytes::Bytes;
@@ -19,7 +19,7 @@ use crate::names::Token;
 use crate::state::State;
 use crate::turn::Turn;
 
-/// Dead bytes for which a round begins without a call of Defragment.
+/// Dead bytes that trigger a round without a Defragment call.
 const DEAD_BYTES_MIN: u64 = 1 << 20;
 
 #[derive(Debug, Default)]
@@ -27,9 +27,9 @@ pub(crate) struct Reclaim {
     stage: Stage,
     /// Calls of Defragment that wait for the end of a round.
     callers: Vec<Token>,
-    /// Number of `callers`, from the first on, that the current round is for.
+    /// Number of leading `callers` that the current round serves.
     served: usize,
-    /// Deaths that the revision log knew of when the last round began. `None`: there was no round.
+    /// The revision log's dead record count at the start of the last round, if there was one.
     deaths: Option<u64>,
 }
 
@@ -65,15 +65,14 @@ impl Reclaim {
         self.callers.len()
     }
 
-    /// Takes a call of Defragment. It is answered when all dead space has been given back.
+    /// Queues a Defragment call. It gets its response when all dead space has been reclaimed.
     pub(crate) fn ask<R: Reader>(&mut self, turn: &mut Turn, state: &State<R>, token: Token) {
         turn.info("defragmenting", sizes(turn, state));
         self.callers.push(token);
     }
 
-    /// Begins a round, or goes on to its next stage. Returns whether the collector is to run.
-    /// `is_saving`: a checkpoint is on its way to the disk. `is_short`: the disk was full a moment
-    /// ago.
+    /// Starts a round or advances it. Returns whether the collector should run. `is_saving` is true
+    /// while a checkpoint is in flight, `is_short` if the disk was full recently.
     pub(super) fn step<R: Reader>(
         &mut self,
         turn: &Turn,
@@ -139,7 +138,7 @@ impl Reclaim {
         if self.deaths == Some(log.deaths()) || dead < DEAD_BYTES_MIN {
             return false;
         }
-        // A busy server gets its space back by its writes, and with fewer files.
+        // A busy server reclaims space through its own writes, and with fewer files.
         let is_tight = is_short || turn.config.quota().is_some_and(|quota| all > quota / 4 * 3);
         is_tight || (dead > all / 2 && !turn.is_asked())
     }

@@ -1,9 +1,10 @@
 //! Responses of a watch stream that wait for previous values.
 //!
-//! One revision may delete thousands of keys, for example when a lease of Kubernetes' events ends.
-//! Their values are old, and often not in the page cache. A turn that read them all would stop the
-//! member for longer than an election takes. So each turn reads a few, and later responses of the
-//! stream wait behind them. As in etcd, a value that is compacted meanwhile is left out.
+//! One revision may delete thousands of keys, for example when the lease of Kubernetes events
+//! expires. Their values are old and often not in the page cache. Reading them all in one turn
+//! would stall the member for longer than an election timeout. So each turn reads a few, and later
+//! responses of the stream queue up after them. As in etcd, a value that is compacted in the
+//! meantime is omitted.
 
 use std::collections::VecDeque;
 
@@ -14,15 +15,16 @@ use crate::Error;
 use crate::watch::events::Told;
 use crate::watch::responses::EventResponses;
 
-/// Unfinished responses of a stream, at most. Their lengths are not known, so each may pass the
-/// stream's limit of bytes.
+/// Maximum number of unfinished responses per stream. Their sizes are unknown, so each may exceed
+/// the stream's byte limit.
 const UNFINISHED_MAX: usize = 8;
-/// Previous values that are read in one step, at least: a millisecond of a disk.
+/// Minimum number of previous values read per step: a millisecond of disk time.
 const READS_MIN: usize = 8;
-/// A step reads one more value for this many that wait. So it keeps up with any rate of deletions.
+/// A step reads one more value per this many pending ones, so that it keeps up with any rate of
+/// deletions.
 const WAITING_PER_READ: usize = 512;
 
-/// Events for one watcher. The first of them are encoded with their previous values.
+/// Events for one watcher, of which the first are already encoded with their previous values.
 #[derive(Debug)]
 pub(super) struct Unfinished {
     pub(super) responses: EventResponses,
@@ -50,7 +52,7 @@ impl Backlog {
         self.0.is_empty()
     }
 
-    /// Whether another response may be added, if all together may have this many bytes.
+    /// Whether another response may be added, given a limit on the total bytes.
     pub(super) fn has_room(&self, bytes_max: usize) -> bool {
         let bytes = self.0.iter().map(|(_, response)| match response {
             Response::Encoded(response) => response.len(),

@@ -1,9 +1,9 @@
-//! Watchers by the keys that they watch.
+//! An index of watchers by key.
 //!
-//! Watchers of single keys are in a map. Watchers of ranges are in an interval tree: a treap,
-//! sorted by where the ranges start, in which every node knows how far the ranges below it reach.
-//! The watchers of a key are found in a time that grows with their number, and with the logarithm
-//! of all ranges. etcd has such a tree, too, and keeps single keys in it as well.
+//! Single-key watchers are in a map. Range watchers are in an interval tree: a treap ordered by
+//! range start, in which every node stores the maximum end in its subtree. A lookup takes time
+//! proportional to the number of matches and the logarithm of the number of ranges. etcd also uses
+//! an interval tree, and keeps single keys in it too.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,13 +11,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use norn_mvcc::KeyRange;
 
-/// Watchers `W` by what they watch.
+/// Watchers `W`, indexed by the keys that they watch.
 #[derive(Debug)]
 pub(crate) struct Watched<W> {
     keys: BTreeMap<Bytes, BTreeSet<W>>,
     ranges: Tree<W>,
-    /// Number of ranges that were ever inserted. The tree's shape depends on it, and not on what
-    /// clients choose.
+    /// Number of ranges ever inserted. It seeds the priorities, so that clients cannot choose the
+    /// tree's shape.
     range_count: u64,
 }
 
@@ -99,7 +99,7 @@ struct Node<W> {
     watchers: BTreeSet<W>,
     /// Priority of the node in the treap: no smaller than those of the nodes below.
     priority: u64,
-    /// Last end of all ranges in this node and below.
+    /// The maximum end of all ranges in this subtree.
     reach: End,
     /// Ranges that come before this one. They are ordered by their start, and then by their end.
     /// `right` has those that come after it.
@@ -112,7 +112,7 @@ fn order(a: &KeyRange, b: &KeyRange) -> Ordering {
 }
 
 impl<W> Node<W> {
-    /// Sets `reach`, after something in this node or below has changed.
+    /// Recomputes `max_end` after a change in this subtree.
     fn measure(&mut self) {
         let below = [&self.left, &self.right].into_iter().flatten().map(|node| &node.reach);
         let own = End::of(&self.range);
@@ -210,7 +210,7 @@ fn each<W>(tree: &Tree<W>, key: &[u8], visit: &mut impl FnMut(&W)) {
     }
 }
 
-/// The finalizer of SplitMix64: numbers in a row become numbers in no order.
+/// The SplitMix64 finalizer: maps consecutive numbers to pseudo-random ones.
 fn scattered(n: u64) -> u64 {
     let n = n.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let n = (n ^ (n >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -262,7 +262,7 @@ mod tests {
         told
     }
 
-    /// Checks what the tree promises about itself, and returns its depth.
+    /// Checks the tree's invariants and returns its depth.
     fn look(tree: &Tree<u32>) -> usize {
         let Some(node) = tree else { return 0 };
         let below = [&node.left, &node.right];

@@ -1,4 +1,4 @@
-//! Events on their way to watchers.
+//! Encoding of watch events, and reading them from history.
 
 use std::ops::ControlFlow;
 
@@ -9,11 +9,11 @@ use crate::Error;
 use crate::watch::limits::WatchLimits;
 use crate::wire::Writer;
 
-/// Records of history read in one step of catching up, at most. A limit on bytes alone would not
-/// do: this many small records take a millisecond, too.
+/// Maximum number of history records read per catch-up step. A byte limit alone is not enough: this
+/// many small records also take a millisecond.
 const RECORDS: usize = 4096;
 
-/// An event with its encoded forms, made at most once for all watchers.
+/// An event with its encodings, each computed at most once for all watchers.
 pub(crate) struct Told {
     pub(crate) event: Event,
     plain: Option<Bytes>,
@@ -52,8 +52,8 @@ impl Told {
     }
 }
 
-/// Events of whole transactions from the revision `from` on, and the revision that they reach. One
-/// step reads as many transactions as the limits allow, but at least one.
+/// Reads the events of whole transactions starting at revision `from`, and returns them with the
+/// last revision covered. It reads as many transactions as the limits allow, but at least one.
 pub(crate) fn history<V: Values>(
     values: &V,
     from: i64,
@@ -90,7 +90,7 @@ where
         })
         .map_err(|error| Error::Storage(error.to_string()))?;
     let oldest = told.first().map_or(from, |told| told.event.revision.main);
-    assert!(oldest >= from, "an event of {oldest}, and all before {from} were told");
+    assert!(oldest >= from, "an event of {oldest}, and all before {from} were sent");
     let newest = told.last().map_or(0, |told| told.event.revision.main);
     assert!(newest <= upto, "an event of {newest}, and only what is up to {upto} is complete");
     match damaged {

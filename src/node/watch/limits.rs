@@ -1,22 +1,21 @@
-//! Limits on what slow watchers may hold up.
+//! Limits on what is buffered for slow watchers.
 
-/// Responses of one stream that its connection has not taken yet, at most. Beyond this number the
-/// watchers of the stream fall back to reading history.
+/// Maximum number of responses per stream that the connection has not consumed. Beyond it, the
+/// stream's watchers fall back to reading history.
 pub const RESPONSES_IN_FLIGHT_MAX: usize = 128;
-/// Limits on what the watchers of one stream may hold up.
+/// Limits on what is buffered for the watchers of one stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WatchLimits {
-    /// Responses on their way, as [`RESPONSES_IN_FLIGHT_MAX`].
+    /// Responses in flight: see [`RESPONSES_IN_FLIGHT_MAX`].
     pub responses_in_flight: usize,
-    /// Bytes of these responses. The last one may pass the limit. etcd has no such limit. Here it
-    /// is what a client that has stopped reading costs beside its connection, and it allows 80 MB/s
-    /// over a round trip of 200 ms.
+    /// Bytes of those responses; the last one may exceed the limit. etcd has no such limit. It
+    /// bounds the cost of a client that has stopped reading, and allows 80 MB/s at a round-trip
+    /// time of 200 ms.
     pub bytes_in_flight: usize,
-    /// Distinct revisions in one response of catching up.
+    /// Distinct revisions in one catch-up response.
     pub catch_up_revisions: usize,
-    /// Bytes of history read in one step of catching up. The last transaction may pass the limit.
-    /// etcd has no such limit, and its clients may count on ten values of a megabyte in one
-    /// response.
+    /// Bytes of history read per catch-up step; the last transaction may exceed the limit. etcd has
+    /// no such limit, and its clients may rely on ten 1 MB values in one response.
     pub catch_up_bytes: usize,
 }
 

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::wire::{Header, Writer, varint_len};
 
-/// Bytes that a response may have beside its events.
+/// Allowance for the fields of a response other than its events.
 const BESIDE_EVENTS: usize = 48;
 
 /// Encodes a response. `rest` writes the fields from 3 on.
@@ -16,11 +16,11 @@ pub(super) fn respond(header: &Header, id: i64, rest: impl FnOnce(&mut Writer)) 
     w.finish()
 }
 
-/// Responses with events, for many watchers. Their common part is encoded once.
+/// Encodes event responses for many watchers. The shared header is encoded once.
 #[derive(Clone, Debug)]
 pub(super) struct EventResponses {
     head: Bytes,
-    /// Encoded bytes from which a response is split, if its watcher asked for that.
+    /// Encoded size at which a response is fragmented, if its watcher asked for that.
     fragment_bytes: usize,
 }
 
@@ -31,8 +31,7 @@ impl EventResponses {
         EventResponses { head: w.finish(), fragment_bytes }
     }
 
-    /// Passes the responses that tell a watcher of these events to `give`. There are none without
-    /// events.
+    /// Passes the responses that carry these events to `emit`. There are none without events.
     pub(super) fn each(
         &self,
         id: i64,
@@ -63,8 +62,8 @@ impl EventResponses {
             + field(id.cast_unsigned())
             + field(u64::from(is_fragment))
             + told.sum::<usize>();
-        // The capacity is exact, because `Bytes` need a second allocation for a vector with spare
-        // room.
+        // The capacity is exact, because `Bytes` needs a second allocation for a vector with spare
+        // capacity.
         let mut w = Writer::with_capacity(len);
         w.raw(&self.head);
         w.int(2, id);

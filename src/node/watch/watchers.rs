@@ -1,12 +1,11 @@
-//! Watchers: the keys that each watches, and the revision up to which it was told.
+//! Watchers: the keys that each watches, and the revision up to which it has been sent events.
 //!
-//! A watcher is *synced* when it was told everything up to the current revision. It then gets
-//! events as they are applied. Otherwise it *catches up*: it is nothing but a cursor, and is fed
-//! from history in bounded steps while its stream has room. When the stream of a slow client is
-//! full, its watchers fall back to catching up. So a slow client costs only a cursor, and apply
-//! never waits.
+//! A watcher is *synced* when it has been sent everything up to the current revision. It then gets
+//! events as they are applied. Otherwise it is *catching up*: it is only a cursor, and is fed from
+//! history in bounded steps while its stream has capacity. When a slow client's stream is full, its
+//! watchers fall back to catching up. So a slow client costs only a cursor, and apply never waits.
 //!
-//! Promises to each watcher:
+//! Guarantees to each watcher:
 //!
 //! - Events come in order of revision, none twice, and none is left out.
 //! - All events of a revision come in one response, unless it is fragmented.
@@ -29,17 +28,17 @@ use crate::watch::responses::{EventResponses, respond};
 use crate::wire::Header;
 use crate::{Error, Time};
 
-/// Watchers fed in one step of catching up, at most.
+/// Maximum number of watchers fed per catch-up step.
 const CATCH_UP_WATCHERS: usize = 512;
 
-/// Watch id of a response that is about no single watcher.
+/// The watch id of a response that concerns the whole stream.
 const WHOLE_STREAM: i64 = -1;
 
 /// Id of a watcher: its stream, and its number there.
 type WatcherId = (StreamId, i64);
 
-/// Shortest interval of progress notifications that is spread. Many streams may have been opened
-/// together.
+/// Shortest progress notification interval that gets jitter. Many streams may have been opened at
+/// the same time.
 const SPREAD_MS_MIN: u64 = 1_000;
 
 #[derive(Debug)]
@@ -48,11 +47,11 @@ struct Watcher {
     /// First revision that the client wants. 0: from now on. The watcher gets nothing before this
     /// revision, not even progress.
     start: i64,
-    /// Next main revision that the watcher is to be told.
+    /// The next main revision to send to the watcher.
     next: i64,
     is_synced: bool,
-    /// Whether the client was told that the watcher's revisions are compacted. The watcher stays,
-    /// silent, until the client cancels it.
+    /// Whether the client was notified that the watcher's revisions are compacted. The watcher
+    /// stays, inactive, until the client cancels it.
     is_dead: bool,
     no_put: bool,
     no_delete: bool,
@@ -69,27 +68,27 @@ impl Watcher {
     }
 }
 
-/// Events on their way to several watchers. Each is encoded only once.
+/// Events being delivered to several watchers. Each is encoded only once.
 struct Delivery<'a, V> {
     told: Vec<Told>,
     responses: EventResponses,
     store: &'a Store,
     values: &'a V,
     reads_max: usize,
-    /// Events for the current watcher. The list is kept, to use its memory again.
+    /// Events for the current watcher. The buffer is reused.
     encoded: Vec<Bytes>,
 }
 
 /// The part of a [`Delivery`] for one watcher.
 struct Share {
     may_split: bool,
-    /// Events that are left to the backlog. Empty: all are encoded.
+    /// Events deferred to the backlog. Empty if all are encoded.
     left: VecDeque<Event>,
 }
 
 impl<V: Values<Error: std::fmt::Display>> Delivery<'_, V> {
-    /// Encodes the events at `indexes` that the watcher wants. They are left to the backlog if a
-    /// large revision among them needs more than `reads_max` previous values.
+    /// Encodes the events at `indexes` that the watcher wants. They are deferred to the backlog if
+    /// a large revision among them needs more than `reads_max` previous values.
     fn share(
         &mut self,
         watcher: &mut Watcher,
@@ -142,7 +141,7 @@ struct Stream {
     watchers: BTreeMap<i64, Watcher>,
     /// Next id for a watcher whose client has chosen none. These ids only grow.
     next_id: i64,
-    /// Lengths of the responses that the connection has not taken yet, oldest first.
+    /// Lengths of the responses that the connection has not consumed yet, oldest first.
     in_flight: VecDeque<usize>,
     /// Sum of `in_flight`.
     in_flight_bytes: usize,
@@ -157,7 +156,7 @@ impl Stream {
             && self.backlog.has_room(limits.bytes_in_flight.saturating_sub(self.in_flight_bytes))
     }
 
-    /// Sends a response behind all events that were told before.
+    /// Sends a response. If the stream has a backlog, queues it there to preserve the order.
     fn tell(&mut self, id: WatcherId, response: Bytes, out: &mut Vec<(StreamId, Bytes)>) {
         if self.backlog.is_empty() {
             self.sent(response.len());
@@ -176,7 +175,7 @@ impl Stream {
         let count = count.min(self.in_flight.len());
         self.in_flight_bytes -= self.in_flight.drain(..count).sum::<usize>();
         let bytes = self.in_flight_bytes;
-        assert!(bytes == 0 || !self.in_flight.is_empty(), "{bytes} bytes of no response");
+        assert!(bytes == 0 || !self.in_flight.is_empty(), "{bytes} bytes without a response");
     }
 }
 
@@ -192,7 +191,7 @@ pub struct Watchers {
     /// Previous values of one revision that are read at once. More go to the backlog.
     reads_max: usize,
     out: Vec<(StreamId, Bytes)>,
-    /// Encoded bytes from which a response is split, if its watcher asked for that.
+    /// Encoded size at which a response is fragmented, if its watcher asked for that.
     fragment_bytes: usize,
     progress_interval_ms: u64,
     limits: WatchLimits,
@@ -215,8 +214,8 @@ impl Watchers {
         }
     }
 
-    /// Leaves the previous values of large revisions to [`Watchers::step_backlogs`]. By default
-    /// these are revisions of more than 125 keys, about the most that a transaction may put.
+    /// Defers the previous values of large revisions to [`Watchers::step_backlogs`]. By default
+    /// these are revisions with more than 125 keys, about the most that a transaction may put.
     pub(crate) fn with_backlogs(self) -> Watchers {
         Watchers { reads_max: self.limits.catch_up_revisions / 8, ..self }
     }
@@ -247,7 +246,7 @@ impl Watchers {
 
     /// Opens a stream. `jitter` in 0..1000 spreads the progress ticks of many streams.
     pub fn open(&mut self, stream: StreamId, by: Credentials, now: Time, jitter: u64) {
-        // A short interval has only a few ticks: a little more time would be a whole tick more.
+        // A short interval spans only a few ticks, so any jitter would add a whole tick.
         let spread = if self.progress_interval_ms < SPREAD_MS_MIN { 0 } else { jitter };
         let every = self.progress_interval_ms + self.progress_interval_ms * spread / 10_000;
         let fresh = Stream {
@@ -270,15 +269,14 @@ impl Watchers {
         }
     }
 
-    /// Notes that the connection has taken this many responses.
+    /// Records that the connection has consumed this many responses.
     pub fn drained(&mut self, stream: StreamId, count: usize) {
         if let Some(stream) = self.streams.get_mut(&stream) {
             stream.taken(count);
         }
     }
 
-    /// Responses on their way in the stream that has most of them, and their bytes in the stream
-    /// that has most bytes.
+    /// The largest number of responses in flight on any stream, and the largest number of bytes.
     pub fn fullest(&self) -> (usize, usize) {
         let responses = self.streams.values().map(|stream| stream.in_flight.len()).max();
         let bytes = self.streams.values().map(|stream| stream.in_flight_bytes).max();
@@ -305,7 +303,7 @@ impl Watchers {
         self.event_count
     }
 
-    /// Responses since the last call.
+    /// Takes the responses produced since the last call.
     pub fn take_out(&mut self) -> Vec<(StreamId, Bytes)> {
         std::mem::take(&mut self.out)
     }
@@ -315,8 +313,7 @@ impl Watchers {
         self.streams.get(&stream).map(|state| state.by.clone()).unwrap_or_default()
     }
 
-    /// Creates a watcher. `refused`: the error that the client gets instead, if it may not read
-    /// these keys.
+    /// Creates a watcher, or sends the error `refused` if the client may not read these keys.
     pub fn create(
         &mut self,
         stream: StreamId,
@@ -374,8 +371,8 @@ impl Watchers {
         let is_synced = watcher.is_synced;
         let other = state.watchers.insert(id, watcher);
         assert!(other.is_none(), "watcher {id} of {stream:?} is replaced: {other:?}");
-        // Progress that still waits would not be true of the new watcher. (A client may have given
-        // the same id to a watcher, whose events must stay.)
+        // A queued progress response would not hold for the new watcher. It stays if a client gave
+        // this id to a watcher, whose events must not be dropped.
         if !state.watchers.contains_key(&WHOLE_STREAM) {
             state.backlog.forget(WHOLE_STREAM);
         }
@@ -397,8 +394,8 @@ impl Watchers {
         self.send(stream, response);
     }
 
-    /// Answers a client that asks how far its stream is, if all its watchers are up to date.
-    /// Otherwise the request is forgotten.
+    /// Responds to a progress request if all watchers of the stream are synced. Otherwise the
+    /// request is dropped.
     pub fn request_progress(&mut self, stream: StreamId, header: &Header) {
         let Some(state) = self.streams.get(&stream) else { return };
         let current = header.revision;
@@ -440,7 +437,7 @@ impl Watchers {
         }
     }
 
-    /// Tells the synced watchers what one transaction changed.
+    /// Sends the events of one transaction to the synced watchers.
     pub fn notify<V: Values>(
         &mut self,
         events: Vec<Event>,
@@ -495,8 +492,8 @@ impl Watchers {
         Ok(())
     }
 
-    /// Feeds watchers that are behind, in one bounded step. Returns whether there is more to do at
-    /// once.
+    /// Feeds lagging watchers from history in one bounded step. Returns whether more can be done
+    /// immediately.
     pub fn catch_up<V: Values>(
         &mut self,
         header: &Header,
@@ -573,7 +570,7 @@ impl Watchers {
                 let state = self.streams.get_mut(&id.0).expect("checked above");
                 let watcher = state.watchers.get_mut(&id.1).expect("checked above");
                 let next = watcher.next;
-                assert!(next > current, "{id:?} was told all before {next}, not up to {current}");
+                assert!(next > current, "{id:?} was sent all before {next}, not up to {current}");
                 watcher.is_synced = true;
                 let range = watcher.range.clone();
                 self.catching_up.remove(&id);
@@ -603,7 +600,7 @@ impl Watchers {
         }
     }
 
-    /// Sends a response at once, also before the stream's backlog.
+    /// Sends a response immediately, ahead of the stream's backlog.
     fn send(&mut self, stream: StreamId, response: Bytes) {
         if let Some(state) = self.streams.get_mut(&stream) {
             state.sent(response.len());
@@ -628,10 +625,10 @@ impl Watchers {
     }
 }
 
-/// Keys that a request wants to watch. An empty key stands for the first key that there can be.
+/// The keys that a request watches. An empty key means the smallest possible key.
 pub(crate) fn watched_range(r: &pb::WatchCreateRequest) -> KeyRange {
     let key = if r.key.is_empty() { &[0] } else { &r.key[..] };
-    // Slices would keep all requests in memory that came with this one.
+    // Copies the keys: slices would keep the whole receive buffer alive.
     KeyRange::new(Bytes::copy_from_slice(key), Bytes::copy_from_slice(&r.range_end))
 }
 
@@ -655,7 +652,7 @@ impl Watchers {
         image.now(&self.event_count);
     }
 
-    /// Reads the streams and watchers of an image. The settings of `self` remain.
+    /// Restores the streams and watchers from an image, keeping the settings of `self`.
     pub(crate) fn resume(self, from: &mut Bytes) -> Result<Watchers, Damage> {
         let mut watchers = self;
         watchers.streams = Word::take(from)?;

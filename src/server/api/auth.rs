@@ -1,4 +1,4 @@
-//! Authentication: the user in whose name a client's call is made, and the check of passwords.
+//! Authentication: identifies the user of a call and verifies passwords.
 
 mod caller;
 pub mod passwords;

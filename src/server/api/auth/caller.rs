@@ -1,4 +1,4 @@
-//! Calls of a client: they go to the core together with the client's credentials.
+//! Client calls, which go to the core with the client's credentials.
 
 use std::ops::Deref;
 use std::rc::Rc;
@@ -17,7 +17,7 @@ use crate::machine::runtime::sync::mpsc;
 use crate::machine::runtime::time;
 use crate::members::core::Core;
 
-/// The core with the credentials of one client. Calls of the server itself go to the core directly.
+/// The core, bound to one client's credentials. The server's own calls go to the core directly.
 #[derive(Clone)]
 pub struct Caller {
     pub core: Rc<Core>,
@@ -33,17 +33,17 @@ impl Deref for Caller {
 }
 
 impl Caller {
-    /// Like [`Core::call`], in the client's name.
+    /// Like [`Core::call`], on behalf of the client.
     pub async fn call(&self, method: Method, body: Bytes) -> Result<Bytes, Error> {
         self.core.call_by(self.by.clone(), method, body).await
     }
 
-    /// Like [`Core::open_watch`], in the client's name.
+    /// Like [`Core::open_watch`], on behalf of the client.
     pub fn open_watch(&self) -> (StreamId, mpsc::UnboundedReceiver<Part>) {
         self.core.open_watch(self.by.clone())
     }
 
-    /// Like [`Core::open_watch_for`], in the client's name.
+    /// Like [`Core::open_watch_for`], on behalf of the client.
     pub(crate) fn open_watch_for(
         &self,
         takes_several: bool,
@@ -52,31 +52,31 @@ impl Caller {
     }
 }
 
-/// A signed token and the time when it expires. Its stream may live longer.
+/// A JWT and its expiry time. The stream that uses it may outlive it.
 #[derive(Clone, Debug)]
 pub struct Expiring {
     token: Arc<str>,
-    /// Time since 1970.
+    /// Unix time.
     end: Duration,
 }
 
 impl Expiring {
-    /// The token of a call with many questions. `None`: the call has no valid signed token.
+    /// The token of a streaming call. `None` if the call has no valid JWT.
     pub fn of(core: &Core, headers: &impl Metadata) -> Option<Expiring> {
         let (tokens, token) = (core.signed_tokens.as_ref()?, token(headers)?);
         let (_, end) = tokens.claims_and_end(token, time::unix())?;
         Some(Expiring { token: token.into(), end })
     }
 
-    /// `Some` when the token has expired. These credentials are refused, because the node does not
+    /// Once the token has expired, returns credentials that the node rejects, because it does not
     /// know the token.
     pub fn ended(&self) -> Option<Credentials> {
         (self.end <= time::unix()).then(|| Credentials::Token(Arc::clone(&self.token)))
     }
 }
 
-/// The first token in a call's metadata. Bytes that are no text count as an empty token, which
-/// belongs to no user.
+/// The first token in a call's metadata. A non-ASCII value counts as an empty token, which belongs
+/// to no user.
 fn token(headers: &impl Metadata) -> Option<&str> {
     let name = ["token", "authorization"].into_iter().find(|name| headers.value(name).is_some())?;
     let token = headers.text(name).unwrap_or_default();

@@ -1,5 +1,5 @@
-//! Passwords are hashed and compared here, on threads of their own, because that takes a tenth of a
-//! second by design. The node and the log see only hashes.
+//! Password hashing and verification. They run on separate threads, because bcrypt takes a tenth of
+//! a second by design. The node and the log see only hashes.
 
 use std::rc::Rc;
 
@@ -16,7 +16,7 @@ use crate::formats::signed_tokens::Claims;
 use crate::machine::runtime::{self, time};
 use crate::members::core::Core;
 
-/// Longest password. bcrypt would ignore all bytes behind it.
+/// Maximum password length. bcrypt would ignore any further bytes.
 const PASSWORD_BYTES_MAX: usize = 72;
 const TOKEN_LETTERS: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 
@@ -38,7 +38,7 @@ pub async fn add_user(caller: &Caller, message: Bytes) -> Result<Bytes, Status> 
 
 pub async fn change(caller: &Caller, message: Bytes) -> Result<Bytes, Status> {
     let mut request: pb::AuthUserChangePasswordRequest = decode(message)?;
-    // Without a password, the hash in the client's request counts, as in etcd.
+    // As in etcd, without a password the hash in the client's request is used.
     if !request.password.is_empty() {
         request.hashed_password = hash(&caller.core, std::mem::take(&mut request.password)).await?;
     }
@@ -46,13 +46,13 @@ pub async fn change(caller: &Caller, message: Bytes) -> Result<Bytes, Status> {
     Ok(caller.call(method, request.encode_to_vec().into()).await?)
 }
 
-/// Compares the password with the hash that this member knows after a linearizable read. Then it
-/// lets every member learn the new token. If users or roles changed in between, all starts again,
-/// because the password may be another one.
+/// Verifies the password against the hash from a linearizable read, and then replicates the new
+/// token. If the auth store changed in between, it starts over, because the password may have
+/// changed.
 pub async fn authenticate(caller: &Caller, message: Bytes) -> Result<Bytes, Status> {
     let request: pb::AuthenticateRequest = decode(message)?;
     loop {
-        // The server itself asks: the client has no token yet, or one that has expired.
+        // Calls as the server itself: the client has no token yet, or an expired one.
         let known = caller.core.call(Method::Password, request.name.clone().into()).await?;
         let (known, revision) = known.split_at(known.len().saturating_sub(8));
         let (known, password) =
@@ -63,8 +63,8 @@ pub async fn authenticate(caller: &Caller, message: Bytes) -> Result<Bytes, Stat
         }
         let authenticate = pb::InternalAuthenticateRequest {
             name: request.name.clone(),
-            // With signed tokens the name is empty. So the node creates no simple token, which it
-            // would have to remember.
+            // With JWTs this is empty, so that the node creates no simple token that it would have
+            // to store.
             simple_token: match caller.core.signed_tokens {
                 Some(_) => String::new(),
                 None => letters(&runtime::secret()),
@@ -81,7 +81,7 @@ pub async fn authenticate(caller: &Caller, message: Bytes) -> Result<Bytes, Stat
     }
 }
 
-/// Puts a signed token into the reply, if the server uses signed tokens.
+/// Puts a JWT into the reply, if the server uses JWTs.
 fn signed(core: &Core, user: String, revision: u64, reply: Bytes) -> Result<Bytes, Status> {
     let Some(tokens) = &core.signed_tokens else { return Ok(reply) };
     let token = tokens.issue(&Claims { user, revision }, time::unix()).ok_or_else(|| {
@@ -91,7 +91,7 @@ fn signed(core: &Core, user: String, revision: u64, reply: Bytes) -> Result<Byte
     Ok(pb::AuthenticateResponse { token, ..reply }.encode_to_vec().into())
 }
 
-/// Hashes a password into the form that the log has: bcrypt's text, in base64.
+/// Hashes a password into the form used in the log: the bcrypt string in base64.
 async fn hash(core: &Rc<Core>, password: String) -> Result<String, Status> {
     if password.len() > PASSWORD_BYTES_MAX {
         return Err(Status::new(Code::Unknown, "bcrypt: password length exceeds 72 bytes"));
@@ -102,8 +102,8 @@ async fn hash(core: &Rc<Core>, password: String) -> Result<String, Status> {
     Ok(BASE64_STANDARD.encode(hashed.format_for_version(bcrypt::Version::TwoA)))
 }
 
-/// Turns random bytes into letters. 256 is no multiple of 52, so some letters are a little more
-/// likely than others: 5.6 of 5.7 bits per letter remain.
+/// Maps random bytes to letters. 256 is not a multiple of 52, so there is a slight bias: 5.6 of 5.7
+/// bits per letter remain.
 fn letters(secret: &[u8; 16]) -> String {
     secret.iter().map(|byte| char::from(TOKEN_LETTERS[usize::from(*byte) % 52])).collect()
 }
