@@ -1,4 +1,4 @@
-//! Checks that the flags go together: etcd's checks, in its order and with its texts.
+//! The server configuration, validated with etcd's checks, in its order and with its messages.
 
 pub mod default_host;
 pub mod discovery;
@@ -42,7 +42,7 @@ pub struct ServerConfig {
     pub listen_metrics_urls: Vec<String>,
     pub advertise_peer_urls: Vec<String>,
     pub advertise_client_urls: Vec<String>,
-    /// Names and peer URLs of the founding members, or of the existing ones if the cluster exists.
+    /// Names and peer URLs of the initial members, or of the current ones when joining.
     pub initial_cluster: BTreeMap<String, Vec<String>>,
     pub initial_cluster_text: String,
     /// Source of the list of members, if it is not `--initial-cluster`.
@@ -81,9 +81,9 @@ pub struct ServerConfig {
     pub compact_hash_check_time: Duration,
     /// Whether this restart removes all other members from the cluster.
     pub force_new_cluster: bool,
-    /// Life of a simple token after its last use. 0: simple tokens are off.
+    /// TTL of a simple token after its last use. 0 disables simple tokens.
     pub auth_token_ttl_ms: u64,
-    /// Keys for signed tokens (JWT). `None`: simple tokens, which members remember.
+    /// Keys for JWTs. With `None`, simple tokens are used, which members store.
     pub signed_tokens: Option<Arc<SignedTokens>>,
     pub bcrypt_cost: u32,
     /// Time between two checks whether a downgrade is complete. `None`: never.
@@ -94,13 +94,13 @@ pub struct ServerConfig {
     pub is_debugging: bool,
     /// Whether metrics include how long each gRPC method takes.
     pub metrics_extensive: bool,
-    /// Applying a request is counted as slow from this time on.
+    /// Threshold above which applying a request counts as slow.
     pub warning_apply_ms: u64,
-    /// A request is logged as slow if its answer takes longer than this.
+    /// Threshold above which a request is logged as slow.
     pub warning_request_ms: u64,
     /// Whether the memory of the process is locked, so that it cannot be swapped out.
     pub locks_memory: bool,
-    /// Number of threads that read and write clients' connections. 0: as many as the process may use.
+    /// Number of I/O threads for client connections. 0 means as many as the process may use.
     pub connection_threads: usize,
     /// Whether the JSON gateway under `/v3/` is served.
     pub gateway: bool,
@@ -120,7 +120,7 @@ pub struct ServerConfig {
     pub flight_recorder: Option<norn_flight::Options>,
     /// The flags that this configuration was made from.
     pub flags: Values,
-    /// Warnings to log at the start.
+    /// Warnings to log at startup.
     pub warnings: Vec<String>,
 }
 
@@ -134,13 +134,13 @@ const REQUEST_SUGGESTED_MAX: u64 = 10 << 20;
 
 impl ServerConfig {
     /// # Errors
-    /// The text that the log shows behind `failed to verify flags`.
+    /// The message that is logged after `failed to verify flags`.
     pub fn new(values: &Values) -> Result<ServerConfig, String> {
         Self::at(values, None)
     }
 
-    /// Like [`new`](Self::new), on a machine that others reach at the address `machine`. A member
-    /// that listens on all addresses and was not told what to advertise advertises this one.
+    /// Like [`new`](Self::new), on a machine with the external address `machine`. A member that
+    /// listens on all addresses and has no advertise URL advertises that one.
     pub fn at(values: &Values, machine: Option<IpAddr>) -> Result<ServerConfig, String> {
         if let Some(error) = logging_error(values) {
             return Err(error);
@@ -308,7 +308,7 @@ impl ServerConfig {
                     or_default(values.uint("auth-token-ttl"), 300).saturating_mul(1_000)
                 }
                 Some("") | None => 0,
-                // Signed tokens carry their own end. This value is not used for them.
+                // JWTs carry their own expiry, so this value is not used for them.
                 Some("jwt") => 300_000,
                 Some(_) => return Err("auth: invalid auth options".into()),
             },

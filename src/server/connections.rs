@@ -1,4 +1,4 @@
-//! Parts of every connection, to clients and to members: TLS, streams of HTTP/2, messages of gRPC.
+//! Building blocks of client and peer connections: TLS, HTTP/2 streams and gRPC messages.
 
 pub mod client_world;
 pub mod compression;

@@ -41,9 +41,9 @@ use crate::serve;
 
 /// A server on a thread of its own. When it is dropped, it stops as with [`Server::stop`].
 ///
-/// Signals and the limit of open files remain the program's business. After a panic in one of its
-/// tasks or threads the server stops and closes its ports, and [`Server::wait_ready`] or
-/// [`Server::stop`] returns the panic's message. The program keeps running.
+/// Signals and the open file limit are left to the program. After a panic in one of its tasks or
+/// threads, the server stops and closes its ports, and [`Server::wait_ready`] or [`Server::stop`]
+/// returns the panic message. The program keeps running.
 #[derive(Debug)]
 pub struct Server {
     thread: Option<JoinHandle<()>>,
@@ -87,14 +87,14 @@ impl Server {
         let name = format!("norn {}", config.name);
         let run = move || serve::run_for(config, log, owner);
         let thread = std::thread::Builder::new().name(name).spawn(run);
-        let thread = Some(thread.expect("the system has a thread left"));
+        let thread = Some(thread.expect("failed to spawn the server thread"));
         Server { thread, news, stop, orders, links, resume: None }
     }
 
     /// Waits until clients are served, and returns the addresses.
     ///
     /// # Errors
-    /// The reason why the server cannot start, or that it is not ready within `limit`.
+    /// The reason why the server cannot start, or that it is not ready within `timeout`.
     pub fn wait_ready(&mut self, limit: Duration) -> Result<Vec<String>, String> {
         match self.news.recv_timeout(limit) {
             Ok(News::Serving(addresses)) => Ok(addresses),
@@ -104,8 +104,8 @@ impl Server {
         }
     }
 
-    /// Stops the server in order: it moves leadership to another member, lets open calls end, and
-    /// waits for the disk.
+    /// Stops the server gracefully: it transfers leadership, lets open calls finish, and waits for
+    /// the disk.
     ///
     /// # Errors
     /// The reason, if the server had failed before.
@@ -118,8 +118,8 @@ impl Server {
         failure.map_or(Ok(()), Err)
     }
 
-    /// Stops the server at once, like `kill -9`: other members are not told, and open calls get no
-    /// answer.
+    /// Stops the server at once, like `kill -9`: other members are not notified, and open calls get
+    /// no response.
     pub fn kill(mut self) {
         self.resume();
         let _ = self.orders.send(Order::Kill);
@@ -144,7 +144,8 @@ impl Server {
     }
 
     /// Cuts the links from this server to the members at these peer URLs, and restores all other
-    /// links. Those members can still reach this server: to cut a link, tell both sides.
+    /// links. Those members can still reach this server: for a full partition, call this on both
+    /// sides.
     pub fn cut_off(&self, peer_urls: &[String]) {
         self.links.cut(peer_urls);
     }

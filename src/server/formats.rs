@@ -1,4 +1,4 @@
-//! Formats of texts: JSON, Prometheus' metrics, signed tokens.
+//! Text formats: JSON, Prometheus metrics and JWTs.
 
 pub mod json;
 pub mod prometheus;

@@ -1,9 +1,8 @@
-//! The daemon around `norn-node`: connections, files, clocks, other members. Only this crate uses
-//! tokio, HTTP and real files.
+//! The daemon around `norn-node`: connections, files, clocks and peers.
 //!
 //! One thread serves all requests: connections are tasks on it, and so is the node's turn (see
-//! [`members::core`]). When it is busy, others take over connections (see [`connections::threads`]). Two threads write and sync (see
-//! [`machine::disk`]).
+//! [`members::core`]). When it is busy, I/O threads take over connections (see
+//! [`connections::threads`]). Two more threads write and sync (see [`machine::disk`]).
 
 pub mod api;
 mod compat;

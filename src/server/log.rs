@@ -1,5 +1,4 @@
-//! Log lines as etcd's operators know them: one JSON object per line with the same keys, on stderr
-//! or in files.
+//! Logging in etcd's format: one JSON object per line with the same keys, to stderr or files.
 
 mod file;
 mod lines;
@@ -119,13 +118,13 @@ pub enum LogError {
 
 impl Log {
     /// # Errors
-    /// The text with which etcd refuses the options.
+    /// The options are invalid. The message is etcd's.
     pub fn new(level: &str, format: &str, outputs: &str) -> Result<Log, String> {
         Log::rotating(level, format, outputs, None)
     }
 
-    /// Like [`new`](Self::new), with a log file that is renamed and begun anew when it is full.
-    /// `rotation` is JSON.
+    /// Like [`new`](Self::new), with a log file that is rotated when it is full. `rotation` is
+    /// JSON.
     ///
     /// # Errors
     /// The options are refused, or `outputs` is not exactly one file.

@@ -1,4 +1,4 @@
-//! The machine under the server: disk and files, threads, clocks, sockets and signals.
+//! The operating system layer: disk and files, threads, clocks, sockets and signals.
 
 pub mod disk;
 pub mod open_files;

@@ -39,9 +39,9 @@ fn main() {
     }
 }
 
-/// Turns huge pages off. The first touch of a huge page costs as much as that of 512 small ones. On
-/// a virtual machine whose host had lent the memory elsewhere that took five milliseconds, in which
-/// no client was answered. A gain by huge pages could not be measured.
+/// Disables transparent huge pages. The first touch of one costs as much as that of 512 small
+/// pages. On a virtual machine with overcommitted memory it took five milliseconds, in which no
+/// client was served. Huge pages had no measurable benefit.
 fn small_pages() {
     // Old kernels do not know this call. Then huge pages stay on.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
@@ -137,8 +137,8 @@ fn run(all: &[String], variables: Vec<(String, String)>) -> End {
     serve::run(config, log)
 }
 
-/// Logs a refusal that etcd tells through its log. The flags cannot be trusted, so the logger has
-/// its defaults.
+/// Logs a flag error that etcd reports through its log. The flags cannot be trusted, so the logger
+/// uses its defaults.
 fn refused(refusal: &Refusal, all: &[String]) -> End {
     let Ok(log) = Log::new("info", "json", "default") else { return End::Code(1) };
     match refusal {

@@ -1,4 +1,4 @@
-//! The members of the cluster: this one, whose node takes its turns here, and the others.
+//! The members of the cluster: the local node and its peers.
 
 pub(crate) mod cluster;
 pub mod core;

@@ -8,9 +8,9 @@ use std::time::Duration;
 use crate::log::{Level, Log};
 use crate::machine::supervisor::{Panic, Supervisor};
 
-/// The status of every other fatal error.
+/// The same status as for any other fatal error.
 const EXIT_STATUS: i32 = 1;
-/// Time from a panic to the exit, at most. The flight recorder needs a moment to write the inputs
+/// Maximum time from a panic to the exit. The flight recorder needs a moment to write the inputs
 /// that led to the panic, but a stalled disk or a blocked log must not keep the process alive.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
     use crate::machine::runtime::{self, task};
 
-    /// Set in the child process, to the place where it panics.
+    /// Set in the child process to select where it panics.
     const PLACE: &str = "NORN_TEST_PANIC_IN";
     const TEST: &str = "panic_hook::tests::a_panic_anywhere_exits_the_process";
 

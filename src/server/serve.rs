@@ -1,4 +1,4 @@
-//! The server's life: open everything, serve, and end in order.
+//! The server's lifecycle: startup, serving and graceful shutdown.
 
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -35,26 +35,27 @@ use crate::members::repair::startup::Startup;
 use crate::members::repair::{presence, scrub};
 use crate::telemetry::spans::Telemetry;
 
-/// Time for another member to take over leadership before this one ends.
+/// How long shutdown waits for another member to take over leadership.
 const HAND_OVER: Duration = Duration::from_millis(1_000);
-/// Time for open calls to end, besides two election timeouts. etcd gives any request as long.
+/// How long shutdown waits for calls in flight, in addition to two election timeouts. This is
+/// etcd's request timeout.
 const REQUEST: Duration = Duration::from_secs(5);
-/// Time for connections to take their last answers.
+/// Time for connections to write their last responses.
 const LINGER: Duration = Duration::from_millis(200);
 
-/// Restarts for a repair without a clean scrub in between. A disk that damages the store again at
-/// once needs an operator, and each attempt costs a peer a snapshot.
+/// Maximum number of repair restarts without a clean scrub in between. A disk that immediately
+/// damages the store again needs an operator, and each attempt costs a peer a snapshot.
 const REPAIR_RESTARTS_MAX: u64 = 3;
 
-/// Added to etcd's advice to remove the data directory. That alone is not enough: with its first
-/// flags the member would again be the one that was removed.
+/// Added to etcd's advice to remove the data directory, which is not enough on its own: with its
+/// original flags, the member would come back as the one that was removed.
 const REJOIN: &str = "to join again it must be added (nornctl member add), and started with an empty data-dir and --initial-cluster-state=existing";
 
-/// How the process ends.
+/// How the process exits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
     Code(i32),
-    /// End by this signal, as if the server had not caught it.
+    /// Terminate with this signal, as if the server had not caught it.
     Signal(i32),
 }
 
@@ -65,30 +66,30 @@ enum Exit {
     Restart,
 }
 
-/// What outlives a restart within the process.
+/// State that survives an in-process restart.
 #[derive(Default)]
 struct Process {
     disk_metrics: Arc<DiskMetrics>,
     has_restarted: bool,
-    /// Kept, so that a signal that arrives between two runs is not lost.
+    /// Kept so that a signal that arrives between two runs is not lost.
     ends: Option<Ends>,
 }
 
-/// The error of a server whose caller has to restart it.
+/// The error returned when the caller has to restart the server.
 const START_AGAIN: &str = "the store is damaged; start the member again, and it repairs itself";
 
 /// Runs the server on the current thread until it ends. It restarts to repair a damaged store.
 pub fn run(mut config: ServerConfig, log: Log) -> End {
     let (log, mut process) = (Rc::new(log), Process::default());
     loop {
-        // Each run has a runtime of its own, whose end drops all tasks, listeners and files.
+        // Each run has its own runtime. Dropping it drops all tasks, listeners and files.
         let ran =
             runtime::block_on(start(Rc::new(config.clone()), Rc::clone(&log), None, &mut process));
         match ran.map_err(|error| error.to_string()).flatten() {
             Ok(Exit::End(end)) => return end,
             Ok(Exit::Restart) if process.disk_metrics.repair.restarts() <= REPAIR_RESTARTS_MAX => {
                 log.warn("restarting to repair the store", &[]);
-                // The cluster may have got new members since the flag took effect.
+                // The cluster may have gained members since the flag took effect.
                 (process.has_restarted, config.force_new_cluster) = (true, false);
             }
             Ok(Exit::Restart) => {
@@ -123,8 +124,8 @@ pub(crate) fn run_for(config: ServerConfig, log: Log, owner: Owner) {
     }
 }
 
-/// Runs the server as a task, from its start to its end. If the store is damaged it ends with
-/// status 1, and the next start repairs it.
+/// Runs the server as a task until it stops. If the store is damaged, it exits with status 1 and
+/// the next start repairs it.
 pub async fn serve(config: Rc<ServerConfig>, log: Rc<Log>) -> End {
     match start(config, Rc::clone(&log), None, &mut Process::default()).await {
         Ok(Exit::End(end)) => end,
@@ -150,8 +151,8 @@ async fn open_all(
 ) -> Result<Vec<Entrance>, String> {
     let mut entrances = Vec::new();
     for url in urls {
-        // An `http` and an `https` URL may share a port. Then the listener with TLS accepts plain
-        // text, too.
+        // An `http` and an `https` URL may share a port. The TLS listener then accepts plaintext
+        // too.
         let other = match url.split_once("://") {
             Some(("http", rest)) => format!("https://{rest}"),
             Some(("https", rest)) => format!("http://{rest}"),
@@ -167,7 +168,8 @@ async fn open_all(
     Ok(entrances)
 }
 
-/// Runs the server. Without an owner, signals end it, and systemd is told when clients are served.
+/// Starts the server and runs it until it stops. Unless it is embedded, it handles signals and
+/// notifies systemd when it is ready.
 async fn start(
     config: Rc<ServerConfig>,
     log: Rc<Log>,
@@ -175,8 +177,8 @@ async fn start(
     process: &mut Process,
 ) -> Result<Exit, String> {
     let started = Instant::now();
-    // Signals end a starting process by themselves, unless it is process 1 of a container, or has
-    // caught them before.
+    // The default action of a signal terminates a starting process, unless it is PID 1 of a
+    // container or has already installed handlers.
     let ends = &mut process.ends;
     if owner.is_none() && ends.is_none() && std::process::id() == 1 {
         *ends = Some(Ends::catch().map_err(|error| error.to_string())?);
@@ -185,7 +187,7 @@ async fn start(
         "configuring peer listeners",
         &[("listen-peer-urls", config.listen_peer_urls.as_slice().into())],
     );
-    // A server that can be swapped out is better than none.
+    // Running without locked memory is better than not running.
     if config.locks_memory
         && let Err(error) = runtime::lock_memory()
     {
@@ -309,7 +311,7 @@ async fn start(
     }
     task::spawn_local(corruption_check::watch(Rc::clone(&core)));
     task::spawn_local(presence::watch(Rc::clone(&core)));
-    // A repair is verified at once, and the disk may have more damage.
+    // Verify a repair immediately, because the disk may have more damage.
     let is_suspect = repair.is_some() || process.has_restarted;
     let first_scrub = if is_suspect { Duration::ZERO } else { scrub::FIRST_AFTER };
     task::spawn_local(scrub::run_periodically(Rc::clone(&core), first_scrub));
@@ -351,7 +353,7 @@ async fn start(
             reached.map(|phase| phase.clone())
         }
         () = has_all_it_can_have(&core), if config.serves_without_leader => {
-            let text = "serving clients without a leader: what this member has can be read and saved, and nothing can be written";
+            let text = "serving clients without a leader: local data can be read and saved, but writes are not possible";
             log.warn(text, &[]);
             Ok(core.phase().borrow().clone())
         }
@@ -363,8 +365,8 @@ async fn start(
     if let Some(exit) = reached.ok().and_then(|phase| ended(&core, &phase, owner)) {
         return Ok(close_ended(&core, exit));
     }
-    // Signals are caught before the line "serving client traffic": operators may stop us as soon as
-    // they see it.
+    // Install the signal handlers before logging "serving client traffic": operators may stop the
+    // server as soon as they see that line.
     if owner.is_none() && ends.is_none() {
         *ends = Some(Ends::catch().map_err(|error| error.to_string())?);
     }
@@ -402,15 +404,15 @@ async fn start(
                 owner.stopped().await;
                 None
             }
-            (None, None) => unreachable!("signals are caught where nobody owns the server"),
+            (None, None) => unreachable!("a server that is not embedded handles signals"),
         }
     };
     let signal = runtime::select! {
         signal = asked_to_end => signal,
         phase = phase.wait_for(|phase| matches!(phase, Phase::Removed | Phase::Failed(_))) => {
             let end = phase.ok().and_then(|phase| ended(&core, &phase, owner));
-            // Clients are told to ask the other members from now on. A request that a removed
-            // member has passed on to the leader may have been done. This member never learns that.
+            // Redirect clients to the other members. A request that a removed member forwarded to
+            // the leader may have been applied, but this member will never find out.
             stop.send_replace(true);
             core.give_up_calls();
             time::sleep(LINGER).await;
@@ -432,7 +434,7 @@ async fn start(
     }))
 }
 
-/// Returns when the start is cancelled, by the program that owns the server or by a signal.
+/// Completes when startup is cancelled by the embedding program or by a signal.
 async fn is_given_up(owner: Option<&Owner>, ends: &mut Option<Ends>) {
     match (owner, ends) {
         (Some(owner), _) => owner.stopped().await,
@@ -441,7 +443,7 @@ async fn is_given_up(owner: Option<&Owner>, ends: &mut Option<Ends>) {
     }
 }
 
-/// Closes a server that has failed or was removed, and leaves what the next start must know.
+/// Closes a server that has failed or was removed, and writes the markers for the next start.
 fn close_ended(core: &Core, exit: Exit) -> Exit {
     core.close();
     let Err(error) = core.leave_markers(false) else { return exit };
@@ -455,15 +457,15 @@ fn close_ended(core: &Core, exit: Exit) -> Exit {
     Exit::End(End::Code(1))
 }
 
-/// Returns when this member has applied all entries that it knows to be committed.
+/// Completes when this member has applied all entries that it knows to be committed.
 async fn has_all_it_can_have(core: &Core) {
     while core.with_node(|node| node.applied() < node.raft().committed().0) {
         task::yield_now().await;
     }
 }
 
-/// Local address for connections to other members, which may check it. It is the first advertised
-/// address that others can reach.
+/// The source address for peer connections, which peers may verify: the first advertised address
+/// that they can reach.
 fn member_local_address(config: &ServerConfig, log: &Log) -> Option<IpAddr> {
     if !config.gates.is_on("SetMemberLocalAddr") {
         return None;
@@ -481,7 +483,7 @@ fn member_local_address(config: &ServerConfig, log: &Log) -> Option<IpAddr> {
     local
 }
 
-/// The exit for a phase in which the server ends. `None`: it goes on.
+/// Logs a terminal phase and returns its outcome, or `None` if the server keeps running.
 fn ended(core: &Core, phase: &Phase, owner: Option<&Owner>) -> Option<Exit> {
     let log = &core.log;
     let damage = core.with_node(|node| node.store_damage()).map(|damage| damage.to_string());
@@ -515,7 +517,7 @@ fn ended(core: &Core, phase: &Phase, owner: Option<&Owner>) -> Option<Exit> {
     }
 }
 
-/// Address at which clients are served, and the log's text for it.
+/// A client listener's address, and the log message that announces it.
 fn serving(entrance: &Entrance) -> Option<(String, &'static str)> {
     let text = match entrance.tls {
         Some(_) => "serving client traffic securely",
@@ -565,7 +567,7 @@ async fn leave(core: &Rc<Core>, stop: &watch::Sender<bool>, config: &ServerConfi
     let patience =
         REQUEST + Duration::from_millis(2 * config.tick_ms * u64::from(config.election_ticks));
     if time::timeout(patience, calls_end).await.is_err() {
-        log.warn("some calls did not end in time, and are given up", &[]);
+        log.warn("some calls did not finish in time and were aborted", &[]);
     }
     time::sleep(LINGER).await;
     if let Some(telemetry) = core.telemetry() {
@@ -575,14 +577,13 @@ async fn leave(core: &Rc<Core>, stop: &watch::Sender<bool>, config: &ServerConfi
     log.info("closed etcd server", &fields);
 }
 
-/// Tells systemd that clients are served, if `NOTIFY_SOCKET` is set. Returns the error if that
-/// fails.
+/// Notifies systemd of readiness if `NOTIFY_SOCKET` is set. Returns the error, if any.
 pub(crate) fn notify_systemd() -> Option<std::io::Error> {
     use std::os::linux::net::SocketAddrExt as _;
     use std::os::unix::ffi::OsStrExt as _;
     use std::os::unix::net::{SocketAddr, UnixDatagram};
     let path = std::env::var_os("NOTIFY_SOCKET")?;
-    // An `@` stands for the zero byte with which abstract socket names begin.
+    // A leading `@` stands for the NUL byte of an abstract socket name.
     let address = match path.as_bytes().strip_prefix(b"@") {
         Some(name) => SocketAddr::from_abstract_name(name),
         None => SocketAddr::from_pathname(&path),
@@ -626,7 +627,7 @@ fn log_start(config: &ServerConfig, log: &Log, is_initialized: bool) {
     log.info("starting an etcd server", &fields);
 }
 
-/// The node's configuration, but for [`Config::start`].
+/// Builds the node's configuration, except for [`Config::start`].
 fn node_config(config: &ServerConfig, started: Instant) -> Config {
     let zero = time::unix().saturating_sub(started.elapsed());
     let first_url = config.advertise_peer_urls.first().map_or("", |url| url.as_str());

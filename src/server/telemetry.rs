@@ -1,4 +1,4 @@
-//! Telemetry for operators: metrics, and the time that each part of a request took.
+//! Telemetry for operators: metrics and request tracing.
 
 pub mod metrics;
 pub(crate) mod spans;

@@ -1,5 +1,5 @@
-//! gRPC over HTTP/2: paths, frames and status. Messages stay bytes, because only the node knows
-//! what they mean. So another transport can replace this one without a change to any service.
+//! gRPC over HTTP/2: routing, framing and status. Messages stay encoded, because only the node
+//! interprets them, so the transport can be replaced without changing any service.
 
 mod counted;
 pub mod framing;
@@ -45,13 +45,12 @@ pub fn is_grpc<B>(request: &Request<B>) -> bool {
     has_grpc(request.headers())
 }
 
-/// Whether metadata belongs to a call of gRPC.
+/// Whether the metadata has a gRPC content type.
 pub fn has_grpc(metadata: &impl Metadata) -> bool {
     metadata.value("content-type").is_some_and(|value| value.starts_with(b"application/grpc"))
 }
 
-/// Answers one gRPC request. The common case has one question and one answer; [`Answer`] sends it
-/// without a task.
+/// Serves one gRPC request. The common unary case needs no task: [`Answer`] sends its response.
 pub fn accept(
     core: &Rc<Core>,
     request: http2_stream::Request,
@@ -114,8 +113,7 @@ pub fn accept(
     }
 }
 
-/// Builds a client's question with its credentials. A stream has many questions, and may live
-/// longer than its token.
+/// Builds a call's request stream with the client's credentials. A stream may outlive its token.
 fn question(
     core: &Rc<Core>,
     route: usize,
@@ -132,8 +130,8 @@ fn question(
     Question { caller: Caller { core: Rc::clone(core), by }, route, source, expiring }
 }
 
-/// Counts a call and the version of its client. Calls that a learner does not answer are refused
-/// first.
+/// Records the start of a call and its client's API version. Calls that a learner does not serve
+/// are rejected first.
 fn begin(core: &Core, at: usize, headers: &impl Metadata) -> Result<Started, (Started, Status)> {
     let mut metrics = core.grpc_metrics.borrow_mut();
     let call = metrics.started(at);
@@ -150,7 +148,7 @@ fn begin(core: &Core, at: usize, headers: &impl Metadata) -> Result<Started, (St
     Ok(call)
 }
 
-/// Whether a learner answers this method. It reads only serializable ranges, which the node checks.
+/// Whether a learner serves this method. The node checks that a range is serializable.
 fn suits_learner(at: usize) -> bool {
     let (service, method, ..) = ROUTES[at];
     matches!(
@@ -204,7 +202,7 @@ fn ask(
     }
 }
 
-/// Answers each call that is not simply one question for the node and its answer.
+/// Serves every call that is not a plain unary request to the node.
 async fn stream(
     question: Question,
     answer: Answer,
@@ -231,7 +229,7 @@ async fn stream(
     }
 }
 
-/// The answer to a call.
+/// The response to a call: one message or a stream.
 pub enum Reply {
     Message(Bytes),
     Stream(Body),
@@ -266,12 +264,12 @@ async fn reply(mut question: Question, needs_leader: bool) -> Result<Reply, Stat
         Route::Authenticate => Reply::Message(passwords::authenticate(caller, message).await?),
         Route::UserAdd => Reply::Message(passwords::add_user(caller, message).await?),
         Route::ChangePassword => Reply::Message(passwords::change(caller, message).await?),
-        Route::Watch | Route::KeepAlive => unreachable!("their messages are theirs"),
+        Route::Watch | Route::KeepAlive => unreachable!("streaming routes are handled above"),
     })
 }
 
-/// Runs a call that came without gRPC, for example as JSON or over a WebSocket. `given` has its
-/// messages.
+/// Runs a call that did not arrive over gRPC, for example as JSON or over a WebSocket. `messages`
+/// yields its requests.
 ///
 /// # Errors
 /// The status that a gRPC client would get.

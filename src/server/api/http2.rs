@@ -1,8 +1,8 @@
-//! One HTTP/2 connection: requests in, replies out.
+//! Serves one HTTP/2 connection.
 //!
-//! A call of one question and one answer has no task of its own: its question is read where the connection accepts it,
-//! and its answer is written from the turn that produced it (see [`grpc`]). The connection's task then
-//! sends what all answers of a turn came to.
+//! A unary call has no task of its own: its request is read where the connection accepts it, and
+//! its response is written from the turn that produced it (see [`grpc`]). The connection's task
+//! then flushes all responses of a turn together.
 
 use std::cell::Cell;
 use std::future::{Future, poll_fn};
@@ -30,21 +30,20 @@ use crate::machine::runtime as tokio;
 use crate::machine::runtime::sync::watch;
 use crate::machine::runtime::time::Instant;
 
-/// Bytes of one stream, and of all streams of a connection, that may be on their way to us unread. Requests are at
-/// most two megabytes; more only costs memory.
+/// Receive windows of a stream and of the connection. Requests are at most two megabytes, so larger
+/// windows only cost memory.
 const STREAM_WINDOW: u32 = 1 << 20;
 const CONNECTION_WINDOW: u32 = 4 << 20;
-/// All headers of a request together: what Go's gRPC server takes.
+/// Maximum size of a request's header list, as in grpc-go's server.
 const HEADERS_BYTES_MAX: u32 = 16 << 20;
 
-/// Limits for a client on its connection.
+/// Per-connection HTTP/2 limits and keepalive settings.
 #[derive(Clone, Copy, Debug)]
 pub struct Manners {
     pub streams_max: u32,
-    /// Shortest time between two pings of the client. Zero: it may ping as it likes.
+    /// Minimum interval between client pings. Zero disables enforcement.
     pub keepalive_min: Duration,
-    /// Time without a sign of the client after which we ping it. `keepalive_timeout` is its time to
-    /// answer.
+    /// Idle time after which we ping the client, which must respond within `keepalive_timeout`.
     pub keepalive: Duration,
     pub keepalive_timeout: Duration,
 }
@@ -76,7 +75,8 @@ impl Manners {
     }
 }
 
-/// Serves a connection until either side ends it. `read`: bytes that were read to see the protocol. `secured`: who is at its other end, if it has TLS.
+/// Serves a connection until either side closes it. `read` holds the bytes read to detect the
+/// protocol. `tls_peer` is the peer's identity, if the connection uses TLS.
 ///
 /// Where etcd serves gRPC and HTTP on one port with TLS, Go's HTTP server has the connection, and that one allows any number of pings.
 pub async fn serve(
@@ -105,7 +105,7 @@ struct Own<'a> {
     link: &'a Link,
     accept: &'a Accept,
     threads: Option<&'a Rc<Threads>>,
-    /// Interval in which the connection was last active.
+    /// The interval in which the connection was last active.
     seen: Cell<u64>,
 }
 
@@ -133,7 +133,7 @@ impl Keeper for Own<'_> {
     }
 }
 
-/// Hands on each request of a connection until either side ends it.
+/// Passes each request of a connection to `accept` until either side closes it.
 pub async fn requests(
     (mut wire, read): (Wire, Vec<u8>),
     manners: Manners,
@@ -152,7 +152,8 @@ pub async fn requests(
             let moving = threads.serve_elsewhere(&link, wire, began, Rc::clone(&accept));
             let Some(back) = moving.await else { return };
             wire = back;
-            // (If the system has no room for it here, its last thread goes on telling us of it.)
+            // If it cannot be registered with this thread's reactor, its previous thread keeps
+            // delivering its readiness events.
             let _ = wire.settle();
         }
     };

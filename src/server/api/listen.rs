@@ -37,18 +37,18 @@ pub(crate) const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 /// in etcd: members have few connections, and a silent one would block the next.
 pub(crate) const HEADER_TIMEOUT: Duration = Duration::from_secs(300);
 const MEMBER_HEADER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Limits for reading the rest of a refused request: see [`linger`].
+/// Limits for draining the rest of a rejected request: see [`linger`].
 const LINGER: Duration = Duration::from_millis(500);
 const LINGER_BYTES: usize = 256 << 10;
 
-/// A listener with all that its connections need.
+/// A listener and what its connections need.
 #[derive(Debug)]
 pub struct Entrance {
     pub listener: Listener,
     pub serves: Serves,
     /// `None`: connections have no TLS.
     pub tls: Option<Acceptor>,
-    /// Whether connections without TLS are accepted beside those with TLS. So an `http` and an
+    /// Whether plaintext connections are accepted next to TLS ones, so that an `http` and an
     /// `https` URL can share a port.
     pub takes_plain_text: bool,
 }
@@ -66,7 +66,8 @@ impl Entrance {
         Entrance::open_sharing(url, serves, options, false).await
     }
 
-    /// Like [`open`](Self::open). `shares`: other processes may listen on the same address.
+    /// Like [`open`](Self::open). With `reuse_port`, other processes may listen on the same
+    /// address.
     ///
     /// # Errors
     /// The same causes as for [`open`](Self::open).
@@ -102,7 +103,7 @@ async fn bind(url: &str, shares: bool) -> Result<Listener, String> {
         return Err(format!("listen tcp: address {port}: invalid port"));
     }
     Listener::bind_sharing(target, shares).await.map_err(|error| match error.kind() {
-        // Scripts look for this text of Go.
+        // Scripts match on Go's message.
         std::io::ErrorKind::AddrInUse => {
             format!("listen tcp {target}: bind: address already in use")
         }
@@ -173,8 +174,8 @@ async fn connection(
             (stream, Some(secured))
         }
     };
-    // The listener closes when the last user of `entrance` is gone. It must close when it accepts
-    // no more, not when its last connection ends.
+    // The listener closes when the last reference to its context is dropped. That must happen when
+    // it stops accepting, not when its last connection ends.
     drop(entrance);
     seat.pass().await;
     let (mut stream, flush) = WriteBuffer::new(stream);
@@ -186,13 +187,13 @@ async fn connection(
             let begins = stream.begins_with(HTTP2_PREFACE);
             match time::timeout(HEADER_TIMEOUT, begins).await {
                 Ok(Ok(is_http2)) => is_http2,
-                // The client was silent too long, or has gone.
+                // The client was idle for too long, or has disconnected.
                 _ => return,
             }
         }
     };
-    // Boxed, because otherwise a connection in its handshake would be as large as the largest
-    // thing that it may become.
+    // Boxed, so that a connection in its handshake is not as large as the largest future that it
+    // may become.
     if is_http2 {
         drop(stream);
         Box::pin(http2::serve(core, flush.into_parts(), secured, serves, &config, stop)).await;
@@ -263,8 +264,8 @@ async fn http1(
     }
 }
 
-/// Reads what a client still sends after it was refused early. If we closed the connection before,
-/// it would be reset, and the client would lose the answer. Go waits as long.
+/// Drains what a client still sends after an early rejection. Closing the connection first would
+/// reset it, and the client would lose the response. Go waits as long.
 async fn linger(stream: &mut WriteBuffer<Wire>) {
     let rest = async {
         let mut piece = [0; 4 << 10];

@@ -1,5 +1,5 @@
-//! Finds the address under which other machines reach this one. It is for a member that listens on
-//! all addresses and was not told what to advertise.
+//! Detects this machine's external address, for a member that listens on all addresses and has no
+//! advertise URL.
 
 use std::net::IpAddr;
 

@@ -1,5 +1,5 @@
-//! Source of the list of founders: the flags, the SRV records of a domain, or a registry in another
-//! cluster.
+//! Where the list of initial members comes from: the flags, a domain's SRV records, or a discovery
+//! service in another cluster.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ pub enum Discovery {
     Registry(Box<Registry>),
 }
 
-/// The cluster with the registry, and how to reach it.
+/// The cluster that provides the discovery service, and how to reach it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Registry {
     pub token: String,
@@ -34,7 +34,7 @@ pub struct Registry {
 
 impl Discovery {
     /// # Errors
-    /// Flags contradict each other or are incomplete. The text is etcd's.
+    /// The flags conflict or are incomplete. The message is etcd's.
     pub fn read(values: &Values) -> Result<Discovery, String> {
         let text = |name: &str| values.text(name).to_owned();
         let (token, endpoints) = (text("discovery-token"), text("discovery-endpoints"));

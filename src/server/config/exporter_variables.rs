@@ -1,9 +1,9 @@
-//! Environment variables for the exporter of spans. They are from OpenTelemetry's specification,
-//! and etcd's exporter reads them, too.
+//! Environment variables of the span exporter, from the OpenTelemetry specification. etcd's
+//! exporter reads them too.
 //!
-//! A variable for traces goes before the general one: `OTEL_EXPORTER_OTLP_TRACES_HEADERS` before
-//! `OTEL_EXPORTER_OTLP_HEADERS`. The address of the collector, the name of the service and the
-//! share of requests come from flags, as in etcd.
+//! A trace-specific variable overrides the general one: `OTEL_EXPORTER_OTLP_TRACES_HEADERS` over
+//! `OTEL_EXPORTER_OTLP_HEADERS`. As in etcd, the collector address, the service name and the
+//! sampling rate come from flags.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,9 +12,9 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use norn_go::urls::unescaped;
 use norn_trust::Pair;
 
-/// Time for the collector to accept spans. A later answer counts as a failure.
+/// Default timeout of an export request.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Time for which spans are collected before they are sent together.
+/// Default time for which spans are batched before they are sent.
 const DELAY: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,8 +26,7 @@ pub struct ExporterVariables {
     pub timeout: Duration,
     pub delay: Duration,
     pub is_compressed: bool,
-    /// Files for TLS with the collector: its certificate authorities, and our own certificate.
-    /// Empty: not set.
+    /// TLS files for the collector: its CA, and our client certificate. Empty if not set.
     pub trusted_ca_file: String,
     pub own: Pair,
 }
@@ -47,8 +46,8 @@ impl Default for ExporterVariables {
 }
 
 impl ExporterVariables {
-    /// Reads the variables. Returns also a message for each value that is wrong. As in etcd, wrong
-    /// values are skipped.
+    /// Parses the variables, and returns a warning for each invalid value. As in etcd, invalid
+    /// values are ignored.
     pub fn read(variables: Vec<(String, String)>) -> (ExporterVariables, Vec<String>) {
         let variables: BTreeMap<String, String> =
             variables.into_iter().filter(|(_, value)| !value.trim().is_empty()).collect();
@@ -63,7 +62,7 @@ impl ExporterVariables {
             None => default,
             Some((value, name)) => value.parse().map_or_else(
                 |_| {
-                    wrong.push(format!("{name}={value} is no number of milliseconds"));
+                    wrong.push(format!("{name}={value} is not a number of milliseconds"));
                     default
                 },
                 Duration::from_millis,
@@ -116,8 +115,8 @@ impl ExporterVariables {
     }
 }
 
-/// Reads `key=value,key=value`, with percent escapes in values. Returns also the place of the first
-/// malformed entry, counted from 1.
+/// Parses `key=value,key=value` with percent-encoded values. Also returns the 1-based position of
+/// the first malformed entry.
 fn pairs(text: &str) -> (Vec<(String, String)>, Option<usize>) {
     let mut pairs = Vec::new();
     let mut bad = None;

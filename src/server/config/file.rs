@@ -13,8 +13,8 @@ use norn_go::urls as url;
 /// Largest file in bytes. A file with all settings has about 5,000.
 pub const FILE_BYTES_MAX: u64 = 256 << 10;
 
-/// Number of texts that look like numbers too large to represent. Each costs another reading of the
-/// file. There are about as many settings with free text.
+/// Maximum number of strings that look like out-of-range numbers. Each costs another parse of the
+/// file. About as many settings take free-form strings.
 const QUOTED_MAX: usize = 32;
 
 /// An error that ends the process.
@@ -63,10 +63,10 @@ const LISTS: &[&str] = &[
 /// Fields that etcd reads into a struct of their own. Its error messages name that struct.
 const READ_AS_TEXT: &[&str] = &["cors", "host-whitelist", "feature-gates"];
 
-/// Flags that count even beside a file.
+/// Flags that still apply when a file is used.
 const KEPT: &[&str] = &["raft-read-timeout", "raft-write-timeout"];
 
-/// Loads the file at `path`, and adds the few flags that count beside a file.
+/// Loads the file at `path`, and adds the few flags that still apply.
 ///
 /// # Errors
 /// The file is missing or larger than [`FILE_BYTES_MAX`], or [`read`] refuses it.
@@ -103,7 +103,7 @@ fn text_of(bytes: Vec<u8>) -> Result<String, Problem> {
     })
 }
 
-/// A system error in Go's words.
+/// Formats an I/O error as Go does.
 pub fn in_go(error: &std::io::Error) -> String {
     match error.kind() {
         std::io::ErrorKind::NotFound => "no such file or directory".to_owned(),
@@ -115,8 +115,7 @@ pub fn in_go(error: &std::io::Error) -> String {
 /// Reads the values of a file.
 ///
 /// # Errors
-/// The text is no valid YAML, or a value has the wrong type. The message is etcd's where we know
-/// it.
+/// The text is not valid YAML, or a value has the wrong type. The message is etcd's where known.
 pub fn read(yaml: &str) -> Result<Values, Problem> {
     let document = first_document(yaml).map_err(|error| {
         Problem::Verify(format!("error converting YAML to JSON: yaml: {error}"))
@@ -130,7 +129,7 @@ pub fn read(yaml: &str) -> Result<Values, Problem> {
     Ok(values)
 }
 
-/// The first YAML document of a file. Later ones, behind a line `---`, are not read, as in Go.
+/// The first YAML document of a file. As in Go, documents after a `---` line are ignored.
 fn first_document(yaml: &str) -> Result<Value, serde_saphyr::Error> {
     let mut yaml = yaml.to_owned();
     let mut quoted = 0;
@@ -144,8 +143,8 @@ fn first_document(yaml: &str) -> Result<Value, serde_saphyr::Error> {
         let mut bytes = yaml.as_bytes();
         let first = serde_saphyr::read_with_options(&mut bytes, options).next();
         match first.unwrap_or(Ok(Value::Null)) {
-            // A token such as `12e4567` is a text in Go, because no number is so large. It gets
-            // quotes, and the file is read again.
+            // Go treats a token such as `12e4567` as a string, because it is out of range. It is
+            // quoted, and the file is parsed again.
             Err(serde_saphyr::Error::NonFiniteFloat { value, location })
                 if value.ends_with(|last: char| last.is_ascii_digit()) && quoted < QUOTED_MAX =>
             {

@@ -1,7 +1,7 @@
-//! etcd's command line: the same flags, environment names and refusals.
+//! etcd's command line: the same flags, environment variables and errors.
 //!
-//! Parsing gives every flag a text value of the right form. [`config`](super) checks whether the
-//! values go together.
+//! Parsing gives every flag a well-formed string value. [`config`](super) checks that the values
+//! are consistent.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,7 @@ pub(crate) use super::flag_defaults::flag;
 pub use super::flag_defaults::{FLAGS, Flag, GATES, Kind};
 use norn_go::urls as url;
 
-/// Parsed values, and notes about environment variables for the log.
+/// Parsed flag values, and log lines about environment variables.
 #[derive(Clone, Debug, Default)]
 pub struct Values {
     set: BTreeMap<&'static str, String>,
@@ -103,12 +103,12 @@ pub enum Refusal {
     Conflict(String),
 }
 
-/// The flag that was probably meant by a mistyped name. `None`: no flag is near enough.
+/// The flag that a mistyped name probably means, if any is close enough.
 pub fn nearest(name: &str) -> Option<&'static str> {
     nearest_of(name, FLAGS.iter().map(|flag| flag.name))
 }
 
-/// Like [`nearest`], with names of your own.
+/// Like [`nearest`], among the given names.
 pub fn nearest_of<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let most = (name.len() / 3).max(1);
     let near = known.map(|known| (strsim::damerau_levenshtein(name, known), known));
@@ -285,12 +285,12 @@ pub fn feature_gates(text: &str) -> Result<BTreeMap<String, bool>, String> {
     Ok(gates)
 }
 
-/// The help text. It also follows an error.
+/// The help text, which is also printed after an error.
 pub fn usage() -> String {
     let mut text = String::from(
-        "Usage:\n\n  nornd [flags]\n    Start a server.\n\n  nornd gateway start [flags]\n    Pass connections on to the members of a cluster.\n\n  \
-         nornd grpc-proxy start [flags]\n    Pass calls on to the members of a cluster, and share what many clients ask for.\n\n  \
-         nornd --version\n    Show the version of etcd that this server stands for, and its own.\n\n  nornd -h | --help\n    Show this help. The other commands \
+        "Usage:\n\n  nornd [flags]\n    Start a server.\n\n  nornd gateway start [flags]\n    Forward connections to the members of a cluster.\n\n  \
+         nornd grpc-proxy start [flags]\n    Forward calls to the members of a cluster, and coalesce identical requests.\n\n  \
+         nornd --version\n    Show the version of etcd that this server is compatible with, and its own.\n\n  nornd -h | --help\n    Show this help. The other commands \
          have their own: nornd gateway start --help\n",
     );
     text.push_str("\nFlags:\n");

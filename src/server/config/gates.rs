@@ -42,7 +42,7 @@ static GATES: &[Gate] = &[
 
 /// Gates without an effect in Norn, with the reason.
 pub const NO_EFFECT: &[(&str, &str)] = &[
-    ("StopGRPCServiceOnDefrag", "a member that defragments goes on serving"),
+    ("StopGRPCServiceOnDefrag", "a member that defragments keeps serving"),
     ("TxnModeWriteWithSharedBuffer", "transactions copy no buffer"),
     ("FastLeaseKeepAlive", "a renewal waits only for a lease that is not known yet"),
     ("PriorityRequest", "urgent requests never wait for others"),
@@ -54,8 +54,8 @@ pub struct Gates(BTreeMap<&'static str, bool>);
 
 impl Gates {
     /// # Errors
-    /// `--feature-gates` names an unknown gate, or a gate without the one that it needs. The text
-    /// is etcd's.
+    /// `--feature-gates` names an unknown gate, or a gate without the one that it requires. The
+    /// message is etcd's.
     pub fn read(text: &str) -> Result<Gates, String> {
         let given = super::flags::feature_gates(text)?;
         let all = |name: &str| given.get(name).copied();

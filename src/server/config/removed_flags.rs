@@ -1,5 +1,5 @@
-//! Flags that older versions of etcd had. They are refused as by etcd 3.7, and the error tells what
-//! to use instead.
+//! Flags of older etcd versions. They are rejected as in etcd 3.7, and the error names the
+//! replacement.
 
 struct Removed {
     names: &'static [&'static str],

@@ -1,5 +1,5 @@
-//! The effective configuration for one line of the log: first the fields that etcd shows, then all
-//! other flags that were set.
+//! The effective configuration as fields of the startup log line: first those that etcd logs, then
+//! all other flags that were set.
 
 use norn_go::duration;
 
@@ -57,7 +57,7 @@ const FIELDS: &[(&str, &str, Form)] = &[
     ("max-learners", "max-learners", Form::Number),
 ];
 
-/// Flags that the line shows elsewhere, and flags whose values must not be in a log.
+/// Flags that the line already shows, and flags whose values must not be logged.
 const ELSEWHERE: &[&str] = &[
     "name",
     "data-dir",

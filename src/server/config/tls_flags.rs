@@ -7,7 +7,7 @@ use crate::connections::tls::{Options, Versions};
 
 impl Options {
     /// # Errors
-    /// Flags for the clients' side contradict each other or are incomplete.
+    /// The client TLS flags conflict or are incomplete.
     pub fn of_clients(values: &Values) -> Result<Options, String> {
         Options {
             own: pair(values, "cert-file", "key-file"),
@@ -23,7 +23,7 @@ impl Options {
     }
 
     /// # Errors
-    /// Flags for the members' side contradict each other or are incomplete.
+    /// The peer TLS flags conflict or are incomplete.
     pub fn of_members(values: &Values) -> Result<Options, String> {
         Options {
             own: pair(values, "peer-cert-file", "peer-key-file"),

@@ -1,16 +1,16 @@
-//! Options for spans of requests, from the flags.
+//! Distributed tracing options, from the flags.
 
 use super::exporter_variables::ExporterVariables;
 use super::flags::Values;
 
-/// Address of the collector of spans, and the share of requests that are followed.
+/// The span collector's address and the sampling rate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tracing {
     /// URL of a collector that accepts OTLP over gRPC.
     pub collector: String,
     pub service_name: String,
     pub instance_id: String,
-    /// Requests followed per million, if the client does not decide.
+    /// Requests sampled per million, unless the client decides.
     pub rate: u32,
     pub exporter: ExporterVariables,
 }
@@ -21,7 +21,7 @@ impl Tracing {
     /// Reads the flags. `None`: tracing is off.
     ///
     /// # Errors
-    /// A value is out of range. The text is etcd's.
+    /// A value is out of range. The message is etcd's.
     pub fn read(values: &Values) -> Result<Option<Tracing>, String> {
         if !values.bool("enable-distributed-tracing") {
             return Ok(None);
@@ -48,7 +48,7 @@ impl Tracing {
         }))
     }
 
-    /// Adds the exporter's environment variables, and returns a message for each wrong value.
+    /// Applies the exporter's environment variables, and returns a warning for each invalid value.
     pub fn take_variables(&mut self, variables: Vec<(String, String)>) -> Vec<String> {
         let (exporter, wrong) = ExporterVariables::read(variables);
         if exporter.want_tls() {

@@ -1,5 +1,5 @@
-//! Time, tasks and connections for the crate `norn-client`, on the server's runtime. Clients inside
-//! a server use it, in the simulation, too.
+//! Time, tasks and connections for `norn-client` on the server's runtime. Clients embedded in a
+//! server use it, also in the simulator.
 
 use std::io;
 use std::sync::Mutex;
@@ -12,7 +12,7 @@ use crate::machine::runtime::net::Stream;
 use crate::machine::runtime::task::spawn_local;
 use crate::machine::runtime::time::{Instant, sleep};
 
-/// The world of a client whose tasks run on the thread that makes its calls.
+/// The runtime of a client whose tasks run on the thread that makes its calls.
 #[derive(Debug)]
 pub struct ClientWorld {
     began: Instant,
@@ -40,8 +40,8 @@ impl World for ClientWorld {
     }
 
     fn random(&self) -> u64 {
-        // The step of SplitMix64, without its mixing. Clients only have to differ; their numbers
-        // may be guessed.
+        // SplitMix64's increment without its mixing. Clients only have to differ; the numbers may
+        // be predictable.
         let mut chance = self.chance.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         *chance = chance.wrapping_add(0x9e37_79b9_7f4a_7c15);
         *chance

@@ -5,10 +5,10 @@ pub use norn_grpc::call::Compression;
 use crate::connections::metadata::Metadata;
 use crate::connections::reply::Status;
 
-/// Finds the compression of a call.
+/// Determines a call's compression from its headers.
 pub trait Named: Sized {
     /// # Errors
-    /// We cannot unpack what the call names.
+    /// The encoding is not supported.
     fn of(headers: &impl Metadata) -> Result<Self, Status>;
 }
 

@@ -1,5 +1,5 @@
-//! Requests to other members over HTTP/1.1, with a connection for each. It is for rare requests
-//! only; raft's messages have streams.
+//! HTTP/1.1 requests to other members, with one connection each. For infrequent requests only; raft
+//! messages use streams.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use norn_go::urls::{address, host, socket_path};
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Limit for answers. No answer that we need is as large.
+/// Maximum response size. No response that we need is that large.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
 
 /// The header in which members name their cluster, in hexadecimal digits.
@@ -39,7 +39,7 @@ pub struct Dialer {
 
 impl Dialer {
     /// # Errors
-    /// Text for the operator: see [`Dialling::new`].
+    /// A message for the operator: see [`Dialling::new`].
     pub fn new(options: &tls::Options) -> Result<Dialer, String> {
         Ok(Dialer { tls: Dialling::new(options)?, links: Arc::default(), local: None })
     }
@@ -98,8 +98,8 @@ impl Dialer {
         Ok(sender)
     }
 
-    /// Sends a request. Returns the status, the body, and the id of the cluster that answered. Id
-    /// 0: the answer names no cluster.
+    /// Sends a request. Returns the status, the body and the responder's cluster id, or 0 if it
+    /// names none.
     pub(crate) async fn exchange(
         &self,
         url: &str,
@@ -113,7 +113,7 @@ impl Dialer {
         self.get_with_cluster(url, path).await.map(|(status, body, _)| (status, body))
     }
 
-    /// Like [`get`](Self::get), with the cluster id of the answer.
+    /// Like [`get`](Self::get), but also returns the responder's cluster id.
     pub async fn get_with_cluster(
         &self,
         url: &str,

@@ -1,5 +1,5 @@
-//! gRPC calls to members, with the crate `norn-client`: the server's own ones, and those of clients
-//! that it passes on.
+//! gRPC calls to members through `norn-client`: the server's own, and those that it forwards for
+//! clients.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -19,16 +19,16 @@ use crate::log::Log;
 use crate::log::repeats::Repeats;
 use crate::machine::runtime;
 
-/// Time to find a member that can be reached. After it the caller gets an error, and may try again.
-/// etcd's client library waits as long: 100 attempts with pauses of 25 ms.
+/// Time to find a reachable member, after which the caller gets an error and may retry. etcd's
+/// client library waits as long: 100 attempts, 25 ms apart.
 const REACH: Duration = Duration::from_millis(2_500);
 
-/// Headers that are passed on to the cluster: the client's identity, how long it waits, and whether
-/// it needs a leader.
+/// Headers that are forwarded to the cluster: the client's identity, its deadline, and whether it
+/// requires a leader.
 const PASSED_ON: [&str; 6] =
     ["token", "authorization", "hasleader", "client-api-version", "grpc-timeout", "traceparent"];
 
-/// A call with the headers that the cluster gets.
+/// The path and headers of a call to the cluster.
 #[derive(Clone, Debug)]
 pub struct Call {
     path: String,
@@ -36,7 +36,7 @@ pub struct Call {
 }
 
 impl Call {
-    /// A call in the name of the client that sent `headers`.
+    /// A call on behalf of the client that sent `headers`.
     pub fn of(path: &str, headers: &HeaderMap) -> Call {
         let said = PASSED_ON
             .iter()
@@ -44,7 +44,7 @@ impl Call {
         Call { path: path.to_owned(), headers: said.collect() }
     }
 
-    /// A call in the name of the server itself.
+    /// A call of the server itself.
     pub fn own(path: &str) -> Call {
         Call { path: path.to_owned(), headers: HeaderMap::new() }
     }
@@ -55,7 +55,7 @@ impl Call {
     }
 }
 
-/// Pings that show whether a silent member is still there.
+/// Keepalive settings for connections to members.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Pulse {
     /// Time between two pings. Zero: never.
@@ -68,10 +68,10 @@ pub struct Pulse {
 /// A gRPC client for the members of a cluster.
 pub struct GrpcClient {
     client: RefCell<Client>,
-    /// Counts the pages that were fetched, so that members take turns.
+    /// Round-robin counter for HTTP requests.
     turn: Cell<usize>,
     log: Rc<Log>,
-    /// Reasons why members cannot be reached. Repeats are counted, not logged.
+    /// Connection errors. Repeats are counted, not logged.
     troubles: Repeats,
 }
 
@@ -120,23 +120,22 @@ impl GrpcClient {
         self.client.borrow().endpoints().len()
     }
 
-    /// The URL of the member that the next page is fetched from. Members take turns.
+    /// The URL of the member for the next HTTP request, chosen round-robin.
     pub fn next_url(&self) -> String {
         let client = self.client.borrow();
         self.turn.set(self.turn.get().wrapping_add(1));
         client.endpoints()[self.turn.get() % client.endpoints().len()].clone()
     }
 
-    /// Lets the next call go to another member.
+    /// Sends the next call to another member.
     pub fn move_on(&self) {
         self.client.borrow().move_on();
     }
 
-    /// Sends one question and returns the answer. `is_repeatable`: the question may be sent twice
-    /// without harm.
+    /// Makes a unary call. `is_idempotent` allows retrying it.
     ///
     /// # Errors
-    /// The status for the client that asked.
+    /// The status to return to the client.
     pub async fn ask(
         &self,
         call: &Call,
@@ -148,7 +147,7 @@ impl GrpcClient {
         answer.map_err(|error| self.told(&error))
     }
 
-    /// Opens a call with many questions or answers. Nothing is sent before the first question.
+    /// Opens a streaming call. Nothing is sent before the first request.
     ///
     /// # Errors
     /// The path of the call is malformed.
@@ -167,7 +166,7 @@ impl GrpcClient {
                 ];
                 self.log.warn("no member can be reached", &fields);
             }
-            // Clients of etcd look for this text, and then repeat writes, too.
+            // etcd clients match on this message, and then retry writes too.
             return Status::new(Code::Unavailable, "there is no connection available");
         }
         match error.status() {
@@ -195,7 +194,7 @@ impl Exchange {
         self.stream.say(message, is_last);
     }
 
-    /// Waits for the next answer. `None`: the call has ended without an error.
+    /// Waits for the next response. `None` if the call ended without an error.
     ///
     /// # Errors
     /// The status with which the call ended.

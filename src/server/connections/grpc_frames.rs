@@ -11,7 +11,7 @@ use crate::connections::compression::Compression;
 use crate::connections::http2_stream::Inbound;
 use crate::connections::reply::Status;
 
-/// Cuts a request body into messages.
+/// Splits a request body into messages.
 pub struct Frames(pub(crate) Messages);
 
 impl Frames {

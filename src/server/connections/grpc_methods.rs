@@ -1,15 +1,15 @@
-//! Every gRPC method, and the way in which it is answered.
+//! The routing table of all gRPC methods.
 
 use norn_node::{AuthCall, Method};
 
-/// The way in which a method is answered.
+/// How a method is served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Route {
     Unary(Method),
     RangeStream,
     Watch,
     KeepAlive,
-    /// Unary, but another member may have to answer: only the leader can.
+    /// Unary, but forwarded to the leader if necessary.
     TimeToLive,
     Promote,
     Downgrade,
@@ -19,7 +19,7 @@ pub enum Route {
     HealthWatch,
     Recipe(Recipe),
     Observe,
-    /// The next three have passwords, which the node never sees.
+    /// This and the next two carry passwords, which the node never sees.
     Authenticate,
     UserAdd,
     ChangePassword,
@@ -95,7 +95,7 @@ pub enum Recipe {
     Resign,
 }
 
-/// Labels of a method in the metrics.
+/// A method's metric labels.
 #[derive(Clone, Copy, Debug)]
 pub struct Labels {
     pub service: &'static str,

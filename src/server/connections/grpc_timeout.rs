@@ -1,4 +1,4 @@
-//! The time that a client gives its call.
+//! The deadline of a call.
 
 use std::time::Duration;
 
@@ -7,15 +7,15 @@ use norn_grpc::call::timeout;
 use super::metadata::Metadata;
 use super::reply::Status;
 
-/// Time for which a call is kept after its deadline.
+/// How long a call is kept after its deadline.
 ///
-/// If a client is told "deadline exceeded" while its own clock still has time left, it takes that
-/// for the end of one attempt, and sends the call again, even a write. etcd's Go client does so. On
-/// a busy machine its timer may be a few milliseconds late, but not as late as this. The delay
-/// costs nothing, because clients watch their deadlines themselves.
+/// A client that gets "deadline exceeded" while its own clock still has time left treats that as
+/// the end of one attempt and retries, even a write. etcd's Go client does so. On a busy machine
+/// its timer may be a few milliseconds late, but not this late. The delay costs nothing, because
+/// clients enforce their own deadlines.
 pub const GRACE: Duration = Duration::from_millis(50);
 
-/// Reads the header `grpc-timeout`. `None`: the client waits for as long as it takes.
+/// Parses the `grpc-timeout` header. `None` if the call has no deadline.
 pub fn read(headers: &impl Metadata) -> Result<Option<Duration>, Status> {
     let value = headers.value("grpc-timeout");
     Ok(value.map(timeout::read).transpose()?)

@@ -1,4 +1,4 @@
-//! Moves bytes between a socket and the state machine of its connection.
+//! Drives a connection: moves bytes between its socket and its state machine.
 
 use std::future::poll_fn;
 use std::io::{self, ErrorKind, IoSlice};
@@ -15,39 +15,42 @@ use crate::machine::runtime::time::{Instant, sleep};
 
 /// Bytes that are read at a time.
 const READ_BYTES: usize = 16 << 10;
-/// Number of reads before other connections have their turn.
+/// Number of reads before yielding to other connections.
 const READS_MAX: usize = 16;
-/// Pieces in one write.
+/// Maximum number of slices in one vectored write.
 const PIECES_MAX: usize = 16;
 
-/// The owner of a state machine. It may serve the requests itself, or another thread does.
+/// The owner of a connection's state machine. It serves the requests itself or forwards them to
+/// another thread.
 pub trait Keeper {
     fn with<R>(&self, change: impl FnOnce(&mut Connection) -> R) -> R;
 
-    /// The task that writes the socket is to be woken when there is something to write. `None`: it is at work.
+    /// Sets the waker to call when there is something to write. `None` while the writer task is
+    /// running.
     fn set_writer(&self, writer: Option<Waker>);
 
-    /// Hands on new requests. Returns whether there were any.
+    /// Dispatches new requests. Returns whether there were any.
     fn hand_on(&self) -> bool;
 
-    /// Whether the connection is to move to another thread.
+    /// Whether the connection should migrate to another thread.
     fn is_called_away(&self) -> bool {
         false
     }
 }
 
-/// The reason for which a connection is no longer driven here.
+/// Why a connection is no longer driven on this thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Closed,
     CalledAway,
 }
 
-/// Reads and writes a connection until either side ends it, or it moves. Errors concern only its client.
+/// Reads and writes a connection until either side closes it or it migrates. Errors concern only
+/// its client.
 pub async fn drive(keeper: &impl Keeper, wire: &mut Wire, began: Instant) -> Outcome {
     let mut timer = pin!(sleep(Duration::ZERO));
     poll_fn(|cx| {
-        // While this task runs, it needs no waking.
+        // This task needs no wakeups while it is running.
         keeper.set_writer(None);
         while timer.as_mut().poll(cx).is_ready() {
             let next = keeper.with(|connection| connection.look(began.elapsed()));
@@ -60,7 +63,7 @@ pub async fn drive(keeper: &impl Keeper, wire: &mut Wire, began: Instant) -> Out
                 return Poll::Ready(Outcome::Closed);
             }
             if keeper.with(|connection| connection.has_failed()) {
-                // The goodbye of TLS, if there is room for it.
+                // Sends TLS close_notify if that does not block.
                 let _ = Pin::new(&mut *wire).poll_shutdown(cx);
                 return Poll::Ready(Outcome::Closed);
             }
@@ -90,7 +93,7 @@ pub async fn drive(keeper: &impl Keeper, wire: &mut Wire, began: Instant) -> Out
     .await
 }
 
-/// Reads once. Returns how many bytes came.
+/// Reads once and returns the number of bytes.
 fn poll_read(
     keeper: &impl Keeper,
     wire: &mut Wire,
@@ -108,7 +111,7 @@ fn poll_read(
     Poll::Ready(Ok(bytes.filled().len()))
 }
 
-/// Writes all that waits, as far as the client takes it.
+/// Writes the send buffer until it is empty or the socket would block.
 fn poll_write(
     keeper: &impl Keeper,
     wire: &mut (impl AsyncWrite + Unpin),
@@ -125,7 +128,7 @@ fn poll_write(
         }
         Poll::Ready(io::Result::Ok(()))
     }))?;
-    // TLS keeps records for which the system had no room. They may be from an earlier call.
+    // TLS buffers records that the socket did not accept, possibly from an earlier call.
     Pin::new(wire).poll_flush(cx)
 }
 
@@ -151,7 +154,7 @@ mod tests {
         }
     }
 
-    /// The buffer stands for TLS, and the socket has room for one byte.
+    /// The `BufWriter` stands in for TLS, and the socket holds one byte.
     #[test]
     fn a_slow_client_gets_the_last_bytes_that_tls_has_kept() {
         let never = Duration::ZERO;

@@ -1,4 +1,5 @@
-//! An HTTP/2 connection as its streams see it. The state machine is on this thread, or on another one that is told what to do.
+//! A handle to an HTTP/2 connection for its streams. The state machine is on this thread, or on
+//! another one that receives commands.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -13,30 +14,32 @@ use super::letters::{Fields, Id, News, Order};
 use super::mailbox::Post;
 use super::reply::frame_head;
 
-/// Fields of every answer of gRPC.
+/// Header fields of every gRPC response.
 const GRPC: Field<'static> = (b"content-type", b"application/grpc");
 const STATUS_OK: Field<'static> = (b"grpc-status", b"0");
-/// Size from which on a message is not copied behind its head.
+/// Size from which a message is sent without being copied after its prefix.
 const COPIED_MAX: usize = 16 << 10;
-/// Bytes of an answer that may be on their way to another thread. So the client's windows are used while news of room travel.
+/// Response bytes that may be in flight to another thread, so that the client's windows stay full
+/// while capacity notifications travel back.
 pub const AHEAD_BYTES_MAX: usize = 64 << 10;
 
-/// A connection. Copies of this value stand for the same one.
+/// A handle to a connection. Clones refer to the same connection.
 #[derive(Clone, Debug)]
 pub struct Link(Rc<RefCell<State>>);
 
 #[derive(Debug)]
 struct State {
     place: Place,
-    /// Wakes the task that writes the socket. `None`: it runs, or is woken already.
+    /// Wakes the task that writes the socket. `None` if it is running or already woken.
     writer: Option<Waker>,
     /// Tasks that wait for something on a stream.
     waiting: BTreeMap<u32, Waiting>,
-    /// Data that came while another thread had the connection, and that was not taken before it returned.
+    /// Data that arrived while another thread owned the connection, and was still unread when it
+    /// returned.
     early: BTreeMap<u32, VecDeque<Bytes>>,
 }
 
-/// The place of the state machine.
+/// Where the state machine is.
 #[derive(Debug)]
 enum Place {
     Here(Box<Connection>),
@@ -50,18 +53,19 @@ struct Waiting {
     room: Option<Waker>,
 }
 
-/// A connection that another thread has, as far as this one knows it.
+/// This thread's view of a connection that another thread owns.
 struct Away {
     id: Id,
     post: Rc<Post<(Id, Order)>>,
     streams: BTreeMap<u32, Mirror>,
-    /// Orders since the connection was called back. They wait for it here. `None`: it was not.
+    /// Commands issued since the connection was recalled, held until it arrives. `None` unless it
+    /// was recalled.
     held: Option<Vec<Order>>,
 }
 
 impl std::fmt::Debug for Away {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Away").field("id", &self.id).field("streams", &self.streams).finish()
+        f.debug_struct("RemoteConnection").field("id", &self.id).field("streams", &self.streams).finish()
     }
 }
 
@@ -69,12 +73,12 @@ impl std::fmt::Debug for Away {
 struct Mirror {
     inbound: VecDeque<Bytes>,
     is_read: bool,
-    /// Bytes of the answer that were sent since the last news of room.
+    /// Response bytes sent since the last capacity notification.
     ahead: usize,
 }
 
 impl State {
-    /// Wakes all tasks that the last changes concern.
+    /// Wakes the tasks that the latest stream events concern.
     fn settle(&mut self) {
         let Place::Here(connection) = &mut self.place else { return };
         for change in connection.changes() {
@@ -143,7 +147,7 @@ pub fn answer(connection: &mut Connection, stream: u32, message: Bytes) {
     connection.finish(stream, &[STATUS_OK]);
 }
 
-/// Does what another thread has ordered for a stream, or for the connection as a whole.
+/// Executes another thread's command for a stream or for the whole connection.
 pub fn apply(connection: &mut Connection, order: Order, now: Time) {
     match order {
         Order::Message { stream, message } => answer(connection, stream, message),
@@ -200,7 +204,8 @@ impl Link {
         }
     }
 
-    /// Gives the state machine away. From now on orders go to its new thread, and its news come to [`hear`](Self::hear).
+    /// Hands the state machine to another thread. From now on commands go there, and its events
+    /// come to [`handle_event`](Self::handle_event).
     pub fn depart(&self, id: Id, post: Rc<Post<(Id, Order)>>) -> Option<Connection> {
         let mut state = self.0.borrow_mut();
         let Place::Here(connection) = &state.place else { return None };
@@ -213,7 +218,7 @@ impl Link {
         }
         let away = Away { id, post, streams, held: None };
         let place = std::mem::replace(&mut state.place, Place::Away(away));
-        // Tasks that waited for room ask again.
+        // Tasks that waited for capacity poll again.
         state.waiting.values_mut().for_each(|waiting| waiting.wake(false, true));
         match place {
             Place::Here(connection) => Some(*connection),
@@ -221,7 +226,7 @@ impl Link {
         }
     }
 
-    /// Calls the connection back to this thread.
+    /// Recalls the connection to this thread.
     pub fn call_back(&self) {
         if let Place::Away(away) = &mut self.0.borrow_mut().place
             && away.held.is_none()
@@ -231,7 +236,7 @@ impl Link {
         }
     }
 
-    /// Takes the state machine back, and tells it what was ordered meanwhile.
+    /// Takes the state machine back and executes the commands issued in the meantime.
     pub fn arrive(&self, mut connection: Connection, now: Time) {
         let mut state = self.0.borrow_mut();
         let Place::Away(away) = std::mem::replace(&mut state.place, Place::Closed) else { return };
@@ -245,7 +250,7 @@ impl Link {
         state.settle();
     }
 
-    /// Takes news of a connection that another thread has.
+    /// Handles an event from the thread that owns the connection.
     pub fn hear(&self, news: News) {
         let mut state = self.0.borrow_mut();
         let Place::Away(away) = &mut state.place else { return };
@@ -297,7 +302,7 @@ impl Link {
         Poll::Ready(next)
     }
 
-    /// Ready when the client takes more of an answer: `Ok`, or when the stream is over: `Err`.
+    /// Resolves to `Ok` when the stream has send capacity, or to `Err` when it is closed.
     pub fn poll_room(&self, stream: u32, task: &Waker) -> Poll<Result<(), ()>> {
         let mut state = self.0.borrow_mut();
         let has_room = match &mut state.place {
@@ -317,7 +322,7 @@ impl Link {
         }
     }
 
-    /// Ready when the stream is over.
+    /// Resolves when the stream is closed.
     pub fn poll_over(&self, stream: u32, task: &Waker) -> Poll<()> {
         let mut state = self.0.borrow_mut();
         let is_open = match &state.place {
@@ -388,10 +393,10 @@ impl Link {
         );
     }
 
-    /// Ends a stream whose answer will not be completed.
+    /// Cancels a stream whose response will not be completed.
     pub fn give_up(&self, stream: u32) {
         let mut state = self.0.borrow_mut();
-        // A task that still reads the request must see that it is over.
+        // A task that is still reading the request must see that it is closed.
         if let Some(mut waiting) = state.waiting.remove(&stream) {
             waiting.wake(true, false);
         }
@@ -406,7 +411,7 @@ impl Link {
         );
     }
 
-    /// Lets the calls of the connection end, and then the connection.
+    /// Starts a graceful shutdown of the connection.
     pub fn leave(&self, now: Time) {
         let mut state = self.0.borrow_mut();
         match &mut state.place {
@@ -417,7 +422,8 @@ impl Link {
         state.settle();
     }
 
-    /// Does something to a stream, or orders it. `is_last`: no more follows for this stream.
+    /// Runs an action on a local stream, or sends it as a command to a remote one. `is_last` is
+    /// true if it ends the stream.
     fn act<T>(
         &self,
         stream: u32,

@@ -19,15 +19,15 @@ use super::http2_link::Link;
 use crate::connections::reply::{Body, Status};
 use crate::machine::runtime::{task, time};
 
-/// Messages of a stream that are there together share frames up to this size: what a frame may be by default. From a quarter of it on
-/// a message is not worth copying.
+/// Ready messages of a stream are coalesced into frames of up to the default maximum frame size. A
+/// message larger than a quarter of that is not worth copying.
 const FRAME_BYTES: usize = 16 << 10;
 const SHARED_BYTES_MAX: usize = FRAME_BYTES / 4;
 
-/// Time in which a removed member tells all its connections that they end.
+/// Time for a removed member to send GOAWAY on all its connections.
 const GOODBYE: Duration = Duration::from_millis(20);
 
-/// A request whose body may still be on its way.
+/// A request whose body may still be arriving.
 #[derive(Debug)]
 pub struct Request {
     pub head: Arc<Head>,
@@ -54,20 +54,20 @@ impl Request {
     }
 }
 
-/// What a client sends on one stream.
+/// The request body of one stream.
 #[derive(Debug)]
 pub struct Inbound {
     link: Link,
     stream: u32,
 }
 
-/// The client has withdrawn its request, or has gone.
+/// The client has cancelled its request or disconnected.
 #[derive(Clone, Copy, Debug)]
 pub struct Withdrawn;
 
 impl fmt::Display for Withdrawn {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the client has withdrawn its request")
+        f.write_str("the client cancelled its request")
     }
 }
 
@@ -78,8 +78,8 @@ impl Inbound {
         Inbound { link, stream }
     }
 
-    /// The next piece of the body. `None`: the client sends no more. Taking a piece makes room for
-    /// more.
+    /// The next chunk of the body, or `None` at its end. Reading a chunk releases its flow-control
+    /// capacity.
     pub fn poll_data(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Withdrawn>>> {
         self.link.poll_data(self.stream, cx.waker()).map(|next| match next {
             connection::Inbound::Data(data) => Some(Ok(data)),
@@ -101,7 +101,7 @@ impl http_body::Body for Inbound {
     }
 }
 
-/// The place for the response to one request. Dropping it without a response tells the client that there will be none.
+/// The handle for responding to one request. Dropping it without a response resets the stream.
 #[derive(Debug)]
 pub struct Respond {
     link: Link,
@@ -142,21 +142,20 @@ impl Respond {
     }
 }
 
-/// Sends a response that has only a status.
+/// Sends a trailers-only response with this status.
 pub fn refuse(respond: Respond, status: &Status) {
     respond.head(200, &refusal(status), true);
 }
 
-/// Headers of a response that has only a status.
+/// The headers of a trailers-only response.
 pub fn refusal(status: &Status) -> HeaderMap {
     let mut headers = status.trailers();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     headers
 }
 
-/// Tells the client that its call was not begun, because this member was removed. The client
-/// repeats the call at once, even a write, but only once. So it must hear before that this
-/// connection ends: otherwise it would use the same one again.
+/// Refuses the stream because this member was removed. The client transparently retries the call,
+/// even a write, but only once. So it must see the GOAWAY first, or it would reuse this connection.
 pub fn send_elsewhere(respond: Respond) {
     task::spawn_local(async move {
         time::sleep(GOODBYE).await;
@@ -168,14 +167,14 @@ pub fn fields(headers: &HeaderMap) -> Vec<Field<'_>> {
     headers.iter().map(|(name, value)| (name.as_str().as_bytes(), value.as_bytes())).collect()
 }
 
-/// Waits until the client withdraws its request.
+/// Resolves when the client cancels its request.
 pub async fn withdrawn(respond: &mut Respond) {
     poll_fn(|cx| respond.poll_over(cx)).await;
 }
 
-/// Sends a response part by part, as fast as the client takes it, until it is complete or the
-/// client cancels. Like Go's server, it sends nothing before the first part is there. So a response
-/// that ends at once is a single frame.
+/// Streams a response with backpressure until it is complete or the client cancels. Like Go's
+/// server, it sends nothing before the first part is ready, so a response that ends at once is a
+/// single frame.
 pub async fn send(respond: Respond, response: Response<Body>) {
     let (mut head, body) = response.into_parts();
     let status = head.status.as_u16();
@@ -216,7 +215,7 @@ pub async fn send(respond: Respond, response: Response<Body>) {
         let more = poll_fn(|cx| match (respond.poll_over(cx), std::mem::take(&mut behind)) {
             (Poll::Ready(()), _) => Poll::Ready(Err(())),
             (Poll::Pending, Behind::Next(next)) => Poll::Ready(Ok(next)),
-            // It wakes this task when there is more.
+            // The body wakes this task when it has more.
             (Poll::Pending, Behind::NothingYet) => Poll::Pending,
             (Poll::Pending, Behind::Unknown) => body.as_mut().poll_frame(cx).map(Ok),
         });
@@ -229,24 +228,24 @@ pub async fn send(respond: Respond, response: Response<Body>) {
 
 type Next = Option<Result<Frame<Bytes>, Infallible>>;
 
-/// What comes after the parts that were taken.
+/// What is known about the body after the parts taken so far.
 #[derive(Default)]
 enum Behind {
     #[default]
     Unknown,
-    /// The body was asked a moment ago.
+    /// The body was just polled and is pending.
     NothingYet,
     Next(Next),
 }
 
-/// Whether a part went out at once, or had to wait for the client.
+/// Whether a part was sent at once or had to wait for flow control.
 enum Sent {
     AtOnce,
     Late,
 }
 
-/// Joins a small part with the small ones behind it that are ready, because a frame costs as much
-/// as copying a kilobyte. Returns also what came behind them.
+/// Coalesces a small part with the small ones that are ready after it, because a frame costs as
+/// much as copying a kilobyte. Also returns what follows them.
 async fn together(body: &mut Pin<&mut Body>, first: Bytes) -> (Bytes, Behind) {
     let mut all = BytesMut::new();
     let mut behind = Behind::Unknown;
@@ -270,8 +269,8 @@ async fn together(body: &mut Pin<&mut Body>, first: Bytes) -> (Bytes, Behind) {
     (data, behind)
 }
 
-/// Sends a part when the client has room for its beginning. The connection keeps the rest. `None`: the client
-/// has gone.
+/// Sends a part once the stream has any send capacity; the connection buffers the rest. `None` if
+/// the client has gone.
 async fn send_data(respond: &Respond, data: Bytes) -> Option<Sent> {
     let mut sent = Sent::AtOnce;
     let room = poll_fn(|cx| {

@@ -1,4 +1,5 @@
-//! The words of two threads about a connection that one of them has, and whose requests the other one serves.
+//! Messages between the I/O thread that owns a connection and the node thread that serves its
+//! requests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,22 +11,24 @@ use norn_node::Error;
 use crate::connections::tls::Wire;
 use crate::machine::runtime::time::Instant;
 
-/// Number of a connection among all that a thread has had.
+/// Identifies a connection among all that a thread has owned.
 pub type Id = u64;
 
-/// Number in letters that are about no single connection.
+/// The id in messages that concern no single connection.
 pub const ALL: Id = 0;
 
 /// Names of header fields with their values.
 pub type Fields = Vec<(Bytes, Bytes)>;
 
-/// Whether a thread may read the state for clients that have asked. An error is what they get. `None`: the thread of the node serves them.
+/// The result of a read barrier: `Ok` allows reading the state, and an error goes to the clients.
+/// With `None`, the node thread serves them.
 pub type MayRead = Option<Result<(), Error>>;
 
-/// An order to the thread that has the connection.
+/// A command to the thread that owns the connection.
 pub enum Order {
+    /// Take ownership of this connection.
     Host(Box<Moved>),
-    /// The only message of an answer, and the status OK.
+    /// The only message of a response, and the status OK.
     Message {
         stream: u32,
         message: Bytes,
@@ -51,16 +54,16 @@ pub enum Order {
     GiveUp {
         stream: u32,
     },
-    /// The server has taken this much of a request's body.
+    /// The server has consumed this much of a request body.
     Took {
         stream: u32,
         bytes: usize,
     },
-    /// The connection ends when its calls have ended.
+    /// Shut down gracefully.
     Leave,
-    /// The connection is wanted back.
+    /// Migrate the connection back to the node thread.
     Return,
-    /// The answer to [`News::MayRead`].
+    /// The reply to [`News::MayRead`].
     Reads {
         round: u64,
         allowed: MayRead,
@@ -68,7 +71,7 @@ pub enum Order {
 }
 
 impl Order {
-    /// The stream for which nothing follows behind this order.
+    /// The stream that this command ends, if any.
     pub fn ends(&self) -> Option<u32> {
         match self {
             Order::Message { stream, .. }
@@ -81,7 +84,7 @@ impl Order {
     }
 }
 
-/// News of the connection for the thread that serves its requests.
+/// An event from the connection for the thread that serves its requests.
 pub enum News {
     Request {
         stream: u32,
@@ -89,47 +92,47 @@ pub enum News {
         data: Bytes,
         is_read: bool,
     },
-    /// More of a request's body. `is_read`: this is the end.
+    /// More of a request body. `is_read` marks its end.
     Data {
         stream: u32,
         data: Bytes,
         is_read: bool,
     },
-    /// The client has room for more than the last data.
+    /// The stream has send capacity again.
     Room {
         stream: u32,
     },
-    /// The client has withdrawn its request.
+    /// The client has cancelled its request.
     Gone {
         stream: u32,
     },
     Closed,
-    /// The thread wants to read the state, as it is now or later. Clients have asked for that in this round.
+    /// Requests a read barrier for the reads of this round.
     MayRead {
         round: u64,
     },
-    /// Calls that the thread has answered by itself.
+    /// Calls that the I/O thread served itself.
     Answered(Vec<Answered>),
-    /// The connection is back. It is the last that is heard of it.
+    /// The connection has migrated back. This is its last event.
     Returned(Box<Moved>),
 }
 
-/// A connection on its way to another thread.
+/// A connection that is migrating to another thread.
 pub struct Moved {
     pub connection: Connection,
     pub wire: Wire,
-    /// Moment from which the connection counts its time.
+    /// The epoch of the connection's clock.
     pub began: Instant,
 }
 
-/// A call that was answered on the thread of its connection.
+/// A call that was served on its connection's thread.
 pub struct Answered {
     pub head: Arc<Head>,
-    /// The client's message.
+    /// The request message.
     pub question: Bytes,
     pub asked_at: Instant,
-    /// The call's share of the time in which several were read. `None`: nothing was read.
+    /// The call's share of the time that its batch took to read. `None` if nothing was read.
     pub read_in: Option<Duration>,
-    /// Length of the answer in bytes, or the error that the client got.
+    /// The response length in bytes, or the error that the client got.
     pub answer: Result<usize, Error>,
 }

@@ -1,4 +1,4 @@
-//! Cut links to other members, for programs that test a broken network.
+//! Links to other members that can be cut, for programs that test network partitions.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};

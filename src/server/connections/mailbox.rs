@@ -1,5 +1,5 @@
-//! Letters between two threads. All that a thread writes before it rests travel together, because waking the other thread costs as much as serving
-//! several requests.
+//! A batching channel between two threads. Everything that a thread sends before it goes idle is
+//! delivered together, because waking the other thread costs as much as serving several requests.
 
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,12 +8,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use crate::machine::runtime::sync::Notify;
 use crate::machine::runtime::time;
 
-/// Letters that the other thread has not taken.
+/// Messages that the receiving thread has not taken yet.
 #[derive(Debug)]
 pub struct Mailbox<T> {
     letters: Mutex<Vec<T>>,
     came: Notify,
-    /// Whether the other thread sends no more.
+    /// Whether the sender is gone.
     is_closed: AtomicBool,
 }
 
@@ -23,7 +23,7 @@ impl<T> Mailbox<T> {
         Arc::new(Mailbox { letters: Mutex::default(), came: Notify::new(), is_closed })
     }
 
-    /// Waits for letters, and moves them into `batch`. Returns false when there will be none.
+    /// Waits for messages and moves them into `batch`. Returns false when the channel is closed.
     pub async fn take(&self, batch: &mut Vec<T>) -> bool {
         loop {
             std::mem::swap(batch, &mut self.letters.lock().unwrap_or_else(PoisonError::into_inner));
@@ -39,15 +39,15 @@ impl<T> Mailbox<T> {
     }
 }
 
-/// Collects the letters of this thread.
+/// The sending half, which batches this thread's messages.
 #[derive(Debug)]
 pub struct Post<T> {
     letters: RefCell<Vec<T>>,
-    /// Letters that wait until others are carried.
+    /// Messages that wait for the next delivery.
     later: RefCell<Vec<T>>,
     written: Notify,
     mailbox: Arc<Mailbox<T>>,
-    /// Number of times that letters were carried.
+    /// Number of deliveries so far.
     carried: Cell<u64>,
 }
 
@@ -77,25 +77,26 @@ impl<T> Post<T> {
         }
     }
 
-    /// Writes a letter for which the other thread need not be woken. It goes with the next that is sent, or with [`flush`](Self::flush).
+    /// Queues a message without waking the other thread. It goes with the next one sent, or with
+    /// [`flush`](Self::flush).
     pub fn send_later(&self, letter: T) {
         self.later.borrow_mut().push(letter);
     }
 
-    /// Sends the letters that have waited for others.
+    /// Delivers the deferred messages.
     pub fn flush(&self) {
         if !self.later.borrow().is_empty() {
             self.written.notify_one();
         }
     }
 
-    /// Number of times that letters were carried: the other thread has seen nothing that was written since the last time.
+    /// Number of deliveries so far. The other thread has not seen anything sent since the last one.
     pub fn carried(&self) -> u64 {
         self.carried.get()
     }
 
-    /// Carries letters to the other thread. This task is woken by the first letter, and runs after all tasks that were ready before. So their letters
-    /// go with it.
+    /// Delivers batches to the other thread. The first message wakes this task, which runs after
+    /// all tasks that were already ready, so their messages join the batch.
     pub async fn carry(&self) {
         loop {
             self.written.notified().await;

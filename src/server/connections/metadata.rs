@@ -1,4 +1,4 @@
-//! Metadata of a call, whichever protocol brought it.
+//! A call's metadata, independent of the protocol.
 
 use http::{HeaderMap, HeaderValue};
 use norn_grpc::Head;
@@ -7,7 +7,7 @@ pub trait Metadata {
     /// The first value with this name. The name is in lower case.
     fn value(&self, name: &str) -> Option<&[u8]>;
 
-    /// The first value with this name, if it is plain text.
+    /// The first value with this name, if it is printable ASCII.
     fn text(&self, name: &str) -> Option<&str> {
         let value = self.value(name)?;
         let is_plain = value.iter().all(|byte| matches!(byte, b'\t' | b' '..=b'~'));

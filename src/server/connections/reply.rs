@@ -1,4 +1,4 @@
-//! Parts of an answer that all requests have in common: status, body, page.
+//! Building blocks of responses: status, body and plain pages.
 
 mod body;
 mod page;

@@ -1,8 +1,9 @@
-//! Threads that take over connections while the node's thread is busy.
+//! I/O threads that take over connections while the node thread is busy.
 //!
-//! Every connection begins on the thread of the node: so a lone client waits for no other thread. While that thread has no time left, active
-//! connections move to others, a quarter of them at a time. Their requests come back in batches (see [`super::letters`]). When there is little to do,
-//! the connections return.
+//! Every connection starts on the node thread, so that a lone client waits for no other thread.
+//! While that thread is saturated, active connections migrate to I/O threads, a quarter at a time.
+//! Their requests come back in batches (see [`super::letters`]). When the load drops, the
+//! connections migrate back.
 
 pub mod host;
 mod reads;
@@ -25,65 +26,68 @@ use crate::machine::runtime::sync::oneshot;
 use crate::machine::runtime::task;
 use crate::machine::runtime::time::Instant;
 
-/// Time between two looks at the load. Shorter times measure single large requests.
+/// Interval between load checks. A shorter one would react to single large requests.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
-/// Number of times that connections were driven between two looks at the clock, which would cost a hundredth of a request.
+/// Number of connection polls between two reads of the clock, each of which costs a hundredth of a
+/// request.
 const DRIVES_PER_LOOK: u32 = 32;
-/// Part of its time, in percent, from which on a thread is busy.
+/// Utilization in percent from which a thread counts as busy.
 const BUSY_PERCENT: u8 = 80;
-/// A thread gets connections only if it has so much more time left than this one, in percent.
+/// A thread only gets connections if its utilization is this many points below this thread's.
 const EASE_PERCENT: u8 = 15;
-/// Load of this thread and another one together up to which the other one gives connections back. It is well below `BUSY_PERCENT`, so that they stay.
+/// Combined utilization of this thread and an I/O thread up to which the latter returns
+/// connections. It is well below `BUSY_PERCENT`, so that they do not bounce back.
 const CALM_PERCENT: u8 = 60;
 
-/// The server as the threads need it: they read its state by themselves.
+/// What I/O threads need from the server in order to serve reads themselves.
 pub trait Readable {
-    /// `None`: each request must be seen on the thread of the node.
+    /// The shared node. `None` if every request must go through the node thread.
     fn node(&self) -> Option<Arc<SharedNode>>;
 
-    /// Tells `then` when the state may be read for requests that have come by now: see [`MayRead`].
+    /// Runs a read barrier for the requests received so far, and calls `then` with the result: see
+    /// [`MayRead`].
     fn may_read(self: Rc<Self>, then: Box<dyn FnOnce(MayRead)>);
 
-    /// Counts calls that another thread has answered.
+    /// Records metrics for calls that an I/O thread has served.
     fn answered(&self, calls: Vec<Answered>);
 }
 
 pub struct Threads {
-    /// The server has these threads, and so they do not hold it.
+    /// Weak, because the server owns this pool.
     server: Weak<dyn Readable>,
-    /// Number of threads beside this one.
+    /// Maximum number of threads besides this one.
     max: usize,
     others: RefCell<Vec<Rc<Other>>>,
     load: Arc<Load>,
     looked: Cell<Instant>,
     drives: Cell<u32>,
-    /// Number of the current interval between two looks, and of the connections that were active in it.
+    /// The number of the current rebalance interval, and how many connections were active in it.
     interval: Cell<u64>,
     active: Cell<usize>,
-    /// Number of active connections that are to move now.
+    /// Number of active connections that should migrate now.
     leaving: Cell<usize>,
 }
 
-/// Another thread, as this one sees it.
+/// This thread's handle to an I/O thread.
 struct Other {
     post: Rc<Post<(Id, Order)>>,
     load: Arc<Load>,
     connections: RefCell<BTreeMap<Id, Served>>,
     last_id: Cell<Id>,
-    /// Whether the next connection that is active is to return.
+    /// Whether the next active connection should migrate back.
     gives_back: Cell<bool>,
 }
 
-/// A connection that another thread has, and whose requests are served here.
+/// A connection that an I/O thread owns, and whose requests are served here.
 struct Served {
     link: Link,
     accept: Accept,
-    /// Gets the connection when it returns, and is dropped when it ends.
+    /// Receives the socket when the connection returns. Dropped when it closes.
     returned: oneshot::Sender<Wire>,
 }
 
-/// Removes a connection from the list when the task that waits for it ends, also with the whole server. What serves its requests holds the server, and
-/// would keep it for ever.
+/// Unregisters a connection when the task that waits for it ends, including at server shutdown. Its
+/// request handler holds the server, and would otherwise keep it alive forever.
 struct Entry<'a> {
     other: &'a Other,
     id: Id,
@@ -116,7 +120,8 @@ impl Threads {
         })
     }
 
-    /// Notes that a connection was driven. `seen`: the interval in which that last happened. Returns whether the connection is to move.
+    /// Records that a connection was polled. `seen` is the interval in which that last happened.
+    /// Returns whether the connection should migrate.
     pub fn drives(self: &Rc<Threads>, seen: &Cell<u64>) -> bool {
         if self.max == 0 {
             return false;
@@ -130,7 +135,7 @@ impl Threads {
         leaving > 0
     }
 
-    /// Counts that a connection was active, here or elsewhere.
+    /// Counts connection activity, on this thread or another.
     fn count(self: &Rc<Threads>) {
         self.drives.set(self.drives.get() + 1);
         if self.drives.get() >= DRIVES_PER_LOOK {
@@ -175,7 +180,7 @@ impl Threads {
         let (told, node) = (Arc::clone(&news), server.node());
         let host = move || host::host(orders, told, node);
         if load::start_thread("norn-connections", load, host).is_err() {
-            // This thread goes on alone.
+            // This thread continues without it.
             return;
         }
         let post = Rc::clone(&other.post);
@@ -188,7 +193,8 @@ impl Threads {
         self.others.borrow().iter().min_by_key(|other| other.load.last_percent()).cloned()
     }
 
-    /// Moves a connection to the thread with the most time left. Returns it when it is back. `None`: it has ended.
+    /// Migrates a connection to the least busy thread. Returns its socket when it comes back, or
+    /// `None` if it closed.
     pub async fn serve_elsewhere(
         &self,
         link: &Link,
@@ -209,7 +215,7 @@ impl Threads {
 }
 
 impl Other {
-    /// Serves the requests that come from the other thread.
+    /// Serves the requests that come from the I/O thread.
     async fn hear(self: Rc<Other>, threads: Rc<Threads>, news: Arc<Mailbox<(Id, News)>>) {
         let mut batch = Vec::new();
         while news.take(&mut batch).await {
@@ -228,7 +234,7 @@ impl Other {
         }
     }
 
-    /// Asks the server whether the other thread may read.
+    /// Runs a read barrier for the I/O thread.
     fn ask(&self, threads: &Threads, round: u64) {
         let post = Rc::clone(&self.post);
         let then = move |allowed| post.send((ALL, Order::Reads { round, allowed }));

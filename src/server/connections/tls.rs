@@ -1,8 +1,8 @@
 //! TLS for clients and between members, by etcd's rules (operations.md 3.5).
 //!
-//! Certificates and keys are read again for every handshake, so a renewed file counts from the next
-//! connection on. Certificate authorities are read once, at the start. Sessions are not resumed: a
-//! client that connects again shows its certificate again.
+//! Certificates and keys are reloaded for every handshake, so a renewed file applies from the next
+//! connection on. CAs are loaded once, at startup. Sessions are not resumed: a client that
+//! reconnects presents its certificate again.
 
 mod accepting;
 mod allowed_names;
@@ -19,8 +19,8 @@ pub use options::Options;
 pub(crate) use options::Versions;
 pub use plain_or_tls::Wire;
 
-/// The identity of a client that connected with TLS. Each request on such a connection has it among
-/// its extensions.
+/// The identity of a peer that connected with TLS. Each request on such a connection has it in its
+/// extensions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Secured {
     /// The CommonName of the client's certificate. `None`: there is no certificate, or it has no
@@ -28,7 +28,7 @@ pub struct Secured {
     pub common_name: Option<std::sync::Arc<str>>,
 }
 
-/// The names in the certificate of the other side.
+/// The names in the peer's certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Names {
     common_name: Option<String>,
@@ -43,7 +43,7 @@ impl From<norn_trust::Certificate> for Names {
     }
 }
 
-/// Whether a URL asks for TLS.
+/// Whether a URL has a TLS scheme.
 pub fn is_meant(url: &str) -> bool {
     url.starts_with("https:") || url.starts_with("unixs:")
 }

@@ -15,10 +15,10 @@ use self::values::Json;
 
 static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
     // Our own build writes the descriptors, and a test reads them.
-    DescriptorPool::decode(norn_proto::DESCRIPTORS).expect("the descriptors are whole")
+    DescriptorPool::decode(norn_proto::DESCRIPTORS).expect("the embedded descriptors are valid")
 });
 
-/// Message types of a method's question and answer, and whether each is a stream.
+/// A method's request and response types, and whether each is streamed.
 #[derive(Clone, Debug)]
 pub struct Shapes {
     pub question: MessageDescriptor,
@@ -43,13 +43,13 @@ impl Shapes {
 /// Encodes the message that a JSON value describes.
 ///
 /// # Errors
-/// Text for the client: the first field that is wrong.
+/// A message for the client that names the first invalid field.
 pub fn decode(shape: &MessageDescriptor, json: &Json) -> Result<Bytes, String> {
     Ok(message::message(shape, json)?.encode_to_vec().into())
 }
 
 /// # Errors
-/// The bytes are no message of this type.
+/// The bytes are not a message of this type.
 pub fn encode(shape: &MessageDescriptor, message: Bytes) -> Result<String, String> {
     let message =
         DynamicMessage::decode(shape.clone(), message).map_err(|error| error.to_string())?;
@@ -124,7 +124,7 @@ mod tests {
         }
     }
 
-    /// The texts are those of etcd.
+    /// The messages are etcd's.
     #[test]
     fn what_is_no_such_message_is_refused_in_protojson_s_words() {
         let cases = [

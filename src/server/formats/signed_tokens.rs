@@ -1,5 +1,5 @@
-//! Signed tokens for `--auth-token=jwt,...`. A token names its user. Every member with the key
-//! accepts it, also after a restart. Any change of users or roles ends all tokens.
+//! JWTs for `--auth-token=jwt,...`. A token names its user. Every member with the key accepts it,
+//! even after a restart. Any change to users or roles invalidates all tokens.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ const TTL: Duration = Duration::from_secs(5 * 60);
 /// Algorithm of a signing method.
 #[derive(Clone, Copy)]
 enum Family {
-    /// RSA. The last part is for keys that `aws-lc-rs` does not take.
+    /// RSA. The last field is for keys that `aws-lc-rs` does not accept.
     Rsa(&'static RsaParameters, &'static dyn RsaEncoding, SignatureScheme),
     Ecdsa(&'static EcdsaSigningAlgorithm, &'static dyn VerificationAlgorithm),
     Ed25519,
@@ -95,7 +95,7 @@ pub struct SignedTokens {
     ttl: Duration,
 }
 
-/// The user of a token, and the revision of users and roles at which it was issued.
+/// The user of a token, and the auth revision at which it was issued.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Claims {
     pub user: String,
@@ -103,7 +103,7 @@ pub struct Claims {
 }
 
 impl SignedTokens {
-    /// Reads `--auth-token`. `None`: it does not ask for signed tokens.
+    /// Parses `--auth-token`. `None` if it does not select JWTs.
     ///
     /// # Errors
     /// An option is wrong, or a key file does not fit the method.
@@ -167,7 +167,7 @@ impl SignedTokens {
             }
         };
         let tokens = SignedTokens { method: method.to_owned(), signer, verifier, ttl };
-        tokens.check_pair().map_err(|()| wrong("pub-key and priv-key are no pair".to_owned()))?;
+        tokens.check_pair().map_err(|()| wrong("pub-key does not match priv-key".to_owned()))?;
         Ok(Some(tokens))
     }
 
@@ -178,7 +178,7 @@ impl SignedTokens {
         }
     }
 
-    /// Issues a token. `None`: this member has no private key. `now` is the time since 1970.
+    /// Issues a token. `None` if this member has no private key. `now` is Unix time.
     pub fn issue(&self, claims: &Claims, now: Duration) -> Option<String> {
         let header = serde_json::json!({ "alg": self.method, "typ": "JWT" });
         let body = serde_json::json!({
@@ -192,12 +192,12 @@ impl SignedTokens {
         Some(format!("{signed}.{}", BASE64.encode(signature)))
     }
 
-    /// Checks a token. `None`: it was not signed with our key and method, or has expired.
+    /// Verifies a token. `None` if it was not signed with our key and method, or has expired.
     pub fn claims(&self, token: &str, now: Duration) -> Option<Claims> {
         self.claims_and_end(token, now).map(|(claims, _)| claims)
     }
 
-    /// Checks a token, and returns also the time since 1970 at which it expires.
+    /// Verifies a token, and also returns its expiry as Unix time.
     pub fn claims_and_end(&self, token: &str, now: Duration) -> Option<(Claims, Duration)> {
         let (signed, signature) = token.rsplit_once('.')?;
         let (header, body) = signed.split_once('.')?;
@@ -253,7 +253,7 @@ impl Family {
             },
             Family::Ecdsa(_, algorithm) => algorithm,
             Family::Ed25519 => &algorithms::ED25519,
-            Family::Hmac(_) => unreachable!("a secret is no public key"),
+            Family::Hmac(_) => unreachable!("a secret is not a public key"),
         };
         Verifier::Public(UnparsedPublicKey::new(algorithm, key))
     }
@@ -378,6 +378,6 @@ mod tests {
         let (public, _) = pair(dir.path(), &rcgen::PKCS_ED25519);
         let (_, private) = pair(other.path(), &rcgen::PKCS_ED25519);
         let flag = format!("jwt,sign-method=EdDSA,pub-key={public},priv-key={private}");
-        assert!(error(&flag).contains("no pair"));
+        assert!(error(&flag).contains("does not match"));
     }
 }

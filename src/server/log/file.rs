@@ -1,4 +1,4 @@
-//! A log file. It can be renamed and begun anew when it is full.
+//! A log file with optional size-based rotation.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -81,7 +81,7 @@ impl LogFile {
         Ok(())
     }
 
-    /// A name such as `name-2006-01-02T15-04-05.000.log`.
+    /// The name for a rotated file, such as `name-2006-01-02T15-04-05.000.log`.
     fn old_name(&self) -> PathBuf {
         let time = norn_go::timestamp(time::unix()).replace(':', "-");
         let (stem, ending) = parts(&self.path);

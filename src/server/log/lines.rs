@@ -1,4 +1,4 @@
-//! The `tracing` layer that writes events as etcd's log lines: JSON, or a form for people.
+//! The `tracing` layer that writes events as etcd's log lines, in JSON or console format.
 
 use std::fmt::{Debug, Write as _};
 use std::io::Write as _;
@@ -69,7 +69,7 @@ fn priority(level: &str) -> &'static str {
     }
 }
 
-/// The fields of one event.
+/// Collects the fields of one event.
 #[derive(Default)]
 struct Said {
     level: String,

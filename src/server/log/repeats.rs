@@ -1,5 +1,5 @@
-//! Keeps repeated errors out of the log, such as a member that cannot be reached. The first is
-//! logged, and the others are counted.
+//! Throttles repeated errors in the log, such as an unreachable member. The first is logged and the
+//! rest are counted.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -7,26 +7,26 @@ use std::time::Duration;
 
 use crate::machine::runtime::time::Instant;
 
-/// Time after which an error that lasts is logged again, with its count.
+/// Interval at which a persistent error is logged again, with its count.
 const TELL_EVERY: Duration = Duration::from_secs(60);
-/// Number of different errors that are remembered. Beyond it, the one that was logged longest ago
-/// is forgotten, and counts as new when it comes again.
+/// Number of distinct errors that are tracked. Beyond it, the least recently logged one is evicted
+/// and counts as new when it recurs.
 const KINDS_MAX: usize = 1_000;
 
-/// Errors counted by place and cause. A place is a member or a client's address.
+/// Error counts by source and cause. A source is a member or a client address.
 #[derive(Debug, Default)]
 pub struct Repeats(RefCell<BTreeMap<(String, String), Kind>>);
 
 #[derive(Debug)]
 struct Kind {
     told: Instant,
-    /// Number of times since it was logged.
+    /// Occurrences since it was last logged.
     untold: u64,
 }
 
 impl Repeats {
-    /// Counts an error. `Some`: log it, together with this number of earlier ones that were not
-    /// logged.
+    /// Counts an error. If it should be logged, returns the number of suppressed occurrences before
+    /// it.
     pub fn count(&self, place: &str, cause: &str) -> Option<u64> {
         self.count_at(place, cause, Instant::now())
     }
@@ -50,8 +50,8 @@ impl Repeats {
         Some(0)
     }
 
-    /// Forgets the errors of a place that works again. `Some`: there were errors, and this number
-    /// of them was not logged.
+    /// Clears the errors of a source that has recovered. If there were any, returns how many were
+    /// suppressed.
     pub fn end(&self, place: &str) -> Option<u64> {
         let mut kinds = self.0.borrow_mut();
         let (before, mut untold) = (kinds.len(), 0);

@@ -1,9 +1,9 @@
-//! The Disk port on real files: one worker thread per queue, so that a sync never blocks the node's
-//! thread.
+//! The `Disk` implementation on real files: one worker thread per queue, so that a sync never
+//! blocks the node thread.
 //!
-//! Names are relative to the data directory. Only the files of the write-ahead log are elsewhere,
-//! if `--wal-dir` says so. A failed write or sync latches: every later operation fails, too,
-//! because it is unknown what the failed one left behind. A full disk does not latch.
+//! Names are relative to the data directory, except for WAL files with `--wal-dir`. A failed write
+//! or sync latches: every later operation fails too, because the failed one left an unknown state.
+//! A full disk does not latch.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -33,8 +33,8 @@ pub(crate) mod repair_metrics;
 pub(crate) mod scrub;
 mod writer;
 
-/// Reads up to this size allocate their buffer without asking for the file's length first. Most
-/// reads are one block of the cache.
+/// Reads up to this size allocate their buffer without checking the file length first. Most reads
+/// are one cache block.
 const UNASKED_BYTES: usize = 64 << 10;
 
 /// State that all handles share.
@@ -47,8 +47,8 @@ struct Root {
     /// opened.
     readers_max: usize,
     latched: AtomicBool,
-    /// Counts files that were created, renamed or removed. An older write handle may lead to a file
-    /// that has lost its name, so a thread drops its handles when this number changes.
+    /// Incremented when a file is created, renamed or removed. An older write handle may point to
+    /// an unlinked file, so a thread drops its handles when this changes.
     names: AtomicU64,
     metrics: Arc<DiskMetrics>,
 }
@@ -154,7 +154,7 @@ impl Root {
         }
     }
 
-    /// Forgets the open files whose names begin with `prefix`.
+    /// Closes the cached readers whose names start with `prefix`.
     fn forget_below(&self, prefix: &str) {
         if let Ok(mut readers) = self.readers.lock() {
             readers.retain(|name, _| !name.as_str().starts_with(prefix));
@@ -187,8 +187,8 @@ fn not_ours(error: LockError) -> DiskError {
     }
 }
 
-/// The result for a path that leads nowhere. A dangling symbolic link is not an absent file: its
-/// target may be on a disk that is not mounted.
+/// The result for a path that does not resolve. A dangling symbolic link is not an absent file: its
+/// target may be on an unmounted disk.
 fn absent<T: Default>(name: &FileName, path: &Path) -> Result<T, DiskError> {
     if !path.is_symlink() {
         return Ok(T::default());

@@ -1,18 +1,18 @@
-//! Shares of the file descriptors. A member that cannot open a file of its store has to stop, so
+//! The file descriptor budget. A member that cannot open a file of its store has to stop, so
 //! clients never get the last descriptors.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Range of the descriptors that are kept from clients. They are an eighth of all: at least as many
-/// as etcd keeps, and at most what the largest clusters use.
+/// Bounds on the descriptors reserved for non-client use, nominally an eighth of the limit: at
+/// least as many as etcd reserves, and at most what the largest clusters use.
 const KEPT_MIN: usize = 150;
 const KEPT_MAX: usize = 1_024;
 /// Clients that are served even if the limit is lower.
 const CLIENTS_MIN: usize = 16;
 
-/// Number of descriptors that each part of the server may use at once. `members`, `metrics` and
-/// `read_files` together are three quarters of what is kept from clients. The rest is for log
-/// files, listeners, and connections that we open to other members.
+/// How many descriptors each part of the server may use at once. `members`, `metrics` and
+/// `read_files` make up three quarters of the reserve. The rest is for log files, listeners and
+/// outgoing peer connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shares {
     pub clients: usize,
@@ -25,7 +25,7 @@ pub struct Shares {
 }
 
 impl Shares {
-    /// The shares for the current limit of this process.
+    /// The budget for this process's current limit.
     pub fn now() -> Shares {
         let limit = getrlimit(Resource::Nofile).current;
         Shares::of(limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX))
@@ -36,7 +36,7 @@ impl Shares {
         Shares::beside(limit.saturating_sub(kept).max(CLIENTS_MIN))
     }
 
-    /// The shares of the other parts if clients may have this many.
+    /// The budget that goes with this many clients.
     pub fn beside(clients: usize) -> Shares {
         let kept = (clients / 7).clamp(KEPT_MIN, KEPT_MAX);
         Shares { clients, members: kept * 2 / 5, metrics: kept / 10, read_files: kept / 4 }

@@ -2,9 +2,8 @@
 //! instead of tokio. So the same code runs on real machines and, if built with `--cfg madsim`, in
 //! the simulation.
 //!
-//! Only this module differs between the two builds. [`real`](self) is tokio, threads and files
-//! under other names, at no cost. `simulated` is a cluster of machines in one thread, and a seed
-//! decides what happens.
+//! Only this module differs between the two builds. [`real`](self) re-exports tokio, threads and
+//! files at no cost. `simulated` runs a cluster of machines in one thread, driven by a seed.
 
 pub mod either;
 #[cfg(any(madsim, not(feature = "pprof")))]

@@ -1,9 +1,9 @@
 //! Stops a server when one of its tasks or threads panics.
 //!
-//! tokio catches the panic of a task and runs the other tasks on, and a thread that panics ends
+//! tokio catches a task's panic and keeps running the other tasks, and a panicking thread ends
 //! alone. Whatever waits for either would hang while health checks still pass. So every task and
-//! thread reports to the supervisor of its server, which ends the server's runtime. Each server in
-//! a process has a supervisor of its own.
+//! thread reports to its server's supervisor, which stops the server's runtime. Each server in a
+//! process has its own supervisor.
 
 use std::any::Any;
 use std::cell::RefCell;

@@ -1,5 +1,4 @@
-//! Agreements with the other members that raft does not make: founding, discovery, and comparison
-//! of data.
+//! Coordination with other members outside of raft: bootstrap, discovery and corruption checks.
 
 pub mod corruption_alarms;
 pub mod corruption_check;

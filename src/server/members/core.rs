@@ -1,4 +1,4 @@
-//! The batch loop: the node lives on the thread that serves its connections.
+//! The node's event loop. It runs on the node thread, which also serves connections.
 //!
 //! ```text
 //!   connection tasks ── inputs ──> inbox ──> one turn ──> replies ──> connection tasks
@@ -6,10 +6,11 @@
 //!                              disk batch ─────┘  └───── completion (from the disk's threads)
 //! ```
 //!
-//! Connection tasks that become readable together put their requests into the inbox. The turn's
-//! task was woken by the first of them, and runs after them all. So their requests are one batch,
-//! with one write and one sync. What arrives during the sync is the next batch. While this thread is busy, other threads have some of the
-//! connections, and their requests come in batches, too (see [`crate::connections::threads`]). Between two turns they read the state by themselves.
+//! Connection tasks that become readable together push their requests into the inbox. The first of
+//! them wakes the turn task, which runs after all of them, so their requests form one batch with
+//! one write and one sync. Requests that arrive during the sync form the next batch. When this
+//! thread is busy, I/O threads take over some connections and forward their requests in batches too
+//! (see [`crate::connections::threads`]). Between turns they read the state directly.
 
 mod answer;
 mod inbox;
@@ -60,7 +61,7 @@ use crate::telemetry::metrics::{
 };
 use crate::telemetry::spans::{self, Telemetry};
 
-/// The state of the process, for tasks that wait until it changes.
+/// The server's lifecycle phase. Tasks can wait for it to change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Phase {
     Starting,
@@ -84,19 +85,20 @@ pub struct Core {
     pub turn_metrics: TurnMetrics,
     patience: Patience,
     pub health_metrics: HealthMetrics,
-    /// Number of times that the metrics were fetched.
+    /// Number of metrics scrapes so far.
     pub scrapes: Cell<u64>,
     phase: watch::Sender<Phase>,
     pub transport: Rc<Transport>,
     data_dir: PathBuf,
     pub bcrypt_cost: u32,
-    /// Keys for signed tokens (JWT). `None`: simple tokens, which members remember.
+    /// The JWT signing keys. `None` selects simple tokens, which members keep in memory.
     pub signed_tokens: Option<Arc<SignedTokens>>,
-    /// Whether a client's certificate names its user. A token in the call goes before it.
+    /// Whether a client certificate identifies the user. An auth token in the request takes
+    /// precedence.
     pub certificates_name_users: bool,
-    /// Follows requests, to measure where their time goes. Empty: tracing is off.
+    /// Request tracing. Unset if tracing is disabled.
     telemetry: OnceCell<Rc<Telemetry>>,
-    /// Threads that take over connections. Empty: there are none.
+    /// The I/O threads. Unset if there are none.
     threads: OnceCell<Rc<Threads>>,
     pub(crate) repairs: Repairs,
 }
@@ -104,14 +106,14 @@ pub struct Core {
 #[derive(Default)]
 struct Outbox {
     calls: PendingCalls,
-    /// Answers of this turn. They are sent when it is over.
+    /// Responses produced in this turn, sent when it ends.
     answers: Vec<(Answer, Result<Bytes, Error>)>,
-    /// Long ranges of this turn. They are read piece by piece when it is over.
+    /// Long ranges started in this turn, read in chunks after it ends.
     ranges: Vec<(Waiter, RangePieces)>,
-    /// Calls that were answered in this turn. Their times are counted when it is over.
+    /// Calls completed in this turn. Their latencies are recorded when it ends.
     ended: Vec<(Token, Asked, Option<Error>)>,
     streams: BTreeMap<StreamId, WatchParts>,
-    /// Streams with new responses in this turn. They are handed over when it is over.
+    /// Watch streams with new responses in this turn, flushed when it ends.
     told: Vec<StreamId>,
     messages: Vec<Message>,
     events: Vec<NodeEvent>,
@@ -132,7 +134,7 @@ impl Ports for Outbox {
         match waiter {
             Waiter::Client(answer) => self.answers.push((answer, result)),
             Waiter::Task(waiter) => {
-                // An error means that the caller has gone.
+                // A send error means that the caller is gone.
                 let _ = waiter.send(result);
             }
         }
@@ -167,7 +169,7 @@ impl Ports for Outbox {
     }
 }
 
-/// Withdraws a call whose caller has gone.
+/// Cancels a call when its future is dropped.
 struct Withdraw<'a> {
     core: &'a Core,
     token: Token,
@@ -225,15 +227,15 @@ impl Core {
         })
     }
 
-    /// Follows requests from now on.
+    /// Enables request tracing.
     pub(crate) fn follow_requests(&self, telemetry: Rc<Telemetry>) {
-        // Called only once, at the start.
+        // Called once, at startup.
         let _ = self.telemetry.set(telemetry);
     }
 
-    /// Lets other threads take over connections from now on.
+    /// Allows I/O threads to take over connections.
     pub(crate) fn share_connections(&self, threads: Rc<Threads>) {
-        // Called only once, at the start.
+        // Called once, at startup.
         let _ = self.threads.set(threads);
     }
 
@@ -241,8 +243,7 @@ impl Core {
         self.threads.get()
     }
 
-    /// Records everything that the node receives from now on. Since it was opened it has received
-    /// nothing.
+    /// Starts the flight recorder. The node must not have received any input since it was opened.
     pub(crate) fn record(&self, recorder: Recorder) {
         self.outbox.borrow_mut().flight = Some(Box::new(recorder));
     }
@@ -264,7 +265,8 @@ impl Core {
         self.wake.notify_one();
     }
 
-    /// Sends a request of the server itself to the node. Request and reply are encoded messages.
+    /// Submits a request on behalf of the server itself. Request and response are encoded protobuf
+    /// messages.
     pub async fn call(&self, method: Method, body: Bytes) -> Result<Bytes, Error> {
         self.call_by(Credentials::Server, method, body).await
     }
@@ -286,8 +288,8 @@ impl Core {
         result.unwrap_or(Err(Error::Stopped))
     }
 
-    /// Sends a client's request to the node. The turn that knows the reply sends `answer`. After
-    /// `timeout` the client gets an error.
+    /// Submits a client request to the node. The turn that produces the result sends it through the
+    /// responder. The client gets an error after `timeout`.
     pub fn ask(
         &self,
         by: Credentials,
@@ -329,12 +331,12 @@ impl Core {
         }
     }
 
-    /// Opens a watch stream. Each response is a part of its own.
+    /// Opens a watch stream that delivers one response per body part.
     pub fn open_watch(&self, by: Credentials) -> (StreamId, mpsc::UnboundedReceiver<Part>) {
         self.open_watch_for(by, false)
     }
 
-    /// Opens a watch stream. With `takes_several`, responses of one turn share a part.
+    /// Opens a watch stream. With `accepts_batches`, the responses of one turn share a body part.
     pub(crate) fn open_watch_for(
         &self,
         by: Credentials,
@@ -363,12 +365,12 @@ impl Core {
         self.input(Input::WatchClose { stream });
     }
 
-    /// Notes that the connection of a watch stream took one response.
+    /// Records that the connection consumed one response of a watch stream.
     pub fn watch_taken(&self, stream: StreamId) {
         self.watch_took(stream, 1);
     }
 
-    /// Notes that the connection of a watch stream took this many responses.
+    /// Records that the connection consumed `taken` responses of a watch stream.
     pub(crate) fn watch_took(&self, stream: StreamId, mut taken: usize) {
         if let Some(parts) = self.outbox.borrow_mut().streams.get_mut(&stream) {
             taken = parts.taken(taken);
@@ -377,22 +379,22 @@ impl Core {
         self.wake.notify_one();
     }
 
-    /// Answers a request on a watch stream in place of the node.
+    /// Sends a response on a watch stream without involving the node.
     pub(crate) fn answer_watch(&self, stream: StreamId, response: &Bytes) {
         if let Some(parts) = self.outbox.borrow_mut().streams.get_mut(&stream) {
             parts.push_own(response);
         }
     }
 
-    /// Waits until the node has taken all inputs that wait now, and the stream has room for more
-    /// answers or is gone.
+    /// Waits until the node has processed all currently queued inputs and the stream has capacity
+    /// for more responses or is closed.
     pub async fn watch_room(&self, stream: StreamId) {
         let mut turned = self.node.next_end();
         let last = self.inbox.borrow().last();
         self.wake.notify_one();
         loop {
             turned.await;
-            // Each response that a connection takes brings a turn, and so another look.
+            // Every consumed response triggers a turn, and with it another check.
             turned = self.node.next_end();
             if !self.inbox.borrow().has_taken(last) {
                 continue;
@@ -405,12 +407,12 @@ impl Core {
         }
     }
 
-    /// Watch responses that their connections have not taken.
+    /// Number of watch responses that their connections have not consumed yet.
     pub fn watch_responses_queued(&self) -> usize {
         self.outbox.borrow().streams.values().map(WatchParts::queued).sum()
     }
 
-    /// Whether a call waits for its answer, or a snapshot is being taken.
+    /// Whether any call or snapshot export is in progress.
     pub fn is_answering(&self) -> bool {
         !self.outbox.borrow().calls.is_empty()
             || self.long_answers.are_running()
@@ -440,8 +442,8 @@ impl Core {
             }
             let left = deadline.since(self.now());
             if left == 0 {
-                // The node has more to do at once: work that can wait, or more than one turn takes.
-                // Connections come first.
+                // The node has more work right away: background work, or more input than fits in
+                // one turn. Let the connections run first.
                 task::yield_now().await;
                 continue;
             }
@@ -472,7 +474,7 @@ impl Core {
                 Ok(()) => outbox.flight = Some(recorder),
                 Err(error) => {
                     let fields = [("error", Value::from(&error))];
-                    self.log.warn("the flight recorder has ended; the member goes on", &fields);
+                    self.log.warn("the flight recorder has stopped; the member keeps running", &fields);
                     recorder.give_up();
                 }
             }
@@ -517,7 +519,7 @@ impl Core {
             self.tell_request(&asked, error.is_none());
             self.turn_metrics.answered(asked, error.as_ref(), &self.disk_metrics);
         }
-        // The empty lists are kept, to use their memory again.
+        // Put the emptied vectors back to reuse their allocations.
         let mut outbox = self.outbox.borrow_mut();
         (outbox.answers, outbox.ended) = (answers, ended);
         drop(outbox);
@@ -528,7 +530,7 @@ impl Core {
         for event in events {
             self.handle(event);
         }
-        // Inputs that did not fit into this turn are taken at once by the next.
+        // Inputs that did not fit into this turn trigger the next one immediately.
         if self.inbox.borrow().is_empty() { deadline } else { self.now() }
     }
 
@@ -589,7 +591,7 @@ impl Core {
         &self.data_dir
     }
 
-    /// Notes that this member was removed from the cluster, as another member says.
+    /// Records that a peer reported this member as removed from the cluster.
     pub fn removed(&self) {
         self.phase.send_replace(Phase::Removed);
         self.wake.notify_one();
@@ -599,7 +601,7 @@ impl Core {
         *self.phase.borrow() == Phase::Removed
     }
 
-    /// Tells all clients that wait for an answer that there will be none.
+    /// Fails all pending client calls with `Error::Stopped`.
     pub fn give_up_calls(&self) {
         let calls = self.outbox.borrow_mut().calls.take_all();
         for waiter in calls.into_waiters() {
@@ -614,7 +616,7 @@ impl Core {
         self.disk.borrow().reader()
     }
 
-    /// Ends the recording, and lets the disk finish its work.
+    /// Stops the flight recorder and waits for the disk to finish its work.
     pub fn close(&self) {
         self.outbox.borrow_mut().flight = None;
         self.disk.borrow_mut().close();

@@ -11,8 +11,8 @@ use crate::machine::disk::lock::RETRY;
 use crate::machine::runtime::disk::{self, Disk};
 use crate::machine::runtime::time;
 
-/// Waits for the lock of the data directory, then opens it. A predecessor may still be ending, as
-/// in a rolling update. The wait has no limit, as in etcd: the operator decides how long to wait.
+/// Waits for the data directory's lock, then opens it. A previous process may still be exiting, as
+/// in a rolling update. Like etcd, this waits indefinitely and leaves the limit to the operator.
 pub async fn open(
     config: &ServerConfig,
     log: &Log,

@@ -1,4 +1,4 @@
-//! Begins the recording of a member, if `--flight-recorder` is set.
+//! Starts the flight recorder if `--flight-recorder` is set.
 
 use norn_flight::{Directory, Recorder};
 use norn_node::{Config, Time};
@@ -8,8 +8,8 @@ use crate::log::Log;
 use crate::machine::runtime::disk;
 use crate::machine::runtime::time::{self, Instant};
 
-/// Begins the recording. Call it before the node is opened; `now` is the time at which that
-/// happens. `None`: the recorder is off.
+/// Starts the recording, or returns `None` if the recorder is disabled. Call it before opening the
+/// node; `now` is the time at which the node is opened.
 ///
 /// # Errors
 /// The recording cannot be written.
@@ -25,9 +25,9 @@ pub fn begin(
         Directory { data_dir: config.data_dir.clone(), wal_dir: config.wal_dir.clone() };
     let zero = time::unix().saturating_sub(started.elapsed());
     let zero_unix_us = u64::try_from(zero.as_micros()).unwrap_or(u64::MAX);
-    // Members on one machine may share the folder, so each has a subfolder with its name.
+    // Members on one machine may share the directory, so each gets a subdirectory named after it.
     let name = match config.name.as_str() {
-        // As a folder name, `.` and `..` would lead to the shared folder or out of it.
+        // As directory names, `.` and `..` would refer to the shared directory or its parent.
         "." | ".." => config.name.replace('.', "_"),
         name => name.replace('/', "_"),
     };

@@ -1,4 +1,4 @@
-//! The program that an embedded server belongs to.
+//! The link between an embedded server and the program that embeds it.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -7,16 +7,17 @@ use std::sync::mpsc::{Receiver, Sender};
 use crate::connections::links::Links;
 use crate::machine::runtime::sync::{Notify, mpsc};
 
-/// The server's link to its program: it reports news, and receives orders.
+/// The server's end of the link: it reports events and receives commands.
 pub(crate) struct Owner {
     pub(crate) news: Sender<News>,
     pub(crate) stop: Arc<Notify>,
-    /// Orders of the program. `None`: they have been taken by [`killed`](Self::killed).
+    /// Commands from the embedding program. `None` once
+    /// [`run_until_killed`](Self::run_until_killed) has taken the receiver.
     pub(crate) orders: Cell<Option<mpsc::UnboundedReceiver<Order>>>,
     pub(crate) links: Arc<Links>,
 }
 
-/// Orders with which a program tests how the other members cope with a fault.
+/// Fault injection commands, for testing how the other members cope.
 pub(crate) enum Order {
     Pause(Pause),
     Kill,
@@ -27,7 +28,7 @@ pub(crate) enum Order {
 
 pub(crate) struct Pause {
     pub(crate) has_begun: Sender<()>,
-    /// Ends the pause: by a message, or when its sender is dropped.
+    /// The pause ends when a message arrives or the sender is dropped.
     pub(crate) over: Receiver<()>,
 }
 
@@ -39,7 +40,7 @@ pub(crate) enum News {
 
 impl Owner {
     pub(crate) fn serving(&self, addresses: Vec<String>) {
-        // An error means that the program does not listen.
+        // A send error means that the program is not listening.
         let _ = self.news.send(News::Serving(addresses));
     }
 
@@ -51,7 +52,7 @@ impl Owner {
         self.stop.notified().await;
     }
 
-    /// Follows orders, and returns when the server has to end at once.
+    /// Executes commands, and returns when the server must terminate immediately.
     pub(crate) async fn killed(&self) {
         let Some(mut orders) = self.orders.take() else { return std::future::pending().await };
         while let Some(order) = orders.recv().await {
@@ -61,8 +62,7 @@ impl Owner {
                 Order::Run(function) => function(),
                 Order::Pause(Pause { has_begun, over }) => {
                     let _ = has_begun.send(());
-                    // This blocks the thread on which the whole server runs, and so the server
-                    // stands still.
+                    // Blocks the thread that runs the whole server, which freezes it.
                     let _ = over.recv();
                 }
             }

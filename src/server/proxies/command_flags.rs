@@ -1,5 +1,5 @@
-//! Flags of the commands `nornd gateway` and `nornd grpc-proxy`: one table each, and error messages
-//! in etcd's words.
+//! Flag parsing for `nornd gateway` and `nornd grpc-proxy`: one table each, with etcd's error
+//! messages.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use norn_go::{parse_bool, parse_duration, parse_uint, quote};
 
 use crate::config::flags::{Flag, Kind, nearest_of};
 
-/// Values of a command's flags: those that were given, and defaults for the rest.
+/// A command's flag values, with defaults for those not given.
 #[derive(Debug)]
 pub struct CommandFlags {
     table: &'static [Flag],
@@ -15,10 +15,10 @@ pub struct CommandFlags {
 }
 
 impl CommandFlags {
-    /// Reads the flags of `start`.
+    /// Parses the flags of `start`.
     ///
     /// # Errors
-    /// Text for the user: an unknown flag, or a value that is missing or of the wrong kind.
+    /// A message for the user: an unknown flag, or a missing or invalid value.
     pub fn read(table: &'static [Flag], words: &[String]) -> Result<CommandFlags, String> {
         let mut values: Vec<String> = table.iter().map(|flag| flag.default.to_owned()).collect();
         let mut words = words.iter();
@@ -46,7 +46,7 @@ impl CommandFlags {
             let problem = match table[place].kind {
                 Kind::Bool => parse_bool(&value).err(),
                 Kind::Duration => parse_duration(&value).err(),
-                Kind::Uint if parse_uint(&value).is_none() => Some("it is no number".to_owned()),
+                Kind::Uint if parse_uint(&value).is_none() => Some("not a number".to_owned()),
                 _ => None,
             };
             if let Some(problem) = problem {
@@ -60,14 +60,14 @@ impl CommandFlags {
 
     pub fn text(&self, name: &str) -> &str {
         let place = self.table.iter().position(|flag| flag.name == name);
-        &self.values[place.expect("the code asks for flags of its table")]
+        &self.values[place.expect("flag is in the table")]
     }
 
     pub fn owned(&self, name: &str) -> String {
         self.text(name).to_owned()
     }
 
-    /// A value that is a list with commas. Spaces around its parts and empty parts are dropped.
+    /// Parses a comma-separated list, trimming whitespace and dropping empty items.
     pub fn list(&self, name: &str) -> Vec<String> {
         let parts = self.text(name).split(',').map(str::trim);
         parts.filter(|part| !part.is_empty()).map(str::to_owned).collect()
@@ -94,8 +94,8 @@ fn help(command: &str, about: &str, table: &[Flag]) -> String {
     text
 }
 
-/// Takes the command out of the words: the first that is neither a flag nor a flag's value. Flags
-/// may stand before it. Returns the command and all other words.
+/// Extracts the subcommand: the first argument that is neither a flag nor a flag's value. Flags may
+/// precede it. Returns the subcommand and the remaining arguments.
 fn split<'a>(table: &[Flag], words: &'a [String]) -> (Option<&'a str>, Vec<String>) {
     let takes_next = |word: &str| {
         let name = word.strip_prefix("--").filter(|name| !name.contains('='));
@@ -113,7 +113,7 @@ fn split<'a>(table: &[Flag], words: &'a [String]) -> (Option<&'a str>, Vec<Strin
     (place.map(|place| words[place].as_str()), rest)
 }
 
-/// Runs `nornd COMMAND start`. `words` are the arguments behind `COMMAND`. Returns the exit code.
+/// Runs `nornd COMMAND start`. `args` are the arguments after `COMMAND`. Returns the exit code.
 pub fn run(
     (command, about): (&str, &str),
     table: &'static [Flag],

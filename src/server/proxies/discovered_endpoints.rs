@@ -14,12 +14,12 @@ pub struct Domain {
     pub service_name: String,
     /// Whether all endpoints are accepted unchecked, also those without TLS.
     pub takes_plain_text: bool,
-    /// Certificate authorities for endpoints with TLS. Empty: those of the system.
+    /// CA file for TLS endpoints. If empty, the system's CAs are used.
     pub trusted_ca_file: String,
 }
 
-/// Returns the URLs of all accepted endpoints. Unless `takes_plain_text` is set, an endpoint needs
-/// TLS and a certificate that we trust.
+/// Returns the URLs of all accepted endpoints. Unless `allow_plaintext` is set, an endpoint must
+/// use TLS with a trusted certificate.
 ///
 /// # Errors
 /// The DNS query fails, or no endpoint is left.
@@ -48,7 +48,7 @@ pub async fn find(domain: &Domain, log: &Log) -> Result<Vec<String>, String> {
         }
     }
     match found.is_empty() {
-        true => Err("no endpoint was found that may be used".to_owned()),
+        true => Err("no usable endpoint was found".to_owned()),
         false => Ok(found),
     }
 }

@@ -1,5 +1,5 @@
-//! `nornd grpc-proxy`: clients' calls go to the cluster over few connections. Clients share watches
-//! of the same keys, lease renewals and cached reads.
+//! `nornd grpc-proxy`: multiplexes client calls onto a few connections to the cluster. Clients
+//! share watches on the same keys, lease renewals and cached reads.
 
 mod authorization;
 mod calls;
@@ -46,14 +46,14 @@ struct Proxy {
     request_bytes_max: usize,
     is_profiled: bool,
     logs_calls: bool,
-    /// Connects to members for their HTTP/1.1 pages, such as metrics.
+    /// Connects to members' HTTP/1.1 endpoints, such as metrics.
     page_dialer: Dialer,
     log: Rc<Log>,
 }
 
-/// Runs the command `grpc-proxy`. `words` are the arguments behind it. Returns the exit code.
+/// Runs the `grpc-proxy` command with the arguments that follow it. Returns the exit code.
 pub fn run(words: &[String]) -> i32 {
-    let about = "Passes calls on to the members of a cluster, and shares what many clients ask for";
+    let about = "Forwards calls to the members of a cluster, coalescing watches and lease renewals and caching reads";
     command_flags::run(("grpc-proxy", about), FLAGS, words, |flags| {
         let options = Options::of(&flags)?;
         let log = Log::new(if options.is_verbose { "debug" } else { "info" }, "json", "default")?;
@@ -64,7 +64,7 @@ pub fn run(words: &[String]) -> i32 {
 /// Serves with the flags of `grpc-proxy start`, on the runtime of the caller.
 ///
 /// # Errors
-/// The text for the operator: a flag is wrong, or nothing can be served with it.
+/// A message for the operator: a flag is invalid, or the proxy cannot serve with it.
 pub async fn serve_with(flags: &[String], log: Rc<Log>) -> Result<(), String> {
     let flags = command_flags::CommandFlags::read(FLAGS, flags)?;
     serve(Options::of(&flags)?, log).await
@@ -74,7 +74,7 @@ pub async fn serve_with(flags: &[String], log: Rc<Log>) -> Result<(), String> {
 async fn serve(mut options: Options, log: Rc<Log>) -> Result<(), String> {
     if options.has_leasing_prefix {
         let text =
-            "--experimental-leasing-prefix has no effect: the members answer linearizable reads";
+            "--experimental-leasing-prefix has no effect: the members serve linearizable reads";
         log.warn(text, &[]);
     }
     if !options.domain.name.is_empty() {
@@ -145,7 +145,7 @@ fn proxy(options: &mut Options, log: &Rc<Log>) -> Result<Proxy, String> {
     })
 }
 
-/// Asks the cluster for its list of members every now and then.
+/// Periodically refreshes the endpoints from the cluster's member list.
 async fn sync(upstream: Rc<GrpcClient>, every: std::time::Duration) {
     let call = Call::own("/etcdserverpb.Cluster/MemberList");
     loop {
@@ -153,7 +153,7 @@ async fn sync(upstream: Rc<GrpcClient>, every: std::time::Duration) {
         let request = MemberListRequest { linearizable: true }.encode_to_vec().into();
         let Ok(answer) = upstream.ask(&call, &request, true).await else { continue };
         let Ok(answer) = MemberListResponse::decode(answer) else { continue };
-        // Learners are left out, because they answer few calls.
+        // Skip learners, which serve only a few kinds of calls.
         let voters = answer.members.into_iter().filter(|member| !member.is_learner);
         let urls: Vec<String> = voters.flat_map(|member| member.client_ur_ls).collect();
         if !urls.is_empty() {

@@ -1,5 +1,5 @@
-//! `nornd gateway start`: passes TCP connections on to the members of a cluster, for clients that
-//! know only one address.
+//! `nornd gateway start`: a TCP proxy in front of a cluster's members, for clients that know only
+//! one address.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -15,33 +15,33 @@ use crate::machine::runtime::{self, task, time};
 use crate::proxies::command_flags::{self, CommandFlags};
 use crate::proxies::discovered_endpoints::{self, Domain};
 
-/// Time to connect to an endpoint.
+/// Timeout for connecting to an endpoint.
 const DIAL: Duration = Duration::from_secs(5);
 /// Pause after a failed accept, for example with too many open files.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
 const FLAGS: &[Flag] = &[
-    flag("listen-addr", Kind::Text, "127.0.0.1:23790", "where clients connect to"),
+    flag("listen-addr", Kind::Text, "127.0.0.1:23790", "address to listen on for clients"),
     flag(
         "endpoints",
         Kind::Text,
         "127.0.0.1:2379",
-        "client addresses of the members, with commas between them",
+        "comma-separated client addresses of the members",
     ),
-    flag("discovery-srv", Kind::Text, "", "domain whose SRV records name the members"),
-    flag("discovery-srv-name", Kind::Text, "", "suffix of the service names in these records"),
+    flag("discovery-srv", Kind::Text, "", "domain to query for SRV records of the members"),
+    flag("discovery-srv-name", Kind::Text, "", "suffix of the SRV service name"),
     flag(
         "insecure-discovery",
         Kind::Bool,
         "false",
-        "take members without TLS from these records, too",
+        "also accept discovered members that do not use TLS",
     ),
-    flag("trusted-ca-file", Kind::Text, "", "authorities for members that were found so"),
+    flag("trusted-ca-file", Kind::Text, "", "CA file for verifying discovered members"),
     flag(
         "retry-delay",
         Kind::Duration,
         "1m0s",
-        "after how long an endpoint that failed is tried again",
+        "delay before retrying a failed endpoint",
     ),
 ];
 
@@ -91,10 +91,10 @@ struct Endpoint {
     is_active: Cell<bool>,
 }
 
-/// Passes connections on until the process ends.
+/// Forwards connections until the process exits.
 ///
 /// # Errors
-/// No endpoint was found, or the address to listen on is taken.
+/// No endpoint was found, or the listen address is in use.
 pub async fn serve(options: Options, log: Log) -> Result<(), String> {
     let endpoints = match options.domain.name.as_str() {
         "" => options.endpoints.clone(),
@@ -143,7 +143,7 @@ async fn pass_on(mut client: Stream, endpoints: Rc<[Endpoint]>, turn: usize, log
                     "deactivated endpoint",
                     &[
                         ("address", (&endpoint.address).into()),
-                        ("interval", Value::Text("until it answers")),
+                        ("interval", Value::Text("until it responds")),
                         ("error", (&error).into()),
                     ],
                 );
@@ -160,7 +160,7 @@ async fn connect(address: &str) -> Result<Stream, String> {
     Ok(stream)
 }
 
-/// Tries failed endpoints again, with pauses of `every`.
+/// Retries inactive endpoints once per `interval`.
 async fn revive(endpoints: Rc<[Endpoint]>, log: Rc<Log>, every: Duration) {
     loop {
         time::sleep(every.max(Duration::from_millis(1))).await;
@@ -173,9 +173,9 @@ async fn revive(endpoints: Rc<[Endpoint]>, log: Rc<Log>, every: Duration) {
     }
 }
 
-/// Runs the command `gateway`. `words` are the arguments behind it. Returns the exit code.
+/// Runs the `gateway` command with the arguments that follow it. Returns the exit code.
 pub fn run(words: &[String]) -> i32 {
-    let about = "Passes connections on to the members of a cluster";
+    let about = "Forwards TCP connections to the members of a cluster";
     command_flags::run(("gateway", about), FLAGS, words, |flags| {
         let options = Options::of(&flags)?;
         let log = Log::new("info", "json", "default")?;

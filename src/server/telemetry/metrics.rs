@@ -1,5 +1,5 @@
 //! Metrics in Prometheus' text format, with etcd's names, help texts and buckets. Norn's own
-//! begin with `norn_`. Of other names, a test allows those in `tests/it/metrics.txt` only.
+//! metrics start with `norn_`. A test restricts all other names to those in `tests/it/metrics.txt`.
 //!
 //! Some of etcd's metrics are missing here, or never change:
 //! - `go_*` is missing, because there is no Go runtime.
@@ -26,7 +26,7 @@ use crate::formats::prometheus::{Histogram, Page};
 pub use crate::machine::disk::DiskMetrics;
 use crate::machine::runtime::disk::Reader;
 
-/// All sources of the numbers on the page.
+/// Everything that the metrics are collected from.
 pub struct Numbers<'a> {
     pub node: &'a Node<Reader>,
     pub turns: &'a TurnMetrics,
@@ -34,24 +34,24 @@ pub struct Numbers<'a> {
     pub grpc: &'a GrpcMetrics,
     pub members: &'a NetworkMetrics,
     pub health: &'a HealthMetrics,
-    /// Watch responses that their connections have not taken.
+    /// Number of watch responses that their connections have not consumed yet.
     pub watch_responses_queued: usize,
-    /// Number of times that the page was made before.
+    /// Number of previous scrapes.
     pub scrapes: u64,
 }
 
-/// A type that has all the numbers.
+/// Gives access to the [`MetricSources`].
 pub trait Measured {
-    /// Calls `look` with the numbers for one page.
+    /// Calls `f` with the sources for one scrape.
     fn measured<T>(&self, look: impl FnOnce(&Numbers<'_>) -> T) -> T;
 }
 
-/// Writes the system's figures for this process, such as memory and open files.
+/// Writes process metrics such as memory and open files.
 pub fn write_process(page: &mut Page) {
     process::write(page);
 }
 
-/// The whole page as text.
+/// Renders all metrics as text.
 pub fn page(measured: &impl Measured) -> String {
     measured.measured(write)
 }
@@ -78,7 +78,7 @@ fn write(numbers: &Numbers<'_>) -> String {
     page.gauge(
         "etcd_disk_defrag_inflight",
         "Whether or not defrag is active on the member. 1 means active, 0 means not.",
-        // A defragmentation has nothing to do here, and ends at once.
+        // Defragmentation has nothing to do in Norn and finishes immediately.
         0.0,
     );
     let mut family = page.counters(
@@ -98,7 +98,7 @@ fn write(numbers: &Numbers<'_>) -> String {
     page.finish()
 }
 
-/// Writes the metrics that stay at 0: see the top of this file.
+/// Writes the metrics that are always 0. See the module documentation.
 fn write_still(page: &mut Page) {
     let empty = Histogram::disk();
     for (name, help) in [

@@ -1,9 +1,8 @@
-//! Tracing of requests: how long each waited for a turn, for the disk and for a quorum, and how
-//! long it took to apply and to answer. Each request becomes a span of the crate `tracing`, and a
-//! layer sends these spans to an OpenTelemetry collector.
+//! Request tracing: how long each request waited for a turn, for the disk and for a quorum, and how
+//! long it took to apply and respond. Each request becomes a `tracing` span, which a layer sends to
+//! an OpenTelemetry collector.
 //!
-//! The node takes no part in this. How far a request is can be seen from outside, by the indexes of
-//! the log.
+//! The node is not involved. A request's progress is inferred from the raft log indexes.
 
 mod collector;
 mod export;
@@ -28,8 +27,7 @@ use crate::log::Log;
 use crate::machine::runtime::time::{self, Instant};
 use crate::machine::runtime::{self, task};
 
-/// Number of requests that are followed at once. Following more would cost as much as answering
-/// them.
+/// Maximum number of requests traced at once. Tracing more would cost as much as serving them.
 const FOLLOWED_MAX: usize = 10_000;
 const MILLION: u64 = 1_000_000;
 
@@ -65,7 +63,7 @@ impl Parent {
     }
 }
 
-/// A followed request when it arrives.
+/// A request that was sampled for tracing.
 #[derive(Clone, Copy, Debug)]
 pub struct Request {
     trace: u128,
@@ -76,12 +74,12 @@ pub struct Request {
     began: Instant,
 }
 
-/// A followed request with the times of its steps so far.
+/// A traced request and the times of the stages it has reached.
 struct Followed {
     request: Request,
     taken: Option<Instant>,
-    /// Index of the request's entry in the log, or a later one. `None`: it has no entry, or another
-    /// member leads.
+    /// The index of the request's log entry, or a later one. `None` if it has no entry or this
+    /// member is not the leader.
     index: Option<Index>,
     is_on_disk: Option<Instant>,
     is_committed: Option<Instant>,
@@ -103,8 +101,8 @@ impl Telemetry {
         }))
     }
 
-    /// Decides whether a request is followed. The client's header decides; without one, chance
-    /// does.
+    /// Decides whether to trace a request. The client's `traceparent` header decides if present,
+    /// and otherwise the sampling rate.
     pub fn begin(
         &self,
         headers: &impl Metadata,
@@ -123,23 +121,23 @@ impl Telemetry {
         Some(Request { trace, parent: parent.map(|p| p.span), service, method, unix, began })
     }
 
-    /// Follows a request that is given to the node.
+    /// Starts tracing a request that is submitted to the node.
     pub fn follow(&self, token: Token, request: Request) {
         let followed =
             Followed { request, taken: None, index: None, is_on_disk: None, is_committed: None };
         self.followed.borrow_mut().insert(token, followed);
     }
 
-    /// Notes the progress of all followed requests after a turn. `began` is the start of the turn,
-    /// and `disk_done` is when the disk finished its last work for it.
+    /// Updates all traced requests after a turn. `began` is the start of the turn, and `disk_done`
+    /// is when the disk finished its last work for it.
     pub fn turned<R: Reader>(&self, began: Instant, disk_done: Instant, node: &Node<R>) {
         let raft = node.raft();
         let has_grown = self.log_end.replace(raft.last_index()) < raft.last_index();
         for followed in self.followed.borrow_mut().values_mut() {
             if followed.taken.is_none() {
                 followed.taken = Some(began);
-                // Entries that were proposed in this turn are at the end of the log, and are synced
-                // at once.
+                // Entries proposed in this turn are at the end of the log and are synced
+                // immediately.
                 let is_in_log = has_grown || raft.last_index() > raft.committed();
                 followed.index = (raft.is_leader() && is_in_log).then(|| raft.last_index());
             }
@@ -153,18 +151,18 @@ impl Telemetry {
         }
     }
 
-    /// Ends a request with its answer. `began` is the start of the turn that answered it, `applied`
-    /// is when that turn had applied it, and `code` is the gRPC status.
+    /// Finishes a request's trace. `began` is the start of the turn that completed it, `applied` is
+    /// when that turn had applied it, and `code` is the gRPC status.
     pub fn end(&self, token: Token, began: Instant, applied: Instant, code: u8) {
         let Some(followed) = self.followed.borrow_mut().remove(&token) else { return };
         let Request { trace, parent, service, method, unix, began: asked } = followed.request;
         let since = |at: Instant| (at - asked).as_nanos() as u64;
         let taken = followed.taken.unwrap_or(began);
         let committed = followed.is_committed.unwrap_or(began);
-        // A quorum may have been quicker than our disk. Then the request did not wait for our disk.
+        // If a quorum was faster than the local disk, the request did not wait for the disk.
         let on_disk = followed.is_on_disk.filter(|at| *at <= committed).unwrap_or(taken);
         with_default(&self.spans, || {
-            // Each number is the end of a step, in nanoseconds since the request arrived.
+            // Each value is the end of a stage, in nanoseconds since the request arrived.
             drop(tracing::info_span!(
                 target: SPANS,
                 "request",

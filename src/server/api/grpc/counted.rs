@@ -10,7 +10,7 @@ use crate::connections::reply::{Body, Part, frame_lengths};
 use crate::members::core::Core;
 use crate::telemetry::metrics::Started;
 
-/// A stream of answers that counts its messages and its end.
+/// A response stream that records metrics for its messages and its end.
 pub struct Counted {
     core: Rc<Core>,
     /// `None`: the stream has ended.
@@ -49,7 +49,7 @@ impl Counted {
 
 impl Drop for Counted {
     fn drop(&mut self) {
-        // The client left before the end.
+        // The client cancelled before the end.
         self.end(norn_node::Code::Canceled as u8);
     }
 }

@@ -1,4 +1,4 @@
-//! gRPC's health service. It knows only the service with the empty name, which stands for the whole
+//! The gRPC health service. It knows only the empty service name, which stands for the whole
 //! server.
 
 use std::rc::Rc;
@@ -26,7 +26,7 @@ const SERVICE_UNKNOWN: &[u8] = &[0x08, 3];
 /// value is the response above.
 pub const LIST: &[u8] = &[0x0a, 4, 0x12, 2, 0x08, 1];
 
-/// Whether the message asks for the whole server. Some libraries write the empty name out.
+/// Whether the request is for the whole server. Some libraries encode the empty name explicitly.
 fn is_known(message: Bytes) -> Result<bool, Status> {
     decode::<HealthCheckRequest>(message).map(|request| request.service.is_empty())
 }

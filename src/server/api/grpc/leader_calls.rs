@@ -1,5 +1,5 @@
-//! Calls that only the leader can answer. Another member passes them on to the leader. The answer
-//! to a downgrade is made here, too.
+//! Calls that only the leader can serve, which other members forward to it. Downgrade is handled
+//! here too.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ const FORWARD_RETRY: Duration = Duration::from_millis(50);
 
 /// Renews a lease.
 pub async fn renew(caller: &Caller, message: Bytes) -> Result<Bytes, Status> {
-    // Most renewals arrive at the leader. The call for the other case is boxed, so that it takes no
+    // Most renewals arrive at the leader. The forwarding future is boxed, so that it takes no
     // memory unless it is needed.
     match caller.call(Method::LeaseKeepAlive, message.clone()).await {
         Err(Error::NotPrimaryLessor) => Box::pin(renew_at_leader(caller, message)).await,
@@ -77,8 +77,8 @@ pub(super) fn header(core: &Core) -> pb::ResponseHeader {
     }
 }
 
-/// Asks this member's node first. While this member does not lead, it also asks the leader, until
-/// one of them answers.
+/// Tries the local node first. While this member is not the leader, it also forwards the call,
+/// retrying until one of them responds.
 async fn at_leader(
     caller: &Caller,
     (method, message): (Method, Bytes),
@@ -121,8 +121,8 @@ async fn at_leader(
     }
 }
 
-/// Returns when the present leader has been given up. One that has lost its power never answers, and
-/// a short lease would end before the request times out.
+/// Resolves when the leader changes. A leader that has lost power never responds, and a short lease
+/// would expire before the request times out.
 async fn leader_changes(core: &Core) {
     let leader = || core.with_node(|node| node.raft().leader());
     let asked = leader();
@@ -141,7 +141,7 @@ fn leader_urls(core: &Core) -> Vec<String> {
     })
 }
 
-/// Refusals of a promotion that remain when the leader is asked again.
+/// Promotion errors that a retry would not change.
 const PROMOTION_REFUSED: [Error; 7] = [
     Error::LearnerNotReady,
     Error::MemberNotLearner,
@@ -152,7 +152,7 @@ const PROMOTION_REFUSED: [Error; 7] = [
     Error::AuthOldRevision,
 ];
 
-/// Promotes a learner. The leader decides, because only it knows how far the learner is.
+/// Promotes a learner. The leader decides, because only it knows the learner's progress.
 pub async fn promote(caller: &Caller, message: Bytes) -> Result<Bytes, Status> {
     let id = pb::MemberPromoteRequest::decode(message.clone())
         .map_err(|error| Status::from(Error::Malformed(error.to_string())))?
@@ -172,14 +172,14 @@ pub async fn promote(caller: &Caller, message: Bytes) -> Result<Bytes, Status> {
                 let path = format!("/members/promote/{id}");
                 match caller.transport.post_for(&url, &path, token).await {
                     Ok((200, _)) => {
-                        // Every member knows the list of members. This one has the new list when it
-                        // has applied the change.
+                        // A linearizable list returns the new members once this member has applied
+                        // the change.
                         let list = pb::MemberListRequest { linearizable: true };
                         let body = list.encode_to_vec().into();
                         return caller.call(Method::MemberList, body).await.map_err(Status::from);
                     }
                     Ok((404, _)) => return Err(Error::MemberNotFound.into()),
-                    // Other errors may be over in a moment: perhaps this member leads no more.
+                    // Other errors may be transient: that member may have lost leadership.
                     Ok((_, body)) => {
                         let text = String::from_utf8_lossy(&body).into_owned();
                         let is_said = |error: &&Error| text.contains(&error.to_string());

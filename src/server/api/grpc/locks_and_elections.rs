@@ -1,7 +1,6 @@
-//! Locks and elections for clients that can only make calls. These are the recipes of etcd's client
-//! library, run inside the server. Lock and election are both a queue of keys under one prefix,
-//! ordered by the revision that created them. Each client waits until no older key is left. See
-//! api.md 3.9 and 3.10.
+//! The lock and election services: the recipes of etcd's client library, run inside the server for
+//! clients that can only make RPCs. Both are a queue of keys under one prefix, ordered by create
+//! revision. Each client waits until no older key is left. See api.md 3.9 and 3.10.
 
 use std::fmt::Write as _;
 
@@ -18,9 +17,9 @@ use crate::connections::reply::{Body, FRAME_HEAD_BYTES, Part, Status, framed};
 use crate::machine::runtime::sync::mpsc;
 use crate::machine::runtime::{self, task};
 
-/// Life in seconds of the lease for a client that brings none.
+/// TTL in seconds of the lease for a client that provides none.
 const LEASE_TTL: i64 = 60;
-/// Number of answers that wait for a slow observer. At this number the observation pauses.
+/// Number of responses buffered for a slow observer before the observation pauses.
 const LEADERS_MAX: usize = 4;
 
 pub async fn run(caller: &Caller, recipe: Recipe, message: Bytes) -> Result<Bytes, Status> {
@@ -46,10 +45,10 @@ fn unknown(error: impl std::fmt::Display) -> Status {
     Status::new(Code::Unknown, error.to_string())
 }
 
-/// The simple calls of which recipes are made.
+/// An in-process client that runs the recipes.
 struct Inner<'a>(&'a Caller);
 
-/// A place in a queue.
+/// A client's key in the queue of a lock or election.
 struct Place {
     key: Bytes,
     /// Revision that created the key. It decides the order in the queue.
@@ -192,8 +191,8 @@ impl Inner<'_> {
         Ok(reply.id)
     }
 
-    /// Waits until no key under the prefix is older than `revision`. It watches only the youngest
-    /// of the older keys. So each key that goes wakes one client, not all.
+    /// Waits until no key under the prefix is older than `revision`. It watches only its immediate
+    /// predecessor, so each deletion wakes one client instead of all.
     async fn wait_for_older(&self, prefix: &Bytes, revision: i64) -> Result<(), Status> {
         let youngest = pb::RangeRequest {
             limit: 1,
@@ -228,8 +227,8 @@ impl Inner<'_> {
     }
 }
 
-/// Reports the leader of an election: each value of the leader's key until the key goes, then those
-/// of the next leader.
+/// Streams the leader of an election: each value of the leader's key until it is deleted, then
+/// those of the next leader.
 pub fn observe(caller: &Caller, message: Bytes) -> Result<Body, Status> {
     let request: election::LeaderRequest = streams::decode(message)?;
     let (sender, parts) = mpsc::channel(LEADERS_MAX);
@@ -238,7 +237,7 @@ pub fn observe(caller: &Caller, message: Bytes) -> Result<Body, Status> {
         let prefix = prefix(&request.name);
         let gone = sender.clone();
         let status = runtime::select! {
-            // `follow` ends only with an error, and etcd has one text for all of them.
+            // `follow_leader` only ends with an error, and etcd has one message for all of them.
             _ = follow(&caller, &prefix, &sender) => unknown("election: observe closed early"),
             () = gone.closed() => Status::OK,
         };
@@ -305,8 +304,8 @@ async fn tell(
     sender.send(part).await.map_err(|_| unknown("the observer has gone"))
 }
 
-/// Removes the key of a client that gives up while it waits in the queue: it left, took too long or
-/// met an error.
+/// Removes a client's key from the queue if it stops waiting: it cancelled, timed out or hit an
+/// error.
 struct Leave<'a> {
     caller: &'a Caller,
     leaves: Option<pb::TxnRequest>,
@@ -317,14 +316,14 @@ impl Drop for Leave<'_> {
         if let Some(request) = self.leaves.take() {
             let caller = self.caller.clone();
             task::spawn_local(async move {
-                // If the call fails, the key goes when its lease expires.
+                // If the call fails, the key is deleted when its lease expires.
                 let _ = caller.call(Method::Txn, request.encode_to_vec().into()).await;
             });
         }
     }
 }
 
-/// A watch stream of the server itself, with one watch.
+/// An internal watch stream with a single watch.
 struct Watcher<'a> {
     caller: &'a Caller,
     stream: StreamId,
@@ -424,8 +423,7 @@ fn delete(key: &Bytes) -> pb::TxnRequest {
     pb::TxnRequest { success: vec![delete_op(key)], ..Default::default() }
 }
 
-/// A transaction that deletes the key of a place, if it is still the key that was created at that
-/// revision.
+/// A transaction that deletes the entry's key if it still has the same create revision.
 fn resignation(place: &Place) -> pb::TxnRequest {
     pb::TxnRequest {
         compare: vec![made_at(&place.key, place.revision)],
@@ -434,7 +432,7 @@ fn resignation(place: &Place) -> pb::TxnRequest {
     }
 }
 
-/// A comparison that is true if the key was created at this revision. 0: if the key does not exist.
+/// A comparison that the key has this create revision; 0 means that it does not exist.
 fn made_at(key: &Bytes, revision: i64) -> pb::Compare {
     pb::Compare {
         result: compare::CompareResult::Equal as i32,
@@ -457,7 +455,7 @@ fn listed(reply: &pb::TxnResponse, at: usize) -> &[mvccpb::KeyValue] {
     }
 }
 
-/// The revision that created the first of these keys. 0: there is none.
+/// The create revision of the first of those keys, or 0 if there is none.
 fn made(reply: &pb::TxnResponse, at: usize) -> i64 {
     listed(reply, at).first().map_or(0, |kv| kv.create_revision)
 }

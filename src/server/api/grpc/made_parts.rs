@@ -1,6 +1,5 @@
-//! A stream of parts that a single future makes. It makes a part when the connection asks for one.
-//! The future stays in its place, so a part costs no more than its own work.
-//! `futures_util::stream::unfold` would move the whole future for each part.
+//! A generator: a stream whose items are produced on demand by a single future. The future stays
+//! pinned in place, whereas `futures_util::stream::unfold` would move it for each item.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -12,8 +11,7 @@ use futures_util::Stream;
 
 use crate::connections::reply::{Part, Status};
 
-/// Makes a stream from the parts that `make` hands over. The status that it returns ends the
-/// stream.
+/// Creates a stream of the parts that `make` yields. The status that it returns ends the stream.
 pub fn made_by<F: Future<Output = Status>>(
     make: impl FnOnce(Hand) -> F,
 ) -> impl Stream<Item = Part> {
@@ -22,12 +20,12 @@ pub fn made_by<F: Future<Output = Status>>(
     MadeParts { maker, handed }
 }
 
-/// The place where the future leaves its next part.
+/// The handle through which the future yields its next part.
 pub struct Hand(Rc<Cell<Option<Part>>>);
 
 impl Hand {
-    /// Hands over a part, and returns when the connection wants another. No waker is needed,
-    /// because the connection runs this future when it asks.
+    /// Yields a part, and resolves when the connection wants another. No waker is needed, because
+    /// the connection polls this future when it does.
     pub async fn over(&self, part: Part) {
         self.0.set(Some(part));
         let mut is_taken = false;

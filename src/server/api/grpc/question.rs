@@ -1,4 +1,4 @@
-//! The messages of a client's call, from gRPC or from the gateway.
+//! The request messages of a call, from gRPC or from the gateway.
 
 use std::future::poll_fn;
 use std::task::{Context, Poll, Waker, ready};
@@ -17,7 +17,7 @@ pub struct Question {
     pub caller: Caller,
     pub(super) route: usize,
     pub(super) source: Source,
-    /// The caller's signed token, if it may expire before the last message arrives.
+    /// The caller's JWT, if it may expire before the last message arrives.
     pub(super) expiring: Option<Expiring>,
 }
 
@@ -55,7 +55,7 @@ impl Question {
         self.expiring.as_ref().is_some_and(|token| token.ended().is_some())
     }
 
-    /// The next message if it has arrived. `None`: it has not.
+    /// Returns the next message without waiting. `None` if it has not arrived.
     pub fn next_if_there(&mut self) -> Option<Option<Result<Bytes, Status>>> {
         match self.poll_next(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(next) => Some(next),

@@ -37,7 +37,8 @@ async fn run(
     let message = message.unwrap_or_else(|| Err(Status::new(Code::Internal, "unexpected EOF")))?;
     ScrubRequest::decode(message).map_err(|error| Error::Malformed(error.to_string()))?;
     let core = &caller.core;
-    // A scrub needs the permission of HashKV. That of a future revision is checked, and costs nothing.
+    // A scrub requires the same permission as HashKV. Hashing a future revision checks it at no
+    // cost.
     let probe = pb::HashKvRequest { revision: i64::MAX }.encode_to_vec().into();
     match core.call_by(caller.by.clone(), Method::HashKv, probe).await {
         Ok(_) | Err(Error::FutureRevision) => {}

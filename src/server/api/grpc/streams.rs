@@ -1,5 +1,4 @@
-//! Calls with more than one question or answer: watches, lease renewals, streamed ranges and
-//! snapshots.
+//! Streaming calls: watches, lease keep-alives, range streams and snapshots.
 
 use std::pin::Pin;
 use std::rc::Rc;
@@ -35,27 +34,27 @@ use crate::telemetry::metrics::StreamFailure;
 #[doc(hidden)]
 pub use crate::compat::health_watch;
 
-/// Parts of a stream that wait for their connection. At this number the producer pauses.
+/// Number of parts buffered for the connection before the producer pauses.
 const PARTS_MAX: usize = 4;
-/// Bytes of a range that are read before other threads read the rest. Most ranges have no more, and waking another thread costs as much as reading a
-/// hundred keys.
+/// Bytes of a range that are read on this thread before another thread reads the rest. Most ranges
+/// are smaller, and waking another thread costs as much as reading a hundred keys.
 const BEGINNING_BYTES: usize = 512 << 10;
 /// Bytes per message of a snapshot, as etcd sends them.
 const BLOB_BYTES: usize = 32 << 10;
-/// Number of checks without a leader after which a stream that needs one ends. There is an election
-/// timeout between two checks.
+/// Number of consecutive checks without a leader after which a stream that requires one ends.
+/// Checks are one election timeout apart.
 const LEADERLESS_MAX: u32 = 3;
-/// Requests of a watch stream that go to the node before its waiting answers are counted. Each
-/// request has at most one answer. So this number and `RESPONSES_IN_FLIGHT_MAX` limit what a client
-/// that never reads can leave waiting here.
+/// Number of watch requests passed to the node between checks for backpressure. Each has at most
+/// one response, so this and `RESPONSES_IN_FLIGHT_MAX` bound what a client that never reads can
+/// leave buffered.
 const WATCH_REQUESTS_MAX: usize = 64;
-/// Number of renewals of one stream that run at the same time. A follower passes each of them on to
-/// the leader in a request of its own.
+/// Number of concurrent renewals per stream. A follower forwards each to the leader in a separate
+/// request.
 const RENEWALS_MAX: usize = 32;
 
 pub fn watch(question: Question, needs_leader: bool) -> Body {
     let core = Rc::clone(&question.caller.core);
-    // Calls from within this process take each response by itself.
+    // In-process callers take one response at a time.
     let takes_several = matches!(question.source, Source::Client { .. });
     let (stream, parts) = question.caller.open_watch_for(takes_several);
     let reader = Rc::clone(&core);
@@ -75,13 +74,13 @@ pub fn watch(question: Question, needs_leader: bool) -> Body {
     Body::pulled(WatchResponses { core, stream, parts })
 }
 
-/// Responses of one watch stream. Taking a response makes room for another. Dropping this value
-/// ends the stream.
+/// The responses of one watch stream. Consuming one frees capacity for another. Dropping this
+/// closes the stream.
 struct WatchResponses {
     core: Rc<Core>,
     stream: StreamId,
-    /// The channel has no limit of its own, but stays short: from `RESPONSES_IN_FLIGHT_MAX` on the
-    /// node sends no more events, and no more requests are read.
+    /// The channel is unbounded but stays short: at `RESPONSES_IN_FLIGHT_MAX` the node stops
+    /// sending events, and no more requests are read.
     parts: mpsc::UnboundedReceiver<Part>,
 }
 
@@ -103,9 +102,9 @@ impl Drop for WatchResponses {
     }
 }
 
-/// Reads the requests of a watch stream until the client sends no more. It pauses while too many
-/// answers wait, and HTTP/2 then stops the client. A client that closed only its sending side still
-/// gets its events, without this task.
+/// Reads the requests of a watch stream until the client half-closes. It pauses while too many
+/// responses are buffered, and HTTP/2 flow control then stops the client. A half-closed stream
+/// still gets its events without this task.
 async fn read_watch(core: &Rc<Core>, mut question: Question, stream: StreamId) {
     let mut given = 0;
     while let Some(next) = question.next().await {
@@ -117,15 +116,14 @@ async fn read_watch(core: &Rc<Core>, mut question: Question, stream: StreamId) {
             }
         };
         if let Credentials::Token(_) = question.caller.by {
-            // The node learns a token later than the member that issued it, so this call waits
-            // until the node has caught up. If the token is wrong, the node answers the watch
-            // request with an error.
+            // The node learns of a token later than the member that issued it, so this call waits
+            // until it has caught up. If the token is invalid, the node rejects the watch request.
             let known = question.caller.call(Method::Identify, Bytes::new()).await;
             if let Err(error) = known
                 && question.has_expired()
                 && creates_watch(&body)
             {
-                // Clients match answers with requests by their order, so earlier answers go first.
+                // Clients match responses to requests by order, so earlier responses go first.
                 core.watch_room(stream).await;
                 core.answer_watch(stream, &refusal(core, &error));
                 continue;
@@ -140,7 +138,7 @@ async fn read_watch(core: &Rc<Core>, mut question: Question, stream: StreamId) {
     }
 }
 
-/// The answer to a client that may not create this watch.
+/// The response to a client that may not create this watch.
 fn refusal(core: &Core, error: &Error) -> Bytes {
     let response = pb::WatchResponse {
         header: Some(header(core)),
@@ -159,11 +157,11 @@ fn creates_watch(request: &Bytes) -> bool {
     matches!(request, Some(pb::watch_request::RequestUnion::CreateRequest(_)))
 }
 
-/// Decodes a message of a stream. The text of the error is that of grpc-go for streams. It has
-/// another one for unary calls.
+/// Decodes a stream message. The error message is grpc-go's for streams, which differs from that
+/// for unary calls.
 ///
 /// # Errors
-/// The bytes are no such message.
+/// The bytes are not a valid message.
 pub fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
     M::decode(message).map_err(|error| {
         let text = format!("grpc: failed to unmarshal the received message: {error}");
@@ -175,12 +173,12 @@ pub fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
 /// fail.
 ///
 /// # Errors
-/// The bytes are no such message.
+/// The bytes are not a valid message.
 pub fn checked<M: Message + Default>(message: Bytes) -> Result<Bytes, Status> {
     decode::<M>(message.clone()).map(|_| message)
 }
 
-/// Returns when the cluster has had no leader for too long.
+/// Resolves when the cluster has had no leader for too long.
 async fn leaderless(core: Rc<Core>) {
     let mut looks = 0;
     let every = Duration::from_millis(core.with_node(|node| node.config().election_ms()));
@@ -190,8 +188,8 @@ async fn leaderless(core: Rc<Core>) {
     }
 }
 
-/// Answers a stream of lease renewals. Answers are made when the connection asks for them, so a
-/// renewal needs no task and no queue of its own.
+/// Serves a LeaseKeepAlive stream. Responses are produced when the connection polls for them, so a
+/// renewal needs no task or queue.
 pub fn keep_alive(question: Question, needs_leader: bool) -> Body {
     let core = Rc::clone(&question.caller.core);
     let leaderless = needs_leader.then(|| Box::pin(leaderless(Rc::clone(&core))));
@@ -209,20 +207,20 @@ pub fn keep_alive(question: Question, needs_leader: bool) -> Body {
     }))
 }
 
-/// The renewals of one stream. They are answered in order.
+/// The renewals of one stream, which are served in order.
 struct KeepAlives<L> {
     core: Rc<Core>,
     question: Question,
-    /// Resolves when the cluster has had no leader for too long. `None`: the client does not ask
-    /// for a leader.
+    /// Resolves when the cluster has had no leader for too long. `None` if the client does not
+    /// require a leader.
     leaderless: Option<Pin<Box<L>>>,
     is_answering: bool,
 }
 
 impl<L: Future<Output = ()>> KeepAlives<L> {
-    /// Returns the next answers, and the status if the stream ends after them. Renewals that arrive
-    /// together share a turn of the node. A client with many leases sends them all at once, and
-    /// gives up those that are not answered within seconds.
+    /// Returns the next responses, and the status if the stream ends after them. Renewals that
+    /// arrive together share a turn. A client with many leases sends them all at once, and gives up
+    /// on those without a response within seconds.
     async fn next(&mut self) -> (Vec<Bytes>, Option<Status>) {
         let KeepAlives { core, question, leaderless, is_answering } = self;
         let answers = async {
@@ -297,7 +295,8 @@ pub async fn range(caller: &Caller, message: Bytes) -> Result<Body, Status> {
                 continue;
             }
             Ok(None) => Status::OK,
-            // An error before the first chunk refuses the call, so no stream is opened before that.
+            // An error before the first chunk fails the whole call, so no stream is opened until
+            // then.
             Err(error) if begun.is_empty() => return Err(error.into()),
             Err(error) => error.into(),
         };
@@ -306,13 +305,13 @@ pub async fn range(caller: &Caller, message: Bytes) -> Result<Body, Status> {
     }
     let (sender, mut parts) = mpsc::channel(PARTS_MAX);
     task::spawn_local(async move {
-        // The client hears of an error, too.
+        // `send_chunks` also reports an error to the client.
         let _ = core.has_read(runtime::beside(chunks(node, stream, sender)).await);
     });
     Ok(Body::pulled(iter(begun).chain(poll_fn(move |cx| parts.poll_recv(cx)))))
 }
 
-/// Sends the other chunks of a range.
+/// Sends the remaining chunks of a range.
 async fn chunks(
     node: Arc<SharedNode>,
     mut stream: RangeStream,
@@ -337,7 +336,7 @@ async fn chunks(
 /// The next message of the stream. `None`: there are no more.
 async fn next_chunk(node: &SharedNode, stream: &mut RangeStream) -> Result<Option<Bytes>, Error> {
     loop {
-        // Others go first.
+        // Lets other tasks run first.
         task::yield_now().await;
         match node.look_between_turns(|node| stream.next(node)).await? {
             Chunk::Later => {}
@@ -380,7 +379,7 @@ async fn send_blobs(
     let mut hash = Sha256::new();
     let mut sent = 0;
     while sent < len {
-        // Others go first.
+        // Lets other tasks run first.
         task::yield_now().await;
         let blob = reader.read_at(file, sent, BLOB_BYTES).map_err(failed)?;
         hash.update(&blob);

@@ -19,7 +19,7 @@ use crate::connections::reply::{Body, JSON, PLAIN, page};
 use crate::connections::tls::Secured;
 use crate::members::core::Core;
 
-/// Answers a client's request: a call of the gateway, a debug page, or health, version and metrics.
+/// Serves a client's HTTP request: a gateway call, a debug page, or health, version and metrics.
 pub async fn serve<B>(core: Rc<Core>, config: &ServerConfig, request: Request<B>) -> Response<Body>
 where
     B: http_body::Body<Data = Bytes> + 'static,
@@ -53,8 +53,7 @@ where
     } else {
         look(&core, &request).await
     };
-    // After the switch to a WebSocket the connection carries no pages, so these headers have no
-    // meaning.
+    // CORS headers are meaningless after an upgrade to a WebSocket.
     if let Some(origin) = origin
         && response.status() != StatusCode::SWITCHING_PROTOCOLS
     {
@@ -68,8 +67,8 @@ where
     response
 }
 
-/// Refuses a request for a host that `--host-whitelist` does not name. This protects against DNS
-/// rebinding: an attacker's name that points to this server.
+/// Rejects a request for a host that is not in `--host-whitelist`. This protects against DNS
+/// rebinding.
 fn foreign_host<B>(config: &ServerConfig, request: &Request<B>) -> Option<Response<Body>> {
     // With TLS the certificate has already proved the server's name.
     if request.extensions().get::<Secured>().is_some() {
@@ -92,12 +91,11 @@ fn foreign_host<B>(config: &ServerConfig, request: &Request<B>) -> Option<Respon
     Some(page(421, PLAIN, text))
 }
 
-/// etcd's error for a client with a certificate at the gateway. The gateway is a client of its own,
-/// so the user from that certificate would not count.
+/// etcd's error for a client certificate at the gateway. The gateway is a client of its own, so the
+/// certificate's user would be ignored.
 const NAME_IGNORED: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected";
 
-/// The value of `Access-Control-Allow-Origin`. `None`: a browser must not show the answer to the
-/// page that asked.
+/// The value of `Access-Control-Allow-Origin`. `None` if the origin is not allowed.
 fn allowed_origin(config: &ServerConfig, headers: &HeaderMap) -> Option<HeaderValue> {
     let allows = |origin: &str| config.cors.iter().any(|allowed| allowed == origin);
     if config.cors.is_empty() || allows("*") {
@@ -107,7 +105,7 @@ fn allowed_origin(config: &ServerConfig, headers: &HeaderMap) -> Option<HeaderVa
     origin.to_str().is_ok_and(allows).then(|| origin.clone())
 }
 
-/// Answers requests for health, version and metrics.
+/// Serves the health, version and metrics endpoints.
 pub async fn look<B>(core: &Rc<Core>, request: &Request<B>) -> Response<Body> {
     let path = paths::unescaped(request.uri().path()).unwrap_or_default();
     let query = request.uri().query().unwrap_or_default().to_owned();
@@ -145,7 +143,7 @@ fn checks(kind: &str) -> Option<&'static [&'static str]> {
     }
 }
 
-/// Reads a path such as `/readyz` or `/readyz/CHECK`. Without `CHECK`, all checks are meant.
+/// Parses a path such as `/readyz` or `/readyz/CHECK`. Without `CHECK`, all checks are selected.
 fn probe(path: &str) -> Option<(&'static str, Option<&str>)> {
     let path = path.strip_prefix('/')?;
     let (kind, check) = match path.split_once('/') {

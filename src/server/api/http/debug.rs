@@ -18,8 +18,8 @@ use crate::members::core::Core;
 
 const HTML: &str = "text/html; charset=utf-8";
 const PPROF: &str = "/debug/pprof/";
-/// Default length of a profile, which is Go's, and the longest one. A profile takes memory, and
-/// interrupts the thread all the time.
+/// Default duration of a profile, as in Go, and the maximum. Profiling uses memory and constantly
+/// interrupts the thread.
 const PROFILE_SECONDS: u64 = 30;
 const PROFILE_SECONDS_MAX: u64 = 600;
 const SERVED: &[(&str, &str)] = &[
@@ -27,7 +27,7 @@ const SERVED: &[(&str, &str)] = &[
     ("profile", "CPU profile, over the seconds given as ?seconds=N: go tool pprof reads it"),
     ("symbol", "Looks up no program counters: profiles have names"),
 ];
-/// Answers a request for a debug page. `None`: there is no such page.
+/// Serves a debug page. `None` if there is no such page.
 pub async fn serve(core: &Core, config: &ServerConfig, uri: &Uri) -> Option<Response<Body>> {
     let path = uri.path();
     if path == "/debug/vars" {
@@ -45,7 +45,7 @@ pub async fn serve(core: &Core, config: &ServerConfig, uri: &Uri) -> Option<Resp
     Some(match name {
         "" => page(200, HTML, index()),
         "cmdline" => page(200, PLAIN, arguments().join("\0")),
-        // A Go program without symbols gives this answer.
+        // The response of a Go program without symbols.
         "symbol" => page(200, PLAIN, "num_symbols: 0\n"),
         "profile" => profile(uri.query().unwrap_or_default()).await,
         // Traces exist only in Go's runtime.
@@ -63,7 +63,7 @@ pub async fn serve(core: &Core, config: &ServerConfig, uri: &Uri) -> Option<Resp
 
 /// Measures where CPU time goes, for `seconds` of the query.
 pub async fn profile(query: &str) -> Response<Body> {
-    // A value that is no number counts as missing, as in Go.
+    // As in Go, a value that is not a number counts as missing.
     let seconds = number(query, "seconds").filter(|seconds| *seconds > 0);
     let seconds = seconds.map_or(PROFILE_SECONDS, i64::unsigned_abs);
     if seconds > PROFILE_SECONDS_MAX {
@@ -139,8 +139,8 @@ fn table(title: &str, rows: &str) -> String {
     )
 }
 
-/// Variables as JSON, under the names of Go's `expvar`. `memstats` describes Go's runtime; here it
-/// has what the system knows of the process.
+/// The variables of Go's `expvar`, as JSON. `memstats` describes Go's runtime; here it holds the
+/// system's figures for the process.
 fn variables(core: &Core) -> String {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     let limit = limit.unwrap_or(u64::MAX);

@@ -1,5 +1,5 @@
-//! The JSON gateway: gRPC calls as JSON over HTTP. A POST has the question as its body. The answer
-//! is the page, and answers of a stream are one line each. See api.md 1.2.
+//! The JSON gateway: gRPC calls as JSON over HTTP. The body of a POST is the request. A unary
+//! response is the response body, and a stream has one response per line. See api.md 1.2.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -28,7 +28,7 @@ use crate::machine::runtime::sync::mpsc;
 use crate::machine::runtime::task;
 use crate::members::core::Core;
 
-/// Questions of a stream that wait for the call. At this number the body is read no further.
+/// Number of stream requests buffered for the call before reading the body pauses.
 const QUESTIONS_MAX: usize = 4;
 /// Factor by which JSON may be larger than the message: base64 and field names take space.
 pub const JSON_TIMES: usize = 2;
@@ -122,7 +122,7 @@ where
     let (mut head, body) = request.into_parts();
     let mut body = Box::pin(body);
     if let Some(method) = other_method(&head) {
-        // The form is in the body. It is read to its end, but it is no question.
+        // The body holds the form. It is drained, not treated as a request.
         while let Some(Ok(_)) = body.frame().await {}
         head.method = method;
     }
@@ -135,7 +135,7 @@ where
     let shapes = Shapes::of(service, method);
     let at = grpc::route(&format!("/{service}/{method}"));
     let (Some(shapes), Ok(at)) = (shapes, at) else {
-        return refused(&Status::new(Code::Internal, format!("{service}/{method} has no shape")));
+        return refused(&Status::new(Code::Internal, format!("{service}/{method} has no descriptor")));
     };
     let Metadata { headers, deadline } = match metadata(&head.headers) {
         Ok(metadata) => metadata,
@@ -147,7 +147,7 @@ where
         task::spawn_local(read_all(body, shapes.question, bytes_max, sender));
     } else {
         match read_one(body, &shapes.question, bytes_max).await {
-            // The channel is empty, so there is room.
+            // The channel is empty, so this cannot fail.
             Ok(question) => drop(sender.try_send(question)),
             Err(status) => return refused(&status),
         }
@@ -162,14 +162,14 @@ where
             Err(text) => refused(&Status::new(Code::Internal, text)),
         },
         Ok(Reply::Stream(body)) => Lines::begin(body, shapes.answer).await,
-        // An error of a stream is a line, too.
+        // A stream reports an error as a line too.
         Err(status) if shapes.answers_many => refused_with(&status, &error_line(&status)),
         Err(status) => refused(&status),
     }
 }
 
-/// The method in `X-HTTP-Method-Override`. It counts only for forms, whose clients cannot send
-/// another method than POST.
+/// The method in `X-HTTP-Method-Override`. It applies only to forms, whose clients can only send
+/// POST.
 fn other_method(head: &http::request::Parts) -> Option<Method> {
     let is_form = head.headers.get(CONTENT_TYPE).is_some_and(|value| value == FORM);
     let other = head.headers.get("x-http-method-override").filter(|other| !other.is_empty())?;
@@ -187,7 +187,8 @@ pub struct Metadata {
 }
 
 /// # Errors
-/// Text for the client: a timeout or a binary header is malformed, or there are too many headers.
+/// A message for the client: a timeout or a binary header is malformed, or there are too many
+/// headers.
 pub fn metadata(given: &HeaderMap) -> Result<Metadata, String> {
     let mut headers = HeaderMap::new();
     for (name, value) in given {
@@ -206,7 +207,7 @@ pub fn metadata(given: &HeaderMap) -> Result<Metadata, String> {
     let timeout = given.get("grpc-timeout").filter(|text| !text.is_empty());
     let text = String::from_utf8_lossy(timeout.map_or(b"0n", |text| text.as_bytes()));
     let nanos = timeout_ns(&text).ok_or_else(|| format!("invalid grpc-timeout: {text}"))?;
-    // A negative timeout is over at once. 0 means no timeout.
+    // A negative timeout expires immediately. 0 means no timeout.
     let deadline = (nanos != 0).then(|| Duration::from_nanos(nanos.try_into().unwrap_or(0)));
     Ok(Metadata { headers, deadline })
 }
@@ -247,8 +248,8 @@ fn check_binary(name: &HeaderName, value: &HeaderValue) -> Result<(), String> {
     ))
 }
 
-/// Reads the only question of a body. The body is read to its end, but everything after the first
-/// JSON value is ignored. An empty body is the empty message.
+/// Reads the single request of a body. The body is drained, but everything after the first JSON
+/// value is ignored. An empty body is the empty message.
 async fn read_one<B>(
     mut body: Pin<Box<B>>,
     shape: &MessageDescriptor,
@@ -285,8 +286,7 @@ where
     }
 }
 
-/// Reads the questions of a stream one by one. It stops at the end of the body, or at the first
-/// invalid question.
+/// Reads the requests of a stream one by one, until the body ends or a request is invalid.
 async fn read_all<B>(
     mut body: Pin<Box<B>>,
     shape: MessageDescriptor,
@@ -321,18 +321,18 @@ async fn read_all<B>(
     }
 }
 
-/// Answers of a stream, with one line for each.
+/// The responses of a stream as newline-delimited JSON.
 pub struct Lines {
     answers: Body,
     shape: MessageDescriptor,
-    /// The first answer. It was read before the response began.
+    /// The first response, which was read before the HTTP response started.
     first: Option<Bytes>,
     is_over: bool,
 }
 
 impl Lines {
-    /// Begins the response to a stream. It waits for the first answer, because the HTTP status
-    /// depends on it.
+    /// Starts the HTTP response for a stream. It waits for the first message, because the HTTP
+    /// status depends on it.
     async fn begin(answers: Body, shape: MessageDescriptor) -> Response<Body> {
         let mut lines = Lines { answers, shape, first: None, is_over: false };
         match poll_fn(|cx| lines.answers.poll_part(cx)).await {
@@ -343,7 +343,7 @@ impl Lines {
                 lines.first = Some(lines.line(&frame));
                 answered(Body::pulled(lines))
             }
-            // A stream without answers has no content type.
+            // A stream without responses has no content type.
             _ => Response::new(Body::pulled(Lines { is_over: true, ..lines })),
         }
     }

@@ -1,5 +1,5 @@
-//! Paths and queries, read as by Go's net/http. Paths with `//` or `..`, and folders without their
-//! final slash, are redirected.
+//! Paths and queries, parsed as by Go's net/http. Paths with `//` or `..`, and directories without
+//! their trailing slash, are redirected.
 
 use http::header::{CONNECTION, CONTENT_TYPE, HeaderValue, LOCATION};
 use http::{Method, Response, Uri};
@@ -15,7 +15,7 @@ pub fn current(path: &str) -> String {
     }
 }
 
-/// The answer to a request whose path has invalid escapes. `None`: the path is valid.
+/// The error response for a path with invalid escapes. `None` if the path is valid.
 pub fn refused(uri: &Uri) -> Option<Response<Body>> {
     let is_plain = unescaped(uri.path()).is_some();
     (!is_plain).then(|| {
@@ -25,8 +25,8 @@ pub fn refused(uri: &Uri) -> Option<Response<Body>> {
     })
 }
 
-/// The redirect for a path that is not in its clean form. `folder` is a served folder with its
-/// final slash. `None`: no redirect is needed.
+/// The redirect for a path that is not canonical, if one is needed. `folder` is a served directory
+/// with its trailing slash.
 pub fn elsewhere(method: &Method, uri: &Uri, folder: Option<&str>) -> Option<Response<Body>> {
     let path = current(uri.path());
     let clean = cleaned(&path);
@@ -50,7 +50,7 @@ pub fn elsewhere(method: &Method, uri: &Uri, folder: Option<&str>) -> Option<Res
     Some(response)
 }
 
-/// Removes empty steps, `.` and `..` from a path.
+/// Removes empty segments, `.` and `..` from a path.
 fn cleaned(path: &str) -> String {
     let mut steps = Vec::new();
     for step in path.split('/') {

@@ -1,5 +1,4 @@
-//! HTTP requests of other members over the peer port: raft's streams and messages, snapshots,
-//! members, leases.
+//! The peer HTTP API: raft streams and messages, snapshots, members and leases.
 
 use std::rc::Rc;
 
@@ -39,8 +38,8 @@ pub async fn serve(core: Rc<Core>, request: Request<Incoming>) -> Response<Body>
     };
     response.headers_mut().insert(CLUSTER_ID, hex_header(core.transport.cluster_id()));
     if path.starts_with("/raft/stream/") {
-        // Refusals need this header, too. etcd does not read the status without it, so a removed
-        // member would never learn that it was removed.
+        // Rejections need this header too. Without it etcd ignores the status, so a removed member
+        // would never learn of its removal.
         let version = HeaderValue::from_static(SERVER_VERSION);
         response.headers_mut().insert("X-Server-Version", version);
     }
@@ -96,8 +95,8 @@ async fn route(
     }
 }
 
-/// Whether a downgrade is under way. It is asked after a linearizable barrier, so the answer holds
-/// for the cluster, not only for this member.
+/// Reports whether a downgrade is in progress. A linearizable barrier comes first, so the result
+/// holds for the cluster and not only for this member.
 async fn downgrade_enabled(core: &Core) -> Response<Body> {
     match core.call(Method::Barrier, Bytes::new()).await {
         Ok(_) => {
@@ -119,7 +118,7 @@ fn members(core: &Core) -> String {
 const CLUSTER_MISMATCH_HINT: &str = "the two members belong to different clusters. If the cluster was restored, one of them still \
     has its old data directory, or was restored from another snapshot or by another tool: restore it as the others were";
 
-/// Refuses members of another cluster, which may have been given one of our addresses.
+/// Rejects members of another cluster, which may have been given one of our addresses.
 fn check_cluster(core: &Core, headers: &HeaderMap) -> Result<(), Box<Response<Body>>> {
     let Some(theirs) = headers.get(CLUSTER_ID) else { return Ok(()) };
     let theirs = String::from_utf8_lossy(theirs.as_bytes());
@@ -137,7 +136,7 @@ fn check_cluster(core: &Core, headers: &HeaderMap) -> Result<(), Box<Response<Bo
     Err(Box::new(page(412, PLAIN, "cluster ID mismatch\n")))
 }
 
-/// Refuses members whose version does not suit ours.
+/// Rejects members whose version is incompatible with ours.
 fn check_versions(headers: &HeaderMap) -> Result<(), Box<Response<Body>>> {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let refuse = |why: &'static str| Err(Box::new(page(412, PLAIN, format!("{why}\n"))));
@@ -150,7 +149,7 @@ fn check_versions(headers: &HeaderMap) -> Result<(), Box<Response<Body>>> {
     Ok(())
 }
 
-/// Remembers the sender's URLs. It may need an answer before this member's log names it.
+/// Records the sender's URLs. It may need a response before this member's log knows it.
 fn meet(core: &Core, headers: &HeaderMap) {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
     let from = text("X-Server-From").and_then(|id| u64::from_str_radix(id, 16).ok());
@@ -218,8 +217,8 @@ async fn raft(core: &Rc<Core>, request: Request<Incoming>) -> Response<Body> {
     empty(204)
 }
 
-/// Refuses messages of removed members, and those for another member. The status 403 makes the
-/// sender stop for good, so no other error may use it.
+/// Rejects messages from removed members, and those addressed to another member. Status 403 makes
+/// the sender stop permanently, so no other error may use it.
 fn check_addresses(core: &Core, message: &norn_raft::Message) -> Option<Response<Body>> {
     let refuse = |why: &str| page(403, JSON, format!("{{\"message\":\"{why}\"}}"));
     if core.transport.is_removed(message.from.0) {
@@ -238,8 +237,8 @@ fn empty(status: u16) -> Response<Body> {
     response
 }
 
-/// Receives a database from the leader. It is stored beside the snapshots, and synced before raft
-/// hears of it.
+/// Receives a database from the leader. It is stored in the snapshot directory and synced before
+/// raft is notified.
 async fn snapshot(core: &Rc<Core>, request: Request<Incoming>) -> Response<Body> {
     if let Err(refused) = check_versions(request.headers()) {
         return *refused;
@@ -363,7 +362,7 @@ async fn lease_internal(core: &Rc<Core>, request: Request<Incoming>) -> Response
     }
 }
 
-/// Promotes a learner for a client of another member. The client's token comes along.
+/// Promotes a learner on behalf of another member's client, whose token is forwarded.
 async fn promote(core: &Rc<Core>, id: &str, headers: &HeaderMap) -> Response<Body> {
     let Ok(id) = id.parse::<u64>() else {
         return page(400, PLAIN, "member id is not a number\n");

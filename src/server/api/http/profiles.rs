@@ -1,4 +1,4 @@
-//! Profiles of a moment: use of memory, and threads. The CPU profile is elsewhere, because it takes
+//! Instantaneous profiles: memory use and threads. The CPU profile is separate, because it takes
 //! time.
 
 use std::collections::BTreeMap;
@@ -6,17 +6,17 @@ use std::collections::BTreeMap;
 use crate::machine::runtime::profile_file::{Frame, Kind, ProfileFile};
 use crate::members::core::Core;
 
-/// Names of Go's profiles, and what each has in a process without Go's runtime.
+/// The names of Go's profiles, and what each contains in a process without Go's runtime.
 pub const MOMENTS: &[(&str, &str)] = &[
-    ("allocs", "What holds the memory now, as heap: what was freed is not counted"),
-    ("block", "Waits of threads for one another: not counted, the profile is empty"),
-    ("goroutine", "The threads there are, by name"),
-    ("heap", "What holds the memory now, by what it is for"),
-    ("mutex", "Contended locks: not counted, the profile is empty"),
-    ("threadcreate", "The threads there are, by name"),
+    ("allocs", "Same as heap: freed memory is not counted"),
+    ("block", "Blocking on synchronization: not measured, the profile is empty"),
+    ("goroutine", "Current threads, by name"),
+    ("heap", "Memory in use, by purpose"),
+    ("mutex", "Contended locks: not measured, the profile is empty"),
+    ("threadcreate", "Current threads, by name"),
 ];
 
-/// A profile of a moment: named rows with values of one kind.
+/// An instantaneous profile: named rows with values of one kind.
 pub struct Moment {
     name: &'static str,
     kinds: &'static [Kind],
@@ -82,7 +82,7 @@ fn threads() -> Vec<(String, i64)> {
     names.into_iter().collect()
 }
 
-/// A value from the system's status of this process, in bytes. 0: there is no such line.
+/// A value from `/proc/self/status` in bytes, or 0 if there is no such line.
 pub fn status_bytes(key: &str) -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix(key));

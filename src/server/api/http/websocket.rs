@@ -1,6 +1,6 @@
-//! WebSockets at the gateway. The client's messages are the body of a POST to the same path, and
-//! each line of the answer is a message. As in etcd's gateway, any origin may connect, and a token
-//! comes as a subprotocol.
+//! WebSocket support in the gateway. The client's messages form the body of a POST to the same
+//! path, and each line of the response is a message. As in etcd's gateway, any origin may connect,
+//! and a token is passed as a subprotocol.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -30,18 +30,18 @@ use crate::machine::runtime::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use crate::machine::runtime::sync::{mpsc, watch};
 use crate::members::core::Core;
 
-/// Messages that wait for the call. At this number the connection is read no further.
+/// Number of messages buffered for the call before reading pauses.
 const SAID_MAX: usize = 4;
-/// Lines that wait to be sent. At this number the call pauses.
+/// Number of lines buffered for sending before the call pauses.
 const LINES_MAX: usize = 4;
 /// Size of a connection's read buffer. It is small, because there may be many connections, and most
 /// of them send little.
 const READ_BYTES: usize = 4 << 10;
-/// Constant that is hashed with a client's key. The result proves that the server knows WebSockets.
-/// See RFC 6455, 1.3.
+/// The GUID that is hashed with a client's key to prove that the server supports WebSockets (RFC
+/// 6455, section 1.3).
 const ACCEPT_SALT: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
-/// A request to upgrade. The call is made on the connection itself.
+/// An accepted upgrade request. The call then runs on the connection itself.
 #[derive(Clone, Debug)]
 pub struct Call {
     uri: Uri,
@@ -57,8 +57,8 @@ fn lists(headers: &HeaderMap, name: HeaderName, wanted: &str) -> bool {
     values.flat_map(|value| value.split(',')).any(|word| word.trim().eq_ignore_ascii_case(wanted))
 }
 
-/// Answers a request to upgrade. If the status is 101, the response has a [`Call`] among its
-/// extensions, and the connection is left to it.
+/// Responds to an upgrade request. With status 101, the response has a [`Call`] in its extensions,
+/// which takes over the connection.
 pub fn begin<B>(request: &Request<B>) -> Response<Body> {
     let headers = request.headers();
     if request.method() != Method::GET {
@@ -124,7 +124,7 @@ fn forwarded(headers: &HeaderMap) -> HeaderMap {
     forwarded
 }
 
-/// Runs a call on its connection. `ahead` has the bytes that were already read.
+/// Runs a call on its connection. `buffered` holds bytes that were already read.
 pub async fn serve<S>(
     core: Rc<Core>,
     stream: S,
@@ -149,7 +149,7 @@ pub async fn serve<S>(
         () = converse(&core, &mut socket, call) => {}
         _ = stop.wait_for(|stop| *stop) => {}
     }
-    // A client that said goodbye has its answer. Others get none.
+    // A client that sent a close frame has had its reply. Others get none.
     let _ = socket.get_mut().shutdown().await;
 }
 
@@ -165,7 +165,7 @@ where
     *request.headers_mut() = call.headers;
     let mut answering = pin!(answer(core, request, lines));
     let mut is_answered = false;
-    // A message that waits for room.
+    // A message that waits for channel capacity.
     let mut heard: Option<Bytes> = None;
     loop {
         runtime::select! {
@@ -184,7 +184,7 @@ where
                 Some(Ok(Message::Text(text))) => heard = Some(line(text.as_bytes())),
                 Some(Ok(Message::Binary(bytes))) => heard = Some(line(&bytes)),
                 Some(Ok(Message::Close(_))) => {
-                    // The library answers the client's close frame while we read on.
+                    // The library replies to the client's close frame while we keep reading.
                     while let Some(Ok(_)) = socket.next().await {}
                     return;
                 }
@@ -205,7 +205,7 @@ fn line(message: &[u8]) -> Bytes {
     [message, b"\n"].concat().into()
 }
 
-/// Runs the call, and sends its answer line by line, without line ends.
+/// Runs the call and sends its response line by line, without line endings.
 async fn answer(core: &Rc<Core>, request: Request<Body>, lines: mpsc::Sender<String>) {
     let mut body = gateway::serve(core, request).await.into_body();
     while let Some(Part::Raw(text)) = poll_fn(|cx| body.poll_part(cx)).await {
@@ -218,7 +218,7 @@ async fn answer(core: &Rc<Core>, request: Request<Body>, lines: mpsc::Sender<Str
     }
 }
 
-/// The close frame for a client that breaks the protocol. `None`: the connection is broken.
+/// The close frame for a client that violates the protocol. `None` if the connection is broken.
 fn farewell(error: &Error) -> Option<CloseFrame> {
     let protocol = |reason: String| CloseFrame { code: CloseCode::Protocol, reason: reason.into() };
     Some(match error {

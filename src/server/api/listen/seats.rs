@@ -1,4 +1,4 @@
-//! Limits for connections. Connections above the limit wait in the system's queue.
+//! Connection limits. Connections above the limit wait in the kernel's accept queue.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -8,15 +8,15 @@ use crate::machine::runtime::sync::{Notify, Semaphore};
 use crate::machine::runtime::time::Instant;
 use crate::machine::runtime::{task, time};
 
-/// Number of connections that may begin or end before all others get a turn. That takes a fifth of
-/// a millisecond. If thousands of clients reconnect at once, heartbeats would otherwise be delayed.
+/// Number of connections that may open or close before other tasks get to run, which takes 0.2 ms.
+/// Otherwise thousands of clients reconnecting at once would delay heartbeats.
 pub const DOORWAY_MAX: usize = 4;
 
-/// Number of encrypted connections that may begin in each [`STEP`], and number that may end.
-/// Thousands of clients may reconnect at once. At full speed that would keep this thread busy for a
-/// quarter of a second. The system's scheduler then prefers other threads, and every client waits
-/// for milliseconds. The limit does not slow handshakes down: five thousand clients are connected
-/// after two seconds with it and without it.
+/// Number of TLS connections that may open per [`RATE_INTERVAL`], and number that may close.
+/// Thousands of clients may reconnect at once, which at full speed keeps this thread busy for a
+/// quarter of a second. The scheduler then prefers other threads, and every client waits for
+/// milliseconds. The limit costs no throughput: five thousand clients connect in two seconds with
+/// or without it.
 const SECURE_MAX: usize = 4;
 const STEP: Duration = Duration::from_millis(1);
 
@@ -25,12 +25,12 @@ pub struct Seats {
     free: Cell<usize>,
     freed: Notify,
     doorway: Semaphore,
-    /// Lets encrypted connections end one after the other.
+    /// Serializes the closing of TLS connections.
     exit: Semaphore,
     ending: Pace,
 }
 
-/// Limits how many connections pass in each `STEP`.
+/// Limits how many connections pass per `RATE_INTERVAL`.
 #[derive(Debug)]
 pub struct Pace {
     began: Cell<Instant>,
@@ -44,7 +44,7 @@ impl Default for Pace {
 }
 
 impl Pace {
-    /// Waits for the next step if the limit of this one is reached.
+    /// Waits for the next interval if this one's limit is reached.
     pub async fn keep(&self) {
         let now = Instant::now();
         if now - self.began.get() >= STEP {
@@ -52,7 +52,7 @@ impl Pace {
             self.passed.set(0);
         }
         if self.passed.get() >= SECURE_MAX {
-            // After this pause the step is over, so the next caller begins a new one.
+            // After this pause the interval is over, so the next caller starts a new one.
             time::sleep(STEP).await;
         }
         self.passed.set(self.passed.get() + 1);
@@ -70,7 +70,7 @@ impl Seats {
         })
     }
 
-    /// Waits for a free seat, and takes it.
+    /// Waits for a connection permit.
     pub async fn take(self: &Rc<Seats>) -> Seat {
         while self.free.get() == 0 {
             self.freed.notified().await;
@@ -80,20 +80,19 @@ impl Seats {
     }
 }
 
-/// The right to have one connection. Dropping it frees the seat.
+/// The right to hold one connection. Dropping it releases the permit.
 #[derive(Debug)]
 pub struct Seat(Rc<Seats>);
 
 impl Seat {
-    /// Waits until this connection may begin or end.
+    /// Waits until this connection may open or close.
     pub async fn pass(&self) {
         // `acquire` fails only when the semaphore is closed, and this one never is.
         let _turn = self.0.doorway.acquire().await;
         task::yield_now().await;
     }
 
-    /// Waits until an encrypted connection may end. Connections that begin do not wait for those
-    /// that end.
+    /// Waits until a TLS connection may close. Opening connections do not wait for closing ones.
     pub async fn leave(&self) {
         let _turn = self.0.exit.acquire().await;
         self.0.ending.keep().await;

@@ -14,8 +14,8 @@ use crate::machine::runtime::sync::mpsc;
 /// A part of a response that is streamed.
 #[derive(Debug)]
 pub enum Part {
-    /// One gRPC message with its frame head. In a watch stream it may be several, if the reader
-    /// accepts that.
+    /// One gRPC message with its prefix. In a watch stream it may be several, if the reader accepts
+    /// that.
     Message(Bytes),
     /// Bytes that are sent as they are.
     Raw(Bytes),
@@ -25,12 +25,12 @@ pub enum Part {
 pub enum Body {
     Full(Option<Bytes>),
     Stream(mpsc::Receiver<Part>),
-    /// A stream that makes each part when it is asked for.
+    /// A stream that produces each part on demand.
     Pulled(Pin<Box<dyn Stream<Item = Part>>>),
 }
 
 impl Body {
-    /// Makes a body whose parts are made when they are asked for.
+    /// Creates a body whose parts are produced on demand.
     pub fn pulled(parts: impl Stream<Item = Part> + 'static) -> Body {
         Body::Pulled(Box::pin(parts))
     }

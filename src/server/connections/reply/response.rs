@@ -1,11 +1,11 @@
-//! Beginnings of gRPC responses.
+//! The headers of gRPC responses.
 
 use http::Response;
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 
 /// Makes the response of a gRPC call, with its headers.
 pub fn response<B>(body: B) -> Response<B> {
-    // Without a capacity the map would begin with room for six.
+    // Without a capacity, the map would allocate six entries.
     let mut headers = HeaderMap::with_capacity(1);
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     let mut response = Response::new(body);

@@ -1,4 +1,4 @@
-//! The status of a call at its end.
+//! The final status of a call.
 
 use http::HeaderMap;
 use http::header::HeaderValue;

@@ -1,4 +1,4 @@
-//! A thread that reads and writes connections, and lets another thread serve their requests.
+//! An I/O thread: reads and writes connections whose requests the node thread serves.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -21,12 +21,15 @@ use crate::connections::tls::Wire;
 use crate::machine::runtime::task;
 use crate::machine::runtime::time::Instant;
 
-/// Bytes of an answer after which the other thread hears that the client has room for more. It goes on without that word for twice as long.
+/// Response bytes after which the node thread is notified of free capacity. It may send twice as
+/// much without a notification.
 const UNSAID_BYTES_MAX: usize = http2_link::AHEAD_BYTES_MAX / 2;
-/// Bytes of one request's body that are on their way to the other thread. The client's window keeps the rest.
+/// Request body bytes per stream that may be in flight to the node thread. Flow control holds back
+/// the rest.
 const AHEAD_BYTES_MAX: usize = 256 << 10;
 
-/// Serves the orders of another thread until that one ends. Then all connections close. `node`: what this thread may read by itself.
+/// Executes the node thread's commands until that thread ends, which closes all connections. `node`
+/// allows serving reads on this thread.
 pub async fn host(
     orders: Arc<Mailbox<(Id, Order)>>,
     news: Arc<Mailbox<(Id, News)>>,
@@ -47,7 +50,8 @@ pub async fn host(
                     all.borrow_mut().insert(id, Rc::clone(&guest));
                     let all = Rc::clone(&all);
                     task::spawn_local(async move {
-                        // (If the system has no room for it here, its old thread goes on telling us of it.)
+                        // If it cannot be registered with this thread's reactor, its previous
+                        // thread keeps delivering its readiness events.
                         let _ = wire.settle();
                         guest.adopt();
                         let outcome = drive(&*guest, &mut wire, began).await;
@@ -73,20 +77,20 @@ pub async fn host(
 
 /// A connection whose requests another thread serves.
 struct Guest {
-    /// This value itself, for calls that are answered here.
+    /// A weak reference to this value, for calls that are served here.
     itself: Weak<Guest>,
     id: Id,
     post: Rc<Post<(Id, News)>>,
     began: Instant,
     connection: RefCell<Connection>,
     writer: Cell<Option<Waker>>,
-    /// Bytes of each request's body that the other thread has not taken.
+    /// Bytes of each request body that the node thread has not consumed.
     ahead: RefCell<BTreeMap<u32, usize>>,
-    /// Bytes of each answer that were sent since the other thread last heard of room.
+    /// Bytes of each response sent since the last capacity notification.
     unsaid: RefCell<BTreeMap<u32, usize>>,
     is_called_away: Cell<bool>,
     reads: Option<Rc<Reads>>,
-    /// Number of calls that are being answered here. The connection moves only without them.
+    /// Number of calls being served here. The connection only migrates when there are none.
     own_calls: Cell<usize>,
 }
 
@@ -131,7 +135,7 @@ impl Guest {
         })
     }
 
-    /// Answers a call here if possible. Returns it if not.
+    /// Serves a call on this thread if possible, or returns it.
     fn keep(&self, stream: u32, head: Arc<Head>, data: Bytes) -> Option<(Arc<Head>, Bytes)> {
         let guest = self.itself.upgrade().filter(|_| !self.is_called_away.get());
         let (Some(guest), Some(reads)) = (guest, &self.reads) else { return Some((head, data)) };
@@ -148,7 +152,7 @@ impl Guest {
         }
     }
 
-    /// Tells the other thread that the connection is over, or gives it back.
+    /// Reports to the node thread that the connection has closed, or hands it back.
     fn leave(self: Rc<Guest>, outcome: Outcome, wire: Wire) {
         let (id, post) = (self.id, Rc::clone(&self.post));
         post.send(match (outcome, Rc::into_inner(self)) {
@@ -169,7 +173,7 @@ impl Guest {
         self.post.send((self.id, news));
     }
 
-    /// Tells of the streams that the connection already had when it came.
+    /// Forwards the bodies of streams that were already open when the connection arrived.
     fn adopt(&self) {
         let mut connection = self.connection.borrow_mut();
         let streams: Vec<u32> = connection.open_streams().collect();
@@ -179,7 +183,7 @@ impl Guest {
         }
     }
 
-    /// Passes on the body of a request, as far as the other thread has taken what came before.
+    /// Forwards a request body, as far as the node thread has consumed what came before.
     fn pass_on(&self, connection: &mut Connection, stream: u32) {
         let mut all = self.ahead.borrow_mut();
         let Some(ahead) = all.get_mut(&stream) else { return };
@@ -220,14 +224,14 @@ impl Guest {
                     }
                     self.pass_on(connection, stream);
                 }
-                // (Orders for a stream that has ended were on their way.)
+                // The stream closed while this command was in flight.
                 Order::Send { stream, .. } if !connection.is_open(stream) => {}
                 Order::Send { stream, data } => {
                     let mut unsaid = self.unsaid.borrow_mut();
                     let bytes = unsaid.entry(stream).or_default();
                     *bytes += data.len();
                     connection.send(stream, data);
-                    // (If there is none, a change tells of it later.)
+                    // Without capacity, a stream event reports it later.
                     if *bytes >= UNSAID_BYTES_MAX && connection.has_room(stream) == Some(true) {
                         *bytes = 0;
                         self.tell(News::Room { stream });
@@ -278,7 +282,7 @@ impl Keeper for Guest {
         let mut has_any = false;
         while let Some((stream, head)) = connection.next_request() {
             has_any = true;
-            // Most requests have come completely.
+            // Most requests have arrived completely.
             let (data, next) = match connection.take(stream) {
                 Inbound::Data(data) => (data, connection.take(stream)),
                 other => (Bytes::new(), other),

@@ -1,13 +1,15 @@
-//! Reads of a few keys, answered on the thread of their connection. The thread of the node only says from when on they may be read, and counts them.
+//! Short reads served on their connection's I/O thread. The node thread only runs the read barrier
+//! for them and records their metrics.
 //!
 //! ```text
-//!   this thread                            thread of the node
-//!     requests of clients ── may we read? ──> a barrier: does the leader still lead?
-//!     reads, answers      <── yes ───────────
-//!                         ── answered ──────> metrics, log
+//!   I/O thread                             node thread
+//!     client requests ───── barrier? ───────> ReadIndex
+//!     reads, responses <─── passed ─────────
+//!                      ──── served ─────────> metrics, log
 //! ```
 //!
-//! Everything else goes to the thread of the node: also reads that are long, that need permissions, or that are malformed.
+//! Everything else goes to the node thread, including reads that are long, need a permission check,
+//! or are malformed.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -29,18 +31,21 @@ use crate::machine::runtime::task;
 use crate::machine::runtime::time::{self, Instant};
 
 const PATH: &[u8] = b"/etcdserverpb.KV/Range";
-/// Length of the longest question that is answered here. Keys are much shorter.
+/// Maximum size of a request that is served here. Keys are much shorter.
 const QUESTION_BYTES_MAX: usize = 64 << 10;
-/// Number of reads of one thread that may wait. Beyond it, the thread of the node decides who gets an answer.
+/// Maximum number of pending reads per thread. Further ones go to the node thread, which applies
+/// admission control.
 const WAITING_MAX: usize = 50_000;
-/// Time for which the node's next turn may have to wait, and the number of reads of one key that it takes. (A short range can take longer.) Reads that are
-/// answered together come back together, and then share a question again.
+/// Longest time that a batch may delay the node's next turn, and the number of single-key reads
+/// that fit into it. A short range can take longer. Clients served together tend to return
+/// together, and then share a barrier again.
 const LOOK_MAX: Duration = Duration::from_micros(30);
 const READS_MAX: usize = 32;
-/// Time between two searches for reads whose client has given up. So long the thread of the node may also wait to hear of answers that it counts.
+/// Interval between scans for expired reads. It is also the longest delay before the node thread
+/// learns of served reads.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A call that has come completely.
+/// A fully received call.
 pub struct Call {
     pub from: Rc<dyn Caller>,
     pub stream: u32,
@@ -48,33 +53,33 @@ pub struct Call {
     pub data: Bytes,
 }
 
-/// The connection of a call. It hears once of each call that was taken.
+/// The connection of a call. Exactly one method is called for each call that was accepted.
 pub trait Caller {
     fn answer(&self, stream: u32, message: Result<Bytes, Error>);
 
-    /// Lets the node's thread serve the call.
+    /// Forwards the call to the node thread.
     fn pass_on(&self, stream: u32, head: Arc<Head>, data: Bytes);
 }
 
-/// Reads of one thread.
+/// Serves the reads of one I/O thread.
 pub struct Reads {
     node: Arc<SharedNode>,
     post: Rc<Post<(Id, News)>>,
-    /// Reads that wait for the word of the node's thread, by round, oldest first.
+    /// Reads that wait for their barrier, by round, oldest first.
     rounds: RefCell<VecDeque<Round>>,
     last_round: Cell<u64>,
-    /// Reads that may be answered.
+    /// Reads that may be served.
     ready: RefCell<VecDeque<Read>>,
     came: Notify,
     /// Number of reads in `rounds` and `ready`.
     waiting: Cell<usize>,
-    /// Wakes the task of [`look_after`](Self::look_after).
+    /// Wakes the [`sweep`](Self::sweep) task.
     has_loose_ends: Notify,
 }
 
 struct Round {
     number: u64,
-    /// The value of [`Post::carried`] when the question was written.
+    /// The value of [`Post::carried`] when the barrier request was queued.
     carried: u64,
     reads: Vec<Read>,
 }
@@ -84,7 +89,7 @@ struct Read {
     range: ShortRange,
     question: Bytes,
     asked_at: Instant,
-    /// Time at which the client has certainly given up.
+    /// When the client has certainly timed out.
     given_up_at: Option<Instant>,
 }
 
@@ -105,7 +110,7 @@ impl Reads {
         reads
     }
 
-    /// Takes a call that this thread can answer. Returns all others.
+    /// Accepts a call that this thread can serve, or returns it.
     pub fn take(&self, call: Call) -> Option<Call> {
         if self.waiting.get() >= WAITING_MAX {
             return Some(call);
@@ -127,7 +132,7 @@ impl Reads {
         None
     }
 
-    /// Asks the node's thread. Reads that come before the question has left share it.
+    /// Requests a read barrier. Reads that arrive before the request is delivered share it.
     fn ask(&self, read: Read) {
         if read.given_up_at.is_some() {
             self.has_loose_ends.notify_one();
@@ -142,7 +147,8 @@ impl Reads {
         self.post.send((ALL, News::MayRead { round: number }));
     }
 
-    /// Hears the word of the node's thread.
+    /// Handles the result of a read barrier: serves the round's reads, fails them, or forwards them
+    /// to the node thread.
     pub fn hear(&self, round: u64, allowed: MayRead) {
         let mut rounds = self.rounds.borrow_mut();
         let Some(at) = rounds.iter().position(|waiting| waiting.number == round) else { return };
@@ -160,7 +166,8 @@ impl Reads {
         }
     }
 
-    /// Answers reads, some at a time. The node's turns and other connections go on between them.
+    /// Serves ready reads in batches, letting the node's turns and other connections run in
+    /// between.
     async fn answer(self: Rc<Reads>) {
         loop {
             self.came.notified().await;
@@ -191,7 +198,7 @@ impl Reads {
         }
     }
 
-    /// Lets the node's thread serve these.
+    /// Forwards these reads to the node thread.
     fn pass_on(&self, reads: impl IntoIterator<Item = Read>) {
         for read in reads {
             self.waiting.set(self.waiting.get() - 1);
@@ -200,7 +207,8 @@ impl Reads {
         }
     }
 
-    /// Sends answers, and tells the node's thread of them. `read_in`: time in which each was read.
+    /// Sends responses and reports them to the node thread. `read_in` is the time that each took to
+    /// read.
     fn end(
         &self,
         read_in: Option<Duration>,
@@ -220,7 +228,8 @@ impl Reads {
         }
     }
 
-    /// Ends reads whose client has given up, while no leader can be asked, and sends what was not urgent.
+    /// Fails reads whose deadline passed while no leader was reachable, and flushes deferred
+    /// messages.
     async fn look_after(self: Rc<Reads>) {
         loop {
             self.has_loose_ends.notified().await;
@@ -242,8 +251,8 @@ impl Reads {
     }
 }
 
-/// Reads a request that this thread can answer, with the time that its client gives it. `None`: it is another, or has something to which only the
-/// thread of the node knows the answer.
+/// Parses a request that this thread can serve, with its timeout. `None` for any other request, or
+/// one that needs the node thread.
 fn read(head: &Head, data: &Bytes) -> Option<(ShortRange, Option<Duration>)> {
     let (mut is_grpc, mut has_timeout) = (false, false);
     for (name, value) in head.iter() {

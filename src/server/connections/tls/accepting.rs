@@ -1,4 +1,4 @@
-//! Handshakes with clients and members that connect to us.
+//! Server-side TLS handshakes with clients and members.
 
 use std::io;
 use std::net::SocketAddr;
@@ -23,7 +23,7 @@ use crate::machine::runtime::{self, time};
 /// Time for a client to finish its handshake.
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
 
-/// Handshakes on one listener.
+/// Accepts TLS connections on one listener.
 #[derive(Debug)]
 pub struct Acceptor {
     handshakes: Arc<Handshakes>,
@@ -32,9 +32,9 @@ pub struct Acceptor {
     /// theirs run here and wait for no client.
     is_for_members: bool,
     checks_origin: bool,
-    /// Text of the log line for a refused connection.
+    /// The log message for a rejected connection.
     rejected: &'static str,
-    /// Reasons of failed handshakes by host. Repeats are counted, not logged.
+    /// Handshake errors by host. Repeats are counted, not logged.
     troubles: Repeats,
 }
 
@@ -45,7 +45,7 @@ struct Handshakes {
     provider: Arc<CryptoProvider>,
     versions: Vec<&'static SupportedProtocolVersion>,
     protocols: Vec<Vec<u8>>,
-    /// Authorities and rules for clients' certificates. `None`: clients need none.
+    /// CAs and policy for client certificates. `None` if clients need no certificate.
     asks: Option<(Arc<Authorities>, Arc<dyn Rule>)>,
 }
 
@@ -98,11 +98,11 @@ impl Rejected {
 
 impl Acceptor {
     /// # Errors
-    /// Text for the operator: a file is missing or invalid.
+    /// A message for the operator: a file is missing or invalid.
     pub fn new(options: &Options, serves: Serves) -> Result<Acceptor, String> {
         options.check_pairs()?;
-        // The certificate is read again for every handshake. Reading it here reports a bad file at
-        // the start.
+        // The certificate is reloaded for every handshake. Reading it here reports a bad file at
+        // startup.
         let own = Renewed::new(&options.own);
         own.read()?;
         let asks = match options.client_cert_auth || !options.trusted_ca_file.is_empty() {
@@ -177,7 +177,7 @@ impl Acceptor {
         own_address: Option<SocketAddr>,
         log: &Log,
     ) {
-        // A connection that ends at once is often only a check whether the port is open.
+        // A connection that closes at once is often just a port check.
         let level = if rejected.cause == Cause::Eof { Level::Debug } else { Level::Warn };
         let host = from.map(|from| from.ip().to_string()).unwrap_or_default();
         let Some(untold) = self.troubles.count(&host, &rejected.error) else { return };
@@ -201,8 +201,8 @@ impl Acceptor {
         log.line(level, None, self.rejected, &fields);
     }
 
-    /// Advice for the operator when the other side refuses our certificate. That side does not say
-    /// why.
+    /// A hint for the operator when the peer rejects our certificate, since the peer gives no
+    /// reason.
     fn refused(&self, cause: Cause, own_address: Option<SocketAddr>) -> Option<String> {
         if cause != Cause::CertificateRejected {
             return None;

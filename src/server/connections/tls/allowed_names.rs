@@ -1,4 +1,4 @@
-//! Rules for certificates beyond a trusted authority: allowed names and revoked serial numbers.
+//! Certificate checks beyond the chain of trust: allowed names and revoked serial numbers.
 
 use norn_trust::{Certificate, Revoked, Rule};
 
@@ -9,8 +9,7 @@ use super::Options;
 pub struct Rules {
     common_names: Vec<String>,
     hostnames: Vec<String>,
-    /// List of revoked certificates. It counts for those who connect to us, not for members that we
-    /// dial.
+    /// Path of the CRL. It applies to incoming connections, not to members that we dial.
     crl_file: String,
 }
 

@@ -1,4 +1,4 @@
-//! Handshakes with members that we dial.
+//! Client-side TLS handshakes with members that we dial.
 
 use std::cell::OnceCell;
 use std::io;
@@ -17,17 +17,16 @@ use crate::machine::runtime::net::Stream;
 #[derive(Debug)]
 pub struct Dialling {
     options: Options,
-    /// Our own certificate. `None`: we show none.
+    /// Our client certificate, if any.
     own: Option<Renewed>,
-    /// Authorities for the other side's certificate. The inner `None` means that the certificate is
-    /// not checked, as with self-signed ones. They are loaded when first needed, because reading
-    /// those of the system takes a while.
+    /// The CAs for the peer's certificate. The inner `None` skips verification, as for self-signed
+    /// certificates. They are loaded lazily, because reading the system's takes a while.
     authorities: OnceCell<Option<Arc<Authorities>>>,
 }
 
 impl Dialling {
     /// # Errors
-    /// Text for the operator: a file is missing or invalid.
+    /// A message for the operator: a file is missing or invalid.
     pub fn new(options: &Options) -> Result<Dialling, String> {
         let Options { own, dialling, .. } = options;
         let own = if dialling.is_empty() { own } else { dialling };

@@ -5,12 +5,12 @@ use std::net::IpAddr;
 use super::Names;
 use crate::machine::runtime::net::{addresses_of, name_of};
 
-/// Compares the address with those in the certificate, and then with its names: the name of the
-/// address must fit, or one of the names must lead to the address. A certificate without addresses
-/// and names is valid anywhere.
+/// Matches the address against the certificate's IP SANs, and then against its DNS names: the
+/// reverse lookup of the address must match one, or one must resolve to the address. A certificate
+/// without SANs is valid anywhere.
 ///
 /// # Errors
-/// The address does not fit. The text is for the log.
+/// The address does not match. The message is for the log.
 pub async fn check(names: &Names, from: IpAddr) -> Result<(), String> {
     let Names { ip_addresses, dns_names, .. } = names;
     let from = from.to_canonical();

@@ -1,4 +1,4 @@
-//! TLS options from the flags, for one kind of traffic: that of clients, or that between members.
+//! TLS options for either client or peer traffic.
 
 use std::sync::Arc;
 
@@ -11,13 +11,13 @@ use crate::log::{Log, Value};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Options {
     pub own: Pair,
-    /// Certificate and key for dialling. Empty: those in `own`.
+    /// The client certificate and key for dialing. If empty, `own` is used.
     pub dialling: Pair,
     pub trusted_ca_file: String,
     pub client_cert_auth: bool,
-    /// List of revoked certificates. Empty: none.
+    /// Path of the CRL, or empty for none.
     pub crl_file: String,
-    /// Names of which a certificate must have one. Empty: all names are accepted.
+    /// Allowed CommonNames. If empty, all are accepted.
     pub allowed_cns: Vec<String>,
     pub allowed_hostnames: Vec<String>,
     /// Whether a member may connect from an address that its certificate does not name.
@@ -30,7 +30,7 @@ pub struct Options {
     pub suites: Vec<String>,
     /// Whether we offer HTTP/2 when dialling.
     pub speaks_http2: bool,
-    /// Whether the certificates of those that we dial are accepted unchecked.
+    /// Whether to skip verification of the certificates of servers that we dial.
     pub trusts_everybody: bool,
 }
 
@@ -106,7 +106,7 @@ impl Options {
         provider.into()
     }
 
-    /// Authorities that we trust: those in the file, or without a file those of the system.
+    /// The trusted CAs: those in the file, or else the system's.
     pub(super) fn authorities(&self) -> Result<Arc<Authorities>, String> {
         let authorities = match self.trusted_ca_file.as_str() {
             "" => Authorities::of_system(),
@@ -121,7 +121,7 @@ impl Options {
         versions.into_iter().filter(|(is_on, _)| *is_on).map(|(_, version)| version).collect()
     }
 
-    /// Warns of URLs with `http:` although there are TLS files. The URL decides, so the files are
+    /// Warns about `http:` URLs when TLS files are configured. The URL decides, so the files are
     /// not used.
     pub fn warn_of_plain_text(&self, log: &Log, field: &str, urls: &[String]) {
         for url in urls.iter().filter(|url| url.starts_with("http:")) {
@@ -175,8 +175,8 @@ const OFFERED: &[&str] = &[
     "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256",
 ];
 
-/// Suites that Go's TLS has, and `rustls` does not. They have no forward secrecy, or use block
-/// ciphers whose padding has leaked data.
+/// Suites that Go's TLS has and `rustls` does not. They lack forward secrecy, or use CBC, whose
+/// padding has leaked data.
 const KNOWN: &[&str] = &[
     "TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA",
     "TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA256",

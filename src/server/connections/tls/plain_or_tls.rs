@@ -8,7 +8,7 @@ use crate::machine::runtime::write_buffer::Pipe;
 
 pub type Wire = Either<Stream, Box<TlsStream<Stream>>>;
 
-/// TLS cuts its own records, so nothing can be held back.
+/// TLS forms its own records, so writes cannot be corked.
 impl Pipe for Box<TlsStream<Stream>> {}
 
 impl Wire {
@@ -16,10 +16,10 @@ impl Wire {
         Either::One(stream)
     }
 
-    /// Lets the current thread be told when the connection is ready.
+    /// Re-registers the socket with the current thread's reactor.
     ///
     /// # Errors
-    /// The system has no room for another event source.
+    /// The system cannot register another event source.
     pub fn settle(&mut self) -> std::io::Result<()> {
         match self {
             Either::One(stream) => stream.settle(),

@@ -1,6 +1,6 @@
-//! Converts a JSON value to one of etcd's messages, by protobuf's mapping. Fields may have either
-//! of their names, numbers may be strings, and base64 may use either alphabet. Unknown fields are
-//! skipped. Errors have the text and the position that Go's protojson gives.
+//! Converts a JSON value to an etcd message by protobuf's JSON mapping. Fields may have either of
+//! their names, numbers may be strings, and base64 may use either alphabet. Unknown fields are
+//! skipped. Errors have the message and position of Go's protojson.
 
 use std::collections::BTreeSet;
 
@@ -14,14 +14,14 @@ use prost_reflect::{
 use super::tokens::{Kind, Token, Tokens, is_word};
 use super::values::Json;
 
-/// Depth of nested messages. prost decodes as many. etcd allows 10,000, which only a hostile client
+/// Maximum nesting depth of messages, as in prost. etcd allows 10,000, which only a hostile client
 /// would need.
 const DEPTH_MAX: usize = 100;
 /// Number of digits of the largest number.
 const DIGITS_MAX: usize = 20;
 
 /// # Errors
-/// Text for the client: the first field that is wrong.
+/// A message for the client that names the first invalid field.
 pub fn message(shape: &MessageDescriptor, json: &Json) -> Result<DynamicMessage, String> {
     Reader { tokens: Tokens::of(json), depth: 0 }.message(shape)
 }
@@ -144,7 +144,7 @@ impl Reader<'_> {
     }
 }
 
-/// Fields that the message has already.
+/// The fields that the message already has.
 #[derive(Default)]
 struct Seen {
     fields: BTreeSet<u32>,
@@ -161,7 +161,7 @@ fn scalar(kind: &Type, token: &Token<'_>) -> Option<Value> {
         (Type::Enum(_), Kind::Number) => Value::EnumNumber(integer(token)?),
         (Type::String, Kind::String(text)) => Value::String(text.clone().into_owned()),
         (Type::Bytes, Kind::String(text)) => Value::Bytes(bytes(text)?.into()),
-        // No message of a client has a number with a fraction.
+        // No request message has a floating-point field.
         _ => return None,
     })
 }
@@ -201,7 +201,7 @@ fn number_len(text: &str) -> Option<usize> {
     byte(at).is_none_or(|next| !is_word(next)).then_some(at)
 }
 
-/// Writes a number without fraction and exponent. `None`: it is not whole.
+/// Rewrites a number without fraction and exponent. `None` if it is not an integer.
 fn normal(number: &str) -> Option<String> {
     let (sign, rest) = match number.strip_prefix('-') {
         Some(rest) => ("-", rest),

@@ -1,6 +1,5 @@
-//! Tokens of a JSON value, with the errors of Go's protojson for strings that it refuses. The value
-//! is known to be complete (see [`values`](super::values)), so commas and colons are where they
-//! must be.
+//! Tokenizes a JSON value, with the errors of Go's protojson for invalid strings. The value is
+//! known to be well-formed (see [`values`](super::values)), so commas and colons need no checking.
 
 use std::borrow::Cow;
 
@@ -170,7 +169,7 @@ fn hex(escape: &[u8]) -> Option<u32> {
     digits.iter().try_fold(0, |sum, digit| Some(sum * 16 + char::from(*digit).to_digit(16)?))
 }
 
-/// Whether a number or a word may go on with this byte.
+/// Whether this byte can continue a number or a literal.
 pub fn is_word(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'+' | b'.' | b'_')
 }

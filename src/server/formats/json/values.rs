@@ -1,4 +1,4 @@
-//! Cuts a client's bytes into JSON values, in whatever pieces they arrive. Each byte is looked at
+//! Splits a byte stream into JSON values, regardless of chunk boundaries. Each byte is scanned
 //! once. The errors are those of Go's encoding/json, which etcd's gateway uses.
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -17,12 +17,12 @@ impl Json {
     }
 }
 
-/// Reader that turns bytes into values.
+/// Splits a byte stream into JSON values.
 #[derive(Debug, Default)]
 pub struct Values {
     /// Bytes from the start of the current value on. Earlier ones are dropped.
     said: BytesMut,
-    /// Number of bytes in `said` that were already scanned.
+    /// Number of bytes in `buffer` that were already scanned.
     seen: usize,
     scan: Scan,
 }
@@ -32,7 +32,7 @@ impl Values {
         self.said.extend_from_slice(data);
     }
 
-    /// Number of bytes in memory.
+    /// Number of buffered bytes.
     pub fn held(&self) -> usize {
         self.said.len()
     }
@@ -40,7 +40,7 @@ impl Values {
     /// The next value. `None`: it is not complete yet.
     ///
     /// # Errors
-    /// Text for the client. After an error nothing more can be read.
+    /// A message for the client. Nothing more can be read after an error.
     pub fn next_value(&mut self) -> Result<Option<Json>, String> {
         if self.seen == 0 {
             let blank = self.said.iter().take_while(|byte| is_space(**byte)).count();
@@ -92,7 +92,7 @@ enum Step {
     Ended,
 }
 
-/// The next part that an open array or object needs.
+/// What an open array or object expects next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Open {
     Key,
@@ -100,7 +100,7 @@ enum Open {
     Element,
 }
 
-/// The next thing that is allowed.
+/// The scanner's state: what may come next.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Expects {
     #[default]
@@ -114,10 +114,10 @@ enum Expects {
     Escaped,
     /// This number of further digits in an escape.
     Hex(u8),
-    /// The rest of a word such as `true`.
+    /// The rest of a literal such as `true`.
     Word(&'static str, usize),
     AfterMinus,
-    /// The place after a leading zero, or after the digits before the decimal point.
+    /// After a leading zero, or after the integer digits.
     AfterZero,
     Digits,
     FirstDecimal,
@@ -278,7 +278,7 @@ fn wrong<T>(byte: u8, place: &str) -> Result<T, String> {
 mod tests {
     use super::*;
 
-    /// Returns all values of a text that arrives in pieces of this length.
+    /// Returns all values of an input that arrives in chunks of this length.
     fn values(text: &[u8], piece: usize) -> (Vec<Vec<u8>>, Result<(), String>) {
         let mut values = Values::default();
         let mut got = Vec::new();

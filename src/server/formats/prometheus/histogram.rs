@@ -14,7 +14,7 @@ pub struct Histogram {
     sum_ns: AtomicU64,
 }
 
-/// The content of a histogram at one moment.
+/// A snapshot of a histogram.
 pub struct Reading {
     pub counts: Vec<u64>,
     pub count: u64,

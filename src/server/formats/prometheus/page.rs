@@ -6,7 +6,7 @@ use std::fmt::Write;
 
 use super::histogram::Histogram;
 
-/// A page: texts of the metric families by name.
+/// A metrics page: the text of each metric family by name.
 #[derive(Default)]
 pub struct Page {
     families: BTreeMap<&'static str, String>,

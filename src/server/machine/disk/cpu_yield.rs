@@ -1,16 +1,15 @@
-//! Pauses for threads whose work can wait a little: they leave their core again and again.
+//! Cooperative CPU yielding for background threads: they sleep briefly at short intervals.
 //!
 //! A low priority is not enough. Some schedulers, such as that of Linux 6.18, let a running thread
-//! finish its time slice. A thread that has just become ready then waits for the next tick, which
-//! takes 4 ms, whatever the priorities are. That thread may have to start a write of the log or to
-//! send an answer.
+//! finish its time slice. A thread that has just become runnable then waits for the next 4 ms tick,
+//! regardless of priorities. That thread may have to start a WAL write or send a response.
 
 use std::cell::Cell;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// Longest time for which other threads wait for the core. It may be a little more, because the
-/// time is checked only now and then.
+/// Longest time for which other threads wait for the core. It may be slightly more, because the
+/// clock is only checked at yield points.
 const RUN: Duration = Duration::from_micros(500);
 /// Length of a pause, the shortest that the system can do. Waiting threads have the core by then. A
 /// timer is about 50 us late, so the pauses cost a sixth of the time when no thread waits.
@@ -20,12 +19,12 @@ thread_local! {
     static RUNS_SINCE: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
-/// Makes the current thread pause from now on, wherever it calls [`if_due`].
+/// Makes the current thread pause from now on wherever it calls [`if_due`].
 pub fn begin() {
     RUNS_SINCE.set(Some(Instant::now()));
 }
 
-/// Pauses, if this thread has called [`begin`] and has had the core for long enough.
+/// Pauses if this thread has called [`enable`] and has used up its time slice.
 pub fn if_due() {
     let Some(since) = RUNS_SINCE.get() else { return };
     if since.elapsed() >= RUN {
@@ -51,7 +50,7 @@ mod tests {
             while since.elapsed() < RUN {}
         };
         spin();
-        assert!(!rests(), "nobody asked for it");
+        assert!(!rests(), "yielding is not enabled");
         begin();
         spin();
         assert!(rests());
@@ -59,7 +58,7 @@ mod tests {
         assert!(rests(), "and again");
         std::thread::spawn(move || {
             spin();
-            assert!(!rests(), "another thread's affair");
+            assert!(!rests(), "yielding is per thread");
         })
         .join()
         .unwrap();

@@ -1,4 +1,4 @@
-//! Measurements of the disk's threads.
+//! Metrics of the disk threads.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -43,7 +43,7 @@ pub struct DiskMetrics {
     pub received_sync: Histogram,
     pub received: Histogram,
     pub defragment: Histogram,
-    /// Databases sent to clients: the time from the question to the last byte.
+    /// Snapshots sent to clients: the time from the request to the last byte.
     pub export: Histogram,
     pub(crate) repair: RepairMetrics,
 }
@@ -80,8 +80,8 @@ impl DiskMetrics {
         }
     }
 
-    /// The slowest sync of the log, if it took longer than `longest`. Then it is forgotten, so each
-    /// is reported once.
+    /// Returns and resets the slowest WAL sync if it took longer than `longest`, so that each is
+    /// reported once.
     pub fn slow_sync(&self, longest: Duration) -> Option<Duration> {
         let slowest = Duration::from_nanos(self.slowest_sync_ns.load(Ordering::Relaxed));
         (slowest > longest).then(|| {

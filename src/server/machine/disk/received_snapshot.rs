@@ -11,18 +11,17 @@ use tokio::task::JoinHandle;
 
 use super::writer::begin_writing;
 
-/// Bytes per sync. While they are synced, as many more are accepted, and then the sender waits. So
-/// the disk never has so much to write that syncs of the log wait long. Smaller steps would cost
-/// more, because each sync has a price of its own.
+/// Bytes per sync. During a sync as many more are accepted, and then the sender waits. This bounds
+/// dirty data, so WAL syncs never wait long. Smaller steps would cost more, since each sync has a
+/// fixed cost.
 const SYNC_BYTES: u64 = 4 << 20;
-/// Bytes that are handed to the disk at once. A sync of the log in between waits for no more than
-/// these.
+/// Bytes after which writeback is started. A concurrent WAL sync waits for no more than this.
 const BEGUN_BYTES: u64 = 64 << 10;
 
 #[derive(Debug)]
 pub struct Received {
     file: Arc<File>,
-    /// Bytes written so far, bytes handed to the disk, and bytes for which a sync was begun.
+    /// Bytes written so far, bytes whose writeback was started, and bytes whose sync was started.
     written: u64,
     begun: u64,
     synced: u64,
@@ -58,7 +57,7 @@ impl Received {
         Ok(())
     }
 
-    /// Waits for the sync that was begun.
+    /// Waits for the pending sync.
     async fn synced(&mut self) -> std::io::Result<()> {
         match self.sync.take() {
             Some(sync) => sync.await?,

@@ -24,13 +24,13 @@ use crate::machine::supervisor::supervise_thread;
 const ALIGN: usize = 4096;
 /// Bytes per read. A sync of the WAL waits for at most one such read.
 const READ_BYTES: usize = 64 << 10;
-/// Times the duration of a read and its verification that a scrub pauses afterwards. It then takes
-/// a tenth of the disk and of a core, and less of a disk that is busy.
+/// A scrub pauses for this many times the duration of each read and its verification. It thus takes
+/// a tenth of the disk and of a core, and less of a busy disk.
 const PAUSE_FACTOR: u32 = 9;
 /// Longest pause, so that one slow read does not stop the scrub.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
-/// Runs blocking work on a new thread with the lowest priority. The work is told whether its result
+/// Runs blocking work on a new thread at the lowest priority. The work can check whether its result
 /// is still wanted.
 pub(crate) async fn in_background<T: Send + 'static>(
     work: impl FnOnce(&dyn Fn() -> bool) -> T + Send + 'static,
@@ -48,7 +48,7 @@ pub(crate) async fn in_background<T: Send + 'static>(
     result.await.map_err(|_| DiskError::Latched)
 }
 
-/// Verifies a file as the device has it, whatever the page cache holds. Returns the bytes read.
+/// Verifies a file as stored on the device, bypassing the page cache. Returns the bytes read.
 pub(crate) async fn verify(reader: &FileReader, target: ScrubTarget) -> Result<u64, ScrubError> {
     let path = reader.root.place.path(target.file());
     in_background(move |is_wanted| {
@@ -102,14 +102,14 @@ pub(crate) async fn free_bytes(reader: &FileReader) -> Option<u64> {
     (stat.f_blocks > 0).then(|| stat.f_bavail.saturating_mul(stat.f_frsize))
 }
 
-/// Checks that the files to which the server writes still have their names.
+/// Checks that the files that the server writes to have not been removed or replaced.
 pub(crate) fn presence(disk: &FileDisk) -> impl Future<Output = Presence> + use<> {
     let lock = Arc::clone(&disk.lock);
     async move { tokio::task::spawn_blocking(move || lock.presence()).await.unwrap_or(Presence::Intact) }
 }
 
-/// One open file, read past the page cache and with pauses. It stays the same file if another one
-/// takes its name.
+/// An open file that is read with pauses, bypassing the page cache. It stays the same file even if
+/// another takes its name.
 struct DeviceReader<'a> {
     file: File,
     /// Whether the file system supports `O_DIRECT`. If not, cached pages are dropped before a read.

@@ -1,5 +1,5 @@
-//! Operations on real files, as one thread runs them. Large ones are cut into pieces, so that other
-//! threads do not wait long for the disk or for a core.
+//! Executes disk operations on real files for one thread. Large ones are split into chunks, so that
+//! other threads do not wait long for the disk or a core.
 
 use std::collections::HashMap;
 use std::fs::{File, OpenOptions};
@@ -16,19 +16,17 @@ use norn_storage::{DiskBatch, DiskError, DiskOp, DiskQueue, FileName};
 
 use super::{Root, cpu_yield, failed, not_ours};
 
-/// Size of the pieces of a large write. A write takes memory from the system page by page, and a
-/// kernel without preemption gives the core to no other thread until the system call returns. The
-/// thread that writes the log would have to wait, too. Consecutive writes of the log itself are not
-/// limited by this.
+/// Chunk size of large writes. A write allocates memory page by page, and a non-preemptive kernel
+/// keeps the core until the system call returns, which would also delay the WAL thread. Consecutive
+/// WAL writes are not limited by this.
 const PIECE_BYTES: usize = 64 << 10;
-/// Bytes written to a file after which it is synced without being asked. Otherwise the system
-/// writes much at once, and syncs of the log wait for it: a spare segment of the log is 64 MB of
-/// zeros. Temporary files are left out, because most are removed before the system writes anything
-/// of them.
+/// Unsynced bytes after which a file is synced automatically. Otherwise the kernel writes back a
+/// lot at once and WAL syncs wait for it: a spare WAL segment is 64 MB of zeros. Temporary files
+/// are exempt, because most are removed before any writeback.
 const PACE_BYTES: u64 = 1 << 20;
-/// Size from which on a bulk write is handed to the disk at once, and not when it is synced. A
-/// megabyte that goes in one piece delays a sync of the log by as long as it takes. Measured beside
-/// 60 MB/s, the p99 of such a sync was 1.7 ms, and 0.3 ms with pieces.
+/// Size from which a bulk write starts writeback at once instead of at its sync. A megabyte written
+/// back in one go delays a WAL sync for its whole duration. With 60 MB/s of bulk writes, the p99 of
+/// a WAL sync was 1.7 ms without this and 0.3 ms with it.
 const BEGUN_BYTES: usize = 32 << 10;
 /// Bytes of a removed file that are freed at once.
 const FREE_BYTES: u64 = 1 << 20;
@@ -40,7 +38,7 @@ const PIECES_MAX: usize = 256;
 pub(super) struct Writer {
     root: Arc<Root>,
     files: HashMap<FileName, Open>,
-    /// Value of [`Root::names`] for which the handles are valid.
+    /// The value of [`Root::names`] for which the handles are valid.
     names: u64,
     /// Whether the current batch is of the bulk queue, which no client waits for.
     is_bulk: bool,
@@ -98,7 +96,7 @@ impl Writer {
         (batch.ops.len(), Ok(()))
     }
 
-    /// Writes consecutive pieces with one system call.
+    /// Writes contiguous chunks with one system call.
     fn write_run(&mut self, ops: &[DiskOp]) -> Result<(), DiskError> {
         let Some(DiskOp::Write { file, offset, .. }) = ops.first() else { return Ok(()) };
         self.look_for_names();
@@ -113,7 +111,7 @@ impl Writer {
         let handle = self.handle(file)?;
         let mut written = rustix::io::pwritev(handle, &slices, *offset)
             .map_err(|error| failed(file, "write", &error.into()))?;
-        // If the kernel did not take everything, the rest is written piece by piece.
+        // After a short write, the rest is written slice by slice.
         let mut at = *offset;
         for slice in &slices {
             let done = written.min(slice.len());
@@ -131,8 +129,8 @@ impl Writer {
         self.pace(file, bytes as u64)
     }
 
-    /// Whether a write of this size is handed to the disk before it is synced. Temporary files are
-    /// left out, as for [`PACE_BYTES`].
+    /// Whether a write of this size starts writeback before it is synced. Temporary files are
+    /// exempt, as for [`AUTO_SYNC_BYTES`].
     fn begins(&self, file: &FileName, bytes: usize) -> bool {
         self.is_bulk && bytes >= BEGUN_BYTES && !file.is_temporary()
     }
@@ -329,7 +327,7 @@ impl Writer {
         if !self.files.contains_key(name) {
             let path = self.root.place.path(name);
             let file = match OpenOptions::new().write(true).open(&path) {
-                // The log must stay writable until the member has written it again from memory.
+                // The WAL must stay writable until the member has rewritten it from memory.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {
                     self.lock.segment_at(&path).ok_or(error)
                 }
@@ -338,14 +336,14 @@ impl Writer {
             let file = file.map_err(|error| failed(name, "open", &error))?;
             self.files.insert(name.clone(), file.into());
         }
-        Ok(self.files.get_mut(name).expect("it was there, or is now"))
+        Ok(self.files.get_mut(name).expect("inserted above"))
     }
 }
 
-/// Tells the system to write data to the disk now, without waiting for it.
+/// Starts writeback of a range without waiting for it.
 ///
-/// `DONTNEED` begins with that. It removes only clean pages from the page cache, and so what was
-/// just written stays there.
+/// `DONTNEED` triggers writeback and evicts only clean pages, so the data just written stays
+/// cached.
 pub(crate) fn begin_writing(file: &File, at: u64, bytes: usize) {
     let len = NonZeroU64::new(bytes as u64);
     // The call is only advice. If the system ignores it, the next sync writes everything.
@@ -358,7 +356,7 @@ fn sync_failed(file: &FileName, error: &io::Error) -> DiskError {
     DiskError::Io { file: file.clone(), action: "sync", reason: error.to_string() }
 }
 
-/// Number of leading writes that continue each other, each beginning where the one before ends.
+/// Number of leading writes that are contiguous in the same file.
 fn contiguous(ops: &[DiskOp], bytes_max: usize) -> usize {
     let mut end = None;
     let mut bytes = 0;
@@ -375,9 +373,9 @@ fn contiguous(ops: &[DiskOp], bytes_max: usize) -> usize {
         .count()
 }
 
-/// Removes the name, then frees the space in pieces. A file system that frees 64 MB at once delays
-/// the log's syncs for as long as that takes. After a crash in between, the file has no name left,
-/// and the file system frees it.
+/// Unlinks the file, then frees its space incrementally. A file system that frees 64 MB at once
+/// delays WAL syncs for that long. After a crash in between, the file has no name, so the file
+/// system frees it.
 fn remove_file(path: &Path) -> io::Result<()> {
     let file = OpenOptions::new().write(true).open(path);
     std::fs::remove_file(path)?;
@@ -438,14 +436,14 @@ mod tests {
         );
     }
 
-    /// Large writes go to the disk in pieces, but are whole in the file.
+    /// Large writes are split into chunks, but the file has all of the data.
     #[test]
     fn large_writes_and_zeros_are_whole() {
         let dir = tempfile::tempdir().unwrap();
         let mut disk = open(dir.path());
         let file = name("a");
         let len = 3 * PIECE_BYTES + 17;
-        // No two pieces have the same content.
+        // No two chunks have the same content.
         let mut content: Vec<u8> = (0..len as u32).flat_map(u32::to_le_bytes).take(len).collect();
         let (first, rest) = content.split_at(10);
         let (zeroed, zeros) = (1_000, 2 * PIECE_BYTES + 5);

@@ -1,5 +1,4 @@
-//! The place of CPU profiles in programs that cannot take any: simulated ones, and those built
-//! without the feature `pprof`.
+//! A stub for builds without CPU profiles: simulated ones, and those without the `pprof` feature.
 
 pub struct Sampling;
 

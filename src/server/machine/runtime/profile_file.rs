@@ -8,8 +8,8 @@ use prost::Message as _;
 /// Name and unit of a value that each sample has.
 pub type Kind = (&'static str, &'static str);
 
-/// A function on a stack. One place of the program can have several: the function itself, and those
-/// it was inlined into.
+/// A function on a stack. One code location can have several: the function itself, and those it was
+/// inlined into.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Frame {
     pub name: String,
@@ -19,7 +19,7 @@ pub struct Frame {
 }
 
 impl Frame {
-    /// A frame for something that is no function, such as a thread.
+    /// A frame for something other than a function, such as a thread.
     pub fn named(name: impl Into<String>) -> Frame {
         let name = name.into();
         Frame { system_name: name.clone(), name, file: String::new(), line: 0 }
@@ -65,8 +65,8 @@ impl ProfileFile {
         self.profile.period = period;
     }
 
-    /// Adds a stack with one value for each kind. The innermost place comes first. `thread` is the
-    /// name of its thread.
+    /// Adds a stack, innermost location first, with one value per sample type. `thread` is the name
+    /// of its thread.
     pub fn sample(&mut self, stack: &[Vec<Frame>], values: Vec<i64>, thread: Option<&str>) {
         let locations = stack.iter().map(|place| self.location(place)).collect();
         let label = thread.map(|name| Label {
@@ -115,7 +115,7 @@ struct Strings {
 }
 
 impl Default for Strings {
-    /// The first text of a profile must be empty.
+    /// The first string of a profile must be empty.
     fn default() -> Strings {
         Strings { texts: vec![String::new()], numbers: BTreeMap::from([(String::new(), 0)]) }
     }
@@ -165,7 +165,7 @@ pub(crate) struct ValueType {
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Sample {
-    /// Places of the stack, with the innermost first.
+    /// The stack's locations, innermost first.
     #[prost(uint64, repeated, tag = "1")]
     pub(crate) locations: Vec<u64>,
     #[prost(int64, repeated, tag = "2")]
@@ -186,7 +186,7 @@ pub(crate) struct Label {
 pub(crate) struct Location {
     #[prost(uint64, tag = "1")]
     pub(crate) id: u64,
-    /// Functions at this place, with the innermost first.
+    /// The functions at this location, innermost first.
     #[prost(message, repeated, tag = "4")]
     pub(crate) lines: Vec<Line>,
 }

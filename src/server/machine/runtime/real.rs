@@ -24,12 +24,12 @@ pub mod time {
     pub use hyper_util::rt::TokioTimer as HyperTimer;
     pub use tokio::time::{Instant, Sleep, sleep, timeout};
 
-    /// The wall clock, as time since 1970.
+    /// The wall clock, as Unix time.
     pub fn unix() -> Duration {
         SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
     }
 
-    /// The simulation lets letters between threads wait here.
+    /// A hook where the simulator delays messages between threads.
     #[inline(always)]
     pub async fn between_threads() {}
 }
@@ -65,7 +65,7 @@ pub mod disk {
 pub mod signal {
     use tokio::signal::unix::{Signal, SignalKind, signal};
 
-    /// The two signals that ask the process to end.
+    /// The two signals that ask the process to shut down.
     pub struct Ends {
         terminate: Signal,
         interrupt: Signal,
@@ -91,7 +91,7 @@ pub mod signal {
 /// Runs a program on this thread until it ends.
 ///
 /// # Errors
-/// The system gives no event queue, or the program or one of its tasks or threads has panicked.
+/// The runtime cannot be created, or the program or one of its tasks or threads has panicked.
 pub fn block_on<F: Future>(program: F) -> std::io::Result<F::Output> {
     let runtime = load::runtime(&load::Load::here())?;
     let supervisor = Arc::new(Supervisor::default());
@@ -111,16 +111,16 @@ pub fn seed() -> u64 {
     rand::random()
 }
 
-/// Random bytes that cannot be guessed.
+/// Cryptographically secure random bytes.
 pub fn secret() -> [u8; 16] {
     rand::random()
 }
 
-/// Runs long computations on another thread.
+/// Runs a long computation on a blocking thread.
 pub async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     // Two at a time, because this thread and the one that writes the log need cores, too.
     static AT_ONCE: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(2);
-    let _turn = AT_ONCE.acquire().await.expect("nobody closes it");
+    let _turn = AT_ONCE.acquire().await.expect("the semaphore is never closed");
     tokio::task::spawn_blocking(work).await.expect("it does not panic")
 }
 
@@ -128,9 +128,8 @@ pub async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stati
 /// thousand handshakes. Most other cores stay free for members on the same machine.
 const HELPERS_MAX: usize = 4;
 
-/// Runs a task on a few threads beside this one, which all such tasks share. These threads pause
-/// often, because this thread and the one that writes the log may need their cores. If the caller
-/// is dropped, the task ends.
+/// Runs a task on a small shared pool of helper threads. They yield the CPU often, because the node
+/// thread and the WAL thread may need their cores. Dropping the future cancels the task.
 pub async fn beside<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> T {
     static HELPERS: OnceLock<Option<Runtime>> = OnceLock::new();
     let helpers = HELPERS.get_or_init(|| {
@@ -177,12 +176,12 @@ pub fn stderr() -> std::io::Stderr {
     std::io::stderr()
 }
 
-/// The simulation makes the node's sizes smaller here. On real machines they stay as they are.
+/// A hook where the simulator shrinks the node's size limits. It does nothing on real machines.
 pub fn shape(config: Config) -> Config {
     config
 }
 
-/// The simulation watches the node with these functions: its inputs, its messages, and its state
+/// Hooks through which the simulator observes the node: its inputs, its messages, and its state
 /// after each turn.
 #[inline(always)]
 pub fn takes(_: &[Input]) {}

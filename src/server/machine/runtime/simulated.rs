@@ -1,15 +1,15 @@
 //! A simulated world of machines in one thread, on madsim's executor. Each machine has an address,
-//! a clock and a disk, and runs at most one process at a time. The [`Fate`] decides what happens to
-//! them.
+//! a clock and a disk, and runs at most one process at a time. The [`Environment`] decides what
+//! happens to them.
 //!
-//! madsim gives the executor, which runs ready tasks in an order drawn from the seed, and the true
-//! time. It also replaces the calls of libc that return hash seeds and times. Machines, connections
-//! and disks are our own, because madsim's do not behave like real ones: its connections learn at
-//! once, even through partitions, that their other end has died. Its network refuses connections
-//! instead of letting them wait, and its nodes share one clock.
+//! madsim provides the executor, which runs ready tasks in a seeded order, and the true time. It
+//! also intercepts the libc calls that return hash seeds and times. Machines, connections and disks
+//! are our own, because madsim's are unrealistic: its connections learn of a dead peer at once,
+//! even across partitions; its network refuses connections instead of letting them time out; and
+//! its nodes share one clock.
 //!
-//! A process is a madsim node, and each start makes a new one. Destructors of a killed process run
-//! late, but cannot do harm: its connections were closed when it was killed, and its disk handle
+//! A process is a madsim node, and each start creates a new one. Destructors of a killed process
+//! run late but harmlessly: its connections were closed when it was killed, and its disk handle
 //! belongs to an earlier start.
 
 mod address;
@@ -57,42 +57,42 @@ pub(crate) use select;
 /// A machine, by its index in the world.
 pub type Host = usize;
 
-/// All random decisions of a simulation, and the observers of what happens.
+/// The source of all random decisions in a simulation, and the observer of its events.
 pub trait Fate {
-    /// Time that a piece of data takes over a link.
+    /// Latency of one segment on a link.
     fn link_delay(&mut self, from: Host, to: Host) -> Duration;
-    /// Bytes that one connection carries over a link in a second. `None`: as many as are sent.
+    /// Bandwidth of one connection on a link, in bytes per second. `None` means unlimited.
     fn link_rate(&mut self, _from: Host, _to: Host) -> Option<u64> {
         None
     }
-    /// Size of a small socket buffer: a write takes only the bytes that fit. `None`: it is large.
+    /// Size of a small socket buffer, which causes short writes. `None` for a large one.
     fn link_buffer(&mut self, _from: Host, _to: Host) -> Option<usize> {
         None
     }
-    /// Time from the repair of a link until data that was held up is sent again.
+    /// Time from the repair of a link until held data is retransmitted.
     fn resend_delay(&mut self) -> Duration;
     /// Time that a batch takes on the disk.
     fn disk_delay(&mut self, host: Host) -> Duration;
-    /// Notes that the disk has stopped during a write that is not the node's. A node that writes
-    /// nothing itself would never learn of it.
+    /// Reports that the disk failed during a write that is not the node's. A node that writes
+    /// nothing itself would never notice.
     fn disk_stopped(&mut self, host: Host);
     /// The seed of a process that starts.
     fn seed(&mut self, host: Host) -> u64;
     /// Changes the limits of a node that starts.
     fn shape(&mut self, config: Config) -> Config;
-    /// Shows the node after each turn.
+    /// Observes the node after each turn.
     fn turned(&mut self, host: Host, node: &Node<disk::Reader>);
-    /// Shows a line of a process's log.
+    /// Observes a log line of a process.
     fn said(&mut self, host: Host, line: &str);
-    /// Shows data that is sent.
+    /// Observes data being sent.
     fn carried(&mut self, from: Host, to: Host, data: &[u8]);
-    /// Notes that data was damaged on its way.
+    /// Reports that data was corrupted in transit.
     fn spoilt(&mut self, from: Host, to: Host);
-    /// Notes that the reader of damaged data reads on as if it were valid.
+    /// Reports that a reader kept reading after corrupt data as if it were valid.
     fn swallowed(&mut self, from: Host, to: Host);
-    /// Shows inputs that a node is about to take.
+    /// Observes the inputs that a node is about to handle.
     fn takes(&mut self, host: Host, inputs: &[Input]);
-    /// Shows messages that a node sends to other members.
+    /// Observes the messages that a node sends to other members.
     fn sends(&mut self, host: Host, messages: &[Message]);
 }
 
@@ -122,7 +122,7 @@ fn with<T>(act: impl FnOnce(&mut World) -> T) -> T {
     WORLD.with_borrow_mut(|world| act(world.as_mut().expect("a world was made")))
 }
 
-/// Like [`with`], for destructors, which may run after the end of the world.
+/// Like [`with_world`], for destructors, which may run after the world has ended.
 fn with_if_any(act: impl FnOnce(&mut World)) {
     let _ = WORLD.try_with(|world| {
         if let Ok(mut world) = world.try_borrow_mut()
@@ -151,12 +151,12 @@ pub fn begin(fate: Box<dyn Fate>) {
     WORLD.set(Some(world));
 }
 
-/// Ends the world, and returns its [`Fate`].
+/// Ends the world and returns its [`Environment`].
 pub fn end() -> Option<Box<dyn Fate>> {
     WORLD.take().map(|world| world.fate)
 }
 
-/// Calls a function with the world's [`Fate`].
+/// Calls a function with the world's [`Environment`].
 pub fn with_fate<T>(act: impl FnOnce(&mut dyn Fate) -> T) -> T {
     with(|world| act(world.fate.as_mut()))
 }
@@ -175,7 +175,7 @@ pub fn add_machine(clock: Clock) -> Host {
     })
 }
 
-/// Starts a process on a machine. If the machine had no power, it has now.
+/// Starts a process on a machine, powering it on if necessary.
 pub fn start<F>(host: Host, name: &str, program: impl FnOnce() -> F + Send + 'static)
 where
     F: Future<Output = ()> + 'static,
@@ -196,17 +196,17 @@ where
     });
 }
 
-/// The way in which a process ends.
+/// How a process is killed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Death {
     /// The process is killed. Its machine closes its connections, and keeps everything it wrote.
     Process,
-    /// The machine loses power. Other machines are not told. `seed` decides how much is kept of
-    /// data that was not synced.
+    /// The machine loses power, without notifying its peers. `seed` decides how much unsynced data
+    /// survives.
     Power,
 }
 
-/// Ends the process of a machine at once, without telling it.
+/// Kills the process of a machine immediately.
 pub fn kill(host: Host, death: Death, seed: u64) {
     let node = with(|world| {
         world.net.abandon(host, death == Death::Process, world.fate.as_mut());
@@ -286,8 +286,8 @@ pub fn mend() {
     with(|world| world.net.mend(world.fate.as_mut()));
 }
 
-/// Damages the next data from one machine to another at a place where its reader can tell. `None`:
-/// damages nothing more.
+/// Corrupts the next data from one machine to another, at a position where the reader can detect
+/// it. `None` cancels that.
 pub fn spoil(from: Host, to: Host, nonsense: Option<Nonsense>) {
     with(|world| world.net.spoil(from, to, nonsense));
 }
@@ -310,7 +310,7 @@ pub fn seed() -> u64 {
     with(|world| host.map_or(1, |host| world.fate.seed(host)))
 }
 
-/// Bytes for secrets. With the seed of the simulation they can be guessed.
+/// Random bytes for secrets. They are predictable from the simulation's seed.
 pub fn secret() -> [u8; 16] {
     (u128::from(seed()) << 64 | u128::from(seed())).to_be_bytes()
 }

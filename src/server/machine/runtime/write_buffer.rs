@@ -1,4 +1,4 @@
-//! Buffers between connections and the kernel, so that bytes go out in few and large writes.
+//! Write buffering, so that bytes reach the kernel in few, large writes.
 
 use std::cell::RefCell;
 use std::future::{Future, poll_fn};
@@ -13,14 +13,13 @@ use tokio::net::TcpStream;
 
 /// Bytes that one connection may collect before it has to write.
 const BUFFERED_MAX: usize = 32 << 10;
-/// Size from which on pieces are written from where they are. Copying them into the buffer would
-/// cost more than a system call.
+/// Size from which data is written directly. Copying it into the buffer would cost more than a
+/// system call.
 const PASSED_MIN: usize = 8 << 10;
-/// Number of pieces in one vectored write. HTTP/2 gives two per frame: its head and its body.
+/// Maximum number of slices in one vectored write. HTTP/2 passes two per frame: header and payload.
 const PIECES_MAX: usize = 8;
 
-/// A stream that can be told that more data follows. Most types cannot use that, and send
-/// everything at once.
+/// A stream that may support corking (`MSG_MORE`). Most types do not, and send everything at once.
 pub trait Pipe: AsyncRead + AsyncWrite + Unpin {
     /// Writes, but lets the kernel hold back a TCP segment that is not full. The next write or
     /// [`push`](Self::push) completes it.
@@ -71,7 +70,7 @@ impl Pipe for TcpStream {
 #[derive(Debug)]
 struct Output<S> {
     stream: S,
-    /// Bytes that were read to find out the protocol. They are still to be read by the connection.
+    /// Bytes read to detect the protocol, which the connection has yet to read.
     ahead: Vec<u8>,
     buffer: Vec<u8>,
     /// Bytes of `buffer` that are already written.
@@ -96,12 +95,12 @@ impl<S: Pipe> Output<S> {
         }
         self.written = 0;
         self.buffer.clear();
-        // TLS may still have records for which the kernel had no room.
+        // TLS may still buffer records that the kernel did not accept.
         Pin::new(&mut self.stream).poll_flush(cx)
     }
 
-    /// Collects small pieces. Large ones are written after what was collected. Returns how many
-    /// bytes were taken.
+    /// Buffers small writes. Large ones are written directly, after the buffer. Returns the number
+    /// of bytes accepted.
     fn poll_take(
         &mut self,
         cx: &mut Context<'_>,
@@ -146,14 +145,13 @@ impl<S: Pipe> Output<S> {
     }
 }
 
-/// A stream that collects what is written, so that all small replies of a turn take one system
-/// call. HTTP/2 asks for a flush after each response of some hundred bytes. That is ignored: only
-/// [`Flush`] writes, after the connection has had its turn. Measured: 4.7 us per call instead of
-/// 10.0.
+/// A stream that buffers writes, so that all small replies of a turn take one system call. HTTP/2
+/// flushes after each response of a few hundred bytes. That is ignored: only [`Flusher`] writes,
+/// after the connection has been polled. This takes a call from 10.0 to 4.7 us.
 #[derive(Debug)]
 pub struct WriteBuffer<S>(Rc<RefCell<Output<S>>>);
 
-/// The part that writes what a [`WriteBuffer`] holds.
+/// The half that writes out what a [`WriteBuffer`] holds.
 #[derive(Debug)]
 pub struct Flush<S>(Rc<RefCell<Output<S>>>);
 
@@ -189,10 +187,10 @@ impl<S: Pipe> WriteBuffer<S> {
 }
 
 impl<S: Pipe> Flush<S> {
-    /// Returns the stream, and bytes that were read to look at them.
+    /// Returns the stream and the bytes that were peeked.
     ///
     /// # Panics
-    /// The [`WriteBuffer`] is still there, or was written.
+    /// The [`WriteBuffer`] still exists, or has unwritten bytes.
     pub fn into_parts(self) -> (S, Vec<u8>) {
         let output = Rc::into_inner(self.0).expect("the other half is gone").into_inner();
         assert!(output.buffer.is_empty(), "{} bytes are not written", output.buffer.len());
@@ -272,8 +270,8 @@ mod tests {
 
     use super::*;
 
-    /// A stream for tests. It returns the bytes in `said`, accepts as much as it has room for, and
-    /// notes its calls if its room has no limit.
+    /// A fake socket. It reads from `input`, accepts up to `capacity` bytes, and records its calls
+    /// if that is unlimited.
     #[derive(Debug, Default)]
     struct Kernel {
         got: Vec<u8>,

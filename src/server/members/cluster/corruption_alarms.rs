@@ -1,8 +1,7 @@
-//! Checks for corrupt data that operators turn on: before a member serves, at intervals, and after
-//! every compaction.
+//! Optional corruption checks: before a member serves, periodically, and after every compaction.
 //!
-//! A member with other data raises the alarm CORRUPT. The alarm stops writes until an operator has
-//! looked.
+//! A member with diverging data triggers the CORRUPT alarm, which stops writes until an operator
+//! disarms it.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -22,7 +21,7 @@ use crate::members::core::Core;
 /// Runs the check of `--feature-gates=InitialCorruptCheck=true` before a member serves clients.
 ///
 /// # Errors
-/// This member holds other data than its peers, and must not start.
+/// This member's data differs from its peers', so it must not start.
 pub async fn check_before_serving(core: &Rc<Core>) -> Result<(), String> {
     let id = hex(core.transport.id());
     let fields = [("local-member-id", Value::Text(&id))];
@@ -96,7 +95,8 @@ async fn compare_newest(core: &Rc<Core>) -> Result<(), String> {
     }
     core.call(Method::Barrier, Bytes::new()).await.map_err(|error| error.to_string())?;
     let second = data_hash::own(core, 0).await?;
-    // `second.compacted` may be older: a hash that a compaction left names the compaction before it.
+    // `second.compacted` may be older: the hash stored by a compaction names the previous
+    // compaction.
     let compacted = core.with_node(|node| node.store().compacted());
     if let Some(id) = offender(core.transport.id(), &first, &second, compacted, &answers) {
         raise(core, id).await?;
@@ -107,7 +107,7 @@ async fn compare_newest(core: &Rc<Core>) -> Result<(), String> {
 }
 
 /// The first member whose data cannot be right. One is enough, because the alarm stops writes on
-/// all members. `compacted`: the revision of the cluster's last compaction.
+/// all members. `compacted` is the revision of the cluster's last compaction.
 fn offender(
     own: u64,
     first: &DataHash,
@@ -138,8 +138,8 @@ async fn raise(core: &Core, member_id: u64) -> Result<(), String> {
 }
 
 /// Runs the check of `--feature-gates=CompactHashCheck=true` for the life of the server: while this
-/// member leads, it compares the hashes that the last compactions left. Every member has these
-/// hashes already, so the check costs nothing.
+/// member leads, it compares the hashes stored by the last compactions. Every member already has
+/// them, so the check is cheap.
 pub async fn watch_compactions(core: Rc<Core>, every: Duration) {
     let interval = norn_go::duration(every);
     let fields = [("interval", (&interval).into())];
@@ -213,8 +213,8 @@ async fn compare_compactions(core: &Rc<Core>, verified: &mut i64) -> Result<(), 
     Ok(())
 }
 
-/// Members whose hash differs from that of the majority. The result is 0, which is no member's id,
-/// if there is no majority.
+/// The members whose hash differs from the majority's. Without a majority the result is the invalid
+/// member id 0.
 fn minority(answers: &BTreeMap<u64, u32>) -> Vec<u64> {
     let count = |hash: u32| answers.values().filter(|other| **other == hash).count();
     match answers.values().find(|hash| count(**hash) > answers.len() / 2) {
@@ -255,7 +255,7 @@ mod tests {
         assert_eq!(find(DataHash { newest: 11, ..good }, DataHash { newest: 11, ..good }), None);
     }
 
-    /// The leader has the hash that the compaction at 10 left. The other member has none.
+    /// The leader has the hash stored by the compaction at 10. The other member has none.
     #[test]
     fn a_compaction_of_the_newest_revision_raises_no_alarm() {
         let left = hash(1, 10, 5);

@@ -1,9 +1,9 @@
-//! Comparison of the members' data. From time to time the leader compares its hash with that of
-//! each other member, and logs an error if they differ.
+//! Periodic corruption check: the leader compares its KV hash with that of every other member and
+//! logs an error on a mismatch.
 //!
-//! Raft keeps members equal only while each of them keeps what it has stored. An old copy of a data
-//! directory, or a disk that returns other bytes, can leave members with different data under the
-//! same revision. Nothing else would ever show that.
+//! Raft keeps replicas identical only as long as each one retains what it has stored. A restored
+//! old copy of a data directory, or a disk that returns wrong bytes, can leave members with
+//! different data at the same revision. Nothing else would detect that.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -16,17 +16,18 @@ use crate::log::{Level, Value};
 use crate::machine::runtime::time;
 use crate::members::core::Core;
 
-/// Time between two looks at which members are connected and due for a comparison.
+/// How often to check which members are connected and due for a comparison.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Time between two comparisons with a member that stays connected. A member that returns is
-/// compared at once.
+/// Interval between comparisons with a member that stays connected. A member that reconnects is
+/// compared immediately.
 const COMPARE_EVERY_MS: u64 = 300_000;
-/// Largest store that is hashed for a comparison, which takes a moment of processor time. For
-/// larger stores the hashes that compactions leave are compared, which cost nothing.
+/// Largest store that is hashed on demand, which costs some CPU time. Larger stores are compared by
+/// the hashes that compaction computes anyway.
 const HASHED_BYTES_MAX: u64 = 4 << 20;
-/// Time after which a compaction of the leader is done on the other members, too.
+/// Time after which a compaction on the leader is assumed to have finished on the other members
+/// too.
 const COMPACTED_FOR_MS: u64 = 60_000;
-/// First version with this hash. Older members hash in another way.
+/// First version that computes the same hash. Older members use a different one.
 const SAME_HASH_SINCE: (u64, u64) = (3, 6);
 
 /// The last comparison with one member.
@@ -35,7 +36,7 @@ struct Compared {
     revision: i64,
 }
 
-/// Compares data for the life of the server, whenever this member leads.
+/// Runs the check for the lifetime of the server, whenever this member is the leader.
 pub async fn watch(core: Rc<Core>) {
     let mut compared = BTreeMap::new();
     let mut compacted = (0, core.now());
@@ -63,8 +64,8 @@ pub async fn watch(core: Rc<Core>) {
     }
 }
 
-/// A revision that is cheap to compare, and a time. Members that are connected since that time can
-/// compare it cheaply, too.
+/// Picks a revision that is cheap to compare. Members that have been connected since the returned
+/// time can hash it cheaply too.
 fn comparable(core: &Core, (compacted, since): (i64, Time)) -> Option<(i64, Time)> {
     core.with_node(|node| {
         let store = node.store();
@@ -88,8 +89,8 @@ fn members(core: &Core, since: Time) -> Vec<(u64, Vec<String>)> {
     })
 }
 
-/// Compares the data of one member, and logs a difference. `None`: there was no answer that could
-/// be compared.
+/// Compares hashes with one member and logs a mismatch. Returns `None` if no comparable hash was
+/// obtained.
 async fn compare(core: &Rc<Core>, id: u64, urls: &[String], revision: i64) -> Option<()> {
     let theirs = data_hash::of_member(core, urls, revision).await.ok()?;
     let ours = data_hash::own(core, revision).await.ok()?;
@@ -107,7 +108,7 @@ async fn compare(core: &Rc<Core>, id: u64, urls: &[String], revision: i64) -> Op
             ("remedy", "find out which of them is right (nornctl endpoint hashkv --cluster), keep a copy of the other's directory, \
               remove that member and add it again".into()),
         ];
-        let text = "corrupt: members hold different data under the same revision";
+        let text = "corrupt: members hold different data at the same revision";
         core.log.line(Level::Error, None, text, &fields);
     }
     Some(())

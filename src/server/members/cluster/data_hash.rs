@@ -1,4 +1,4 @@
-//! Hashes of all data up to a revision, from this member and from others.
+//! KV hashes up to a revision, from this member and from its peers.
 
 use std::rc::Rc;
 
@@ -8,7 +8,7 @@ use prost::Message;
 
 use crate::members::core::Core;
 
-/// A member's answer to the question for its hash.
+/// A member's response to a hash request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DataHash {
     pub hash: u32,
@@ -16,9 +16,9 @@ pub struct DataHash {
     pub revision: i64,
     /// Revision of the last compaction. Hashes can be compared only if it is the same.
     pub compacted: i64,
-    /// The newest revision of that member.
+    /// The member's current revision.
     pub newest: i64,
-    /// Whether equal data can have another hash. Only a member's own hashes say so.
+    /// Whether identical data can yield a different hash. Only known for the local member's hashes.
     pub is_ambiguous: bool,
 }
 
@@ -33,7 +33,7 @@ impl DataHash {
     }
 }
 
-/// The hash of this member. Revision 0 stands for the newest.
+/// Computes the local member's hash. Revision 0 means the current revision.
 ///
 /// # Errors
 /// The revision is compacted, or does not exist yet.
@@ -55,10 +55,10 @@ pub fn is_ambiguous(core: &Core, revision: i64, compacted: i64) -> bool {
     core.with_node(|node| node.store().has_two_hashes(revision, compacted))
 }
 
-/// The hash of another member. Its URLs are tried in turn until one answers.
+/// Fetches the hash of a peer, trying its URLs in order.
 ///
 /// # Errors
-/// The member is down or behind, or has compacted the revision.
+/// The member is down, is lagging, or has compacted the revision.
 pub async fn of_member(
     core: &Rc<Core>,
     urls: &[String],
@@ -87,7 +87,7 @@ async fn at(core: &Rc<Core>, url: &str, revision: i64) -> Result<DataHash, Strin
     let newest = json.get("header").and_then(|header| header.get("revision")?.as_i64());
     Ok(DataHash {
         hash: number("hash").and_then(|hash| u32::try_from(hash).ok()).ok_or("no hash")?,
-        // etcd 3.5 does not send the revision. It hashes the one that was asked for.
+        // etcd 3.5 omits the revision and hashes the requested one.
         revision: number("hash_revision").unwrap_or(revision),
         compacted: number("compact_revision").ok_or("no compact revision")?,
         newest: newest.unwrap_or(revision),

@@ -1,4 +1,5 @@
-//! Finds the founders of the cluster, if the flags do not list them.
+//! Discovers the initial members through DNS or a discovery service when the flags do not list
+//! them.
 
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -16,15 +17,15 @@ use crate::config::discovery::{Discovery, Registry};
 use crate::log::Log;
 use crate::machine::runtime::time;
 
-/// Longest pause between two attempts while the registry does not answer. Pauses double, beginning
-/// with one second.
+/// Maximum backoff while the discovery service is unreachable. The backoff starts at one second and
+/// doubles.
 const RETRY_MAX: Duration = Duration::from_secs(256);
 const RETRIES_MAX: u32 = 8;
 
-/// Returns the configuration with the founders filled in.
+/// Returns the configuration with the initial cluster filled in.
 ///
 /// # Errors
-/// The founders cannot be found. The text is etcd's.
+/// Discovery failed. The message is etcd's.
 pub async fn complete(config: &ServerConfig, log: &Rc<Log>) -> Result<ServerConfig, String> {
     let (text, token) = match &config.discovery {
         Discovery::Flags => return Ok(config.clone()),
@@ -81,7 +82,7 @@ async fn by_domain(
     Ok(members.join(","))
 }
 
-/// The place of this cluster in the registry.
+/// This cluster's key prefix in the discovery service.
 struct Place<'a> {
     registry: &'a Registry,
     cluster: OtherCluster,

@@ -1,4 +1,5 @@
-//! The start of a member in its cluster: as a founder, or as a member that joins.
+//! Cluster bootstrap: starts a member either as an initial member of a new cluster or by joining an
+//! existing one.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,25 +15,24 @@ use crate::machine::runtime::{task, time};
 use crate::members::core::Core;
 use crate::members::peer::transport::server_version;
 
-/// Time for another member to say whether it knows us.
+/// Timeout for asking a peer whether it knows this member.
 const ANSWER: Duration = Duration::from_secs(1);
-/// Time for another member to say whether it knows us, before we found a cluster. A running cluster
-/// answers sooner, and other founders do not answer yet. All founders are asked again before the
-/// node listens to them.
+/// Timeout for the same query before bootstrapping a new cluster. A running cluster responds
+/// faster, and the other initial members are not up yet. Each initial member is queried again
+/// before the node accepts its messages.
 const QUICK_ANSWER: Duration = Duration::from_millis(100);
-/// Time for a cluster to say whether a downgrade is under way. Its leader asks a majority first.
-/// When the second member joins, there is no majority without it, so the cluster cannot answer
+/// Timeout for asking whether a downgrade is in progress. The leader must confirm with a quorum
+/// first. When the second member joins there is no quorum without it, so no response can arrive
 /// until it has started.
 const MAJORITY_ANSWER: Duration = Duration::from_millis(300);
-/// Pause before a member that did not answer is asked again: at most a tenth of an election
-/// timeout.
+/// Delay before querying an unresponsive member again. At most a tenth of an election timeout.
 const ASK_AGAIN: Duration = Duration::from_millis(20);
 
-/// Decides how the node starts. Returns also the members that it has to reach before its log names
+/// Decides how the node starts. Also returns the peers that it must reach before its log contains
 /// them.
 ///
 /// # Errors
-/// Text for the operator: the flags or the other members speak against this start.
+/// A message for the operator if the flags or the other members rule out this start.
 pub async fn find_place(
     config: &ServerConfig,
     dialer: &Dialer,
@@ -113,17 +113,17 @@ fn parse_members(body: &[u8]) -> Option<Vec<Member>> {
     serde_json::from_slice(body).ok()
 }
 
-/// The answer of another member to the question whether it knows this one.
+/// What a peer knows about this member.
 enum Known {
-    /// The other member is not there, or has no list of members yet.
+    /// The peer is unreachable or has no member list yet.
     Not,
-    /// This member has never told its client URLs to the other one, so it is new there. `cluster`
-    /// is the cluster of the other one.
+    /// This member has never published its client URLs to the peer. `cluster` is the peer's cluster
+    /// ID.
     AsNew { cluster: u64 },
     /// This member has run before.
     AsStarted,
-    /// A running cluster has added a member with our URLs, under another id. These are the members
-    /// of that cluster.
+    /// A running cluster has added a member with our URLs under a different ID. Holds that
+    /// cluster's members.
     AsAdded(Vec<Member>),
 }
 
@@ -140,25 +140,26 @@ async fn ask(dialer: &Dialer, url: &str, id: u64, own: &[String], patience: Dura
     }
 }
 
-/// Whether a member has run before: at its first start it tells the others its client URLs.
+/// Whether a member has run before. A member publishes its client URLs on its first start.
 fn has_run(member: &Member) -> bool {
     !member.client_urls.is_empty()
 }
 
-/// The error for a member that has lost its data. It must not go on under its old id.
+/// The error for a member that has lost its data and must not continue under its old ID.
 fn lost_data(id: u64, data_dir: &Path) -> String {
     format!(
-        "member {id:x} has already been bootstrapped, and its data is not in {}: it cannot know what it has promised to \
+        "member {id:x} has already been bootstrapped, and its data is not in {}: it has lost the votes and acknowledgements that it gave to \
          the others. Start it with its data, or remove it (nornctl member remove {id:x}), add it again (nornctl member \
          add; nornctl member replace does both) and start it with an empty directory and --initial-cluster-state=existing",
         data_dir.display()
     )
 }
 
-/// The error for a member that was added to a running cluster, but has the flags of a founder.
+/// The error for a member that was added to a running cluster but is configured to bootstrap a new
+/// one.
 fn not_a_founder(config: &ServerConfig, members: &[Member]) -> String {
     format!(
-        "the cluster runs already, and this member was added to it: it does not found a cluster, but joins one. Start it with an \
+        "the cluster is already running and this member was added to it: it must join that cluster, not bootstrap a new one. Start it with an \
          empty data directory (--data-dir={} now) and {}",
         config.data_dir.display(),
         joining_flags(config, members)
@@ -172,7 +173,7 @@ fn joining_flags(config: &ServerConfig, members: &[Member]) -> String {
     for member in members {
         let name = match &member.name {
             _ if sorted(&member.peer_urls) == own => config.name.clone(),
-            // The member has not told its name yet. Any name will do, because only URLs are
+            // The member has not published its name yet. Any name works because only URLs are
             // compared.
             name if name.is_empty() => format!("{:x}", member.id),
             name => name.clone(),
@@ -182,8 +183,8 @@ fn joining_flags(config: &ServerConfig, members: &[Member]) -> String {
     format!("--initial-cluster-state=existing --initial-cluster={}", entries.join(","))
 }
 
-/// Refuses to found a cluster if another founder knows that this member has run before: then it has
-/// lost its disk.
+/// Refuses to bootstrap if another initial member knows that this member has run before, which
+/// means that it has lost its disk.
 async fn ask_founders(config: &ServerConfig, dialer: &Dialer) -> Result<(), String> {
     let own = own_urls(config)?;
     let id = Member::new(&config.name, own.clone(), &config.token, None).id;
@@ -197,10 +198,10 @@ async fn ask_founders(config: &ServerConfig, dialer: &Dialer) -> Result<(), Stri
     Ok(())
 }
 
-/// Asks each founder, as soon as it is there, whether this member has run before. That goes on
-/// while this member's log holds nothing but the founders. The node does not listen to a founder
-/// before that founder has said no. So a member that lost its disk gives no vote, even if all
-/// members start at the same time.
+/// Runs the bootstrap check: asks each initial member, once it is reachable, whether this member
+/// has run before. This continues while the log holds only the initial membership. The node ignores
+/// messages from a peer until that peer has said no, so a member that lost its disk cannot vote
+/// even if all members start at once.
 pub fn ask_for_vouchers(core: &Rc<Core>, config: &Rc<ServerConfig>) {
     let Start::New { members, .. } = founding(config) else { return };
     let own = core.transport.id();
@@ -220,8 +221,8 @@ async fn ask_for_voucher(core: Rc<Core>, config: Rc<ServerConfig>, founder: Memb
             Known::AsNew { cluster } if cluster == core.transport.cluster_id() => {
                 return core.input(Input::Vouched { by: founder.id });
             }
-            // A member of an earlier cluster at this URL does not count: it cannot know what this
-            // member has promised.
+            // A member of an earlier cluster at this URL does not count: it knows nothing about
+            // this member's votes.
             Known::Not | Known::AsNew { .. } => {
                 time::sleep(ASK_AGAIN).await;
                 continue;
@@ -241,8 +242,8 @@ pub fn check_directory(config: &ServerConfig, id: u64, members: &Members) -> Res
     let urls = sorted(&config.advertise_peer_urls);
     let Some(owner) = members.member(id) else { return Ok(()) };
     let Some(meant) = members.iter().find(|m| sorted(&m.peer_urls) == urls) else { return Ok(()) };
-    // The name may change, and so may the URLs. A directory is another member's if the URLs are
-    // those of that member and the name is not ours.
+    // Both the name and the URLs may change. The directory belongs to someone else if the
+    // configured URLs are another member's and the stored name is not ours.
     if meant.id == id || !owner.is_started() || owner.name == config.name {
         return Ok(());
     }
@@ -273,7 +274,7 @@ async fn join(config: &ServerConfig, dialer: &Dialer) -> Result<(Start, Vec<Memb
     let Some((members, cluster_id)) = found else {
         return Err("cannot fetch cluster info from peer urls: could not retrieve cluster \
              information from the given URLs. With --initial-cluster-state=existing one of the other members in \
-             --initial-cluster must run. A new cluster is founded with --initial-cluster-state=new"
+             --initial-cluster must be running. To bootstrap a new cluster, use --initial-cluster-state=new"
             .into());
     };
     if members.len() != config.initial_cluster.len() {
@@ -307,7 +308,7 @@ async fn join(config: &ServerConfig, dialer: &Dialer) -> Result<(Start, Vec<Memb
     if has_run(member) {
         return Err(lost_data(member.id, &config.data_dir));
     }
-    // The first member that answered may be behind, so the others are asked, too.
+    // The first member that responded may be lagging, so query the others too.
     for url in other_urls(config) {
         if let Known::AsStarted = ask(dialer, &url, member.id, own, ANSWER).await {
             return Err(lost_data(member.id, &config.data_dir));
@@ -356,7 +357,7 @@ async fn check_versions(urls: &[String], dialer: &Dialer) -> Result<(), String> 
             && body == "true"
         {
             return Err(format!(
-                "{REFUSAL}: it goes back to an older version. Wait until that is done, or end it with `nornctl downgrade \
+                "{REFUSAL}: a downgrade is in progress. Wait for it to finish, or cancel it with `nornctl downgrade \
                  cancel`"
             ));
         }
@@ -366,12 +367,12 @@ async fn check_versions(urls: &[String], dialer: &Dialer) -> Result<(), String> 
             let cluster = json.get("etcdcluster").and_then(|v| v.as_str()).unwrap_or_default();
             if norn_node::parse_version(cluster) > norn_node::parse_version(SERVER_VERSION) {
                 return Err(format!(
-                    "{REFUSAL}: its version is {cluster}, this program's is {SERVER_VERSION}. Start a newer program"
+                    "{REFUSAL}: its version is {cluster}, this program's is {SERVER_VERSION}. Use a newer binary"
                 ));
             }
             if server_version(&body).is_none() {
                 return Err(format!(
-                    "{REFUSAL}: {url}/version does not name the version of an etcd"
+                    "{REFUSAL}: {url}/version does not report an etcd version"
                 ));
             }
         }
@@ -379,7 +380,7 @@ async fn check_versions(urls: &[String], dialer: &Dialer) -> Result<(), String> 
     match answered {
         true => Ok(()),
         false => Err(format!(
-            "{REFUSAL}: none of the other members says which version it has ({}). One of them must run",
+            "{REFUSAL}: no other member reported its version ({}). At least one must be running",
             urls.join(", ")
         )),
     }

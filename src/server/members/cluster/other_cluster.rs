@@ -1,4 +1,5 @@
-//! Calls to another cluster over gRPC: the one with the registry, before our own cluster exists.
+//! A gRPC client for the cluster that hosts the discovery service. Used before the local cluster
+//! exists.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,10 +32,10 @@ impl OtherCluster {
         Ok(OtherCluster(client))
     }
 
-    /// Calls any endpoint that answers.
+    /// Sends a request to any available endpoint.
     ///
     /// # Errors
-    /// No endpoint answered, or the call failed.
+    /// No endpoint responded, or the call failed.
     pub async fn call<Q: Message, R: Message + Default>(
         &self,
         method: &Method<Q, R>,
@@ -44,5 +45,5 @@ impl OtherCluster {
     }
 }
 
-/// Pause between two looks at something that other members must do.
+/// Polling interval while waiting for other members to register.
 pub const LOOK_AGAIN: Duration = Duration::from_secs(1);

@@ -1,5 +1,5 @@
-//! Compares URLs by the addresses they lead to. An operator may give a machine's name in one flag
-//! and its address in another.
+//! Compares URLs by their resolved addresses. An operator may use a host name in one flag and its
+//! IP address in another.
 
 use std::net::IpAddr;
 
@@ -28,7 +28,7 @@ async fn places(urls: &[String]) -> Vec<String> {
 
 async fn place(url: &str) -> String {
     let name = host(url);
-    // `localhost` means another machine on each host, so it is compared as text, as in etcd.
+    // `localhost` is a different machine on every host, so it is compared literally, as etcd does.
     if socket_path(url).is_some() || name == "localhost" {
         return url.to_owned();
     }

@@ -1,4 +1,4 @@
-//! Answers of unary calls, sent to an HTTP/2 client.
+//! Sends the response of a unary call to an HTTP/2 client.
 
 use std::cell::RefCell;
 
@@ -9,15 +9,15 @@ use crate::connections::http2_stream::{Respond, refuse, send_elsewhere};
 use crate::connections::reply::Status;
 use crate::telemetry::metrics::{GrpcMetrics, Started};
 
-/// The place for the answer to one call. Sending the answer uses it up.
+/// The sending half of one unary call. Responding consumes it.
 pub struct Answer {
     pub respond: Respond,
     pub call: Started,
 }
 
 impl Answer {
-    /// Sends the answer, and counts the call. Errors are ignored, because they only mean that the
-    /// client has gone.
+    /// Sends the response and records the call's metrics. Send errors are ignored: they only mean
+    /// that the client is gone.
     pub fn finish(self, metrics: &RefCell<GrpcMetrics>, result: Result<Bytes, Status>) {
         let code = result.as_ref().map_or_else(|status| status.code, |_| 0);
         let mut metrics = metrics.borrow_mut();
@@ -32,7 +32,7 @@ impl Answer {
         }
     }
 
-    /// Refuses the call, so that the client asks another member: see [`send_elsewhere`].
+    /// Refuses the call so that the client retries on another member. See [`send_elsewhere`].
     pub fn elsewhere(self, metrics: &RefCell<GrpcMetrics>) {
         metrics.borrow_mut().handled(self.call, Code::Unavailable as u8);
         send_elsewhere(self.respond);

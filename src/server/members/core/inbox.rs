@@ -1,29 +1,29 @@
-//! Inputs that wait for the node's next turn. Messages of other members and renewals of leases come
-//! first. Of the calls that wait, a turn takes only a limited number. So no leader and no lease is
-//! lost because many clients write at once.
+//! The queue of inputs for the node's next turn. Peer messages and lease renewals have priority,
+//! and a turn takes only a bounded number of client calls. A burst of writes therefore costs
+//! neither leadership nor leases.
 
 use std::collections::VecDeque;
 
 use norn_node::{Input, Method, StreamId, Token};
 
-/// Limits for the crowd in one turn: number of inputs, and bytes of their calls. Together with the
-/// work that connections have between two turns, they take a tenth of a heartbeat interval. With
-/// 250 calls per turn, a thousand clients got a tenth less done.
+/// Limits on normal-priority inputs per turn: their number, and the bytes of their requests.
+/// Together with the connections' work between turns, this takes about a tenth of a heartbeat
+/// interval. With 250 calls per turn, the throughput of a thousand clients dropped by 10%.
 const CROWD_MAX: usize = 1_000;
 const CROWD_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Default)]
 pub struct Inbox {
     urgent: Vec<Input>,
-    /// Inputs that can wait, in the order of arrival. The order matters: a call's end must come
-    /// after its beginning.
+    /// Normal-priority inputs in arrival order. The order matters: a call's cancellation must
+    /// follow the call.
     crowd: VecDeque<Input>,
-    /// Number of inputs that were ever taken from the crowd.
+    /// Total number of normal-priority inputs taken so far.
     taken: u64,
 }
 
-/// Whether an input goes before the crowd. A lease that is renewed too late expires and takes its
-/// keys with it, and a cluster without a leader serves no client.
+/// Whether an input has priority. A lease renewed too late expires and deletes its keys, and a
+/// cluster without a leader serves no one.
 fn is_urgent(input: &Input) -> bool {
     match input {
         Input::Call { method, .. } => *method == Method::LeaseKeepAlive,
@@ -51,7 +51,7 @@ impl Inbox {
         self.urgent.is_empty() && self.crowd.is_empty()
     }
 
-    /// Number of the last input of the crowd, for [`Inbox::has_taken`].
+    /// Sequence number of the last normal-priority input, for [`Inbox::has_taken`].
     pub fn last(&self) -> u64 {
         self.taken + self.crowd.len() as u64
     }
@@ -60,8 +60,8 @@ impl Inbox {
         self.taken >= last
     }
 
-    /// Notes that a connection took responses of a watch stream. Successive notes for a stream are
-    /// joined into one input.
+    /// Records that a connection consumed responses of a watch stream. Consecutive records for one
+    /// stream are merged.
     pub fn drained(&mut self, stream: StreamId, taken: usize) {
         match self.crowd.back_mut() {
             Some(Input::WatchDrained { stream: last, count }) if *last == stream => *count += taken,
@@ -69,7 +69,7 @@ impl Inbox {
         }
     }
 
-    /// Takes the inputs of one turn. Calls without a caller are dropped.
+    /// Takes the inputs for one turn, dropping calls whose caller is gone.
     pub fn take(&mut self, is_wanted: impl Fn(Token) -> bool) -> Vec<Input> {
         let mut inputs = std::mem::take(&mut self.urgent);
         let mut bytes = 0;

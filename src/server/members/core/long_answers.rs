@@ -1,5 +1,5 @@
-//! Answers to long ranges. Other threads read them piece by piece between the node's turns, and no faster than their clients take them. So only a few
-//! pieces of each are in memory.
+//! Responses to long ranges. Helper threads read them in chunks between the node's turns, no faster
+//! than the client consumes them, so only a few chunks of each are in memory.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -16,12 +16,12 @@ use crate::connections::threads::shared_node::SharedNode;
 use crate::machine::runtime::sync::mpsc;
 use crate::machine::runtime::{beside, task};
 
-/// Pieces of one answer that wait for its connection.
+/// Maximum number of chunks queued for the connection, per response.
 const PIECES_MAX: usize = 4;
-/// Number of long answers at the same time. Each holds the first megabyte, which the node reads at
-/// once, and the pieces that wait. Together that is a gigabyte, however slow the clients are, or
-/// several if values are larger than a megabyte. kube-apiserver asks for few keys at a time, so its
-/// answers are not among these.
+/// Maximum number of concurrent long ranges. Each holds its first megabyte, which the node reads
+/// immediately, plus the queued chunks. That adds up to a gigabyte however slow the clients are, or
+/// several if values exceed a megabyte. kube-apiserver paginates, so its requests are not long
+/// ranges.
 const RUNNING_MAX: usize = 500;
 
 #[derive(Default)]
@@ -29,7 +29,7 @@ pub(super) struct LongAnswers {
     running: Cell<usize>,
 }
 
-/// A long answer that is being read. It counts until it is dropped.
+/// Counts a long range as running until dropped.
 struct Running(Rc<Core>);
 
 impl Drop for Running {
@@ -45,7 +45,7 @@ impl LongAnswers {
     }
 }
 
-/// Reads a long answer to its end on another thread, and sends it to its waiter.
+/// Reads a long range on a helper thread and sends it to `waiter`.
 pub(super) fn begin(core: &Rc<Core>, waiter: Waiter, pieces: RangePieces) {
     let running = &core.long_answers.running;
     if running.get() >= RUNNING_MAX {
@@ -74,7 +74,7 @@ pub(super) fn begin(core: &Rc<Core>, waiter: Waiter, pieces: RangePieces) {
         Waiter::Task(waiter) => {
             task::spawn_local(async move {
                 let answer = beside(whole(node, pieces)).await;
-                // An error means that the caller has gone.
+                // A send error means that the caller is gone.
                 let _ = waiter.send(running.0.has_read(answer));
             });
         }
@@ -90,7 +90,8 @@ fn refuse(core: &Core, waiter: Waiter) {
 }
 
 impl Core {
-    /// Notes how a read of the state on another thread has ended. If the disk cannot be read, the node is told, and the member stops.
+    /// Passes through the result of a read on another thread. A storage error is reported to the
+    /// node, which stops the member.
     pub(crate) fn has_read<T>(&self, result: Result<T, Error>) -> Result<T, Error> {
         if let Err(Error::Storage(reason)) = &result {
             self.input(Input::ReadFailed { reason: reason.clone() });
@@ -100,12 +101,13 @@ impl Core {
 }
 
 async fn next(node: &SharedNode, pieces: &mut RangePieces) -> Result<Piece, Error> {
-    // Others go first.
+    // Let other tasks run first.
     task::yield_now().await;
     node.look_between_turns(|node| pieces.next(node)).await
 }
 
-/// Sends the answer as one gRPC message, then the status of the call. Returns the length of the message if it was begun, and the end of the call. `None`: the client has gone.
+/// Sends the response as one gRPC message, followed by the status. Returns the message length, if
+/// sending began, and the call's result, which is `None` if the client is gone.
 async fn send(
     node: Arc<SharedNode>,
     mut pieces: RangePieces,

@@ -1,4 +1,4 @@
-//! Calls that the node has not answered yet: who waits for each answer, and until when.
+//! The table of calls that the node has not completed yet, with their waiters and deadlines.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,12 +11,12 @@ pub use crate::connections::grpc_timeout::GRACE;
 use crate::machine::runtime::sync::oneshot;
 use crate::telemetry::metrics::Asked;
 
-/// Largest number of calls that wait for an answer. More are refused: each costs memory, and none
-/// would be answered in time.
+/// Maximum number of pending calls. Further calls are rejected: each costs memory, and none would
+/// complete in time.
 const CALLS_MAX: usize = 200_000;
 
-/// Time at which a client with this timeout has certainly given up. It counts from the start of the
-/// server. It is rounded up, because it is compared with the node's clock, which is rounded down.
+/// The time, measured from server start, by which a client with this timeout has certainly given
+/// up. Rounded up because it is compared with the node's clock, which is rounded down.
 pub fn given_up_at(now: Duration, timeout: Duration) -> Time {
     let at = now.saturating_add(timeout).saturating_add(GRACE);
     Time::from_ms(millis(at).saturating_add(1))
@@ -26,7 +26,7 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The receiver of a call's answer.
+/// The recipient of a call's result.
 pub enum Waiter {
     Task(oneshot::Sender<Result<Bytes, Error>>),
     Client(Answer),
@@ -40,12 +40,12 @@ struct Call {
     is_overdue: bool,
 }
 
-/// Number of low bits in a token. They hold the index of its call in `places`. The high bits hold a
-/// number that is never used again.
+/// Number of low bits of a call ID that hold its index in `slots`. The high bits are a sequence
+/// number that is never reused.
 const PLACE_BITS: u32 = 20;
 const _: () = assert!(CALLS_MAX <= 1 << PLACE_BITS);
 
-/// Calls that wait for their answers, by token.
+/// Pending calls, indexed by call ID.
 #[derive(Default)]
 pub struct PendingCalls {
     places: Vec<Option<Call>>,
@@ -88,7 +88,7 @@ impl PendingCalls {
         (token.0 & ((1 << PLACE_BITS) - 1)) as usize
     }
 
-    /// Whether a call still has its caller, and time left.
+    /// Whether the call is still pending and its deadline has not passed.
     pub fn is_wanted(&self, token: Token) -> bool {
         let call = self.places.get(PendingCalls::place(token)).and_then(Option::as_ref);
         call.is_some_and(|call| call.token == token && !call.is_overdue)
@@ -104,8 +104,8 @@ impl PendingCalls {
         Some((call.waiter, call.asked))
     }
 
-    /// The next call whose deadline has passed. It stays in the table until the node answers it,
-    /// but is returned here only once.
+    /// Returns the next call whose deadline has passed, once. The call stays in the table until the
+    /// node completes it.
     pub fn overdue(&mut self, now: Time) -> Option<Token> {
         let (_, token) = *self.deadlines.first().filter(|(deadline, _)| *deadline <= now)?;
         self.deadlines.pop_first();
@@ -120,7 +120,7 @@ impl PendingCalls {
         self.deadlines.first().map(|(deadline, _)| *deadline)
     }
 
-    /// Takes all calls out. The counter for tokens goes on, so no token is used twice.
+    /// Removes all calls. The sequence counter is kept so that no call ID is reused.
     pub fn take_all(&mut self) -> PendingCalls {
         let tokens = self.tokens;
         std::mem::replace(self, PendingCalls { tokens, ..PendingCalls::default() })
@@ -158,7 +158,7 @@ mod tests {
         assert!(calls.take(first).is_none());
         let second = calls.add(waiter(), asked(), None).ok().unwrap();
         assert_ne!(first, second);
-        assert!(calls.take(first).is_none(), "its place has another call now");
+        assert!(calls.take(first).is_none(), "the slot holds another call now");
         assert!(calls.take(second).is_some());
     }
 
@@ -178,7 +178,7 @@ mod tests {
         assert_eq!(overdue, [early, late]);
         assert_eq!(calls.deadline(), None);
         assert!(!calls.is_wanted(early));
-        assert!(calls.take(early).is_some(), "it waits for its last word");
+        assert!(calls.take(early).is_some(), "an overdue call stays pending until it completes");
         assert_eq!(calls.into_waiters().count(), 2);
     }
 }

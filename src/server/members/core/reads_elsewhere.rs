@@ -1,4 +1,5 @@
-//! Reads that threads of connections answer by themselves: this one says from when on, and counts them.
+//! Reads served on I/O threads. The node thread runs the read barrier for them and records their
+//! metrics.
 
 use std::rc::Rc;
 use std::sync::Arc;

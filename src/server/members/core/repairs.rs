@@ -1,4 +1,4 @@
-//! The part of scrubs and repairs that touches the node and its disk.
+//! The parts of scrub and repair that access the node and its disk.
 
 use std::sync::Arc;
 
@@ -11,19 +11,20 @@ use super::Core;
 use crate::machine::runtime::disk;
 use crate::machine::runtime::sync::{Mutex, Notify, Semaphore};
 
-/// Requests for a scrub that may be in progress or wait. More would only read the same files again.
+/// Maximum number of scrub requests running or queued. More would only reread the same files.
 const SCRUB_REQUESTS_MAX: usize = 4;
-/// Snapshots that are sent for repairs at one time. Each is a file as large as the database.
+/// Maximum number of concurrent snapshot transfers for repairs. Each is a file as large as the
+/// database.
 const TRANSFERS_MAX: usize = 2;
 
 pub(crate) struct Repairs {
-    /// Held by the scrub that runs.
+    /// Held while a scrub runs.
     pub(crate) scrubbing: Mutex<()>,
     pub(crate) scrub_requests: Semaphore,
     pub(crate) transfers: Arc<Semaphore>,
     /// Asks the server to restart, so that the start replaces the store.
     pub(crate) restart: Notify,
-    /// Asks for a scrub now.
+    /// Triggers an immediate scrub.
     pub(crate) suspect: Notify,
 }
 
@@ -40,7 +41,7 @@ impl Default for Repairs {
 }
 
 impl Core {
-    /// Takes the error of an export. If that has met damage, a scrub deals with it.
+    /// Handles a failed export. A storage error triggers a scrub.
     pub(crate) fn export_failed(&self, error: &Error) {
         // A member with an unrepaired file scrubs often enough.
         if matches!(error, Error::Storage(_)) && !self.disk_metrics.repair.has_unrepaired() {
@@ -48,11 +49,11 @@ impl Core {
         }
     }
 
-    /// Has the node write a damaged file again.
+    /// Makes the node rewrite a damaged file.
     pub(crate) fn rewrite(&self, target: &ScrubTarget) {
         if let Some(recorder) = self.outbox.borrow_mut().flight.take() {
             let fields = [("error", "a repair cannot be replayed".into())];
-            self.log.warn("the flight recorder has ended; the member goes on", &fields);
+            self.log.warn("the flight recorder has stopped; the member keeps running", &fields);
             drop(recorder);
         }
         self.node.take().rewrite(target);
@@ -63,11 +64,11 @@ impl Core {
         disk::presence(&self.disk.borrow())
     }
 
-    /// Leaves markers for the next start. The server must be closed. `is_suspect`: a scrub has
-    /// found a damaged revision.
+    /// Writes markers for the next start. The server must be closed. `is_suspect` means that a
+    /// scrub found a damaged revision.
     pub(crate) fn leave_markers(&self, is_suspect: bool) -> Result<(), DiskError> {
         let mut disk = self.disk.borrow_mut();
-        // Completions of the last batches.
+        // Drain the completions of the last batches.
         while norn_storage::Disk::poll(&mut *disk).is_some() {}
         self.with_node(|node| match is_suspect {
             true => node.mark_store_suspect(&mut *disk),

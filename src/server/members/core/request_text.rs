@@ -1,5 +1,4 @@
-//! A request as text for the log: with its keys, and with the sizes of its values instead of the
-//! values.
+//! Formats a request for the log, with its keys but only the sizes of its values.
 
 use std::fmt::Write as _;
 
@@ -10,10 +9,10 @@ use norn_proto::etcdserverpb as pb;
 use norn_proto::etcdserverpb::request_op::Request;
 use prost::Message as _;
 
-/// Longest text. A transaction may have thousands of operations.
+/// Maximum length of the output. A transaction can have thousands of operations.
 const TEXT_MAX: usize = 1_000;
 
-/// Describes a request. Empty: its method has nothing to show.
+/// Describes a request. Returns an empty string for methods with nothing to show.
 pub fn request_text(method: Method, body: &Bytes) -> String {
     let body = body.clone();
     let request = match method {

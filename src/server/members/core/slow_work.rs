@@ -1,4 +1,4 @@
-//! Log lines about slow work, in the words that operators search for.
+//! Slow-operation log lines, worded as in etcd because operators search for them.
 
 use std::time::Duration;
 
@@ -11,11 +11,10 @@ use crate::log::Level;
 use crate::machine::runtime::time;
 use crate::telemetry::metrics::Asked;
 
-/// Longest sync of the write-ahead log that counts as normal. A longer one means trouble with the
-/// disk.
+/// A WAL sync that takes longer than this indicates disk trouble.
 const SYNC_MAX: Duration = Duration::from_secs(1);
 
-/// Times from which on work is logged as slow.
+/// Durations above which an operation is logged as slow.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Patience {
     pub(super) apply: Duration,
@@ -23,8 +22,8 @@ pub(super) struct Patience {
 }
 
 impl Core {
-    /// Logs slow work after a turn. `apply` is the time per applied request, and `ended` are the
-    /// calls that were answered.
+    /// Logs slow work after a turn. `apply` is the time per applied request, and `completed` lists
+    /// the calls that the turn completed.
     pub(super) fn tell_slow_turn(
         &self,
         apply: Option<Duration>,

@@ -10,25 +10,25 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use norn_raft::{Index, Message, MessageKind, NodeId, Term, codec};
 
-/// Largest message, which is etcd's limit. Memory grows only as its bytes arrive.
+/// Maximum message size, the same as etcd's. Memory is only allocated as the bytes arrive.
 const MESSAGE_BYTES_MAX: u64 = 512 << 20;
-/// A message without content: a heartbeat without sender and receiver.
+/// An empty message: a heartbeat with no sender or receiver.
 const KEEP_ALIVE: [u8; 2] = [0x08, 0x08];
 
-/// Size from which on a new piece is begun. When a member catches up, megabytes go out at once. As
-/// one piece they were copied each time the piece grew, which took half of the leader's time.
+/// Size at which a new chunk is started. A member that catches up is sent megabytes at once. In a
+/// single buffer, they were copied on every reallocation, which took half of the leader's time.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// Largest message before a snapshot's database. It is many times what a cluster with very many
-/// members and a large v2 store needs.
+/// Maximum size of the message that precedes a snapshot's database. Many times what a cluster with
+/// very many members and a large v2 store needs.
 const SNAPSHOT_HEAD_BYTES_MAX: u64 = 64 << 20;
 
-/// The beginning of a posted snapshot: the length of a message, and the message. The database
-/// follows.
+/// Decodes the header of a posted snapshot: a length-prefixed raft message. The database follows
+/// it.
 #[derive(Debug, Default)]
 pub struct SnapshotHead(BytesMut);
 
-/// Reason to refuse a posted snapshot.
+/// Why a posted snapshot is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BadHead {
     TooLarge,
@@ -40,11 +40,10 @@ impl SnapshotHead {
         self.0.extend_from_slice(bytes);
     }
 
-    /// Returns the message when it is complete, and the first bytes of the database. `None`: more
-    /// bytes are needed.
+    /// Returns the message and the first bytes of the database, or `None` if more bytes are needed.
     ///
     /// # Errors
-    /// The length is above the limit, or the bytes are no snapshot message.
+    /// The length exceeds the limit, or the bytes are not a snapshot message.
     pub fn take(&mut self) -> Result<Option<(Message, Bytes)>, BadHead> {
         let Some(len) = self.0.first_chunk() else { return Ok(None) };
         let len = u64::from_be_bytes(*len);
@@ -91,7 +90,7 @@ impl StreamKind {
     }
 }
 
-/// End of the last append. Both ends of a `msgapp` stream remember it, so it need not be sent.
+/// Where the last append ended. Both ends of a `msgapp` stream track it, so it need not be sent.
 #[derive(Clone, Copy, Debug, Default)]
 struct Position {
     term: u64,
@@ -148,7 +147,7 @@ fn put_message(message: &Message, out: &mut Pieces) {
     codec::encode_message_into(message, body);
 }
 
-/// Bytes for a stream, as pieces. They may be cut anywhere between two writes.
+/// Output buffer for a stream, split into chunks. A chunk may end between any two writes.
 #[derive(Clone, Debug, Default)]
 pub struct Pieces {
     whole: Vec<Bytes>,
@@ -156,7 +155,7 @@ pub struct Pieces {
 }
 
 impl Pieces {
-    /// Returns a buffer with room for `len` more bytes.
+    /// Returns a buffer with capacity for `len` more bytes.
     fn room(&mut self, len: usize) -> &mut Vec<u8> {
         if !self.open.is_empty() && self.open.len() + len > PIECE_BYTES {
             let next = Vec::with_capacity(PIECE_BYTES.max(len));
@@ -172,7 +171,7 @@ impl Pieces {
     }
 }
 
-/// Cuts a stream into messages. Keep-alives are dropped.
+/// Splits a stream into messages, dropping keep-alives.
 #[derive(Debug)]
 pub struct Decoder {
     kind: StreamKind,
@@ -182,12 +181,12 @@ pub struct Decoder {
     buffer: BytesMut,
 }
 
-/// An error for bytes that no member sends.
+/// The stream contains bytes that no member would send.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BadStream(pub String);
 
 impl Decoder {
-    /// A decoder for the stream from the member `from` to this one, `to`.
+    /// Creates a decoder for the stream from member `from` to the local member `to`.
     pub fn new(kind: StreamKind, from: u64, to: u64) -> Decoder {
         Decoder {
             kind,
@@ -247,7 +246,7 @@ impl Decoder {
         if count > MESSAGE_BYTES_MAX / 8 {
             return Err(BadStream(format!("{count} entries")));
         }
-        // The first pass checks that all bytes are there. Only then are they taken.
+        // First check that all bytes have arrived, and only then consume them.
         let mut end = 9;
         for _ in 0..count {
             let Some(len) = peek_u64(&self.buffer, end) else { return Ok(None) };
@@ -360,7 +359,7 @@ mod tests {
                         got.push(message);
                     }
                 }
-                assert_eq!(got, messages, "in pieces of {step}");
+                assert_eq!(got, messages, "in chunks of {step}");
             }
         }
     }
@@ -389,7 +388,7 @@ mod tests {
             let mut decoder = Decoder::new(kind, 1, 2);
             decoder.at = Position { term: 3, index: first };
             for piece in pieces {
-                assert_eq!(decoder.next_message(), Ok(None), "not before all of it is there");
+                assert_eq!(decoder.next_message(), Ok(None), "no message until all chunks have arrived");
                 decoder.push(&piece);
             }
             assert!(decoder.next_message() == Ok(Some(large.clone())));

@@ -1,5 +1,5 @@
-//! Connections to the leader that are kept for the next request. A follower passes on every renewal
-//! of a lease, and a TLS handshake for each would cost both members more than all their other work.
+//! A pool of connections to the leader. A follower forwards every lease renewal, and a TLS
+//! handshake for each would cost both members more than all their other work.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -16,26 +16,26 @@ use crate::machine::open_files::Shares;
 use crate::machine::runtime::sync::Semaphore;
 use crate::machine::runtime::time::{self, Instant};
 
-/// Time for which a connection is kept without a request. Members close it after five seconds.
+/// How long an idle connection is kept. Members close it after five seconds.
 const IDLE_MAX: Duration = Duration::from_secs(3);
-/// A follower takes one in this many of the connections that a member accepts from others. So six
-/// followers leave room for raft's streams. Further requests wait for a connection.
+/// A follower uses at most `1 / SHARE_DIVISOR` of the peer connections that a member accepts, so
+/// six followers still leave capacity for raft's streams. Further requests wait for a connection.
 const SHARE: usize = 10;
 
-/// Connections by the URL that they lead to.
+/// Connections, keyed by URL.
 #[derive(Default)]
 pub(super) struct Pool(RefCell<BTreeMap<String, Rc<Connections>>>);
 
 struct Connections {
-    /// One permit for each request that may be under way.
+    /// One permit per request in flight.
     room: Semaphore,
-    /// Connections without a request, and since when.
+    /// Idle connections, each with the time it became idle.
     idle: RefCell<Vec<(SendRequest<Full<Bytes>>, Instant)>>,
 }
 
 impl Pool {
-    /// Like [`Dialer::exchange`]. The caller must be able to repeat the request: the member may
-    /// have closed a connection a moment ago.
+    /// Like [`Dialer::exchange`]. The request must be safe to retry, because the member may have
+    /// just closed the connection.
     pub(super) async fn exchange(
         &self,
         dialer: &Dialer,
@@ -64,7 +64,7 @@ impl Pool {
         answer.inspect_err(|_| connections.idle.borrow_mut().clear())
     }
 
-    /// Closes connections that are not needed. Call it at least every two seconds.
+    /// Closes idle connections. Call it at least every two seconds.
     pub(super) fn close_idle(&self) {
         self.0.borrow_mut().retain(|_, connections| {
             let mut idle = connections.idle.borrow_mut();

@@ -1,7 +1,7 @@
-//! Requests to members of this cluster outside raft: leases, hashes, versions.
+//! Requests to other members outside raft: leases, hashes and versions.
 //!
-//! An address may belong to a member of another cluster, which had it before or gets it next. So
-//! each request names this cluster, and an answer from another cluster counts as none.
+//! An address may have been, or may later be, used by a member of another cluster. Every request
+//! therefore carries the cluster ID, and a response from another cluster is treated as a failure.
 
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
@@ -26,7 +26,7 @@ impl Transport {
         self.ask(url, dialer::request("GET", url, path), body).await
     }
 
-    /// Sends a POST that the caller repeats if it fails. Its connection is kept for the next one.
+    /// Sends a POST that the caller retries on failure. The connection is pooled.
     pub async fn post_body(
         &self,
         url: &str,
@@ -39,7 +39,7 @@ impl Transport {
         self.of_this_cluster(url, answer)
     }
 
-    /// Sends a POST in the name of the client with this token.
+    /// Sends a POST on behalf of the client with this auth token.
     pub async fn post_for(
         &self,
         url: &str,
@@ -58,7 +58,7 @@ impl Transport {
         self.of_this_cluster(url, answer)
     }
 
-    /// Completes a request with the id of this cluster.
+    /// Builds the request with the cluster ID header.
     fn named(&self, mut request: Builder, body: Bytes) -> http::Result<http::Request<Full<Bytes>>> {
         request = request.header(dialer::CLUSTER_ID, format!("{:x}", self.cluster_id()));
         request.body(Full::new(body))
@@ -69,7 +69,7 @@ impl Transport {
         url: &str,
         (status, body, other): (u16, Bytes, u64),
     ) -> Result<(u16, Bytes), Failure> {
-        // 0: the answer names no cluster. etcd names it only in some answers.
+        // 0 means that the response has no cluster ID. etcd includes it only in some responses.
         if other != 0 && other != self.cluster_id() {
             return Err(format!("{url} belongs to another cluster ({other:x})").into());
         }

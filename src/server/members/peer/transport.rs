@@ -29,36 +29,36 @@ use crate::machine::runtime::time::Instant;
 use crate::machine::runtime::{self, task, time};
 use crate::telemetry::metrics::NetworkMetrics;
 
-/// Pieces that wait for a connection. Each turn adds one per stream, or more if there are many
-/// entries. At this number messages are dropped, and raft sends them again.
+/// Maximum number of chunks queued per stream. Each turn adds one, or more if there are many
+/// entries. When the queue is full, messages are dropped and raft resends them.
 pub const QUEUE_MAX: usize = 4096;
-/// Number of POSTs under way to one member, as in etcd. Each has a connection of its own. A member
-/// that does not answer blocks them for seconds. Messages that are dropped meanwhile are sent again
-/// by raft.
+/// Maximum number of POSTs in flight to one member, as in etcd. Each uses its own connection, and
+/// an unresponsive member blocks them for seconds. Raft resends messages that are dropped
+/// meanwhile.
 const POSTS_MAX: usize = 4;
-/// Messages that wait for a POST, as in etcd. A member sends fewer before the other one has opened
-/// its streams.
+/// Maximum number of messages queued for a POST, as in etcd. A member sends fewer than this before
+/// its peer has opened the streams.
 const WAITING_POSTS_MAX: usize = 64;
-/// Number of unknown senders that are remembered. Never do as many members join at once.
+/// Maximum number of unknown senders that are remembered. Far more than ever join at once.
 const STRANGERS_MAX: usize = 16;
 /// Time after which a silent stream counts as broken.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time between two keep-alives. Three fit into [`READ_TIMEOUT`].
 const KEEP_ALIVE_EVERY: Duration = Duration::from_millis(1_667);
-/// Messages to a member that has no stream open for them.
+/// Sends messages by POST to a member that has no open stream, like etcd's pipeline.
 #[derive(Default)]
 struct Posts {
     under_way: Cell<usize>,
     waiting: RefCell<VecDeque<Message>>,
-    /// Number of messages that the member has taken.
+    /// Number of messages that the member has accepted.
     taken: Cell<u64>,
-    /// The connection of the last message, with its URL. With TLS, a new one takes three round trips,
-    /// which can be longer than an election.
+    /// The last message's connection and its URL. With TLS, a new connection takes three round
+    /// trips, which can be longer than an election.
     idle: RefCell<Option<(String, SendRequest<Full<Bytes>>)>>,
 }
 
 impl Posts {
-    /// Keeps a connection for the next message. Returns whether the member took this one.
+    /// Keeps the connection for the next message. Returns whether the member accepted this one.
     fn keep(&self, url: &str, sender: SendRequest<Full<Bytes>>, status: StatusCode) -> bool {
         self.idle.replace(Some((url.to_owned(), sender)));
         let is_taken = status == StatusCode::NO_CONTENT;
@@ -72,35 +72,35 @@ const REDIAL_AFTER: Duration = Duration::from_millis(100);
 const VERSIONS_EVERY: Duration = Duration::from_secs(4);
 /// Time between two probes: a second less than [`READ_TIMEOUT`], as in etcd.
 const PROBE_EVERY: Duration = Duration::from_secs(4);
-/// Size of the pieces in which a snapshot is read and sent.
+/// Size of the chunks in which a snapshot is read and sent.
 const SNAPSHOT_PIECE: usize = 256 << 10;
-/// Pause between two pieces while clients wait for answers. It limits a snapshot to 200 MB/s, a
-/// small share of what this thread can do.
+/// Delay between chunks while clients are active. It limits a snapshot to 200 MB/s, a small share
+/// of this thread's capacity.
 const SNAPSHOT_PAUSE: Duration = Duration::from_millis(1);
-/// Time without progress after which a snapshot is given up. The machine that receives it may have
-/// lost power, and would never answer.
+/// A snapshot transfer is aborted after this long without progress. The receiver may have lost
+/// power and would never respond.
 const SNAPSHOT_STALL: Duration = Duration::from_secs(20);
-/// Bytes that are read of a member's error text when it refuses a database.
+/// Maximum number of bytes read from the error body when a member rejects a snapshot.
 const REFUSAL_BYTES_MAX: usize = 1 << 10;
 /// Oldest cluster version that we can talk to.
 const MIN_CLUSTER_VERSION: &str = "3.0.0";
 
-/// This member, as the transport needs it.
+/// What the transport needs from the local member.
 pub trait Local {
     fn input(&self, input: Input);
     fn log(&self) -> &Log;
     /// Returns another handle for reading the disk.
     fn reader(&self) -> Reader;
     fn knows_cluster_version(&self) -> bool;
-    /// Whether clients are waiting for answers.
+    /// Whether clients have sent requests recently.
     fn is_asked(&self) -> bool {
         true
     }
-    /// Notes that this member was removed from the cluster, as another member says.
+    /// Records that a peer reported this member as removed from the cluster.
     fn removed(&self);
 }
 
-/// A stream that another member has opened and reads.
+/// The sending end of a stream that a peer has opened.
 struct Writer {
     parts: mpsc::Sender<Part>,
     encoder: Encoder,
@@ -111,7 +111,7 @@ struct Peer {
     writers: BTreeMap<StreamKind, Writer>,
     /// Tasks that read the member's streams, and the task that probes it.
     readers: Vec<JoinHandle<()>>,
-    /// Number of the member's streams that we read now.
+    /// Number of the member's streams that are currently being read.
     live_streams: Rc<Cell<usize>>,
     posts: Rc<Posts>,
 }
@@ -130,17 +130,17 @@ pub struct Transport {
     pub(super) pool: Pool,
     id: Cell<u64>,
     cluster_id: Cell<u64>,
-    /// Our own URLs. They are sent to other members, so that these can reach us.
+    /// The local member's peer URLs, sent to peers so that they can reach it.
     urls: Vec<String>,
     peers: RefCell<BTreeMap<u64, Peer>>,
-    /// Members of the cluster that we join. They are used until our log names the members.
+    /// Members of the cluster being joined. Used until the local log contains the membership.
     remotes: RefCell<BTreeMap<u64, Vec<String>>>,
     removed: RefCell<BTreeSet<u64>>,
-    /// Senders that belong to the cluster, but are not in our log yet: they joined while this
-    /// member was down. One of them may be the leader. Without an answer to it, this member would
-    /// never learn of them.
+    /// Senders that belong to the cluster but are not in the local log yet, because they joined
+    /// while this member was down. One of them may be the leader, and without responding to it this
+    /// member would never learn of them.
     strangers: RefCell<BTreeMap<u64, Stranger>>,
-    /// Reasons why streams cannot be opened. Repeats are counted, not logged.
+    /// Throttles repeated log lines about streams that cannot be opened.
     troubles: Repeats,
 }
 
@@ -229,7 +229,7 @@ impl Transport {
         }
     }
 
-    /// Remembers the id and the URLs that a request's sender gives.
+    /// Remembers the ID and URLs of a request's sender if it is not a known peer.
     pub fn meet(&self, from: u64, urls: &str) {
         let is_known = self.peers.borrow().contains_key(&from) || from == self.id();
         let mut strangers = self.strangers.borrow_mut();
@@ -240,7 +240,7 @@ impl Transport {
         strangers.entry(from).or_insert_with(|| Stranger { urls, posts: Rc::default() });
     }
 
-    /// Makes a stream for another member, which has opened it and will read it.
+    /// Creates the outgoing stream that a peer has requested.
     pub fn attach(&self, peer: u64, kind: StreamKind) -> Option<mpsc::Receiver<Part>> {
         let mut peers = self.peers.borrow_mut();
         let peer = peers.get_mut(&peer)?;
@@ -283,8 +283,8 @@ impl Transport {
             if pieces.all(|piece| writer.parts.try_send(Part::Raw(piece)).is_ok()) {
                 self.metrics.sent(to, len);
             } else {
-                // The queue is full or closed. The other side has lost the encoder's position, so
-                // it has to open a new stream.
+                // The queue is full or closed. The decoder is now out of sync with the encoder, so
+                // the peer has to open a new stream.
                 peer.writers.remove(&kind);
                 self.metrics.send_failed(to);
                 local.input(Input::Unreachable { id: to });
@@ -301,8 +301,8 @@ impl Transport {
     ) {
         let to = message.to.0;
         if posts.under_way.get() >= POSTS_MAX {
-            // Proposals wait, because raft does not repeat them. A lost one would keep its client
-            // waiting until the request times out.
+            // Queue the message, because raft does not resend proposals. A lost one would keep its
+            // client waiting until the request times out.
             let mut waiting = posts.waiting.borrow_mut();
             if waiting.len() < WAITING_POSTS_MAX {
                 return waiting.push_back(message);
@@ -324,7 +324,8 @@ impl Transport {
                 if transport.try_post(&urls, &posts, body.into(), is_proposal).await {
                     transport.metrics.sent(to, len);
                 } else {
-                    // The waiting messages would fail, too, unless the member has taken others since.
+                    // The queued messages would fail too, unless the member has accepted others in
+                    // the meantime.
                     let is_silent = posts.taken.get() == taken;
                     let lost = 1 + if is_silent { posts.waiting.take().len() } else { 0 };
                     (0..lost).for_each(|_| transport.metrics.send_failed(to));
@@ -336,10 +337,10 @@ impl Transport {
         });
     }
 
-    /// Sends a message, on the connection of the one before if there is one. A member with several
-    /// URLs is asked at the next one only while nothing was sent: a proposal that arrives twice is
-    /// made twice. A proposal gets a new connection, because a member that was started again resets
-    /// the old one, and nothing would repeat the proposal.
+    /// Posts a message, reusing the previous connection if possible. The next URL is tried only if
+    /// nothing was sent, because a proposal that arrives twice is applied twice. Proposals always
+    /// get a new connection: a restarted member resets the old one, and nothing would resend the
+    /// proposal.
     async fn try_post(
         &self,
         urls: &[String],
@@ -360,13 +361,13 @@ impl Transport {
             {
                 match sender.try_send_request(request).await {
                     Ok(response) => return posts.keep(&url, sender, response.status()),
-                    // The member had closed the connection, and has not seen the message.
+                    // The member had closed the connection and has not seen the message.
                     Err(error) if error.message().is_some() => {}
                     Err(_) => return false,
                 }
             }
             for url in urls {
-                // A URL may have letters that no header takes.
+                // A URL may contain characters that are invalid in a header.
                 let Ok(request) = request(url) else { continue };
                 let Ok(mut sender) = self.dialer.connect(url).await else { continue };
                 let response = sender.send_request(request).await;
@@ -451,7 +452,7 @@ impl Transport {
         let mut first = (head.len() as u64).to_be_bytes().to_vec();
         first.extend_from_slice(&head);
         let reader = local.reader();
-        // With this length the receiver cannot take half of the file for the whole.
+        // The length prevents the receiver from mistaking a truncated file for a complete one.
         let len = first.len() as u64 + reader.len(file)?.unwrap_or(0);
         let request = self
             .sign(dialer::request("POST", url, "/raft/snapshot"))
@@ -515,7 +516,7 @@ impl Transport {
         }
     }
 
-    /// Probes a member for the life of its connection, and measures how long answers take.
+    /// Probes a member for as long as it is a peer, and records the round-trip time.
     async fn probe(self: Rc<Self>, peer: u64, urls: Vec<String>) {
         for url in urls.iter().cycle() {
             time::sleep(PROBE_EVERY).await;
@@ -526,7 +527,8 @@ impl Transport {
         }
     }
 
-    /// Asks the other members for their versions. The leader derives the cluster version from them.
+    /// Polls the other members for their versions. The leader derives the cluster version from
+    /// them.
     pub async fn watch_versions(self: Rc<Self>, local: Rc<impl Local>) {
         loop {
             let peers: Vec<(u64, Vec<String>)> =
@@ -574,9 +576,9 @@ impl<L: Local> StreamReader<L> {
     async fn run(self) {
         let mut turn = 0;
         loop {
-            // The pause counts from the start of the attempt, so a stream that breaks later is
-            // opened again at once. It may have been closed because this member was removed. This
-            // member learns that only from a new attempt, and its clients are waiting.
+            // The delay counts from the start of the attempt, so a stream that breaks later is
+            // reopened immediately. It may have been closed because this member was removed, which
+            // it only learns from a new attempt while its clients are waiting.
             let pause = time::sleep(REDIAL_AFTER);
             if let Some(url) = self.urls.get(turn % self.urls.len().max(1)) {
                 match self.open(url).await {
@@ -644,8 +646,8 @@ impl<L: Local> StreamReader<L> {
                 self.transport.metrics.receive_failed(self.peer);
                 bad.0
             })? {
-                // Messages on a stream must come from its member. Only requests that the member
-                // passes on may name another sender.
+                // Messages must come from the stream's peer. Only forwarded requests may have
+                // another sender.
                 if message.from == NodeId(self.peer)
                     || message.kind == MessageKind::Prop
                     || message.kind == MessageKind::ReadIndex
@@ -657,7 +659,7 @@ impl<L: Local> StreamReader<L> {
     }
 }
 
-/// Counts a stream for as long as it is read.
+/// Counts a stream as active until dropped.
 struct Live<'a, L: Local> {
     reader: &'a StreamReader<L>,
 }
@@ -699,7 +701,7 @@ impl<L: Local> Drop for Live<'_, L> {
     }
 }
 
-/// The text of an error, followed by its causes.
+/// Formats an error followed by its causes.
 fn chain(error: &dyn std::error::Error) -> String {
     let causes = std::iter::successors(Some(error), |error| error.source());
     let mut texts: Vec<String> = causes.map(ToString::to_string).collect();

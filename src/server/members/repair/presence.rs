@@ -1,4 +1,4 @@
-//! Notices that the files of a running member were removed.
+//! Detects that the files of a running member were removed.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -10,17 +10,17 @@ use super::scrub;
 use crate::machine::runtime::time;
 use crate::members::core::Core;
 
-/// Time between two checks, and so the longest time for which writes to a removed file are
+/// Interval between checks, and thus the longest time for which writes to a removed file are
 /// acknowledged. etcd notices within 30 seconds.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 
-/// Checks for the life of the server.
+/// Runs the check for the lifetime of the server.
 pub(crate) async fn watch(core: Rc<Core>) {
     let reason = loop {
         time::sleep(CHECK_EVERY).await;
         match core.presence().await {
             Presence::Intact => {}
-            // The member still has its log in memory, and a scrub writes it again.
+            // The member still has its log in memory, so a scrub can rewrite it.
             Presence::SegmentGone => {
                 scrub::repair_wal(&core).await;
                 if core.presence().await != Presence::Intact {

@@ -25,21 +25,21 @@ use crate::machine::runtime::disk;
 use crate::machine::runtime::time::{self, Instant};
 use crate::members::core::Core;
 
-/// Time from a start to the first scrub: after the load of catching up, and soon enough for a member
-/// that is restarted every day.
+/// Delay before the first scrub: after the load of catching up, but soon enough for a member that
+/// is restarted daily.
 pub(crate) const FIRST_AFTER: Duration = Duration::from_secs(10 * 60);
-/// Time between two scrubs. Damage must be found before a second member has some.
+/// Interval between scrubs. Damage must be found before a second member is damaged too.
 const EVERY: Duration = Duration::from_secs(24 * 60 * 60);
 /// Time until the next scrub if a file could not be repaired: a peer may be back by then.
 const RETRY_AFTER: Duration = Duration::from_secs(10 * 60);
-/// Time for the node to write a file again. It may first have to finish a large compaction.
+/// Time allowed for the node to rewrite a file. It may first have to finish a large compaction.
 const REWRITE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 const REWRITE_POLL: Duration = Duration::from_millis(20);
 /// Free space that a rebuild needs, in multiples of the live data: one for the new store, and up to
 /// two for the snapshot, whose pages are not full.
 const REBUILD_SPACE_FACTOR: u64 = 3;
 
-/// Scrubs for the life of the server.
+/// Scrubs periodically for the lifetime of the server.
 pub(crate) async fn run_periodically(core: Rc<Core>, first_after: Duration) {
     let mut pause = first_after;
     loop {
@@ -50,14 +50,14 @@ pub(crate) async fn run_periodically(core: Rc<Core>, first_after: Duration) {
     }
 }
 
-/// Restarts the server if a scrub has prepared that.
+/// Restarts the server if the scrub requires it.
 pub(crate) fn restart_if_needed(core: &Core, report: &ScrubResponse) {
     if report.damaged.iter().any(|file| file.outcome() == Outcome::Restarting) {
         core.repairs.restart.notify_one();
     }
 }
 
-/// Scrubs once, after the scrub that is in progress.
+/// Runs one scrub, after any scrub in progress has finished.
 pub(crate) async fn run(core: &Core) -> ScrubResponse {
     let _running = core.repairs.scrubbing.lock().await;
     let began = Instant::now();
@@ -112,8 +112,8 @@ fn current_target(core: &Core, file: &FileName) -> Option<ScrubTarget> {
 }
 
 /// Verifies a file. Returns the bytes read, or `None` if the node no longer needs it. The node may
-/// remove a file while it is read, and a read may fail once: so it must fail twice, and still be
-/// needed afterwards.
+/// remove a file while it is being read, and a read may fail transiently, so a file counts as
+/// damaged only if it fails twice and is still needed afterwards.
 async fn check(core: &Core, file: &FileName) -> Result<Option<u64>, (ScrubTarget, ScrubError)> {
     let mut errors = Vec::new();
     while let Some(target) = current_target(core, file) {
@@ -146,7 +146,7 @@ async fn repair(core: &Core, target: ScrubTarget, error: &ScrubError) -> Damaged
             Err(error) => Err(error.to_string()),
         }
     } else {
-        Err("it cannot be checked; see to its owner and permissions".to_owned())
+        Err("it cannot be checked; check its owner and permissions".to_owned())
     };
     let (outcome, error) = match repaired {
         Ok(outcome) => (outcome, text),
@@ -162,7 +162,7 @@ async fn repair(core: &Core, target: ScrubTarget, error: &ScrubError) -> Damaged
     DamagedFile { file, error, outcome: outcome.into() }
 }
 
-/// Has the node write a file again, and waits until the disk has it. The error says why not.
+/// Makes the node rewrite a file and waits until it is on disk.
 async fn rewrite(core: &Core, target: ScrubTarget) -> Result<(), String> {
     let file = target.file().clone();
     let dir = core.with_node(|node| node.config().quarantine_dir());
@@ -190,8 +190,9 @@ async fn rewrite(core: &Core, target: ScrubTarget) -> Result<(), String> {
     Ok(())
 }
 
-/// Makes sure that a start could replace the store. The member serves meanwhile, and goes on
-/// serving if there is no source: most of its data is intact. The error says why there is none.
+/// Ensures that a restart could replace the store, from the WAL or from a peer's snapshot. The
+/// member keeps serving meanwhile, and also if there is no source, because most of its data is
+/// intact. The error explains why there is no source.
 async fn find_source(core: &Core) -> Result<(), String> {
     let lost = "a revision is lost, and a read of it (also by hashkv or defrag) stops the member";
     let (reader, config) = (core.reader(), core.with_node(|node| node.config().clone()));
@@ -199,7 +200,7 @@ async fn find_source(core: &Core) -> Result<(), String> {
     if let Some(free) = disk::free_bytes(&reader).await.filter(|free| *free < needed) {
         let (needed, free) = (norn_go::size(needed), norn_go::size(free));
         return Err(format!(
-            "{lost}. A rebuild of the store needs {needed} of disk space, and {free} is free: make room, and scrub again"
+            "{lost}. A rebuild of the store needs {needed} of disk space, and {free} is free: free some space and scrub again"
         ));
     }
     let file = config.fetched_database_file();

@@ -1,4 +1,4 @@
-//! The inspection before a start, and the fetch of a peer's state if the store needs one.
+//! Inspects the data directory at startup, and fetches a peer's snapshot if the store needs one.
 
 use std::time::Duration;
 
@@ -15,8 +15,8 @@ use crate::machine::runtime::sync::Notify;
 use crate::machine::runtime::time::{self, Instant};
 use crate::members::cluster::founding;
 
-/// Time after which no further attempt begins. It lets peers come up that were restarted together
-/// with this member. Afterwards the process ends, so that its supervisor shows the problem.
+/// No new attempt starts after this long. It gives peers that were restarted with this member time
+/// to come up. Afterwards the process exits so that its supervisor shows the problem.
 const FETCH_FOR: Duration = Duration::from_secs(60);
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
@@ -30,8 +30,8 @@ pub(crate) struct Startup<'a> {
 }
 
 impl Startup<'_> {
-    /// Inspects the data directory until a node can be opened on it. `wake` is notified of the
-    /// disk's completions. The error is the refusal, for the operator.
+    /// Inspects the data directory, and repairs it if necessary, so that a node can be opened on
+    /// it. `wake` is notified of disk completions. The error is a message for the operator.
     pub(crate) async fn inspect(
         &self,
         disk: &mut Disk,
@@ -54,7 +54,7 @@ impl Startup<'_> {
         self.log.error(text, &[("error", reason.into())]);
         let dir = self.node_config.snap_dir.clone();
         disk.execute(&DiskOp::MakeDir { dir }).map_err(|error| self.located(&error.to_string()))?;
-        // No node takes the disk's completions yet.
+        // There is no node yet to consume the disk's completions.
         let drain = async {
             loop {
                 wake.notified().await;
@@ -79,7 +79,8 @@ impl Startup<'_> {
         Ok(inspection)
     }
 
-    /// Asks the peers in turn, and inspects what they send. The outer error says why none helped.
+    /// Fetches from each peer in turn and inspects the result. The outer error explains why no peer
+    /// could help.
     async fn fetch(
         &self,
         reader: &Reader,
@@ -114,7 +115,7 @@ impl Startup<'_> {
         }
     }
 
-    /// Adds the directories to an error, which names files relative to them.
+    /// Prefixes an error with the directories that its file names are relative to.
     pub(crate) fn located(&self, error: &str) -> String {
         let wal_dir = self.config.wal_dir.as_ref();
         let wal_dir = wal_dir.map(|dir| format!(" (member/wal is --wal-dir {})", dir.display()));

@@ -1,7 +1,7 @@
 //! Transfer of a member's state to a peer whose store is damaged.
 //!
-//! Raft cannot do this: a leader sends no snapshot to a follower whose log is up to date. So the
-//! peer asks for it on the peer port, where etcd answers 404.
+//! Raft cannot do this, because a leader sends no snapshot to a follower whose log is up to date.
+//! The damaged member requests it on the peer port instead, where etcd responds with 404.
 //!
 //! ```text
 //!   GET /norn/snapshot     X-Etcd-Cluster-ID, X-Server-From
@@ -41,7 +41,7 @@ const HEARTBEAT: Duration = Duration::from_secs(1);
 /// Time without progress after which either side gives up.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const CHUNK_BYTES: usize = 64 << 10;
-/// Chunks that wait for the connection.
+/// Maximum number of chunks queued for the connection.
 const CHUNKS_MAX: usize = 4;
 const HASH_BYTES: usize = 32;
 
@@ -51,7 +51,7 @@ pub(crate) fn peer_urls(members: &Members, own: u64) -> Vec<String> {
     others.flat_map(|member| member.peer_urls.clone()).collect()
 }
 
-/// Answers a peer's request. The caller has checked the cluster id, if the request names one.
+/// Handles a peer's request. The caller has checked the cluster ID if the request has one.
 pub(crate) fn serve(core: &Rc<Core>, headers: &HeaderMap) -> Response<Body> {
     let from = headers.get(FROM).and_then(|id| u64::from_str_radix(id.to_str().ok()?, 16).ok());
     let Some(from) = from.filter(|_| headers.contains_key(CLUSTER_ID)) else {
@@ -83,7 +83,7 @@ pub(crate) fn serve(core: &Rc<Core>, headers: &HeaderMap) -> Response<Body> {
 }
 
 async fn export(core: Rc<Core>, parts: mpsc::Sender<Part>, _permit: OwnedSemaphorePermit) {
-    // The export runs to its end even if the peer has gone, so that its file is removed.
+    // The export runs to completion even if the peer is gone, so that its file is removed.
     let mut exported = pin!(core.call(Method::Export, Bytes::new()));
     let name = loop {
         match time::timeout(HEARTBEAT, &mut exported).await {
@@ -93,7 +93,7 @@ async fn export(core: Rc<Core>, parts: mpsc::Sender<Part>, _permit: OwnedSemapho
         }
     };
     let file = FileName::new(String::from_utf8_lossy(&name));
-    // The peer sees a failure by the missing hash.
+    // The peer detects a failure by the missing hash.
     let _ = send_file(core.reader(), &file, &parts).await;
     core.input(Input::ExportDone { file });
 }
@@ -127,7 +127,7 @@ pub(crate) enum FetchError {
     Unsupported,
     /// The cluster has removed this member.
     Removed,
-    /// Anything that may be different at the next attempt.
+    /// A failure that may be transient.
     Failed(Box<dyn std::error::Error>),
 }
 
@@ -147,7 +147,7 @@ fn failed(error: impl Into<Box<dyn std::error::Error>>) -> FetchError {
     FetchError::Failed(error.into())
 }
 
-/// A member that needs a peer's state as `file`.
+/// Fetches a peer's snapshot into `file`.
 pub(crate) struct Requester<'a> {
     pub(crate) dialer: &'a Dialer,
     pub(crate) log: &'a Log,
@@ -158,7 +158,8 @@ pub(crate) struct Requester<'a> {
 }
 
 impl Requester<'_> {
-    /// Fetches the state of the peer at `url`. The file gets its name only when it is complete.
+    /// Fetches the snapshot of the peer at `url`. The file is renamed into place only when it is
+    /// complete.
     pub(crate) async fn fetch(&self, url: &str) -> Result<(), FetchError> {
         let peer = ("remote-peer-url", url.into());
         let fetched = async { self.download(self.request(url).await?).await }.await;

@@ -1,4 +1,5 @@
-//! Unary calls through the proxy: it changes keys, caches reads, and answers some calls itself.
+//! Unary calls through the proxy. It applies the namespace to keys, caches reads, and handles some
+//! calls itself.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -18,7 +19,7 @@ use super::shared_watches::SharedWatches;
 use crate::connections::grpc_client::{Call, GrpcClient};
 use crate::connections::reply::Status;
 
-/// Methods that may be sent twice. etcd's client library repeats them, too.
+/// Methods that are safe to retry. etcd's client retries them too.
 const REPEATABLE: &[&str] = &[
     "/etcdserverpb.Lease/LeaseGrant",
     "/etcdserverpb.Lease/LeaseRevoke",
@@ -42,23 +43,23 @@ pub struct Calls {
     pub namespace: Namespace,
     pub cache: RefCell<RangeCache>,
     pub watches: Rc<SharedWatches>,
-    /// Address that lists of members show. Empty: those of the cluster's members.
+    /// The address shown in member lists. If empty, the cluster's members are shown.
     pub advertised: String,
-    /// Prefix under which the proxies of a cluster register. `None`: they do not.
+    /// The key prefix under which the proxies of a cluster register, if they do.
     pub meeting_prefix: Option<String>,
-    /// `--experimental-serializable-ordering`: an answer is never older than `answered`, the newest
-    /// revision that any client got.
+    /// `--experimental-serializable-ordering`: a response is never older than `max_revision`, the
+    /// newest revision that any client has seen.
     pub keeps_order: bool,
     pub answered: Cell<i64>,
 }
 
-/// Decodes a message. The error is that of Go's server.
+/// Decodes a message. The error matches that of Go's server.
 fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
     M::decode(message).map_err(|error| Error::Malformed(error.to_string()).into())
 }
 
-/// The token of a call. Answers are shared only among clients with the same token, because others
-/// may not be allowed to read them.
+/// The call's auth token. Responses are shared only among clients with the same token, because
+/// others may not be allowed to read them.
 pub fn token(headers: &HeaderMap) -> Bytes {
     let token = headers.get("token").or_else(|| headers.get("authorization"));
     token.map(|token| Bytes::copy_from_slice(token.as_bytes())).unwrap_or_default()
@@ -127,8 +128,8 @@ impl Calls {
         }
     }
 
-    /// Passes on calls for locks and elections. The members do the work; the proxy only changes the
-    /// names.
+    /// Forwards lock and election calls. The members do the work, and the proxy only applies the
+    /// namespace.
     async fn recipe(&self, call: &Call, path: &str, message: Bytes) -> Result<Bytes, Status> {
         let names = &self.namespace;
         match path {
@@ -190,7 +191,7 @@ impl Calls {
         let answer = self.upstream.ask(call, &request.encode_to_vec().into(), false).await;
         let answer = answer.and_then(decode::<A>);
         let revision = answer.as_ref().map_or(0, Headed::revision);
-        // A write that failed may have happened nevertheless, so its keys are forgotten, too.
+        // A failed write may still have been applied, so its keys are invalidated too.
         self.cache.borrow_mut().forget(&keys, revision);
         self.told(revision);
         answer
@@ -253,8 +254,7 @@ impl Calls {
         cache.get(question)
     }
 
-    /// The list of members. It names proxies, so clients that look for other endpoints stay with
-    /// the proxies.
+    /// Lists the proxies as members, so that clients that discover endpoints stay with the proxies.
     async fn members(&self) -> Result<Bytes, Status> {
         let mut members = match &self.meeting_prefix {
             Some(prefix) => registration::members(&self.upstream, &self.namespace, prefix).await?,
@@ -282,7 +282,7 @@ fn written(txn: &pb::TxnRequest, keys: &mut Vec<(Bytes, Bytes)>) {
     }
 }
 
-/// Answers whose header has a revision.
+/// A response with a `ResponseHeader`.
 trait Headed {
     fn header(&self) -> Option<pb::ResponseHeader>;
 

@@ -1,4 +1,4 @@
-//! The client's side of calls with many questions or answers.
+//! The client-facing side of streaming calls.
 
 use std::future::{pending, poll_fn};
 use std::rc::Rc;
@@ -23,11 +23,11 @@ use crate::connections::reply::{Body, Part, Status, framed};
 use crate::machine::runtime::sync::mpsc;
 use crate::machine::runtime::{select, task};
 
-/// Number of watches on one stream. That is more than any client has, and takes some hundred
-/// megabytes.
+/// Maximum number of watches on one stream. More than any client needs, and a few hundred megabytes
+/// of memory.
 const WATCHES_MAX: usize = 1_000_000;
 
-/// The messages of a client's call.
+/// The request messages of a client's call.
 pub struct Questions {
     pub frames: Frames,
     pub body: Inbound,
@@ -43,7 +43,7 @@ fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
     crate::api::grpc::streams::decode(message)
 }
 
-/// Passes on a call with a stream of answers. `change` is applied to each answer.
+/// Forwards a server-streaming call, applying `transform` to each response.
 pub async fn passed_on(
     upstream: &Rc<GrpcClient>,
     call: &Call,
@@ -118,7 +118,7 @@ struct WatchClient {
     needs_leader: bool,
     out: mpsc::Sender<Part>,
     own: Receivers,
-    /// The round of the progress request that is under way.
+    /// The current round of the progress request in flight.
     round: Option<Rc<Round>>,
     next_id: i64,
 }
@@ -135,7 +135,7 @@ impl WatchClient {
         }
     }
 
-    /// Returns only after a bad request: a client that sends no more still listens.
+    /// Returns only after an invalid request: a client that has stopped sending still receives.
     async fn answer_all(&mut self, questions: &mut Questions) {
         let mut is_sending = true;
         loop {
@@ -164,7 +164,7 @@ impl WatchClient {
     fn end_round(&mut self, number: u32) {
         self.round = None;
         match self.watches.progress(&self.own) {
-            // A client with a full queue gets no answer, and can ask again.
+            // If the client's queue is full, drop the response. The client can ask again.
             Some(answer) => drop(self.out.try_send(answer)),
             None if number < ROUNDS_MAX => {
                 self.round = Some(self.watches.ask(&self.own, number + 1));
@@ -240,7 +240,7 @@ impl WatchClient {
     }
 }
 
-/// The error of etcd's proxy for a method that it does not have.
+/// The error that etcd's proxy returns for an unimplemented method.
 pub fn not_there(method: &str) -> Status {
     Status::new(Code::Unimplemented, format!("method {method} not implemented"))
 }

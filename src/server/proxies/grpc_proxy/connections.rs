@@ -1,4 +1,4 @@
-//! Connections of the proxy's clients, and the choice of the part that answers each request.
+//! Accepts the proxy's client connections and routes each request to its handler.
 
 use std::convert::Infallible;
 use std::rc::Rc;
@@ -73,7 +73,7 @@ async fn connection(
         drop(stream);
         let manners = proxy.manners;
         let accept = move |request: http2_stream::Request, respond| {
-            // (A request that HTTP does not know is reset, because `respond` is dropped.)
+            // A request that is not valid HTTP is reset, because `respond` is dropped.
             if let Some(request) = request.into_http() {
                 task::spawn_local(answer(Rc::clone(&proxy), request, respond));
             }

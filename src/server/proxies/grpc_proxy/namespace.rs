@@ -1,11 +1,11 @@
-//! `--namespace`: clients see the keys with one prefix as if there were no others. Keys in requests
-//! get the prefix, and keys in answers lose it.
+//! `--namespace`: clients see only the keys with one prefix. The prefix is added to keys in
+//! requests and stripped from keys in responses.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use norn_proto::etcdserverpb::{self as pb, request_op::Request, response_op::Response};
 use norn_proto::{mvccpb, v3electionpb};
 
-/// The end of a range that has no end: all keys from its start on.
+/// The range end that means all keys from the start key on.
 const OPEN_END: &[u8] = b"\0";
 
 #[derive(Clone, Debug, Default)]

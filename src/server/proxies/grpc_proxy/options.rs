@@ -16,48 +16,48 @@ use crate::proxies::discovered_endpoints::Domain;
 
 #[rustfmt::skip]
 pub const FLAGS: &[Flag] = &[
-    flag("listen-addr", Kind::Text, "127.0.0.1:23790", "where clients connect to"),
-    flag("discovery-srv", Kind::Text, "", "domain whose SRV records name the members"),
-    flag("discovery-srv-name", Kind::Text, "", "suffix of the service names in these records"),
-    flag("metrics-addr", Kind::Text, "", "URL of another listener, for metrics and health only"),
-    flag("insecure-discovery", Kind::Bool, "false", "take members without TLS from these records, too"),
-    flag("endpoints", Kind::Text, "127.0.0.1:2379", "client addresses of the members, with commas between them"),
-    flag("endpoints-auto-sync-interval", Kind::Duration, "0s", "how often the members are asked for the others (0: never)"),
-    flag("dial-keepalive-time", Kind::Duration, "0s", "how long a member may be silent before it is asked whether it is there (0: for ever)"),
-    flag("dial-keepalive-timeout", Kind::Duration, "20s", "how long it may take to answer that"),
-    flag("permit-without-stream", Kind::Bool, "false", "ask also while there is no call"),
-    flag("advertise-client-url", Kind::Text, "127.0.0.1:23790", "address that clients are told"),
-    flag("resolver-prefix", Kind::Text, "", "keys under which proxies tell each other where they are"),
-    flag("resolver-ttl", Kind::Int, "0", "seconds after which a proxy that is gone is forgotten"),
+    flag("listen-addr", Kind::Text, "127.0.0.1:23790", "address to listen on for clients"),
+    flag("discovery-srv", Kind::Text, "", "domain to query for SRV records of the members"),
+    flag("discovery-srv-name", Kind::Text, "", "suffix of the SRV service name"),
+    flag("metrics-addr", Kind::Text, "", "URL of an additional listener for metrics and health checks"),
+    flag("insecure-discovery", Kind::Bool, "false", "also accept discovered members that do not use TLS"),
+    flag("endpoints", Kind::Text, "127.0.0.1:2379", "comma-separated client addresses of the members"),
+    flag("endpoints-auto-sync-interval", Kind::Duration, "0s", "interval for refreshing the endpoints from the member list (0 disables it)"),
+    flag("dial-keepalive-time", Kind::Duration, "0s", "idle time before a keepalive ping is sent to a member (0 disables pings)"),
+    flag("dial-keepalive-timeout", Kind::Duration, "20s", "timeout for a member's reply to a keepalive ping"),
+    flag("permit-without-stream", Kind::Bool, "false", "send keepalive pings even without active calls"),
+    flag("advertise-client-url", Kind::Text, "127.0.0.1:23790", "address advertised to clients"),
+    flag("resolver-prefix", Kind::Text, "", "key prefix under which proxies register their addresses"),
+    flag("resolver-ttl", Kind::Int, "0", "TTL of a proxy's registration in seconds"),
     flag("namespace", Kind::Text, "", "prefix of all keys that clients see"),
     flag("enable-pprof", Kind::Bool, "false", "serve CPU profiles under /debug/pprof/"),
-    flag("data-dir", Kind::Text, "default.proxy", "directory of the certificate of --auto-tls"),
-    flag("max-send-bytes", Kind::Uint, "1572864", "size of the largest request"),
-    flag("max-recv-bytes", Kind::Uint, "2147483647", "size of the largest answer"),
-    flag("cert", Kind::Text, "", "certificate that the members are shown"),
-    flag("key", Kind::Text, "", "its key"),
-    flag("cacert", Kind::Text, "", "authorities that vouch for the members"),
-    flag("insecure-skip-tls-verify", Kind::Bool, "false", "do not check the members' certificates"),
-    flag("cert-file", Kind::Text, "", "certificate that clients are shown"),
-    flag("key-file", Kind::Text, "", "its key"),
-    flag("trusted-ca-file", Kind::Text, "", "authorities that vouch for clients"),
-    flag("auto-tls", Kind::Bool, "false", "make a certificate for clients"),
-    flag("self-signed-cert-validity", Kind::Uint, "1", "years for which it counts"),
-    flag("client-crl-file", Kind::Text, "", "list of clients' certificates that do not count any more"),
-    flag("listen-cipher-suites", Kind::Text, "", "cipher suites for clients, with commas between them"),
-    flag("tls-min-version", Kind::Text, "TLS1.2", "oldest version of TLS for clients"),
-    flag("tls-max-version", Kind::Text, "", "newest version of TLS for clients"),
-    flag("grpc-keepalive-min-time", Kind::Duration, "5s", "how often clients may ask whether the proxy is there"),
-    flag("grpc-keepalive-interval", Kind::Duration, "2h", "how long a client may be silent before it is asked whether it is there"),
-    flag("grpc-keepalive-timeout", Kind::Duration, "20s", "how long it may take to answer that"),
-    flag("max-concurrent-streams", Kind::Uint, "4294967295", "calls at once on one connection"),
-    flag("experimental-serializable-ordering", Kind::Bool, "false", "never answer with an older revision than before"),
-    flag("experimental-leasing-prefix", Kind::Text, "", "has no effect here: the members answer linearizable reads"),
+    flag("data-dir", Kind::Text, "default.proxy", "directory for the certificate generated by --auto-tls"),
+    flag("max-send-bytes", Kind::Uint, "1572864", "maximum request size in bytes"),
+    flag("max-recv-bytes", Kind::Uint, "2147483647", "maximum response size in bytes"),
+    flag("cert", Kind::Text, "", "client certificate presented to the members"),
+    flag("key", Kind::Text, "", "private key for --cert"),
+    flag("cacert", Kind::Text, "", "CA file for verifying the members' certificates"),
+    flag("insecure-skip-tls-verify", Kind::Bool, "false", "do not verify the members' certificates"),
+    flag("cert-file", Kind::Text, "", "server certificate presented to clients"),
+    flag("key-file", Kind::Text, "", "private key for --cert-file"),
+    flag("trusted-ca-file", Kind::Text, "", "CA file for verifying client certificates"),
+    flag("auto-tls", Kind::Bool, "false", "serve clients with a generated self-signed certificate"),
+    flag("self-signed-cert-validity", Kind::Uint, "1", "validity of the generated certificate in years"),
+    flag("client-crl-file", Kind::Text, "", "revocation list for client certificates"),
+    flag("listen-cipher-suites", Kind::Text, "", "comma-separated cipher suites for client connections"),
+    flag("tls-min-version", Kind::Text, "TLS1.2", "minimum TLS version for client connections"),
+    flag("tls-max-version", Kind::Text, "", "maximum TLS version for client connections"),
+    flag("grpc-keepalive-min-time", Kind::Duration, "5s", "minimum interval between a client's keepalive pings"),
+    flag("grpc-keepalive-interval", Kind::Duration, "2h", "idle time before a keepalive ping is sent to a client"),
+    flag("grpc-keepalive-timeout", Kind::Duration, "20s", "timeout for a client's reply to a keepalive ping"),
+    flag("max-concurrent-streams", Kind::Uint, "4294967295", "maximum number of concurrent streams per connection"),
+    flag("experimental-serializable-ordering", Kind::Bool, "false", "never return a revision older than one already returned"),
+    flag("experimental-leasing-prefix", Kind::Text, "", "has no effect: the members serve linearizable reads"),
     flag("experimental-enable-grpc-logging", Kind::Bool, "false", "log every call"),
-    flag("debug", Kind::Bool, "false", "log more"),
+    flag("debug", Kind::Bool, "false", "enable debug logging"),
 ];
 
-/// The place where the proxies of a cluster register and find each other.
+/// Where the proxies of a cluster register so that they can find each other.
 #[derive(Debug)]
 pub struct Meeting {
     pub prefix: String,
@@ -163,7 +163,8 @@ impl Options {
 fn to_members(flags: &CommandFlags) -> Result<tls::Options, String> {
     let own = Pair { cert: flags.owned("cert"), key: flags.owned("key") };
     if !own.cert.is_empty() {
-        // A certificate with a name would make every client of the proxy that user.
+        // A certificate with a common name would authenticate every client of the proxy as that
+        // user.
         let file = &own.cert;
         let certificate = CertificateDer::from_pem_file(file)
             .map_err(|error| format!("--cert={file}: {error}"))?;

@@ -1,4 +1,4 @@
-//! HTTP pages of the proxy: health and metrics of the cluster, and of the proxy itself.
+//! The proxy's HTTP endpoints: health and metrics of the cluster and of the proxy itself.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -51,7 +51,7 @@ fn health(result: Result<(), String>) -> Response<Body> {
     }
 }
 
-/// Metrics of one member. Members take turns.
+/// Fetches the metrics of one member, chosen round-robin.
 async fn members_metrics(proxy: &Rc<Proxy>) -> Response<Body> {
     let url = proxy.calls.upstream.next_url();
     match proxy.page_dialer.get(&url, "/metrics").await {
@@ -72,7 +72,7 @@ async fn members_health(proxy: &Rc<Proxy>) -> Result<(), String> {
     let asked = proxy.calls.answer("/etcdserverpb.KV/Range", &nobody, request);
     match time::timeout(HEALTH_LIMIT, asked).await {
         Ok(Ok(_)) => Ok(()),
-        // A refusal for lack of permission is an answer, too: the member works.
+        // A permission error still shows that the member is working.
         Ok(Err(status)) if status.message == norn_node::Error::PermissionDenied.to_string() => {
             Ok(())
         }

@@ -1,19 +1,20 @@
-//! Progress requests of a client whose watches follow several watches of the cluster.
+//! Progress requests from a client whose watches are served by several upstream watches.
 //!
-//! The answer names one revision for the whole stream, and the client resumes all its watches
-//! there. A watch that is behind this revision would lose events. A watch that is beyond it would
-//! get events twice. So the proxy asks the cluster, in rounds, until one revision fits all watches.
+//! The response carries one revision for the whole stream, and the client resumes all its watches
+//! from there. A watch behind that revision would lose events, and one ahead of it would get
+//! duplicates. The proxy therefore polls the cluster in rounds until one revision suits all
+//! watches.
 
 use std::cell::Cell;
 
 use crate::machine::runtime::sync::Notify;
 
-/// Rounds for one request. A round fails if a watch begins in it, or if an event overtakes a
-/// report. The limit keeps a busy stream from asking for ever. Beyond it the client gets no answer
-/// and asks again, as with a member whose watches are behind.
+/// Maximum number of rounds per request. A round fails if a watch starts during it or an event
+/// overtakes a progress report. The limit keeps a busy stream from polling forever. Past it the
+/// client gets no response and asks again, as it would with a member whose watches are unsynced.
 pub const ROUNDS_MAX: u32 = 16;
 
-/// One question to each watch of a stream. A newer request of the client replaces it.
+/// One progress request to each watch of a stream. A newer client request replaces it.
 pub struct Round {
     /// Number of this round within its request, from 1.
     pub number: u32,
@@ -27,7 +28,7 @@ impl Round {
         Round { number, waits_for: Cell::new(watches), last_report: Notify::new() }
     }
 
-    /// Notes that one more watch has reported or ended.
+    /// Records that one more watch has reported or ended.
     pub fn count(&self) {
         self.waits_for.set(self.waits_for.get() - 1);
         if self.waits_for.get() == 0 {
@@ -42,11 +43,11 @@ impl Round {
     }
 }
 
-/// The revisions after which one watch can resume.
+/// The range of revisions after which a watch can resume.
 pub struct Position {
-    /// Highest revision that its client has seen, or the one before its start.
+    /// The highest revision that the client has seen, or the one before the watch's start.
     pub passed: i64,
-    /// Revision up to which it has all events. `None`: it has not reported yet.
+    /// The revision up to which all events were delivered. `None` until the watch has reported.
     pub complete: Option<i64>,
 }
 

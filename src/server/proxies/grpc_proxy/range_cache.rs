@@ -1,18 +1,18 @@
-//! Cached answers for serializable reads, whose clients accept old data.
+//! An LRU cache of responses to serializable reads, whose clients accept stale data.
 
 use std::collections::HashMap;
 
 use bytes::Bytes;
 
-/// Limits of the cache in answers and in bytes. The number of answers is that of etcd's proxy. The
-/// bytes are what a small machine can spare.
+/// Cache limits in entries and bytes. The entry count matches etcd's proxy, and the byte limit is
+/// what a small machine can spare.
 const ANSWERS_MAX: usize = 2048;
 const BYTES_MAX: usize = 64 << 20;
 
-/// The key of a cached answer.
+/// The key of a cached response.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Question {
-    /// The client's token. Only clients with the same token may see the answer.
+    /// The client's auth token. Only clients with the same token may see the response.
     pub token: Bytes,
     pub request: Bytes,
 }
@@ -31,7 +31,7 @@ pub struct RangeCache {
     clock: u64,
     /// Newest revision that a client has compacted. Reads below it fail.
     compacted: i64,
-    /// Newest revision of a write that went through the proxy. Older answers may lack it, so they
+    /// Newest revision of a write through the proxy. Older responses may not reflect it, so they
     /// are not cached.
     written: i64,
     pub hits: u64,
@@ -83,7 +83,7 @@ impl RangeCache {
         }
     }
 
-    /// Forgets the answers that contain these keys, which were written at `revision`.
+    /// Invalidates the responses that cover these keys, which were written at `revision`.
     pub fn forget(&mut self, keys: &[(Bytes, Bytes)], revision: i64) {
         self.written = self.written.max(revision);
         let bytes = &mut self.bytes;

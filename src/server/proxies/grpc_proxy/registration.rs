@@ -17,10 +17,10 @@ use crate::connections::reply::Status;
 use crate::log::Log;
 use crate::machine::runtime::time;
 
-/// Pause after a failed call to the cluster.
+/// Delay before retrying a failed call to the cluster.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// The value of a key, in the form of etcd's resolver.
+/// The value of a registration key, in the format of etcd's resolver.
 #[derive(Debug, Deserialize, Serialize)]
 struct Entry {
     #[serde(rename = "Addr")]
@@ -61,7 +61,7 @@ pub async fn members(
     let call = Call::own("/etcdserverpb.KV/Range");
     let answer = upstream.ask(&call, &request.encode_to_vec().into(), true).await?;
     let pairs = pb::RangeResponse::decode(answer).map(|answer| answer.kvs).unwrap_or_default();
-    // The prefix may also have keys that are no registrations.
+    // The prefix may also contain keys that are not registrations.
     let entries = pairs.iter().filter_map(|pair| serde_json::from_slice::<Entry>(&pair.value).ok());
     let member_of = |entry: Entry| {
         let metadata = serde_json::from_str::<Metadata>(&entry.metadata).unwrap_or_default();
@@ -95,7 +95,7 @@ pub async fn stay(
             time::sleep(every).await;
             match renewals.renew(&Bytes::new(), lease).await {
                 Ok(answer) if answer.ttl > 0 => {}
-                // The lease may be gone. Then the proxy registers again.
+                // The lease has expired, so register again.
                 Ok(_) => break,
                 Err(_) => time::sleep(RETRY).await,
             }
@@ -120,7 +120,7 @@ async fn register(
     let value = serde_json::to_vec(&entry).unwrap_or_default().into();
     let put = pb::PutRequest { key, value, lease, ..pb::PutRequest::default() };
     let call = Call::own("/etcdserverpb.KV/Put");
-    // The key may be put twice without harm.
+    // The put is idempotent.
     upstream.ask(&call, &put.encode_to_vec().into(), true).await?;
     Ok(lease)
 }

@@ -21,14 +21,14 @@ use crate::machine::runtime::{select, task, time};
 const PATH: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 /// Time without a renewal after which a stream is closed.
 const IDLE: Duration = Duration::from_secs(60);
-/// Number of attempts, each with another member. With more, the client would already have asked
-/// again.
+/// Maximum number of attempts, each on a different member. By then the client would have retried
+/// anyway.
 const TRIES_MAX: usize = 5;
 const PAUSE: Duration = Duration::from_millis(50);
 
 type Answer = Result<LeaseKeepAliveResponse, Status>;
 
-/// A stream of renewals to the cluster, for one token.
+/// An upstream keep-alive stream for one auth token.
 struct Line {
     asked: mpsc::UnboundedSender<i64>,
     waiting: RefCell<BTreeMap<i64, Vec<oneshot::Sender<Answer>>>>,
@@ -86,7 +86,7 @@ impl Renewals {
                 for answer in
                     std::mem::take(&mut *served.waiting.borrow_mut()).into_values().flatten()
                 {
-                    // An error means that the caller waits no more.
+                    // A send error means that the caller is gone.
                     let _ = answer.send(Err(status.clone()));
                 }
             });

@@ -1,9 +1,9 @@
-//! Shared watches: clients that watch the same keys share one watch of the cluster.
+//! Watch coalescing: clients that watch the same keys share one upstream watch.
 //!
-//! A receiver is one watch of a client. It knows the next revision that it needs, so it can join
-//! any shared watch that is not past that revision, and later move to another. So no event is lost
-//! or sent twice. A receiver that reads more slowly than the others gets a watch of its own, which
-//! waits for it.
+//! A receiver is one client watch. It tracks the next revision it needs, so it can join any shared
+//! watch that has not passed that revision, and move to another later, without losing or
+//! duplicating events. A receiver that reads more slowly than the others gets a dedicated watch,
+//! which waits for it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -28,18 +28,18 @@ use crate::machine::runtime::sync::{Notify, mpsc};
 use crate::machine::runtime::{select, task, time};
 
 const PATH: &str = "/etcdserverpb.Watch/Watch";
-/// Responses that may wait for one client.
+/// Maximum number of responses queued for one client.
 pub const RESPONSES_MAX: usize = 1024;
-/// Time for which a shared watch waits for a receiver with a full queue.
+/// How long a shared watch waits for a receiver with a full queue.
 const PATIENCE: Duration = Duration::from_millis(50);
 /// Shared watches with fewer receivers than this are merged into others.
 const FEW: usize = 5;
-/// Watch id in answers that concern all watches of a stream.
+/// The watch ID of responses that apply to all watches of a stream.
 const ALL: i64 = -1;
-/// Pause before a broken watch is opened again.
+/// Delay before reopening a broken watch.
 const REOPEN: Duration = Duration::from_millis(100);
 
-/// Key of a shared watch. Watches can be shared if they are of the same keys and the same user.
+/// Identifies a shared watch. Watches can be shared if they have the same keys and the same user.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Subject {
     pub key: Bytes,
@@ -68,7 +68,8 @@ pub struct Receiver {
     out: mpsc::Sender<Part>,
     /// Next revision that the client needs. Older events are skipped.
     next: Cell<i64>,
-    /// Highest revision in a header that the client got. The next member may be behind it.
+    /// The highest header revision sent to the client. After a reconnect, the new member may be
+    /// behind it.
     shown: Cell<i64>,
     is_created: Cell<bool>,
     wants_old_values: bool,
@@ -98,7 +99,7 @@ impl Receiver {
         }
     }
 
-    /// Notes that this watch gets no more events, so that no answer waits for it.
+    /// Marks this watch as ended, so that no progress request waits for it.
     pub fn end(&self) {
         self.is_over.set(true);
         if let Some(round) = self.round.take() {
@@ -106,7 +107,7 @@ impl Receiver {
         }
     }
 
-    /// Notes that the shared watch has sent all events up to this revision.
+    /// Records that the shared watch has sent all events up to `revision`.
     fn report(&self, revision: i64) {
         if self.is_reached(revision)
             && let Some(round) = self.round.take()
@@ -116,7 +117,7 @@ impl Receiver {
         }
     }
 
-    /// `None`: the watch is over.
+    /// Returns `None` if the watch has ended.
     fn position(&self) -> Option<Position> {
         let last = self.next.get().saturating_sub(1);
         let complete = self.reported.get().map(|reported| reported.max(last));
@@ -124,8 +125,8 @@ impl Receiver {
         (!self.is_over.get()).then_some(Position { passed, complete })
     }
 
-    /// Whether the client may be told of progress up to this revision. Its shared watch may be behind
-    /// it. A client that resumed from there would get events twice.
+    /// Whether progress up to `revision` may be reported to the client. The shared watch may be
+    /// behind the client, which would get duplicate events if it resumed from there.
     fn is_reached(&self, revision: i64) -> bool {
         revision + 1 >= self.next.get()
     }
@@ -134,7 +135,7 @@ impl Receiver {
         self.round.borrow().is_some()
     }
 
-    /// Builds this client's part of a response. `None`: the response has nothing for it.
+    /// Builds this client's view of a response, or `None` if the response has nothing for it.
     fn part(&self, response: &WatchResponse, namespace: &Namespace) -> Option<Part> {
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
         let mut told = WatchResponse {
@@ -143,7 +144,7 @@ impl Receiver {
             ..WatchResponse::default()
         };
         if response.events.is_empty() {
-            // A response without events says that everything up to its revision was sent.
+            // A response without events means that everything up to its revision has been sent.
             let is_told = self.wants_progress
                 && response.watch_id != ALL
                 && self.is_reached(revision)
@@ -169,7 +170,7 @@ impl Receiver {
         (!told.events.is_empty()).then(|| self.show(told))
     }
 
-    /// Encodes a response, with a revision in its header that does not go back.
+    /// Encodes a response, keeping the header revision monotonic.
     fn show(&self, mut told: WatchResponse) -> Part {
         let header = told.header.get_or_insert_default();
         header.revision = header.revision.max(self.shown.get());
@@ -177,8 +178,8 @@ impl Receiver {
         Part::Message(framed(&told.encode_to_vec()))
     }
 
-    /// The first response of a watch. A client that asked for no revision gets the events after
-    /// that of the header.
+    /// Builds the watch's `created` response. Without a start revision, the client gets the events
+    /// after the header's revision.
     fn created(&self, header: pb::ResponseHeader) -> Part {
         self.is_created.set(true);
         let header = Some(header);
@@ -188,21 +189,21 @@ impl Receiver {
     }
 }
 
-/// One watch of the cluster, with its receivers.
+/// One upstream watch and its receivers.
 struct Shared {
-    /// Lowest revision that the next event can have. 0: the watch has not begun.
+    /// The lowest revision that the next event can have, or 0 if the watch has not started.
     next: Cell<i64>,
     receivers: RefCell<Vec<Rc<Receiver>>>,
-    /// Whether the watch waits for its only receiver, which reads slowly.
+    /// Whether the watch serves a single slow receiver and waits for it.
     is_patient: Cell<bool>,
     unwanted: Notify,
-    /// Wakes the watch when a receiver asks for its progress.
+    /// Notified when a receiver requests progress.
     asked: Notify,
 }
 
 impl Shared {
-    /// Moves on to a compacted revision, and removes the receivers that need older events. The
-    /// others joined at a later revision, and have lost nothing.
+    /// Advances to a compacted revision and removes the receivers that need older events. The
+    /// others joined at a later revision and have lost nothing.
     fn skip_to(&self, compacted: i64) -> Vec<Rc<Receiver>> {
         self.next.set(compacted);
         let mut receivers = self.receivers.borrow_mut();
@@ -216,7 +217,7 @@ impl Shared {
     }
 }
 
-/// The way in which a watch of the cluster ended.
+/// How an upstream watch ended.
 enum End {
     /// The member cancelled it.
     Canceled(WatchResponse),
@@ -246,7 +247,7 @@ impl SharedWatches {
         }
     }
 
-    /// Notes that a client has seen this revision. Watches that begin now must start after it.
+    /// Records that a client has seen this revision. New watches must start after it.
     pub fn told(&self, revision: i64) {
         self.newest.set(self.newest.get().max(revision));
     }
@@ -261,7 +262,7 @@ impl SharedWatches {
             .sum()
     }
 
-    /// Starts a client's watch at the revision `start`. 0: now.
+    /// Starts a client's watch at revision `start`, or at the current revision if it is 0.
     ///
     /// It joins a shared watch only if a member has just authorized it. Otherwise it gets a watch of
     /// its own, which the member accepts or refuses.
@@ -269,8 +270,8 @@ impl SharedWatches {
         let Subject { key, end, token, .. } = subject;
         let may_join = self.joinable(subject, start).is_some()
             && may_read(&self.upstream, token, key, end).await;
-        // Space for the first response is reserved here. So nothing below waits, and no event can
-        // come in between.
+        // Reserve capacity for the first response now, so that nothing below awaits and no event
+        // can slip in between.
         let Ok(room) = receiver.out.reserve().await else { return };
         // The shared watch may have advanced or ended meanwhile.
         let Some(shared) = self.joinable(subject, start).filter(|_| may_join) else {
@@ -287,7 +288,7 @@ impl SharedWatches {
 
     /// A shared watch that has not passed the revision `start`.
     fn joinable(&self, subject: &Subject, start: i64) -> Option<Rc<Shared>> {
-        // A watch from now on must not join one that begins in the future.
+        // A watch from the current revision must not join one that starts in the future.
         let latest = if start == 0 { self.newest.get() + 1 } else { start };
         let fits = |shared: &&Rc<Shared>| {
             let next = shared.next.get();
@@ -314,8 +315,8 @@ impl SharedWatches {
         task::spawn_local(Rc::clone(self).follow(subject.clone(), shared, start));
     }
 
-    /// Begins a round of a progress request. It ends when the client's watches have all events up to
-    /// now.
+    /// Starts a round of a progress request. It ends when the client's watches have all events up
+    /// to now.
     pub fn ask(&self, receivers: &Receivers, number: u32) -> Rc<Round> {
         let open = || receivers.values().filter(|(_, receiver)| !receiver.is_over.get());
         let round = Rc::new(Round::new(number, open().count()));
@@ -329,8 +330,8 @@ impl SharedWatches {
         round
     }
 
-    /// The answer to a progress request, if one revision fits all of a client's watches. It must be
-    /// sent at once, before any further event.
+    /// The response to a progress request, if one revision suits all of a client's watches. It must
+    /// be sent immediately, before any further event.
     pub fn progress(&self, receivers: &Receivers) -> Option<Part> {
         let positions = receivers.values().filter_map(|(_, receiver)| receiver.position());
         let revision = common_revision(positions, self.newest.get())?;
@@ -349,7 +350,8 @@ impl SharedWatches {
             let mut receivers = shared.receivers.borrow_mut();
             receivers.retain(|other| !Rc::ptr_eq(other, receiver));
             if receivers.is_empty() {
-                // Its task ends later. A receiver that joined until then would never get an event.
+                // The task ends later. A receiver that joined in the meantime would never get an
+                // event.
                 self.remove(subject, &shared);
                 shared.unwanted.notify_one();
             }
@@ -366,7 +368,7 @@ impl SharedWatches {
         }
     }
 
-    /// Keeps one watch of the cluster open for as long as it has receivers.
+    /// Keeps an upstream watch open for as long as it has receivers.
     async fn follow(self: Rc<Self>, subject: Subject, shared: Rc<Shared>, start: i64) {
         loop {
             let from = match shared.next.get() {
@@ -405,8 +407,8 @@ impl SharedWatches {
                     }
                     End::Merged => continue,
                 };
-                // A task of its own, because a client may read late. An answer about progress comes
-                // after the end, because events may be missing before it.
+                // Use a separate task, because the client may be slow to read. Progress responses
+                // must follow the cancellation, because events before it may be missing.
                 task::spawn_local(async move {
                     drop(receiver.out.send(part).await);
                     receiver.end();
@@ -471,8 +473,8 @@ impl SharedWatches {
                 shared.ask_for_progress();
                 continue;
             }
-            // `next` moves before the events are sent. So a receiver that joins meanwhile does not
-            // expect them.
+            // Advance `next` before sending the events, so that a receiver that joins meanwhile
+            // does not expect them.
             let last = response.events.last().and_then(|event| event.kv.as_ref());
             let next = last.map_or(revision, |kv| kv.mod_revision) + 1;
             shared.next.set(next.max(shared.next.get()));
@@ -490,8 +492,8 @@ impl SharedWatches {
             if receiver.next.get() == 0 {
                 receiver.next.set(shared.next.get());
             }
-            // An error means that the client has gone. The task that reads its requests notices
-            // that.
+            // A send error means that the client is gone, which the task reading its requests will
+            // notice.
             let _ = receiver.out.send(receiver.created(header)).await;
         }
     }

@@ -1,4 +1,4 @@
-//! Metrics of clients' calls, by method. They are used by one thread only, so they need no atomics.
+//! Per-method metrics of client calls. Only one thread uses them, so they need no atomics.
 
 use std::collections::BTreeMap;
 
@@ -7,20 +7,20 @@ use crate::connections::letters::Answered;
 use crate::formats::prometheus::{Histogram, Page};
 use crate::machine::runtime::time::Instant;
 
-/// Number of client versions that are counted by name. Clients invent the names, so all further
-/// ones count as `unknown`.
+/// Maximum number of distinct client versions. Clients choose the label, so any further ones count
+/// as `unknown`.
 const VERSIONS_MAX: usize = 64;
-/// Longest version name in bytes that is counted by name.
+/// Maximum length of a version label in bytes.
 const VERSION_BYTES_MAX: usize = 64;
 
 /// Header field with the version of the client's library.
 pub const CLIENT_API_VERSION: &str = "client-api-version";
 
-/// A call that was counted as started.
+/// A call that has been counted as started.
 #[derive(Clone, Copy, Debug)]
 pub struct Started {
     pub route: usize,
-    /// Start of the call. `None`: its duration is not measured.
+    /// When the call started, if its duration is measured.
     at: Option<Instant>,
 }
 
@@ -32,7 +32,7 @@ struct Route {
     sent: u64,
 }
 
-/// Calls of one method so far.
+/// Call counts of one method.
 pub struct Requests {
     pub labels: Labels,
     pub started: u64,
@@ -40,7 +40,7 @@ pub struct Requests {
     pub failed: u64,
 }
 
-/// Failures of streams that are counted apart from the status of their call.
+/// Stream failures, which are counted separately from the call's status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StreamFailure {
     WatchReceive,
@@ -51,7 +51,7 @@ pub enum StreamFailure {
 #[derive(Debug)]
 pub struct GrpcMetrics {
     routes: Vec<Route>,
-    /// Durations by method. `None`: `--metrics` is not `extensive`.
+    /// Durations by method. `None` unless `--metrics` is `extensive`.
     handling: Option<Vec<Histogram>>,
     sent_bytes: u64,
     received_bytes: u64,
@@ -101,7 +101,7 @@ impl GrpcMetrics {
         }
     }
 
-    /// Counts a unary call that the thread of its connection has answered.
+    /// Records a unary call that was served on an I/O thread.
     pub fn answered_elsewhere(&mut self, route: usize, call: &Answered) {
         let started = Started { route, at: self.handling.is_some().then_some(call.asked_at) };
         self.routes[route].started += 1;
@@ -129,7 +129,7 @@ impl GrpcMetrics {
         *self.stream_failures.entry(failure).or_default() += 1;
     }
 
-    /// Numbers of all methods that were called.
+    /// Returns the counts of all methods that have been called.
     pub fn requests(&self) -> impl Iterator<Item = Requests> {
         let called = route_labels().zip(&self.routes).filter(|(_, route)| route.started > 0);
         called.map(|(labels, route)| Requests {
@@ -140,9 +140,8 @@ impl GrpcMetrics {
         })
     }
 
-    /// Methods that the page shows. Locks and elections appear with their first call, and all
-    /// others from the start with 0. etcd does the same, because it registers locks and elections
-    /// later.
+    /// The methods to export. Lock and election methods appear after their first call, and all
+    /// others from the start. etcd does the same because it registers those services later.
     fn shown(&self) -> impl Iterator<Item = (Labels, &Route, usize)> {
         let all = route_labels().zip(&self.routes).enumerate();
         all.filter_map(|(at, (labels, route))| {

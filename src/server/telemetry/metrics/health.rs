@@ -17,7 +17,7 @@ pub struct HealthMetrics {
 }
 
 impl HealthMetrics {
-    /// Counts an answer of `/health`.
+    /// Records a response of `/health`.
     pub fn answered(&self, is_healthy: bool) {
         let count = if is_healthy { &self.successes } else { &self.failures };
         count.set(count.get() + 1);

@@ -5,11 +5,10 @@ use norn_proto::etcdserverpb::AlarmType;
 
 use crate::formats::prometheus::{Histogram, Page};
 
-/// Feature gates that etcd shows as on if no flag changes them. They are the stable ones of this
-/// version.
+/// Feature gates that etcd reports as enabled by default: the stable ones of this version.
 const ON: &[&str] = &["FastLeaseKeepAlive", "TxnModeWriteWithSharedBuffer"];
 
-/// `ranges_elsewhere`: ranges that other threads have read, beside those that the node counts.
+/// `io_thread_ranges` counts the ranges served on I/O threads, which the node does not count.
 pub(super) fn write<R: Reader>(page: &mut Page, node: &Node<R>, ranges_elsewhere: u64) {
     let id = format!("{:x}", node.id());
     write_raft(page, node);

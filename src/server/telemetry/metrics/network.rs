@@ -1,4 +1,4 @@
-//! Metrics of the traffic with other members, by their ids.
+//! Metrics of peer traffic, by member ID.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use crate::formats::prometheus::{Histogram, Page};
 
-/// Number of members that are counted: those of the cluster, and some former ones. New members
-/// beyond it are not counted.
+/// Maximum number of peers tracked, including former members. Further peers are not counted.
 const PEERS_MAX: usize = 256;
 
 #[derive(Debug)]
@@ -16,9 +15,9 @@ struct Peer {
     received_bytes: u64,
     send_failures: u64,
     receive_failures: u64,
-    /// Time from a probe to its answer.
+    /// Round-trip time of probes.
     round_trip: Histogram,
-    /// Whether the member is connected. `None`: it never was.
+    /// Whether the member is connected. `None` if it has never been.
     is_active: Option<bool>,
     disconnects: u64,
     snapshots_sent: Snapshots,
@@ -191,7 +190,7 @@ impl NetworkMetrics {
     }
 }
 
-/// Names and help texts of four metrics: successes, failures, transfers under way, and durations.
+/// Names and help texts of four metrics: successes, failures, transfers in flight, and durations.
 type SnapshotNames = [(&'static str, &'static str); 4];
 
 const SENT: SnapshotNames = [

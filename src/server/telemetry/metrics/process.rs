@@ -1,4 +1,4 @@
-//! Metrics of the process, from the system.
+//! Process metrics, read from `/proc`.
 
 use crate::formats::prometheus::Page;
 
@@ -29,9 +29,9 @@ pub(super) fn write(page: &mut Page) {
     let fds_max = limit(rustix::process::Resource::Nofile);
     page.gauge("process_max_fds", "Maximum number of open file descriptors.", fds_max);
     page.gauge("os_fd_limit", "The file descriptor limit.", fds_max);
-    // Fields are counted after the name, which may contain spaces. The 12th and the 13th are user
-    // time and system time. The 20th is the start of the process since the machine started. All are
-    // in hundredths of a second.
+    // Fields are counted from after the process name, which may contain spaces. The 12th and 13th
+    // are user and system time, and the 20th is the process's start time since boot, all in
+    // hundredths of a second.
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
     let after_name = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
     let fields: Vec<f64> =
@@ -59,7 +59,7 @@ pub(super) fn write(page: &mut Page) {
     .sample(&[], sent);
 }
 
-/// Start of the machine, in Unix seconds.
+/// The boot time in Unix seconds.
 fn booted() -> Option<f64> {
     let stat = std::fs::read_to_string("/proc/stat").ok()?;
     stat.lines().find_map(|line| line.strip_prefix("btime "))?.trim().parse().ok()

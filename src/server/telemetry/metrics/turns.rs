@@ -1,9 +1,9 @@
-//! Metrics of requests: how long they took, and how long it took to apply them.
+//! Request latency and apply latency metrics.
 //!
-//! The time of a request is from its question to its answer, as in etcd. The time to apply it is
-//! not measured directly: the node applies requests and has no clock, and one turn applies a batch.
-//! So each request counts with its share of its turn. The pauses that compactions cause are
-//! measured as the time of whole turns.
+//! As in etcd, a request's latency runs from its arrival to its response. Apply latency is not
+//! measured directly, because the node has no clock and a turn applies a whole batch, so each
+//! request is attributed an equal share of its turn. Compaction pauses are measured as the duration
+//! of whole turns.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -18,14 +18,14 @@ use crate::formats::prometheus::{Histogram, Page};
 use crate::machine::disk::DiskMetrics;
 use crate::machine::runtime::time::{self, Instant};
 
-/// Kind of a request in etcd's words, and its start.
+/// A request's method, etcd metric label and start time.
 #[derive(Clone, Debug)]
 pub struct Asked {
     method: Method,
     kind: Option<&'static str>,
     at: Instant,
     bytes: usize,
-    /// The question, for lines in the log.
+    /// The encoded request, for log lines.
     body: Bytes,
 }
 
@@ -47,12 +47,12 @@ impl Asked {
         Asked { method, kind, at: Instant::now(), bytes: body.len(), body: Bytes::new() }
     }
 
-    /// A question that another thread was asked at this moment.
+    /// Describes a request that arrived on another thread at `at`.
     pub fn at(at: Instant, method: Method, body: &Bytes) -> Asked {
         Asked { at, ..Asked::new(method, body) }.keeping(body)
     }
 
-    /// Keeps the question, so that the log can show it.
+    /// Keeps the request body so that it can be logged.
     pub fn keeping(self, body: &Bytes) -> Asked {
         Asked { body: body.clone(), ..self }
     }
@@ -69,17 +69,17 @@ impl Asked {
         self.at.elapsed()
     }
 
-    /// Size of the question in bytes.
+    /// Size of the request in bytes.
     pub fn bytes(&self) -> i64 {
         i64::try_from(self.bytes).unwrap_or(i64::MAX)
     }
 }
 
-/// Depth of nested transactions that are looked at. etcd's clients cannot send deeper ones.
+/// Maximum nesting depth that is inspected. etcd's clients cannot send deeper transactions.
 const DEPTH_MAX: usize = 32;
 
-/// Whether both branches of an encoded transaction only read. Only the kinds of operations are
-/// looked at.
+/// Whether both branches of an encoded transaction are read-only. Only the operation types are
+/// inspected.
 fn is_read_only(mut txn: &[u8], depth: usize) -> bool {
     while let Some((branch, op)) = field(&mut txn) {
         if branch == 1 {
@@ -114,7 +114,7 @@ pub struct TurnMetrics {
     requests: RefCell<ByKind>,
     applies: RefCell<ByKind>,
     ranges: [Histogram; 2],
-    /// Ranges that other threads have read.
+    /// Number of ranges served on I/O threads.
     ranges_elsewhere: Cell<u64>,
     slow_applies: Cell<u64>,
     slow: Duration,
@@ -131,7 +131,7 @@ pub struct TurnMetrics {
 }
 
 impl TurnMetrics {
-    /// `slow`: time for applying one request from which on it counts as slow.
+    /// An apply that takes longer than `slow` per request counts as slow.
     pub fn new(slow: Duration) -> TurnMetrics {
         let e20 = || Histogram::exponential(0.0001, 2.0, 20);
         TurnMetrics {
@@ -154,10 +154,10 @@ impl TurnMetrics {
         }
     }
 
-    /// Counts a call that was answered, or that ran out of time.
+    /// Records a call that completed or timed out.
     pub fn answered(&self, asked: Asked, error: Option<&Error>, disk: &DiskMetrics) {
         let took = asked.at.elapsed();
-        // Requests that are refused for their form do not count as requests.
+        // Malformed requests are not counted.
         let is_request = error.is_none_or(|error| error.code() != Code::InvalidArgument);
         if let Some(kind) = asked.kind.filter(|_| is_request) {
             self.requested(kind, error.is_none(), took);
@@ -170,7 +170,7 @@ impl TurnMetrics {
                 None => self.promotions.set(self.promotions.get() + 1),
                 Some(Error::NotLeader) => {}
                 Some(error) => {
-                    // All possible reasons are known, so the map cannot grow without limit.
+                    // The set of reasons is fixed, so the map is bounded.
                     let mut failed = self.failed_promotions.borrow_mut();
                     *failed.entry(error.to_string()).or_default() += 1;
                 }
@@ -179,7 +179,7 @@ impl TurnMetrics {
         }
     }
 
-    /// Counts ranges that other threads have read.
+    /// Records ranges that were served on I/O threads.
     pub fn read_elsewhere(&self, calls: &[Answered]) {
         for call in calls {
             if let Some(took) = call.read_in {
@@ -193,14 +193,14 @@ impl TurnMetrics {
         self.ranges_elsewhere.get()
     }
 
-    /// Counts a request that ended, from a client or from the node itself.
+    /// Records a finished request from a client or from the node itself.
     pub fn requested(&self, kind: &'static str, is_ok: bool, took: Duration) {
         let mut requests = self.requests.borrow_mut();
         requests.entry((is_ok, kind)).or_insert_with(Histogram::disk).observe(took);
     }
 
-    /// Counts a turn that began at `began`. Returns the time per applied request. `None`: nothing
-    /// was applied.
+    /// Records a turn that started at `began`. Returns the time per applied request, or `None` if
+    /// nothing was applied.
     pub fn turned<R: Reader>(&self, began: Instant, node: &Node<R>) -> Option<Duration> {
         let counters = node.counters();
         let before = self.before.get();

@@ -1,4 +1,4 @@
-//! Calls to an OpenTelemetry collector, with its headers and compression.
+//! A gRPC client for an OpenTelemetry collector, with the configured headers and compression.
 
 use std::cell::RefCell;
 use std::io::Write as _;
@@ -25,7 +25,7 @@ pub struct Collector {
     dialer: Dialer,
     headers: HeaderMap,
     is_compressed: bool,
-    /// Connection of the last call, for the next one.
+    /// The previous call's connection, kept for reuse.
     connection: RefCell<Option<SendRequest<Bytes>>>,
 }
 
@@ -82,7 +82,7 @@ impl Collector {
             Some(status) if status.code == 0 => Ok(()),
             Some(status) => Err(status.message),
             None => Err(format!(
-                "it answers with HTTP status {}, not as a collector over gRPC",
+                "it responded with HTTP status {} and is not a gRPC collector",
                 head.status
             )),
         }
@@ -94,7 +94,7 @@ impl Collector {
         }
         let mut packer = GzEncoder::new(Vec::new(), Compression::default());
         let packed = packer.write_all(message).and_then(|()| packer.finish());
-        let mut frame = framed(&packed.expect("memory takes every byte")).to_vec();
+        let mut frame = framed(&packed.expect("writing to a Vec cannot fail")).to_vec();
         // The first byte of a frame says whether the message is compressed.
         frame[0] = 1;
         frame.into()

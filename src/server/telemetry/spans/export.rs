@@ -21,12 +21,12 @@ use crate::config::tracing_flags::Tracing;
 use crate::log::Log;
 use crate::machine::runtime::{self, time};
 
-/// Target of the spans that are sent.
+/// The `tracing` target of the exported spans.
 pub const SPANS: &str = "norn::request";
-/// Number of spans that may wait for the collector. They take some megabytes. Further ones are
-/// dropped, and the collector is told how many.
+/// Maximum number of spans queued for the collector, which is a few megabytes. Further ones are
+/// dropped, and their number is logged.
 const WAITING_MAX: usize = 20_000;
-/// Steps of a request, in their order.
+/// The stages of a request, in order.
 const PARTS: [&str; 5] = ["queue", "disk", "quorum", "apply", "reply"];
 
 #[derive(Debug, Default)]
@@ -35,7 +35,7 @@ struct Waiting {
     left_out: usize,
 }
 
-/// The fields of a span that [`Telemetry`](super::Telemetry) has made.
+/// Collects the fields of a span created by [`RequestTracer`](super::RequestTracer).
 #[derive(Default)]
 struct Said {
     trace: u128,
@@ -60,7 +60,7 @@ impl Visit for Said {
 }
 
 impl Said {
-    /// Makes a span for the request, and one for each step that took time.
+    /// Builds a span for the request and a child span for each stage that took time.
     fn spans(&self) -> Vec<Span> {
         let number = |name: &str| self.numbers.get(name).copied().unwrap_or(0);
         let text = |name: &str| self.texts.get(name).map_or("", |text| text.as_str());
@@ -109,7 +109,7 @@ impl SpanExport {
         let exporter = &options.exporter;
         let mut said: BTreeMap<&str, &str> =
             exporter.attributes.iter().map(|(key, value)| (&**key, &**value)).collect();
-        // Flags go before environment variables.
+        // Flags take precedence over environment variables.
         said.insert("service.name", &options.service_name);
         if !options.instance_id.is_empty() {
             said.insert("service.instance.id", &options.instance_id);
@@ -184,7 +184,7 @@ impl Exporter {
             Ok(Ok(())) if left_out == 0 => return,
             Ok(Ok(())) => format!("{left_out} requests are missing: there were too many"),
             Ok(Err(error)) => error,
-            Err(_) => "it does not answer".to_owned(),
+            Err(_) => "it did not respond".to_owned(),
         };
         let fields = [("collector", (&self.collector.url).into()), ("error", (&error).into())];
         self.log.warn("spans did not reach the collector", &fields);

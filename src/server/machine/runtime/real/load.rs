@@ -1,4 +1,4 @@
-//! Threads with a runtime of their own, and how busy each is.
+//! Threads with their own runtime, and their utilization.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -14,15 +14,15 @@ thread_local! {
     static HERE: Arc<Load> = Load::new();
 }
 
-/// The load of one thread.
+/// The utilization of one thread.
 #[derive(Debug)]
 pub struct Load {
     began: Instant,
-    /// Time for which the thread has rested, in ns.
+    /// Total time for which the thread was parked, in ns.
     rested: AtomicU64,
-    /// Time at which it began to rest, in ns from the beginning. 0: it works.
+    /// When it last parked, in ns since `began`. 0 while it is running.
     rests_since: AtomicU64,
-    /// Time of the last measurement, and `rested` then.
+    /// The time of the last measurement, and `parked_ns` at that time.
     measured: [AtomicU64; 2],
     last_percent: AtomicU8,
 }
@@ -58,7 +58,7 @@ impl Load {
         }
     }
 
-    /// Part of the time since the last call in which the thread did not rest, in percent.
+    /// Percentage of the time since the last call in which the thread was not parked.
     pub fn percent(&self) -> u8 {
         let now = self.now();
         let since = self.rests_since.load(Ordering::Relaxed);
@@ -88,7 +88,7 @@ pub fn runtime(load: &Arc<Load>) -> std::io::Result<Runtime> {
 /// Starts a thread that runs a program until the process ends.
 ///
 /// # Errors
-/// The system gives no thread.
+/// The thread cannot be spawned.
 pub fn start_thread<F: Future<Output = ()>>(
     name: &str,
     load: Arc<Load>,

@@ -10,8 +10,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener, UnixStream};
 
 use crate::machine::runtime::either::Either;
 
-/// Connections that may wait to be accepted. The system has its own limit, and the lower one
-/// counts.
+/// The listen backlog. The system's own limit applies if it is lower.
 const BACKLOG: u32 = 4096;
 
 /// A socket that accepts connections.
@@ -40,8 +39,8 @@ impl Listener {
         Listener::bind_sharing(address, false).await
     }
 
-    /// Binds an address. `shares`: other processes may listen on it, too, and the system spreads
-    /// connections over them.
+    /// Binds an address. With `reuse_port`, other processes may listen on it too, and the kernel
+    /// balances connections between them.
     pub async fn bind_sharing(address: &str, shares: bool) -> io::Result<Listener> {
         // A name may have several addresses, and `localhost` may be ::1 first. We take the first
         // IPv4 address, like Go, so that all machines do the same.
@@ -61,7 +60,7 @@ impl Listener {
     /// socket there.
     ///
     /// # Errors
-    /// The path cannot be used. The text is Go's.
+    /// The path cannot be used. The message is Go's.
     pub fn bind_unix(path: &str) -> Result<Listener, String> {
         remove(Path::new(path)).map_err(|error| format!("remove {path}: {}", words(&error)))?;
         let listener = UnixListener::bind(path)
@@ -98,7 +97,7 @@ fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-/// The text of a system error, without the number that Rust adds.
+/// The message of a system error as Go prints it, without the number that Rust adds.
 fn words(error: &io::Error) -> String {
     let text = error.to_string();
     let text = text.split_once(" (os error").map_or(text.as_str(), |(text, _)| text);
@@ -118,7 +117,7 @@ impl Stream {
     /// Connects from a local address.
     ///
     /// # Errors
-    /// The connection fails, or the other side has no address of the same kind (IPv4 or IPv6).
+    /// The connection fails, or the peer has no address of the same family (IPv4 or IPv6).
     pub async fn connect_from(local: IpAddr, address: &str) -> io::Result<Stream> {
         norn_dial::connect_from(local, address).await.map(Either::One)
     }
@@ -156,10 +155,11 @@ impl Stream {
         }
     }
 
-    /// Lets the current thread be told when the connection is ready. Before, that was the thread on which it began.
+    /// Re-registers the socket with the current thread's reactor, after it has moved from another
+    /// thread.
     ///
     /// # Errors
-    /// The system has no room for another event source.
+    /// The system cannot register another event source.
     pub fn settle(&mut self) -> io::Result<()> {
         match self {
             Either::One(stream) => {

@@ -1,10 +1,10 @@
 //! CPU profiles of this process, in the format of Go's tools ([`crate::machine::runtime::profile_file`]).
 //!
-//! While a profile is taken, a timer of the system interrupts the running thread a hundred times
-//! per second of CPU time. The signal handler notes the thread's stack by following frame pointers,
-//! which `.cargo/config.toml` keeps. It takes no lock and no memory, and stops at anything that
-//! does not look like a stack. The innermost function has no frame of its own, so its time counts
-//! for its caller.
+//! During a profile, a system timer interrupts the running thread a hundred times per second of CPU
+//! time. The signal handler records the thread's stack by following frame pointers, which
+//! `.cargo/config.toml` keeps. It takes no lock, does not allocate, and stops at anything that does
+//! not look like a stack. The innermost function has no frame of its own, so its time is attributed
+//! to its caller.
 
 use std::path::Path;
 use std::time::SystemTime;
@@ -17,7 +17,7 @@ use crate::machine::runtime::profile_file::{Frame, ProfileFile};
 const SAMPLES_HZ: i32 = 100;
 const PERIOD_NANOS: i64 = 1_000_000_000 / SAMPLES_HZ as i64;
 
-/// A profile that is being taken. Dropping it stops the timer.
+/// A running CPU profile. Dropping it stops the timer.
 pub struct Sampling {
     guard: ProfilerGuard<'static>,
     began: SystemTime,
@@ -25,7 +25,7 @@ pub struct Sampling {
 
 impl Sampling {
     /// # Errors
-    /// Another profile is being taken, or the system gives no timer.
+    /// Another profile is running, or the timer cannot be created.
     pub fn start() -> Result<Sampling, String> {
         let guard = ProfilerGuardBuilder::default().frequency(SAMPLES_HZ).build();
         let guard = guard.map_err(|error| match error {
@@ -43,8 +43,8 @@ impl Sampling {
         let seen = self.guard.report().build_unresolved().map_err(|error| error.to_string())?;
         let began = self.began;
         drop(self.guard);
-        // Finding the names of functions reads those of the whole program, so it must not run on
-        // the thread that serves clients.
+        // Symbolization reads the symbols of the whole program, so it must not run on the thread
+        // that serves clients.
         let named = tokio::task::spawn_blocking(move || encode(seen, began));
         named.await.map_err(|error| error.to_string())
     }
@@ -119,7 +119,7 @@ mod tests {
             let function = profile.functions.iter().find(|f| f.id == line.function);
             let name = text(function.expect("a function that is listed").name);
             // The loop is the innermost function, apart from the clock that it reads.
-            name.contains("turns_in_circles") || name.contains("a_profile_names_who")
+            name.contains("busy_loop") || name.contains("cpu_profile_names_hot")
         };
         let named = profile.samples.iter().filter(|sample| {
             let of = |id: &u64| profile.locations.iter().find(|l| l.id == *id).expect("listed");

@@ -1,4 +1,4 @@
-//! The clock of one machine. It may be wrong, run at its own rate, and jump forward.
+//! The clock of one machine. It may be offset, drift, and jump forward.
 
 use std::time::Duration;
 

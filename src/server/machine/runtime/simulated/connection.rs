@@ -1,4 +1,4 @@
-//! A simulated connection: the bytes under way in both directions, and the state of its two ends.
+//! A simulated connection: the bytes in flight in both directions, and the state of its two ends.
 
 use std::collections::VecDeque;
 use std::task::Waker;
@@ -21,16 +21,16 @@ pub(super) enum Piece {
 pub(super) struct Direction {
     pub from: Host,
     pub to: Host,
-    /// Pieces under way, with the true time of their arrival. `None`: a cut link holds them.
+    /// Segments in flight, with their true arrival time. `None` while a cut link holds them.
     pub pieces: VecDeque<(Option<Duration>, Piece)>,
     pub bytes: usize,
     pub last_arrival: Duration,
     pub reader: Option<Waker>,
     pub writer: Option<Waker>,
-    /// Number of data pieces that were sent so far, and of those that were read to their end.
+    /// Number of data segments sent so far, and number fully read.
     pub sent: u64,
     pub taken: u64,
-    /// Number of the first damaged piece. `None`: there was none.
+    /// Index of the first corrupt segment, if any.
     pub nonsense: Option<u64>,
 }
 
@@ -49,8 +49,7 @@ pub(super) struct Connection {
     /// The direction to the side that accepted, and the direction to the side that connected.
     pub directions: [Direction; 2],
     pub sides: [Side; 2],
-    /// Kind of the stream of raft messages that the connecting side asked for. `None`: it asked for
-    /// something else.
+    /// The kind of raft stream that the connecting side requested, if any.
     pub asked: Option<Asked>,
 }
 
@@ -63,7 +62,7 @@ impl Connection {
         }
     }
 
-    /// Sends a piece from one side.
+    /// Sends a segment from one side.
     pub fn push(&mut self, side: usize, is_cut: bool, fate: &mut dyn Fate, piece: Piece) {
         if let Piece::Data(data) = &piece
             && (side, self.directions[0].sent) == (0, 0)
@@ -78,8 +77,8 @@ impl Connection {
         self.directions[side].push(is_cut, fate, piece);
     }
 
-    /// Like [`Connection::push`], but the data arrives damaged. Returns false, and sends nothing,
-    /// if the reader could not tell.
+    /// Like [`Connection::push`], but corrupts the data. Returns false and sends nothing if the
+    /// reader could not detect that.
     pub fn push_nonsense(
         &mut self,
         side: usize,
@@ -138,7 +137,7 @@ impl Direction {
         wake(&mut self.reader);
     }
 
-    /// Drops everything under way, and tells the reader at once.
+    /// Drops everything in flight and resets the reader immediately.
     pub fn reset(&mut self) {
         self.pieces.clear();
         self.bytes = 0;
@@ -147,8 +146,8 @@ impl Direction {
         wake(&mut self.writer);
     }
 
-    /// Counts a piece that was read to its end. Returns how many were read since the first damaged
-    /// one. `None`: none was damaged.
+    /// Counts a fully read segment. Returns how many were read since the first corrupt one, if
+    /// there was one.
     pub fn took(&mut self) -> Option<u64> {
         self.taken += 1;
         self.taken.checked_sub(self.nonsense? + 1)

@@ -28,7 +28,7 @@ pub const MIRROR: Option<norn_flight::Mirror> = Some(|to| {
     norn_files::copy_out(&super::disk_of(here().expect("disks belong to machines")), to)
 });
 
-/// Ids from this one on belong to batches that are not the node's.
+/// Batch ids from this one on are not the node's.
 const FOREIGN: u64 = 1 << 60;
 
 type Waiting = BTreeMap<u64, oneshot::Sender<Result<(), DiskError>>>;
@@ -38,7 +38,7 @@ pub struct Disk {
     host: Host,
     inner: MemDisk,
     wake: Rc<dyn Fn()>,
-    /// Whether each queue has a batch under way.
+    /// Whether each queue has a batch in flight.
     is_busy: Rc<[Cell<bool>; 2]>,
     foreign: Rc<RefCell<Waiting>>,
     next_foreign: Rc<Cell<u64>>,
@@ -117,8 +117,8 @@ norn_storage::reads_through! { Disk, inner }
 
 impl norn_storage::Disk for Disk {
     fn execute(&mut self, op: &DiskOp) -> Result<(), DiskError> {
-        // The node runs single operations only while none of its own batches is under way. Batches
-        // of others are finished first.
+        // The node only executes single operations while none of its batches is in flight. Foreign
+        // batches are completed first.
         while !self.foreign.borrow().is_empty()
             && self.inner.complete_next(DiskQueue::Bulk).is_some()
         {

@@ -1,4 +1,5 @@
-//! Threads of a simulated process. They are tasks whose letters take any time, and the seed decides how busy they seem.
+//! Threads of a simulated process. They are tasks whose messages have arbitrary delays, and the
+//! seed decides how busy they appear.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -31,7 +32,7 @@ impl Load {
 /// Starts a task in place of a thread.
 ///
 /// # Errors
-/// Never: real machines may have no thread left.
+/// Never. The signature matches the real runtime's.
 pub fn start_thread<F: Future<Output = ()> + 'static>(
     _: &str,
     _: Arc<Load>,

@@ -1,8 +1,8 @@
 //! Connections between simulated machines. Bytes arrive in order and with delay, and connections
 //! end as with TCP.
 //!
-//! - A cut link holds everything that is sent over it, even ends and resets. After its repair they
-//!   arrive with the next resend. Machines are not told of a cut; they only notice the silence.
+//! - A cut link holds everything sent over it, including FINs and resets. After its repair they
+//!   arrive with the next retransmission. Machines only notice a cut by the silence.
 //! - Connecting takes a round trip. Over a cut link, or to a machine without power, it waits and
 //!   tries again.
 //! - Data for a port without a listener, or for an end that is gone, is answered with a reset.
@@ -31,10 +31,10 @@ use super::{Fate, Host, here, now, with, with_if_any};
 
 /// Bytes per direction that were written and not read.
 const WINDOW_BYTES: usize = 256 << 10;
-/// Number of pieces read after damaged data from which on the reader must have accepted it. Fewer
-/// may have been under way already.
+/// Number of segments read after corrupt data from which the reader must have accepted it. Fewer
+/// may already have been buffered.
 const SWALLOWED_MAX: u64 = 64;
-/// Time between two attempts to connect when there is no answer.
+/// Interval between connection attempts without a response.
 const DIAL_AGAIN: Duration = Duration::from_secs(1);
 /// The simulation itself, as a machine whose links are never cut.
 const NOWHERE: Host = usize::MAX;
@@ -51,7 +51,7 @@ pub(super) struct Net {
     connections: BTreeMap<u64, Connection>,
     listening: BTreeMap<SocketAddr, Listening>,
     cut: BTreeSet<(Host, Host)>,
-    /// Damage for the next data on each link. It waits for data whose damage the reader can notice.
+    /// Pending corruption per link. It waits for data in which the reader can detect it.
     spoilt: BTreeMap<(Host, Host), Nonsense>,
     opened: u64,
 }
@@ -99,8 +99,8 @@ impl Net {
         }
     }
 
-    /// Handles the end of a machine's process. `says_so`: the machine closes the connections.
-    /// Otherwise it has lost power.
+    /// Handles the end of a machine's process. With `closes_sockets`, the machine closes the
+    /// connections; otherwise it has lost power.
     pub(super) fn abandon(&mut self, host: Host, says_so: bool, fate: &mut dyn Fate) {
         let ids: Vec<u64> = self.connections.keys().copied().collect();
         for id in ids {
@@ -390,7 +390,7 @@ impl Net {
         }
     }
 
-    /// Writes data. Returns how much was accepted. `None`: there is no room now.
+    /// Writes data and returns how much was accepted. `None` if the buffer is full.
     fn write(
         &mut self,
         id: u64,

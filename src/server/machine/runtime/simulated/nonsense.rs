@@ -1,9 +1,9 @@
-//! Damaged bytes between two members, at places where the reader can notice.
+//! Corruption of peer traffic, at positions where the reader can detect it.
 //!
-//! etcd's streams between members have neither checksums nor marks. So most damage turns a message
-//! into another valid one. No cluster survives that, and none has to: TCP's checksum or TLS must
-//! prevent it. A wrong length within the limit cannot be noticed either, because the following
-//! bytes count as the rest of the message. But if bytes make no sense, the reader must close the
+//! etcd's peer streams have neither checksums nor framing markers, so most corruption turns a
+//! message into another valid one. No cluster survives that, and none has to: TCP checksums or TLS
+//! must prevent it. A wrong length within the limit is undetectable too, because the following
+//! bytes count as the rest of the message. But on invalid bytes, the reader must close the
 //! connection and open a new one.
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -15,7 +15,8 @@ pub(super) enum Asked {
     Messages,
 }
 
-/// Kind of damage. It comes at the start of a connection, or between two messages of a stream.
+/// A kind of corruption. It is injected at the start of a connection, or between two messages of a
+/// stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Nonsense {
     /// Random bytes of the same length. They begin with nothing valid: no HTTP, no length of a
@@ -25,7 +26,7 @@ pub enum Nonsense {
     TooLong,
     /// A message of an unknown kind.
     UnknownKind,
-    /// A message with a valid length, whose bytes are no protobuf.
+    /// A message with a valid length whose bytes are not protobuf.
     NoProtobuf,
 }
 
@@ -40,12 +41,12 @@ impl Nonsense {
         }
     }
 
-    /// Returns the damaged data in two pieces. `asked` is the kind of stream. Without one there is
-    /// only noise.
+    /// Returns the corrupted data as two segments. Without a `stream_kind`, the result is always
+    /// noise.
     ///
-    /// Damage in a stream is an additional HTTP/1.1 chunk before `data`. The data of a turn is a
-    /// chunk, too. If that chunk comes in several pieces, the head of the additional chunk appears
-    /// in the middle of it. There it is no valid message and no valid end of a chunk either.
+    /// In a stream, the corruption is an extra HTTP/1.1 chunk before `data`. A turn's data is a
+    /// chunk too. If that chunk is split over several segments, the extra chunk's header lands in
+    /// the middle of it, where it is neither a valid message nor a valid chunk end.
     pub(super) fn of(self, asked: Option<Asked>, data: &[u8]) -> (Bytes, Bytes) {
         let draw = match (self, asked) {
             (Nonsense::Noise(draw), _) => draw,

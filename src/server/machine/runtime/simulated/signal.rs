@@ -1,11 +1,11 @@
-//! The signal that asks a simulated process to end.
+//! The signal that asks a simulated process to shut down.
 
 use std::cell::Cell;
 use std::rc::Rc;
 
 use tokio::sync::Notify;
 
-/// The signal of one process. It waits until the process catches it.
+/// One process's signal. It stays pending until the process catches it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Wish(Rc<(Cell<bool>, Notify)>);
 
@@ -16,7 +16,7 @@ impl Wish {
     }
 }
 
-/// Signals that ask the process to end, as in the real runtime. They wait until they are caught.
+/// The shutdown signals, as in the real runtime. They stay pending until they are caught.
 pub struct Ends(Wish);
 
 impl Ends {

@@ -15,15 +15,15 @@ fn clock(host: Option<Host>) -> Clock {
     host.map_or_else(Clock::default, |host| with(|world| world.machines[host].clock))
 }
 
-/// The wall clock, as time since 1970.
+/// The wall clock, as Unix time.
 pub fn unix() -> Duration {
     clock(here()).wall_at(now())
 }
 
-/// Longest time that letters between two threads take.
+/// Maximum delay of messages between two threads.
 const BETWEEN_THREADS_US: u64 = 200;
 
-/// Lets letters between two threads wait, so that those of several threads come in any order.
+/// Delays messages between two threads, so that those of several threads arrive in any order.
 pub async fn between_threads() {
     sleep(Duration::from_micros(super::seed() % BETWEEN_THREADS_US)).await;
 }
@@ -62,13 +62,13 @@ impl Sub for Instant {
     }
 }
 
-/// A timer on true time. It is not set again while it is still set. madsim's own timer adds an
-/// entry at each poll. Each entry keeps the memory of its task until its time has come, so a call's
+/// A timer on true time that is not re-armed while it is still armed. madsim's own timer adds an
+/// entry on every poll, and each entry keeps its task's memory until it fires, so one call's
 /// deadline kept 30 kB for seconds.
 #[derive(Debug, Default)]
 pub(super) struct Alarm(Option<(Duration, Arc<Slot>)>);
 
-/// The task to wake. `None`: the alarm is gone.
+/// The task to wake. `None` once the timer is cancelled.
 #[derive(Debug)]
 struct Slot(Mutex<Option<Waker>>);
 
