@@ -1,11 +1,11 @@
-//! Completion in shells. The scripts ask the program for candidates, so they contain no commands
-//! and no flags.
+//! Shell completion. The scripts query the program for candidates, so they contain no commands or
+//! flags.
 
 use crate::exit::Outcome;
 use crate::flags::{Grammar, Line, Spec};
 
-/// Hidden command that the scripts call. The words before the cursor follow it; the last may be
-/// empty.
+/// The hidden command that the scripts call, followed by the words up to the cursor. The last word
+/// may be empty.
 pub const ASK: &str = "__complete";
 
 pub const SHELLS: &[&str] = &["bash", "fish", "powershell", "zsh"];
@@ -48,10 +48,10 @@ pub fn run(grammar: &Grammar, line: &Line) -> Outcome {
     }
 }
 
-/// The script that a shell reads at its start.
+/// Returns the completion script for a shell.
 ///
 /// # Errors
-/// There is none for this shell.
+/// The shell is not supported.
 pub fn script(program: &str, shell: &str) -> Outcome<String> {
     let template = match shell {
         "bash" => BASH,

@@ -9,13 +9,13 @@ pub const BAD_FEATURE: i32 = 4;
 pub const INTERRUPTED: i32 = 5;
 pub const BAD_ARGS: i32 = 128;
 
-/// The error of a command. `after` is printed to stderr below the error line, for example the usage
-/// for a wrong flag.
+/// A command's failure. `after` is printed to stderr below the error line, for example the usage
+/// after an invalid flag.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Exit {
     pub code: i32,
-    /// Message behind `Error: `. Empty: nothing is printed, for example because a child process has
-    /// printed its own error.
+    /// The message after `Error: `. If empty, nothing is printed, for example because a child
+    /// process has printed its own error.
     pub message: String,
     pub after: String,
 }

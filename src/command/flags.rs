@@ -1,5 +1,5 @@
-//! The command line: long options anywhere, shortened command names, and one environment variable
-//! for each global flag.
+//! Command line parsing: long options in any position, abbreviated command names, and an
+//! environment variable for each global flag.
 //!
 //! Commands are described as data in `flag_defaults.rs`. This file finds the command, reads its
 //! flags and arguments, and writes help.
@@ -18,7 +18,7 @@ pub enum Kind {
     Int,
     Text,
     Time,
-    /// A list with commas. The flag may be repeated, and its values add up.
+    /// A comma-separated list. Repeating the flag appends to it.
     List,
 }
 
@@ -47,7 +47,7 @@ pub const fn short(short: char, flag: Flag) -> Flag {
 #[derive(Debug)]
 pub struct Spec {
     pub name: &'static str,
-    /// Text behind the name in the usage line.
+    /// The text after the name in the usage line.
     pub usage: &'static str,
     pub about: &'static str,
     pub group: &'static str,
@@ -55,13 +55,13 @@ pub struct Spec {
     pub subs: &'static [Spec],
 }
 
-/// A command line that was read successfully.
+/// A parsed command line.
 #[derive(Debug, Clone)]
 pub struct Line {
     /// Full names of the command and its parents.
     pub path: Vec<&'static str>,
     pub args: Vec<String>,
-    /// Number of `args` before `--`. `None`: there is no `--`.
+    /// The number of `args` before `--`, if there is one.
     pub dash_at: Option<usize>,
     values: BTreeMap<&'static str, String>,
     defaults: BTreeMap<&'static str, &'static str>,
@@ -87,8 +87,8 @@ impl Line {
         }
     }
 
-    // Values were checked when they were read. The fallbacks below are only for flags whose default
-    // is empty.
+    // Values were validated during parsing. The fallbacks below only apply to flags with an empty
+    // default.
     pub fn bool(&self, name: &str) -> bool {
         go::parse_bool(self.text(name)).unwrap_or(false)
     }
@@ -105,7 +105,8 @@ impl Line {
         self.text(name).split(',').map(|s| s.trim().to_owned()).collect()
     }
 
-    /// Turns the values into text, and the arguments, too, unless they may be any bytes.
+    /// Unescapes the flag values and checks that they are UTF-8. Does the same for the arguments
+    /// unless `takes_bytes` is set.
     ///
     /// # Errors
     /// A value or an argument is not UTF-8. The message names it.
@@ -160,8 +161,8 @@ pub struct Grammar {
 }
 
 impl Grammar {
-    /// Reads a line for a known command, for transactions and interactive watches. The environment
-    /// does not count.
+    /// Parses the arguments of a known command, for transactions and interactive watches. Ignores
+    /// the environment.
     pub fn parse_command(&self, spec: &'static Spec, words: &[String]) -> Outcome<Line> {
         self.read(spec, vec![spec.name], words)
     }
@@ -279,7 +280,7 @@ impl Grammar {
         Ok(Parsed::Run(line))
     }
 
-    /// A hint with the commands that a mistyped one is close to.
+    /// Returns a "Did you mean" hint with the commands that are close to a mistyped one.
     fn meant(&self, word: &str) -> String {
         let word = word.to_lowercase();
         let close = self.commands.iter().filter(|spec| {
@@ -515,7 +516,7 @@ fn invalid(flag: &Flag, value: &str, why: &str) -> String {
     )
 }
 
-/// A table of flags, aligned and sorted. With the name of a command it has a row for `help`, too.
+/// Formats an aligned, sorted table of flags. With a command name, it includes a row for `help`.
 fn table(flags: &[Flag], command: Option<&str>) -> String {
     let mut rows: Vec<(String, String, String)> = flags
         .iter()
@@ -548,10 +549,10 @@ fn table(flags: &[Flag], command: Option<&str>) -> String {
     rows.iter().map(|(_, left, right)| format!("{left:<width$}   {right}\n")).collect()
 }
 
-/// Number of letters that may differ in a mistyped command.
+/// Maximum edit distance for suggesting a command.
 const MISTYPED_MAX: usize = 2;
 
-/// Code that no process exits with. It means that `--help` was found.
+/// A sentinel exit code that means that `--help` was given.
 const HELP: i32 = i32::MIN;
 
 static ROOT: Spec = Spec { name: "", usage: "", about: "", group: "", flags: &[], subs: &[] };

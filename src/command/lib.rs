@@ -1,5 +1,5 @@
-//! The common part of the command line tools: flags and their help, exit codes, completion in
-//! shells, log lines and tables. It knows no network.
+//! Code shared by the command line tools: flags and help, exit codes, shell completion, log lines
+//! and tables. It has no network code.
 
 pub mod completion;
 pub mod exit;

@@ -15,7 +15,7 @@ pub fn line(level: &str, logger: &str, message: &str, fields: &[(&str, &str)]) {
     eprintln!("{text}}}");
 }
 
-/// Writes a JSON string. Unlike `encoding/json`, etcd's logger does not escape `<`, `>` and `&`.
+/// Quotes a JSON string. Unlike `encoding/json`, etcd's logger does not escape `<`, `>` and `&`.
 pub fn string(text: &str) -> String {
     go::json_string(text).replace("\\u003c", "<").replace("\\u003e", ">").replace("\\u0026", "&")
 }

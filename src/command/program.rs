@@ -1,4 +1,4 @@
-//! Start and end of a command line program.
+//! The entry point and exit handling of a command line program.
 
 use std::path::Path;
 
@@ -6,8 +6,8 @@ use norn_go as go;
 
 use crate::exit::{BAD_ARGS, Outcome};
 
-/// Runs `start` with the program's name and its arguments, and ends the process. If the program was
-/// started under the name of etcd's tool, for example by a symlink, it gets that name.
+/// Calls `start` with the program's name and arguments, then exits the process. If the program was
+/// invoked under the name of etcd's tool, for example through a symlink, it uses that name.
 pub fn run(
     name: &'static str,
     name_in_etcd: &'static str,

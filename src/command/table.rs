@@ -1,6 +1,6 @@
-//! Tables for people.
+//! Human-readable tables.
 
-/// Draws a table with lines around its cells, like all of etcd's tools.
+/// Renders a table with box-drawing borders, like etcd's tools.
 pub fn boxed(head: &[&str], rows: &[Vec<String>]) -> String {
     let count = |s: &str| s.chars().count();
     let widths: Vec<usize> = head

@@ -1,8 +1,8 @@
-//! A disk that shows one directory and writes into another. Whatever a tool has to write to find an
-//! answer, the directory that it was asked about stays as it was.
+//! A copy-on-write overlay disk: it reads from a lower directory and writes to an upper one, so a
+//! tool never modifies the directory that it inspects.
 //!
-//! A file is copied when it is first written to. Without a lower directory this is a plain disk, on
-//! which one operation runs after the other.
+//! A file is copied up on its first write. Without a lower directory this is a plain synchronous
+//! disk.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::fs::{File, OpenOptions};
@@ -16,15 +16,15 @@ use norn_storage::{Completion, Disk, DiskBatch, DiskError, DiskOp, DiskRead, Fil
 
 pub mod lock;
 
-/// Limit for files that are kept open, so that reading a long log opens each of them once. Far
-/// below what a process may open.
+/// Maximum number of cached file handles, so that reading a long log opens each file once. Far
+/// below the process's limit.
 const OPEN_MAX: usize = 256;
 
-/// Place of the files of a data directory.
+/// The location of a data directory's files.
 #[derive(Clone, Debug)]
 pub struct Place {
     pub data_dir: PathBuf,
-    /// Directory of the files below `member/wal`, if they are elsewhere.
+    /// The directory of the `member/wal` files, if it is separate.
     pub wal_dir: Option<PathBuf>,
 }
 
@@ -44,15 +44,15 @@ impl Place {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Files of the lower directory that were removed or renamed.
+    /// Files of the lower directory that were removed or renamed (whiteouts).
     gone: BTreeSet<FileName>,
     open: HashMap<FileName, Arc<File>>,
 }
 
-/// A handle for reading.
+/// A read handle of a [`LayeredDisk`].
 #[derive(Clone, Debug)]
 pub struct LayeredReader {
-    /// The directory that is only read. `None`: there is none.
+    /// The read-only lower directory, if any.
     lower: Option<Arc<Place>>,
     upper: Arc<Place>,
     syncs: bool,
@@ -63,11 +63,11 @@ pub struct LayeredReader {
 pub struct LayeredDisk {
     files: LayeredReader,
     done: VecDeque<Completion>,
-    /// Whether an operation of a batch has failed. Batches that were built upon it fail, too.
+    /// Whether an operation of a batch has failed. Later batches depend on it and fail too.
     is_stopped: bool,
 }
 
-/// The error of a disk for one that the system has reported.
+/// Converts an I/O error into a `DiskError`.
 pub fn failed(file: &FileName, action: &'static str, error: &io::Error) -> DiskError {
     match error.kind() {
         io::ErrorKind::NotFound => DiskError::NotFound { file: file.clone() },
@@ -112,7 +112,7 @@ impl LayeredReader {
         self.upper.path(file)
     }
 
-    /// Path at which the file is now, in the upper or the lower directory.
+    /// The file's current path, in the upper or the lower directory.
     fn path(&self, file: &FileName) -> Option<PathBuf> {
         let upper = self.upper(file);
         if upper.exists() {
@@ -142,7 +142,7 @@ impl LayeredReader {
         Ok(path)
     }
 
-    /// Opens the file for writing in the upper directory. It is copied there first if need be.
+    /// Opens the file for writing in the upper directory, copying it up first if necessary.
     fn writable(&self, file: &FileName) -> Result<File, DiskError> {
         let upper = self.upper(file);
         if !upper.exists() {
@@ -178,10 +178,10 @@ impl LayeredReader {
         file.as_str().is_empty() || self.path(file).is_some_and(|path| path.is_dir())
     }
 
-    /// Refuses operations that a file system would refuse if both directories were one.
+    /// Rejects operations that a file system would reject if the two directories were one.
     fn check(&self, op: &DiskOp) -> Result<(), DiskError> {
         let in_the_way = |file: &FileName, action| {
-            let reason = "something else has this name, or is in the directory".to_owned();
+            let reason = "the name is taken, or the directory is not empty".to_owned();
             Err(DiskError::Io { file: file.clone(), action, reason })
         };
         let is_full = |dir| Ok::<_, DiskError>(self.is_dir(dir) && !self.list(dir)?.is_empty());
@@ -246,7 +246,7 @@ impl LayeredReader {
                 Ok(())
             }
             DiskOp::SetLen { file, len } => {
-                self.writable(file)?.set_len(*len).map_err(|error| failed(file, "cut", &error))
+                self.writable(file)?.set_len(*len).map_err(|error| failed(file, "truncate", &error))
             }
             DiskOp::Reserve { file, len } => grown(file, *len),
             DiskOp::Rename { from, to } => {
@@ -335,8 +335,7 @@ impl DiskRead for LayeredReader {
 }
 
 impl LayeredDisk {
-    /// A disk that shows `lower` and writes into `scratch`. `scratch` is not needed afterwards, so
-    /// it is never synced.
+    /// An overlay that reads `lower` and writes to `scratch`, which is temporary and never synced.
     pub fn above(lower: Place, scratch: &Path) -> LayeredDisk {
         LayeredDisk::new(Some(lower), Place::new(scratch), false)
     }
@@ -352,7 +351,7 @@ impl LayeredDisk {
         LayeredDisk { files, done: VecDeque::new(), is_stopped: false }
     }
 
-    /// The directory that users know: the lower one, if there is one.
+    /// The directory to show to users: the lower one, if there is one.
     pub fn shown(&self) -> &Path {
         let place = self.files.lower.as_ref().unwrap_or(&self.files.upper);
         &place.data_dir

@@ -6,7 +6,7 @@
 //!   member/wal/*.wal  etcd locks the segments that it may write to. A server of Norn locks the newest
 //! ```
 //!
-//! The kernel gives all locks back when their process ends, however it ends.
+//! The kernel releases all locks when their process exits, however it exits.
 
 use std::fmt;
 use std::fs::{DirBuilder, File, OpenOptions, TryLockError};
@@ -23,18 +23,18 @@ use norn_storage::{FileName, placeholder};
 
 use crate::Place;
 
-/// Pause between two attempts to take a lock, the same as in etcd. A successor loses no more time
-/// than that.
+/// Delay between attempts to take a lock, as in etcd. A successor process loses at most this much
+/// time.
 pub const RETRY: Duration = Duration::from_millis(50);
 
 const MEMBER: &str = "member";
-/// The lock between programs of Norn.
+/// The lock file shared by Norn's programs.
 const OWN: &str = "member/.lock";
 /// The file that etcd opens and locks first.
 const DATABASE: &str = "member/snap/db";
 const LOG: &str = "member/wal";
 
-/// Reason why a data directory cannot be locked.
+/// Why a data directory cannot be locked.
 #[derive(Debug)]
 pub enum LockError {
     /// Another process has locked this file.
@@ -70,7 +70,7 @@ impl From<LockError> for String {
     }
 }
 
-/// A data directory that no other process works on. Dropping this gives it back.
+/// An exclusive lock on a data directory, released on drop.
 #[derive(Debug)]
 pub struct DirectoryLock {
     place: Place,
@@ -83,18 +83,17 @@ pub struct DirectoryLock {
 /// Locks on the files that an etcd would lock.
 #[derive(Debug, Default)]
 struct EtcdFiles {
-    /// etcd's database. `None`: no etcd has run here.
+    /// etcd's database, if an etcd has run here.
     database: Option<File>,
-    /// The newest segment of the write-ahead log. `None`: there is no log yet, or this is not a
-    /// server.
+    /// The newest WAL segment. `None` if there is no log yet or the holder is not a server.
     segment: Option<(PathBuf, File)>,
 }
 
 impl DirectoryLock {
-    /// Locks a directory for a server, and creates what is missing. Does not wait.
+    /// Locks a directory for a server, creating what is missing. Does not wait.
     ///
     /// # Errors
-    /// Another process works here, or the directory cannot be written to.
+    /// Another process holds the lock, or the directory is not writable.
     pub fn of_server(place: Place) -> Result<DirectoryLock, LockError> {
         let member = place.path(&FileName::new(MEMBER));
         make_dir(&member)?;
@@ -113,11 +112,10 @@ impl DirectoryLock {
         Ok(lock)
     }
 
-    /// Locks a directory for a tool. Creates nothing, because a tool may only look at the
-    /// directory.
+    /// Locks a directory for a tool. Creates nothing, because a tool may be read-only.
     ///
     /// # Errors
-    /// When `patience` is over, another process still works here.
+    /// Another process still holds the lock after `timeout`.
     pub fn of_tool(place: &Place, patience: Duration) -> Result<DirectoryLock, LockError> {
         patiently(patience, || {
             let own = lock_if_there(&place.path(&FileName::new(OWN)))?;
@@ -127,10 +125,10 @@ impl DirectoryLock {
         })
     }
 
-    /// Renews a server's locks after it has renamed files: locks the newest segment.
+    /// Updates a server's locks after it has renamed files, by locking the newest segment.
     ///
     /// # Errors
-    /// Another process writes here.
+    /// Another process is writing to the directory.
     pub fn keep_up(&self) -> Result<(), LockError> {
         let mut etcds = self.etcds.lock().expect("no holder of this lock panics");
         let database = self.place.path(&FileName::new(DATABASE));
@@ -140,7 +138,8 @@ impl DirectoryLock {
         let Some(newest) = newest_segment(&self.place.path(&FileName::new(LOG))) else {
             return Ok(());
         };
-        // If an older segment is the newest, the locked one was removed: `presence` must see that.
+        // If the newest segment is older than the locked one, the locked one was removed. Keep it
+        // so that `presence` detects that.
         if etcds.segment.as_ref().is_none_or(|(path, _)| *path < newest) {
             let file = OpenOptions::new().write(true).open(&newest);
             let file = file.map_err(|error| LockError::Io(newest.clone(), error))?;
@@ -157,8 +156,8 @@ impl DirectoryLock {
         file.try_clone().ok()
     }
 
-    /// Whether the paths of a server still lead to the files that it has locked. Writes to a file
-    /// that has lost its name succeed, and are gone when the process ends.
+    /// Checks that a server's paths still refer to the files that it has locked. Writes to an
+    /// unlinked file succeed but are lost when the process exits.
     pub fn presence(&self) -> Presence {
         let is_gone = |file: &File, path: &Path| match (file.metadata(), std::fs::metadata(path)) {
             (Ok(held), Ok(named)) => (held.dev(), held.ino()) != (named.dev(), named.ino()),
@@ -203,15 +202,14 @@ fn lock_database(path: &Path) -> Result<Option<File>, LockError> {
     lock_if_there(path)
 }
 
-/// Keeps an etcd from writing to a database that is only read. Any number of readers may hold this
-/// lock.
+/// Takes a shared lock that keeps etcd from writing to a database while it is being read.
 ///
 /// # Errors
-/// When `patience` is over, an etcd still serves from this file.
+/// An etcd still holds the file after `timeout`.
 pub fn lock_for_reading(file: &File, path: &Path, patience: Duration) -> Result<(), LockError> {
     patiently(patience, || match file.try_lock_shared() {
         Err(TryLockError::WouldBlock) => Err(LockError::Held(path.to_owned())),
-        // Where files cannot be locked, no etcd serves.
+        // On a file system without locks, no etcd can be running.
         _ => Ok(()),
     })
 }
@@ -234,7 +232,7 @@ fn make_dir(path: &Path) -> Result<(), LockError> {
     made.map_err(|error| LockError::Io(path.to_owned(), error))
 }
 
-/// Locks a file. `None`: there is no such file.
+/// Locks a file, or returns `None` if it does not exist.
 fn lock_if_there(path: &Path) -> Result<Option<File>, LockError> {
     if !path.is_file() {
         return Ok(None);
@@ -259,14 +257,14 @@ pub fn misplaced_wal(data_dir: &Path, wal_dir: &Path) -> Option<PathBuf> {
     found.filter(|_| newest_segment(wal_dir).is_none())
 }
 
-/// The newest segment of the log. Names are hexadecimal numbers of one length, the oldest first.
+/// The newest WAL segment. Names are fixed-width hexadecimal numbers, so they sort oldest first.
 fn newest_segment(log: &Path) -> Option<PathBuf> {
     let paths = std::fs::read_dir(log).ok()?.filter_map(|entry| Some(entry.ok()?.path()));
     paths.filter(|path| path.extension().is_some_and(|ending| ending == "wal")).max()
 }
 
-/// Locks a segment of the log as etcd does: with a lock of this open file, which is another kind
-/// than the locks on the other files.
+/// Locks a WAL segment as etcd does, with an open file description lock. The other files use
+/// `flock`.
 fn lock_as_etcd(file: &File, path: &Path) -> Result<(), LockError> {
     // Start and length 0 mean the whole file.
     let whole = libc::flock {
@@ -278,8 +276,8 @@ fn lock_as_etcd(file: &File, path: &Path) -> Result<(), LockError> {
     };
     match fcntl(file, FcntlArg::F_OFD_SETLK(&whole)) {
         Err(Errno::EAGAIN | Errno::EACCES) => Err(LockError::Held(path.to_owned())),
-        // A file system that does not know these locks: no etcd can have one there, and the others
-        // still hold.
+        // The file system does not support these locks. Then etcd cannot hold one either, and the
+        // other locks still apply.
         Ok(_) | Err(_) => Ok(()),
     }
 }

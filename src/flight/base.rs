@@ -1,5 +1,5 @@
-//! The data directory as it was at the beginning of a life. Most files are never written again, and
-//! need no copy.
+//! Captures the data directory at the start of a recording part. Most files are immutable and are
+//! hard-linked instead of copied.
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File};
@@ -9,16 +9,16 @@ use std::path::{Path, PathBuf};
 
 use norn_storage::FileName;
 
-/// Folder of a life for the data directory as it was at the beginning.
+/// The subdirectory of a part that holds the captured data directory.
 pub const KEPT: &str = "state";
-/// Folder of a life for databases that other members sent.
+/// The subdirectory of a part that holds the databases received from other members.
 const RECEIVED: &str = "received";
 
-/// Place of a member's files.
+/// The location of a member's files.
 #[derive(Clone, Debug)]
 pub struct Directory {
     pub data_dir: PathBuf,
-    /// Directory of the files below `member/wal`, if they are elsewhere.
+    /// The directory of the `member/wal` files, if it is separate.
     pub wal_dir: Option<PathBuf>,
 }
 
@@ -31,11 +31,11 @@ impl Directory {
         self.wal_dir.clone().unwrap_or_else(|| self.data_dir.join("member/wal"))
     }
 
-    /// Keeps the whole directory, before a member is started.
+    /// Captures the whole directory before a member starts.
     pub(crate) fn keep(&self, part: &Path) -> io::Result<()> {
         let kept = kept(part);
         make_private(&kept)?;
-        // Segments of this log are reused, and then overwritten, so they are copied.
+        // WAL segments are recycled and overwritten, so they must be copied.
         keep_files(&self.wal(), &kept.join("wal"), copy_sparse)?;
         keep_files(&self.data_dir.join("member/snap"), &kept.join("snap"), link)?;
         let revisions = self.data_dir.join("member/rev");
@@ -46,9 +46,9 @@ impl Directory {
         })
     }
 
-    /// Keeps the files that a running member may read again. This happens between two of its turns,
-    /// so it must be quick: files that cannot be linked are only opened, and [`Later::copy`] copies
-    /// them.
+    /// Captures the files that a running member may read again. This runs between two turns and
+    /// must be fast: files that cannot be linked are only opened here, and [`DeferredCopies::copy`]
+    /// copies them.
     pub(crate) fn keep_running(&self, part: &Path) -> io::Result<Later> {
         let kept = kept(part);
         make_private(&kept)?;
@@ -68,14 +68,14 @@ impl Directory {
         Ok(later)
     }
 
-    /// Keeps a database that another member sent, as the n-th of this life.
+    /// Captures the `n`-th database received from another member.
     pub(crate) fn keep_received(&self, file: &FileName, life: &Path, n: usize) -> io::Result<()> {
         make_private(&life.join(RECEIVED))?;
         link(&self.data_dir.join(file.as_str()), &received(life, n)).map(drop)
     }
 }
 
-/// Path at which a life keeps the n-th database that another member sent.
+/// The path of the `n`-th database received from another member.
 pub(crate) fn received(life: &Path, n: usize) -> PathBuf {
     life.join(RECEIVED).join(format!("{n:06}.db"))
 }
@@ -98,20 +98,20 @@ fn names(dir: &Path) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
-/// Files of a running member that are still to be copied.
+/// Files of a running member that remain to be copied.
 pub(crate) struct Later {
     revisions: PathBuf,
     files: Vec<(File, PathBuf)>,
 }
 
 impl Later {
-    /// Copies the files. Bytes that the member has added to them meanwhile do no harm: they will be
-    /// written once more.
+    /// Copies the files. Bytes that the member has appended meanwhile are harmless, because the
+    /// replay writes them again.
     pub(crate) fn copy(self) -> io::Result<()> {
         for (mut from, to) in self.files {
             io::copy(&mut from, &mut File::create(to)?)?;
         }
-        // A hard link is not enough for a file to which the member goes on writing: it is copied.
+        // A file that the member keeps appending to needs a copy, not a hard link.
         let all = names(&self.revisions)?;
         for name in all.iter().filter(|name| is_growing(name, &all)) {
             let (file, copy) = (self.revisions.join(name), self.revisions.join("copy"));
@@ -149,12 +149,12 @@ fn keep_files(
     Ok(())
 }
 
-/// Most times that a folder is searched while its files are renamed. A batch of the disk renames
+/// Maximum number of rescans of a directory whose files are being renamed. A disk batch renames
 /// only a handful.
 const TRIES: usize = 100;
 
-/// Does the same as `keep_files` while the member's disk is at work: a file that is gone may have
-/// another name now.
+/// Like `capture_files`, but while the member is writing: a file that has disappeared may have been
+/// renamed.
 fn keep_changing(
     from: &Path,
     to: &Path,
@@ -180,11 +180,10 @@ fn keep_changing(
             return Ok(());
         }
     }
-    Err(io::Error::other(format!("{}: its files do not stay", from.display())))
+    Err(io::Error::other(format!("{}: its files keep changing", from.display())))
 }
 
-/// Copies a file without writing zeros, so that they take no space. Most of a segment is zeros
-/// before it is used.
+/// Copies a file sparsely. An unused segment is mostly zeros.
 fn copy_sparse(from: &Path, to: &Path) -> io::Result<u64> {
     let (from, to) = (File::open(from)?, File::create(to)?);
     let len = from.metadata()?.len();
@@ -203,11 +202,11 @@ fn copy_sparse(from: &Path, to: &Path) -> io::Result<u64> {
     Ok(len)
 }
 
-/// Bytes at the beginning of a file of the write-ahead log that tell whose it is.
+/// The length of the prefix of a WAL file that identifies its member.
 pub const HEAD_BYTES: usize = 4 << 10;
 
-/// Makes a file with the same length and the same beginning. That is enough for the write-ahead log
-/// of a running member, which does not read it.
+/// Creates a sparse stub with the same length and prefix. That suffices for the WAL of a running
+/// member, which does not read it.
 fn stand_in(from: &Path, to: &Path) -> io::Result<()> {
     let (from, to) = (File::open(from)?, File::create(to)?);
     let len = from.metadata()?.len();

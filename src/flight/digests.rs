@@ -1,6 +1,6 @@
-//! Digests in the place of keys, values and names of users, for recordings that others may see. The
-//! same text has the same digest in all recordings that were made with the same secret. Without the
-//! secret, a reader cannot try out what a digest may stand for.
+//! Redacts recordings that will be shared by replacing keys, values and user names with keyed
+//! digests. The same bytes have the same digest in all recordings made with the same secret.
+//! Without the secret, a reader cannot test guesses.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -19,7 +19,7 @@ use sha2::{Digest as _, Sha256};
 use crate::files::create_private;
 
 const SECRET_BYTES: usize = 32;
-/// Bytes that are shown of a digest: enough to tell texts apart.
+/// Number of digest bytes kept: enough to tell values apart.
 const SHOWN_BYTES: usize = 6;
 
 #[derive(Debug)]
@@ -28,14 +28,14 @@ pub(crate) struct Digests {
 }
 
 impl Digests {
-    /// Takes the secret from this file, which is created if there is none.
+    /// Reads the secret from `file`, creating it if necessary.
     pub(crate) fn open(file: &Path) -> io::Result<Digests> {
         if !file.exists() {
             let mut secret = [0; SECRET_BYTES];
             rustix::rand::getrandom(&mut secret, rustix::rand::GetRandomFlags::empty())?;
             let mine = file.with_extension(std::process::id().to_string());
             create_private(&mine)?.write_all(&secret)?;
-            // Another member may have created the file first. Then its secret counts.
+            // Another member may have created the file first, in which case its secret is used.
             let made = fs::hard_link(&mine, file);
             fs::remove_file(mine)?;
             made.or_else(|error| match error.kind() {
@@ -46,8 +46,8 @@ impl Digests {
         Ok(Digests { secret: fs::read(file)? })
     }
 
-    /// The digest of a text. An empty text and the byte that means all keys stay as they are: they
-    /// reveal nothing.
+    /// Returns the digest of `text`. The empty string and the NUL byte that means "all keys" reveal
+    /// nothing and are kept.
     fn of(&self, text: &[u8]) -> Bytes {
         if matches!(text, [] | [0]) {
             return Bytes::copy_from_slice(text);
@@ -98,7 +98,8 @@ impl Digests {
         }
     }
 
-    /// The request with digests. `None` for other methods: only the call itself is recorded.
+    /// Redacts a request. Returns `None` for other methods, for which only the call itself is
+    /// recorded.
     fn request(&self, method: Method, body: Bytes) -> Option<Bytes> {
         let hidden = match method {
             Method::Put => {

@@ -1,4 +1,4 @@
-//! The files of a recording, and the space that they may take.
+//! Writes the files of a recording and enforces its size limit.
 
 use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions};
@@ -9,22 +9,23 @@ use std::path::{Path, PathBuf};
 use crate::frames;
 use crate::life::{UNFINISHED, file_name, life_dir, lives_in};
 
-/// Length at which a file is followed by the next. The last turns may make it longer.
+/// Size at which a new file is started. The last write may exceed it.
 const FILE_BYTES: u64 = 64 << 20;
-/// Unit in which the system counts the space of files.
+/// The unit of `st_blocks`.
 const BLOCK_BYTES: u64 = 512;
 
 /// Options of a recording.
 #[derive(Clone, Debug)]
 pub struct Options {
     pub dir: PathBuf,
-    /// Limit for the files of all lives of a member. The oldest parts are removed to make room for
-    /// the newest.
+    /// Size limit for all recorded runs of a member. The oldest parts are removed to stay within
+    /// it.
     pub bytes_max: u64,
-    /// Whether keys, values and names of users become digests. Such a recording can be shown, but
-    /// not replayed.
+    /// Whether keys, values and user names are replaced with digests. Such a recording can be
+    /// displayed but not replayed.
     pub digests: bool,
-    /// Name of the recording program, for the error of a program that reads another format.
+    /// Identifies the recording build, for the error message of a reader with another format
+    /// version.
     pub build: String,
 }
 
@@ -64,8 +65,8 @@ impl Files {
         self.make_room()
     }
 
-    /// Removes the oldest parts if all parts together take too much space. The first part that is
-    /// left begins with a start or with an image.
+    /// Removes the oldest parts if the total exceeds the limit. The first remaining part begins
+    /// with a process start or an image.
     fn make_room(&self) -> io::Result<()> {
         let dir = &self.options.dir;
         let (mut parts, mut total) = (VecDeque::new(), 0);
@@ -83,11 +84,10 @@ impl Files {
                 total -= bytes;
             }
         }
-        // Twice the limit is allowed, because it may take some time until a part is followed by the
-        // next.
+        // Allow twice the limit, because it may take a while until the next part can begin.
         match total > 2 * self.options.bytes_max {
             true => {
-                Err(io::Error::other("there is no room for it within --flight-recorder-max-bytes"))
+                Err(io::Error::other("the recording does not fit within --flight-recorder-max-bytes"))
             }
             false => Ok(()),
         }
@@ -100,8 +100,8 @@ fn create(options: &Options, part: u64, number: u64) -> io::Result<File> {
     Ok(file)
 }
 
-/// Space that is freed when a directory is removed, about. A file with several hard links counts in
-/// part.
+/// Approximately how much space removing a directory would free. A file with several hard links
+/// counts proportionally.
 fn bytes_in(dir: &Path) -> io::Result<u64> {
     let mut bytes = 0;
     for entry in fs::read_dir(dir)? {

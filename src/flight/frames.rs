@@ -1,5 +1,5 @@
-//! A file of a recording: a head that names its format, then frames with their lengths and
-//! checksums.
+//! The file format of a recording: a header with the format version, followed by frames with a
+//! length and a checksum.
 
 use bytes::Bytes;
 
@@ -7,10 +7,10 @@ use crate::VERSION;
 use norn_words::{Damage, Word};
 
 const MAGIC: &[u8; 8] = b"NORNFLY\n";
-/// Bytes before the content of a frame: its length and checksum.
+/// Size of a frame header: the length and the checksum.
 pub(crate) const HEAD_BYTES: usize = 8;
 
-/// Head of a file, which stands before the frames.
+/// Encodes the file header.
 pub(crate) fn head(build: &str) -> Vec<u8> {
     let mut head = MAGIC.to_vec();
     head.extend_from_slice(&VERSION.to_le_bytes());
@@ -18,10 +18,10 @@ pub(crate) fn head(build: &str) -> Vec<u8> {
     head
 }
 
-/// Takes the head of a file from the front. Returns the build that recorded the file.
+/// Consumes the file header. Returns the build that recorded the file.
 pub(crate) fn take_head(from: &mut Bytes) -> Result<String, Damage> {
     if from.len() < MAGIC.len() + 4 || from.split_to(MAGIC.len())[..] != MAGIC[..] {
-        return Err(Damage("this is no recording".into()));
+        return Err(Damage("not a flight recorder file".into()));
     }
     let version = from.split_to(4).iter().rev().fold(0, |sum, byte| sum << 8 | u32::from(*byte));
     let build = String::take(from)?;
@@ -33,27 +33,27 @@ pub(crate) fn take_head(from: &mut Bytes) -> Result<String, Damage> {
     Ok(build)
 }
 
-/// Begins a frame. Returns the place where its content begins.
+/// Starts a frame. Returns the offset of its payload.
 pub(crate) fn begin(out: &mut Vec<u8>) -> usize {
     out.extend_from_slice(&[0; HEAD_BYTES]);
     out.len()
 }
 
-/// Ends the frame whose content begins at `from`.
+/// Completes the frame whose payload starts at `from`.
 pub(crate) fn end(out: &mut [u8], from: usize) {
-    let len = u32::try_from(out.len() - from).expect("a turn has no more than 4 GB");
+    let len = u32::try_from(out.len() - from).expect("a turn is smaller than 4 GB");
     let sum = crc32c::crc32c(&out[from..]);
     let head = u64::from(len) | u64::from(sum) << 32;
     out[from - HEAD_BYTES..from].copy_from_slice(&head.to_le_bytes());
 }
 
-/// Adds a frame without content, which says that nothing is missing.
+/// Appends an empty frame, which marks the recording as complete.
 pub(crate) fn finish(out: &mut Vec<u8>) {
     let from = begin(out);
     end(out, from);
 }
 
-/// The next frame's content. `None`: the file ends, perhaps in the middle of a frame.
+/// Returns the next frame's payload, or `None` at the end of the file or at a torn frame.
 pub(crate) fn next(from: &mut Bytes) -> Option<Bytes> {
     let number = |at: usize| Some(u32::from_le_bytes(from.get(at..at + 4)?.try_into().ok()?));
     let (len, sum) = (number(0)? as usize, number(4)?);

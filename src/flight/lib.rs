@@ -1,19 +1,19 @@
-//! The flight recorder: it records everything that a member receives, in order, so that its run can
-//! be replayed.
+//! The flight recorder: records everything that a member receives, in order, so that its run can be
+//! replayed.
 //!
-//! A node is a state machine that knows no clock, no disk and no network. So its files at the
-//! start, and the time and the inputs of every turn from then on, are enough to run the same member
-//! once more, with the same mistakes. `norn-sim flight` does that.
+//! A node is a state machine without access to a clock, a disk or a network. Its files at startup,
+//! plus the time and inputs of every turn, are therefore enough to rerun the member exactly, bugs
+//! included. `norn-sim flight` does that.
 //!
 //! ```text
-//!   DIR/n1/000001/         one life of the process, of the member n1
-//!     state/member/...     the data directory as it was found
+//!   DIR/n1/000001/         one run of the process of member n1
+//!     state/member/...     the data directory at startup
 //!     received/...         databases that other members sent
 //!     000001.flight        the settings, and turn after turn; in several files
 //! ```
 //!
-//! A recording with digests in the place of keys and values cannot be replayed. So it also has what
-//! the member did, which can be shown.
+//! A recording with digests instead of keys and values cannot be replayed, so it also records the
+//! member's outputs for display.
 
 mod base;
 mod digests;
@@ -30,5 +30,5 @@ pub use norn_words::Damage;
 pub use recorder::{Mirror, Recorder};
 pub use turn::{Course, Given, Standing, Witness};
 
-/// Version of the format. A recording in another version needs the build that made it.
+/// The format version. A recording with another version needs the build that made it.
 pub const VERSION: u32 = 2;

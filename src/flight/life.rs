@@ -1,4 +1,4 @@
-//! A life: everything that was recorded between the start of a process and its end.
+//! Reads a recorded run: everything between the start and the exit of one process.
 
 use std::fs;
 use std::io;
@@ -12,34 +12,33 @@ use crate::frames;
 use crate::turn::{Course, Given};
 use norn_words::{Word, fields};
 
-/// Beginning of a part: the member's configuration and clock.
+/// The first frame of a part: the member's configuration and clock.
 #[derive(Clone, Debug)]
 pub struct Begin {
-    /// Whether this is a later part of a life that began in another part.
+    /// Whether this part continues a run that started in an earlier part.
     pub goes_on: bool,
-    /// Whether the recording has digests. Then it can be shown, but not replayed.
+    /// Whether the recording is redacted with digests. If so, it can be displayed but not replayed.
     pub has_digests: bool,
     pub now: Time,
     /// Wall-clock time at which the node's clock was at zero, in microseconds since 1970.
     pub zero_unix_us: u64,
     pub config: Config,
-    /// [`Course::sum`] before the first turn.
+    /// [`TurnOutcome::sum`] before the first turn.
     pub sum: u32,
 }
 
 fields! { Begin { goes_on, has_digests, now, zero_unix_us, config, sum } }
 
 impl Begin {
-    /// The moment of the start, in microseconds since 1970.
+    /// The start time in microseconds since the Unix epoch.
     pub fn unix_us(&self) -> u64 {
         self.zero_unix_us + self.now.ms * 1_000
     }
 }
 
-/// File with the image of a running member at the beginning of a part.
+/// The file with the image of a running member at the start of a part.
 pub(crate) const IMAGE: &str = "node.image";
-/// Name of that file until it is complete. A part that has neither file begins with a start of the
-/// process.
+/// The image's name until it is complete. A part with neither file begins with a process start.
 pub(crate) const UNFINISHED: &str = "node.unfinished";
 
 pub(crate) fn life_dir(dir: &Path, number: u64) -> PathBuf {
@@ -50,7 +49,7 @@ pub(crate) fn file_name(number: u64) -> String {
     format!("{number:06}.flight")
 }
 
-/// The numbers of all lives there are, in order.
+/// The numbers of all parts in `dir`, in order.
 pub(crate) fn lives_in(dir: &Path) -> io::Result<Vec<u64>> {
     let mut numbers = Vec::new();
     for entry in fs::read_dir(dir)? {
@@ -60,7 +59,8 @@ pub(crate) fn lives_in(dir: &Path) -> io::Result<Vec<u64>> {
     Ok(numbers)
 }
 
-/// One life, opened. If its first parts were removed to make room, it begins in the middle.
+/// One recorded run of a process. If its first parts were removed to free space, it begins in the
+/// middle.
 #[derive(Debug)]
 pub struct Life {
     pub part: Part,
@@ -70,20 +70,20 @@ pub struct Life {
     pub turns: Turns,
 }
 
-/// A folder of a recording: the state of a member, and everything that it received from then on.
+/// One directory of a recording: a member's state and everything that it received from then on.
 #[derive(Clone, Debug)]
 pub struct Part(PathBuf);
 
-/// Next event of a life.
+/// An event of a recorded run.
 #[derive(Debug)]
 pub enum Event {
-    /// A turn. `None`: the recording ends before the outcome of the turn.
+    /// A turn. The outcome is `None` if the recording ends before it.
     Turn(Given, Option<Course>),
     /// Another part begins.
     Part(Part),
 }
 
-/// Events of a life, in order. A frame that was cut off in the middle, as by a kill, is left out.
+/// An iterator over the events of a run. A torn last frame, as left by a kill, is skipped.
 #[derive(Debug)]
 pub struct Turns {
     dir: PathBuf,
@@ -91,11 +91,11 @@ pub struct Turns {
     file: u64,
     frames: Bytes,
     build: String,
-    /// Whether the end was recorded, too, so that nothing is missing.
+    /// Whether the end marker was read, so that nothing is missing.
     pub is_whole: bool,
 }
 
-/// Directories with the recording of one member each: `dir` itself, or the folders in it.
+/// Returns one directory per recorded member: `dir` itself, or its subdirectories.
 ///
 /// # Errors
 /// There is no recording, or it cannot be read.
@@ -118,7 +118,7 @@ pub fn members(dir: &Path) -> Result<Vec<PathBuf>, String> {
     }
 }
 
-/// Every life that was recorded in a directory, in order.
+/// Opens all runs recorded in a directory, in order.
 ///
 /// # Errors
 /// There is no recording, or it cannot be read.
@@ -128,10 +128,10 @@ pub fn lives(dir: &Path) -> Result<Vec<Life>, String> {
     let mut last = None;
     for number in lives_in(dir).map_err(told)? {
         let (mut turns, part) = (Turns::begin(dir, number), Part(life_dir(dir, number)));
-        // A process that ended at once may have recorded nothing.
+        // A process that exited immediately may have recorded nothing.
         let Some(mut frame) = turns.frame()? else { continue };
         let begin = Begin::take(&mut frame).map_err(|error| turns.told(&error))?;
-        // A part that goes on belongs to the one before it, or begins with an image of the member.
+        // A continuation part either follows its predecessor or begins with an image of the member.
         let belongs = begin.goes_on && last == number.checked_sub(1);
         if belongs || !begin.goes_on || begin.has_digests || part.image().is_some() {
             last = Some(number);
@@ -148,13 +148,13 @@ pub fn lives(dir: &Path) -> Result<Vec<Life>, String> {
 }
 
 impl Part {
-    /// The data directory as it was then.
+    /// The data directory as captured at the start of this part.
     pub fn state(&self) -> PathBuf {
         self.0.join(KEPT)
     }
 
-    /// Image of the member at that time. `None`: the part begins with a start of the process, or
-    /// the image is incomplete.
+    /// The member's image at the start of this part. `None` if the part begins with a process start
+    /// or the image is incomplete.
     pub fn image(&self) -> Option<PathBuf> {
         Some(self.0.join(IMAGE)).filter(|image| image.exists())
     }
@@ -202,7 +202,7 @@ impl Turns {
         }
     }
 
-    /// Goes on in the next part, if it belongs to the same life.
+    /// Advances to the next part if it belongs to the same run.
     fn next_part(&mut self) -> Result<Option<Part>, String> {
         let mut next = Turns::begin(&self.dir, self.part + 1);
         let Some(mut frame) = next.frame()? else { return Ok(None) };
@@ -245,9 +245,9 @@ mod tests {
 
     use super::*;
 
-    /// In this recording of one put and one range, bincode has written the numbers. If it cannot be
-    /// read because a recorded type has changed, [`crate::VERSION`] must rise, and a new recording
-    /// takes its place.
+    /// The test data records one put and one range, with bincode's integer encoding. If a recorded
+    /// type changes so that it can no longer be read, increment [`crate::VERSION`] and replace the
+    /// recording.
     #[test]
     fn a_recording_of_an_earlier_build_can_be_read() {
         let recording = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata");
@@ -259,7 +259,7 @@ mod tests {
         let mut calls = Vec::new();
         let mut revision = 0;
         for event in events {
-            let Event::Turn(given, Some(course)) = event else { panic!("{event:?} is no turn") };
+            let Event::Turn(given, Some(course)) = event else { panic!("{event:?} is not a turn") };
             calls.extend(given.inputs.into_iter().filter_map(|input| match input {
                 Input::Call { method, body, .. } => Some((method, body)),
                 _ => None,

@@ -1,8 +1,8 @@
-//! The recorder of a running member. The node's thread encodes; another one writes.
+//! The recorder of a running member. The node thread encodes, and a separate thread writes.
 //!
 //! ```text
-//!   turns ──> frames of this turn ──> desk ──> writing thread ──> files of this part
-//!   now and then: the whole node ──> its own thread ──> node.image, with which a later part can begin
+//!   turns ──> frames of this turn ──> queue ──> writer thread ──> files of this part
+//!   periodically: the whole node ──> its own thread ──> node.image, with which a later part can begin
 //! ```
 
 use std::fs::{self, File};
@@ -23,19 +23,19 @@ use crate::frames;
 use crate::life::{Begin, IMAGE, UNFINISHED, life_dir, lives_in};
 use crate::turn::{Given, Witness};
 
-/// Pause between two writes while there is always something to write, so that the thread is not
-/// woken for every turn. If the member is killed, up to this much of its time is missing.
+/// Delay between writes under continuous load, so that the thread is not woken for every turn. If
+/// the member is killed, up to this much of the recording is lost.
 const REST: Duration = Duration::from_millis(1);
-/// Limit for bytes that wait for the disk: a second of a very busy member. Beyond it the recording
-/// ends, and the member goes on.
+/// Maximum number of bytes queued for the disk: one second of a very busy member. Beyond it the
+/// recording stops and the member keeps running.
 const WAITING_BYTES_MAX: usize = 256 << 20;
 /// Number of parts that share the space of a recording. Each begins with an image of the node, so
 /// that the parts before it can be removed.
 const PARTS: u64 = 64;
-/// A new image is made when this many times the bytes of the last one were recorded since.
+/// A new image is written once this many times the last image's size has been recorded.
 const IMAGE_WORTH: u64 = 4;
 
-/// Work for the writing thread, in order.
+/// A task for the writer thread.
 #[derive(Debug)]
 enum Work {
     Frames(Vec<u8>),
@@ -43,16 +43,16 @@ enum Work {
     Part(u64),
 }
 
-/// State that the node's thread shares with the writing thread.
+/// The queue between the node thread and the writer thread.
 #[derive(Debug, Default)]
 struct Desk {
     work: Vec<Work>,
     bytes: usize,
-    /// Whether the writing thread waits to be woken.
+    /// Whether the writer thread is waiting to be woken.
     is_idle: bool,
     /// Whether the recorder is closed: nothing more will come.
     is_over: bool,
-    /// Reason why the recording has ended. `None`: it goes on.
+    /// Why the recording has stopped, if it has.
     ended: Option<String>,
 }
 
@@ -81,7 +81,7 @@ impl Shared {
     }
 }
 
-/// Function that copies a simulated disk into a new directory, where the recorder finds the files.
+/// Copies a simulated disk into a real directory, where the recorder can capture its files.
 pub type Mirror = fn(&Path) -> io::Result<()>;
 
 #[derive(Debug)]
@@ -96,19 +96,19 @@ pub struct Recorder {
     received: usize,
     witness: Witness,
     digests: Option<Digests>,
-    /// Frames of this turn, and the place where the content of the last one begins.
+    /// This turn's frames, and the payload offset of the last one.
     frames: Vec<u8>,
     frame: usize,
     shared: Arc<Shared>,
     writer: Option<JoinHandle<()>>,
     imager: Option<JoinHandle<()>>,
-    /// The disk and the recording of a simulated member. No seed decides when threads run, so their
-    /// work is done within the turns.
+    /// The disk and the recording of a simulated member. Threads are not deterministic, so their
+    /// work is done within the turn.
     simulated: Option<(Mirror, Files)>,
 }
 
 impl Recorder {
-    /// Begins a recording, and keeps the files as they are now. Call it before the node is opened.
+    /// Starts a recording and captures the member's current files. Call it before opening the node.
     pub fn begin(
         options: Options,
         directory: Directory,
@@ -119,7 +119,7 @@ impl Recorder {
         Recorder::begin_on(None, options, directory, config, now, zero_unix_us)
     }
 
-    /// Does the same as [`Recorder::begin`]. With a mirror, the member's disk is a simulated one.
+    /// Like [`Recorder::start`]. With a mirror, the member's disk is simulated.
     pub fn begin_on(
         mirror: Option<Mirror>,
         options: Options,
@@ -154,7 +154,8 @@ impl Recorder {
             sum: 0,
         };
         let mut files = Files::begin(options.clone(), part).map_err(told)?;
-        // Write the first frame at once, so that it is there however soon the process is killed.
+        // Write the first frame synchronously, so that it exists however soon the process is
+        // killed.
         files.write(&first_frame(&begin)).map_err(told)?;
         let shared = Arc::new(Shared::default());
         let desk = Arc::clone(&shared);
@@ -195,7 +196,7 @@ impl Recorder {
         Ok(&self.directory)
     }
 
-    /// Records the inputs with which a turn begins.
+    /// Records the inputs at the start of a turn.
     pub fn arrives(&mut self, now: Time, at_us: u64, inputs: &[Input]) {
         let hidden: Vec<Input>;
         let mut inputs = inputs;
@@ -227,7 +228,7 @@ impl Recorder {
         self.witness.see(moment);
     }
 
-    /// Records the end of the turn. After an error, which says why, nothing more is recorded.
+    /// Records the end of a turn. After an error nothing more is recorded.
     ///
     /// # Errors
     /// There is no space left, or the disk fails.
@@ -246,7 +247,7 @@ impl Recorder {
         Ok(())
     }
 
-    /// Ends the recorder after an error, without waiting for the threads that write.
+    /// Stops the recorder after an error, without waiting for its threads.
     pub fn give_up(mut self) {
         (self.writer, self.imager) = (None, None);
         self.shared.desk().work.clear();
@@ -275,7 +276,7 @@ impl Recorder {
         Ok(())
     }
 
-    /// Whether the next part may begin: enough was recorded in this one, and its image is written.
+    /// Whether a new part is due: this one is large enough and its image has been written.
     fn is_long(&self) -> bool {
         let worth = IMAGE_WORTH * self.shared.image_bytes.load(Ordering::Relaxed);
         self.part_bytes >= worth.max(self.options.bytes_max / PARTS)
@@ -324,7 +325,7 @@ impl Drop for Recorder {
             self.frames.truncate(self.frame - frames::HEAD_BYTES);
         }
         frames::finish(&mut self.frames);
-        // The caller has been told of an earlier error.
+        // An earlier error has already been reported to the caller.
         let _ = self.hand_on();
         self.shared.desk().is_over = true;
         self.shared.bell.notify_one();

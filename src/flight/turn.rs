@@ -16,18 +16,17 @@ pub struct Given {
     pub inputs: Vec<Input>,
 }
 
-/// Course and outcome of a turn.
+/// What happened during a turn, and the resulting state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Course {
-    /// Completions of the disk, each with the number of times that the node had looked for more
-    /// before.
+    /// Disk completions, each with the number of times that the node had polled the disk before it.
     pub done: Vec<(u32, Completion)>,
-    /// Long answers whose readers were gone when the turn began.
+    /// Long ranges whose readers were gone when the turn began.
     pub ranges_over: Vec<Token>,
     /// Checksum of all output so far.
     pub sum: u32,
     pub standing: Standing,
-    /// Messages to other members, and calls that were answered, with whether each was done. Only in
+    /// Messages sent to other members, and completed calls with whether each succeeded. Only in
     /// recordings with digests.
     pub sent: Vec<Message>,
     pub answered: Vec<(Token, bool)>,
@@ -38,7 +37,7 @@ pub struct Course {
 pub struct Standing {
     pub role: u8,
     pub term: u64,
-    /// Id of the leader. 0: none known.
+    /// The leader's ID, or 0 if unknown.
     pub leader: u64,
     pub commit: u64,
     pub applied: u64,
@@ -51,7 +50,8 @@ fields! { Course { done, ranges_over, sum, standing, sent, answered } }
 fields! { Standing { role, term, leader, commit, applied, revision, has_failed } }
 
 impl Given {
-    /// Writes the same as [`Word::put`], from inputs that the node is about to be given.
+    /// Encodes the same bytes as [`Word::put`], from borrowed inputs that the node is about to
+    /// consume.
     pub(crate) fn write(now: Time, at_us: u64, inputs: &[Input], out: &mut Vec<u8>) {
         now.put(out);
         at_us.put(out);
@@ -75,22 +75,22 @@ impl Standing {
     }
 }
 
-/// Watches turns, while they are recorded and when they are replayed.
+/// Observes turns, both during recording and during replay.
 #[derive(Debug, Default)]
 pub struct Witness {
     course: Course,
     looked: u32,
-    /// Whether messages and answers are kept, too.
+    /// Whether messages and call results are kept too.
     keeps_all: bool,
 }
 
 impl Witness {
-    /// A witness for turns that follow others with this checksum.
+    /// Creates an observer that continues from the checksum `sum`.
     pub fn behind(sum: u32) -> Witness {
         Witness { course: Course { sum, ..Course::default() }, ..Witness::default() }
     }
 
-    /// A witness that also keeps messages and answers.
+    /// Creates an observer that also keeps messages and call results.
     pub(crate) fn of_all() -> Witness {
         Witness { keeps_all: true, ..Witness::default() }
     }
@@ -114,7 +114,7 @@ impl Witness {
         }
     }
 
-    /// Notes the state after the turn, and returns its course.
+    /// Records the node's state after the turn and returns the outcome.
     pub fn turned<R: Reader>(&mut self, node: &Node<R>) -> &mut Course {
         self.looked = 0;
         self.course.ranges_over.extend(node.ranges_over());
@@ -122,7 +122,7 @@ impl Witness {
         &mut self.course
     }
 
-    /// Clears the course for the next turn.
+    /// Clears the outcome for the next turn.
     pub fn begin(&mut self) {
         self.course.done.clear();
         self.course.ranges_over.clear();
@@ -131,9 +131,9 @@ impl Witness {
     }
 }
 
-/// Checksum of every byte that goes to the disk, to clients and to watchers, and of the messages of
-/// raft to other members. Log lines do not count: their wording may change while the behaviour
-/// stays the same.
+/// Checksums every byte sent to the disk, to clients and to watchers, and the raft messages to
+/// other members. Log lines are excluded, because their wording may change without a change in
+/// behaviour.
 fn sum(mut sum: u32, ready: &Ready) -> u32 {
     let mut numbers = |numbers: &[u64]| {
         for number in numbers {

@@ -39,15 +39,15 @@ pub fn duration(d: Duration) -> String {
 /// Parses a duration that is not negative, by the rules of [`parse_duration_ns`].
 ///
 /// # Errors
-/// The text is no such duration. The error has Go's words.
+/// The string is not such a duration. The message matches Go's.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let nanos = parse(text)?;
     u64::try_from(nanos).map(Duration::from_nanos).map_err(|_| invalid(text))
 }
 
 /// Parses a duration like Go's `time.ParseDuration`: `1h30m`, `300ms`, `1.5s`. A unit is mandatory,
-/// except for a bare 0. Returns nanoseconds. `None` also if they do not fit into 64 bits: such a
-/// flag is refused, not cut down.
+/// except for a bare 0. Returns nanoseconds, or `None` if the string is invalid or the value
+/// overflows 64 bits.
 pub fn parse_duration_ns(text: &str) -> Option<i64> {
     parse(text).ok()
 }
@@ -97,7 +97,8 @@ fn parse(text: &str) -> Result<i64, String> {
     nanos.ok_or_else(invalid)
 }
 
-/// One more than the longest duration, in nanoseconds: negative ones may be that long.
+/// One more than the longest positive duration in nanoseconds, which is the magnitude of the
+/// longest negative one.
 const DURATION_MAX: u64 = 1 << 63;
 
 fn split_digits(text: &str) -> (&str, &str) {

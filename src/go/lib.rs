@@ -1,6 +1,5 @@
-//! Values as text, the way Go's standard library writes and reads them. etcd's programs use it, and
-//! ours are compared with them to the letter: flags, output, logs and refusals. The server and the
-//! command line tools share this crate.
+//! Formats and parses values like Go's standard library. Norn's flags, output, logs and errors must
+//! match etcd's exactly. Shared by the server and the command line tools.
 
 mod durations;
 mod numbers;

@@ -1,9 +1,9 @@
-//! Numbers and truth values, and Go's errors for texts that are none.
+//! Parses numbers and booleans, with Go's error messages.
 
 use crate::quote;
 
-/// Parses a number like Go's `strconv.ParseUint(text, 0, 64)`: a prefix tells the base, where a
-/// plain 0 means eight, and underscores may stand between digits.
+/// Parses a number like Go's `strconv.ParseUint(text, 0, 64)`: the prefix selects the base, a
+/// leading 0 means octal, and underscores may separate digits.
 pub fn parse_uint(text: &str) -> Option<u64> {
     let prefix = text.get(..2).map(str::to_ascii_lowercase);
     let (base, digits) = match prefix.as_deref() {

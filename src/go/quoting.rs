@@ -1,6 +1,6 @@
-//! Text in quotes: as Go's `%q` prints it, and as its JSON has it.
+//! String quoting, like Go's `%q` and `encoding/json`.
 
-/// A byte as errors of Go's `encoding/json` show it: the character with that number, in single
+/// Quotes a byte as in the errors of Go's `encoding/json`: the character with that code, in single
 /// quotes.
 pub fn quote_byte(byte: u8) -> String {
     match byte {
@@ -41,16 +41,16 @@ fn push_quoted(out: &mut String, c: char) {
     }
 }
 
-/// Whether Go prints a character as it is: letters, marks, numbers, punctuation, symbols. Rust does
-/// not escape these, either. The character is tested behind a letter, because Rust escapes a mark
-/// at the beginning of a text.
+/// Whether Go prints a character unescaped: letters, marks, numbers, punctuation and symbols. Rust
+/// does not escape these either. The character is tested after a letter, because Rust escapes a
+/// combining mark at the start of a string.
 fn is_printable(c: char) -> bool {
     let text: String = ['a', c].iter().collect();
     c == '\'' || !text.escape_debug().any(|out| out == '\\')
 }
 
-/// Decodes a string that [`quote`] has made, for the commands of transactions. `None`: the text is
-/// no well-formed quoted string.
+/// The inverse of [`quote`], used for transaction commands. Returns `None` if `text` is not a
+/// well-formed quoted string.
 pub fn unquote(text: &str) -> Option<Vec<u8>> {
     let inner = text.strip_prefix('"')?.strip_suffix('"')?;
     let mut out = Vec::with_capacity(inner.len());

@@ -1,4 +1,4 @@
-//! Signals by the names that Go gives them on Linux.
+//! Go's names for Linux signals.
 
 const NAMES: [&str; 15] = [
     "hangup",
@@ -18,7 +18,7 @@ const NAMES: [&str; 15] = [
     "terminated",
 ];
 
-/// The name of a signal. Go has no names for others, and writes their numbers.
+/// Returns the name of a signal, or `signal N` if it has none.
 pub fn signal(number: i32) -> String {
     let place = usize::try_from(number).ok().and_then(|number| number.checked_sub(1));
     let name = place.and_then(|place| NAMES.get(place));

@@ -1,6 +1,6 @@
 //! Sizes as the tables of etcd's tools show them.
 
-/// `20 kB`, `2.1 GB`: powers of 1000, one decimal below 10.
+/// Formats a size such as `20 kB` or `2.1 GB`: powers of 1000, with one decimal below 10.
 pub fn size(bytes: u64) -> String {
     const UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
     if bytes < 10 {

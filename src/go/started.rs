@@ -1,34 +1,34 @@
-//! Arguments and environment of a program. Go accepts any bytes there. Our programs accept text,
-//! and name the word that is none. Keys and values may be any bytes: in their words, bytes that are
-//! no text are replaced by special characters.
+//! A program's arguments and environment. Go accepts any bytes there, whereas Norn's programs
+//! require UTF-8 and report the offending argument. Keys and values may be arbitrary bytes, so
+//! invalid bytes in them are escaped as private-use characters.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
 use crate::quote;
 
-/// The program's name, and the words behind it.
+/// Returns the program's name and arguments.
 ///
 /// # Errors
-/// Names the first word that is not UTF-8.
+/// An argument is not UTF-8. The message names the first one.
 pub fn arguments() -> Result<Vec<String>, String> {
     texts(std::env::args_os())
 }
 
-/// The program's name and the words behind it, whatever bytes they have. See [`word`].
+/// Returns the program's name and arguments, with invalid UTF-8 escaped by [`escape_bytes`].
 pub fn any_arguments() -> Vec<String> {
     std::env::args_os().map(|argument| word(argument.as_bytes())).collect()
 }
 
-/// First of the 256 characters that stand for bytes. Unicode keeps them for private use.
+/// The first of the 256 private-use characters that represent raw bytes.
 const FIRST_BYTE: u32 = 0xf700;
 
 fn byte(character: char) -> Option<u8> {
     u8::try_from(u32::from(character).checked_sub(FIRST_BYTE)?).ok()
 }
 
-/// Bytes as a text from which [`bytes`] makes them again. Text without characters for private use
-/// stays what it is.
+/// Converts bytes to a string that [`unescape_bytes`] turns back into them. Valid UTF-8 without
+/// private-use characters is unchanged.
 pub fn word(bytes: &[u8]) -> String {
     let mut word = String::with_capacity(bytes.len());
     let escaped = |byte: &u8| char::from_u32(FIRST_BYTE + u32::from(*byte)).expect("a character");
@@ -36,7 +36,7 @@ pub fn word(bytes: &[u8]) -> String {
         for character in chunk.valid().chars() {
             match byte(character) {
                 None => word.push(character),
-                // Escape this character, or it would be taken for a byte later.
+                // Escape this character too, or it would be decoded as a raw byte.
                 Some(_) => {
                     word.extend(character.encode_utf8(&mut [0; 4]).as_bytes().iter().map(escaped));
                 }
@@ -47,7 +47,7 @@ pub fn word(bytes: &[u8]) -> String {
     word
 }
 
-/// The bytes that a [`word`] stands for.
+/// The inverse of [`escape_bytes`].
 pub fn bytes(word: &str) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(word.len());
     for character in word.chars() {
@@ -67,11 +67,11 @@ fn texts(words: impl Iterator<Item = OsString>) -> Result<Vec<String>, String> {
     words.enumerate().map(text).collect()
 }
 
-/// Environment variables whose names begin with `prefix`. Those of other programs may hold
+/// Returns the environment variables whose names start with `prefix`. Other variables may contain
 /// anything.
 ///
 /// # Errors
-/// Names the first one that is not UTF-8.
+/// A value is not UTF-8. The message names the first such variable.
 pub fn variables(prefix: &str) -> Result<Vec<(String, String)>, String> {
     named(prefix, std::env::vars_os())
 }

@@ -1,8 +1,8 @@
-//! The stamps of log lines.
+//! Timestamps of log lines.
 
 use std::time::Duration;
 
-/// `2026-11-21T08:45:29.244330Z`, the stamp of a log line.
+/// Formats a log timestamp such as `2026-11-21T08:45:29.244330Z`.
 pub fn timestamp(since_epoch: Duration) -> String {
     let seconds = since_epoch.as_secs();
     let (days, second) = ((seconds / 86_400) as i64, seconds % 86_400);

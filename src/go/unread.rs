@@ -1,13 +1,12 @@
-//! Output whose reader has gone, as in `nornctl get --prefix '' | head`. A program in Go is ended
-//! by SIGPIPE then. Programs in Rust ignore this signal, because connections need that, and panic
-//! when they print.
+//! Broken pipes on stdout, as in `nornctl get --prefix '' | head`. A Go program is killed by
+//! SIGPIPE. Rust programs ignore that signal for the sake of sockets, and `print!` panics instead.
 
 use std::panic::{PanicHookInfo, set_hook, take_hook};
 
-/// Exit status that a shell reports for a program that SIGPIPE has ended: 128 + 13.
+/// The status that a shell reports for a process killed by SIGPIPE: 128 + 13.
 const ENDED_BY_SIGPIPE: i32 = 141;
 
-/// Makes the process end without a message when it prints to a reader that has gone.
+/// Installs a panic hook that exits silently when printing fails with a broken pipe.
 pub fn end_when_unread() {
     let usual = take_hook();
     set_hook(Box::new(move |panic| {
@@ -18,12 +17,12 @@ pub fn end_when_unread() {
     }));
 }
 
-/// Ends the process. For output that is not written by `print!`.
+/// Exits as if killed by SIGPIPE. For output that does not go through `print!`.
 pub fn reader_has_gone() -> ! {
     std::process::exit(ENDED_BY_SIGPIPE)
 }
 
-/// Whether the panic comes from a print to a reader that has gone. The standard library's text is
+/// Whether the panic comes from printing to a broken pipe. The standard library's message is
 /// `failed printing to stdout: Broken pipe (os error 32)`.
 fn is_of_print(panic: &PanicHookInfo<'_>) -> bool {
     let said = panic.payload().downcast_ref::<String>();

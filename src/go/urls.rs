@@ -1,10 +1,10 @@
-//! URLs of flags, read as etcd reads them: first Go's `net/url`, whose complaints operators know,
-//! then etcd's own rules.
+//! Parses URLs in flags as etcd does: first by the rules of Go's `net/url`, with its error
+//! messages, then by etcd's own.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// Checks a URL by both rules. The error is the text for the operator.
+/// Validates a URL by both sets of rules. The error is a message for the operator.
 pub fn check(url: &str) -> Result<(), String> {
     let parsed = parse(url).map_err(|what| format!("parse {url:?}: {what}"))?;
     match parsed.scheme.as_str() {
@@ -36,7 +36,7 @@ pub fn address(url: &str) -> &str {
     authority.rsplit_once('@').map_or(authority, |(_, address)| address)
 }
 
-/// Decodes percent signs. `None`: one of them is not followed by two hexadecimal digits.
+/// Percent-decodes a path. Returns `None` if a `%` is not followed by two hexadecimal digits.
 pub fn unescaped(path: &str) -> Option<String> {
     let mut out = Vec::with_capacity(path.len());
     let mut rest = path.as_bytes();
@@ -55,14 +55,14 @@ pub fn unescaped(path: &str) -> Option<String> {
     Some(String::from_utf8_lossy(&out).into_owned())
 }
 
-/// The file of a socket's URL: host and path together.
+/// The file path of a unix socket URL: its host and path together.
 pub fn socket_path(url: &str) -> Option<&str> {
     let rest = url.strip_prefix("unix:").or_else(|| url.strip_prefix("unixs:"))?;
     let rest = rest.strip_prefix("//").unwrap_or(rest);
     Some(&rest[..rest.find(['?', '#']).unwrap_or(rest.len())])
 }
 
-/// The host without port and brackets. Of a unix URL, the path.
+/// The host without port and brackets, or the path of a unix URL.
 pub fn host(url: &str) -> &str {
     if url.starts_with("unix") {
         return url.split_once("://").map_or(url, |(_, rest)| rest);
@@ -72,8 +72,8 @@ pub fn host(url: &str) -> &str {
     host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
 }
 
-/// The value of `--initial-cluster`, `name=url,name=url`: URLs by name. A name may come more than
-/// once, a URL may not.
+/// Parses `--initial-cluster` (`name=url,name=url`) into URLs by name. A name may repeat, but a URL
+/// may not.
 pub fn members(text: &str) -> Result<BTreeMap<String, Vec<String>>, String> {
     let mut cluster: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for pair in text.split(',').map(str::trim).filter(|pair| !pair.is_empty()) {
@@ -193,8 +193,8 @@ fn check_escapes(text: &str) -> Result<(), Cow<'static, str>> {
     Ok(())
 }
 
-/// Whether Go's `net.SplitHostPort` accepts the address: one colon behind the host, which needs
-/// brackets if it has colons itself.
+/// Whether Go's `net.SplitHostPort` accepts the address: one colon after the host, which needs
+/// brackets if it contains colons.
 fn has_port(address: &str) -> bool {
     let Some((host, _)) = address.rsplit_once(':') else { return false };
     match host.strip_prefix('[') {

@@ -17,7 +17,7 @@ pub fn one_argument<'a>(line: &'a Line, command: &str) -> Outcome<&'a Path> {
     }
 }
 
-/// Time to wait for data that is in use. `--timeout=0` means no limit.
+/// How long to wait for a locked data directory. `--timeout=0` means no limit.
 pub fn patience(line: &Line) -> Duration {
     match line.time("timeout") {
         Duration::ZERO => Duration::MAX,

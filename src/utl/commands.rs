@@ -77,7 +77,7 @@ fn open_to_restore(line: &Line, path: &Path) -> Outcome<Source> {
     salvaged.to_source().map_err(error)
 }
 
-/// Checks that a path exists. The error has etcdutl's words.
+/// Checks that a path exists. The message matches etcdutl's.
 fn check_there(path: &Path) -> Result<(), String> {
     std::fs::metadata(path)
         .map(drop)
@@ -88,7 +88,7 @@ fn defragment(line: &Line) -> Outcome {
     let [dir] = required(line, ["data-dir"])?;
     let place = data_dir(dir)?;
     log::line("info", "defragmenting", &[("dir", dir)]);
-    // A data directory of etcd has nothing else than its database to make smaller.
+    // In an etcd data directory, only the database can be shrunk.
     let database = place.data_dir.join(ETCD_DATABASE);
     let there = if place.data_dir.exists() { Ok(()) } else { check_there(&database) };
     there

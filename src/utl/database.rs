@@ -12,8 +12,8 @@ use norn_node::{Member, Members};
 use norn_storage::bbolt::{BoltError, BoltReader, BoltWriter, PageSink, PageSource};
 use sha2::{Digest as _, Sha256};
 
-/// Length of the SHA-256 that `snapshot save` appends to a database. The size of the database
-/// itself is a multiple of 512 bytes.
+/// Length of the SHA-256 that `snapshot save` appends to a database, whose own size is a multiple
+/// of 512 bytes.
 pub const CHECKSUM_BYTES: u64 = 32;
 
 /// Number of bytes that are written at a time.
@@ -23,7 +23,7 @@ const READ_BYTES: usize = 1 << 20;
 /// Page size of a new database: bbolt's on nearly every machine.
 const PAGE_BYTES: u32 = 4096;
 
-/// The bytes of a database, without the checksum behind it.
+/// A database file, excluding its trailing checksum.
 pub struct Pages {
     file: File,
     length: u64,
@@ -42,7 +42,7 @@ impl PageSource for Pages {
     }
 }
 
-/// A system error in Go's words, where we know them.
+/// Formats an I/O error like Go, for the kinds whose wording is known.
 pub fn reason(error: &std::io::Error) -> String {
     match error.kind() {
         std::io::ErrorKind::NotFound => "no such file or directory".to_owned(),
@@ -53,7 +53,7 @@ pub fn reason(error: &std::io::Error) -> String {
 
 pub struct Database {
     pub reader: BoltReader<Pages>,
-    /// The checksum behind the database, if there is one.
+    /// The trailing checksum, if there is one.
     checksum: Option<[u8; CHECKSUM_BYTES as usize]>,
     /// Size of the database without the checksum.
     pub bytes: u64,
@@ -61,7 +61,7 @@ pub struct Database {
 
 impl Database {
     /// # Errors
-    /// The file cannot be opened, or is no database. The text is Go's where we know it.
+    /// The file cannot be opened or is not a database. The message matches Go's where known.
     pub fn open(path: &Path) -> Result<Database, String> {
         let file = File::open(path).map_err(|error| {
             let reason = reason(&error);
@@ -84,7 +84,7 @@ impl Database {
     /// Compares the database with its checksum.
     ///
     /// # Errors
-    /// The checksum is missing or wrong. The text is etcdutl's.
+    /// The checksum is missing or wrong. The message is etcdutl's.
     pub fn verify(&self, path: &Path) -> Result<(), String> {
         let Some(expected) = self.checksum else {
             return Err("snapshot missing hash but --skip-hash-check=false".to_owned());

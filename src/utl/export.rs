@@ -17,8 +17,8 @@ use crate::source;
 pub struct Exported {
     pub id: u64,
     pub revision: i64,
-    /// Newest version of etcd that has written to this cluster. Older ones may not start with the
-    /// data. `None`: unknown.
+    /// The newest etcd version that has written to this cluster, if known. Older versions may not
+    /// start with the data.
     pub version: Option<String>,
 }
 
@@ -38,8 +38,8 @@ pub fn export(from: Place, to: &Place, patience: Duration) -> Result<Exported, S
     let raft = node.raft();
     let hard = raft.status().hard_state;
     let applied = Position { index: node.applied(), term: node.applied_term() };
-    // Entries that are not known to be committed may be so nevertheless. This member has promised
-    // to keep them.
+    // Entries not known to be committed may be committed nonetheless. This member has acknowledged
+    // them and must keep them.
     let following = (applied.index + 1..=raft.last_index().0).map_while(|index| {
         let entry = raft.entry(Index(index))?;
         Some(WalEntry { term: entry.term.0, index, data: codec::encode_entry(entry) })

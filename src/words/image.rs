@@ -1,5 +1,5 @@
-//! Images: a whole state that is taken in a moment and written later. Small parts are encoded at
-//! once. Of large parts, the image keeps a reference to their present state.
+//! Images: a complete state that is captured quickly and written later. Small parts are encoded
+//! immediately, and large parts are kept as references to their current state.
 
 use crate::Word;
 
@@ -10,14 +10,14 @@ enum Piece {
     Later(Later),
 }
 
-/// An image, as pieces in order. They continue each other.
+/// A captured state: a sequence of segments whose encodings are concatenated.
 #[derive(Default)]
 pub struct Image {
     pieces: Vec<Piece>,
 }
 
 impl Image {
-    /// Encodes a value at once.
+    /// Encodes a value immediately.
     pub fn now(&mut self, word: &impl Word) {
         if !matches!(self.pieces.last(), Some(Piece::Now(_))) {
             self.pieces.push(Piece::Now(Vec::new()));
@@ -27,15 +27,15 @@ impl Image {
         }
     }
 
-    /// Encodes a value when [`Image::write`] gets to it, on whichever thread that runs.
+    /// Adds a value that is encoded during [`Image::write`], on the thread that calls it.
     pub fn later(&mut self, word: impl Word + Send + 'static) {
         self.pieces.push(Piece::Later(Box::new(move |out| word.put(out))));
     }
 
-    /// Gives all bytes, piece by piece.
+    /// Passes the encoded bytes to `sink`, one segment at a time.
     ///
     /// # Errors
-    /// `take` has failed.
+    /// `sink` failed.
     pub fn write<E>(self, mut take: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
         let mut buffer = Vec::new();
         for piece in self.pieces {

@@ -1,9 +1,8 @@
-//! The state of a member as bytes: numbers and texts as version 2 of bincode had them, and
-//! everything else as its parts, one after the other.
+//! A binary encoding of a member's state. Integers and strings are encoded as in bincode 2, and
+//! everything else as its fields in order.
 //!
-//! A type lists its parts with [`fields!`] or [`variants!`]. After a new field was added, the
-//! compiler asks for it there, too. This encoding is for recordings, not for data: see
-//! `norn_flight::VERSION`.
+//! A type lists its fields with [`fields!`] or [`variants!`], and the compiler rejects a list that
+//! misses one. This encoding is for recordings, not for stored data: see `norn_flight::VERSION`.
 
 mod image;
 mod numbers;
@@ -17,8 +16,8 @@ pub use bytes::Bytes;
 pub use image::Image;
 pub use primitives::{mix64, put_varint, splitmix64};
 
-/// Error: the bytes are no such value. Texts and lists may be no longer than the bytes that are
-/// left, so that a damaged length costs no memory.
+/// The bytes are not a valid encoding. A string or list may not be longer than the remaining input,
+/// so a corrupt length allocates no memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Damage(pub String);
 
@@ -32,11 +31,12 @@ impl std::error::Error for Damage {}
 
 /// A value that can be encoded and decoded.
 pub trait Word: Sized {
+    /// Appends the encoding of this value to `out`.
     fn put(&self, out: &mut Vec<u8>);
     /// Decodes a value from the front of `from`.
     ///
     /// # Errors
-    /// The bytes are no such value.
+    /// The bytes are not a valid encoding of this type.
     fn take(from: &mut Bytes) -> Result<Self, Damage>;
 }
 
@@ -49,7 +49,7 @@ impl Word for Bytes {
     fn take(from: &mut Bytes) -> Result<Bytes, Damage> {
         let len = usize::take(from)?;
         if len > from.len() {
-            return Err(Damage(format!("{len} bytes are promised, and {} left", from.len())));
+            return Err(Damage(format!("length is {len} bytes, but only {} are left", from.len())));
         }
         Ok(from.split_to(len))
     }
@@ -87,7 +87,7 @@ impl<T: Word> Word for Vec<T> {
         let len = usize::take(from)?;
         // Each element takes at least one byte.
         if len > from.len() {
-            return Err(Damage(format!("{len} things are promised in {} bytes", from.len())));
+            return Err(Damage(format!("length is {len} elements, but only {} bytes are left", from.len())));
         }
         (0..len).map(|_| T::take(from)).collect()
     }
@@ -128,8 +128,8 @@ impl Word for () {
     }
 }
 
-/// Encoding for the few texts that say what a program was doing when something failed. A decoded
-/// text is never freed: a recording has only a handful of them.
+/// For the few static strings that describe a failed action. A decoded string is leaked, which is
+/// acceptable because a recording has only a handful.
 impl Word for &'static str {
     fn put(&self, out: &mut Vec<u8>) {
         (*self).to_owned().put(out);
@@ -230,8 +230,8 @@ impl<A: Word, B: Word, C: Word> Word for (A, B, C) {
     }
 }
 
-/// Encodes a struct by all of its fields. Fields behind `else` are not written: decoding gives them
-/// these values.
+/// Implements [`Codec`] for a struct from the list of its fields. Fields after `else` are not
+/// encoded, and get the given values when decoded.
 ///
 /// ```
 /// struct Place { x: u32, y: u32, seen: bool }
@@ -266,7 +266,7 @@ macro_rules! fields {
     };
 }
 
-/// Encodes an enum by all of its variants and their fields.
+/// Implements [`Codec`] for an enum from the list of its variants and their fields.
 #[macro_export]
 macro_rules! variants {
     (

@@ -1,11 +1,11 @@
-//! Numbers. Small ones take one byte, as most numbers of a state are small.
+//! Variable-length integers. Small values, which are the most common, take one byte.
 
 use bytes::Buf as _;
 
 use crate::{Bytes, Damage, Word};
 
-/// First bytes of numbers that have 2, 4 or 8 bytes more, the lowest first. Smaller numbers than
-/// these are one byte.
+/// Tag bytes that are followed by a 2-, 4- or 8-byte little-endian integer. Smaller values are
+/// encoded as a single byte.
 const TWO: u8 = 251;
 const FOUR: u8 = 252;
 const EIGHT: u8 = 253;
@@ -37,7 +37,7 @@ impl Word for u64 {
     }
 }
 
-/// Positive and negative numbers take turns, so that those near zero are short: 0, -1, 1, -2.
+/// Zigzag encoding, which keeps values near zero short: 0, -1, 1, -2.
 impl Word for i64 {
     fn put(&self, out: &mut Vec<u8>) {
         (((self << 1) ^ (self >> 63)) as u64).put(out);
@@ -104,7 +104,7 @@ impl Word for bool {
 }
 
 fn no_number(why: impl std::fmt::Display) -> Damage {
-    Damage(format!("no number: {why}"))
+    Damage(format!("invalid integer: {why}"))
 }
 
 #[cfg(test)]
@@ -129,9 +129,9 @@ mod tests {
     #[test]
     fn damaged_numbers_are_refused() {
         for bytes in [&[][..], &[TWO, 1], &[FOUR, 1, 2, 3], &[EIGHT], &[254], &[255]] {
-            u64::take(&mut Bytes::from_static(bytes)).expect_err("no number");
+            u64::take(&mut Bytes::from_static(bytes)).expect_err("invalid integer");
         }
-        bool::take(&mut Bytes::from_static(&[2])).expect_err("neither yes nor no");
+        bool::take(&mut Bytes::from_static(&[2])).expect_err("invalid bool");
         u32::take(&mut Bytes::from_static(&[EIGHT, 0, 0, 0, 0, 1, 0, 0, 0]))
             .expect_err("too large");
     }

@@ -1,4 +1,4 @@
-//! Messages of OpenTelemetry's protocol OTLP, as far as spans need them.
+//! The OTLP protobuf messages that are needed to export spans.
 
 use prost::Message;
 
