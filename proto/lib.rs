@@ -1,5 +1,5 @@
-//! etcd's protobuf messages, generated from the `.proto` files in `etcd/`, one module per package; nothing by hand.
-//! With the feature `grpc` the modules also hold tonic's client and server stubs.
+//! etcd's protobuf messages, generated from the `.proto` files in `etcd/`, with one module per
+//! package. With the `grpc` feature, the modules also contain tonic's client and server stubs.
 
 #![allow(clippy::all, unreachable_pub, missing_docs)]
 
@@ -20,5 +20,6 @@ package!(nornpb);
 package!(v3electionpb);
 package!(v3lockpb);
 
-/// What the `.proto` files say, as a `google.protobuf.FileDescriptorSet`: for whoever must know the names of fields.
+/// The `.proto` files as an encoded `google.protobuf.FileDescriptorSet`, for code that needs field
+/// names at runtime.
 pub const DESCRIPTORS: &[u8] = include_bytes!("descriptors.bin");

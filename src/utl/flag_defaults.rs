@@ -1,4 +1,4 @@
-//! The commands of `nornutl` and their flags as data, in etcdutl's names.
+//! The commands and flags of `nornutl`, as data. The names are etcdutl's.
 
 use norn_command::flags::Kind::{Bool, Int, Text, Time};
 use norn_command::flags::{Flag, Grammar, Spec, flag, short};
@@ -16,10 +16,10 @@ pub fn grammar(program: &str) -> Grammar {
 const COMMAND: &str = "Available Commands:";
 
 pub static GLOBALS: &[Flag] = &[
-    flag("timeout", Time, "10s", "how long to wait for a lock on the data; 0s: for ever"),
+    flag("timeout", Time, "10s", "how long to wait for the lock on the data (0s waits indefinitely)"),
     short(
         'w',
-        flag("write-out", Text, "simple", "form of the output (fields, json, simple, table)"),
+        flag("write-out", Text, "simple", "output format (fields, json, simple, table)"),
     ),
 ];
 
@@ -38,67 +38,67 @@ pub static COMMANDS: &[Spec] = &[
     command(
         "completion",
         "bash|fish|powershell|zsh",
-        "Prints what makes a shell complete commands and flags",
+        "Prints a shell completion script",
         &[],
     ),
-    command("defrag", "", "Makes the files of a data directory as small as its data", &[DATA_DIR]),
+    command("defrag", "", "Reclaims unused space in a data directory", &[DATA_DIR]),
     command(
         "export",
         "--data-dir {of Norn} --to {output dir}",
-        "Writes a data directory of Norn as one that etcd can start on",
+        "Converts a Norn data directory into one that etcd can start on",
         &[
             DATA_DIR,
             flag("to", Text, "", "the new data directory"),
-            flag("wal-dir", Text, "", "where its write-ahead log goes, if not below --to"),
+            flag("wal-dir", Text, "", "directory for its write-ahead log, if not under --to"),
         ],
     ),
     command(
         "hashkv",
         "<file or data directory>",
         "Prints the hash of the key space",
-        &[flag("rev", Int, "0", "up to this revision; 0: all of them")],
+        &[flag("rev", Int, "0", "hash up to this revision (0 means the latest)")],
     ),
     command(
         "migrate",
         "",
-        "Makes data of etcd readable by another version of etcd",
+        "Migrates an etcd data directory to another etcd version",
         &[
             DATA_DIR,
-            flag("target-version", Text, "", "the version, as X.Y, from 3.5 on"),
-            flag("force", Bool, "false", "also if the log holds what that version cannot read"),
+            flag("target-version", Text, "", "target version as X.Y (3.5 or later)"),
+            flag("force", Bool, "false", "migrate even if the log has entries that the target version cannot read"),
         ],
     ),
     command(
         "recover",
         "<data directory or snapshot>...",
-        "After a quorum is lost: makes a new cluster of what loses least",
+        "Creates a new cluster from the most up-to-date data after quorum is lost",
         &[
-            flag("yes", Bool, "false", "do it without asking"),
+            flag("yes", Bool, "false", "do not ask for confirmation"),
             flag(
                 "data-dir",
                 Text,
                 "",
-                "where the new member goes, if not into the place of the old one",
+                "data directory of the new member (default: replace the old member)",
             ),
-            flag("wal-dir", Text, "", "where its write-ahead log goes, if not below --data-dir"),
-            flag("name", Text, "", "name of the new member; empty: that of the old one"),
+            flag("wal-dir", Text, "", "directory for its write-ahead log, if not under --data-dir"),
+            flag("name", Text, "", "name of the new member (default: the old member's)"),
             flag(
                 "initial-advertise-peer-urls",
                 Text,
                 "",
-                "its peer URLs; empty: those of the old one",
+                "peer URLs of the new member (default: the old member's)",
             ),
             flag(
                 "initial-cluster-token",
                 Text,
                 "",
-                "the new cluster's token; empty: one made from the time",
+                "token of the new cluster (default: derived from the current time)",
             ),
             flag(
                 "bump-revision",
                 Int,
                 "-1",
-                "by how much revisions go up; -1: by a billion if writes may be lost, else not at all",
+                "amount to add to the revision (-1 adds a billion if writes may be lost, and nothing otherwise)",
             ),
         ],
     ),
@@ -120,21 +120,21 @@ pub static COMMANDS: &[Spec] = &[
     Spec {
         name: "snapshot",
         usage: "",
-        about: "Examines and restores snapshots",
+        about: "Inspects and restores snapshots",
         group: COMMAND,
         flags: &[],
         subs: &[
             command(
                 "restore",
                 "<file or data directory> --data-dir {output dir} [options]",
-                "Makes the data directory of a member of a new cluster",
+                "Creates the data directory of a member of a new cluster",
                 &[
                     DATA_DIR,
                     flag(
                         "wal-dir",
                         Text,
                         "",
-                        "where the write-ahead log goes, if not below --data-dir",
+                        "directory for the write-ahead log, if not under --data-dir",
                     ),
                     flag("name", Text, "default", "name of the member"),
                     flag(
@@ -160,18 +160,18 @@ pub static COMMANDS: &[Spec] = &[
                         "initial-memory-map-size",
                         Int,
                         "10737418240",
-                        "accepted, and without effect: nothing is mapped",
+                        "accepted for compatibility; has no effect",
                     ),
-                    flag("bump-revision", Int, "0", "by how much revisions go up"),
+                    flag("bump-revision", Int, "0", "amount to add to the revision"),
                     flag(
                         "mark-compacted",
                         Bool,
                         "false",
-                        "forget all revisions but the newest; required with --bump-revision",
+                        "mark all revisions but the latest as compacted; required with --bump-revision",
                     ),
                 ],
             ),
-            command("status", "<file or data directory>", "Prints what a snapshot holds", &[]),
+            command("status", "<file or data directory>", "Prints a snapshot's hash, revision, key count and size", &[]),
         ],
     },
     command("version", "", "Prints the version", &[]),

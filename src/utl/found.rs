@@ -1,7 +1,7 @@
-//! Writes the data directory of a member that begins with a database. The layout is etcd's, which
+//! Creates the data directory of a member that starts from a database. The layout is etcd's, which
 //! both servers accept.
 //!
-//! The directory is built beside its final place, and then renamed. So an interrupted restore
+//! The directory is built next to its final location and then renamed, so an interrupted restore
 //! leaves nothing that looks like a member.
 
 use std::collections::BTreeMap;
@@ -24,11 +24,11 @@ use crate::layered_disk::{LayeredDisk, Place};
 use crate::ownership::Owner;
 use crate::replace::{parent, rename_new, sync_dir};
 
-/// The beginning of a member's log.
+/// The initial contents of a member's log.
 pub struct Beginning {
     pub id: u64,
     pub cluster_id: u64,
-    /// Entries up to the state of the database.
+    /// The entries that precede the database's state: the initial membership.
     pub founding: Vec<WalEntry>,
     /// Position of the last entry that the database contains.
     pub applied: Position,
@@ -47,11 +47,11 @@ pub struct Position {
 }
 
 impl Beginning {
-    /// Makes the first member of a new cluster, or one of several that all begin with the same
+    /// Builds the log of a member of a new cluster, all of whose members start from the same
     /// database.
     ///
     /// # Errors
-    /// `name` is not among the members. The text is etcd's.
+    /// `name` is not one of the members. The message is etcd's.
     pub fn of_new_cluster(
         name: &str,
         members: &[Member],
@@ -99,10 +99,10 @@ fn added(member: &Member, index: u64) -> WalEntry {
     WalEntry { term: 1, index, data: codec::encode_entry(&entry) }
 }
 
-/// Checks that a place is free for a new member.
+/// Checks that a new member can be created at `paths`.
 ///
 /// # Errors
-/// There is data already. The text is etcd's.
+/// There is already data there. The message is etcd's.
 pub fn check_free(place: &Place) -> Result<(), String> {
     let dir = &place.data_dir;
     let is_free = match std::fs::read_dir(dir) {
@@ -123,12 +123,12 @@ pub fn check_free(place: &Place) -> Result<(), String> {
     }
 }
 
-/// Writes the member. `edits` are changes to the database. If this process is root, the files get
-/// the owner of the nearest directory that exists.
+/// Writes the member, applying `edits` to the database. If this process is root, the files get the
+/// owner of the nearest existing directory.
 ///
 /// # Errors
-/// The disk is full, the database is damaged, or a member is there already. The files that were
-/// written are removed, and no others.
+/// The disk is full, the database is damaged, or a member already exists there. Only the files that
+/// were written are removed.
 pub fn write(
     place: &Place,
     beginning: &Beginning,
@@ -146,7 +146,7 @@ pub fn write(
     result
 }
 
-/// `created` gets the directories that are created above the member and its WAL.
+/// Appends the parent directories that it creates for the member and its WAL to `created`.
 fn build(
     place: &Place,
     beginning: &Beginning,
@@ -180,7 +180,7 @@ fn build(
         .map_or(Ok(()), |owner| owner.give(building.path()))
         .and_then(|()| rename_new(building.path(), &member));
     if let (Err(_), Some(wal_dir)) = (&placed, wal_dir) {
-        // Back in the temporary directory, the new WAL is removed with it.
+        // Move the new WAL back so that it is removed with the temporary directory.
         let _ = rename_new(wal_dir, &new_wal);
     }
     placed
@@ -264,7 +264,7 @@ fn run(disk: &mut LayeredDisk, ops: &[DiskOp]) -> Result<(), String> {
     ops.iter().try_for_each(|op| disk.execute(op)).map_err(|error| error.to_string())
 }
 
-/// Makes a directory that only its owner can read, as the servers do.
+/// Creates a directory that only its owner can read, as the servers do.
 fn make_private(dir: &Path) -> Result<(), String> {
     use std::os::unix::fs::DirBuilderExt as _;
     let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
@@ -274,7 +274,7 @@ fn make_private(dir: &Path) -> Result<(), String> {
 /// Renames a file or directory, and syncs the directory that contains it.
 ///
 /// # Errors
-/// The file system refuses it. The text names both paths.
+/// The rename failed. The message names both paths.
 pub fn rename(from: &Path, to: &Path) -> Result<(), String> {
     std::fs::rename(from, to)
         .map_err(|error| format!("rename {} to {}: {error}", from.display(), to.display()))?;

@@ -1,4 +1,5 @@
-//! `hashkv`: the hash of a file's keys. Members compare their data by the same hash.
+//! `hashkv`: the hash of a file's key space, which is the hash that members use to compare their
+//! data.
 
 use std::ops::ControlFlow;
 
@@ -44,14 +45,14 @@ impl Values for Revisions<'_> {
     }
 }
 
-/// The hash at `revision`. 0 stands for the newest.
+/// Computes the hash at `revision`, where 0 means the latest.
 ///
 /// # Errors
 /// The file is damaged, or does not have this revision.
 pub fn hash_kv(database: &Database, revision: i64) -> Result<KvHash, String> {
     let text = |error: BoltError| error.to_string();
     let Some(bucket) = database.reader.bucket(b"key").map_err(text)? else {
-        return Err("no database of etcd: it has no bucket \"key\"".to_owned());
+        return Err("not an etcd database: bucket \"key\" is missing".to_owned());
     };
     let values = Revisions { database, bucket };
     let mut index = KeyIndex::new();

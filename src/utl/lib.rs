@@ -1,8 +1,7 @@
-//! Work on data while no server runs on it: examining and restoring snapshots, and repairing,
-//! converting and comparing data directories.
+//! Offline tools: inspect and restore snapshots, and repair, convert and compare data directories.
 //!
-//! All commands work on a bbolt database. A snapshot is one. From a data directory one is made, by
-//! opening the member without clients, peers and time.
+//! All commands operate on a bbolt database. A snapshot already is one. For a data directory, one
+//! is exported by opening the member without clients, peers or a real clock.
 
 pub mod arguments;
 pub mod commands;

@@ -1,4 +1,4 @@
-//! Log lines on stderr, in etcdutl's format for people.
+//! Log lines on stderr, in etcdutl's human-readable format.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

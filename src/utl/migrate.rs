@@ -1,8 +1,8 @@
-//! `migrate`: changes the storage version in etcd's database, which says what version of etcd may
-//! open it. It goes one minor version at a time.
+//! `migrate`: changes the storage version in etcd's database, which determines the etcd versions
+//! that may open it. It proceeds one minor version at a time.
 //!
-//! Nothing else in the database differs between 3.5 and 3.7. Data of Norn needs no migration: Norn
-//! opens what any of its versions wrote.
+//! Nothing else in the database differs between 3.5 and 3.7. Norn's data needs no migration,
+//! because Norn opens what any of its versions wrote.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +29,7 @@ pub const NEWEST: Version = (3, 7);
 const WRITES_VERSION: Version = (3, 6);
 
 /// # Errors
-/// The text is no version. The message is etcdutl's.
+/// `text` is not a version. The message is etcdutl's.
 pub fn parse(text: &str) -> Result<Version, String> {
     let parts: Option<Vec<u64>> = text.split('.').map(|part| part.parse().ok()).collect();
     match parts.as_deref() {
@@ -62,7 +62,7 @@ impl Migration {
                 return Ok(());
             }
             return Err(format!(
-                "this is data of Norn, which needs no migration. For an etcd to start on it, write it as one has it: nornutl export --data-dir {} --to DIR",
+                "this is a Norn data directory, which needs no migration. To start etcd on it, export it: nornutl export --data-dir {} --to DIR",
                 self.place.data_dir.display()
             ));
         }
@@ -92,7 +92,7 @@ impl Migration {
             }
             allowed => allowed?,
         }
-        // The steps differ in nothing but the version, so only the last one is written.
+        // The steps differ only in the version, so only the last one is written.
         self.write(&path, self.target)?;
         while now != self.target {
             now.1 = if self.target > now { now.1 + 1 } else { now.1 - 1 };
@@ -147,8 +147,7 @@ impl Migration {
     }
 }
 
-/// The storage version of a database. Without an explicit one, it follows from what the database
-/// contains.
+/// Returns a database's storage version. If none is stored, it is inferred from the contents.
 fn stored(database: &Database) -> Result<Version, String> {
     let text = |error: norn_storage::bbolt::BoltError| error.to_string();
     if let Some(version) = database.value("meta", b"storageVersion").map_err(text)? {

@@ -1,4 +1,4 @@
-//! A member that is opened without clients, peers and time, to read or change its data.
+//! A member opened without clients, peers or a real clock, to read or modify its data.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,8 +14,7 @@ use norn_storage::{Disk as _, FileName};
 use crate::layered_disk::{LayeredDisk, LayeredReader, Place};
 use crate::placeholder::is_placeholder;
 
-/// Longest pause in milliseconds that counts as work. If the next deadline is further away, nothing
-/// is left to do now.
+/// If the node's next deadline is further away than this, it is considered idle.
 const PAUSE_MS_MAX: u64 = 60_000;
 
 pub struct OfflineMember {
@@ -25,7 +24,7 @@ pub struct OfflineMember {
     place: Place,
 }
 
-/// The log entries that count.
+/// Which log entries to apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Entries {
     /// Entries that this member knows to be committed.
@@ -58,7 +57,7 @@ impl Ports for Answers {
 }
 
 impl OfflineMember {
-    /// Opens the member in `place` without changing it. New files go to `scratch`.
+    /// Opens the member in `place` without modifying it. New files go to `scratch`.
     ///
     /// # Errors
     /// The member could not start there: there is no log, or the data is damaged.
@@ -91,7 +90,7 @@ impl OfflineMember {
             Wal::exists(&disk, &config.wal_dir).map_err(|error| named(error.to_string()))?;
         if !has_log {
             return Err(format!(
-                "{}: no data directory of a member, it has no member/wal (a log that is elsewhere can be linked there)",
+                "{}: not a member's data directory: it has no member/wal (a log in another directory can be symlinked there)",
                 disk.shown().display()
             ));
         }
@@ -144,7 +143,7 @@ impl OfflineMember {
             }
             let next = self.host.turn(self.now, [], &mut self.answers);
             if next.since(self.now) > PAUSE_MS_MAX && self.answers.replies.is_empty() {
-                return Err("this takes other members".to_owned());
+                return Err("this requires other members".to_owned());
             }
             self.now = next.max(self.now + 1).min(self.now + 1_000);
         }
@@ -176,11 +175,11 @@ fn commit_all(disk: &mut LayeredDisk, dir: &FileName) -> Result<(), String> {
     ops.iter().try_for_each(|op| disk.execute(op)).map_err(|error| error.to_string())
 }
 
-/// The file with etcd's data. In a data directory of Norn a placeholder has this name, which keeps
-/// etcd from starting there.
+/// The path of etcd's database. In a Norn data directory it holds a placeholder, which keeps etcd
+/// from starting there.
 pub const ETCD_DATABASE: &str = "member/snap/db";
 
-/// Whether the last server with this data was etcd.
+/// Whether the directory was last used by etcd.
 pub fn is_of_etcd(place: &Place) -> bool {
     let database = place.path(&FileName::new(ETCD_DATABASE));
     database.is_file()
@@ -188,7 +187,7 @@ pub fn is_of_etcd(place: &Place) -> bool {
         && !place.path(&FileName::new("member/rev")).exists()
 }
 
-/// Adds the remedy to the reason why the member in `place` cannot be read.
+/// Appends the remedy to an error from reading the member in `place`.
 pub(crate) fn with_salvage_hint(reason: &str, place: &Place) -> String {
     if !place.path(&FileName::new("member")).is_dir() {
         return reason.to_owned();

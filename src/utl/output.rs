@@ -1,4 +1,4 @@
-//! The results of commands, in four output formats.
+//! Formats command results in the four output formats.
 
 use norn_command::exit::{self, Exit, Outcome};
 use norn_command::table::boxed;
@@ -32,7 +32,7 @@ impl Form {
     }
 }
 
-/// A value with its three names: in JSON, in the list of fields, and in the head of a table.
+/// A value with its three labels: for JSON, for the fields format, and for the table header.
 struct Column {
     json: &'static str,
     field: &'static str,
@@ -43,7 +43,7 @@ struct Column {
 enum Value {
     Number(i64),
     Text(String),
-    /// A number that has another form in output for people.
+    /// A number with a separate human-readable form.
     Shown(i64, String),
 }
 
@@ -77,7 +77,7 @@ fn render(form: Form, columns: &[Column]) -> String {
     match form {
         Form::Simple => each(&Column::shown, ", ") + "\n",
         Form::Json => format!("{{{}}}\n", each(&|c| format!("\"{}\":{}", c.json, c.plain()), ",")),
-        // Texts have no quotes in this format.
+        // Strings are not quoted in this format.
         Form::Fields => each(&|c| format!("\"{}\" : {}", c.field, c.bare()), "\n") + "\n",
         Form::Table => {
             let head: Vec<&str> = columns.iter().map(|column| column.head).collect();

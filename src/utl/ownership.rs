@@ -1,5 +1,5 @@
-//! The owner of files that root writes for a server. They are private, so a server that runs as
-//! another user cannot open them unless they are given to that user.
+//! Ownership of the files that root writes for a server. They are private, so a server running as
+//! another user cannot open them unless they are chowned to that user.
 
 use std::os::unix::fs::{MetadataExt as _, lchown};
 use std::path::Path;
@@ -16,8 +16,8 @@ pub(crate) struct Owner {
 }
 
 impl Owner {
-    /// The owner of `path`, or of the nearest directory above it that exists. `None`: new files
-    /// keep their owner, because this process is not root, or that owner is.
+    /// The owner of `path`, or of its nearest existing ancestor. Returns `None` if no chown is
+    /// needed because this process is not root or that owner is.
     pub(crate) fn for_files_at(path: &Path) -> Option<Owner> {
         let path = std::path::absolute(path).ok()?;
         let metadata = path.ancestors().find_map(|path| path.metadata().ok())?;
@@ -25,9 +25,9 @@ impl Owner {
         (rustix::process::geteuid().is_root() && owner.uid != ROOT).then_some(owner)
     }
 
-    /// Gives this owner everything of root at and below `path`. Links are left alone, because they
-    /// could lead to files that are not the member's. A directory is given away last, so that its
-    /// new owner cannot change it meanwhile.
+    /// Recursively chowns everything that root owns at `path`. Links are skipped, because they
+    /// could lead outside the member. A directory is chowned last, so that its new owner cannot
+    /// change it in the meantime.
     pub(crate) fn give(self, path: &Path) -> Result<(), String> {
         let failed = |error: std::io::Error| format!("chown {}: {error}", path.display());
         let metadata = path.symlink_metadata().map_err(failed)?;
@@ -43,7 +43,7 @@ impl Owner {
         Ok(())
     }
 
-    /// Gives this owner `path`, but nothing below it.
+    /// Chowns `path` only, not its contents.
     pub(crate) fn give_one(self, path: &Path) -> Result<(), String> {
         match lchown(path, Some(self.uid), Some(self.gid)) {
             // Root may lack the capability. `report` then prints the command.

@@ -17,11 +17,11 @@ pub(crate) fn is_placeholder(path: &Path) -> bool {
             && start == TEXT.as_bytes())
 }
 
-/// The path that a command works on. Runbooks for etcd name `DATA/member/snap/db`; for a
-/// placeholder that means the data directory `DATA`.
+/// Resolves the path that a command operates on. Runbooks for etcd name `DATA/member/snap/db`,
+/// which for a placeholder means the data directory `DATA`.
 ///
 /// # Errors
-/// `path` is a copy of the text file.
+/// `path` is a copy of the placeholder file.
 pub(crate) fn resolve(path: &Path) -> Result<PathBuf, String> {
     if !is_placeholder(path) {
         return Ok(path.to_owned());

@@ -1,5 +1,5 @@
-//! `recover`: makes a new cluster when a quorum is lost for ever. It begins with the remaining data
-//! that loses least.
+//! `recover`: creates a new cluster after quorum is permanently lost, from the surviving data that
+//! loses the fewest writes.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -13,16 +13,16 @@ use crate::offline_member::{Entries, OfflineMember};
 use crate::replace::{name_to_keep, rename_new};
 use crate::{placeholder, restore, source};
 
-/// Number by which revisions are raised if writes may be lost. It is more than a cluster writes
-/// before the loss is noticed. So clients that remember a lost revision read everything again, and
-/// do not confuse a new revision with a lost one of the same number.
+/// The revision bump when writes may be lost. It exceeds what a cluster writes before the loss is
+/// noticed, so clients that remember a lost revision resynchronize instead of confusing it with a
+/// new one of the same number.
 pub const BUMP_AFTER_LOSS: u64 = 1_000_000_000;
 
-/// A data directory or a snapshot that is left of the old cluster.
+/// A surviving data directory or snapshot of the old cluster.
 #[derive(Clone, Debug)]
 pub struct Remains {
     pub path: PathBuf,
-    /// The member of the data directory. `None`: this is a snapshot.
+    /// The member that owns the data directory, or `None` for a snapshot.
     pub member: Option<Identity>,
     /// Term and index of the last entry.
     pub term: u64,
@@ -87,7 +87,7 @@ impl Remains {
             .map_or_else(|| format!("{id:x}"), |member| member.name.clone())
     }
 
-    /// The name of the member for people, or "a snapshot".
+    /// The member's display name, or "a snapshot".
     pub fn owner(&self) -> String {
         self.member.map_or_else(|| "a snapshot".to_owned(), |own| self.name_of(own.id))
     }
@@ -96,7 +96,7 @@ impl Remains {
 /// Whether acknowledged writes may be lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Loss {
-    /// No write is lost: each quorum includes a member whose data is left, and the newest log has
+    /// No write is lost: every quorum includes a surviving member, and the newest log has
     /// everything that any of them acknowledged.
     Nothing,
     /// Writes may be lost: these members are gone, and together they could acknowledge writes
@@ -106,21 +106,21 @@ pub enum Loss {
     SinceSnapshot,
 }
 
-/// Chooses the data that loses least. Returns also what may be lost.
+/// Chooses the candidate that loses the fewest writes, and returns what may be lost.
 ///
 /// # Errors
-/// There is no data, or it is from different clusters.
+/// There are no candidates, or they are from different clusters.
 pub fn choose(all: &[Remains]) -> Result<(&Remains, Loss), String> {
     let clusters: BTreeSet<u64> =
         all.iter().filter_map(|one| Some(one.member?.cluster_id)).collect();
     if clusters.len() > 1 {
         let ids: Vec<String> = clusters.iter().map(|id| format!("{id:x}")).collect();
         return Err(format!(
-            "these directories are of different clusters ({}): name those of one",
+            "these directories belong to different clusters ({}): pass only those of one cluster",
             ids.join(", ")
         ));
     }
-    // Logs are compared as by raft: a later term counts more than a longer log. Snapshots have only
+    // Compare logs as raft does: a higher term wins over a longer log. Snapshots contain only
     // committed entries.
     let best = all
         .iter()
@@ -150,8 +150,8 @@ pub fn replace(data_dir: &Path, new: &Path) -> Result<PathBuf, String> {
     let kept = name_to_keep(&member, "recovery")?;
     let new_member = new.join("member");
     let cwd = rustix::fs::CWD;
-    // The two are exchanged in one step, so that there is always a member. A server that found none
-    // would begin an empty cluster.
+    // Exchange the two atomically, so that a member always exists. A server that found none would
+    // bootstrap an empty cluster.
     match rustix::fs::renameat_with(
         cwd,
         &new_member,

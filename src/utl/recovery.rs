@@ -1,5 +1,5 @@
-//! The dialogue of `recover`. It shows what data is left, what may be lost, and what will be done.
-//! Nothing changes before the user agrees.
+//! The interactive part of `recover`. It shows the surviving data, what may be lost and the plan.
+//! Nothing changes until the user confirms.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -78,7 +78,7 @@ fn is_agreed() -> Result<bool, String> {
     Ok(answer.trim() == "yes")
 }
 
-/// The steps that the user has to agree to.
+/// The recovery plan that the user has to confirm.
 struct Plan<'a> {
     best: &'a Remains,
     /// The report of the salvage, if `best` is damaged.
@@ -87,7 +87,7 @@ struct Plan<'a> {
     urls: Vec<String>,
     token: String,
     bump_revision: u64,
-    /// Target directory. `None`: the new member replaces the old one.
+    /// The target directory. If `None`, the new member replaces the old one.
     to: Option<Place>,
 }
 
@@ -147,8 +147,8 @@ impl Plan<'_> {
             salvage_report: input.salvaged.as_ref().map(|salvaged| salvaged.report.to_string()),
             name,
             urls,
-            // A new token gives the cluster new ids, so members of the old cluster that come back
-            // are not taken for new ones.
+            // A new token gives the cluster new IDs, so returning members of the old cluster are
+            // not mistaken for new ones.
             token: given("initial-cluster-token")
                 .unwrap_or_else(|| format!("recovered-{}", now.as_secs())),
             bump_revision,
@@ -202,7 +202,7 @@ impl Plan<'_> {
         text
     }
 
-    /// Carries out the plan. Returns the path where the old member is kept, if it had to move.
+    /// Executes the plan. Returns where the old member was moved, if it was.
     fn carry_out(&self, database: &Path) -> Result<Option<PathBuf>, String> {
         let database = Database::open(database)?;
         let cluster = BTreeMap::from([(self.name.clone(), self.urls.clone())]);
@@ -243,7 +243,7 @@ impl Plan<'_> {
         }
         let mut cluster = entries(&self.name, &self.urls);
         for member in others {
-            // A member that has never run has not told its name.
+            // A member that has never run has not published its name.
             let id = format!("{:x}", member.id);
             let name = if member.name.is_empty() { &id } else { &member.name };
             let urls = member.peer_urls.join(",");
@@ -257,7 +257,7 @@ impl Plan<'_> {
         text
     }
 
-    /// Whether this member of the old cluster is the one that the new cluster begins with.
+    /// Whether this member of the old cluster is the one that the new cluster starts with.
     fn is_it(&self, member: &Member) -> bool {
         match self.best.member {
             Some(own) => member.id == own.id,

@@ -1,4 +1,4 @@
-//! The arguments of `recover`: snapshots, sound data directories, and damaged ones, which are
+//! The inputs of `recover`: snapshots, intact data directories, and damaged ones, which are
 //! salvaged.
 
 use std::path::Path;
@@ -67,8 +67,8 @@ impl Input {
         }
     }
 
-    /// Whether this is damaged, and `other` is sound and the better choice: it is as new, or it is
-    /// a member's directory and this one has gaps.
+    /// Whether this input is damaged and the intact `other` is preferable: it is at least as new,
+    /// or it is a member's directory and this one has gaps.
     fn yields_to(&self, other: &Input) -> bool {
         let (Some(salvaged), None) = (&self.salvaged, &other.salvaged) else { return false };
         let (own, other) = (&self.remains, &other.remains);
@@ -77,8 +77,8 @@ impl Input {
     }
 }
 
-/// Chooses the input that loses least, and reads all of its data. Returns its position, what may be
-/// lost, and the database.
+/// Chooses the input that loses the fewest writes and reads all its data. Returns its index, what
+/// may be lost, and the database.
 pub(crate) fn choose(
     all: &mut Vec<Input>,
     timeout: Duration,

@@ -9,8 +9,8 @@ use tempfile::TempPath;
 
 use crate::ownership::Owner;
 
-/// Most members that recoveries keep in one data directory. Each is as large as the data, so a
-/// command that runs in a loop must fail before it fills the disk.
+/// Maximum number of old members that recoveries keep in one data directory. Each is as large as
+/// the data, so a command that runs in a loop must fail before it fills the disk.
 const KEPT_MAX: u32 = 10;
 
 /// The directory that holds `path`.
@@ -54,9 +54,9 @@ pub(crate) fn name_to_keep(path: &Path, command: &str) -> Result<PathBuf, String
     })
 }
 
-/// Replaces the file `path` by the one that `write` fills, with the same owner. Returns the name
-/// under which the old one is kept, until the same command runs again: it may run on a schedule.
-/// At every moment `path` is one of the two.
+/// Atomically replaces `path` with the file that `write` fills, keeping its owner. Returns the path
+/// of the backup, which the next run of the same command overwrites, because it may run on a
+/// schedule.
 pub(crate) fn replace_file(
     path: &Path,
     command: &str,

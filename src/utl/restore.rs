@@ -1,4 +1,4 @@
-//! `snapshot restore`: begins a new cluster with the data of a snapshot.
+//! `snapshot restore`: creates a member of a new cluster from a snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -13,8 +13,8 @@ use crate::found::{self, Beginning, Position};
 use crate::layered_disk::Place;
 use crate::{log, restored_id};
 
-/// Highest revision with which a new cluster may begin. Members accept revisions up to twice this
-/// number from each other, so there is room for everything that will be written.
+/// The highest revision that a new cluster may start with. Members accept revisions up to twice
+/// this from each other, which leaves headroom for all future writes.
 const LATEST_MAX: i64 = Revision::MAIN_MAX / 2;
 
 /// Options of the new cluster.
@@ -23,8 +23,8 @@ pub struct Restore<'a> {
     /// Peer URLs by member name.
     pub cluster: &'a BTreeMap<String, Vec<String>>,
     pub token: &'a str,
-    /// Number by which revisions are raised, so that clients with watches and caches do not take
-    /// new revisions for old ones.
+    /// Added to the revision so that clients with watches and caches do not mistake new revisions
+    /// for old ones.
     pub bump_revision: u64,
     pub mark_compacted: bool,
 }
@@ -39,7 +39,8 @@ impl Restore<'_> {
     /// Writes the member's data directory.
     ///
     /// # Errors
-    /// The options, the snapshot or the disk are at fault. The files that were written are removed.
+    /// The options or the snapshot are invalid, or the disk failed. The files that were written are
+    /// removed.
     pub fn run(&self, from: &Database, to: &Place) -> Result<Restored, String> {
         let member = |(name, urls): (&String, &Vec<String>)| {
             Member::new(name, urls.clone(), self.token, None)
@@ -124,7 +125,7 @@ pub fn last_revision(database: &Database) -> Result<i64, String> {
 /// Opens a snapshot to restore it.
 ///
 /// # Errors
-/// The file is no database, or its checksum is missing or wrong. The text is etcdutl's.
+/// The file is not a database, or its checksum is missing or wrong. The message is etcdutl's.
 pub fn open(path: &Path, skips_hash_check: bool) -> Result<Database, String> {
     let database = Database::open(path)?;
     if !skips_hash_check {

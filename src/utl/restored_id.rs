@@ -1,9 +1,9 @@
 //! The id of a restored cluster.
 //!
-//! etcd derives it from the member ids, and those from peer URLs and the token. A restore with the
-//! old URLs and token so repeats the old id, and a member that still has its old data directory
-//! joins the restored cluster and serves other data. In that case the id also depends on the
-//! snapshot. In all others it is etcd's.
+//! etcd derives it from the member IDs, and those from the peer URLs and the token. A restore with
+//! the old URLs and token therefore repeats the old ID, and a member that still has its old data
+//! directory joins the restored cluster and serves different data. In that case the ID also depends
+//! on the snapshot. Otherwise it is etcd's.
 
 use std::ops::ControlFlow;
 
@@ -41,7 +41,7 @@ pub(crate) fn choose(
     Ok(u64::from_be_bytes(*hash.finalize().first_chunk().expect("a digest has 32 bytes")))
 }
 
-/// Hashes buckets, keys and values, so that the layout of the pages does not count.
+/// Hashes buckets, keys and values, so that the page layout does not matter.
 fn add_contents(snapshot: &Database, hash: &mut Sha256) -> Result<(), BoltError> {
     let mut add = |bytes: &[u8]| {
         hash.update((bytes.len() as u64).to_be_bytes());

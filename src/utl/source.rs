@@ -12,10 +12,10 @@ use crate::layered_disk::lock::{DirectoryLock, lock_for_reading};
 use crate::offline_member::{Entries, OfflineMember, with_salvage_hint};
 use crate::placeholder;
 
-/// A database. If it was made from a data directory, it is in a temporary folder.
+/// A database file. If it was exported from a data directory, it is in a temporary directory.
 pub struct Source {
     pub path: PathBuf,
-    /// Whether the database was made just now. Then it needs no checksum.
+    /// Whether the database was just exported, in which case it needs no checksum.
     pub is_fresh: bool,
     _scratch: Option<TempDir>,
     /// The file, if it existed before. It stays locked.
@@ -23,8 +23,8 @@ pub struct Source {
 }
 
 impl Source {
-    /// Opens the data at `path`. A data directory does not change: its content is written to a
-    /// database in a temporary folder.
+    /// Opens the data at `path`. A data directory is not modified: its content is exported to a
+    /// temporary database.
     ///
     /// # Errors
     /// The data is damaged, a member is running with it, or the disk is full.
@@ -57,10 +57,10 @@ impl Source {
     }
 }
 
-/// Makes a temporary folder for databases. `TMPDIR` says where.
+/// Creates a temporary directory for databases under `TMPDIR`.
 ///
 /// # Errors
-/// No folder can be made there.
+/// The directory cannot be created.
 pub fn scratch() -> Result<TempDir, String> {
     tempfile::Builder::new().prefix("nornutl-").tempdir().map_err(|error| {
         format!("{}: {error}; TMPDIR can name another directory", std::env::temp_dir().display())

@@ -1,5 +1,4 @@
-//! `snapshot status`: the content of a snapshot in numbers, and a hash that tells two snapshots
-//! apart.
+//! `snapshot status`: a snapshot's statistics, and a hash that distinguishes snapshots.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -24,7 +23,7 @@ pub struct Status {
 /// Reads the whole database.
 ///
 /// # Errors
-/// The database is damaged. The text is etcdutl's.
+/// The database is damaged. The message is etcdutl's.
 pub fn status(database: &Database) -> Result<Status, String> {
     read(database)
         .map_err(|error| format!("snapshot file integrity check failed. 1 errors found.\n{error}"))

@@ -1,4 +1,4 @@
-//! The command `salvage`: flags in, a snapshot file and the report out.
+//! The `salvage` command: parses its flags, writes the snapshot and prints the report.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ pub(crate) fn run(line: &Line) -> Outcome {
     let wal_dir = Some(line.text("wal-dir")).filter(|dir| !dir.is_empty()).map(PathBuf::from);
     let place = Place { data_dir, wal_dir };
     check_output(output, &place).map_err(error)?;
-    // Created first, so that an unwritable place is reported before the long work.
+    // Create it first, so that an unwritable location is reported before the slow work.
     let temporary = replace::temporary_beside(output).map_err(error)?;
     let auth_loss = if line.bool("accept-auth-loss") { AuthLoss::Accept } else { AuthLoss::Refuse };
     let _lock = DirectoryLock::of_tool(&place, patience(line)).map_err(error)?;

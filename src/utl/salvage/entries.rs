@@ -1,4 +1,4 @@
-//! The entries of a salvaged WAL: which of them continue a state, and what they ask for.
+//! Inspects the entries of a salvaged WAL: which of them continue a state, and what they write.
 
 use bytes::Bytes;
 use norn_node::{AuthRequest, Command, CommandHeader};
@@ -7,8 +7,8 @@ use norn_raft::{EntryKind, codec};
 use norn_storage::wal::WalEntry;
 use norn_storage::wal::salvage::SalvagedWal;
 
-/// The entries that follow entry `index` without a gap. `term` is the term of that entry, if it is
-/// known. There are none if the WAL has another history.
+/// The entries that follow entry `index` without a gap. `term` is that entry's term, if known.
+/// Returns nothing if the WAL has a different history.
 pub(super) fn after(wal: &SalvagedWal, index: u64, term: Option<u64>) -> Vec<&WalEntry> {
     // A restore writes a snapshot record in term 1, for data that no entry has produced.
     let is_restored_later = wal.snapshots.iter().any(|at| at.term == 1 && at.index > index);
@@ -19,7 +19,7 @@ pub(super) fn after(wal: &SalvagedWal, index: u64, term: Option<u64>) -> Vec<&Wa
     (index + 1..).map_while(|index| wal.entries.get(&index)).collect()
 }
 
-/// The request in an entry. `None`: it is empty, or a membership change.
+/// Decodes the request in an entry. Returns `None` for an empty entry or a membership change.
 pub(super) fn request(entry: &WalEntry) -> Option<(CommandHeader, Command)> {
     let entry = codec::decode_entry(entry.data.clone()).ok()?;
     (entry.kind == EntryKind::Normal).then(|| Command::decode(entry.data).ok()).flatten()
@@ -32,7 +32,7 @@ pub(super) fn shows_auth(entry: &WalEntry) -> bool {
     })
 }
 
-/// A change that an entry asks for. In a transaction it may depend on a comparison.
+/// A write requested by an entry. In a transaction it may depend on a comparison.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Write {
     Put { key: Bytes },

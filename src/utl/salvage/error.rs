@@ -19,7 +19,7 @@ pub(crate) enum SalvageError {
     OutputInDataDir {
         output: PathBuf,
     },
-    /// A temporary file or the output cannot be written or read. The text names the file.
+    /// A temporary file or the output cannot be written or read. The message names the file.
     File(String),
 }
 

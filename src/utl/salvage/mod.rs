@@ -2,7 +2,7 @@
 //! it, and reports what is lost.
 //!
 //! The damaged files are only ever read by the scanners of `norn_storage`. No node is opened on
-//! them, because a node refuses what it cannot trust.
+//! them, because a node rejects data that it cannot verify.
 
 mod command;
 mod entries;

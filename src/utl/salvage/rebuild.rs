@@ -6,7 +6,8 @@
 //! 2. Otherwise the store's intact records are kept. Each gap is filled by a replay from the state
 //!    before it, if the WAL has those entries. Then the entries after the store are applied.
 //!
-//! The result of a replay is used only as far as it agrees with the store's intact records.
+//! The result of a replay is used only to the extent that it agrees with the store's intact
+//! records.
 
 use std::collections::BTreeMap;
 
@@ -23,8 +24,8 @@ use super::entries::{self, Write};
 use super::replay::{Compactions, State, replay};
 use super::store::{SCHEDULED_COMPACTION, Store, revision};
 
-/// Most replays for filling gaps. Each one copies the whole store, and fills all gaps up to the
-/// next damage in the WAL.
+/// Maximum number of replays for filling gaps. Each one copies the whole store and fills all gaps
+/// up to the next damage in the WAL.
 const GAP_REPLAYS_MAX: usize = 16;
 
 pub(super) struct Rebuilt {
@@ -41,7 +42,8 @@ pub(super) struct Rebuilt {
     pub(super) failures: Vec<String>,
 }
 
-/// Afterwards the store has only the gaps that remain. `databases` are those in `member/snap`.
+/// Rebuilds the newest possible state. Afterwards the store lists only the gaps that remain.
+/// `databases` are those in `member/snap`.
 pub(super) fn rebuild(
     store: &mut Store<'_>,
     wal: &SalvagedWal,
@@ -75,8 +77,8 @@ impl<'a> Rebuilder<'a, '_> {
         self.store.log.points.len() - 1
     }
 
-    /// The last point up to this one at which a replay can begin. The batches of an unfinished
-    /// import have no index.
+    /// The last point at or before `point` from which a replay can start. The batches of an
+    /// unfinished import have no index.
     fn start_before(&self, point: usize, needs_tables: bool) -> usize {
         let points = &self.store.log.points[..=point];
         let start = points
@@ -90,7 +92,7 @@ impl<'a> Rebuilder<'a, '_> {
         entries::after(self.wal, point.applied_index, Some(point.term))
     }
 
-    /// The first method. `None`: it is not needed, or not possible.
+    /// Method 1 of the module documentation. Returns `None` if it is unnecessary or impossible.
     fn replay_all(
         &mut self,
         mut databases: Vec<State>,
@@ -161,7 +163,7 @@ impl<'a> Rebuilder<'a, '_> {
         replay(base, entries, mode).map_err(|reason| self.failures.push(failed(reason))).ok()
     }
 
-    /// The second method.
+    /// Method 2 of the module documentation.
     fn patch(mut self) -> Result<Rebuilt, String> {
         let at = self.last_point();
         let point = self.store.log.points[at].clone();
@@ -181,7 +183,7 @@ impl<'a> Rebuilder<'a, '_> {
         if !entries.is_empty() {
             let last_main = point.last_main.max(last_rebuilt(self.store));
             let base = self.store.state(at, &tables, last_main, false)?;
-            // Intact records of a damaged last batch must not be given up for a shorter WAL.
+            // Do not discard intact records of a damaged last batch in favour of a shorter WAL.
             if let Some(state) = self.try_replay(&base, &entries, Compactions::Apply)
                 && state.revision()? >= self.store.last_main()
                 && let comparison = self.store.compare(&state, last_main)?
@@ -279,8 +281,8 @@ impl<'a> Rebuilder<'a, '_> {
         Ok(())
     }
 
-    /// Tables for a replay from a point whose own are unknown: every lease that may have existed
-    /// then, no alarm, and authentication off.
+    /// Builds tables for a replay from a point whose tables are unknown: every lease that may have
+    /// existed then, no alarms, and authentication off.
     fn leases_for(&self, entries: &[&WalEntry]) -> Tables {
         let mut tables = self.store.log.tables_at(self.last_point());
         tables.retain(|(table, _), _| *table == Table::Lease);

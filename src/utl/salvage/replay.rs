@@ -1,7 +1,7 @@
 //! Applies WAL entries to a database, in a scratch member that shares no file with the damaged one.
 //!
-//! The scratch member is one of two, so it never has a quorum and appends nothing of its own.
-//! Membership changes are applied here and not by it: one of them could remove it.
+//! The scratch member is one of two voters, so it never has a quorum and appends nothing of its
+//! own. Membership changes are applied here rather than by it, because one of them could remove it.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ use crate::layered_disk::Place;
 use crate::offline_member::OfflineMember;
 use crate::{restore, source};
 
-/// The state after a raft entry. The fields count, not what the database says about them.
+/// The state after a raft entry. These fields take precedence over the values in the database.
 pub(super) struct State {
     pub(super) database: PathBuf,
     pub(super) index: u64,
@@ -101,13 +101,13 @@ pub(super) fn replay(
     let database = scratch.path().join("db");
     found::rename(&member.export()?, &database)?;
     drop(member);
-    // This frees the space early. What is left goes with the scratch directory.
+    // Free the space early. Anything left is removed with the scratch directory.
     let _ = std::fs::remove_dir_all(&place.data_dir);
     let (index, term) = entries.last().map_or((base.index, base.term), |e| (e.index, e.term));
     Ok(State { database, index, term, members, _scratch: Some(scratch) })
 }
 
-/// Applies a membership change, unless the cluster has refused it.
+/// Applies a membership change, unless the cluster rejected it.
 fn change_members(members: &mut Members, entry: &Entry) {
     let Ok(change) = codec::decode_conf_change(entry.data.clone()) else { return };
     let context: ChangeContext = serde_json::from_slice(&change.context).unwrap_or_default();

@@ -194,7 +194,7 @@ impl Report {
     }
 }
 
-/// What the loss of the record `lost` means for its key.
+/// Describes what the loss of the record `lost` means for its key.
 fn effect(newest: Option<&Newest>, lost: Revision, is_tombstone: Option<bool>) -> String {
     let main = lost.main;
     match (newest.filter(|newest| newest.revision > lost || !newest.is_tombstone), is_tombstone) {
@@ -214,7 +214,8 @@ fn effect(newest: Option<&Newest>, lost: Revision, is_tombstone: Option<bool>) -
     }
 }
 
-/// A range of lost records. If it begins within a transaction, that one may be complete.
+/// Describes a range of lost records. If it starts within a transaction, that transaction may be
+/// complete.
 fn describe(first: Revision, last: Revision) -> String {
     let whole_from = first.main + i64::from(first.sub > 0);
     let whole = match last.main {

@@ -1,5 +1,5 @@
-//! A salvage from beginning to end: reads the directory, decides about authentication, and writes
-//! the result as a database.
+//! The top level of a salvage: reads the directory, decides about authentication, and writes the
+//! result as a database.
 
 use std::path::Path;
 
@@ -41,7 +41,7 @@ pub(crate) enum AuthLoss {
 /// Everything that could be read from a data directory.
 pub(crate) struct Salvaged {
     pub(crate) report: Report,
-    /// The member according to the WAL. `None`: the WAL does not say.
+    /// The member according to the WAL, if the WAL identifies it.
     pub(crate) identity: Option<Identity>,
     state: State,
     turns_auth_off: bool,
@@ -113,7 +113,8 @@ impl Salvaged {
     }
 }
 
-/// Reads the ids in the WAL. A WAL of a member that the store does not know is not used.
+/// Reads the IDs in the WAL. Discards the WAL if it belongs to a member that the store does not
+/// know.
 fn identify(wal: &mut SalvagedWal, store: &Store<'_>) -> Option<Identity> {
     let metadata = pb::Metadata::decode(wal.metadata.clone()?).ok()?;
     let identity = Identity { id: metadata.node_id(), cluster_id: metadata.cluster_id() };

@@ -1,4 +1,5 @@
-//! The salvaged revision log as keys: which records count, and a database of them.
+//! A key-level view of the salvaged revision log: decides which records are live, and writes them
+//! as a database.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -15,7 +16,7 @@ use crate::database;
 use crate::layered_disk::LayeredDisk;
 use crate::source;
 
-/// Records from elsewhere, by revision: whether it is a tombstone, and the value.
+/// Records from outside the revision log, by revision: the tombstone flag and the value.
 pub(super) type Records = BTreeMap<Revision, (bool, Bytes)>;
 
 pub(super) const SCHEDULED_COMPACTION: &[u8] = b"scheduledCompactRev";
@@ -44,7 +45,7 @@ impl<'a> Store<'a> {
 
     fn read(&self, record: &IntactRecord) -> Result<Bytes, String> {
         self.log.read(self.disk, record).map_err(|damage| {
-            format!("{}: {}; copy the directory to a sound disk first", damage.file, damage.what)
+            format!("{}: {}; copy the directory to a healthy disk first", damage.file, damage.what)
         })
     }
 
@@ -69,9 +70,9 @@ impl<'a> Store<'a> {
         }
     }
 
-    /// Drops the dead ones among the records that no `.live` file lists: those whose file is lost,
-    /// and rebuilt ones. Returns the keys that stay in doubt: they may have been deleted by a
-    /// tombstone that a compaction has removed.
+    /// Determines the liveness of records that no `.live` file lists, either because the file is
+    /// lost or because they were rebuilt, and drops the dead ones. Returns the keys that remain in
+    /// doubt because a compaction may have removed their tombstone.
     pub(super) fn resolve_liveness(&mut self) -> Result<BTreeMap<Bytes, Revision>, String> {
         let mut doubtful = BTreeMap::new();
         let is_known = |record: &IntactRecord| record.liveness != Liveness::Unknown;
@@ -112,7 +113,7 @@ impl<'a> Store<'a> {
         Ok(doubtful)
     }
 
-    /// Whether the index image has this revision. `None`: there is no image that is new enough.
+    /// Whether the index image has this revision. `None` if no image is new enough.
     fn is_in_image(&self, key: &[u8], revision: Revision) -> Option<bool> {
         let (_, index) = self.image.as_ref().filter(|(main, _)| revision.main <= *main)?;
         let history = index.history(key);

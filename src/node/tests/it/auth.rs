@@ -1,5 +1,5 @@
-//! Users, roles and their permissions. Passwords are hashed before the node gets them, so any word
-//! will do as a hash.
+//! Users, roles and permissions. Passwords are hashed before they reach the node, so any string
+//! works as a hash.
 
 use norn_node::{AuthCall, Config, Credentials, Error, Input, Method, StreamId};
 use norn_proto::authpb::{Permission, permission};
@@ -8,7 +8,7 @@ use prost::Message;
 
 use crate::world::{World, bytes, put, watch};
 
-/// The hash "secret", in the form in which requests have it.
+/// The hash "secret", base64-encoded as in requests.
 const HASH: &str = "c2VjcmV0";
 
 fn add_user(world: &mut World, id: u64, name: &str) -> Result<(), Error> {
@@ -41,7 +41,7 @@ fn enable(world: &mut World, id: u64) -> Result<(), Error> {
     reply.map(|_| ())
 }
 
-/// Gets a token as the server does, once it has found the password right.
+/// Obtains a token as the server does after it has verified the password.
 fn authenticate(world: &mut World, id: u64, name: &str) -> Credentials {
     let simple_token = format!("{:a>16}", name);
     let name = name.to_owned();
@@ -96,7 +96,7 @@ fn who_may_read_and_write_which_keys() {
         pb::RangeRequest { key: bytes("a"), serializable: true, ..Default::default() };
     let reply = world.call::<pb::RangeResponse>(id, Method::Range, &serializable);
     assert_eq!(reply, Err(Error::PermissionDenied));
-    // The previous value is read, and that must be allowed.
+    // Returning the previous value requires read permission.
     let prev_kv = |key| pb::PutRequest { prev_kv: true, ..put(key, "2") };
     assert_eq!(write(&mut world, id, &prev_kv("a")), Err(Error::PermissionDenied));
     assert_eq!(write(&mut world, id, &prev_kv("b")), Ok(()));
@@ -107,8 +107,8 @@ fn who_may_read_and_write_which_keys() {
     assert_eq!(get(&mut world, id, "b", ""), Err(Error::PermissionDenied));
 }
 
-/// Permissions are needed for the branch that is not taken, too. Otherwise a client could find out
-/// things by asking for it.
+/// The branch that is not taken needs permissions too. Otherwise a client could use it to probe
+/// keys.
 #[test]
 fn a_transaction_needs_what_either_branch_needs() {
     let (mut world, id) = guarded(1, |_| {});
@@ -131,7 +131,7 @@ fn a_transaction_needs_what_either_branch_needs() {
     assert_eq!(txn(&["a"], &[], Some("d")), Ok(true));
 }
 
-/// A user who can end a lease can delete its keys.
+/// Revoking a lease deletes its keys.
 #[test]
 fn a_lease_belongs_to_those_who_may_write_its_keys() {
     let (mut world, id) = guarded(1, |_| {});
@@ -154,7 +154,7 @@ fn a_lease_belongs_to_those_who_may_write_its_keys() {
     let revoke = pb::LeaseRevokeRequest { id: 7 };
     let revoked = world.call::<pb::LeaseRevokeResponse>(id, Method::LeaseRevoke, &revoke);
     assert_eq!(revoked, Err(Error::PermissionDenied));
-    // The server ends the lease all the same when it runs out.
+    // The server still revokes the lease when it expires.
     world.by = root;
     world.run_until("the lease has ended", |world| world.node(id).lessor().is_empty());
     assert_eq!(get(&mut world, id, "a", "z"), Ok(0));
@@ -220,13 +220,13 @@ fn a_token_is_good_at_every_member_until_nobody_uses_it() {
     let token = authenticate(&mut world, leader, "alice");
     world.by = token.clone();
     assert_eq!(get(&mut world, other, "b", ""), Ok(0));
-    // A token that is used at one member only ends at the others.
+    // A token that is used on only one member expires on the others.
     for _ in 0..4 {
         world.run(1_000);
         assert_eq!(get(&mut world, leader, "b", ""), Ok(0));
     }
     assert_eq!(get(&mut world, other, "b", ""), Err(Error::InvalidAuthToken));
-    // A restart forgets tokens, but no users.
+    // A restart drops tokens but keeps users.
     world.crash(leader, 1);
     world.start(leader);
     world.until_serving();
@@ -278,12 +278,12 @@ fn a_token_that_comes_too_early_is_waited_for() {
     assert!(!world.nodes[&late].seen.replies.contains_key(&asked), "it cannot know yet");
     world.cut.clear();
     assert!(world.finish::<pb::RangeResponse>(late, asked).is_ok());
-    // An index that never comes is refused in the end.
+    // A token with an index that is never reached is eventually rejected.
     world.by = Credentials::Token("abcdefghijklmnop.99999999".into());
     assert_eq!(get(&mut world, late, "b", ""), Err(Error::InvalidAuthToken));
 }
 
-/// Permissions from the time when an entry was proposed do not count.
+/// The permissions at the time of the proposal do not count.
 #[test]
 fn the_log_is_judged_as_it_is_applied() {
     let (mut world, id) = guarded(1, |_| {});

@@ -1,4 +1,4 @@
-//! Three nodes: replication, changes of leader, snapshots, membership.
+//! Three nodes: replication, leader changes, snapshots and membership.
 
 use norn_node::{Config, Error, Host, Input, Method, Node, NodeEvent, Start};
 use norn_proto::etcdserverpb as pb;
@@ -51,7 +51,8 @@ fn nobody_else_speaks_for_a_member_or_its_disk() {
         world.input(leader, Input::Peer(Message { from, term, entries, ..message }));
     }
     assert_eq!(world.node(leader).raft().status(), before);
-    // A proposal that this member gave to an earlier leader comes back when it leads itself.
+    // A proposal that this member forwarded to an earlier leader may come back once it is the
+    // leader itself.
     let (from, entries) = (NodeId(leader), vec![Entry::default()]);
     let message = Message::new(MessageKind::Prop, NodeId(leader));
     world.input(leader, Input::Peer(Message { from, entries, ..message }));
@@ -218,7 +219,7 @@ fn a_learner_is_told_of_many_writes_at_once() {
             .collect();
         world.settle();
         for call in calls {
-            assert!(world.nodes[&leader].seen.replies.contains_key(&call), "nobody waits for it");
+            assert!(world.nodes[&leader].seen.replies.contains_key(&call), "writes do not wait for the learner");
         }
     };
     let before = matched(&world, learner);
@@ -231,7 +232,7 @@ fn a_learner_is_told_of_many_writes_at_once() {
     assert_eq!(matched(&world, learner), before + 20);
 
     put_all(&mut world, &["v".repeat(70_000)]);
-    assert_eq!(matched(&world, learner), before + 21, "that is company enough");
+    assert_eq!(matched(&world, learner), before + 21, "a full batch is sent immediately");
     world.run(20);
     until_equal(&mut world);
 }
@@ -253,8 +254,8 @@ fn a_learner_catches_up_twice_as_fast_as_the_log_grows() {
     let behind = |w: &World| w.node(leader).applied() - w.node(learner).applied();
     put_some(&mut world, 400);
     assert!((390..400).contains(&behind(&world)), "no time has passed");
-    // Number of values that the learner gets while the log grows by `values` every ten
-    // milliseconds, six times.
+    // Returns how many values the learner receives while the log grows by `values` every 10 ms, six
+    // times.
     let gets = |world: &mut World, values: usize| {
         world.run(10);
         let before = world.node(learner).applied();
@@ -264,14 +265,14 @@ fn a_learner_catches_up_twice_as_fast_as_the_log_grows() {
         }
         world.node(learner).applied() - before
     };
-    // The learner has first got a megabyte, because the log had grown by four.
+    // The learner first received a megabyte, because the log had grown by four.
     assert_eq!(gets(&mut world, 1), 16, "10 kB, and 16 KiB more");
     assert_eq!(gets(&mut world, 10), 120, "as much again");
     assert!(behind(&world) > 150);
     world.most_at_once.clear();
     world.run(200);
     let most = world.most_at_once[&(leader, learner)] / KB;
-    assert!((262..=320).contains(&most), "nobody asks any more: {most}");
+    assert!((262..=320).contains(&most), "clients are idle: {most}");
     until_equal(&mut world);
 }
 
@@ -323,7 +324,7 @@ fn a_leader_with_a_slow_disk_answers_about_a_lease_when_it_has_caught_up() {
     let _: pb::PutResponse = world.call(follower, Method::Put, &leased).unwrap();
     assert!(world.node(leader).applied() < world.node(follower).applied());
 
-    // The leader is too slow, and says so.
+    // The leader lags too far behind and returns a timeout.
     let ask = pb::LeaseTimeToLiveRequest { id: 7, keys: true };
     let renew = pb::LeaseKeepAliveRequest { id: 7 };
     let late: Result<pb::LeaseTimeToLiveResponse, Error> =
@@ -342,7 +343,7 @@ fn a_leader_with_a_slow_disk_answers_about_a_lease_when_it_has_caught_up() {
     assert_eq!(reply.ttl, 600);
 }
 
-/// A member that kept only some of the founders would know too few to ever hear of the others.
+/// A member that persisted only some of the initial members would never learn of the others.
 #[test]
 fn a_founding_cut_short_is_done_again() {
     let whole = World::new(3, |config| config.wal_segment_bytes = 8 << 10);
@@ -354,7 +355,7 @@ fn a_founding_cut_short_is_done_again() {
     let node = Node::open(&mut disk, reader, config.clone(), whole.now).unwrap();
     let mut host = Host::new(node, disk.clone());
     host.turn(whole.now, [Input::Wake], &mut Seen::default());
-    assert!(disk.step(DiskQueue::Log), "the founding members are on their way to the disk");
+    assert!(disk.step(DiskQueue::Log), "the initial members are being written");
     for mut image in disk.crash_images() {
         let reader = image.clone();
         let node = Node::open(&mut image, reader, config.clone(), whole.now).unwrap();
@@ -403,7 +404,7 @@ fn a_membership_change_waits_for_a_leader_as_long_as_its_caller_does() {
     world.run(20_000);
     world.input(patient, Input::Overdue { token: given_up });
     let answer = world.finish::<pb::MemberUpdateResponse>(patient, given_up);
-    // No leader was given the change, so the client may ask for it again.
+    // The change never reached a leader, so the client may safely retry.
     assert_eq!(answer.unwrap_err(), Error::DeadlineExceeded);
 
     world.cut.clear();
@@ -413,7 +414,7 @@ fn a_membership_change_waits_for_a_leader_as_long_as_its_caller_does() {
     assert_eq!(world.node(patient).waiting_calls(), 0);
 }
 
-/// The log has the words that operators search for.
+/// The log uses etcd's wording, which operators search for.
 #[test]
 fn a_leader_that_stood_still_and_a_read_that_waits_are_in_the_log() {
     let (mut world, leader) = three();

@@ -1,5 +1,4 @@
-//! Limits: requests that a node refuses because there is too much of something, and how long
-//! callers have to wait.
+//! Limits: requests that an overloaded node rejects, and how long callers have to wait.
 
 use norn_node::{
     AuthCall, Chunk, Command, CommandHeader, Config, Error, Input, Limits, Method, RangeStream,
@@ -18,7 +17,8 @@ fn three(tune: impl Fn(&mut Config)) -> (World, u64, [u64; 2]) {
     (world, leader, others)
 }
 
-/// The error of a call that is refused at once. `None`: the call waits, or has succeeded.
+/// Returns the error of a call that is rejected immediately, or `None` if it is pending or has
+/// succeeded.
 fn refusal(
     world: &mut World,
     id: u64,
@@ -75,14 +75,14 @@ fn a_member_that_applies_too_slowly_takes_no_proposals() {
     told(Method::LeaseRevoke, &|w, m| refusal(w, leader, m, &pb::LeaseRevokeRequest { id: 7 }));
     told(Method::Alarm, &|w, m| refusal(w, leader, m, &pb::AlarmRequest::default()));
     told(Method::Auth(AuthCall::Status), &|w, m| refusal(w, leader, m, &pb::AuthStatusRequest {}));
-    // Reads, calls that have nothing to do with the log, and membership changes are not refused.
+    // Reads, calls that do not use the log, and membership changes are not rejected.
     let _: pb::RangeResponse = world.call(leader, Method::Range, &serializable("k")).unwrap();
     let sure = pb::RangeRequest { key: bytes("k"), ..Default::default() };
     assert_eq!(refusal(&mut world, leader, Method::Range, &sure), None);
     let _: pb::StatusResponse = world.call(leader, Method::Status, &pb::StatusRequest {}).unwrap();
     let add = pb::MemberAddRequest { peer_ur_ls: vec!["http://n4:2380".into()], is_learner: true };
     assert_eq!(refusal(&mut world, leader, Method::MemberAdd, &add), None);
-    // Each member decides for itself, and the refusals end when it has caught up.
+    // Each member decides for itself, and accepts proposals again once it has caught up.
     world.put(follower, "k", "last");
     world.disks[&leader].defer(false);
     world.run_until("the leader has applied", |w| gap(w, leader) == 0);
@@ -139,7 +139,7 @@ fn a_turn_sends_so_much_to_a_member_and_no_more() {
     }
     let mut turns = 0;
     while waits(&world) > 0 {
-        assert_eq!(world.node(leader).deadline(), world.now, "what is left has the next turn");
+        assert_eq!(world.node(leader).deadline(), world.now, "the remainder is due in the next turn");
         world.input(leader, Input::Wake);
         turns += 1;
     }
@@ -174,7 +174,7 @@ fn a_lease_costs_64_bytes_of_the_quota() {
     assert!(granted > 10, "{granted}");
 }
 
-/// Both requests were let in when there was room for one.
+/// Both requests were admitted while there was space for one.
 #[test]
 fn what_overruns_the_quota_when_applied_is_done_and_answered_with_no_space() {
     const QUOTA: u64 = 60_000;
@@ -193,7 +193,7 @@ fn what_overruns_the_quota_when_applied_is_done_and_answered_with_no_space() {
     assert_eq!(world.node(id).alarms().count(), 1);
 }
 
-/// Begins a put at `id` while the disks of `slow` do not write, and returns its error.
+/// Starts a put on `id` while the disks of `slow` are stalled, and returns its error.
 fn lost_put(world: &mut World, id: u64, slow: [u64; 2]) -> Error {
     for disk in slow {
         world.disks[&disk].defer(true);
@@ -343,8 +343,8 @@ fn a_write_without_a_leader_ends_as_if_its_client_had_had_enough() {
     let _: pb::RangeResponse = world.call(leader, Method::Range, &serializable("k")).unwrap();
 }
 
-/// Time that the leader needs to end a complete downgrade. `None`: it does not. The target is this
-/// version, because no members of an older one can be had here.
+/// Returns how long the leader takes to finish a completed downgrade, or `None` if it never does.
+/// The target is the current version, because no older members are available here.
 fn downgraded_after(every_ms: Option<u64>) -> Option<u64> {
     let (mut world, leader, others) = three(|config| config.downgrade_check_ms = every_ms);
     world.run(3_000);
@@ -468,7 +468,8 @@ fn writes_go_on_while_the_previous_values_of_many_deleted_keys_are_read() {
     assert_eq!((progress.watch_id, progress.header.unwrap().revision), (-1, revision));
 }
 
-/// Milliseconds that a compaction takes beside a put in every ten. Each key has two revisions.
+/// Returns the duration of a compaction in milliseconds, with a concurrent put every 10 ms. Each
+/// key has two revisions.
 fn compaction_ms(keys: usize, tune: impl Fn(&mut Config)) -> u64 {
     let mut world = World::new(1, tune);
     let id = world.until_serving();
@@ -505,7 +506,7 @@ fn checkpoints_do_not_hold_up_a_large_compaction() {
 
 #[test]
 fn a_long_compaction_ends_before_the_next_one_of_kubernetes() {
-    // Reading these revisions would take 400 seconds with whole pauses.
+    // With full pauses, reading these revisions would take 400 seconds.
     let took = compaction_ms(2_000, |config| {
         (config.compact_records, config.compact_pause_ms) = (10, 1_000);
     });

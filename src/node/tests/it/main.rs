@@ -1,4 +1,4 @@
-//! Whole nodes on simulated disks, without a runtime: one process, one thread, time as a number.
+//! Tests of whole nodes on simulated disks, without a runtime: one thread and a virtual clock.
 
 mod auth;
 mod cluster;
