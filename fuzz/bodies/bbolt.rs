@@ -1,5 +1,5 @@
-//! etcd's database file (bbolt): files that we write are read back whole. Any other bytes are read
-//! or refused, in bounded memory and time.
+//! etcd's database format (bbolt): files that Norn writes round-trip, and arbitrary bytes are
+//! parsed or rejected in bounded memory and time.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -15,7 +15,7 @@ pub(crate) type Contents = BTreeMap<Vec<u8>, Pairs>;
 
 const PAGE_BYTES: usize = 1024;
 
-/// Reads any bytes as a database file, or writes a file, reads it back and damages it. The first
+/// Parses the input as a database file, or writes a file, reads it back and corrupts it. The first
 /// byte selects which.
 pub fn body(bytes: &[u8]) {
     let mut choices = Choices::new(bytes);
@@ -34,8 +34,8 @@ pub fn body(bytes: &[u8]) {
     }
 }
 
-/// Damage to a file: positions and the bytes to put there. A position wraps around at the file's
-/// end.
+/// Corruptions of a file: offsets and the bytes to write there. An offset wraps around at the end
+/// of the file.
 pub(crate) struct Edits(Vec<(u16, u8)>);
 
 impl Edits {
@@ -49,7 +49,7 @@ impl Edits {
             let at = usize::from(*at) % file.len();
             file[at] = *value;
         }
-        // Without right checksums, a reader refuses the file at once and never sees the damage.
+        // Without valid checksums, the reader would reject the file before reaching the corruption.
         seal(file, 0);
         seal(file, 1);
         !self.0.is_empty()
@@ -110,7 +110,7 @@ fn read(file: &Bytes) -> Result<Contents, BoltError> {
     })
 }
 
-/// Seeks every key, and the place right behind it, which must lead to the next key.
+/// Seeks to every key and to the position just after it, which must yield the next key.
 fn find(file: &Bytes, contents: &Contents) {
     let reader = BoltReader::open(file.clone()).expect("our own file");
     for (name, pairs) in contents {

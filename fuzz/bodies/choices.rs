@@ -1,6 +1,6 @@
-//! Decisions read from a fuzzer's bytes.
+//! Structured decisions decoded from a fuzzer's bytes.
 
-/// Turns bytes into numbers and pieces. Every input is valid: missing bytes read as zero.
+/// Decodes numbers and slices from fuzzer input. Every input is valid: missing bytes read as zero.
 pub struct Choices<'a> {
     rest: &'a [u8],
 }
@@ -44,7 +44,7 @@ impl<'a> Choices<'a> {
         if n <= 256 { usize::from(self.byte()) % n } else { usize::from(self.word()) % n }
     }
 
-    /// Bytes behind a length prefix: at most `most`, and fewer if the input ends.
+    /// A length-prefixed slice of at most `most` bytes, or fewer if the input ends.
     pub fn bytes(&mut self, most: usize) -> &'a [u8] {
         let len = self.below(most + 1).min(self.rest.len());
         self.take(len)

@@ -1,4 +1,4 @@
-//! The configuration file: any bytes as YAML, and settings whose validity is known.
+//! The configuration file: arbitrary bytes as YAML, and settings whose validity is known.
 
 use std::collections::BTreeMap;
 
@@ -9,11 +9,11 @@ use norn_server::config::flags::{FLAGS, Flag, Kind, Values};
 use crate::choices::Choices;
 use crate::memory;
 
-/// Memory that a file with aliases may take when its aliases are expanded. The parser's budget is
-/// 64 MiB of text, kept twice for a moment, and 250,000 nodes.
+/// Memory allowed for expanding a file's aliases. The parser's budget is 64 MiB of text, briefly
+/// held twice, and 250,000 nodes.
 const UNFOLDED_BYTES: usize = 192 << 20;
 
-/// Reads any bytes, text that looks like YAML, or known settings. The first byte selects which.
+/// Parses arbitrary bytes, YAML-like text, or known settings. The first byte selects which.
 pub fn body(bytes: &[u8]) {
     let mut choices = Choices::new(bytes);
     match choices.byte() % 4 {
@@ -23,12 +23,12 @@ pub fn body(bytes: &[u8]) {
     }
 }
 
-/// Parses a file into settings, or refuses it with a text. A server's configuration takes these
-/// settings, or refuses them with a text, too.
+/// Parses a file and builds a server configuration from it. Either step may fail, but only with a
+/// non-empty message.
 fn read(yaml: &str) -> Result<Values, Problem> {
     let fixed = if yaml.contains('*') { UNFOLDED_BYTES } else { 256 << 10 };
-    // The factor 1000 is for scalars of one letter: such a scalar and its comma become a node, its
-    // place and its text.
+    // The factor 1000 covers one-letter scalars: each, with its comma, becomes a node, a position
+    // and a string.
     let read = memory::bounded(yaml.len(), 1000, fixed, || file::read(yaml));
     match &read {
         Ok(values) => {
@@ -41,7 +41,7 @@ fn read(yaml: &str) -> Result<Values, Problem> {
     read
 }
 
-/// Text that looks like YAML.
+/// Generates YAML-like text.
 fn written(choices: &mut Choices<'_>) -> String {
     const PIECES: [&str; 28] = [
         "\n",
@@ -97,8 +97,8 @@ enum Said {
     List,
 }
 
-/// Writes a file of settings whose validity is known. If all are valid, reading returns the same
-/// values. Otherwise, the file is refused.
+/// Generates settings whose validity is known. If all are valid, parsing returns the same values.
+/// Otherwise the file is rejected.
 fn settings(choices: &mut Choices<'_>) {
     let known = |flag: &&Flag| {
         let is_kind = matches!(flag.kind, Kind::Bool | Kind::Uint | Kind::Int | Kind::Duration);
@@ -141,7 +141,7 @@ fn settings(choices: &mut Choices<'_>) {
     };
     let read = read(&yaml);
     if !said.values().all(is_right) {
-        assert!(read.is_err(), "taken:\n{yaml}");
+        assert!(read.is_err(), "accepted:\n{yaml}");
         return;
     }
     let values = read.unwrap_or_else(|problem| panic!("{problem:?}:\n{yaml}"));

@@ -1,5 +1,5 @@
-//! An etcd database as the state of a member. The member refuses it with a text, or serves it, and
-//! serves the same after another start.
+//! An etcd database as a member's state. The member either rejects it with a message, or serves it
+//! and serves the same data after a restart.
 
 use bytes::Bytes;
 use norn_node::{Method, Node};
@@ -14,14 +14,14 @@ use crate::memory;
 use crate::support::run;
 use crate::world::World;
 
-/// Upper bound for the entries in the log of a new member that knows its name. The applied index
-/// that the database claims is between 0 and a little more than this.
+/// Upper bound on the number of log entries of a new member that has published its name. The
+/// database claims an applied index between 0 and slightly more than this.
 const INDEX_MAX: usize = 8;
-/// Milliseconds in which a member begins to serve. After that, it counts as one that does not.
+/// Time allowed for a member to start serving, in milliseconds.
 const SERVE_MS: u64 = 4_000;
 
-/// Gives the database to a member and returns what it serves. `None`: the member refused the
-/// database, or does not serve with it.
+/// Starts a member on a generated database and returns what it serves, or `None` if it rejects the
+/// database or does not serve.
 pub(crate) fn body(choices: &mut Choices<'_>) -> Option<Served> {
     let mut world = World::new(1, small);
     let id = world.until_serving();
@@ -58,7 +58,7 @@ pub(crate) fn body(choices: &mut Choices<'_>) -> Option<Served> {
     first
 }
 
-/// State of a member as clients see it.
+/// A member's state as clients see it.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Served {
     hash: u32,
@@ -69,8 +69,8 @@ pub(crate) struct Served {
 }
 
 impl Served {
-    /// Compares with the state before another start. The only difference allowed is the keys of
-    /// leases that ran out meanwhile. The end of a lease that had keys is a revision.
+    /// Compares with the state before a restart. The only allowed difference is the keys of leases
+    /// that expired meanwhile. Revoking a lease that has keys creates one revision.
     fn must_follow(&self, before: &Served) {
         if self.revision == before.revision {
             let same = Served { leases: self.leases, ..self.clone() };
@@ -107,8 +107,8 @@ fn opens(world: &World, id: u64, bytes: usize) -> bool {
     }
 }
 
-/// Starts the member and returns what it serves. `None`: it stopped, or waits for members that do
-/// not exist.
+/// Starts the member and returns what it serves, or `None` if it stopped or waits for members that
+/// do not exist.
 fn serve(world: &mut World, id: u64) -> Option<Served> {
     world.start(id);
     world.nodes.get_mut(&id).expect("started").seen.may_fail = true;
@@ -130,9 +130,9 @@ fn serve(world: &mut World, id: u64) -> Option<Served> {
     let range = replies.remove(&calls[0])?.ok()?;
     let hash = replies.remove(&calls[1])?.ok()?;
     let leases = replies.remove(&calls[2])?.ok()?;
-    let range = pb::RangeResponse::decode(range).expect("an answer");
-    let hash = pb::HashKvResponse::decode(hash).expect("an answer");
-    let leases = pb::LeaseLeasesResponse::decode(leases).expect("an answer");
+    let range = pb::RangeResponse::decode(range).expect("a valid response");
+    let hash = pb::HashKvResponse::decode(hash).expect("a valid response");
+    let leases = pb::LeaseLeasesResponse::decode(leases).expect("a valid response");
     assert_eq!(range.count, range.kvs.len() as i64);
     Some(Served {
         hash: hash.hash,

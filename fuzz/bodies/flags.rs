@@ -1,4 +1,5 @@
-//! Command line and environment: any words, and values that are judged by Go's own rules.
+//! The command line and environment: arbitrary arguments, and values checked against reference
+//! implementations of Go's parsers.
 
 use norn_server::config::ServerConfig;
 use norn_server::config::flags::{self, FLAGS, Kind, Refusal};
@@ -18,7 +19,7 @@ pub fn body(bytes: &[u8]) {
     }
 }
 
-/// Text that looks like a number or a duration, which random bytes rarely do.
+/// Generates text that resembles a number or a duration, which random bytes rarely do.
 fn number(choices: &mut Choices<'_>) -> String {
     const PIECES: [&str; 24] = [
         "0",
@@ -50,8 +51,8 @@ fn number(choices: &mut Choices<'_>) -> String {
     (0..count).map(|_| PIECES[choices.below(PIECES.len())]).collect()
 }
 
-/// Gives the text to a flag of each kind. It is accepted exactly when Go accepts it, as the number
-/// that Go reads.
+/// Passes the text to a flag of each kind. It must be accepted exactly when Go accepts it, and with
+/// the same value.
 fn value(text: &str) {
     let parse = |name: &str| flags::parse(&[format!("--{name}={text}")], []);
     let uint = parse("snapshot-count").ok().map(|values| values.uint("snapshot-count"));
@@ -73,7 +74,7 @@ fn go_uint(text: &str) -> Option<u64> {
         [b'0', _, ..] => (8, &lower[1..]),
         _ => (10, &lower[..]),
     };
-    // An underscore stands between digits, or between a base's prefix and a digit.
+    // An underscore must be between digits, or between the base prefix and a digit.
     let mut before = if base == 10 { '_' } else { '0' };
     let mut value = 0u64;
     let mut count = 0;
@@ -89,7 +90,7 @@ fn go_uint(text: &str) -> Option<u64> {
         }
         before = digit;
     }
-    // `0_` has a digit, but no digit behind its underscore.
+    // `0_` has a digit, but none after its underscore.
     (count > 0 && before != '_').then_some(value)
 }
 
@@ -168,8 +169,8 @@ fn go_duration(text: &str) -> Option<i64> {
     }
 }
 
-/// Parses arguments and variables. They are refused with a text, or give values that the
-/// configuration accepts or refuses with a text. The order of variables does not matter.
+/// Parses arguments and variables. Parsing and configuration may each fail, but only with a
+/// message. The order of variables does not matter.
 fn words(choices: &mut Choices<'_>) {
     let (mut args, mut env) = (Vec::new(), Vec::new());
     for _ in 0..choices.below(8) {

@@ -1,5 +1,5 @@
-//! The JSON gateway's reader: any bytes as a body, in any pieces; requests of any shape; any path
-//! and headers.
+//! The JSON gateway's parser: arbitrary bodies in arbitrary chunks, requests of any message type,
+//! and arbitrary paths and headers.
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
@@ -18,16 +18,15 @@ use pieces::PIECES;
 #[path = "../../tests/httpdiff/pieces.rs"]
 mod pieces;
 
-/// Methods whose requests differ in shape: a long one with fields of every kind, a short one, one
-/// of a stream, and ones with lists of names.
+/// Methods with different request types: a large one with every kind of field, a small one, a
+/// streaming one, and ones with lists of names.
 const PATHS: &[&str] =
     &["/v3/kv/txn", "/v3/kv/range", "/v3/watch", "/v3/cluster/member/add", "/v3/maintenance/alarm"];
 
-/// Limit for the beginnings of a text that are read, too. Each costs another reading.
+/// Maximum number of prefixes of the input that are parsed too. Each costs another parse.
 const PREFIXES_MAX: usize = 64;
 
-/// Feeds a path with headers, any bytes, or text that looks like JSON. The first byte selects
-/// which.
+/// Feeds a path with headers, arbitrary bytes, or JSON-like text. The first byte selects which.
 pub fn body(bytes: &[u8]) {
     let mut choices = Choices::new(bytes);
     match choices.byte() % 4 {
@@ -52,8 +51,8 @@ fn shape(choices: &mut Choices<'_>) -> MessageDescriptor {
     Shapes::of(service, method).expect("what is bound has a shape").question
 }
 
-/// Text that looks like a request, which random bytes rarely do: names of fields, and values of any
-/// kind.
+/// Generates text that resembles a request, which random bytes rarely do: field names and values of
+/// any kind.
 fn written(shape: &MessageDescriptor, choices: &mut Choices<'_>) -> String {
     let mut text = String::new();
     let mut shape = shape.clone();
@@ -92,9 +91,9 @@ fn written(shape: &MessageDescriptor, choices: &mut Choices<'_>) -> String {
 
 type Outcome = (Vec<Vec<u8>>, Option<String>);
 
-/// Reads all values of a text that comes in pieces of `step` bytes, and the refusal that ended it.
-/// Values are copied, because the reader's own may share its buffers, and only the reader's memory
-/// is to be measured.
+/// Splits text, fed in chunks of `step` bytes, into its values and the error that ended it. Values
+/// are copied because they may share the parser's buffers, and only the parser's memory should be
+/// measured.
 fn values(text: &[u8], step: usize) -> Outcome {
     // The factor 64 is for lists: a list that has just grown has 48 bytes for each value, and a
     // value may be one byte.
@@ -125,23 +124,24 @@ fn values(text: &[u8], step: usize) -> Outcome {
 fn value(text: &[u8]) -> Json {
     let mut values = Values::default();
     values.push(text);
-    values.last_value().ok().flatten().expect("what was a value is one")
+    values.last_value().ok().flatten().expect("a value parses again")
 }
 
 fn read(shape: &MessageDescriptor, text: &[u8], step: usize) {
     let outcome = values(text, text.len().max(1));
-    assert_eq!(outcome, values(text, step), "in pieces of {step}");
+    assert_eq!(outcome, values(text, step), "in chunks of {step}");
     let (got, refusal) = outcome;
     assert!(refusal.as_ref().is_none_or(|text| !text.is_empty()));
     second_reader(text, &got, refusal.as_deref());
-    // Every beginning of the text is read, too, so that errors and ends fall on every place.
+    // Also parse every prefix, so that errors and EOFs occur at every position.
     for end in 1..text.len().min(PREFIXES_MAX) {
         let (got, refusal) = values(&text[..end], end);
         second_reader(&text[..end], &got, refusal.as_deref());
     }
     for text in &got {
         let value = value(text);
-        // An empty message still costs its maps, and a refusal repeats the text that it refuses.
+        // An empty message still allocates its maps, and an error message repeats the rejected
+        // text.
         match memory::bounded(text.len(), 200, 16 << 10, || json::decode(shape, &value)) {
             Ok(message) => there_and_back(shape, &message),
             Err(text) => assert!(text.starts_with("proto: "), "{text}"),
@@ -149,8 +149,8 @@ fn read(shape: &MessageDescriptor, text: &[u8], step: usize) {
     }
 }
 
-/// Compares with serde's reader: it takes the same values, and stops where ours stops. Only arrays
-/// and objects are compared, because serde needs to see where a number ends.
+/// Compares with serde's parser, which must accept the same values and stop at the same point. Only
+/// arrays and objects are compared, because serde needs to see where a number ends.
 fn second_reader(text: &[u8], got: &[Vec<u8>], refusal: Option<&str>) {
     let mut stream = serde_json::Deserializer::from_slice(text).into_iter::<IgnoredAny>();
     for at in 0.. {
@@ -171,7 +171,7 @@ fn second_reader(text: &[u8], got: &[Vec<u8>], refusal: Option<&str>) {
             }
             Some(Err(error)) => {
                 assert_eq!(got.len(), at, "{error}");
-                let refusal = refusal.expect("a refusal has words");
+                let refusal = refusal.expect("an error has a message");
                 // Serde reports an early end in two more cases: it counts the digits of an escape
                 // before it looks at them, and it calls a number that ends early an invalid one.
                 let is_number = error.to_string().starts_with("invalid number");
@@ -183,7 +183,7 @@ fn second_reader(text: &[u8], got: &[Vec<u8>], refusal: Option<&str>) {
     }
 }
 
-/// Encodes a decoded message as text. Both readers decode the same message from it.
+/// Encodes a decoded message as JSON. Both parsers must decode the same message from it.
 fn there_and_back(shape: &MessageDescriptor, message: &Bytes) {
     let text = json::encode(shape, message.clone()).expect("our own message is one");
     assert_eq!(values(text.as_bytes(), 7), (vec![text.as_bytes().to_vec()], None));
@@ -198,8 +198,8 @@ fn there_and_back(shape: &MessageDescriptor, message: &Bytes) {
     assert_eq!(same, serde_json::from_str::<serde_json::Value>(&text).expect("it is JSON"));
 }
 
-/// Feeds a path and headers. The path is served, refused, or redirected, and a redirect never leads
-/// to another one. Headers are accepted, or refused with a text.
+/// Feeds a path and headers. The path is served, rejected or redirected, and a redirect never leads
+/// to another one. Headers are accepted or rejected with a message.
 fn head(choices: &mut Choices<'_>) {
     const STEPS: [&str; 12] =
         ["/", "v3", "v3beta", "kv", "range", ".", "..", "%2e", "%", "%61", "put", "lease"];
@@ -213,9 +213,9 @@ fn head(choices: &mut Choices<'_>) {
         assert_eq!(understood, paths::unescaped(uri.path()).is_some());
         let elsewhere = |uri: &Uri| paths::elsewhere(&Method::GET, uri, Some(gateway::FOLDER));
         if let Some(response) = elsewhere(&uri).filter(|_| understood) {
-            let to = response.headers().get("location").expect("elsewhere is a place");
+            let to = response.headers().get("location").expect("a redirect has a location");
             let to: Uri =
-                to.to_str().ok().and_then(|to| to.parse().ok()).expect("a place is a path");
+                to.to_str().ok().and_then(|to| to.parse().ok()).expect("the location is a valid URI");
             assert!(elsewhere(&to).is_none(), "{uri} leads to {to}, and further");
         } else if understood && gateway::bound(uri.path()).is_some() {
             assert!(gateway::serves(uri.path()), "{uri}");

@@ -1,5 +1,5 @@
-//! Any protobuf bytes as requests: as commands of the log that are decoded and encoded, and as
-//! calls to a running node.
+//! Arbitrary protobuf bytes as requests: as log commands that are decoded and encoded, and as calls
+//! to a running node.
 
 use bytes::Bytes;
 use norn_node::{Command, CommandError, Config, Method};
@@ -20,7 +20,7 @@ pub fn body(bytes: &[u8]) {
     }
 }
 
-/// Decodes a command and encodes it again. Our decoder and the generated message read the same from
+/// Decodes a command and encodes it again. Norn's decoder and the generated message must agree on
 /// the new bytes.
 fn command(bytes: &[u8]) {
     let body = Bytes::copy_from_slice(bytes);
@@ -61,8 +61,8 @@ fn same_field(command: &Command, message: &pb::InternalRaftRequest) {
     }
 }
 
-/// Makes calls to a cluster of one node. The node answers each in its own encoding and keeps
-/// serving. A call that was refused changed nothing.
+/// Makes calls to a single-node cluster. The node responds to each with the right message type and
+/// keeps serving. A rejected call changes nothing.
 fn calls(choices: &mut Choices<'_>) {
     let mut world = World::new(1, small);
     let id = world.until_serving();
@@ -207,7 +207,7 @@ fn call(choices: &mut Choices<'_>) -> (Method, Bytes) {
     (method, Bytes::from(bytes))
 }
 
-/// A number that is mostly small, and sometimes any.
+/// Generates a number that is usually small and occasionally arbitrary.
 fn number(choices: &mut Choices<'_>) -> i64 {
     match choices.byte() {
         255 => i64::MIN,

@@ -1,4 +1,5 @@
-//! HTTP/2 connections of clients: any frames in any pieces, and requests that another server reads, too.
+//! Client HTTP/2 connections: arbitrary frames in arbitrary chunks, and valid requests compared
+//! against the `h2` crate.
 
 use std::future::poll_fn;
 use std::task::Poll;
@@ -25,10 +26,10 @@ const LIMITS: Limits = Limits {
         timeout: Time::from_secs(20),
     },
 };
-/// Data of all requests together. It fits into the windows at the start, so that the clients need not wait.
+/// Total data of all requests. It fits into the initial windows, so the client never has to wait.
 const DATA_BYTES_MAX: usize = 50_000;
 
-/// A request: its number, method, path, header `x` and body.
+/// A request: its stream ID, method, path, header `x` and body.
 type Request = (u32, Vec<u8>, Vec<u8>, Option<Vec<u8>>, Vec<u8>);
 
 pub fn body(bytes: &[u8]) {
@@ -44,7 +45,7 @@ fn write(out: &mut Vec<u8>, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
     out.extend_from_slice(payload);
 }
 
-/// Frames with any content. The server does the same whatever pieces they come in.
+/// Sends arbitrary frames. The server must behave the same however they are chunked.
 fn any_frames(choices: &mut Choices<'_>) {
     let step = 1 + choices.below(40);
     let mut bytes = PREFACE.to_vec();
@@ -55,10 +56,10 @@ fn any_frames(choices: &mut Choices<'_>) {
         write(&mut bytes, kind, flags, stream, choices.bytes(60));
     }
     let whole = outcome(&bytes, bytes.len());
-    assert_eq!(outcome(&bytes, step), whole, "in pieces of {step}");
+    assert_eq!(outcome(&bytes, step), whole, "in chunks of {step}");
 }
 
-/// Requests that came whole, what the server sent, and whether it ended the connection.
+/// Returns the complete requests, the server's output, and whether it closed the connection.
 fn outcome(bytes: &[u8], step: usize) -> (Vec<Request>, Vec<u8>, bool) {
     let mut connection = Connection::new(LIMITS, Time::ZERO);
     for piece in bytes.chunks(step) {
@@ -93,7 +94,7 @@ fn requests(connection: &mut Connection) -> Vec<Request> {
     requests
 }
 
-/// Requests as a client may send them, in any frames. The crate `h2` reads the same from them.
+/// Sends valid requests in arbitrary framing. The `h2` crate must parse the same requests.
 fn sound_requests(choices: &mut Choices<'_>) {
     let mut encoder = loona_hpack::Encoder::new();
     let mut bytes = PREFACE.to_vec();
@@ -136,7 +137,7 @@ fn sound_requests(choices: &mut Choices<'_>) {
                     open.remove(at);
                 }
             }
-            // (Without a stream there is nothing to keep alive: pings would end the connection.)
+            // Pings without any stream would close the connection.
             6 if next > 1 => write(&mut bytes, PING, 0, 0, &[1; 8]),
             _ => write(&mut bytes, WINDOW_UPDATE, 0, 0, &[0, 0, 0, 1]),
         }
@@ -172,24 +173,24 @@ fn headers(out: &mut Vec<u8>, stream: u32, ends: bool, block: &[u8], choices: &m
 
 fn read_by_h2(bytes: &[u8]) -> Vec<Request> {
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
-    // (Without the runtime's limit for a task, which would also look as if there was no more.)
+    // Disable tokio's cooperative budget, whose `Pending` would look like the end of the input.
     runtime.block_on(tokio::task::unconstrained(async {
         let (mut client, server) = tokio::io::duplex(1 << 20);
-        client.write_all(bytes).await.expect("room for everything");
+        client.write_all(bytes).await.expect("the pipe holds all bytes");
         let mut connection = h2::server::Builder::new()
             .max_concurrent_streams(LIMITS.streams_max)
             .handshake::<_, Bytes>(server)
             .await
             .expect("HTTP/2");
         let mut all = Vec::new();
-        // (It waits when it has read everything.)
+        // `Pending` means that it has read everything.
         while let Poll::Ready(Some(request)) =
             poll_fn(|cx| Poll::Ready(connection.poll_accept(cx))).await
         {
-            all.push(request.expect("a sound request"));
+            all.push(request.expect("a valid request"));
         }
         let mut requests = Vec::new();
-        // (Dropped answers would reset their streams.)
+        // Dropping a responder would reset its stream.
         let mut answers = Vec::new();
         for (request, respond) in all {
             let (head, mut stream) = request.into_parts();

@@ -1,8 +1,9 @@
 //! The bodies of the fuzz targets, without any fuzzer.
 //!
-//! Each body takes any bytes, and panics if a promise is broken. libFuzzer runs them from `fuzz/targets`; the tests of this
-//! crate run them on stable, over the corpus and over random inputs. Structured bodies read their operations from the
-//! bytes with [`choices::Choices`], so that a corpus is plain files and no input is wasted.
+//! Each body takes arbitrary bytes and panics if an invariant is violated. libFuzzer runs them from
+//! `fuzz/targets`, and this crate's tests run them on stable over the corpus and random inputs.
+//! Structured bodies decode their operations from the bytes with [`choices::FuzzInput`], so a
+//! corpus is plain files and no input is wasted.
 
 pub mod bbolt;
 pub mod canary;

@@ -1,5 +1,4 @@
-//! An allocator that counts bytes, so that a body can limit what an input may cost. This is the
-//! only file of the repository with `unsafe` code.
+//! A counting allocator, so that a fuzz body can limit the memory that an input may use.
 #![allow(unsafe_code)]
 
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -28,25 +27,25 @@ fn count(change: isize) {
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size() as isize);
-        // SAFETY: the caller's promise is passed on.
+        // SAFETY: the caller upholds the same contract.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         count(layout.size() as isize);
-        // SAFETY: the caller's promise is passed on.
+        // SAFETY: the caller upholds the same contract.
         unsafe { System.alloc_zeroed(layout) }
     }
 
     unsafe fn dealloc(&self, at: *mut u8, layout: Layout) {
         count(-(layout.size() as isize));
-        // SAFETY: the caller's promise is passed on.
+        // SAFETY: the caller upholds the same contract.
         unsafe { System.dealloc(at, layout) }
     }
 
     unsafe fn realloc(&self, at: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         count(size as isize - layout.size() as isize);
-        // SAFETY: the caller's promise is passed on.
+        // SAFETY: the caller upholds the same contract.
         unsafe { System.realloc(at, layout, size) }
     }
 }
@@ -61,14 +60,14 @@ pub fn peak_of<T>(work: impl FnOnce() -> T) -> (T, usize) {
     (result, usize::try_from(peak - before).unwrap_or(0))
 }
 
-/// Runs `work` and returns its result.
+/// Runs `work` with a memory limit and returns its result.
 ///
 /// # Panics
 /// The thread held more than `fixed + times * input` bytes at once, above what it held before.
 pub fn bounded<T>(input: usize, times: usize, fixed: usize, work: impl FnOnce() -> T) -> T {
     let (result, peak) = peak_of(work);
     let most = fixed + times * input;
-    assert!(peak <= most, "{peak} bytes held for {input} bytes of input, {most} would do");
+    assert!(peak <= most, "{peak} bytes held for {input} bytes of input, limit is {most}");
     result
 }
 

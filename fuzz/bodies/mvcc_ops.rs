@@ -1,4 +1,5 @@
-//! The key space beside the naive model of its own tests, under any operations, compactions and restarts.
+//! The MVCC store compared with the naive model from its own tests, under arbitrary operations,
+//! compactions and restarts.
 
 use crate::choices::Choices;
 use model::{Action, Pair};

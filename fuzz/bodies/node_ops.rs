@@ -1,5 +1,5 @@
-//! One or three whole nodes under calls, watches, faults and time in any order, judged by the
-//! promises of a node.
+//! One or three whole nodes under arbitrary sequences of calls, watches, faults and time, checked
+//! against the node's invariants.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,12 +28,12 @@ struct Run {
     world: World,
     /// All members, up or down.
     ids: Vec<u64>,
-    /// Calls under way: the node that was called, and for a put its key.
+    /// Calls in flight: the node that was called, and the key if it is a put.
     pending: BTreeMap<Token, (u64, Option<String>)>,
     acknowledged: BTreeSet<String>,
     /// Keys of all puts, in the order in which they were started.
     started: Vec<String>,
-    /// Highest revision in the answer to a put.
+    /// Highest revision in a put response.
     revision: i64,
     /// The node that serves the watch. `None` after it crashed.
     watch_at: Option<u64>,
@@ -213,13 +213,13 @@ impl Run {
         }
     }
 
-    /// Takes answers and watch responses.
+    /// Collects call results and watch responses.
     fn collect(&mut self) {
         for (id, running) in &mut self.world.nodes {
             for (token, reply) in std::mem::take(&mut running.seen.replies) {
-                // A call that was forgotten may have been answered before that.
+                // A cancelled call may already have completed.
                 let Some((at, key)) = self.pending.remove(&token) else { continue };
-                assert_eq!(at, *id, "answered by somebody else");
+                assert_eq!(at, *id, "answered by another node");
                 if let (Some(key), Ok(reply)) = (key, reply) {
                     let reply = pb::PutResponse::decode(reply).expect("our own encoding");
                     let revision = reply.header.expect("a header").revision;

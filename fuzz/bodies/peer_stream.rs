@@ -1,5 +1,5 @@
-//! The streams between members, and posted snapshots: any bytes in any pieces, and messages that
-//! are encoded and decoded.
+//! Peer streams and posted snapshots: arbitrary bytes in arbitrary chunks, and round trips of
+//! messages.
 
 use bytes::Bytes;
 use norn_raft::codec::RESPONSES_MAX;
@@ -30,8 +30,8 @@ pub fn body(bytes: &[u8]) {
     }
 }
 
-/// Memory that a decoder may take whatever the input's length is. Responses in a message are large
-/// beside their two bytes on the wire.
+/// Memory that a decoder may use regardless of the input's length. Responses in a message are large
+/// compared with their two bytes on the wire.
 const FIXED_BYTES: usize = (16 << 10) + 2 * RESPONSES_MAX * size_of::<Message>();
 
 type Outcome = (Vec<Message>, Option<BadStream>);
@@ -54,12 +54,12 @@ fn decode(kind: StreamKind, bytes: &[u8], step: usize) -> Outcome {
     })
 }
 
-/// Decodes any bytes. The messages and the refusal are the same in whatever pieces the bytes come.
+/// Decodes arbitrary bytes. The messages and the error must not depend on the chunking.
 fn any_bytes(kind: StreamKind, choices: &mut Choices<'_>) {
     let step = 1 + choices.below(16);
     let bytes = choices.rest();
     let whole = decode(kind, bytes, bytes.len().max(1));
-    assert_eq!(decode(kind, bytes, step), whole, "in pieces of {step}");
+    assert_eq!(decode(kind, bytes, step), whole, "in chunks of {step}");
     for message in whole.0 {
         same_again(&message);
     }
@@ -67,7 +67,7 @@ fn any_bytes(kind: StreamKind, choices: &mut Choices<'_>) {
 
 type Head = Result<Option<(Message, Vec<u8>)>, BadHead>;
 
-/// Decodes a posted snapshot: the message, and the whole database behind it.
+/// Decodes a posted snapshot: the message and the database that follows it.
 fn head(bytes: &[u8], step: usize) -> Head {
     memory::bounded(bytes.len(), 80, FIXED_BYTES, || {
         let mut head = SnapshotHead::default();
@@ -83,8 +83,8 @@ fn head(bytes: &[u8], step: usize) -> Head {
     })
 }
 
-/// Decodes a posted snapshot that comes in pieces: any bytes, or a message behind a length that may
-/// be wrong, with a database behind.
+/// Decodes a posted snapshot in chunks: arbitrary bytes, or a message with a possibly wrong length
+/// prefix, followed by a database.
 fn snapshot(choices: &mut Choices<'_>) {
     let step = 1 + choices.below(16);
     let mut bytes = Vec::new();
@@ -101,7 +101,7 @@ fn snapshot(choices: &mut Choices<'_>) {
     let database = choices.rest();
     bytes.extend_from_slice(database);
     let whole = head(&bytes, bytes.len().max(1));
-    assert_eq!(head(&bytes, step), whole, "in pieces of {step}");
+    assert_eq!(head(&bytes, step), whole, "in chunks of {step}");
     if let Some(message) = sent {
         let is_snapshot = message.kind == MessageKind::Snap;
         let expected = if is_snapshot {
@@ -115,7 +115,7 @@ fn snapshot(choices: &mut Choices<'_>) {
     }
 }
 
-/// Encodes a decoded message. The bytes decode to the same message.
+/// Checks that a decoded message round-trips.
 fn same_again(message: &Message) {
     let mut bytes = Vec::new();
     codec::encode_message_into(message, &mut bytes);
@@ -123,8 +123,8 @@ fn same_again(message: &Message) {
     assert_eq!(codec::decode_message(Bytes::from(bytes)).as_ref(), Ok(message));
 }
 
-/// Decodes any bytes as a message, an entry and a change of the membership. Each is refused, or
-/// survives encoding.
+/// Decodes arbitrary bytes as a message, an entry and a membership change. Each is rejected or
+/// round-trips.
 fn codecs(bytes: &[u8]) {
     let bytes = Bytes::copy_from_slice(bytes);
     if let Ok(message) = codec::decode_message(bytes.clone()) {
@@ -144,8 +144,8 @@ fn codecs(bytes: &[u8]) {
     }
 }
 
-/// Encodes appends and decodes them. Some go on where the last one ended and some do not, with
-/// keep-alives in between.
+/// Round-trips appends. Some continue where the last one ended and some do not, with keep-alives in
+/// between.
 fn there_and_back(kind: StreamKind, choices: &mut Choices<'_>) {
     let step = 1 + choices.below(40);
     let mut encoder = Encoder::new(kind);
@@ -193,7 +193,7 @@ fn there_and_back(kind: StreamKind, choices: &mut Choices<'_>) {
     }
     let (got, error) = decode(kind, &wire, step);
     assert_eq!(error, None);
-    assert_eq!(got, sent, "in pieces of {step}");
+    assert_eq!(got, sent, "in chunks of {step}");
 }
 
 fn other_fields(message: &mut Message, choices: &mut Choices<'_>) {

@@ -32,7 +32,7 @@ pub fn body(bytes: &[u8]) {
     }
     if heals {
         group.sim.make_progress();
-        // Hosts may have been restarted meanwhile, and their commit indexes begin anew.
+        // Hosts may have restarted meanwhile, which resets their commit indexes.
         group.committed.clear();
         group.check();
     }
@@ -167,7 +167,7 @@ impl Group {
     }
 
     /// Checks election safety, leader completeness and state machine safety with the group's own
-    /// checks, then log matching, and that no commit index falls.
+    /// checks, then log matching and that no commit index decreases.
     fn check(&mut self) {
         self.sim.check();
         self.sim.check_log_matching();

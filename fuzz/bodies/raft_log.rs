@@ -1,9 +1,9 @@
 //! A follower's log under everything that a leader, a slow disk and a slow application can do,
-//! compared with a naive twin.
+//! compared with a naive model.
 //!
-//! The log is driven through the node's public interface. Appends and snapshots come as messages of
-//! leaders that keep raft's rules. Work for the disk and for the application is acknowledged late.
-//! After every operation, all cursors and terms are compared.
+//! The log is driven through the node's public interface. Appends and snapshots arrive as messages
+//! from leaders that follow raft's rules. Storage and apply work is acknowledged late. After every
+//! operation, all cursors and terms are compared.
 
 use std::collections::VecDeque;
 
@@ -33,10 +33,10 @@ pub fn body(bytes: &[u8]) {
     }
     let twin = &follower.twin;
     let wanted = twin.committed.max(twin.applied);
-    assert_eq!(follower.raw.applied().0, wanted, "something committed is never handed out");
+    assert_eq!(follower.raw.applied().0, wanted, "a committed entry is never applied");
 }
 
-/// A log in its simplest form. `base` is the index of the last entry that is no longer in it.
+/// A naive log. `base` is the index of the last compacted entry.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Line {
     base: u64,
@@ -105,8 +105,8 @@ struct Follower {
     hard: HardState,
     appends: VecDeque<Message>,
     applies: VecDeque<Message>,
-    /// The log of the leader of `term`. Entries up to index `final_to` are in the log of every
-    /// later leader, too.
+    /// The log of the leader of `term`. Entries up to index `final_to` are committed, so every
+    /// later leader has them too.
     leader: Line,
     term: u64,
     final_to: u64,
@@ -138,7 +138,7 @@ impl Follower {
             0..=3 => self.append(choices),
             4 => self.new_leader(choices),
             5 => {
-                // The leader appends and commits, and the follower may hear nothing of it.
+                // The leader appends and commits, possibly without the follower learning of it.
                 self.extend(1 + choices.below(3));
                 self.final_to += choices.below(4) as u64;
                 self.final_to = self.final_to.min(self.leader.last());
@@ -166,8 +166,8 @@ impl Follower {
         }
     }
 
-    /// Elects a new leader. Its log has all entries up to `final_to`; behind them it has any part
-    /// of the old leader's log or of the follower's.
+    /// Elects a new leader. Its log has all entries up to `final_to`, followed by any prefix of the
+    /// old leader's or the follower's later entries.
     fn new_leader(&mut self, choices: &mut Choices<'_>) {
         self.term += 1 + choices.below(2) as u64;
         if choices.bool() {
@@ -188,7 +188,7 @@ impl Follower {
         Message { kind, from, to: SELF, term: Term(self.term), ..Message::default() }
     }
 
-    /// Sends any piece of the leader's log, also an old one or one too far ahead.
+    /// Sends any slice of the leader's log, including a stale one or one too far ahead.
     fn append(&mut self, choices: &mut Choices<'_>) {
         self.extend(choices.below(3));
         let back = choices.below((self.leader.last() - self.leader.base) as usize + 1) as u64;
@@ -213,13 +213,14 @@ impl Follower {
         if let Some((hint, hint_term)) = rejected {
             let found =
                 self.drain(|message| message.kind == MessageKind::AppResp && message.reject);
-            let last = found.last().expect("a refusal is answered");
+            let last = found.last().expect("a rejection is sent");
             assert_eq!((last.index.0, last.reject_hint.0), (prev, hint), "where to probe next");
             assert_eq!(last.log_term.0, hint_term, "the term there");
         }
     }
 
-    /// Appends to the twin. If the twin refuses, returns the hint for the leader: index and term.
+    /// Appends to the model. If the model rejects the append, returns the hint for the leader:
+    /// index and term.
     fn twin_append(
         &mut self,
         prev: u64,
@@ -242,7 +243,7 @@ impl Follower {
         }
         let differs = |entry: &&Entry| twin.log.term(entry.index.0) != Some(entry.term.0);
         if let Some(first) = entries.iter().find(differs).map(|entry| entry.index.0) {
-            assert!(first > twin.committed, "the twin's leaders keep what is committed");
+            assert!(first > twin.committed, "the model's leaders keep what is committed");
             let from = entries.iter().position(|entry| entry.index.0 == first).expect("just found");
             twin.log.put(&entries[from..]);
         }
@@ -287,7 +288,7 @@ impl Follower {
         self.raw.step(message).expect("a leader's message");
     }
 
-    /// Lets a rival ask for a vote. The follower grants it only if the rival's log is at least as
+    /// Has a rival request a vote, which the follower grants only if the rival's log is at least as
     /// up to date as its own.
     fn vote(&mut self, choices: &mut Choices<'_>) {
         self.term += 1;
@@ -313,8 +314,8 @@ impl Follower {
         self.extend(1);
     }
 
-    /// Takes all work and returns the answers that `wanted` selects, including those that wait for
-    /// the disk.
+    /// Processes all work and returns the responses that `wanted` selects, including those that
+    /// wait for the disk.
     fn drain(&mut self, wanted: impl Fn(&Message) -> bool) -> Vec<Message> {
         let queued = self.appends.len();
         let mut found = self.work_sent();
@@ -328,8 +329,8 @@ impl Follower {
         let _ = self.work_sent();
     }
 
-    /// Takes every `Ready`, queues its work for disk and application, and returns the messages that
-    /// leave for other nodes at once.
+    /// Processes every `Ready`, queues its storage and apply work, and returns the messages that
+    /// are sent immediately.
     fn work_sent(&mut self) -> Vec<Message> {
         let mut sent = Vec::new();
         while self.raw.has_ready() {
@@ -375,7 +376,7 @@ impl Follower {
         self.applies.push_back(work);
     }
 
-    /// Does the first piece of the disk's work. False if there is none.
+    /// Completes the oldest storage task. Returns `false` if there is none.
     fn append_done(&mut self) -> bool {
         self.work();
         let Some(work) = self.appends.pop_front() else { return false };
@@ -404,10 +405,9 @@ impl Follower {
         true
     }
 
-    /// Checks an acknowledgement that leaves for the leader: all entries up to its index are on
-    /// disk, and are the leader's. An acknowledgement of an older term is not checked. It was true
-    /// before the follower heard of a newer leader, and every vote since then took these entries
-    /// into account.
+    /// Checks an acknowledgement sent to the leader: all entries up to its index are on disk and
+    /// match the leader's. One from an older term is not checked. It was true before the follower
+    /// learned of a newer leader, and every vote since then took these entries into account.
     fn promised(&self, response: &Message) {
         let index = response.index.0;
         if response.term != self.raw.term() {
@@ -421,7 +421,7 @@ impl Follower {
         }
     }
 
-    /// Does the first piece of the application's work. False if there is none.
+    /// Completes the oldest apply task. Returns `false` if there is none.
     fn apply_done(&mut self) -> bool {
         self.work();
         let Some(work) = self.applies.pop_front() else { return false };

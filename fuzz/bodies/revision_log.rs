@@ -1,5 +1,5 @@
-//! Opening the revision log: with any files, with damage, and after power losses during a
-//! collection.
+//! Opens the revision log with arbitrary files, with corruption, and after power losses during
+//! garbage collection.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -60,8 +60,8 @@ fn any_files(choices: &mut Choices<'_>) {
 /// Callback for every revision that is read: main, sub, whether it is a tombstone, and the record.
 type Seen<'a> = &'a mut dyn FnMut(i64, i64, bool, &[u8]);
 
-/// Opens the log and reads all of it. An error names a file and a place in it. Opening the log
-/// again gives the same result.
+/// Opens the log and reads all of it. An error must name a file and an offset in it. Opening the
+/// log again must give the same result.
 fn judge(disk: &MemDisk, len: usize, seen: Seen<'_>) {
     let mut first = disk.snapshot_image();
     let reader = first.clone();

@@ -35,7 +35,7 @@ pub fn body(bytes: &[u8]) {
     }
 }
 
-/// Data of a `.snap` file, read in the simplest way. `None` if the checksum does not match.
+/// A reference decoder for `.snap` files. Returns `None` if the checksum does not match.
 fn twin(body: &[u8]) -> Option<Vec<u8>> {
     let (mut crc, mut data) = (0, Vec::new());
     for (number, value) in wal_twin::fields(body)? {

@@ -1,13 +1,13 @@
-//! Helpers that the workloads of the crates' own tests import: dice, which read from the fuzzer's
-//! bytes here, and a way to run operations.
+//! Helpers that the workloads of the crates' own tests import: a random source, which reads the
+//! fuzzer's bytes here, and a way to run operations.
 
 use bytes::Bytes;
 use norn_storage::{Disk, DiskError, DiskOp, FileName, MemDisk};
 
 use crate::choices::Choices;
 
-/// Dice with the interface of the storage tests' `Dice`. Every throw comes from the input. After
-/// its end, all throws are zero.
+/// A random source with the interface of the one in the storage tests. Every value comes from the
+/// input, and is zero once the input is exhausted.
 pub(crate) struct Dice {
     bytes: std::vec::IntoIter<u8>,
 }

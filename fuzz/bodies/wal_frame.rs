@@ -23,8 +23,8 @@ pub fn body(bytes: &[u8]) {
     }
 }
 
-/// Reads any bytes. The reader returns exactly the records that come before the first damage, and
-/// an error names its place.
+/// Reads arbitrary bytes. The reader must return exactly the records before the first corruption,
+/// and an error must name its offset.
 fn any_bytes(bytes: &[u8]) {
     let mut disk = wal_twin::disk(true);
     let file = wal_twin::segment(0, 0);
@@ -38,7 +38,7 @@ fn any_bytes(bytes: &[u8]) {
     }
 }
 
-/// Writes a segment and reads it. After one bit was flipped, only a beginning of its records is
+/// Writes a segment and reads it back. After one bit is flipped, only a prefix of its records is
 /// read.
 fn written(choices: &mut Choices<'_>) {
     let (disk, mut expected, len) = write(choices);
@@ -60,7 +60,7 @@ fn written(choices: &mut Choices<'_>) {
     assert!(found.len() >= hit, "a record before the damage at {at} is missing");
     same(&found, &expected[..found.len().min(expected.len())]);
     if found.len() < expected.len().saturating_sub(1) {
-        // Good records follow the damage, so it is no torn tail, and must be reported.
+        // Valid records follow the corruption, so it is not a torn tail and must be reported.
         let error =
             end.expect_err(&format!("bit {bit} of byte {at}: unnoticed before a good record"));
         let WalError::Corrupt { file: named, offset, .. } = &error else { panic!("{error:?}") };
@@ -69,7 +69,8 @@ fn written(choices: &mut Choices<'_>) {
             "{error}, the bit is at {at}"
         );
     }
-    // The twin reads as many records, so the damage is in the bytes and not in the reader.
+    // The reference reader finds as many records, so the fault is in the bytes and not in the
+    // reader.
     let after = wal_twin::file(&disk, &file);
     assert_eq!(wal_twin::records(&after, &mut 0).0.len(), found.len());
 }

@@ -40,7 +40,7 @@ fn any_files(choices: &mut Choices<'_>) {
     judge(disk, start, len);
 }
 
-/// Damages good files up to three times: cuts one short, or changes some of its bytes.
+/// Corrupts valid files up to three times, by truncating one or changing some of its bytes.
 fn damaged(choices: &mut Choices<'_>) {
     let mut life = Life::new();
     for _ in 0..choices.below(10) {
@@ -77,8 +77,8 @@ fn segments(disk: &MemDisk) -> Vec<FileName> {
     segments.map(|name| FileName::new(format!("member/wal/{name}"))).collect()
 }
 
-/// The twin's reading of the files: entries after `start`, and for each file the offset at which
-/// its records end.
+/// What the reference reader finds: the entries after `start`, and for each file the offset at
+/// which its records end.
 struct Reading {
     entries: Vec<(u64, u64, Vec<u8>)>,
     /// Data of every record with a good checksum.
@@ -127,8 +127,8 @@ fn take_entry(entries: &mut Vec<(u64, u64, Vec<u8>)>, start: WalPosition, data: 
     }
 }
 
-/// Takes a snapshot record. If it is the one at `start` and of a later term than the entries behind
-/// it, it has replaced them.
+/// Applies a snapshot record. If it is the one at `start` and has a later term than the entries
+/// after it, it replaces them.
 fn take_snapshot(entries: &mut Vec<(u64, u64, Vec<u8>)>, start: WalPosition, data: &[u8]) {
     let (mut index, mut term) = (0, 0);
     for (number, value) in wal_twin::fields(data).unwrap_or_default() {
@@ -143,8 +143,8 @@ fn take_snapshot(entries: &mut Vec<(u64, u64, Vec<u8>)>, start: WalPosition, dat
     }
 }
 
-/// Opens the log and checks the outcome: a replay of exactly the whole records, or an error that
-/// names the place and leaves the files unchanged.
+/// Opens the log and checks the outcome: either a replay of exactly the intact records, or an error
+/// that names the location and leaves the files unchanged.
 fn judge(mut disk: MemDisk, start: WalPosition, len: usize) {
     let before = disk.snapshot_image();
     let reading = reading(&before, start);
@@ -189,7 +189,7 @@ fn opened(
     // Another opening finds the same, and nothing to repair.
     let whole = Replay { repaired: None, ..replay.clone() };
     assert_eq!(Wal::read_only(&disk, &wal_twin::dir(), start).as_ref(), Ok(&whole));
-    // New entries are appended behind the replayed ones.
+    // New entries are appended after the replayed ones.
     let mut wal = wal;
     let index = replay.entries.last().map_or(start.index, |entry| entry.index).saturating_add(1);
     let term = replay.entries.last().map_or(start.term, |entry| entry.term).max(1);
@@ -206,7 +206,7 @@ fn opened(
     assert_eq!(again.entries, entries);
 }
 
-/// Checks that an error names the place of the damage.
+/// Checks that an error names the location of the corruption.
 fn named(error: &WalError, reading: &Reading, disk: &MemDisk) {
     match error {
         WalError::Corrupt { file, offset, .. }
@@ -225,7 +225,7 @@ fn named(error: &WalError, reading: &Reading, disk: &MemDisk) {
     }
 }
 
-/// The WAL as a node uses it, and the changes that must survive a power loss.
+/// Uses the WAL as a node does, and tracks the changes that must survive a power loss.
 struct Life {
     disk: MemDisk,
     wal: Wal,
@@ -377,8 +377,8 @@ impl Life {
         }
     }
 
-    /// Opens the log after a crash. All synced changes are there, and of the others only a
-    /// beginning.
+    /// Reopens the log after a crash. All synced changes must be there, followed by a prefix of the
+    /// unsynced ones.
     fn reopen(&mut self) {
         self.sync = None;
         let opened = Wal::open(&mut self.disk, wal_twin::dir(), self.start, OPTS);

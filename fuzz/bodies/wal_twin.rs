@@ -1,10 +1,10 @@
-//! A second reader of etcd's WAL format, as simple as possible, to judge the real one.
+//! A minimal reference reader of etcd's WAL format, to check the real one against.
 
 use bytes::Bytes;
 use norn_storage::wal::WalEntry;
 use norn_storage::{Disk, DiskOp, DiskRead, FileName, MemDisk};
 
-/// A record whose frame is whole and whose checksum holds.
+/// A record with a complete frame and a valid checksum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TwinRecord {
     pub kind: u64,
@@ -57,7 +57,7 @@ pub enum Value<'a> {
     Fixed,
 }
 
-/// The fields of a protobuf message. `None` if the bytes are no such message.
+/// Decodes the fields of a protobuf message, or returns `None` if the bytes are not one.
 pub fn fields(mut bytes: &[u8]) -> Option<Vec<(u64, Value<'_>)>> {
     let mut found = Vec::new();
     while !bytes.is_empty() {

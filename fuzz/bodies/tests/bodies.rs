@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 
 fn fuzz_dir() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("bodies lies in fuzz").to_owned()
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("bodies is inside fuzz").to_owned()
 }
 
 fn names(dir: &Path) -> Vec<String> {

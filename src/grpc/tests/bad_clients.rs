@@ -1,4 +1,4 @@
-//! Clients that mean harm, or have lost their way: each loses its connection, or waits, and costs little memory.
+//! Malicious or broken clients: each is disconnected or throttled, and uses little memory.
 
 use std::io::IoSlice;
 use std::time::Duration;
@@ -28,7 +28,7 @@ const REQUEST: &[u8] = &[0x83, 0x86, 0x84];
 /// More frames than any limit allows.
 const MANY: u32 = 1_000_000;
 
-/// Name of a flood, and one round of it.
+/// A flood's name and the action of one round.
 type Flood<'a> = (&'a str, &'a dyn Fn(&mut Client, u32));
 
 struct Client {
@@ -76,7 +76,7 @@ impl Client {
         frames
     }
 
-    /// The reason for which the server ended the connection.
+    /// The GOAWAY error code, if the server has closed the connection.
     fn sent_away(&mut self) -> Option<u32> {
         let ended = self.connection.is_over();
         let last = self.frames().into_iter().rfind(|(kind, ..)| *kind == GOAWAY)?;
@@ -84,7 +84,8 @@ impl Client {
     }
 }
 
-/// Repeats something until the connection ends, while the client reads or not. Returns how often, and the reason.
+/// Repeats `act` until the connection closes or stops accepting input. `reads` is whether the
+/// client reads. Returns the number of rounds and the GOAWAY code.
 fn flood(reads: bool, mut act: impl FnMut(&mut Client, u32)) -> (u32, Option<u32>) {
     let mut client = Client::new();
     for round in 0..MANY {
@@ -115,8 +116,8 @@ fn floods_end_the_connection() {
         ("windows", &|client, round| {
             client.send(WINDOW_UPDATE, 0, 0, &(1 + round % 2).to_be_bytes());
         }),
-        ("requests that nobody answers", &request),
-        ("requests that are withdrawn", &|client, round| {
+        ("unanswered requests", &request),
+        ("reset requests", &|client, round| {
             request(client, round);
             client.send(RST_STREAM, 0, 2 * round + 1, &8_u32.to_be_bytes());
         }),
@@ -156,7 +157,8 @@ fn a_client_that_does_not_read_is_not_read_either() {
     assert!(rounds < 150_000, "after {rounds}");
 }
 
-/// A client that takes no data gets answers until they would fill the memory. Until then its other calls are served.
+/// Responses to a client with a zero window are buffered up to the memory limit. Until then its
+/// other calls are served.
 #[test]
 fn a_client_without_a_window_loses_its_connection_in_the_end() {
     let mut client = Client::new();
@@ -190,7 +192,7 @@ fn patient_pings_end_no_connection() {
     assert!(!client.connection.is_over());
 }
 
-/// Whoever reads a request hears of it when the request was answered before its end.
+/// The reader of a request is notified if the response is sent before the request has ended.
 #[test]
 fn an_early_answer_ends_the_request() {
     let mut client = Client::new();

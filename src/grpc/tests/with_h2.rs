@@ -1,4 +1,5 @@
-//! A stock client, the crate `h2`, talks to the state machine through a pipe whose pieces have any size.
+//! The `h2` crate's client talks to the state machine through a pipe with arbitrary read and write
+//! sizes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
@@ -25,7 +26,8 @@ const LIMITS: Limits = Limits {
     },
 };
 
-/// A call: the client sends this many bytes, and gets so many pieces of this size.
+/// A test call: the client sends `request_bytes` bytes and receives `chunks` chunks of
+/// `chunk_bytes` each.
 #[derive(Clone, Debug)]
 struct Call {
     asks: usize,
@@ -49,11 +51,12 @@ impl Call {
 struct Serving {
     call: Call,
     got: usize,
-    /// Pieces left to send. `None`: the question is not read.
+    /// Chunks left to send. `None` until the request has been read.
     left: Option<usize>,
 }
 
-/// Serves a connection until the client closes it. It reads while it cannot write: the client may wait for that.
+/// Serves a connection until the client closes it. It keeps reading while it cannot write, because
+/// the client may be waiting for that.
 async fn serve(mut stream: DuplexStream, read_max: usize) {
     let mut connection = Connection::new(LIMITS, Time::ZERO);
     let mut serving = BTreeMap::new();
@@ -178,7 +181,7 @@ async fn talk(calls: Vec<Call>, pipe: usize, read_max: usize, window: u32) {
         connection.unwrap();
     };
     let both = async { tokio::join!(server, client) };
-    tokio::time::timeout(Duration::from_secs(5), both).await.expect("nobody waits for ever");
+    tokio::time::timeout(Duration::from_secs(5), both).await.expect("no deadlock");
 }
 
 fn call() -> impl Strategy<Value = Call> {
@@ -199,7 +202,7 @@ proptest! {
         read_max in prop_oneof![1..20_usize, 1_000..70_000_usize],
         window in prop_oneof![1..1_000_u32, 10_000..1_000_000_u32],
     ) {
-        // (Small pieces of large bodies would take minutes.)
+        // Large bodies in tiny reads or writes would take minutes.
         let calls = calls.into_iter().take(if pipe.min(read_max) < 50 || window < 1_000 { 2 } else { 30 }).collect();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         runtime.block_on(talk(calls, pipe, read_max, window));

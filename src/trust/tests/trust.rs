@@ -1,4 +1,4 @@
-//! Tests of which certificates are trusted, without any socket.
+//! Certificate verification tests, without sockets.
 
 use std::fs;
 use std::path::Path;
@@ -17,7 +17,7 @@ const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures");
 const NOW: i64 = 1_797_500_000;
 
 type Issuer = CertifiedIssuer<'static, KeyPair>;
-/// A change to the usual certificate.
+/// A modification of the default certificate parameters.
 type Change = fn(&mut CertificateParams);
 
 fn params(name: &str, change: Change) -> CertificateParams {
@@ -176,7 +176,7 @@ fn chains() {
     assert_refused(judged, "too many intermediates for path length constraint");
 }
 
-/// The certificate has no authority above it, or none that is trusted.
+/// The certificate has no issuer, or none that is trusted.
 #[test]
 fn a_certificate_that_is_trusted_itself() {
     let alone = root(|params| params.is_ca = IsCa::ExplicitNoCa);
@@ -185,7 +185,7 @@ fn a_certificate_that_is_trusted_itself() {
     for own in [&alone, &between] {
         assert_eq!(authorities.check(&read(own), &[], Purpose::Client, None, NOW), Ok(()));
     }
-    // A certificate that is trusted by itself is no authority for others.
+    // A directly trusted certificate is not a CA for others.
     let judged = authorities.check(&leaf(&alone, |_| {}), &[], Purpose::Client, None, NOW);
     assert_refused(judged, "x509: certificate signed by unknown authority (possibly because of");
     let old = root(|params| params.not_after = date_time_ymd(2021, 1, 1));
@@ -193,7 +193,7 @@ fn a_certificate_that_is_trusted_itself() {
     assert_refused(judged, "has expired");
 }
 
-/// Certificates of version 1, by an authority of version 1, with keys of 1,024 bits.
+/// X.509 version 1 certificates from a version 1 CA, with 1,024-bit keys.
 #[test]
 fn certificates_of_old() {
     let authorities = Authorities::in_file(&format!("{FIXTURES}/authority-1.pem")).unwrap();
@@ -219,7 +219,7 @@ fn written(dir: &Path, name: &str, cert: &str, key: &str) -> Pair {
     Pair { cert: file("pem", cert), key: file("key", key) }
 }
 
-/// Runs a handshake in which both sides show this certificate, and trust it.
+/// Runs a handshake in which both sides present and trust this certificate.
 fn shake(pair: &Pair, version: &'static rustls::SupportedProtocolVersion) {
     let provider = Arc::new(provider());
     let authorities = Arc::new(Authorities::in_file(&pair.cert).unwrap());

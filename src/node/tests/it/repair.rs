@@ -1,4 +1,4 @@
-//! Starts on damaged directories, repairs, and stalled disks.
+//! Startup on damaged directories, self-repair, and stalled disks.
 
 use bytes::Bytes;
 use norn_node::{Config, Error, Host, Inspection, Method, Node, RepairSource};
@@ -7,7 +7,7 @@ use norn_storage::{Disk, DiskOp, DiskRead, FileName, MemDisk};
 
 use crate::world::{Running, World, put};
 
-/// Settings with which the beginning of the WAL is soon purged.
+/// Configures small segments so that the start of the WAL is purged early.
 fn small(config: &mut Config) {
     (config.snapshot_count, config.checkpoint_interval_ms) = (10, 0);
     (config.wal_segment_bytes, config.revlog_segment_bytes) = (4 << 10, 4 << 10);
@@ -35,7 +35,7 @@ fn damage_checkpoint(world: &World, id: u64) {
     assert!(world.disks[&id].flip_bit(&FileName::new("member/rev/checkpoint"), 30, 1));
 }
 
-/// Puts the state of `donor` where a server puts a fetched one.
+/// Copies a snapshot of `donor` to where a server stores a fetched one.
 fn fetch(world: &mut World, id: u64, donor: u64) {
     let token = world.start_call_bytes(donor, Method::Export, Bytes::new());
     world.run_until("the export", |world| world.nodes[&donor].seen.replies.contains_key(&token));
@@ -71,7 +71,7 @@ fn a_start_without_the_wal_is_refused_and_writes_nothing() {
     assert_eq!(world.get(id, "key").as_deref(), Some("value"));
 }
 
-/// The identity file covers the last writes, which no later record can prove.
+/// The identity file protects the last writes, which no later record vouches for.
 #[test]
 fn no_zeroed_sector_of_the_wal_passes_for_its_end() {
     let mut world = World::new(1, |config| config.wal_segment_bytes = 64 << 10);
@@ -140,7 +140,7 @@ fn a_repair_from_a_peer_survives_a_crash_at_each_step() {
         assert_eq!(inspection.members().len(), 3);
         fetch(&mut world, id, leader);
         let before = world.disks[&id].snapshot_image();
-        // Each round takes the disk back, so the leader must not hear of it.
+        // Each iteration rolls the disk back, so keep the member partitioned from the leader.
         world.cut = world.nodes.keys().flat_map(|other| [(id, *other), (*other, id)]).collect();
         for sync in 1.. {
             let mut disk = before.snapshot_image();
@@ -225,7 +225,7 @@ fn a_leader_with_a_stalled_disk_steps_down_and_revokes_no_renewed_lease() {
     assert_eq!(world.node(stalled).disk_stall_ms(), 0);
 }
 
-/// No member would do better as the leader.
+/// No other member would be a better leader.
 #[test]
 fn the_leader_stays_while_all_disks_stall() {
     let mut world = World::new(3, |_| {});

@@ -1,5 +1,4 @@
-//! Replacement of a member's state by the database of its leader, and what the member does
-//! meanwhile.
+//! Installing a leader's snapshot in place of a member's state, and what the member does meanwhile.
 
 use norn_node::{Config, Method, NodeEvent};
 use norn_proto::etcdserverpb as pb;
@@ -7,7 +6,7 @@ use norn_storage::{DiskRead, FileName};
 
 use crate::world::{World, bytes, put};
 
-/// Pause between two pieces of the next state while clients ask.
+/// Delay between two steps of the installation while clients are active.
 const PAUSE_MS: u64 = 1_000;
 
 struct Behind {
@@ -20,11 +19,11 @@ struct Behind {
 fn tuned(config: &mut Config) {
     (config.snapshot_count, config.catch_up_entries) = (50, 20);
     config.checkpoint_interval_ms = 0;
-    // The pause of a replacement is a fifth of this.
+    // The pause of an installation is a fifth of this.
     config.work_pause_ms = 5 * PAUSE_MS;
 }
 
-/// A cluster of three, one of which has begun to take in a database of several pieces.
+/// A three-node cluster in which one member has started to install a multi-step snapshot.
 fn behind() -> Behind {
     let mut world = World::new(3, tuned);
     let leader = world.until_serving();
@@ -46,11 +45,11 @@ fn behind() -> Behind {
 }
 
 impl Behind {
-    /// Asks the member that is behind, so that it does not hurry.
+    /// Sends a read to the lagging member so that it throttles the installation.
     fn ask(&mut self) {
         let read = pb::RangeRequest { key: bytes("old"), serializable: true, ..Default::default() };
         let read = self.world.call::<pb::RangeResponse>(self.behind, Method::Range, &read).unwrap();
-        assert_eq!(read.kvs[0].value, "state", "it serves what it had");
+        assert_eq!(read.kvs[0].value, "state", "it serves its old state");
         self.world.run(10);
     }
 
@@ -76,7 +75,7 @@ impl Behind {
 #[test]
 fn a_member_counts_while_it_takes_in_a_database() {
     let mut all = behind();
-    // The member that is behind is needed for a quorum now.
+    // The lagging member is now needed for a quorum.
     all.world.crash(all.third, 2);
     for i in 0..100 {
         all.world.put(all.leader, &format!("more{i}"), "value");

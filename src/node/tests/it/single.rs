@@ -66,7 +66,7 @@ fn a_read_between_two_turns_says_what_a_turn_says() {
     for (request, is_short) in
         short.iter().map(|r| (r, true)).chain(long.iter().map(|r| (r, false)))
     {
-        let range = ShortRange::read(request.encode_to_vec().into()).expect("a sound request");
+        let range = ShortRange::read(request.encode_to_vec().into()).expect("a valid request");
         assert_eq!(range.is_linearizable(), !request.serializable);
         let beside = range.answer(world.node(id));
         assert_eq!(beside.is_some(), is_short, "{request:?}");
@@ -139,7 +139,7 @@ fn a_checkpoint_of_many_leases_waits_until_it_is_worth_it() {
     puts(&mut world, id, 50);
     assert_eq!(checkpoints(&world, id), with_all, "it would write more than was appended");
     puts(&mut world, id, 60);
-    assert_eq!(checkpoints(&world, id), with_all + 1, "ten times as many entries as it is for");
+    assert_eq!(checkpoints(&world, id), with_all + 1, "forced at ten times the snapshot count");
 }
 
 #[test]
@@ -152,14 +152,14 @@ fn checkpoints_rest_but_not_for_ever() {
     world.run(1_500);
     puts(&mut world, id, 40);
     let first = checkpoints(&world, id);
-    assert!(first > 0, "it has rested, and there are ten entries");
+    assert!(first > 0, "the interval has passed and there are ten entries");
     puts(&mut world, id, 50);
     assert_eq!(checkpoints(&world, id), first, "no time has passed");
     puts(&mut world, id, 60);
-    assert_eq!(checkpoints(&world, id), first + 1, "ten times as many entries as it is for");
+    assert_eq!(checkpoints(&world, id), first + 1, "forced at ten times the snapshot count");
     world.run(1_500);
     puts(&mut world, id, 40);
-    assert_eq!(checkpoints(&world, id), first + 2, "it has rested again");
+    assert_eq!(checkpoints(&world, id), first + 2, "the interval has passed again");
 }
 
 /// `prost::Message` cannot be a trait object.
@@ -173,7 +173,7 @@ impl<M: prost::Message> Encode for M {
     }
 }
 
-/// All clients would have to wait if the memory of a million entries were given back at once.
+/// Freeing a million entries at once would stall all clients.
 #[test]
 fn the_log_in_memory_is_forgotten_in_pieces() {
     let entries = 40_000;
@@ -305,8 +305,7 @@ fn a_slow_watcher_costs_nothing_and_loses_nothing() {
     assert_eq!(revisions(&responses), (2..=1001).collect::<Vec<_>>());
 }
 
-/// Large values: the bytes that the watcher has not taken are bounded, and so is each step through
-/// history.
+/// With large values, both the unconsumed bytes and each catch-up step are bounded.
 #[test]
 fn a_slow_watcher_of_large_values_costs_some_megabytes() {
     const VALUE: usize = 300_000;
@@ -330,7 +329,7 @@ fn a_slow_watcher_of_large_values_costs_some_megabytes() {
     assert_eq!(revisions(&responses), (2..=121).collect::<Vec<_>>());
 }
 
-/// Takes all responses, and those that come because others were taken.
+/// Consumes all responses, including those that consuming others releases.
 fn drain(
     world: &mut World,
     id: u64,
@@ -417,7 +416,7 @@ fn a_compaction_pauses_while_somebody_asks_and_only_then() {
         world.run(10);
     }
     assert!(world.node(id).counters().keys_compacted < 300);
-    // From now on no client asks.
+    // Clients are idle from here on.
     world.run(61_000);
     assert_eq!(world.node(id).counters().keys_compacted, 300);
 }
@@ -439,12 +438,12 @@ fn an_image_pauses_while_somebody_asks_and_only_then() {
         world.run(10);
     }
     assert_eq!(whole(&world), 0);
-    // From now on no client asks.
+    // Clients are idle from here on.
     world.run(61_000);
     assert_eq!(whole(&world), 1);
 }
 
-/// A piece that is limited only in records could have gigabytes, if its records are long.
+/// A step limited only by its record count could be gigabytes if the records are large.
 #[test]
 fn an_export_goes_in_pieces_and_pauses_while_somebody_asks() {
     let mut world = World::new(1, |config| config.work_pause_ms = 60_000);
@@ -473,14 +472,14 @@ fn an_export_goes_in_pieces_and_pauses_while_somebody_asks() {
     }
     let first = exported(&world);
     assert!((200_000..700_000).contains(&first), "{first}");
-    // From now on no client asks.
+    // Clients are idle from here on.
     world.run(61_000);
     let whole = exported(&world);
     assert!((6_000_000..8_000_000).contains(&whole), "{whole}");
 }
 
-/// A million keys take a second. Other requests must be answered meanwhile, and revisions that are
-/// compacted meanwhile must still be there.
+/// Hashing a million keys takes a second. Other requests must be served meanwhile, and revisions
+/// compacted meanwhile must remain readable for the hash.
 #[test]
 fn a_hash_goes_in_pieces_and_a_compaction_waits_for_it() {
     let mut world = World::new(1, |config| {
@@ -504,7 +503,7 @@ fn a_hash_goes_in_pieces_and_a_compaction_waits_for_it() {
     let reply: pb::HashKvResponse = world.finish(id, hash).unwrap();
     assert_eq!((reply.hash, reply.hash_revision), whole);
     assert_eq!((reply.compact_revision, reply.header.unwrap().revision), (-1, whole.1));
-    // This hash may be computed between two pieces of the compaction that has waited.
+    // This hash may be computed between two steps of the delayed compaction.
     let _: pb::HashResponse = world.finish(id, all).unwrap();
     world.run(1_000);
     assert!(world.node(id).counters().keys_compacted > 200);
@@ -516,8 +515,8 @@ fn a_hash_goes_in_pieces_and_a_compaction_waits_for_it() {
     assert_ne!(after.hash, before.hash);
 }
 
-/// A client that lists a million keys reads for seconds, and a slow one for longer. Other clients
-/// must be answered meanwhile, and the keys that they delete must still be there.
+/// Listing a million keys takes seconds, or longer for a slow client. Other clients must be served
+/// meanwhile, and the keys that they delete must remain readable for the range.
 #[test]
 fn a_long_range_shows_one_revision_and_a_compaction_waits_for_it() {
     let mut world = World::new(1, |config| {
@@ -574,8 +573,7 @@ fn a_long_range_shows_one_revision_and_a_compaction_waits_for_it() {
     assert_eq!(world.node(id).counters().keys_compacted, 300);
 }
 
-/// kube-apiserver reads long lists in parts of this size. Reading each part in pieces would double
-/// its cost.
+/// kube-apiserver paginates with this limit. Chunking each page would double its cost.
 #[test]
 fn a_thousand_keys_of_more_are_answered_at_once() {
     let (mut world, id) = one();
@@ -617,8 +615,7 @@ fn compactions_survive_restarts_with_equal_hashes() {
     assert_eq!(reply.count, 1);
 }
 
-/// A serializable read was once answered with the error, and the next one from the part of the data
-/// that could still be read.
+/// The node must not keep serving reads from the part of the data that is still readable.
 #[test]
 fn a_node_that_cannot_read_its_disk_stops() {
     let mut world = World::new(1, |config| config.cache_bytes = 0);

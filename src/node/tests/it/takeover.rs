@@ -1,5 +1,5 @@
-//! Data directories of etcd 3.5.1, cut to the used part of their files. Norn must open them, even
-//! if an earlier attempt was interrupted anywhere.
+//! Taking over data directories of etcd 3.5.1, whose files are truncated to their used part. Norn
+//! must open them even if an earlier attempt was interrupted at any point.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -22,7 +22,7 @@ fn recorded(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/data/etcd-3.5.1").join(name)
 }
 
-/// A disk with the files of a real folder.
+/// Loads a fixture directory into a `MemDisk`.
 fn disk_of(name: &str) -> MemDisk {
     let mut disk = MemDisk::new();
     for dir in ["member/wal", "member/snap"] {
@@ -133,7 +133,7 @@ fn a_snapshot_file_without_its_record_is_not_believed() {
     assert_eq!(world.get(RESTORED, "z12").as_deref(), Some("v"));
 }
 
-/// The database gets a name that says that it is old, and the next start does not need it.
+/// etcd's database is renamed to mark it as old, and the next start does not need it.
 #[test]
 fn the_database_is_renamed_and_what_comes_later_is_kept() {
     let mut world = world_of(RESTORED, disk_of("restored"));
@@ -170,7 +170,7 @@ fn a_database_that_was_left_behind_is_not_believed() {
     }
 }
 
-/// A disk that fails for good after `left` operations.
+/// A disk that fails permanently after `left` operations.
 struct Dying {
     disk: MemDisk,
     left: usize,

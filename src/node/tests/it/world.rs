@@ -1,5 +1,5 @@
-//! A world for tests: a few nodes, their disks, and a network that is a queue. Everything happens
-//! when the test says so.
+//! A deterministic test cluster: a few nodes, their disks, and a queue as the network. Nothing
+//! happens unless the test drives it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -20,7 +20,7 @@ pub struct World {
     pub configs: BTreeMap<u64, Config>,
     /// Pairs (from, to) of members between which all messages are lost.
     pub cut: BTreeSet<(u64, u64)>,
-    /// Payload bytes that one turn sent from a member to another: the maximum over all turns.
+    /// The most payload bytes that any one turn sent, per (from, to) pair.
     pub most_at_once: BTreeMap<(u64, u64), usize>,
     /// Credentials of the next calls and watch streams.
     pub by: Credentials,
@@ -33,16 +33,16 @@ pub struct Running {
     pub seen: Seen,
 }
 
-/// Everything that came out of a node.
+/// Everything that a node has output.
 #[derive(Default)]
 pub struct Seen {
     sent: Vec<Message>,
     pub replies: BTreeMap<Token, Result<Bytes, Error>>,
-    /// Long answers that are read piece by piece. They are read when a test asks for them.
+    /// Chunked ranges, which are read when a test finishes the call.
     pub ranges: BTreeMap<Token, RangePieces>,
     pub watch: Vec<(StreamId, pb::WatchResponse)>,
     pub events: Vec<NodeEvent>,
-    /// Reason for which the node has failed. `may_fail`: the test expects a failure.
+    /// Why the node failed, if it has. A failure panics unless `may_fail` is set.
     pub failed: Option<String>,
     pub may_fail: bool,
 }
@@ -74,7 +74,7 @@ impl Ports for Seen {
 }
 
 impl World {
-    /// A cluster of `count` founding members, running.
+    /// Starts a cluster of `count` initial members.
     pub fn new(count: u64, tune: impl Fn(&mut Config)) -> World {
         let members: Vec<Member> = (1..=count)
             .map(|i| Member::new(&format!("n{i}"), vec![format!("http://n{i}:2380")], "t", None))
@@ -119,7 +119,7 @@ impl World {
         self.nodes.insert(id, running);
     }
 
-    /// Turns the power off. `seed` decides how much of the unsynced data is on the disk afterwards.
+    /// Simulates a power loss. `seed` decides how much unsynced data survives.
     pub fn crash(&mut self, id: u64, seed: u64) {
         self.nodes.remove(&id);
         self.disks.get_mut(&id).unwrap().crash(seed);
@@ -188,7 +188,7 @@ impl World {
         while self.deliver() {}
     }
 
-    /// Delivers one message, or loses it. Returns `false` if there is none.
+    /// Delivers one message, or drops it if its link is blocked. Returns `false` if there is none.
     pub fn deliver(&mut self) -> bool {
         let Some(message) = self.network.pop_front() else { return false };
         let (from, to) = (message.from.0, message.to.0);
@@ -198,7 +198,7 @@ impl World {
         true
     }
 
-    /// Lets time pass in steps of ten milliseconds.
+    /// Advances time in steps of ten milliseconds.
     pub fn run(&mut self, ms: u64) {
         let until = self.now + ms;
         while self.now < until {
@@ -226,7 +226,7 @@ impl World {
         self.nodes.keys().copied().find(|id| self.node(*id).is_leader())
     }
 
-    /// Runs until every node knows the cluster and itself in it.
+    /// Runs until every node has published itself and a leader is ready. Returns the leader.
     pub fn until_serving(&mut self) -> u64 {
         self.run_until("all nodes serve", |w| {
             w.nodes
@@ -248,7 +248,7 @@ impl World {
         token
     }
 
-    /// Whether the answer is one that is read piece by piece.
+    /// Whether the response is a chunked range.
     pub fn is_in_pieces(&self, id: u64, token: Token) -> bool {
         self.nodes[&id].seen.ranges.contains_key(&token)
     }
@@ -292,8 +292,8 @@ impl World {
         reply.kvs.first().map(|kv| String::from_utf8_lossy(&kv.value).into_owned())
     }
 
-    /// Hash of the present keys. The request names the current revision, because a compaction at
-    /// revision 0 leaves a hash that would answer a request for revision 0.
+    /// Hashes the current keys. The request names the current revision, because a compaction at
+    /// revision 0 leaves a hash that would be returned for revision 0.
     pub fn hash(&mut self, id: u64) -> (u32, i64) {
         let revision = self.nodes[&id].host.node().store().current();
         let request = pb::HashKvRequest { revision };
@@ -329,7 +329,7 @@ pub fn watch(key: &str, end: &str, start: i64) -> Bytes {
     request.encode_to_vec().into()
 }
 
-/// Reads a long answer to its end.
+/// Reads a chunked range to its end.
 fn read(node: &Node<MemDisk>, mut pieces: RangePieces) -> Result<Bytes, Error> {
     let (mut length, mut all) = (None, Vec::new());
     loop {
