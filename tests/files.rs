@@ -54,7 +54,7 @@ pub fn stamps(dir: &Path) -> BTreeMap<PathBuf, (u64, u64, SystemTime)> {
     list(dir).into_iter().filter_map(stamp).collect()
 }
 
-/// The content of a file without its blocks of zeros, which are most of a WAL segment.
+/// A file's content without its all-zero blocks, which make up most of a WAL segment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sparse {
     pub len: u64,
@@ -97,12 +97,12 @@ impl Sparse {
             file.write_all_at(block, *at).expect("a write");
         }
         file.set_len(self.len).expect("a length");
-        // A later write shows in `stamps`, however coarse the clock of the file system is.
+        // Makes a later write visible in `file_stamps`, however coarse the file system's clock is.
         file.set_modified(SystemTime::UNIX_EPOCH).expect("a modification time");
     }
 }
 
-/// A copy of a directory. `None` stands for a subdirectory.
+/// An in-memory copy of a directory. `None` stands for a subdirectory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Image(pub BTreeMap<PathBuf, Option<Sparse>>);
 

@@ -52,7 +52,7 @@ pub fn exchange_with(
         .unwrap_or_else(|e| panic!("{method} {address}{path}: {e}"))
 }
 
-/// Makes an exchange. `Err`: the connection failed, or no byte came within `limit`.
+/// Makes an exchange. Fails if the connection fails or no byte arrives within `limit`.
 pub fn try_exchange(
     address: &str,
     method: &str,
@@ -86,8 +86,8 @@ fn send(
     for (name, value) in headers {
         head.push_str(&format!("{name}: {value}\r\n"));
     }
-    // The request is sent in one piece. A server that refuses it by its headers alone has then
-    // received the rest, too, and need not reset the connection.
+    // Send the request in one write. A server that rejects it by its headers alone has then
+    // received the body too, and need not reset the connection.
     stream.write_all(&[head.as_bytes(), b"\r\n", body].concat())?;
     Ok(stream)
 }
@@ -96,19 +96,18 @@ fn whole(mut stream: TcpStream) -> std::io::Result<Answer> {
     let mut raw = Vec::new();
     stream.read_to_end(&mut raw)?;
     parse(&raw).ok_or_else(|| {
-        std::io::Error::other(format!("not an HTTP answer: {:?}", String::from_utf8_lossy(&raw)))
+        std::io::Error::other(format!("not an HTTP response: {:?}", String::from_utf8_lossy(&raw)))
     })
 }
 
-/// Lines of an answer that is still being sent, each as soon as it is complete. The iterator ends
-/// with the answer.
+/// The JSON lines of a streaming response, each yielded as soon as it is complete.
 pub struct Lines {
     reader: BufReader<TcpStream>,
     text: Vec<u8>,
 }
 
 impl Lines {
-    /// Sends a POST request, and returns when the server has answered with status 200.
+    /// Sends a POST request and returns once the server has responded with status 200.
     pub fn post(address: &str, path: &str, body: &[u8]) -> std::io::Result<Lines> {
         let mut reader = BufReader::new(send(address, "POST", path, &[], body, LIMIT)?);
         let mut head = String::new();
@@ -140,7 +139,7 @@ impl Iterator for Lines {
                 let line: Vec<u8> = self.text.drain(..=end).collect();
                 return Some(serde_json::from_slice(&line).expect("a line is JSON"));
             }
-            if !self.chunk().expect("the answer goes on, or ends") {
+            if !self.chunk().expect("the response continues or ends") {
                 return None;
             }
         }

@@ -1,5 +1,5 @@
-//! Waiting for a condition. A test never sleeps for a guessed time. It checks the condition again
-//! and again, until it holds or the time limit is over.
+//! Polling for a condition. A test never sleeps for a guessed time: it checks the condition
+//! repeatedly until it holds or the timeout expires.
 
 use std::process::{Child, ExitStatus};
 use std::time::{Duration, Instant};
@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 /// Pause between two checks of a condition.
 const STEP: Duration = Duration::from_millis(5);
 
-/// Repeats `ask` until it returns `Some`. Panics with `what` after `limit`.
+/// Calls `check` until it returns `Some`. Panics with `what` after `limit`.
 pub fn until<T>(what: &str, limit: Duration, ask: impl FnMut() -> Option<T>) -> T {
     within(limit, ask).unwrap_or_else(|| panic!("gave up after {limit:?} waiting for: {what}"))
 }
 
-/// Repeats `ask` until it returns `Some`. Returns `None` after `limit`.
+/// Calls `check` until it returns `Some`. Returns `None` after `limit`.
 pub fn within<T>(limit: Duration, mut ask: impl FnMut() -> Option<T>) -> Option<T> {
     let start = Instant::now();
     loop {
@@ -24,12 +24,12 @@ pub fn within<T>(limit: Duration, mut ask: impl FnMut() -> Option<T>) -> Option<
     }
 }
 
-/// Waits for the end of a child. `None`: it still runs after `limit`.
+/// Waits for a child process to exit. Returns `None` if it is still running after `limit`.
 pub fn end_within(limit: Duration, child: &mut Child) -> Option<ExitStatus> {
     within(limit, || child.try_wait().expect("a child can be waited for"))
 }
 
-/// Repeats an asynchronous `ask` until it returns `Some`. Panics with `what` after `limit`.
+/// Calls the async `check` until it returns `Some`. Panics with `what` after `limit`.
 pub async fn until_async<T>(
     what: &str,
     limit: Duration,

@@ -1,4 +1,4 @@
-//! Common parts of the programs beside the tests: options, runtime, and exit status.
+//! Shared code of the standalone test programs: options, runtime and exit status.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -9,15 +9,15 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::command::server_path;
 
-/// Number of problems that are printed.
+/// Maximum number of problems that are printed.
 const PRINTED_MAX: usize = 20;
 
-/// Words of the command line that were not read yet.
+/// The command line arguments that have not been consumed yet.
 #[derive(Debug)]
 pub struct Words(Vec<String>);
 
-/// Reads the command line. If `read` fails or leaves words over, prints the usage and ends the
-/// program.
+/// Parses the command line. If `read` fails or leaves arguments unconsumed, prints the usage and
+/// exits.
 pub fn options<O>(usage: &str, read: impl FnOnce(&mut Words) -> Result<O, String>) -> O {
     read_all(std::env::args().skip(1).collect(), read).unwrap_or_else(|problem| {
         eprintln!("{problem}\n{usage}");
@@ -35,8 +35,8 @@ fn read_all<O>(
 }
 
 impl Words {
-    /// Whether an option without a value is given. Read these last, because the value of another
-    /// option may look the same.
+    /// Consumes a flag without a value and returns whether it was given. Call this last, because
+    /// another option's value may look the same.
     pub fn has(&mut self, name: &str) -> bool {
         let before = self.0.len();
         self.0.retain(|word| word != name);
@@ -81,8 +81,8 @@ impl Words {
         self.text(name)?.map(PathBuf::from).ok_or_else(|| format!("{name} is missing"))
     }
 
-    /// Value of `--server PATH`. By default, it is the server of the tests, which may have to be
-    /// built, so read this option last of all.
+    /// The value of `--server PATH`. The default is the server under test, which may have to be
+    /// built, so consume this option last.
     pub fn server(&mut self) -> Result<PathBuf, String> {
         match self.text("--server")? {
             Some(path) => Ok(path.into()),
@@ -103,7 +103,7 @@ pub fn runtime() -> Runtime {
     Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("a runtime")
 }
 
-/// Prints the problems. The exit status is 1 if there are any.
+/// Prints the problems and returns exit status 1 if there are any.
 pub fn end(problems: &[String]) -> ExitCode {
     for problem in problems.iter().take(PRINTED_MAX) {
         println!("PROBLEM: {problem}");

@@ -16,7 +16,7 @@ use crate::command::server_path;
 use crate::poll;
 use crate::port::Port;
 
-/// Time limit from the start to the log line that says the server is ready.
+/// How long to wait for the log line that reports readiness.
 const READY_LIMIT: Duration = Duration::from_secs(30);
 const READY_LINE: &str = "ready to serve client requests";
 
@@ -57,13 +57,13 @@ impl Setup {
         }
     }
 
-    /// Settings for a single member, which elects itself quickly. Short timeouts do no harm,
-    /// because there are no other members.
+    /// Settings for a single member that elects itself quickly. Short timeouts are harmless without
+    /// other members.
     pub fn quick() -> Self {
         Self::default().quickly()
     }
 
-    /// These settings with short timeouts, for a single member.
+    /// Applies the short timeouts for a single member.
     pub fn quickly(self) -> Self {
         self.flag("--heartbeat-interval=20").flag("--election-timeout=200")
     }
@@ -74,10 +74,10 @@ impl Setup {
     }
 }
 
-/// A start after which the server did not become ready.
+/// The server did not become ready.
 #[derive(Debug)]
 pub struct NotReady {
-    /// `None`: the process did not end by itself, and was killed.
+    /// `None` if the process did not exit by itself and was killed.
     pub status: Option<ExitStatus>,
     /// See [`Server::exit_reason`].
     pub reason: String,
@@ -118,8 +118,8 @@ impl Server {
         Self::prepare_at(setup, port(), port())
     }
 
-    /// Creates a server on given ports. A member's id is made from its peer URL, so two servers
-    /// that take turns on one port have the same id.
+    /// Creates a server on the given ports. A member's ID is derived from its peer URL, so servers
+    /// that use one port in succession have the same ID.
     pub fn prepare_at(setup: Setup, client_port: Port, peer_port: Port) -> Self {
         Self {
             setup,
@@ -137,7 +137,7 @@ impl Server {
         self.dir.path().join("data")
     }
 
-    /// Folder of the data directory. Tests can put other files into it.
+    /// The parent of the data directory. Tests can put other files there.
     pub fn dir(&self) -> &Path {
         self.dir.path()
     }
@@ -261,7 +261,7 @@ impl Server {
         })
     }
 
-    /// Waits until all output of a process that has ended was read.
+    /// Waits until all output of an exited process has been read.
     fn read_out(&mut self) {
         if let Some(reader) = self.reader.take() {
             reader.join().expect("the reader of a log does not panic");
@@ -277,7 +277,8 @@ impl Server {
         self.log.lock().expect("no holder of the log panics")
     }
 
-    /// Last lines of the log, for error messages. The places of a backtrace are left out: they would hide what happened.
+    /// The last lines of the log, for error messages. Backtrace frames are omitted because they
+    /// would hide the cause.
     pub fn tail(&self) -> String {
         let log = self.lock_log();
         let lines: Vec<&str> =
@@ -387,7 +388,7 @@ impl Drop for Server {
     }
 }
 
-/// Number of the signal that ended a process. `None`: it exited by itself.
+/// The signal that terminated a process, or `None` if it exited by itself.
 pub fn ended_by(status: ExitStatus) -> Option<i32> {
     status.signal()
 }

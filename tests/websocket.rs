@@ -1,4 +1,4 @@
-//! A WebSocket client that sends any frame, also invalid ones.
+//! A WebSocket client that can send arbitrary frames, including invalid ones.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -8,7 +8,7 @@ use crate::http::Answer;
 
 /// Time limit for each read.
 const LIMIT: Duration = Duration::from_secs(15);
-/// Key of the example in RFC 6455, so that the right answer to it is known.
+/// The key from the example in RFC 6455, whose accept value is known.
 const KEY: &str = "dGhlIHNhbXBsZSBub25jZQ==";
 const MASK: [u8; 4] = [1, 2, 3, 4];
 const TEXT: u8 = 1;
@@ -26,14 +26,14 @@ pub struct WebSocket {
 pub enum Said {
     Text(String),
     Pong(Vec<u8>),
-    /// The server closes the WebSocket, with a code, if it has one, and a reason.
+    /// A close frame, with its optional code and its reason.
     Close(Option<u16>, String),
     /// The server closed the connection.
     End,
 }
 
 impl WebSocket {
-    /// Asks for an upgrade to a WebSocket. Also returns the HTTP answer.
+    /// Requests a WebSocket upgrade. Also returns the HTTP response.
     pub fn open(address: &str, path: &str, headers: &[(&str, &str)]) -> (WebSocket, Answer) {
         let standard = [
             ("Connection", "keep-alive, Upgrade"),
@@ -54,7 +54,7 @@ impl WebSocket {
         headers: &[(&str, &str)],
     ) -> (WebSocket, Answer) {
         let mut stream = TcpStream::connect(address).expect("the server listens");
-        stream.set_read_timeout(Some(LIMIT)).expect("a limit is a limit");
+        stream.set_read_timeout(Some(LIMIT)).expect("the timeout is valid");
         let mut head = format!("{method} {path} HTTP/1.1\r\nHost: {address}\r\n");
         headers.iter().for_each(|(name, value)| head.push_str(&format!("{name}: {value}\r\n")));
         stream.write_all(format!("{head}\r\n").as_bytes()).expect("the server reads");
@@ -97,10 +97,9 @@ impl WebSocket {
         self.frame(0x80 | CLOSE, &code.to_be_bytes());
     }
 
-    /// Sends a frame. `first` is its first byte, which has its type, and whether it is the last of
-    /// its message.
+    /// Sends a frame. `first` is its first byte, with the opcode and the FIN bit.
     pub fn frame(&mut self, first: u8, bytes: &[u8]) {
-        let len = u16::try_from(bytes.len()).expect("tests say little");
+        let len = u16::try_from(bytes.len()).expect("test frames are short");
         let mut frame = match u8::try_from(len) {
             Ok(len @ ..126) => vec![first, 0x80 | len],
             _ => [&[first, 0x80 | 126][..], &len.to_be_bytes()].concat(),
@@ -127,7 +126,7 @@ impl WebSocket {
             {
                 return Said::End;
             }
-            read => read.expect("the server says something"),
+            read => read.expect("the server sends a frame"),
         }
         let len = match head[1] {
             126 => u64::from(u16::from_be_bytes(self.bytes())),

@@ -39,7 +39,7 @@ fn its_disks_do_what_every_disk_does() {
         let place = Place::new(dirs.last().unwrap().path());
         RecordedDisk::new(LayeredDisk::plain(place))
     };
-    // Batches of this disk complete as the recording says, so they are not part of the test.
+    // This disk's batches complete as recorded, so they are not tested here.
     contract::operations(&mut open);
 }
 
@@ -93,8 +93,8 @@ fn the_same_seed_is_the_same_run() {
 fn a_member_goes_on_from_its_image_as_if_nothing_had_happened() {
     let mut images = 0;
     for n in 0..8 {
-        // An image does not include the cache, so reads from the disk differ. Faults of the disk
-        // would strike at other moments.
+        // An image does not include the cache, so the disk reads differ and disk faults would hit
+        // at other times.
         let options = Options::draw(n, Profile::Storm, None);
         let options = Options {
             unreadable_every_us: 0,

@@ -1,4 +1,5 @@
-//! The store's members: started with the command lines of kubeadm's static pods, and joined as `kubeadm join` does it.
+//! The store's members, started with the command lines of kubeadm's static pods and joined as
+//! `kubeadm join` does.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,7 +14,7 @@ use crate::programs::Program;
 
 const CTL_LIMIT: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// Time for a new member to take in all data and get its vote.
+/// Time allowed for a new member to catch up and be promoted.
 const JOIN_LIMIT: Duration = Duration::from_secs(60);
 
 /// Programs under test: those of Norn or of etcd.
@@ -85,7 +86,8 @@ impl Store {
         self.member(1).start();
     }
 
-    /// Adds a member as a learner, starts it on an empty directory, and gives it a vote when it has caught up.
+    /// Adds a member as a learner, starts it on an empty directory, and promotes it once it has
+    /// caught up.
     pub fn join(&mut self, machine: usize) {
         let others: Vec<usize> = (1..=machines::COUNT)
             .filter(|other| *other != machine && self.members[other - 1].is_started())
@@ -94,7 +96,7 @@ impl Store {
         let endpoints = endpoints.join(",");
         let name = format!("cp{machine}");
         let peer = format!("--peer-urls={}", peer_url(machine));
-        // The addition is refused for five seconds after the last change of the membership.
+        // The addition is rejected for five seconds after the last membership change.
         self.ctl_until_done(&endpoints, &["member", "add", &name, &peer, "--learner"]);
         let mut all = others;
         all.push(machine);
@@ -167,8 +169,8 @@ impl Store {
         run(&mut command, CTL_LIMIT)
     }
 
-    /// Stops all members, and starts them with the data of a backup. Revisions are raised, so that
-    /// no client takes a new one for an old one.
+    /// Stops all members and restarts them from a backup. The revision is bumped so that no client
+    /// mistakes a new revision for an old one.
     pub fn restore(&mut self, backup: &Path) {
         for member in &mut self.members {
             member.terminate();
@@ -191,7 +193,7 @@ impl Store {
         }
     }
 
-    /// Processor time of all members so far.
+    /// Total CPU time of all members so far.
     pub fn cpu(&self) -> Duration {
         self.members.iter().map(Program::cpu).sum()
     }

@@ -1,12 +1,13 @@
-//! norn-ctldiff: compares the output of etcdctl, word for word, between a real etcd and nornd.
+//! norn-ctldiff: compares etcdctl's output verbatim between a real etcd and nornd.
 //!
 //! ```text
 //! norn-ctldiff --etcd PATH/etcd --norn PATH/nornd --utl PATH/etcdutl --ctl 3.7=PATH/etcdctl --ctl 3.5=PATH2/etcdctl
 //! ```
 //!
-//! A scenario is some scripts ([`script`]) on one or three fresh members. Each runs on etcd, then on nornd on the same ports
-//! ([`place`]), for each etcdctl. Ids made from the clock, times, terms and sizes are taken out ([`mod@normal`]); the rest of
-//! standard output and standard error, and the exit code, must be the same. With etcd on both sides there is no difference.
+//! A scenario is a set of scripts ([`script`]) run on one or three fresh members. For each etcdctl,
+//! it runs on etcd and then on nornd, on the same ports ([`environment`]). Clock-derived IDs,
+//! times, terms and sizes are normalized ([`mod@normal`]). The rest of standard output and standard
+//! error, and the exit code, must match. With etcd on both sides there is no difference.
 
 mod background;
 mod normal;
@@ -30,7 +31,7 @@ use crate::side::{Side, Tools};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Vary {
     Nothing,
-    /// Members are added. Their ids are made from the clock, and so their order differs.
+    /// Members are added. Their IDs are derived from the clock, so their order differs.
     Members,
     /// The number of writes that fit into the quota differs, and so do revisions.
     Revisions,
@@ -108,8 +109,8 @@ struct Options {
 const USAGE: &str = "usage: norn-ctldiff --etcd PATH --norn PATH --ctl NAME=PATH... [--utl PATH] [--jobs N] \
                      [--only SCENARIO] [--show]";
 
-/// Makes SIGINT work. A process that a shell script starts in the background ignores this signal,
-/// and so do its children. They do not inherit a handler.
+/// Makes SIGINT effective in child processes. A process started in the background by a shell script
+/// ignores it, and its children inherit that, whereas a handler is not inherited.
 fn hear_interrupts() {
     let is_on = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(true));
     let interrupt = signal_hook::consts::SIGINT;
@@ -139,11 +140,11 @@ fn main() -> ExitCode {
         }
     });
     let (compared, differing) = *found.lock().expect("no holder panics");
-    println!("norn-ctldiff: {compared} answers compared, {differing} differ");
+    println!("norn-ctldiff: {compared} outputs compared, {differing} differ");
     program::verdict(differing == 0 && compared > 0)
 }
 
-/// Runs a scenario on both servers. Returns the number of answers compared, and how many differ.
+/// Runs a scenario on both servers. Returns the number of outputs compared and how many differ.
 fn compare(options: &Options, tools: &Tools, scenario: &Scenario) -> (usize, usize) {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
@@ -191,7 +192,7 @@ fn compare(options: &Options, tools: &Tools, scenario: &Scenario) -> (usize, usi
             report += &format!("{title}: {name} gave up at {failure}\n");
         }
     }
-    println!("{report}{title}: {compared} answers, {differing} differ");
+    println!("{report}{title}: {compared} outputs, {differing} differ");
     (compared, differing)
 }
 

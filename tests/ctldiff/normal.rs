@@ -1,6 +1,6 @@
-//! Normal form of answers: without the parts that must differ between two servers. These are lease
-//! ids, ids of added members (made from the clock), raft's terms and indexes, sizes, and times. All
-//! else stays, also member and cluster ids, because both servers use the same ports.
+//! Normalizes command output by removing what necessarily differs between two servers: lease IDs,
+//! the clock-derived IDs of added members, raft terms and indexes, sizes and times. Everything else
+//! stays, including member and cluster IDs, because both servers use the same ports.
 
 use std::sync::LazyLock;
 
@@ -46,7 +46,7 @@ static ALWAYS: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
     ])
 });
 
-/// Patterns for answers about leases: ids that were not captured, and the remaining seconds.
+/// Patterns for lease output: IDs that were not captured, and the remaining seconds.
 static LEASE: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
     compile(&[
         (r#""(ID|id)":\d+"#, r#""$1":0"#),
@@ -176,8 +176,8 @@ fn status_line(line: &str) -> String {
     cells.join(&separator.to_string())
 }
 
-/// Sorts an answer, so that its order does not depend on ids: by paragraphs of `fields`, elements
-/// of JSON, names in a list, or lines.
+/// Sorts output so that its order does not depend on IDs: by paragraph for `fields`, by element for
+/// JSON, by name in a list, or by line.
 fn sorted(text: &str) -> String {
     if text.starts_with('"') && text.contains("\n\n") {
         // The header is in the same paragraph as the first element.

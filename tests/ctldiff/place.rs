@@ -1,5 +1,5 @@
-//! Places for servers: ports and a folder that both sides of a comparison use, one after the other.
-//! A member's id is made from its peer URL, so both sides have the same ids in the same order.
+//! The ports and directory that both sides of a comparison use in turn. A member's ID is derived
+//! from its peer URL, so both sides have the same IDs in the same order.
 
 use std::path::PathBuf;
 use std::time::Duration;

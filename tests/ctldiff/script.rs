@@ -1,4 +1,4 @@
-//! Scripts: commands as a user would type them, and lines for events in between.
+//! Scripts: commands as a user would type them, and directives for events in between.
 //!
 //! | line | what |
 //! |---|---|
@@ -12,7 +12,7 @@
 //! | `:await w 2 text` | waits until it has written `text` twice; `\n` stands for an end of line |
 //! | `:interrupt w` | ends `w` with SIGINT, and compares its whole output |
 //! | `:wait w` | waits until `w` ends by itself, and compares its whole output |
-//! | `:until 'text' get a` | repeats a command until its answer has the text, and compares that |
+//! | `:until 'text' get a` | repeats a command until its output contains the text, and compares that |
 //! | `:capture lease 1` | `{lease}` is word 1 of the last output, and differs between the servers |
 //! | `:revision then` | `{then}` is the revision at this moment |
 //! | `:settle` | waits until all members have applied all acknowledged writes |
@@ -41,7 +41,7 @@ pub enum Step {
     Terminate { name: String },
 }
 
-/// The tool for data files that a line runs.
+/// Which offline tool a line runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Owner {
     Etcd,

@@ -1,4 +1,4 @@
-//! One side of a comparison: runs a script on one server and collects the answers.
+//! One side of a comparison: runs a script against one server and collects the outputs.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -15,7 +15,7 @@ use crate::background::Background;
 use crate::place::{MEMBERS, Place, settle, upgraded};
 use crate::script::{Line, Owner, Step};
 
-/// Time limit for a command, and for a condition.
+/// Timeout for a command or a condition.
 const LIMIT: Duration = Duration::from_secs(20);
 
 /// The client programs of one version.
@@ -36,12 +36,12 @@ pub struct Answer {
     pub took: Duration,
 }
 
-/// Result of a run: answers by their line in the script, and captured values, which differ between
-/// the servers.
+/// The result of a run: outputs by script line, and captured values, which differ between the
+/// servers.
 pub struct Run {
     pub answers: BTreeMap<usize, Answer>,
     pub captured: Vec<(String, String)>,
-    /// Reason why the run ended early. `None`: it did not.
+    /// Why the run ended early, if it did.
     pub failure: Option<String>,
 }
 
@@ -82,7 +82,7 @@ impl<'a> Side<'a> {
             set(format!("n{}.id", i + 1), format!("{id:x}"));
             set(format!("n{}.data", i + 1), server.data_dir().display().to_string());
         }
-        // Commands go to a follower if there is one, because that tests the way to the leader, too.
+        // Commands go to a follower if there is one, which also tests forwarding to the leader.
         set("main".into(), place.client_address(usize::from(nodes > 1)));
         let all: Vec<String> = (0..nodes).map(|i| place.client_address(i)).collect();
         set("all".into(), all.join(","));
@@ -275,15 +275,14 @@ impl<'a> Side<'a> {
     }
 }
 
-/// Error lines of an offline tool, without repetitions. It also prints other text, which is not
-/// compared.
+/// An offline tool's error lines, deduplicated. Its other output is not compared.
 fn errors(stderr: &str) -> String {
     let mut lines: Vec<&str> = stderr.lines().filter(|line| line.starts_with("Error:")).collect();
     lines.dedup();
     lines.join("\n")
 }
 
-/// A command with only those variables of the environment that are needed to find programs.
+/// A command with only the environment variables that are needed to find programs.
 fn bare(program: &Path) -> Command {
     let mut command = Command::new(program);
     command.env_clear();

@@ -1,15 +1,16 @@
-//! norn-diff: sends the same operations to a real etcd and to nornd, and compares every answer,
+//! norn-diff: sends the same operations to a real etcd and to nornd, and compares every response
 //! field by field.
 //!
 //! ```text
 //! norn-diff --etcd /path/to/etcd --norn /path/to/nornd --seeds 1..20 --ops 300 --jobs 4
 //! ```
 //!
-//! With `--all`, a run goes on after a difference, as long as both servers have the same keys, and
-//! no list is shrunk.
+//! With `--all`, a run continues after a difference as long as both servers have the same keys, and
+//! nothing is shrunk.
 //!
-//! A seed is a list of operations ([`ops`]), run on two fresh servers ([`pair`]). The first difference ends the run: the list
-//! is cut behind it and shrunk ([`shrink`]), and what remains is printed. With etcd on both sides there must be none.
+//! Each seed yields a list of operations ([`ops`]) that runs on two fresh servers ([`pair`]). The
+//! first difference ends the run: the list is truncated after it and shrunk ([`shrink`]), and the
+//! remainder is printed. With etcd on both sides there must be no difference.
 
 mod members;
 mod normal;

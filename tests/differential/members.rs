@@ -1,5 +1,5 @@
-//! Changes of the membership. The cluster must keep serving with one voter, so all added members
-//! are learners, and none of them runs.
+//! Membership changes. The cluster must keep serving with one voter, so all added members are
+//! learners and none of them runs.
 
 use norn_tests::pb::*;
 use norn_tests::rng::Rng;

@@ -1,10 +1,10 @@
-//! Normal form of answers: without the parts that must differ between two servers, which are ids,
-//! raft's terms, sizes and the like.
+//! Normalizes responses by removing what necessarily differs between two servers: IDs, raft terms,
+//! sizes and the like.
 
 use norn_tests::pb::response_op::Response;
 use norn_tests::pb::*;
 
-/// An answer as text: equal texts are equal answers.
+/// Renders a response as text, such that equivalent responses render equally.
 pub fn show<T: Normal + std::fmt::Debug>(answer: Result<T, tonic::Status>) -> String {
     match answer {
         Ok(mut answer) => {

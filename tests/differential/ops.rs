@@ -1,5 +1,5 @@
-//! Operations on the two servers, drawn from a seed. Revisions are relative to those that the run
-//! has reached, so that a list stays meaningful when pieces of it are left out.
+//! Operations for the two servers, generated from a seed. Revisions are relative to those that the
+//! run has reached, so a list stays meaningful when parts of it are removed.
 //!
 //! Left out on purpose:
 //!   - puts together with a deletion of all keys from one on, in one transaction. With ignore_value
@@ -7,7 +7,7 @@
 //!     is lost by a compaction at that revision, and etcd crashes at the next range that has it
 //!     (found by seed 1000);
 //!   - sorts by other fields than the key over more than 12 keys: etcd's sort is not stable there;
-//!   - voters that are added, and the removal of the only one: the cluster would stand still;
+//! - adding voters, and removing the only one: the cluster would stall;
 //!   - leases short enough to expire during a run, except granted and revoked in one step.
 
 use std::fmt;
@@ -16,7 +16,7 @@ use norn_tests::rng::Rng;
 
 use crate::members::Change;
 
-/// Bytes that are printed as text, and shortened.
+/// Bytes that print as truncated text.
 #[derive(Clone, PartialEq)]
 pub struct Text(pub Vec<u8>);
 
@@ -202,7 +202,7 @@ pub enum Op {
 }
 
 impl Op {
-    /// All variants of this operation with one piece less. Only transactions have pieces.
+    /// All variants of this operation with one part removed. Only transactions have parts.
     pub fn smaller(&self) -> Vec<Self> {
         match self {
             Self::Txn(txn) => txn.smaller().into_iter().map(Self::Txn).collect(),
@@ -277,7 +277,7 @@ pub fn generate(seed: u64, count: usize) -> Vec<Op> {
 
 struct Draw {
     rng: Rng,
-    /// The active alarm. It is disarmed soon, because it makes the servers refuse nearly
+    /// The active alarm. It is disarmed soon, because it makes the servers reject nearly
     /// everything.
     alarm: Option<(u64, i32)>,
 }
@@ -328,7 +328,7 @@ impl Draw {
         Text(format!("k{:02}", self.rng.below(KEYS)).into_bytes())
     }
 
-    /// A key and the end of a range from it.
+    /// A key and a range end.
     fn span(&mut self) -> (Text, Text) {
         let key = self.key();
         match self.rng.below(10) {

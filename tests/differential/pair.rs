@@ -1,4 +1,4 @@
-//! Runs one list of operations on two new servers, up to the first answer that differs.
+//! Runs one list of operations on two new servers, up to the first response that differs.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -311,8 +311,8 @@ async fn apply(side: &mut Side, op: &Op, reached: &Reached) -> Answer {
     }
 }
 
-/// Waits until the server has handled all requests on a stream. Some of them have no answer, but a
-/// create request that is refused at once is answered after them.
+/// Waits until the server has handled all requests on a stream. Some requests have no response, so
+/// this sends a create request that is rejected immediately and waits for that.
 async fn settle(stream: &mut Stream) {
     let refused = WatchCreateRequest { start_revision: -1, ..req::watch("settle") };
     stream.create(refused).await;
@@ -322,15 +322,15 @@ async fn compact(client: &Client, revision: i64, physical: bool) -> Answer {
     let request = CompactionRequest { revision, physical };
     let answer = Answer::of(client.compact_with(request).await);
     if answer.accepted && !physical {
-        // This second compaction is refused, but only after the first has ended. So hashes do not
-        // depend on timing.
+        // This second compaction is rejected, but only after the first has finished, so hashes do
+        // not depend on timing.
         let again = CompactionRequest { revision, physical: true };
         drop(client.compact_with(again).await);
     }
     answer
 }
 
-/// Merges a stream of answers into one. The form of the pieces is checked here.
+/// Merges a stream of responses into one, checking the shape of each chunk.
 async fn stream(client: &Client, request: RangeRequest) -> Answer {
     let (chunks, error) = client.range_stream(request).await;
     if let Some(status) = error {

@@ -1,5 +1,5 @@
-//! Shrinking: looks for a smaller list of operations that still differs. Pieces are left out, large
-//! ones first, until the budget of runs is spent. Each run needs two new servers.
+//! Shrinking: searches for a shorter list of operations that still differs, by removing chunks,
+//! largest first, until the budget of runs is spent. Each run needs two new servers.
 
 use crate::Options;
 use crate::ops::Op;
@@ -26,7 +26,7 @@ pub async fn shrink(options: &Options, list: Vec<Op>, found: Difference) -> (Vec
         }
         piece /= 2;
     }
-    // Next, pieces of the last operation are left out, as long as the answers still differ.
+    // Next, remove parts of the last operation for as long as the responses still differ.
     'again: while runs < options.shrink_runs {
         let Some(op) = best.last() else { break };
         for smaller in op.smaller() {

@@ -12,8 +12,8 @@ use tokio::sync::mpsc;
 
 use crate::normal::Normal;
 
-/// Received answers by watch id, in order. Answers that break a rule of the stream are noted under
-/// [`BROKEN`].
+/// Received responses by watch ID, in order. Responses that violate a rule of the stream are
+/// recorded under [`BROKEN`].
 pub type Received = BTreeMap<i64, Vec<String>>;
 
 const CANCELED: &str = "canceled";
@@ -41,7 +41,7 @@ impl Stream {
         Self { requests, received, created }
     }
 
-    /// Creates a watcher and waits for the answer.
+    /// Creates a watcher and waits for the response.
     pub async fn create(&mut self, request: WatchCreateRequest) -> String {
         self.send(RequestUnion::CreateRequest(request)).await;
         let wait = tokio::time::timeout(norn_tests::client::CALL_LIMIT, self.created.recv());
@@ -51,12 +51,12 @@ impl Stream {
                 format!("{answer:?}")
             }
             Ok(None) => "the watch stream ended".to_owned(),
-            Err(_) => "no answer to a watch create".to_owned(),
+            Err(_) => "no response to a watch create".to_owned(),
         }
     }
 
     pub async fn send(&self, request: RequestUnion) {
-        // An error means that the stream has ended, which the received answers show.
+        // A send error means that the stream has ended, which shows in the received responses.
         drop(self.requests.send(request).await);
     }
 
@@ -74,7 +74,7 @@ impl Stream {
     }
 }
 
-/// Task that owns the gRPC stream and sorts its answers by watcher.
+/// The task that owns the gRPC stream and groups its responses by watcher.
 struct Collector {
     stream: WatchStream,
     received: Arc<Mutex<Received>>,
@@ -111,7 +111,7 @@ impl Collector {
             self.last_event.remove(&id);
             self.note(id, "created".to_owned());
             if !answer.events.is_empty() {
-                self.note(BROKEN, format!("a created answer with events: {answer:?}"));
+                self.note(BROKEN, format!("a created response with events: {answer:?}"));
             }
             drop(self.created.send(answer).await);
             return;
@@ -129,7 +129,7 @@ impl Collector {
             if i == 0 && self.last_event.get(&id) == Some(&event_revision) && !answer.fragment {
                 self.note(
                     BROKEN,
-                    format!("watch {id}: revision {event_revision} came in two answers"),
+                    format!("watch {id}: revision {event_revision} came in two responses"),
                 );
             }
             if event_revision > revision {
@@ -148,8 +148,9 @@ impl Collector {
     }
 }
 
-/// Waits until every watcher of the server that was created before this call and has history to read has read it. A new watcher
-/// with history on a stream of its own is caught up in the same or a later round, and only then is progress answered.
+/// Waits until every existing watcher of the server has caught up with its history. A new watcher
+/// with history, on its own stream, catches up in the same or a later round, and only then does it
+/// get a progress response.
 pub async fn catch_up(client: &Client, revision: i64) {
     let mut stream = client.open_watch();
     let create = WatchCreateRequest { start_revision: revision, ..req::watch("no such key") };

@@ -1,4 +1,4 @@
-//! Processor time that `norn-client` needs for a put and for an event.
+//! The CPU time that `norn-client` needs per put and per event.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -11,7 +11,7 @@ const PUTS: usize = 40_000;
 const TASKS: usize = 16;
 const WATCHES: usize = 20;
 
-/// Processor time that this process has used.
+/// The CPU time that this process has used.
 fn spent() -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
     Duration::new(time.tv_sec.cast_unsigned(), time.tv_nsec.cast_unsigned() as u32)

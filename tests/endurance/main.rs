@@ -1,9 +1,9 @@
-//! norn-endurance: clients that keep their locks, watches and leases while members die, and the
-//! cost of a client library.
+//! norn-endurance: checks that clients keep their locks, watches and leases while members are
+//! killed, and measures a client library's CPU cost.
 //!
-//! A program with a client library holds 20 locks and 20 elections, 1,000 watches and 50 leases.
-//! Meanwhile, one member after the other is killed and restarted at once. The program is this one,
-//! with `norn-client`, or `norn-etcd-client`, with the crate `etcd-client`.
+//! A client program holds 20 locks, 20 elections, 1,000 watches and 50 leases while the members are
+//! killed and immediately restarted in turn. The program is either this one, using `norn-client`,
+//! or `norn-etcd-client`, using the `etcd-client` crate.
 
 mod cost;
 mod steady;
@@ -21,12 +21,12 @@ const USAGE: &str =
     "usage: norn-endurance [--seconds N] [--client PROGRAM] [--cost] [--server PROGRAM]
   --seconds N       how long members are killed (default 60)
   --client PROGRAM  another program that takes `endure ENDPOINTS SECONDS` and `cost ENDPOINTS`
-  --cost            measures processor time for each put and each event instead
+  --cost            measures CPU time per put and per event instead
   --server PROGRAM  the server, if not the one of the tests";
 
 /// Number of events that the watches of `--cost` get.
 pub const EVENTS: usize = 5_000;
-/// Time for which all members run before the next one is killed.
+/// How long all members run before the next one is killed.
 const REST: Duration = Duration::from_secs(2);
 
 struct Options {

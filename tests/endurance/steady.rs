@@ -1,4 +1,4 @@
-//! Locks, watches and leases that `norn-client` holds while members die.
+//! Locks, watches and leases that `norn-client` holds while members are killed.
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ const LOCKS: usize = 20;
 const WATCHES: usize = 1_000;
 const LEASES: usize = 50;
 const TIME: Duration = Duration::from_secs(10);
-/// Pause between two writes. It keeps a thousand watches busy without using the whole machine.
+/// Delay between writes. It keeps a thousand watches busy without saturating the machine.
 const PAUSE: Duration = Duration::from_millis(2);
 
 #[derive(Default)]
@@ -58,7 +58,7 @@ pub async fn run(endpoints: &str, time: Duration) -> ExitCode {
     let (until, mut round) = (Instant::now() + time, 0);
     while Instant::now() < until {
         for key in 0..WATCHES {
-            // Each value follows from the one before, so it does no harm to send the write twice.
+            // Each write is conditional on the previous value, so it is safe to retry.
             let key = format!("steady/{key}");
             let write = client.txn().when(Compare::value(&key).is(round.to_string()));
             let write = write.then(client.put(&key, (round + 1).to_string()));
@@ -87,13 +87,13 @@ fn report(seen: &Seen, all: usize, missing: usize) -> ExitCode {
     let of = |count: &AtomicUsize| count.load(SeqCst);
     println!("locks and elections: {} lost, {} held twice", of(&seen.lost), of(&seen.twice));
     println!(
-        "watches: {} of {all} events told, {missing} missing, {} out of order or repeated, {} watches ended",
+        "watches: {} of {all} events received, {missing} missing, {} out of order or repeated, {} watches ended",
         of(&seen.events),
         of(&seen.gaps),
         of(&seen.ended)
     );
     println!("leases: {} of {LEASES} ended", of(&seen.leases_ended));
-    println!("writes with an unknown end: {}", of(&seen.unknown));
+    println!("writes with an unknown outcome: {}", of(&seen.unknown));
     let faults =
         [&seen.lost, &seen.twice, &seen.gaps, &seen.ended, &seen.leases_ended, &seen.unknown];
     norn_tests::program::verdict(missing == 0 && faults.iter().all(|count| of(count) == 0))

@@ -1,5 +1,5 @@
-//! Locks, watches and leases that the crate `etcd-client` holds while members die. They are written
-//! as its documentation shows it. `norn-endurance` does the same with `norn-client`.
+//! Locks, watches and leases that the `etcd-client` crate holds while members are killed, written
+//! as its documentation recommends. `norn-endurance` does the same with `norn-client`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
@@ -103,12 +103,12 @@ pub async fn endure(endpoints: &str, time: Duration) {
     let there = client.get("leased/", Some(options)).await.map_or(0, |answer| answer.count());
     let of = |count: &AtomicUsize| count.load(SeqCst);
     println!("locks and elections: {} lost", of(&seen.lost));
-    println!("watches: {} of {all} events told, {} watches ended", of(&seen.events), of(&seen.ended));
+    println!("watches: {} of {all} events received, {} watches ended", of(&seen.events), of(&seen.ended));
     println!("leases: {} of {LEASES} ended", LEASES as i64 - there);
-    println!("writes with an unknown end: {}", of(&seen.unknown));
+    println!("writes with an unknown outcome: {}", of(&seen.unknown));
 }
 
-/// Processor time of this process, in microseconds.
+/// CPU time of this process in microseconds.
 fn spent() -> f64 {
     let tasks = std::fs::read_dir("/proc/self/task").expect("Linux");
     let time = |task: std::io::Result<std::fs::DirEntry>| {

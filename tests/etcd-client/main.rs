@@ -1,10 +1,10 @@
-//! norn-etcd-client: uses the crate `etcd-client` as programs do, with the given endpoints. It ends
-//! with status 0 if every answer was right. It asks the process that started it for faults, with a
-//! line `please crash` or `please revive` on standard output, and waits for a line on standard
+//! norn-etcd-client: exercises the given endpoints with the `etcd-client` crate, as an application
+//! would, and exits with status 0 if every response was correct. It requests faults from its parent
+//! process by printing `please crash` or `please revive`, and then waits for a line on standard
 //! input.
 //!
-//! Locks and elections are implemented here, with a key under a lease: the client with the oldest
-//! key is the holder. The crate's own calls need services of the server for them.
+//! Locks and elections are implemented here with leased keys, where the client with the oldest key
+//! is the holder. The crate's own calls rely on server-side services.
 
 mod endurance;
 
@@ -150,8 +150,8 @@ async fn watches(mut client: Client) {
     stream.request_progress().await.expect(ANSWERED);
     let answer = stream.message().await.expect(ANSWERED).expect("the watch is open");
     assert!(answer.events().is_empty() && answer.header().expect("a header").revision() > 1);
-    // A watch of compacted history ends with the reason, and with the revision from which it can go
-    // on.
+    // A watch on compacted history is cancelled with the reason and the revision from which it can
+    // resume.
     let options = WatchOptions::new().with_start_revision(1);
     let mut old = client.watch("watch/a", Some(options)).await.expect(ANSWERED);
     loop {
@@ -194,8 +194,8 @@ async fn leases(mut client: Client) {
     assert_eq!(events(&mut stream, 2).await, ["Put brief=x", "Delete brief="]);
 }
 
-/// The crate's own lock and election calls need services of the server. A server without them must
-/// refuse the call, and go on.
+/// The crate's own lock and election calls need server-side services. A server without them must
+/// reject the call and keep running.
 async fn services(mut client: Client) {
     match client.lock("service-lock", None).await {
         Ok(locked) => drop(client.unlock(locked.key()).await.expect(ANSWERED)),
@@ -215,7 +215,7 @@ async fn services(mut client: Client) {
     client.lease_revoke(lease).await.expect(ANSWERED);
 }
 
-/// A place in a queue: a key under a lease. The client with the oldest key under the prefix is the
+/// A position in a lock queue: a leased key. The client with the oldest key under the prefix is the
 /// holder.
 struct Turn {
     client: Client,
@@ -324,8 +324,8 @@ async fn maintenance(mut client: Client, members: usize) {
     assert!(got > 0 && left == 0, "{got} bytes, {left} left");
 }
 
-/// Checks that writes go on after a member is killed (the leader, of three), and that a new watch
-/// gets all of them.
+/// Checks that writes continue after a member is killed (the leader, if there are three), and that
+/// a new watch receives all of them.
 async fn crash(endpoints: &[String]) {
     let mut client = connect(endpoints).await;
     let first = client.put("crash/0", "x", None).await.expect(ANSWERED);
@@ -335,7 +335,7 @@ async fn crash(endpoints: &[String]) {
         please("revive");
     }
     for i in 1..=20 {
-        // The crate repeats no calls. To write the same value twice does no harm here.
+        // The crate does not retry calls. Writing the same value twice is harmless here.
         while client.put(format!("crash/{i}"), "x", None).await.is_err() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }

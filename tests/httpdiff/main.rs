@@ -1,13 +1,14 @@
 //! norn-httpdiff: sends the same HTTP requests to a real etcd and to nornd, and compares status,
-//! headers and pages. At the end, it compares the names of their metrics.
+//! headers and bodies. At the end, it compares their metric names.
 //!
 //! ```text
 //! norn-httpdiff --etcd /path/to/etcd --norn /path/to/nornd --seeds 1..5 --requests 400
 //! ```
 //!
-//! A seed is a list of requests ([`requests`]): the recorded ones, then generated ones, sent one after the other to two fresh
-//! servers. What must differ is made equal ([`normal`]). With etcd on both sides there must be no difference. What Norn's
-//! metrics lack ([`metrics`]) is printed; with `--metrics` it counts as a difference, too.
+//! Each seed yields a list of requests ([`requests`]), fixed ones and then generated ones, which
+//! are sent in order to two fresh servers. Fields that necessarily differ are normalized
+//! ([`normal`]). With etcd on both sides there must be no difference. Metrics that Norn lacks
+//! ([`metrics`]) are printed, and with `--metrics` they count as differences too.
 
 mod metrics;
 mod normal;

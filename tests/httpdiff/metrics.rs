@@ -7,13 +7,13 @@ use norn_tests::http::get;
 /// Metrics of etcd that Norn does not have, with the reason. A name that ends in `*` is a prefix.
 const LEFT_OUT: &[(&str, &str)] = &[
     ("go_*", "there is no Go runtime to measure"),
-    ("promhttp_*", "the page is made in one piece; nobody else asks for it meanwhile"),
-    ("etcd_debugging_store_reads_*", "of the store of version 2, which Norn never had"),
+    ("promhttp_*", "a scrape is rendered in one step, so scrapes never overlap"),
+    ("etcd_debugging_store_reads_*", "belongs to the v2 store, which Norn never had"),
     ("etcd_debugging_store_writes_*", "the same"),
-    ("process_network_*", "of the machine, not of the process; node_exporter has them"),
+    ("process_network_*", "describes the machine, not the process; node_exporter has them"),
 ];
 
-/// Metrics that etcd has and Norn lacks, without those in `LEFT_OUT`.
+/// Metrics that etcd has and Norn lacks, except those in `EXCLUDED`.
 pub fn lacking(etcd: &str, norn: &str) -> Vec<String> {
     let (etcd, norn) = (names(etcd), names(norn));
     let is_left_out = |name: &str| {
@@ -36,8 +36,7 @@ fn name(line: &str) -> Option<String> {
         return line.split(' ').next().filter(|name| !name.is_empty()).map(str::to_owned);
     };
     let (labels, _) = rest.rsplit_once('}')?;
-    // The text is split at its quotes. Every second piece has the name of a label, with its comma
-    // and equals sign.
+    // Split at the quotes: every other part is a label name with its comma and equals sign.
     let labels = labels.split('"').step_by(2).map(|label| label.trim_matches([',', '=']));
     let labels: Vec<&str> = labels.filter(|label| !label.is_empty()).collect();
     Some(format!("{name}{{{}}}", labels.join(",")))

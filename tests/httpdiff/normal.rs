@@ -1,5 +1,5 @@
-//! Normal form of answers: without the parts that must differ between two servers, which are ids,
-//! terms, sizes and ports.
+//! Normalizes responses by removing what necessarily differs between two servers: IDs, terms, sizes
+//! and ports.
 
 use norn_tests::http::Answer;
 use serde_json::Value;
@@ -35,7 +35,7 @@ const OWN: &[&str] = &[
     "TTL",
 ];
 
-/// An answer as text: equal texts are equal answers.
+/// Renders a response as text, such that equivalent responses render equally.
 pub fn shown(ask: &Ask, answer: &Answer) -> String {
     let named = answer.headers.iter().filter(|(name, _)| HEADERS.contains(&name.as_str()));
     let mut headers: Vec<String> = named.map(|(name, value)| format!("{name}: {value}")).collect();
@@ -44,15 +44,16 @@ pub fn shown(ask: &Ask, answer: &Answer) -> String {
 }
 
 fn body(ask: &Ask, answer: &Answer) -> String {
-    // For an invalid path, Go's server sends a body, even in answer to HEAD, for which HTTP forbids
-    // one.
+    // For an invalid path, Go's server sends a body even in response to HEAD, for which HTTP
+    // forbids one.
     if ask.method == "HEAD" {
         return String::new();
     }
     if ask.path.ends_with("/snapshot") && answer.status == 200 {
         return "a database".to_owned();
     }
-    // Go's protobuf varies the kind of space behind its name and between fields, with every build.
+    // Go's protobuf library varies the kind of space after its name and between fields from build
+    // to build.
     let text = answer.text().replace('\u{a0}', " ");
     let lines = text.lines().map(|line| match serde_json::from_str::<Value>(line) {
         Ok(mut value) => {

@@ -1,5 +1,5 @@
-//! Pieces of JSON, valid and broken. The fuzzer's body `gateway_json` uses them, too. New pieces
-//! must be added at the end, because its corpus refers to them by their index.
+//! Valid and invalid JSON fragments, also used by the `gateway_json` fuzz body. Add new ones at the
+//! end, because its corpus refers to them by index.
 
 pub const PIECES: &[&str] = &[
     "{",

@@ -1,4 +1,4 @@
-//! Requests: every path of the gateway with a valid question, the pages beside it, and broken
+//! Test requests: every gateway path with a valid body, the other HTTP endpoints, and malformed
 //! variants of both.
 
 use std::fmt;
@@ -23,8 +23,8 @@ impl fmt::Display for Ask {
     }
 }
 
-/// Valid questions, as (path, body). Each can be repeated on a single member, and always gets an
-/// answer.
+/// Valid requests as (path, body). Each can be repeated on a single member and always gets a
+/// response.
 #[rustfmt::skip]
 const QUESTIONS: &[(&str, &str)] = &[
     ("/kv/range", r#"{"key":"Zm9v","range_end":"Zm9w","limit":"3","sort_order":"DESCEND","sort_target":"MOD","count_only":false}"#),
@@ -61,8 +61,8 @@ const QUESTIONS: &[(&str, &str)] = &[
     ("/election/leader", r#"{"name":"ZQ=="}"#),
 ];
 
-/// Paths that only get bodies that are refused before the call. Watches and observations do not
-/// end, and the others would found another cluster or are not served by Norn yet.
+/// Paths that are only sent bodies that are rejected before the call. Watches and observations
+/// never end, and the others would change the cluster or are not served by Norn yet.
 const REFUSED: &[&str] = &[
     "/maintenance/downgrade",
     "/election/proclaim",
@@ -86,8 +86,8 @@ const REFUSED: &[&str] = &[
     "/auth/role/revoke",
 ];
 
-/// Other pages. Left out are `/debug/vars`, which only Go programs have, and angle brackets in a
-/// query: HTTP forbids them, and hyper refuses what Go accepts.
+/// Other endpoints. Excludes `/debug/vars`, which only Go programs have, and angle brackets in a
+/// query, which HTTP forbids and hyper rejects although Go accepts them.
 const PAGES: &[&str] = &[
     "/health",
     "/health?serializable=true",
@@ -168,8 +168,8 @@ fn ask(method: &'static str, path: impl Into<String>, body: &[u8]) -> Ask {
 pub fn recorded() -> Vec<Ask> {
     let post = |(path, body): &(&str, &str)| ask("POST", format!("/v3{path}"), body.as_bytes());
     let mut all: Vec<Ask> = QUESTIONS.iter().map(post).collect();
-    // The questions are repeated, because now there is data. Then come bodies that are broken in
-    // different ways.
+    // Repeat the requests now that there is data, and then send bodies that are malformed in
+    // various ways.
     all.extend(QUESTIONS.iter().map(post));
     for (path, _) in QUESTIONS {
         all.extend(["", "x", "null", "{]", "{\"", "[{}]"].map(|body| post(&(path, body))));
@@ -239,8 +239,8 @@ fn bent(rng: &mut Rng, body: &[u8]) -> Vec<u8> {
     body
 }
 
-/// Whether a request gets an answer that can be compared. False for calls that wait, calls with
-/// random results, and calls that Norn does not serve, unless their body is refused anyway.
+/// Whether a request gets a comparable response. False for calls that block, have random results,
+/// or are not served by Norn, unless their body is rejected anyway.
 fn ends(ask: &Ask) -> bool {
     let is_asked =
         ask.method == "POST" || ask.headers.iter().any(|(name, _)| name.contains("Override"));

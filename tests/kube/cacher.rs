@@ -1,5 +1,5 @@
-//! Watch cache of an apiserver: it lists a resource, then watches all changes. Readers wait until
-//! the cache is new enough.
+//! An apiserver's watch cache: it lists a resource and then watches all changes. Readers wait until
+//! the cache is fresh enough.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -21,15 +21,15 @@ use tonic::{Request, Status, Streaming};
 
 use crate::endpoints::{Endpoint, Shared};
 
-/// Size of a page of a list, as client libraries ask for it.
+/// The page size of a list, as in the client libraries.
 const PAGE: i64 = 500;
-/// Time between two readers. `ASK_AGAIN`: time after which a waiting reader makes the cache ask for
+/// Interval between readers. `PROGRESS_RETRY` is how long a reader waits before the cache requests
 /// progress again.
 const READER_EVERY: Duration = Duration::from_millis(250);
 const ASK_AGAIN: Duration = Duration::from_millis(100);
 /// Time between two comparisons of the cache with lists.
 const COMPARE_EVERY: Duration = Duration::from_secs(5);
-/// Time limit for the first answer on a watch stream.
+/// Timeout for the first response on a watch stream.
 const OPEN_LIMIT: Duration = Duration::from_secs(5);
 /// Error for a compacted revision. kube-apiserver searches for this text.
 const COMPACTED: &str = "mvcc: required revision has been compacted";
@@ -44,7 +44,7 @@ pub struct Log {
     pub name: String,
     pub resource: &'static str,
     pub events: BTreeMap<(i64, String), Heard>,
-    /// Revisions that a list skipped, so that the cache got no events of them.
+    /// Revisions that were covered by a list, so that the cache received no events for them.
     listed: Vec<RangeInclusive<i64>>,
     pub problems: Vec<String>,
     /// Waiting times of readers, without those during faults.
@@ -206,7 +206,7 @@ impl Cacher {
         if told.1 != all.len() as i64 {
             self.problem(format!("a stream of {} keys that says {}", all.len(), told.1));
         }
-        // With a given revision, the header has the revision at which the answer began.
+        // With an explicit revision, the header has the revision at which the response began.
         Ok((if revision == 0 { told.0 } else { revision }, all))
     }
 
@@ -248,7 +248,7 @@ impl Cacher {
                     if answer.canceled {
                         let is_compacted = answer.compact_revision > 0;
                         if is_compacted && answer.cancel_reason != COMPACTED {
-                            self.problem(format!("compacted, but not in these words: {answer:?}"));
+                            self.problem(format!("compacted, but with an unexpected reason: {answer:?}"));
                         }
                         return if is_compacted { End::Compacted } else { End::Broken };
                     }
@@ -287,8 +287,8 @@ impl Cacher {
         }
     }
 
-    /// A new reader, who wants the newest state. Like kube-apiserver, it first asks the store for
-    /// the current revision.
+    /// Creates a reader that needs the latest state. Like kube-apiserver, it first asks the store
+    /// for the current revision.
     async fn reader(&self) -> Option<Reader> {
         let request = RangeRequest { limit: 1, ..norn_tests::req::get(&self.prefix) };
         let answer = self.endpoint.client().range(request).await.ok()?;
@@ -300,16 +300,17 @@ impl Cacher {
 
     fn take(&mut self, answer: WatchResponse) {
         let header = answer.header.map_or(0, |header| header.revision);
-        // The answer to the creation is no progress, because it may come from a member that lags
-        // behind.
+        // The `created` response does not count as progress, because it may come from a lagging
+        // member.
         let is_progress = answer.events.is_empty() && !answer.created;
         for event in answer.events {
             self.event(event);
         }
         if !answer.created && header < self.revision {
-            self.problem(format!("an answer at {header}, after {}", self.revision));
+            self.problem(format!("a response at {header}, after {}", self.revision));
         }
-        // A header with events does not promise that no more events of that revision follow.
+        // A response with events does not guarantee that no more events of its header's revision
+        // follow.
         if is_progress {
             self.promised = header;
             self.revision = self.revision.max(header);
@@ -373,7 +374,7 @@ impl Cacher {
     }
 
     fn problem(&mut self, text: String) {
-        // One mistake causes many more problems, so only the first ones are kept.
+        // One bug causes many follow-up problems, so keep only the first few.
         if self.log.problems.len() < 5 {
             self.log.problems.push(text.chars().take(600).collect());
         }
@@ -415,7 +416,7 @@ mod tests {
         WatchResponse { header, events, ..WatchResponse::default() }
     }
 
-    /// Log of a cache that gets these answers.
+    /// The log of a cache that receives these responses.
     async fn heard(answers: Vec<WatchResponse>) -> Log {
         let shared = Shared::new(vec!["http://127.0.0.1:1".to_owned()]);
         let mut cacher = Cacher::new(0, "pods", Arc::new(shared));

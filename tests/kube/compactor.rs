@@ -32,8 +32,8 @@ pub async fn run(shared: Arc<Shared>) -> usize {
         );
         let Ok(answer) = endpoint.client().txn(request).await else {
             endpoint.fail().await;
-            // The counter may have changed. The compactor reads it and tries again at once;
-            // otherwise, a fault every 20 seconds could meet every attempt.
+            // The counter may have changed. Read it and retry immediately, or else a fault every 20
+            // seconds could hit every attempt.
             if let Ok(answer) = endpoint.client().range(get(KEY)).await {
                 version = answer.kvs.first().map_or(0, |kv| kv.version);
             }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use norn_tests::req::get;
 use norn_tests::{Client, poll};
 
-/// Time limit of a call. Without an answer by then, its outcome is unknown.
+/// Timeout of a call. Without a response by then, its outcome is unknown.
 const CALL_LIMIT: Duration = Duration::from_secs(3);
 /// Pause before a client tries the next member.
 const RETRY: Duration = Duration::from_millis(20);
@@ -42,7 +42,7 @@ impl Shared {
     }
 }
 
-/// A client of the cluster. It stays with a member until a call fails.
+/// A client that stays with one member until a call fails.
 pub struct Endpoint {
     clients: Vec<Client>,
     at: usize,
@@ -59,8 +59,8 @@ impl Endpoint {
         self.clients[self.at].clone()
     }
 
-    /// Goes on to the next member, after a pause. Without it, a client would ask three refusing
-    /// members in a busy loop.
+    /// Moves to the next member after a delay, which prevents a busy loop when all members are
+    /// failing.
     pub async fn fail(&mut self) {
         self.at = (self.at + 1) % self.clients.len();
         tokio::time::sleep(RETRY).await;

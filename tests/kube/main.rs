@@ -1,5 +1,5 @@
-//! norn-kube: the load of kube-apiserver on its store, on three members of which one is killed, and
-//! checks of everything that it relies on.
+//! norn-kube: runs a kube-apiserver workload against three members, kills one of them, and checks
+//! everything that kube-apiserver relies on.
 //!
 //! ```text
 //! norn-kube --server /path/to/nornd --seconds 300 --seed 1
@@ -9,10 +9,10 @@
 //! or in pages), then a watch with previous values, and progress requests while a reader waits.
 //! Each writes with the three kinds of transaction that Kubernetes uses ([`writer`]). One of them
 //! compacts every 20 seconds. Checks:
-//!   - every cache gets every write of its resource once, in order, with the previous value, and
-//!     nothing else;
+//! - every cache receives every write to its resource exactly once, in order, with the previous
+//!   value;
 //!   - a list at a revision has what a cache had at that revision, streamed or in pages;
-//!   - a watch breaks with a status, never with wrong events, and goes on where it broke;
+//! - a watch fails with a status, never with wrong events, and resumes where it failed;
 //!   - without faults, 99 of 100 readers learn within 50 ms that their cache is new enough.
 
 mod cacher;
@@ -117,7 +117,7 @@ async fn run(options: &Options) -> Vec<String> {
     }
     let sum = |f: fn(&cacher::Log) -> usize| logs.iter().map(f).sum::<usize>();
     println!(
-        "norn-kube: seed {}, {} s: {} writes, {} without answer, {} events in {} caches, {} breaks, {} lists compared, \
+        "norn-kube: seed {}, {} s: {} writes, {} without response, {} events in {} caches, {} breaks, {} lists compared, \
          {compactions} compactions, {} waits for progress: p50 {:?}, p99 {p99:?}, longest {:?}, {} problems",
         options.seed,
         options.seconds,

@@ -1,4 +1,4 @@
-//! Log of all writes, and the check that the caches have received them.
+//! The log of all writes, and the check that the caches have received them.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -134,7 +134,7 @@ impl Writer {
         let answer = match self.endpoint.client().txn(request).await {
             Ok(answer) => answer,
             Err(status) => {
-                // The lease has run out, so the write did not happen.
+                // The lease has expired, so the write did not happen.
                 if status.message().contains("requested lease not found") {
                     self.lease = (0, 0);
                     return;
@@ -152,7 +152,7 @@ impl Writer {
             self.written.done(revision, key, change);
             return;
         }
-        // Only the end of a lease, or an earlier write without an answer, can cause this, because
+        // Only a lease expiry or an earlier write with an unknown outcome can cause this, because
         // no other client writes these objects.
         match answer.responses.first().and_then(|response| response.response.as_ref()) {
             Some(Response::ResponseRange(range)) => {

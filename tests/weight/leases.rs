@@ -1,4 +1,4 @@
-//! Leases that run out together, and the latency of puts meanwhile.
+//! Mass lease expiry, and the latency of puts during it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -8,8 +8,7 @@ use norn_tests::pb::PutRequest;
 use norn_tests::req::put;
 use norn_tests::{Server, http};
 
-/// Time to live of the leases. It is long enough to grant a million of them before the first one
-/// runs out.
+/// The leases' TTL: long enough to grant a million before the first one expires.
 const TTL_SECONDS: i64 = 120;
 const GRANTERS: usize = 64;
 /// Share of leases that have a key: one in this many.
@@ -80,7 +79,7 @@ pub async fn crowd(server: &Server, count: usize) -> Option<String> {
     (longest > PUT_LIMIT).then(|| format!("a put waited {longest:?}"))
 }
 
-/// Number of leases that have ended, by the server's metrics.
+/// The number of revoked leases according to the server's metrics.
 fn revoked(server: &Server) -> usize {
     metric(server, "etcd_debugging_lease_revoked_total ")
 }

@@ -7,8 +7,8 @@
 //!   - 10,000 idle watchers on 1,000 streams take under 2 KB each;
 //!   - a watcher that stops reading while 200 MB of events are written takes bounded memory, and
 //!     other watchers are not delayed;
-//!   - while many leases run out together, no put takes over 100 ms. A thousand leases end per
-//!     second, as in etcd, so a million of them take a quarter of an hour.
+//! - while many leases expire together, no put takes over 100 ms. A thousand leases are revoked per
+//!   second, as in etcd, so a million take a quarter of an hour.
 
 mod leases;
 mod watchers;

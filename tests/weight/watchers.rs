@@ -10,8 +10,8 @@ const STREAMS: usize = 1_000;
 const WATCHERS: usize = 10_000;
 const BYTES_PER_WATCHER: u64 = 2_048;
 
-/// Limit for the memory that a stalled reader takes. It covers the events in its connection, and
-/// what the writes themselves leave behind.
+/// Memory limit for a stalled reader. It covers the events in its connection and the memory that
+/// the writes themselves use.
 const STALLED_BYTES: u64 = 64 << 20;
 const EVENTS: usize = 20_000;
 const EVENT_BYTES: usize = 10_000;
@@ -20,7 +20,7 @@ const KEYS: usize = 16;
 
 pub async fn idle(server: &Server) -> Option<String> {
     let clients: Vec<_> = (0..CONNECTIONS).map(|_| server.client()).collect();
-    // Connections and first streams are opened before, because their memory is not to be measured.
+    // Open the connections and their first streams up front, so that their memory is not measured.
     let mut streams: Vec<WatchStream> = Vec::new();
     for client in &clients {
         streams.push(client.watch(watch("first")).await);
@@ -44,7 +44,7 @@ pub async fn stalled(server: &Server) -> Option<String> {
     let write = async |n: usize| {
         writer.put(put(&format!("key-{}", n % KEYS), &value)).await.expect("a put");
     };
-    // The first writes fill caches and open files, which is not to be measured.
+    // The first writes fill caches and open files, which should not be measured.
     for n in 0..EVENTS / 10 {
         write(n).await;
     }
@@ -64,7 +64,7 @@ pub async fn stalled(server: &Server) -> Option<String> {
     let more = (server.rss_kib().saturating_sub(before)) * 1024;
     drop(deaf);
     println!(
-        "norn-weight: {} MB of events past a watcher that does not read: {} KB more, the other heard all, \
+        "norn-weight: {} MB of events past a watcher that does not read: {} KB more, the other received all, \
          the longest put {longest:?}, {took:?} in all",
         EVENTS * EVENT_BYTES / 1_000_000,
         more / 1024

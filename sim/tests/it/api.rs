@@ -35,25 +35,25 @@ const HASHED: &str = "the server hashes or compares passwords; the node has a re
 const NOT_GIVEN: [(&str, &str); 18] = [
     ("BadPasswordHash", OF_PASSWORDS),
     ("Corrupt", "members compare their data in the cluster tier"),
-    ("InvalidAuthMgmt", "who removes root takes the steward's rights"),
+    ("InvalidAuthMgmt", "removing root would take the administrator client's rights"),
     ("InvalidClientApiVersion", OF_SERVER),
     ("MemberExists", "ids of members come from their URLs and the time"),
     ("MemberNotEnoughStarted", "some seeds have it, and not these"),
-    ("NoInflightDowngrade", "the operator who goes back waits until it has begun"),
+    ("NoInflightDowngrade", "the downgrading operator waits until the downgrade has begun"),
     ("NoLeader", OF_SERVER),
     ("NoPasswordUser", OF_PASSWORDS),
     ("NotCapable", OF_SERVER),
     ("PeerUrlExists", "a machine has one URL, and each member a machine"),
-    ("PermissionNotGranted", "the steward takes what there is"),
-    ("RangeStreamFilter", "said before a member is asked"),
-    ("RangeStreamSort", "said before a member is asked"),
-    ("RootRoleNotExist", "the steward gives root its role first"),
+    ("PermissionNotGranted", "the administrator client only revokes granted permissions"),
+    ("RangeStreamFilter", "returned before the request reaches a member"),
+    ("RangeStreamSort", "returned before the request reaches a member"),
+    ("RootRoleNotExist", "the administrator client gives root its role first"),
     ("Stopped", OF_SERVER),
     ("TimeoutWaitAppliedIndex", "some seeds have it, and not these"),
     ("WatchCanceled", OF_SERVER),
 ];
-const OF_SERVER: &str = "the server around the node says it";
-const OF_PASSWORDS: &str = "the server looks at passwords";
+const OF_SERVER: &str = "returned by the server, not the node";
+const OF_PASSWORDS: &str = "the server checks passwords";
 
 fn without_reason<'a>(all: &'a BTreeSet<String>, reasons: &[(&str, &str)]) -> Vec<&'a String> {
     all.iter().filter(|name| !reasons.iter().any(|(known, _)| known == name)).collect()
@@ -130,5 +130,5 @@ fn nothing_of_the_api_is_left_out_without_a_reason() {
     let errors = Error::FIXED.iter().map(|error| format!("{error:?}"));
     let not_given: BTreeSet<String> =
         errors.filter(|error| !heard.errors.contains(error)).collect();
-    assert_eq!(without_reason(&not_given, &NOT_GIVEN), Vec::<&String>::new(), "are never said");
+    assert_eq!(without_reason(&not_given, &NOT_GIVEN), Vec::<&String>::new(), "are never returned");
 }

@@ -1,5 +1,5 @@
-//! Life of a failure, through the program as users run it: found, saved, shrunk, replayed, and
-//! shown on a page.
+//! The lifecycle of a failure, through the CLI: found, saved, shrunk, replayed, and rendered as an
+//! HTML report.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -39,15 +39,15 @@ fn room(name: &str) -> PathBuf {
     dir
 }
 
-/// The broken promise in the output of a run: the text after `FAILED seed N: `.
+/// The violated invariant in the output of a run: the text after `FAILED seed N: `.
 fn promise(output: &Output) -> String {
     let said = said(output);
     let failed = said.lines().find_map(|line| line.strip_prefix("FAILED seed "));
     failed.and_then(|failed| failed.split_once(": ")).expect("a failure").1.to_owned()
 }
 
-/// The sweep begins with a seed that can be shrunk to a small run. Which seeds can changes with the
-/// order of events.
+/// The sweep starts with a seed that shrinks to a small run. Which seeds do depends on the order of
+/// events.
 #[test]
 fn from_a_sweep_to_a_page() {
     let dir = room("story");

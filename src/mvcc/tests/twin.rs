@@ -1,4 +1,4 @@
-//! The store against a naive model, and against etcd's own hashes.
+//! Compares the store with a naive model, and with etcd's own hashes.
 
 mod model;
 
@@ -55,7 +55,7 @@ fn hash(store: &Store, log: &Log, main: i64) -> (u32, i64) {
     }
 }
 
-/// Without this rule, a piece of a hash over records of a megabyte would read a thousand megabytes.
+/// Without this rule, one hash step over megabyte-sized records would read a gigabyte.
 #[test]
 fn a_piece_of_a_hash_counts_long_records_by_their_length() {
     let (mut store, mut log) = (Store::new(), Log::default());

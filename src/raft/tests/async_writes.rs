@@ -30,7 +30,7 @@ fn append(sim: &mut Sim, from: u64, term: u64, prev: (u64, u64), terms: &[u64]) 
     sim.work(3);
 }
 
-/// Index and term of each entry in the write order at `position`.
+/// The index and term of each entry in the append task at `position`.
 fn written(sim: &mut Sim, position: usize) -> Vec<(u64, u64)> {
     let order = &sim.host(3).append_work[position];
     order.entries.iter().map(|entry| (entry.index.0, entry.term.0)).collect()
@@ -53,12 +53,12 @@ fn what_replaces_a_write_in_progress_is_written_again() {
 fn the_end_of_an_overwritten_write_does_not_vouch_for_its_double() {
     let mut sim = follower();
     // 1. Leader 1 sends an entry of term 2.     2. Leader 2 replaces it by one of term 3.
-    // 3. Leader 1, back in term 4, puts its old entry there again. All three writes are under way.
+    // 3. Leader 1, back in term 4, puts its old entry there again. All three writes are in flight.
     append(&mut sim, 1, 2, (1, 1), &[2]);
     append(&mut sim, 2, 3, (1, 1), &[3]);
     append(&mut sim, 1, 4, (1, 1), &[2, 4]);
-    // 4. The first write ends. Its entry has the index and term of the one in the log now, but the
-    // second write, with another entry, is still to come.
+    // 4. The first write completes. Its entry has the index and term of the one now in the log, but
+    //    the second write, with another entry, is still pending.
     sim.append_thread(3);
     sim.append_thread(3);
     assert_eq!(sim.raw(3).storage().term(Index(2)), Ok(Term(3)), "the second write is on disk");

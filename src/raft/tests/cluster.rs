@@ -1,6 +1,6 @@
-//! Random schedules: messages delivered in any order, lost, doubled; hosts crash at any time,
-//! members come and go, logs are compacted, storage threads lag. The promises are checked at every
-//! step by `Sim`; at the end the group must still be able to make progress.
+//! Random schedules: messages are reordered, lost and duplicated, hosts crash at any time, members
+//! are added and removed, logs are compacted, and storage threads lag. `Sim` checks the invariants
+//! at every step, and at the end the group must still make progress.
 
 mod sim;
 
@@ -130,7 +130,7 @@ fn run(settings: Config, ops: Vec<Op>) {
     sim.check_log_matching();
 }
 
-/// Failures are kept beside the test, and run first from then on.
+/// Failing seeds are stored next to the test, and run first from then on.
 fn proptest_config() -> ProptestConfig {
     let seeds = FileFailurePersistence::Direct("tests/cluster.seeds");
     ProptestConfig {

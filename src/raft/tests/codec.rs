@@ -22,7 +22,7 @@ fn golden_bytes() {
         codec::encode_message(&keep_alive)[..],
         [8, 8, 0x10, 0, 0x18, 0, 0x20, 0, 0x28, 0, 0x30, 0, 0x40, 0, 0x50, 0, 0x58, 0, 0x68, 0]
     );
-    // etcd 3.7 leaves out what was never set.
+    // etcd 3.7 omits fields that were never set.
     assert_eq!(codec::decode_message(Bytes::from_static(&[8, 8])).unwrap(), keep_alive);
     let hard = HardState { term: Term(1), vote: NodeId(2), commit: Index(0) };
     assert_eq!(codec::encode_hard_state(&hard)[..], [0x08, 1, 0x10, 2, 0x18, 0]);
@@ -48,7 +48,7 @@ fn bad_input_is_refused() {
     let decode = |bytes: &'static [u8]| codec::decode_message(Bytes::from_static(bytes));
     assert_eq!(decode(&[0x08]), Err(CodecError::Truncated));
     assert_eq!(decode(&[0x08, 99]), Err(CodecError::Enum { field: "message type", value: 99 }));
-    // A length far beyond the input, before anything is allocated for it.
+    // A length far beyond the input is rejected before anything is allocated.
     assert_eq!(decode(&[0x62, 0xff, 0xff, 0xff, 0xff, 0x0f]), Err(CodecError::Truncated));
     assert_eq!(decode(&[0x3a, 5, 8]), Err(CodecError::Truncated));
     let eleven = [0x10, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1];

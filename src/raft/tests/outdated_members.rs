@@ -1,7 +1,7 @@
 //! Progress among members that disagree about the membership. Each change reaches only some hosts,
 //! and the others campaign in the membership that they know.
 //!
-//! The steps are whole exchanges of messages. With the single messages of `cluster.rs`, a run
+//! Each step is a complete exchange of messages. With the single messages of `cluster.rs`, a run
 //! seldom gets through several changes.
 
 mod sim;
@@ -19,7 +19,7 @@ enum Step {
     Change(ConfChangeKind, u64),
 }
 
-/// Steps, each with the hosts that hear each other afterwards.
+/// Generates steps, each with the hosts that are connected afterwards.
 fn steps() -> impl Strategy<Value = Vec<(Step, Vec<u64>)>> {
     use ConfChangeKind::{AddLearnerNode, AddNode, RemoveNode};
     let kind = prop::sample::select(vec![AddNode, AddNode, AddLearnerNode, RemoveNode]);

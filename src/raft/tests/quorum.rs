@@ -1,4 +1,4 @@
-//! The clever arithmetic of majorities against a dumb one.
+//! Compares the quorum calculations with naive reference implementations.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use norn_raft::quorum::{UNBOUNDED, VoteResult, Voters};
 use norn_raft::{Index, NodeId};
 use proptest::prelude::*;
 
-/// Tries every index: the highest that more than half have reached.
+/// Tries every index and returns the highest that a majority has reached.
 fn dumb_committed(voters: &[NodeId], acked: &BTreeMap<NodeId, Index>) -> Index {
     let reached = |index| {
         voters.iter().filter(|id| acked.get(id).copied().unwrap_or_default() >= index).count()
@@ -18,7 +18,7 @@ fn dumb_committed(voters: &[NodeId], acked: &BTreeMap<NodeId, Index>) -> Index {
     (0..=30).rev().map(Index).find(agreed).unwrap_or_default()
 }
 
-/// Lets the missing voters vote in every possible way.
+/// Enumerates all possible votes of the missing voters.
 fn dumb_vote(voters: &[NodeId], votes: &BTreeMap<NodeId, bool>) -> VoteResult {
     let missing: Vec<_> = voters.iter().filter(|id| !votes.contains_key(id)).collect();
     let mut outcomes = Vec::new();

@@ -44,8 +44,8 @@ fn a_vote_alone_must_be_synced_and_a_commit_index_alone_need_not() {
     assert!(!ready.must_sync);
 }
 
-/// The breach is found whichever message comes first: an append with the other entry, behind it, or
-/// with another term before it, or a commit index beyond the log.
+/// The violation is detected whichever message comes first: an append with the conflicting entry,
+/// one after it, one with a different previous term, or a commit index beyond the log.
 #[test]
 fn a_leader_without_what_is_committed_here_is_not_followed() {
     let entry = |index, term| Entry { index: Index(index), term: Term(term), ..Entry::default() };
@@ -75,7 +75,7 @@ fn a_leader_without_what_is_committed_here_is_not_followed() {
         let committed = Message { term: Term(5), commit: Index(3), ..committed };
         sim.raw(2).step(committed.clone()).unwrap();
         sim.work(2);
-        // A repeated message is no breach.
+        // A duplicate message is not a violation.
         sim.raw(2).step(committed).unwrap();
         assert_eq!(sim.raw(2).step(wrong), Err(StepError::Broken(breach)));
     }
@@ -142,7 +142,7 @@ fn nonsense_from_the_network_is_refused_or_ignored() {
     assert!(sim.elect(1, &[1, 2, 3]));
     let term = sim.raw(1).term().0;
     let before = sim.raw(2).status();
-    // Local kinds, answers of nodes that are not members, keep-alives, and appends with a gap.
+    // Local message types, responses from non-members, keep-alives, and appends with a gap.
     assert!(sim.raw(2).step(message(MessageKind::Hup, 1, 2, 0)).is_err());
     assert!(sim.raw(1).step(message(MessageKind::AppResp, 9, 1, term)).is_err());
     sim.raw(2).step(message(MessageKind::Heartbeat, 0, 0, 0)).unwrap();
@@ -150,11 +150,11 @@ fn nonsense_from_the_network_is_refused_or_ignored() {
     let append = message(MessageKind::App, 1, 2, term);
     let (index, log_term) = (Index(2), Term(term));
     sim.raw(2).step(Message { index, log_term, entries: vec![entry], ..append }).unwrap();
-    // A term after which there is no other.
+    // The maximum term, which has no successor.
     sim.raw(2).step(message(MessageKind::Heartbeat, 1, 2, u64::MAX)).unwrap();
     assert!(!sim.raw(2).has_ready());
     assert_eq!(sim.raw(2).status(), before);
-    // An acknowledgement of what we do not have.
+    // An acknowledgement of an entry that the leader does not have.
     let ack = message(MessageKind::AppResp, 2, 1, term);
     sim.raw(1).step(Message { index: Index(99), ..ack }).unwrap();
     assert_eq!(sim.raw(1).committed(), Index(2));
@@ -183,8 +183,8 @@ fn a_second_ready_without_advance_is_a_mistake() {
     let _ = sim.raw(1).ready();
 }
 
-/// The candidate belongs to a newer membership than this node's, or was removed. Either way, only
-/// this node can tell it the term.
+/// The candidate belongs to a newer membership than this node's, or was removed. Either way, it can
+/// learn the term only from this node.
 #[test]
 fn a_stranger_that_asks_for_a_vote_of_a_lower_term_is_told_the_term() {
     let mut sim = Sim::of(2, plain());
@@ -196,7 +196,7 @@ fn a_stranger_that_asks_for_a_vote_of_a_lower_term_is_told_the_term() {
         ..message(MessageKind::Vote, from, 2, 6)
     };
     sim.raw(2).step(asked(1)).unwrap();
-    assert!(!sim.raw(2).has_ready(), "members hear of the term when they are asked for a vote");
+    assert!(!sim.raw(2).has_ready(), "members learn the term from vote requests");
     sim.raw(2).step(asked(3)).unwrap();
     let answers = sim.raw(2).ready().messages;
     sim.raw(2).advance();
@@ -228,8 +228,8 @@ fn a_learner_that_asks_for_a_vote_of_a_lower_term_is_told_the_term() {
     assert_eq!(answers, [expected]);
 }
 
-/// The leader may have been elected by a newer membership than ours. If it does not check its
-/// quorum, it would lead on without our vote for ever.
+/// The leader may have been elected by a newer membership than this node's. Without check-quorum it
+/// would keep leading forever without this node's vote.
 #[test]
 fn a_leader_of_a_lower_term_that_is_no_voter_here_is_told_the_term() {
     for kind in [MessageKind::Heartbeat, MessageKind::App] {
@@ -237,7 +237,7 @@ fn a_leader_of_a_lower_term_that_is_no_voter_here_is_told_the_term() {
         sim.raw(2).step(message(MessageKind::Heartbeat, 1, 2, 7)).unwrap();
         sim.work(2);
         sim.raw(2).step(message(kind, 1, 2, 6)).unwrap();
-        assert!(!sim.raw(2).has_ready(), "voters hear of the term when they are asked for a vote");
+        assert!(!sim.raw(2).has_ready(), "voters learn the term from vote requests");
         sim.raw(2).step(message(kind, 3, 2, 6)).unwrap();
         let answers = sim.raw(2).ready().messages;
         sim.raw(2).advance();
@@ -245,7 +245,7 @@ fn a_leader_of_a_lower_term_that_is_no_voter_here_is_told_the_term() {
     }
 }
 
-/// The member may be a voter in a newer membership. It never campaigns, so only its answers carry
+/// The member may be a voter in a newer membership. It never campaigns, so only its responses carry
 /// its term.
 #[test]
 fn a_member_without_a_vote_tells_its_term_to_voters_of_a_lower_term() {

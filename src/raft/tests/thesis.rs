@@ -1,4 +1,4 @@
-//! One test for each section of the Raft thesis (Ongaro, 2014) that makes a promise.
+//! One test for each guarantee in the Raft thesis (Ongaro, 2014), by section.
 
 mod sim;
 
@@ -16,11 +16,11 @@ fn change(kind: ConfChangeKind, n: u64) -> ConfChange {
 #[test]
 fn section_3_4_elections_are_won_by_majorities_and_randomised_timeouts_end_splits() {
     let mut sim = Sim::of(5, plain());
-    assert!(!sim.elect(1, &[1, 2]), "two of five are no majority");
+    assert!(!sim.elect(1, &[1, 2]), "two of five are not a majority");
     assert!(sim.elect(3, &[3, 4, 5]), "three of five are");
 
-    // Without a leader, and with every node ticking at the same pace, one of them wins before long:
-    // the timeouts differ. A fixed timeout would split the vote for ever.
+    // With no leader and all nodes ticking at the same rate, one soon wins because the timeouts
+    // differ. A fixed timeout would split the vote forever.
     let mut sim = Sim::of(5, plain());
     let all = sim.everyone();
     for _ in 0..100 {
@@ -60,7 +60,7 @@ fn section_3_4_a_vote_is_cast_once_per_term_and_survives_a_crash() {
 fn section_3_5_a_diverged_log_is_repaired_to_the_leaders() {
     let mut sim = Sim::of(3, plain());
     assert!(sim.elect(1, &[1, 2, 3]));
-    // 1 goes on alone, then 2 and 3 do without it, twice.
+    // 1 continues alone, then 2 and 3 continue without it.
     for text in ["lost-a", "lost-b", "lost-c"] {
         assert!(sim.propose(1, text));
     }
@@ -166,7 +166,7 @@ fn section_3_10_leadership_moves_to_a_follower_that_lags_after_it_caught_up() {
     assert!(sim.propose(1, "missed by 3"));
     sim.settle(&[1, 2]);
     sim.raw(1).transfer_leader(id(3));
-    assert!(!sim.propose(1, "refused"), "no proposals while handing over");
+    assert!(!sim.propose(1, "refused"), "no proposals during a leadership transfer");
     sim.tick(1, 1);
     sim.settle(&[1, 2, 3]);
     assert!(sim.raw(3).is_leader());
@@ -273,8 +273,8 @@ fn section_4_2_2_of_two_the_one_that_stays_learns_that_the_other_whose_log_is_lo
         sim.work(1);
         assert!(sim.propose(1, "never committed"));
         sim.work(1);
-        // Member 2 gets the change, and nothing that came after it. Member 1 hears that 2 has the
-        // change. Member 2 does not hear that it is committed.
+        // Member 2 receives the change and nothing after it. Member 1 learns that 2 has the change,
+        // but member 2 does not learn that it is committed.
         sim.network.truncate(1);
         sim.deliver(0);
         sim.work(2);
@@ -284,8 +284,8 @@ fn section_4_2_2_of_two_the_one_that_stays_learns_that_the_other_whose_log_is_lo
         assert!(sim.raw(1).last_index() > sim.raw(2).last_index());
         // Member 2 does not know that the change is committed, and asks 1 for its vote.
         sim.network.clear();
-        assert!(!sim.elect(2, &[1, 2]), "a vote is for whoever has all of the voter's log");
-        assert!(sim.elect(2, &[1, 2]), "the refusal said what is committed");
+        assert!(!sim.elect(2, &[1, 2]), "a vote requires an up-to-date log");
+        assert!(sim.elect(2, &[1, 2]), "the rejection carried the commit index");
         assert_eq!(sim.raw(2).conf_state().voters, [id(2)]);
         assert!(sim.propose(2, "alone"));
         sim.settle(&[2]);
@@ -293,8 +293,8 @@ fn section_4_2_2_of_two_the_one_that_stays_learns_that_the_other_whose_log_is_lo
     }
 }
 
-/// Member 1 does not know that 4 is a voter, and asks 2 and 3, which were removed. Member 4 needs
-/// the vote of 1, but does not hear of its terms.
+/// Member 1 does not know that 4 is a voter, and requests votes from 2 and 3, which were removed.
+/// Member 4 needs the vote of 1, but does not learn of its terms.
 #[test]
 fn section_4_2_3_a_voter_that_lags_behind_the_membership_does_not_keep_the_next_one_from_leading() {
     for seed in 0..20 {
@@ -444,7 +444,7 @@ fn a_late_echo_does_not_vouch_for_a_newer_read_with_the_same_context() {
     assert!(sim.elect(1, &[1, 2, 3]));
     sim.raw(1).read_index("same".into());
     sim.work(1);
-    // Both echo, but only that of 2 arrives; the other one is kept.
+    // Both followers respond, but only 2's response is delivered. The other one is held back.
     let echoes: Vec<_> = std::mem::take(&mut sim.network);
     for message in echoes {
         let to = message.to.0;
@@ -527,7 +527,7 @@ fn same_seed_same_elections() {
 }
 
 impl Sim {
-    /// Delivers what is for `n` and loses the rest.
+    /// Delivers the messages for `n` and drops the rest.
     fn deliver_only(&mut self, n: u64) {
         self.network.retain(|m| m.to == id(n));
         while !self.network.is_empty() {

@@ -1,4 +1,4 @@
-//! Users with passwords, whose tokens end.
+//! Password authentication, and token renewal.
 
 use norn_client::{Access, Keys, Options};
 
@@ -12,23 +12,23 @@ async fn a_new_token_is_fetched_when_one_ends() {
     client.grant_role("root", "root").await.expect("a role for the user");
     let root = Options::new(cluster.endpoints()).user("root", "pw").limit(Some(PATIENCE));
     let root = root.begin_with_first().client().expect("a client");
-    // The cluster asks for no token yet.
+    // Authentication is not enabled yet.
     root.put("a", "1").await.expect("all may write");
     root.enable_auth().await.expect("there is a root");
     client.put("a", "2").await.expect_err("it has no name");
     root.put("a", "2").await.expect("it has one");
     let mut watch = root.watch("a").await.expect("root may read");
     for round in 0..3 {
-        // Each change of users ends all tokens.
+        // Every change to users invalidates all tokens.
         let name = format!("u{round}");
         root.add_user(&name, "pw").await.expect("root may do that");
         root.add_role(&name).await.expect("root may do that");
         root.grant_permission(&name, Access::Read, Keys::all()).await.expect("root may do that");
         root.put("a", "3").await.expect("a new token");
-        // A member that starts again knows none of its tokens.
+        // A restarted member has lost its tokens.
         cluster.kill(round);
         cluster.restart(round).expect("it starts again");
-        // A write on the old connection would have an unknown end.
+        // A write on the old connection would have an unknown outcome.
         root.get("a").await.expect("a new token");
         root.put("a", "4").await.expect("a new token");
         for value in ["3", "4"] {

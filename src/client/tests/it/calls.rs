@@ -1,4 +1,4 @@
-//! Calls while members are dead, silent or cut off.
+//! Calls while members are dead, unresponsive or partitioned.
 
 use std::time::{Duration, Instant};
 
@@ -23,14 +23,14 @@ async fn a_call_goes_to_a_member_that_lives() {
 #[tokio::test]
 async fn a_silent_member_is_passed_over() {
     let (mut cluster, client) = three();
-    // A leader that stands still may hold up a write, whichever member gets it.
+    // A paused leader may delay a write, whichever member receives it.
     cluster.move_leader(1).await.expect("all live");
     cluster.pause(0);
     let began = Instant::now();
     client.put("a", "1").await.expect("the second member answers");
     assert!(began.elapsed() < Duration::from_secs(10), "it took {:?}", began.elapsed());
     cluster.resume(0);
-    // The member falls silent while it has a question.
+    // The member stops responding while a request is in flight.
     let client = client.at(cluster.endpoints()).expect("the same options");
     client.get("a").await.expect("all live");
     cluster.pause(0);
@@ -43,8 +43,8 @@ async fn a_member_without_a_leader_is_passed_over() {
     let (mut cluster, client) = three();
     client.put("a", "1").await.expect("all live");
     cluster.isolate(0);
-    // The write may have reached the member before it knew that it is alone. Then the client may
-    // not send it again.
+    // A write could reach the member before it notices that it is isolated, and the client must not
+    // resend such a write.
     let alone = client.at(cluster.endpoints()[0].as_str()).expect("an endpoint");
     cluster
         .wait_for("a member that is alone", async |_| {
@@ -101,7 +101,7 @@ fn nothing_runs_after_the_client_is_gone() {
     });
 }
 
-/// The member makes a copy of everything before it sends the first piece.
+/// The member exports all its data before it sends the first chunk.
 #[tokio::test]
 async fn a_snapshot_may_begin_later_than_calls_may_take() {
     let cluster = Cluster::start(1).expect("a member");
@@ -111,7 +111,7 @@ async fn a_snapshot_may_begin_later_than_calls_may_take() {
         let puts = (0..100).map(|n| client.put(format!("{batch}/{n}"), value.as_str()));
         puts.fold(client.txn(), |txn, put| txn.then(put)).await.expect("all live");
     }
-    // The copy takes nearly twice as long as this limit, and a status a thousandth of it.
+    // The export takes nearly twice this timeout, and a status call a thousandth of it.
     let hasty = client.within(Duration::from_secs(1));
     let mut snapshot = hasty.snapshot().await.expect("the first piece comes");
     let mut bytes = 0;

@@ -1,4 +1,4 @@
-//! Kept leases while members fail.
+//! Lease keep-alive while members fail.
 
 use std::time::Duration;
 

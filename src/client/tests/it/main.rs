@@ -1,4 +1,4 @@
-//! The client beside servers that fail.
+//! The client against failing servers.
 
 mod access;
 mod calls;
@@ -12,10 +12,10 @@ use std::time::Duration;
 use norn_client::{Client, Options};
 use norn_testing::Cluster;
 
-/// Longer than everything that these tests wait for, also on a busy machine.
+/// Longer than anything that these tests wait for, even on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Three members, and a client that begins with the first of them.
+/// Starts three members, and a client that tries the first one first.
 fn three() -> (Cluster, Client) {
     let cluster = Cluster::start(3).expect("three members");
     let options = Options::new(cluster.endpoints()).begin_with_first().limit(Some(PATIENCE));

@@ -1,4 +1,4 @@
-//! The programs in `examples/` do what they say.
+//! Tests of the programs in `examples/`.
 
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
@@ -7,14 +7,14 @@ use std::process::{Child, Command, Stdio};
 use norn_client::Client;
 use norn_testing::Cluster;
 
-/// An example that goes on. It is killed when it is dropped.
+/// A long-running example, killed on drop.
 struct Running {
     child: Child,
     lines: std::io::Lines<BufReader<std::process::ChildStdout>>,
 }
 
 fn example(name: &str, cluster: &Cluster) -> Command {
-    // Cargo builds examples beside the folder of the tests.
+    // Cargo builds examples next to the directory of the test binaries.
     let own = std::env::current_exe().expect("this test");
     let build: PathBuf = own.ancestors().nth(2).expect("the build's folder").into();
     let mut command = Command::new(build.join("examples").join(name));

@@ -1,5 +1,5 @@
-//! A naive model of the store, a plain list of every change ever made, searched from the front; and
-//! a store beside it. The fuzzer's body `mvcc_ops` uses it too.
+//! A naive model of the store, which is a list of every change searched linearly, paired with a
+//! real store. The `mvcc_ops` fuzz body uses it too.
 
 // Each crate that includes this module uses a part of it.
 #![allow(dead_code, unreachable_pub)]
@@ -199,8 +199,8 @@ pub struct Pair {
     reading: Vec<Reading>,
 }
 
-/// A range that is read a piece at a time, while other things happen, with the answer it had when
-/// it began.
+/// A range scan that advances step by step between other actions, with the result expected from
+/// when it began.
 struct Reading {
     scan: RangeScan,
     whole: RangeResult,
@@ -209,7 +209,7 @@ struct Reading {
 }
 
 impl Reading {
-    /// Reads the next piece. Returns `true` when the scan is over.
+    /// Runs the next step. Returns `true` when the scan is complete.
     fn go_on(&mut self, store: &Store, log: &Log) -> Result<bool, Error<String>> {
         if !self.scan.prepare(store, log, 3)? {
             return Ok(false);
@@ -323,7 +323,8 @@ impl Pair {
                 // Members differ in how far their background compaction is; the hash must not.
                 let before = self.hash(main);
                 self.settle();
-                // A finished compaction answers from memory, with the compacted revision of before.
+                // After a finished compaction the hash comes from memory, with the previous
+                // compacted revision.
                 if let (Some(before), Some(after)) = (before, self.hash(main)) {
                     assert_eq!(after, before, "at {main}");
                 }
@@ -408,7 +409,7 @@ impl Pair {
         }
     }
 
-    /// Forgets everything but the log and rebuilds, as a restart does.
+    /// Discards everything but the log and rebuilds the store, as a restart does.
     pub fn restart(&mut self) {
         self.reading.clear();
         let mut index = norn_mvcc::KeyIndex::new();

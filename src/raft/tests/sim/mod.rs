@@ -1,7 +1,7 @@
-//! A group of nodes in one thread, with a network and disks that a test controls, and the promises
-//! of raft checked at every step.
+//! A single-threaded raft group with a test-controlled network and disks, which checks raft's
+//! invariants at every step.
 
-// Each test binary uses a part.
+// Each test binary uses only part of this module.
 #![allow(dead_code, unreachable_pub)]
 
 use std::collections::BTreeMap;
@@ -24,14 +24,14 @@ pub struct Host {
     pub conf_state: ConfState,
     /// Payloads applied since the last start.
     pub payloads: Vec<Bytes>,
-    /// Answered reads: context and index.
+    /// Completed reads: context and index.
     pub reads: Vec<(Bytes, Index)>,
     restarts: u64,
 }
 
 pub struct Sim {
     pub hosts: Vec<Host>,
-    /// Messages under way between hosts.
+    /// Messages in flight between hosts.
     pub network: Vec<Message>,
     settings: Config,
     /// Entry that was applied at each index on any host, with the digest after it. Checks state
@@ -39,7 +39,7 @@ pub struct Sim {
     applied: BTreeMap<Index, (Term, Bytes, u64)>,
     /// Leader of each term. Checks election safety.
     leaders: BTreeMap<Term, NodeId>,
-    /// The highest index committed anywhere when a read was asked for.
+    /// The highest index committed anywhere when each read was requested.
     read_floors: BTreeMap<Bytes, Index>,
 }
 
@@ -94,7 +94,7 @@ impl Sim {
         Sim::new(count, &all, settings)
     }
 
-    /// A host with the given disk.
+    /// Starts a host on the given storage.
     fn start(&self, n: u64, storage: MemStorage, restarts: u64) -> Host {
         let snapshot = storage.own_snapshot().clone();
         let seed = self.settings.seed + n * 1000 + restarts;
@@ -139,7 +139,7 @@ impl Sim {
         self.check();
     }
 
-    /// Takes a Ready and does what it says; in async mode, queues the storage work.
+    /// Processes one `Ready`. In async mode, queues the storage work instead of doing it.
     pub fn work(&mut self, n: u64) {
         if !self.raw(n).has_ready() {
             return;
@@ -155,8 +155,8 @@ impl Sim {
             self.host(n).persist(ready.hard_state, ready.snapshot, ready.entries);
             self.apply(n, ready.committed_entries);
         }
-        // The crate's documentation asks for this: a candidate's term is durable before other
-        // members hear of it.
+        // As the crate's documentation requires, a candidate's term is durable before other members
+        // learn of it.
         let (mut votes, messages): (Vec<_>, Vec<_>) =
             ready.messages.into_iter().partition(|m| is_async && m.kind == MessageKind::Vote);
         for mut message in messages {
@@ -169,14 +169,14 @@ impl Sim {
                 _ => self.network.push(message),
             }
         }
-        assert!(votes.is_empty(), "a candidate's term is new, and so to be written");
+        assert!(votes.is_empty(), "a candidate's new term must be persisted");
         if !is_async {
             self.raw(n).advance();
         }
         self.check();
     }
 
-    /// Lets the append thread do one piece of work.
+    /// Runs one task of the append thread.
     pub fn append_thread(&mut self, n: u64) {
         let host = self.host(n);
         if host.append_work.is_empty() {
@@ -189,7 +189,7 @@ impl Sim {
         self.respond(n, message.responses);
     }
 
-    /// Lets the apply thread do one piece of work.
+    /// Runs one task of the apply thread.
     pub fn apply_thread(&mut self, n: u64) {
         if self.host(n).apply_work.is_empty() {
             return;
@@ -213,8 +213,8 @@ impl Sim {
     fn apply(&mut self, n: u64, entries: Vec<Entry>) {
         for entry in entries {
             let host = self.host(n);
-            // The entry was on its way to the apply thread when the append thread installed a
-            // snapshot that holds it.
+            // The entry was queued for the apply thread when the append thread installed a snapshot
+            // that contains it.
             if entry.index <= host.installed {
                 continue;
             }
@@ -240,7 +240,7 @@ impl Sim {
         self.check();
     }
 
-    /// Delivers everything between `members` until nothing is left to do; the rest is lost.
+    /// Delivers all messages between `members` until the group is quiescent, and drops the rest.
     pub fn settle(&mut self, members: &[u64]) {
         for _ in 0..10_000 {
             for &n in members {
@@ -267,7 +267,8 @@ impl Sim {
         (1..=self.hosts.len() as u64).collect()
     }
 
-    /// Lets `n` campaign among `members` until nothing is left to do. Returns whether it leads.
+    /// Has `n` campaign among `members` until the group is quiescent. Returns whether it is the
+    /// leader.
     pub fn elect(&mut self, n: u64, members: &[u64]) -> bool {
         self.raw(n).campaign();
         self.settle(members);
@@ -303,7 +304,7 @@ impl Sim {
         nonempty.map(|payload| String::from_utf8_lossy(payload).into_owned()).collect()
     }
 
-    /// Checks the promises of raft on all hosts.
+    /// Checks raft's invariants on all hosts.
     pub fn check(&mut self) {
         let newest_term = self.hosts.iter().map(|host| host.raw.term()).max().unwrap_or_default();
         for host in &self.hosts {
@@ -337,8 +338,8 @@ impl Sim {
         let all = self.everyone();
         for round in 0..400 {
             for &n in &all {
-                // A removed leader that is not stopped leads on for ever (thesis section 4.2.2);
-                // servers stop it.
+                // A removed leader that is not stopped keeps leading forever (thesis section
+                // 4.2.2). Servers stop it.
                 let raw = self.raw(n);
                 if raw.is_leader() && !raw.membership().voters.contains(NodeId(n)) {
                     self.crash(n);
@@ -354,8 +355,8 @@ impl Sim {
                 }
             }
             self.settle(&all);
-            // Take the newest leader. One that was removed and never told may lead on in an older
-            // term, where nothing checks its quorum.
+            // Take the newest leader. One that was removed without learning of it may keep leading
+            // in an older term if nothing checks its quorum.
             let leaders = self.hosts.iter().filter(|host| host.raw.is_leader());
             let newest = leaders.max_by_key(|host| host.raw.term());
             let Some(leader) = newest.map(|host| host.raw.id().0) else { continue };
@@ -463,8 +464,8 @@ impl Host {
         }
     }
 
-    /// Offers a snapshot of the present state. A member that is added now needs it: an older
-    /// snapshot would not name it.
+    /// Offers a snapshot of the current state. A member that is added now needs it, because an
+    /// older snapshot would not include that member.
     fn offer_snapshot(&mut self) {
         let Some(term) = self.raw.term_at(self.applied) else {
             return;
@@ -475,7 +476,7 @@ impl Host {
         self.raw.storage_mut().offer_snapshot(snapshot);
     }
 
-    /// Saves the state machine and forgets the log before it.
+    /// Snapshots the state machine and compacts the log up to it.
     pub fn compact(&mut self) {
         let (index, digest) = (self.applied, self.digest);
         let data = Bytes::from(digest.to_le_bytes().to_vec());

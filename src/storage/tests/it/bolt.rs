@@ -1,4 +1,4 @@
-//! bbolt files: ours read back, one that bbolt has written, and damaged bytes.
+//! bbolt files: round trips, a file written by bbolt, and corrupted bytes.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -173,7 +173,7 @@ proptest! {
     ) {
         let mut bytes = small();
         for (at, value) in edits {
-            // The first meta page stays whole, so that reading gets to the damage behind it.
+            // Keep the first meta page intact, so that the reader reaches the corruption after it.
             let at = 1024 + at as usize % (bytes.len() - 1024);
             bytes[at] = value;
         }

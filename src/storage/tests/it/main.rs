@@ -1,4 +1,4 @@
-//! Longer tests of the crate's faces: everything runs on `MemDisk`.
+//! Integration tests of the crate's public API. Everything runs on `MemDisk`.
 
 mod bolt;
 mod interop;

@@ -1,4 +1,4 @@
-//! The revision log against a twin in memory, through crashes of every kind.
+//! Compares the revision log with an in-memory model, across all kinds of crashes.
 
 use std::collections::VecDeque;
 
@@ -55,7 +55,7 @@ fn every_sync_point_and_every_torn_last_write() {
         for (at, mut image) in disk.crash_images().into_iter().enumerate() {
             let at = format!("sync {k}, image {at}");
             let (mut log, twin) = load.check(&mut image, &at);
-            // The log goes on: append, checkpoint, and find both after another crash.
+            // The log must remain usable: append, checkpoint, and find both after another crash.
             let value = Bytes::from_static(b"more");
             let more = [RevisionRecord { main: twin.main + 1, sub: 0, tombstone: false, value }];
             let mut ops = Vec::new();
@@ -197,8 +197,7 @@ fn a_missing_file_is_named() {
         match open(&mut image) {
             Err(RevLogError::Missing { file: found }) => assert_eq!(found, file),
             Err(error) => panic!("{file}: {error}"),
-            // An image can be made anew, and a segment without live records may have been
-            // collected.
+            // An image can be rebuilt, and a segment without live records may have been collected.
             Ok((log, _)) => {
                 let live = load.twin.live(load.twin.applied, &load.twin.dead);
                 assert_eq!(scan(&log, (0, 0), i64::MAX), Ok(live), "{file}");
@@ -218,7 +217,7 @@ fn no_space_is_survived_by_submitting_again() {
             4 => {
                 load.compact();
                 let ticket = load.log.checkpoint(&mut ops).unwrap();
-                // A checkpoint may simply be given up.
+                // A failed checkpoint may simply be abandoned.
                 let ok = run(&mut load.disk, &ops).is_ok();
                 failures += u32::from(!ok);
                 load.log.checkpointed(ticket, ok);
@@ -281,7 +280,7 @@ fn the_collector_gives_space_back_and_joins_small_segments() {
     assert_eq!(
         load.log.collect(1000, &mut ops),
         Ok(CollectProgress::Idle),
-        "deaths are not durable yet"
+        "the dead marks are not durable yet"
     );
     load.checkpoint().unwrap();
     loop {
@@ -302,7 +301,7 @@ fn the_collector_gives_space_back_and_joins_small_segments() {
     load.compare();
 }
 
-/// A received database becomes a log beside the one that serves, and then takes its place.
+/// A received database is built as a log next to the serving one, and then replaces it.
 #[test]
 fn a_log_moves_with_its_directory() {
     let mut load = Workload::new(fresh(), Dice(4)).unwrap();
@@ -349,7 +348,7 @@ fn an_index_image_counts_only_with_the_deaths_it_knew() {
     let first = *load.twin.revisions.keys().next().unwrap();
     assert!(load.log.mark_dead(first.0, first.1));
     load.twin.dead.insert(first);
-    assert!(reopen(&load).is_some(), "deaths that are not durable do not matter");
+    assert!(reopen(&load).is_some(), "dead marks that are not durable do not matter");
     checkpoint(&mut load);
     assert_eq!(reopen(&load), None);
     save(&mut load);
@@ -390,8 +389,8 @@ proptest! {
     }
 }
 
-/// Appends and checkpoints in flight on a slow disk, which runs them one operation at a time: reads
-/// are right meanwhile, and a crash finds a beginning of what was submitted.
+/// With appends and checkpoints in flight on a slow disk that runs one operation at a time, reads
+/// are correct and a crash leaves a prefix of what was submitted.
 #[test]
 fn appends_in_flight_are_read_and_found_in_whole_batches() {
     for seed in 0..150 {
@@ -420,7 +419,7 @@ fn appends_in_flight_are_read_and_found_in_whole_batches() {
                 }
                 4 => load.compact(),
                 5 if checkpoint.is_none() => {
-                    let ticket = load.log.checkpoint(&mut ops).expect("none is under way");
+                    let ticket = load.log.checkpoint(&mut ops).expect("no checkpoint is in flight");
                     load.pending_dead = Some(load.twin.dead.clone());
                     checkpoint = Some((submitted, ticket));
                 }

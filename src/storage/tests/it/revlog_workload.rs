@@ -1,5 +1,5 @@
-//! A node's use of the revision log beside a twin in memory. The fuzzer's body `revision_log` uses
-//! it too.
+//! A workload that uses the revision log as a node does, with an in-memory model. The
+//! `revision_log` fuzz body uses it too.
 
 // Each crate that includes this file uses a part of it.
 #![allow(dead_code)]
@@ -97,7 +97,7 @@ pub(crate) struct Workload {
     pub(crate) twin: Twin,
     pub(crate) durable_applied: u64,
     pub(crate) durable_dead: BTreeSet<(i64, i64)>,
-    /// Deaths in a checkpoint that was emitted and not acknowledged.
+    /// The dead revisions of a checkpoint that was emitted but not acknowledged.
     pub(crate) pending_dead: Option<BTreeSet<(i64, i64)>>,
     pub(crate) appended: Option<AppendId>,
     pub(crate) collected: u64,
@@ -138,7 +138,7 @@ impl Workload {
             13..=14 => self.checkpoint(),
             _ => (0..3).try_for_each(|_| self.collect()),
         }?;
-        // This step takes no random draw, so that inputs that once found a bug still find it.
+        // This step draws no random number, so inputs that once found a bug still find it.
         if self.twin.applied.is_multiple_of(3) { self.save_some() } else { Ok(()) }
     }
 
@@ -184,7 +184,7 @@ impl Workload {
         Ok(())
     }
 
-    /// Kills a share of everything up to some revision.
+    /// Marks a random share of the revisions up to a random one as dead.
     pub(crate) fn compact(&mut self) {
         let to = self.dice.below(self.twin.main as u64 + 1) as i64;
         let share = 1 + self.dice.below(4);
@@ -239,7 +239,7 @@ impl Workload {
         Ok(())
     }
 
-    /// Checks that the running log and the twin agree in everything.
+    /// Asserts that the running log matches the model.
     pub(crate) fn compare(&mut self) {
         let live = self.twin.live(self.twin.applied, &self.twin.dead);
         assert_eq!(scan(&self.log, (0, 0), i64::MAX).unwrap(), live);
@@ -265,8 +265,8 @@ impl Workload {
         assert_eq!(scan(&self.log, (from, 1), to).unwrap(), range);
     }
 
-    /// Opens the log that a crash left, and checks that it is what was promised. Returns the log
-    /// and the twin of it.
+    /// Opens the log after a crash and checks that it has everything that was durable. Returns the
+    /// log and its model.
     pub(crate) fn check(&self, disk: &mut MemDisk, at: &str) -> (RevisionLog<MemDisk>, Twin) {
         let (log, recovered) = open(disk).unwrap_or_else(|error| panic!("{at}: {error}"));
         let applied = recovered.applied_index;
@@ -280,8 +280,8 @@ impl Workload {
         assert_eq!(&tables(&log), tables_then, "{at}");
         let found = scan(&log, (0, 0), i64::MAX).unwrap_or_else(|error| panic!("{at}: {error}"));
         let deaths = std::iter::once(&self.durable_dead).chain(&self.pending_dead);
-        // A revision that died before its batch was durable cannot be: deaths come with a later
-        // checkpoint.
+        // A revision cannot be dead before its batch is durable, because dead marks come with a
+        // later checkpoint.
         let dead = deaths.clone().find(|dead| self.twin.live(applied, dead) == found);
         let dead = dead.unwrap_or_else(|| panic!("{at}: wrong live revisions at {applied}"));
         let there = self.twin.revisions.iter().filter(|(_, (at, ..))| *at <= applied);
@@ -301,7 +301,7 @@ impl Workload {
         (log, twin)
     }
 
-    /// Goes on with the disk that a crash left.
+    /// Continues on the disk that a crash left behind.
     pub(crate) fn restart(&mut self, mut disk: MemDisk, at: &str) {
         let (log, twin) = self.check(&mut disk, at);
         self.durable_dead = twin.dead.clone();

@@ -1,4 +1,4 @@
-//! Dice and helpers shared by the tests.
+//! A random number generator and helpers shared by the tests.
 
 use bytes::Bytes;
 use norn_storage::{Disk, DiskError, DiskOp, FileName, MemDisk};

@@ -1,4 +1,4 @@
-//! The bytes of the WAL, and round trips through it.
+//! The WAL's on-disk bytes, and round trips.
 
 use bytes::Bytes;
 use norn_storage::DiskRead;
@@ -77,7 +77,7 @@ fn the_same_calls_give_the_same_bytes() {
     assert_eq!(contents(), contents());
 }
 
-/// Seed 330 of `random_crashes_keep_what_was_promised` found this.
+/// Seed 330 of `random_crashes_keep_synced_records` found this.
 #[test]
 fn entries_behind_a_replaced_one_do_not_come_back() {
     let mut disk = fresh();

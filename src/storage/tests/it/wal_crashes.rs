@@ -1,4 +1,4 @@
-//! The WAL through crashes of every kind.
+//! The WAL across all kinds of crashes.
 
 use bytes::Bytes;
 use norn_storage::wal::{Save, Wal, WalOptions, WalState};
@@ -34,7 +34,7 @@ fn every_sync_point_and_every_torn_last_write() {
         for (at, mut image) in disk.crash_images().into_iter().enumerate() {
             let at = format!("sync {k}, image {at}");
             let (mut wal, twin) = load.check(&mut image, &at);
-            // The next opening finds the same entries, and the log goes on.
+            // Reopening finds the same entries, and the log remains usable.
             let next = twin.entries.len() as u64 + 1;
             let more = entry(99, next.max(load.start.index + 1), b"more");
             let commit = twin.state.map_or(0, |state| state.commit);
@@ -96,8 +96,8 @@ fn random_crashes_keep_what_was_promised() {
     }
 }
 
-/// Zeros that are written over a torn tail may be torn in their turn. The simulator found this
-/// (storm 9407580): half a frame header was left, and was taken for damage.
+/// The zeros written over a torn tail may themselves be torn. The half of a frame header that
+/// remains must not be mistaken for corruption.
 #[test]
 fn an_opening_cut_short_leaves_a_log_that_opens() {
     let mut disk = fresh();
@@ -139,8 +139,7 @@ fn disk_bytes(disk: &MemDisk) -> usize {
     bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1
 }
 
-/// With several saves in flight, a crash leaves a beginning of those whose completion was not
-/// polled.
+/// With several saves in flight, a crash leaves a prefix of those whose completion was not polled.
 #[test]
 fn saves_in_flight_are_whole_or_absent() {
     for seed in 0..200 {
@@ -170,7 +169,7 @@ fn saves_in_flight_are_whole_or_absent() {
                 3 => {
                     let mut ops = Vec::new();
                     if load.wal.prepare(&mut ops) {
-                        // Completions of this queue have numbers of their own.
+                        // Batches of this queue have their own IDs.
                         disk.submit(DiskBatch {
                             id: BatchId(1 << 32),
                             queue: DiskQueue::Bulk,

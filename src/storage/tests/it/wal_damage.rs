@@ -52,11 +52,11 @@ fn a_flipped_bit_is_reported_with_file_and_offset() {
         }
     }
     assert!(reported > 2000, "{reported}");
-    assert!(silent.is_empty(), "flips that lost records without a word: {silent:?}");
+    assert!(silent.is_empty(), "flips that lost records silently: {silent:?}");
 }
 
-/// If only one byte of a record is in its last sector, one flipped bit can make it zero. This looks
-/// like a lost sector, but another record follows in it.
+/// If only one byte of a record is in its last sector, one flipped bit can zero it. That looks like
+/// a lost sector, except that another record follows in it.
 #[test]
 fn a_zero_at_the_end_of_a_record_is_no_torn_tail_if_another_follows() {
     for bytes in 300..=600 {
@@ -85,7 +85,8 @@ fn a_zero_at_the_end_of_a_record_is_no_torn_tail_if_another_follows() {
     }
 }
 
-/// An entry without data has the fields of a state. The records behind it tell them apart.
+/// An entry without data has the same fields as a state. Only the records that follow tell them
+/// apart.
 #[test]
 fn an_entry_read_as_a_state_and_a_state_read_as_an_entry_are_reported() {
     let mut disk = fresh();
@@ -111,7 +112,7 @@ fn an_entry_read_as_a_state_and_a_state_read_as_an_entry_are_reported() {
     // The last entry and the last state are left out: no record follows that could tell them apart.
     for (offset, kind) in &records[..8] {
         let mut image = disk.snapshot_image();
-        // The record type is behind the frame's length and the field's tag.
+        // The record type follows the frame's length and the field's tag.
         assert!(image.flip_bit(&first_file(), offset + 9, 0));
         let opened = Wal::open(&mut image, dir(), START, OPTS);
         assert!(opened.is_err(), "{kind:?} at {offset}: {:?}", opened.map(|(_, replay)| replay));

@@ -1,4 +1,4 @@
-//! The WAL's segments and their spares: prepared, taken, purged, and on a disk that is full.
+//! WAL segments and spares: preparing, using and purging them, and a full disk.
 
 use bytes::Bytes;
 use norn_storage::wal::{Save, Wal, WalOptions};
@@ -57,8 +57,8 @@ fn a_prepared_segment_is_taken_at_the_cut() {
     assert_eq!(load.disk.len(&second), Ok(Some(2048)));
 }
 
-/// The zeros of a spare are written hardly faster than the log grows. All at once, they would hold
-/// up its syncs.
+/// A spare is zeroed only slightly faster than the log grows. Zeroing it all at once would delay
+/// the log's syncs.
 #[test]
 fn a_spare_is_made_in_pieces_while_four_fifths_of_the_tail_are_filled() {
     let mut disk = fresh();
@@ -74,18 +74,18 @@ fn a_spare_is_made_in_pieces_while_four_fifths_of_the_tail_are_filled() {
         ops.clear();
         let mut count = 0;
         while wal.prepare(&mut ops) {
-            assert!(!wal.prepare(&mut ops), "one is on its way");
+            assert!(!wal.prepare(&mut ops), "one step is in flight");
             run(&mut disk, &ops).unwrap();
             wal.prepared(true);
             count += 1;
         }
         pieces.push(count);
     }
-    // The first segment has 4 kB of zeros: what is behind them costs more to sync, so its spare
-    // comes quickly.
+    // The first segment has only 4 kB of zeros. Writes beyond them cost more to sync, so its spare
+    // is prepared quickly.
     assert_eq!(pieces[..4].iter().sum::<usize>(), 8 + 1, "{pieces:?}");
     assert_eq!(wal.segment_count(), 3, "{pieces:?}");
-    // 52 kB of 64 kB are filled. The eighth piece is written when seven tenths are filled.
+    // 52 kB of 64 kB are filled. The eighth step runs when the segment is 70% full.
     let second = &pieces[4..4 + 52];
     assert_eq!(second.iter().sum::<usize>(), 7, "{pieces:?}");
     assert_eq!(second[..40].iter().sum::<usize>(), 6, "{pieces:?}");
@@ -94,8 +94,8 @@ fn a_spare_is_made_in_pieces_while_four_fifths_of_the_tail_are_filled() {
     assert_eq!(replay.entries.len(), 70);
 }
 
-/// Only the first share of the first segment is written with zeros. When that is used and a spare
-/// is there, the log moves on.
+/// Only the start of the first segment is zeroed. Once that is used up and a spare is ready, the
+/// log cuts over to the spare.
 #[test]
 fn the_first_segment_is_left_for_a_spare_as_soon_as_its_zeroed_share_is_used() {
     let mut disk = fresh();
@@ -128,12 +128,12 @@ fn the_first_segment_is_left_for_a_spare_as_soon_as_its_zeroed_share_is_used() {
     assert_eq!(replay.entries.len(), 19);
 }
 
-/// A purged segment full of good records becomes a spare. Not one byte of them may be left, and on
-/// a full disk this is the only space there is.
+/// A purged segment full of valid records is recycled as a spare. None of its bytes may remain, and
+/// on a full disk it is the only space available.
 #[test]
 fn a_purged_segment_becomes_a_spare_without_a_byte_of_what_it_held() {
     let mut load = Workload::new(fresh(), 29).unwrap();
-    // The first segment was left early: it is shorter than a spare.
+    // The first segment was cut early, so it is shorter than a spare.
     while load.recycled < 2 {
         load.step().unwrap();
     }
@@ -150,7 +150,7 @@ fn a_purged_segment_becomes_a_spare_without_a_byte_of_what_it_held() {
     assert!(before.iter().any(|byte| *byte != 0), "it held records");
     run(&mut load.disk, &ops).unwrap();
     assert_eq!(load.disk.read_at(&file, 0, 4096).unwrap(), vec![0; 2048]);
-    // Run everything once more, as a disk that was full is asked to.
+    // Run the operations again, as a retry after a full disk does.
     run(&mut load.disk, &ops).unwrap();
     for mut image in load.disk.crash_images() {
         load.check(&mut image, "a spare is ready");

@@ -1,4 +1,4 @@
-//! A node's use of its WAL beside a twin in memory.
+//! A workload that uses the WAL as a node does, with an in-memory model.
 
 use bytes::Bytes;
 use norn_storage::wal::{
@@ -52,7 +52,7 @@ pub(crate) fn entry(term: u64, index: u64, payload: &[u8]) -> WalEntry {
     WalEntry { term, index, data: Bytes::from(data) }
 }
 
-/// One record, as the twin sees it.
+/// One record in the model.
 #[derive(Clone, Debug)]
 pub(crate) enum Change {
     Snapshot(WalSnapshot),
@@ -85,7 +85,7 @@ impl Twin {
     }
 }
 
-/// A node's use of its WAL, and what it was promised.
+/// Uses a WAL as a node does, and tracks what must be durable.
 pub(crate) struct Workload {
     pub(crate) disk: MemDisk,
     pub(crate) wal: Wal,
@@ -212,8 +212,8 @@ impl Workload {
         }
     }
 
-    /// Opens the WAL that a crash left. Checks that it holds everything promised, and besides that
-    /// only a beginning of what was not. Returns what was found.
+    /// Opens the WAL after a crash. Checks that it has all synced records, followed by a prefix of
+    /// the unsynced ones. Returns what was found.
     pub(crate) fn check(&self, disk: &mut MemDisk, at: &str) -> (Wal, Twin) {
         let opened = Wal::open(disk, dir(), self.start, OPTS);
         let (wal, replay) = opened.unwrap_or_else(|error| panic!("{at}: {error}"));
