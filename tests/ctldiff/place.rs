@@ -75,7 +75,7 @@ pub async fn upgraded(server: &Server) {
 pub async fn settle(clients: &[Client]) {
     for client in clients {
         let answer = client.range(norn_tests::req::get("no such key")).await;
-        // With authentication, the read is refused, but only after the same wait.
+        // With authentication the read is rejected, but only after the same wait.
         let is_refused = |status: tonic::Status| status.message().contains("user name is empty");
         assert!(answer.map_or_else(is_refused, |_| true), "a read on every member");
     }

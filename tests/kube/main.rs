@@ -10,7 +10,7 @@
 //! Each writes with the three kinds of transaction that Kubernetes uses ([`writer`]). One of them
 //! compacts every 20 seconds. Checks:
 //! - every cache receives every write to its resource exactly once, in order, with the previous
-//!   value;
+//!   value, and nothing else;
 //!   - a list at a revision has what a cache had at that revision, streamed or in pages;
 //! - a watch fails with a status, never with wrong events, and resumes where it failed;
 //!   - without faults, 99 of 100 readers learn within 50 ms that their cache is new enough.
