@@ -2,13 +2,13 @@
 //! run has reached, so a list stays meaningful when parts of it are removed.
 //!
 //! Left out on purpose:
-//!   - puts together with a deletion of all keys from one on, in one transaction. With ignore_value
-//!     or ignore_lease, etcd crashes when it applies it. Also, a key that is deleted and put again
-//!     is lost by a compaction at that revision, and etcd crashes at the next range that has it
-//!     (found by seed 1000);
-//!   - sorts by other fields than the key over more than 12 keys: etcd's sort is not stable there;
+//! - puts together with an open-ended range deletion in one transaction. With ignore_value or
+//!   ignore_lease, etcd crashes when it applies it. Also, a key that is deleted and put again is
+//!   lost by a compaction at that revision, and etcd crashes at the next range that includes it
+//!   (found by seed 1000);
+//! - sorting more than 12 keys by a field other than the key: etcd's sort is not stable there;
 //! - adding voters, and removing the only one: the cluster would stall;
-//!   - leases short enough to expire during a run, except granted and revoked in one step.
+//! - leases short enough to expire during a run, unless granted and revoked in one step.
 
 use std::fmt;
 

@@ -11,9 +11,9 @@
 //! compacts every 20 seconds. Checks:
 //! - every cache receives every write to its resource exactly once, in order, with the previous
 //!   value, and nothing else;
-//!   - a list at a revision has what a cache had at that revision, streamed or in pages;
+//! - a list at a revision, streamed or paginated, matches what a cache had at that revision;
 //! - a watch fails with a status, never with wrong events, and resumes where it failed;
-//!   - without faults, 99 of 100 readers learn within 50 ms that their cache is new enough.
+//! - without faults, 99% of readers learn within 50 ms that their cache is fresh enough.
 
 mod cacher;
 mod compactor;

@@ -4,9 +4,9 @@
 //! norn-weight --server /path/to/nornd [--leases 1000000]
 //! ```
 //!
-//!   - 10,000 idle watchers on 1,000 streams take under 2 KB each;
-//!   - a watcher that stops reading while 200 MB of events are written takes bounded memory, and
-//!     other watchers are not delayed;
+//! - 10,000 idle watchers on 1,000 streams use under 2 KB each;
+//! - a watcher that stops reading while 200 MB of events are written uses bounded memory and does
+//!   not delay other watchers;
 //! - while many leases expire together, no put takes over 100 ms. A thousand leases are revoked per
 //!   second, as in etcd, so a million take a quarter of an hour.
 
