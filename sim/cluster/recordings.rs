@@ -28,7 +28,7 @@ pub fn flags(state: &State) -> [String; 2] {
 
 /// Checks a member's log line. Nothing in a run may make the recorder give up.
 pub fn check_line(host: usize, line: &str) -> Verdict {
-    match line.contains("the flight recorder has ended") {
+    match line.contains("the flight recorder has stopped") {
         true => Err(Failure::new(PROMISE, format!("n{}: {line}", host + 1))),
         false => Ok(()),
     }

@@ -94,7 +94,7 @@ async fn the_placeholder_for_etcds_database_stands_for_the_data_directory() {
         assert!(nornutl(&["snapshot", "status", text(&db)]).ok().contains(", 4, 3, "));
         restore(&db, &server.dir().join(format!("new-{is_file}")), &["--skip-hash-check"]);
         let migrated = nornutl(&["migrate", "--data-dir", text(&dir), "--target-version=3.6"]);
-        assert!(migrated.stderr.contains("this is data of Norn"), "{migrated:?}");
+        assert!(migrated.stderr.contains("this is a Norn data directory"), "{migrated:?}");
         nornutl(&["defrag", "--data-dir", text(&db)]).ok();
     }
     let refused = nornutl(&["snapshot", "status", text(&copy)]);

@@ -44,7 +44,7 @@ async fn a_member_that_was_added_again_is_told_that_it_joins() {
     let url = removed.peer_port.url();
     until_async("the addition", LIMIT, async || client.member_add(&url, false).await.ok()).await;
     let why = refusal(removed);
-    assert!(why.contains("the cluster runs already"), "{why}");
+    assert!(why.contains("the cluster is already running"), "{why}");
     follow(removed, &why);
     cluster.assert_same_hash().await;
 }

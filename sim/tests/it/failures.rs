@@ -65,7 +65,7 @@ fn from_a_sweep_to_a_page() {
     let (asks, faults) = (case.less.asks.clone().unwrap(), case.less.faults.clone().unwrap());
     assert!(asks.len() <= 20 && faults.is_empty(), "{}", case.line());
 
-    must(&sim(&["replay", "small.case"], &dir), 2, "the same run as the one that was kept");
+    must(&sim(&["replay", "small.case"], &dir), 2, "the same run as the saved one");
     let traces = ["once.txt", "again.txt"].map(|trace| {
         sim(&["replay", "small.case", "--trace", trace, "--quiet"], &dir);
         std::fs::read(dir.join(trace)).unwrap()
