@@ -27,7 +27,7 @@ pub mod running;
 pub mod tracing;
 mod workload;
 
-pub use planning::options::{BUGS, Bug, Options};
+pub use planning::options::{BUGS, HarnessMutant, Options};
 pub use planning::profile::Profile;
 pub use running::run::{Report, run};
 
@@ -43,14 +43,14 @@ pub use {
 };
 #[doc(hidden)]
 pub mod check {
-    pub use crate::checking::promises::*;
+    pub use crate::checking::invariants::*;
     pub mod lease {
-        pub use crate::checking::model::Life;
-        pub use crate::checking::promises::lease::*;
+        pub use crate::checking::invariants::lease::*;
+        pub use crate::checking::model::LeaseLifetime;
     }
     pub mod watch {
-        pub use crate::checking::promises::watch::*;
-        pub use crate::tracing::span::Span;
+        pub use crate::checking::invariants::watch::*;
+        pub use crate::tracing::watch_history::WatchHistory;
     }
 }
 #[doc(hidden)]
@@ -60,6 +60,6 @@ pub mod options {
 }
 #[doc(hidden)]
 pub mod less {
-    pub use crate::planning::leaving_out::RATES;
-    pub use crate::planning::less::Less;
+    pub use crate::planning::reduction_syntax::RATES;
+    pub use crate::planning::reductions::Reductions;
 }

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use norn_sim::args::{self, USAGE};
 use norn_sim::command;
-use norn_sim::report::Exit;
+use norn_sim::report::RunStatus;
 
 /// An allocator that is fast for small allocations: a run makes millions of them.
 #[global_allocator]
@@ -22,14 +22,14 @@ fn main() -> ExitCode {
         );
     }
     let done = match args::parse(std::env::args().skip(1)) {
-        Ok(args) => command::obey(&args),
+        Ok(args) => command::execute(&args),
         Err(error) => Err(format!("{error}\n{USAGE}")),
     };
     match done {
         Ok(exit) => exit.into(),
         Err(error) => {
             eprintln!("{error}");
-            Exit::Harness.into()
+            RunStatus::Harness.into()
         }
     }
 }

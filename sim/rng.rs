@@ -33,7 +33,7 @@ impl Rng {
     }
 
     /// True with a chance of `n` in a thousand.
-    pub fn permille(&mut self, n: u64) -> bool {
+    pub fn chance_permille(&mut self, n: u64) -> bool {
         self.below(1000) < n
     }
 
@@ -43,7 +43,7 @@ impl Rng {
 
     /// A heavy-tailed number: mostly near `typical`, with each doubling half as likely as the one
     /// before.
-    pub fn heavy(&mut self, typical: u64) -> u64 {
+    pub fn heavy_tailed(&mut self, typical: u64) -> u64 {
         let doublings = self.next().leading_zeros().min(6);
         let most = typical.max(1) << doublings.saturating_sub(1);
         self.between(typical / 4, most)

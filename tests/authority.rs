@@ -11,7 +11,7 @@ use rcgen::{
 };
 
 #[derive(Debug)]
-pub struct Authority {
+pub struct TestCa {
     issuer: CertifiedIssuer<'static, KeyPair>,
     dir: PathBuf,
     /// Path of the CA's certificate.
@@ -20,15 +20,15 @@ pub struct Authority {
 
 /// Paths of a certificate and its key.
 #[derive(Clone, Debug)]
-pub struct Pair {
+pub struct CertAndKey {
     pub cert: String,
     pub key: String,
 }
 
-impl Authority {
+impl TestCa {
     /// Creates a CA. Its files, and those of all certificates that it signs, go in `dir`. CAs in
     /// the same directory need different names.
-    pub fn new(dir: &Path, name: &str) -> Authority {
+    pub fn new(dir: &Path, name: &str) -> TestCa {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -36,23 +36,23 @@ impl Authority {
         let key = KeyPair::generate().expect("a key");
         let issuer = CertifiedIssuer::self_signed(params, key).expect("an authority");
         let file = write(dir, &format!("{name}.crt"), issuer.pem().as_bytes());
-        Authority { issuer, dir: dir.to_owned(), file }
+        TestCa { issuer, dir: dir.to_owned(), file }
     }
 
     /// Signs a certificate for 127.0.0.1 and localhost. `name` is the name of its files and its
     /// CommonName.
-    pub fn issue(&self, name: &str) -> Pair {
+    pub fn issue(&self, name: &str) -> CertAndKey {
         self.issue_for(name, 1, &["127.0.0.1", "localhost"])
     }
 
-    pub fn issue_for(&self, name: &str, serial: u64, hosts: &[&str]) -> Pair {
+    pub fn issue_for(&self, name: &str, serial: u64, hosts: &[&str]) -> CertAndKey {
         let hosts: Vec<String> = hosts.iter().map(|host| (*host).to_owned()).collect();
         let mut params = CertificateParams::new(hosts).expect("names of hosts");
         params.distinguished_name.push(DnType::CommonName, name);
         params.serial_number = Some(serial.into());
         let key = KeyPair::generate().expect("a key");
         let certificate = params.signed_by(&key, &self.issuer).expect("a certificate");
-        Pair {
+        CertAndKey {
             cert: write(&self.dir, &format!("{name}.pem"), certificate.pem().as_bytes()),
             key: write(&self.dir, &format!("{name}.key"), key.serialize_pem().as_bytes()),
         }
@@ -82,18 +82,18 @@ impl Authority {
 
 /// Makes certificates with openssl, as most guides do. It can also make kinds that `rcgen` cannot.
 #[derive(Debug)]
-pub struct Guide {
+pub struct OpensslCerts {
     dir: PathBuf,
 }
 
-impl Guide {
+impl OpensslCerts {
     /// Returns `None`, and prints a `SKIPPED` line, if openssl is not installed.
-    pub fn in_folder(dir: &Path) -> Option<Guide> {
+    pub fn in_dir(dir: &Path) -> Option<OpensslCerts> {
         if Command::new("openssl").arg("version").output().is_err() {
             crate::skip::skip("openssl is not installed");
             return None;
         }
-        Some(Guide { dir: dir.to_owned() })
+        Some(OpensslCerts { dir: dir.to_owned() })
     }
 
     /// Path of a file with this name and extension, whether or not it exists.
@@ -101,73 +101,80 @@ impl Guide {
         self.dir.join(format!("{name}.{end}")).to_str().expect("a path in UTF-8").to_owned()
     }
 
-    pub fn openssl(&self, words: &[&str]) {
-        let output = Command::new("openssl").args(words).current_dir(&self.dir).output();
+    pub fn openssl(&self, args: &[&str]) {
+        let output = Command::new("openssl").args(args).current_dir(&self.dir).output();
         let output = output.expect("openssl runs");
-        assert!(output.status.success(), "openssl {words:?}: {output:?}");
+        assert!(output.status.success(), "openssl {args:?}: {output:?}");
     }
 
     /// Generates a private key, and returns its path. `kind` is `RSA:bits`, `ED25519`, or the name
     /// of a curve.
-    fn key(&self, name: &str, kind: &str) -> String {
+    fn generate_key(&self, name: &str, kind: &str) -> String {
         let path = self.path(name, "key");
         let (algorithm, option) = match kind.split_once(':') {
             Some((rsa, bits)) => (rsa, format!("rsa_keygen_bits:{bits}")),
             None if kind == "ED25519" => (kind, String::new()),
             None => ("EC", format!("ec_paramgen_curve:{kind}")),
         };
-        let mut words = vec!["genpkey", "-algorithm", algorithm, "-out", &path];
+        let mut args = vec!["genpkey", "-algorithm", algorithm, "-out", &path];
         if !option.is_empty() {
-            words.extend(["-pkeyopt", &option]);
+            args.extend(["-pkeyopt", &option]);
         }
-        self.openssl(&words);
+        self.openssl(&args);
         path
     }
 
     /// Makes a CA. `hash` is the openssl option for the hash of its signature.
-    pub fn authority(&self, name: &str, key: &str, hash: &str) {
-        let (key, cert) = (self.key(name, key), self.path(name, "crt"));
+    pub fn create_ca(&self, name: &str, key: &str, hash: &str) {
+        let (key, cert) = (self.generate_key(name, key), self.path(name, "crt"));
         let subject = format!("/CN={name}");
-        let mut words = vec!["req", "-new", "-x509", "-days", "365", "-subj", &subject];
-        words.extend(["-key", &key, "-out", &cert]);
-        words.extend(Some(hash).filter(|hash| !hash.is_empty()));
-        self.openssl(&words);
+        let mut args = vec!["req", "-new", "-x509", "-days", "365", "-subj", &subject];
+        args.extend(["-key", &key, "-out", &cert]);
+        args.extend(Some(hash).filter(|hash| !hash.is_empty()));
+        self.openssl(&args);
     }
 
     /// Makes a self-signed certificate that is not a CA, with one extension.
-    pub fn alone(&self, name: &str, key: &str, says: &str) -> Pair {
-        let (key, cert) = (self.key(name, key), self.path(name, "crt"));
+    pub fn self_signed(&self, name: &str, key: &str, extension_text: &str) -> CertAndKey {
+        let (key, cert) = (self.generate_key(name, key), self.path(name, "crt"));
         let subject = format!("/CN={name}");
-        let mut words = vec!["req", "-new", "-x509", "-days", "365", "-subj", &subject];
-        words.extend(["-key", &key, "-out", &cert, "-addext", says]);
-        words.extend(["-addext", "basicConstraints=critical,CA:FALSE"]);
-        self.openssl(&words);
-        Pair { cert, key }
+        let mut args = vec!["req", "-new", "-x509", "-days", "365", "-subj", &subject];
+        args.extend(["-key", &key, "-out", &cert, "-addext", extension_text]);
+        args.extend(["-addext", "basicConstraints=critical,CA:FALSE"]);
+        self.openssl(&args);
+        CertAndKey { cert, key }
     }
 
     /// Makes a certificate signed by the CA `issuer`. `extension_text` has one extension per line.
-    pub fn issue(&self, name: &str, key: &str, by: &str, hash: &str, says: &str) -> Pair {
+    pub fn issue(
+        &self,
+        name: &str,
+        key: &str,
+        issuer: &str,
+        hash: &str,
+        extension_text: &str,
+    ) -> CertAndKey {
         let extensions = self.path(name, "ext");
-        fs::write(&extensions, says).expect("a file is written");
-        self.sign(name, key, by, &[hash, "-extfile", &extensions])
+        fs::write(&extensions, extension_text).expect("a file is written");
+        self.sign(name, key, issuer, &[hash, "-extfile", &extensions])
     }
 
     /// Makes a certificate without extensions, and so without SANs or key usages. openssl up to 3.1
     /// gives it version 1.
-    pub fn issue_plain(&self, name: &str, key: &str, by: &str) -> Pair {
-        self.sign(name, key, by, &["-sha256"])
+    pub fn issue_plain(&self, name: &str, key: &str, issuer: &str) -> CertAndKey {
+        self.sign(name, key, issuer, &["-sha256"])
     }
 
-    fn sign(&self, name: &str, key: &str, by: &str, how: &[&str]) -> Pair {
-        let (key, cert) = (self.key(name, key), self.path(name, "crt"));
+    fn sign(&self, name: &str, key: &str, issuer: &str, how: &[&str]) -> CertAndKey {
+        let (key, cert) = (self.generate_key(name, key), self.path(name, "crt"));
         let (request, subject) = (self.path(name, "csr"), format!("/CN={name}"));
         self.openssl(&["req", "-new", "-key", &key, "-subj", &subject, "-out", &request]);
-        let (by_cert, by_key) = (self.path(by, "crt"), self.path(by, "key"));
-        let mut words = vec!["x509", "-req", "-days", "365", "-in", &request, "-out", &cert];
-        words.extend(["-CA", &by_cert, "-CAkey", &by_key, "-CAcreateserial"]);
-        words.extend(how.iter().filter(|word| !word.is_empty()));
-        self.openssl(&words);
-        Pair { cert, key }
+        let (by_cert, by_key) = (self.path(issuer, "crt"), self.path(issuer, "key"));
+        let mut args = vec!["x509", "-req", "-days", "365", "-in", &request, "-out", &cert];
+        args.extend(["-CA", &by_cert, "-CAkey", &by_key, "-CAcreateserial"]);
+        args.extend(how.iter().filter(|word| !word.is_empty()));
+        self.openssl(&args);
+        CertAndKey { cert, key }
     }
 }
 

@@ -21,7 +21,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Response, Status, Streaming};
 
 /// Default deadline of a call.
-pub const CALL_LIMIT: Duration = Duration::from_secs(20);
+pub const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Debug)]
 pub struct Client {
@@ -34,14 +34,14 @@ pub struct Client {
     pub auth: AuthClient<Channel>,
     pub lock: LockClient<Channel>,
     pub election: ElectionClient<Channel>,
-    limit: Duration,
+    call_timeout: Duration,
 }
 
 macro_rules! unary {
     ($(#[$doc:meta])* $name:ident, $service:ident, $method:ident, $request:ty, $response:ty) => {
         $(#[$doc])*
         pub async fn $name(&self, request: $request) -> Result<$response, Status> {
-            self.bounded(self.$service.clone().$method(request)).await
+            self.with_deadline(self.$service.clone().$method(request)).await
         }
     };
 }
@@ -50,10 +50,10 @@ impl Client {
     /// Creates a client without connecting. The first call connects, and so does the first after a
     /// restart of the server.
     pub fn new(url: &str) -> Self {
-        Self::with_limit(url, CALL_LIMIT)
+        Self::with_timeout(url, CALL_TIMEOUT)
     }
 
-    pub fn with_limit(url: &str, limit: Duration) -> Self {
+    pub fn with_timeout(url: &str, limit: Duration) -> Self {
         let endpoint = Endpoint::from_shared(url.to_owned()).expect("a URL");
         let channel =
             endpoint.connect_timeout(Duration::from_secs(2)).tcp_nodelay(true).connect_lazy();
@@ -67,16 +67,16 @@ impl Client {
             lock: LockClient::new(channel.clone()),
             election: ElectionClient::new(channel.clone()),
             channel,
-            limit,
+            call_timeout: limit,
         }
     }
 
-    async fn bounded<T>(
+    async fn with_deadline<T>(
         &self,
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, Status> {
-        match timeout(self.limit, call).await {
-            Ok(answer) => answer.map(Response::into_inner),
+        match timeout(self.call_timeout, call).await {
+            Ok(response) => response.map(Response::into_inner),
             Err(_) => Err(Status::deadline_exceeded("the test's own deadline")),
         }
     }
@@ -101,25 +101,25 @@ impl Client {
     }
 
     pub async fn lease_revoke(&self, id: i64) -> Result<LeaseRevokeResponse, Status> {
-        self.bounded(self.lease.clone().lease_revoke(LeaseRevokeRequest { id })).await
+        self.with_deadline(self.lease.clone().lease_revoke(LeaseRevokeRequest { id })).await
     }
 
     pub async fn lease_ttl(&self, id: i64, keys: bool) -> Result<LeaseTimeToLiveResponse, Status> {
         let request = LeaseTimeToLiveRequest { id, keys };
-        self.bounded(self.lease.clone().lease_time_to_live(request)).await
+        self.with_deadline(self.lease.clone().lease_time_to_live(request)).await
     }
 
     pub async fn leases(&self) -> Result<LeaseLeasesResponse, Status> {
-        self.bounded(self.lease.clone().lease_leases(LeaseLeasesRequest {})).await
+        self.with_deadline(self.lease.clone().lease_leases(LeaseLeasesRequest {})).await
     }
 
     /// Renews a lease once, on a new stream.
     pub async fn keep_alive(&self, id: i64) -> Result<LeaseKeepAliveResponse, Status> {
         let mut lease = self.lease.clone();
         let requests = tokio_stream::iter([LeaseKeepAliveRequest { id }]);
-        let mut answers = self.bounded(lease.lease_keep_alive(requests)).await?;
-        match timeout(self.limit, answers.message()).await {
-            Ok(Ok(Some(answer))) => Ok(answer),
+        let mut responses = self.with_deadline(lease.lease_keep_alive(requests)).await?;
+        match timeout(self.call_timeout, responses.message()).await {
+            Ok(Ok(Some(response))) => Ok(response),
             Ok(Ok(None)) => Err(Status::unknown("the keepalive stream ended without a response")),
             Ok(Err(status)) => Err(status),
             Err(_) => Err(Status::deadline_exceeded("the test's own deadline")),
@@ -132,12 +132,12 @@ impl Client {
         request: RangeRequest,
     ) -> (Vec<RangeStreamResponse>, Option<Status>) {
         let mut chunks = Vec::new();
-        let mut stream = match self.bounded(self.kv.clone().range_stream(request)).await {
+        let mut stream = match self.with_deadline(self.kv.clone().range_stream(request)).await {
             Ok(stream) => stream,
             Err(status) => return (chunks, Some(status)),
         };
         loop {
-            match timeout(self.limit, stream.message()).await {
+            match timeout(self.call_timeout, stream.message()).await {
                 Ok(Ok(Some(chunk))) => chunks.push(chunk),
                 Ok(Ok(None)) => return (chunks, None),
                 Ok(Err(status)) => return (chunks, Some(status)),
@@ -151,7 +151,7 @@ impl Client {
 
     pub async fn member_list(&self) -> Result<MemberListResponse, Status> {
         let request = MemberListRequest { linearizable: true };
-        self.bounded(self.cluster.clone().member_list(request)).await
+        self.with_deadline(self.cluster.clone().member_list(request)).await
     }
 
     pub async fn member_add(&self, url: &str, learner: bool) -> Result<MemberAddResponse, Status> {
@@ -160,34 +160,34 @@ impl Client {
     }
 
     pub async fn member_remove(&self, id: u64) -> Result<MemberRemoveResponse, Status> {
-        self.bounded(self.cluster.clone().member_remove(MemberRemoveRequest { id })).await
+        self.with_deadline(self.cluster.clone().member_remove(MemberRemoveRequest { id })).await
     }
 
     pub async fn member_promote(&self, id: u64) -> Result<MemberPromoteResponse, Status> {
-        self.bounded(self.cluster.clone().member_promote(MemberPromoteRequest { id })).await
+        self.with_deadline(self.cluster.clone().member_promote(MemberPromoteRequest { id })).await
     }
 
     pub async fn move_leader(&self, target: u64) -> Result<MoveLeaderResponse, Status> {
         let request = MoveLeaderRequest { target_id: target };
-        self.bounded(self.maintenance.clone().move_leader(request)).await
+        self.with_deadline(self.maintenance.clone().move_leader(request)).await
     }
 
     pub async fn status(&self) -> Result<StatusResponse, Status> {
-        self.bounded(self.maintenance.clone().status(StatusRequest {})).await
+        self.with_deadline(self.maintenance.clone().status(StatusRequest {})).await
     }
 
     pub async fn hash_kv(&self, revision: i64) -> Result<HashKvResponse, Status> {
-        self.bounded(self.maintenance.clone().hash_kv(HashKvRequest { revision })).await
+        self.with_deadline(self.maintenance.clone().hash_kv(HashKvRequest { revision })).await
     }
 
     pub async fn defragment(&self) -> Result<DefragmentResponse, Status> {
-        self.bounded(self.maintenance.clone().defragment(DefragmentRequest {})).await
+        self.with_deadline(self.maintenance.clone().defragment(DefragmentRequest {})).await
     }
 
     /// Reads a whole snapshot.
     pub async fn snapshot(&self) -> Result<Vec<SnapshotResponse>, Status> {
         let mut stream =
-            self.bounded(self.maintenance.clone().snapshot(SnapshotRequest {})).await?;
+            self.with_deadline(self.maintenance.clone().snapshot(SnapshotRequest {})).await?;
         let mut messages = Vec::new();
         while let Some(message) = stream.message().await? {
             messages.push(message);
@@ -203,7 +203,11 @@ impl Client {
         let (requests, receiver) = mpsc::channel(1024);
         let mut watch = self.watch.clone();
         let opening = tokio::spawn(async move { watch.watch(ReceiverStream::new(receiver)).await });
-        WatchStream { requests, answers: Answers::Opening(opening), limit: self.limit }
+        WatchStream {
+            requests,
+            responses: WatchResponses::Opening(opening),
+            call_timeout: self.call_timeout,
+        }
     }
 
     /// Opens a stream with one watcher, and reads its create response.
@@ -219,24 +223,24 @@ impl Client {
 #[derive(Debug)]
 pub struct WatchStream {
     requests: mpsc::Sender<WatchRequest>,
-    answers: Answers,
-    limit: Duration,
+    responses: WatchResponses,
+    call_timeout: Duration,
 }
 
 #[derive(Debug)]
-enum Answers {
+enum WatchResponses {
     Opening(JoinHandle<Result<Response<Streaming<WatchResponse>>, Status>>),
     Open(Box<Streaming<WatchResponse>>),
 }
 
-impl Answers {
+impl WatchResponses {
     async fn message(&mut self) -> Result<Option<WatchResponse>, Status> {
         if let Self::Opening(opening) = self {
             let opened = opening.await.expect("opening a stream does not panic")?;
             *self = Self::Open(Box::new(opened.into_inner()));
         }
         match self {
-            Self::Open(answers) => answers.message().await,
+            Self::Open(responses) => responses.message().await,
             Self::Opening(_) => unreachable!("opened above"),
         }
     }
@@ -262,7 +266,7 @@ impl WatchStream {
         self.send(RequestUnion::CancelRequest(WatchCancelRequest { watch_id })).await;
     }
 
-    pub async fn ask_progress(&self) {
+    pub async fn request_progress(&self) {
         self.send(RequestUnion::ProgressRequest(WatchProgressRequest {})).await;
     }
 
@@ -273,8 +277,8 @@ impl WatchStream {
 
     /// The next response, or `None` if there was none within `limit`. The stream remains usable.
     pub async fn next_within(&mut self, limit: Duration) -> Option<Result<WatchResponse, Status>> {
-        match timeout(limit, self.answers.message()).await {
-            Ok(Ok(Some(answer))) => Some(Ok(answer)),
+        match timeout(limit, self.responses.message()).await {
+            Ok(Ok(Some(response))) => Some(Ok(response)),
             Ok(Ok(None)) => Some(Err(Status::ok("the end of the stream"))),
             Ok(Err(status)) => Some(Err(status)),
             Err(_) => None,
@@ -283,10 +287,10 @@ impl WatchStream {
 
     /// The next response. Panics if there is none in time, or if the stream ends.
     pub async fn next(&mut self) -> WatchResponse {
-        match self.next_within(self.limit).await {
-            Some(Ok(answer)) => answer,
+        match self.next_within(self.call_timeout).await {
+            Some(Ok(response)) => response,
             Some(Err(status)) => panic!("the watch stream ended: {status:?}"),
-            None => panic!("no watch response after {:?}", self.limit),
+            None => panic!("no watch response after {:?}", self.call_timeout),
         }
     }
 
@@ -294,15 +298,15 @@ impl WatchStream {
     pub async fn events(&mut self, count: usize) -> Vec<String> {
         let mut events = Vec::new();
         while events.len() < count {
-            let answer = self.next().await;
-            assert!(!answer.canceled, "{answer:?}");
-            events.extend(answer.events.iter().map(show_event));
+            let response = self.next().await;
+            assert!(!response.canceled, "{response:?}");
+            events.extend(response.events.iter().map(format_event));
         }
         events
     }
 }
 
-pub fn show_event(event: &norn_proto::mvccpb::Event) -> String {
+pub fn format_event(event: &norn_proto::mvccpb::Event) -> String {
     let kv = event.kv.clone().unwrap_or_default();
     let key = String::from_utf8_lossy(&kv.key).into_owned();
     let value = String::from_utf8_lossy(&kv.value).into_owned();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::client::Client;
 use crate::poll::until_async;
-use crate::server::{Server, Setup};
+use crate::server::{Server, ServerSetup};
 
 #[derive(Debug)]
 pub struct Cluster {
@@ -14,16 +14,18 @@ pub struct Cluster {
 impl Cluster {
     /// Starts `count` members with default timings together, and waits until all are ready.
     pub fn start(count: usize) -> Self {
-        Self::start_with(count, &Setup::default())
+        Self::start_with(count, &ServerSetup::default())
     }
 
-    pub fn start_with(count: usize, setup: &Setup) -> Self {
+    pub fn start_with(count: usize, setup: &ServerSetup) -> Self {
         let names = (1..=count).map(|i| format!("n{i}"));
-        Self::found(names.map(|name| Server::prepare(Setup { name, ..setup.clone() })).collect())
+        Self::bootstrap(
+            names.map(|name| Server::prepare(ServerSetup { name, ..setup.clone() })).collect(),
+        )
     }
 
     /// Starts these servers as one new cluster, and waits until they are ready.
-    pub fn found(mut servers: Vec<Server>) -> Self {
+    pub fn bootstrap(mut servers: Vec<Server>) -> Self {
         let members = initial_cluster(&servers);
         for server in &mut servers {
             server.setup.initial_cluster = Some(members.clone());
@@ -92,8 +94,8 @@ impl Cluster {
         let mut hashes = Vec::new();
         for client in &clients {
             client.range(read.clone()).await.expect("a read on every member");
-            let answer = client.hash_kv(revision).await.expect("HashKV on every member");
-            hashes.push((answer.hash, answer.compact_revision, answer.hash_revision));
+            let response = client.hash_kv(revision).await.expect("HashKV on every member");
+            hashes.push((response.hash, response.compact_revision, response.hash_revision));
         }
         assert!(hashes.iter().all(|h| *h == hashes[0]), "hashes differ at {revision}: {hashes:?}");
         hashes[0].0

@@ -47,7 +47,7 @@ pub fn finish(child: Child, limit: Duration, what: &str) -> Output {
 pub fn try_finish(mut child: Child, limit: Duration) -> Result<Output, (String, String)> {
     let stdout = drain(child.stdout.take());
     let stderr = drain(child.stderr.take());
-    let status = poll::end_within(limit, &mut child);
+    let status = poll::exit_within(limit, &mut child);
     if status.is_none() {
         drop(child.kill());
         drop(child.wait());
@@ -75,35 +75,35 @@ pub fn server_path() -> &'static Path {
     static PATH: OnceLock<PathBuf> = OnceLock::new();
     PATH.get_or_init(|| match std::env::var_os("NORN_TEST_SERVER") {
         Some(path) => PathBuf::from(path),
-        None => built("nornd"),
+        None => build_binary("nornd"),
     })
 }
 
 /// `nornctl` of the same build.
 pub fn nornctl_path() -> &'static Path {
     static PATH: OnceLock<PathBuf> = OnceLock::new();
-    PATH.get_or_init(|| built("nornctl"))
+    PATH.get_or_init(|| build_binary("nornctl"))
 }
 
 /// `nornutl` of the same build.
 pub fn nornutl_path() -> &'static Path {
     static PATH: OnceLock<PathBuf> = OnceLock::new();
-    PATH.get_or_init(|| built("nornutl"))
+    PATH.get_or_init(|| build_binary("nornutl"))
 }
 
 /// `nornbench` of the same build.
 pub fn nornbench_path() -> &'static Path {
     static PATH: OnceLock<PathBuf> = OnceLock::new();
-    PATH.get_or_init(|| built("nornbench"))
+    PATH.get_or_init(|| build_binary("nornbench"))
 }
 
 /// `norn-sim` of the same build.
 pub fn norn_sim_path() -> &'static Path {
     static PATH: OnceLock<PathBuf> = OnceLock::new();
-    PATH.get_or_init(|| built("norn-sim"))
+    PATH.get_or_init(|| build_binary("norn-sim"))
 }
 
-fn built(name: &str) -> PathBuf {
+fn build_binary(name: &str) -> PathBuf {
     // <target>/<profile>/deps/it-<hash> or <target>/<profile>/norn-chaos
     let exe = std::env::current_exe().expect("the path of this program");
     let mut profile_dir = exe.parent().expect("a program lies in a folder");
@@ -144,7 +144,7 @@ const TOOLS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/etcd-tools")
 /// Path of one of etcd's tools: the value of the variable, or the one in `TOOLS`. If it does not
 /// exist, prints a `SKIPPED` line and returns `None`. The test then passes, and `cargo test` shows
 /// that line only with `--nocapture` or `--show-output`.
-pub fn tool(variable: &str, name: &str) -> Option<PathBuf> {
+pub fn find_tool(variable: &str, name: &str) -> Option<PathBuf> {
     let usual = || PathBuf::from(TOOLS).join(name);
     let path = std::env::var_os(variable).map_or_else(usual, PathBuf::from);
     if path.exists() {
@@ -158,9 +158,9 @@ pub fn tool(variable: &str, name: &str) -> Option<PathBuf> {
 }
 
 pub fn etcdctl() -> Option<PathBuf> {
-    tool("NORN_TEST_ETCDCTL", "etcdctl")
+    find_tool("NORN_TEST_ETCDCTL", "etcdctl")
 }
 
 pub fn etcdutl() -> Option<PathBuf> {
-    tool("NORN_TEST_ETCDUTL", "etcdutl")
+    find_tool("NORN_TEST_ETCDUTL", "etcdutl")
 }

@@ -45,7 +45,7 @@ pub fn remove(path: &Path) {
 }
 
 /// Inode, length and modification time of each file below `dir`. Lock files hold no data.
-pub fn stamps(dir: &Path) -> BTreeMap<PathBuf, (u64, u64, SystemTime)> {
+pub fn file_stamps(dir: &Path) -> BTreeMap<PathBuf, (u64, u64, SystemTime)> {
     let stamp = |path: PathBuf| {
         let entry = fs::symlink_metadata(dir.join(&path)).ok()?;
         let stamp = (entry.ino(), entry.len(), entry.modified().ok()?);
@@ -56,14 +56,14 @@ pub fn stamps(dir: &Path) -> BTreeMap<PathBuf, (u64, u64, SystemTime)> {
 
 /// A file's content without its all-zero blocks, which make up most of a WAL segment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Sparse {
+pub struct SparseFile {
     pub len: u64,
     blocks: BTreeMap<u64, Vec<u8>>,
 }
 
-impl Sparse {
-    pub fn read(path: &Path) -> io::Result<Sparse> {
-        let (file, mut sparse, mut chunk) = (File::open(path)?, Sparse::default(), Vec::new());
+impl SparseFile {
+    pub fn read(path: &Path) -> io::Result<SparseFile> {
+        let (file, mut sparse, mut chunk) = (File::open(path)?, SparseFile::default(), Vec::new());
         while (&file).take(256 * BLOCK as u64).read_to_end(&mut chunk)? > 0 {
             for block in chunk.chunks(BLOCK) {
                 if block != &ZEROS[..block.len()] {
@@ -77,7 +77,7 @@ impl Sparse {
     }
 
     /// Offset after the last byte that is not zero.
-    pub fn used(&self) -> u64 {
+    pub fn used_len(&self) -> u64 {
         self.blocks.last_key_value().map_or(0, |(at, block)| {
             at + block.iter().rposition(|byte| *byte != 0).map_or(0, |last| last as u64 + 1)
         })
@@ -104,16 +104,16 @@ impl Sparse {
 
 /// An in-memory copy of a directory. `None` stands for a subdirectory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Image(pub BTreeMap<PathBuf, Option<Sparse>>);
+pub struct DirImage(pub BTreeMap<PathBuf, Option<SparseFile>>);
 
-impl Image {
-    pub fn read(dir: &Path) -> Image {
+impl DirImage {
+    pub fn read(dir: &Path) -> DirImage {
         let entry = |path: PathBuf| {
             let full = dir.join(&path);
-            let file = (!full.is_dir()).then(|| Sparse::read(&full).expect("a readable file"));
+            let file = (!full.is_dir()).then(|| SparseFile::read(&full).expect("a readable file"));
             (path, file)
         };
-        Image(list(dir).into_iter().map(entry).collect())
+        DirImage(list(dir).into_iter().map(entry).collect())
     }
 
     /// Replaces `dir` with this copy.

@@ -5,14 +5,14 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 #[derive(Debug, Clone)]
-pub struct Answer {
+pub struct HttpResponse {
     pub status: u16,
     /// Headers in the order received, with names in lower case.
     pub headers: Vec<(String, String)>,
     pub body: Vec<u8>,
 }
 
-impl Answer {
+impl HttpResponse {
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.iter().find(|(n, _)| n == name).map(|(_, v)| v.as_str())
     }
@@ -27,15 +27,15 @@ impl Answer {
     }
 }
 
-pub fn get(address: &str, path: &str) -> Answer {
+pub fn get(address: &str, path: &str) -> HttpResponse {
     exchange(address, "GET", path, &[])
 }
 
-pub fn post(address: &str, path: &str, body: &[u8]) -> Answer {
+pub fn post(address: &str, path: &str, body: &[u8]) -> HttpResponse {
     exchange(address, "POST", path, body)
 }
 
-pub fn exchange(address: &str, method: &str, path: &str, body: &[u8]) -> Answer {
+pub fn exchange(address: &str, method: &str, path: &str, body: &[u8]) -> HttpResponse {
     exchange_with(address, method, path, &[], body)
 }
 
@@ -46,9 +46,9 @@ pub fn exchange_with(
     path: &str,
     headers: &[(&str, &str)],
     body: &[u8],
-) -> Answer {
-    send(address, method, path, headers, body, LIMIT)
-        .and_then(whole)
+) -> HttpResponse {
+    send(address, method, path, headers, body, READ_TIMEOUT)
+        .and_then(read_response)
         .unwrap_or_else(|e| panic!("{method} {address}{path}: {e}"))
 }
 
@@ -59,12 +59,12 @@ pub fn try_exchange(
     path: &str,
     body: &[u8],
     limit: Duration,
-) -> std::io::Result<Answer> {
-    whole(send(address, method, path, &[], body, limit)?)
+) -> std::io::Result<HttpResponse> {
+    read_response(send(address, method, path, &[], body, limit)?)
 }
 
 /// Time limit for each read.
-const LIMIT: Duration = Duration::from_secs(15);
+const READ_TIMEOUT: Duration = Duration::from_secs(15);
 
 fn send(
     address: &str,
@@ -92,7 +92,7 @@ fn send(
     Ok(stream)
 }
 
-fn whole(mut stream: TcpStream) -> std::io::Result<Answer> {
+fn read_response(mut stream: TcpStream) -> std::io::Result<HttpResponse> {
     let mut raw = Vec::new();
     stream.read_to_end(&mut raw)?;
     parse(&raw).ok_or_else(|| {
@@ -101,24 +101,24 @@ fn whole(mut stream: TcpStream) -> std::io::Result<Answer> {
 }
 
 /// The JSON lines of a streaming response, each yielded as soon as it is complete.
-pub struct Lines {
+pub struct JsonLines {
     reader: BufReader<TcpStream>,
     text: Vec<u8>,
 }
 
-impl Lines {
+impl JsonLines {
     /// Sends a POST request and returns once the server has responded with status 200.
-    pub fn post(address: &str, path: &str, body: &[u8]) -> std::io::Result<Lines> {
-        let mut reader = BufReader::new(send(address, "POST", path, &[], body, LIMIT)?);
+    pub fn post(address: &str, path: &str, body: &[u8]) -> std::io::Result<JsonLines> {
+        let mut reader = BufReader::new(send(address, "POST", path, &[], body, READ_TIMEOUT)?);
         let mut head = String::new();
         while reader.read_line(&mut head)? > 2 {}
         if !head.starts_with("HTTP/1.1 200 ") {
             return Err(std::io::Error::other(head));
         }
-        Ok(Lines { reader, text: Vec::new() })
+        Ok(JsonLines { reader, text: Vec::new() })
     }
 
-    fn chunk(&mut self) -> std::io::Result<bool> {
+    fn read_chunk(&mut self) -> std::io::Result<bool> {
         let mut size = String::new();
         self.reader.read_line(&mut size)?;
         let size = usize::from_str_radix(size.trim(), 16).map_err(std::io::Error::other)?;
@@ -130,7 +130,7 @@ impl Lines {
     }
 }
 
-impl Iterator for Lines {
+impl Iterator for JsonLines {
     type Item = serde_json::Value;
 
     fn next(&mut self) -> Option<serde_json::Value> {
@@ -139,14 +139,14 @@ impl Iterator for Lines {
                 let line: Vec<u8> = self.text.drain(..=end).collect();
                 return Some(serde_json::from_slice(&line).expect("a line is JSON"));
             }
-            if !self.chunk().expect("the response continues or ends") {
+            if !self.read_chunk().expect("the response continues or ends") {
                 return None;
             }
         }
     }
 }
 
-fn parse(raw: &[u8]) -> Option<Answer> {
+fn parse(raw: &[u8]) -> Option<HttpResponse> {
     let end = raw.windows(4).position(|w| w == b"\r\n\r\n")?;
     let head = std::str::from_utf8(&raw[..end]).ok()?;
     let mut lines = head.split("\r\n");
@@ -159,7 +159,7 @@ fn parse(raw: &[u8]) -> Option<Answer> {
     if headers.iter().any(|(n, v)| n == "transfer-encoding" && v == "chunked") {
         body = dechunk(&body)?;
     }
-    Some(Answer { status, headers, body })
+    Some(HttpResponse { status, headers, body })
 }
 
 fn dechunk(mut raw: &[u8]) -> Option<Vec<u8>> {

@@ -21,7 +21,6 @@
 //! | `rng` | seeded numbers |
 
 pub mod authority;
-pub mod bare;
 pub mod client;
 pub mod cluster;
 pub mod command;
@@ -31,6 +30,7 @@ pub mod poll;
 #[path = "../src/testing/port.rs"]
 pub mod port;
 pub mod program;
+pub mod raw_grpc;
 pub mod req;
 pub mod rng;
 pub mod server;
@@ -43,4 +43,4 @@ pub use norn_proto::etcdserverpb as pb;
 pub use norn_proto::mvccpb;
 pub use norn_proto::v3electionpb as electionpb;
 pub use norn_proto::v3lockpb as lockpb;
-pub use server::{Server, Setup};
+pub use server::{Server, ServerSetup};

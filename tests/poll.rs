@@ -5,27 +5,27 @@ use std::process::{Child, ExitStatus};
 use std::time::{Duration, Instant};
 
 /// Pause between two checks of a condition.
-const STEP: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Calls `check` until it returns `Some`. Panics with `what` after `limit`.
-pub fn until<T>(what: &str, limit: Duration, ask: impl FnMut() -> Option<T>) -> T {
-    within(limit, ask).unwrap_or_else(|| panic!("gave up after {limit:?} waiting for: {what}"))
+pub fn until<T>(what: &str, limit: Duration, check: impl FnMut() -> Option<T>) -> T {
+    within(limit, check).unwrap_or_else(|| panic!("gave up after {limit:?} waiting for: {what}"))
 }
 
 /// Calls `check` until it returns `Some`. Returns `None` after `limit`.
-pub fn within<T>(limit: Duration, mut ask: impl FnMut() -> Option<T>) -> Option<T> {
+pub fn within<T>(limit: Duration, mut check: impl FnMut() -> Option<T>) -> Option<T> {
     let start = Instant::now();
     loop {
-        let found = ask();
+        let found = check();
         if found.is_some() || start.elapsed() >= limit {
             return found;
         }
-        std::thread::sleep(STEP);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
 /// Waits for a child process to exit. Returns `None` if it is still running after `limit`.
-pub fn end_within(limit: Duration, child: &mut Child) -> Option<ExitStatus> {
+pub fn exit_within(limit: Duration, child: &mut Child) -> Option<ExitStatus> {
     within(limit, || child.try_wait().expect("a child can be waited for"))
 }
 
@@ -33,14 +33,14 @@ pub fn end_within(limit: Duration, child: &mut Child) -> Option<ExitStatus> {
 pub async fn until_async<T>(
     what: &str,
     limit: Duration,
-    mut ask: impl AsyncFnMut() -> Option<T>,
+    mut check: impl AsyncFnMut() -> Option<T>,
 ) -> T {
     let start = Instant::now();
     loop {
-        if let Some(found) = ask().await {
+        if let Some(found) = check().await {
             return found;
         }
         assert!(start.elapsed() < limit, "gave up after {limit:?} waiting for: {what}");
-        tokio::time::sleep(STEP).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

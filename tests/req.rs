@@ -33,7 +33,7 @@ pub fn get(key: &str) -> RangeRequest {
     RangeRequest { key: bytes(key), ..Default::default() }
 }
 
-pub fn span(key: &str, end: &str) -> RangeRequest {
+pub fn range(key: &str, end: &str) -> RangeRequest {
     RangeRequest { key: bytes(key), range_end: bytes(end), ..Default::default() }
 }
 
@@ -42,7 +42,7 @@ pub fn prefix(key: &str) -> RangeRequest {
 }
 
 pub fn all() -> RangeRequest {
-    span("\0", "\0")
+    range("\0", "\0")
 }
 
 pub fn del(key: &str) -> DeleteRangeRequest {

@@ -17,12 +17,12 @@ use crate::poll;
 use crate::port::Port;
 
 /// How long to wait for the log line that reports readiness.
-const READY_LIMIT: Duration = Duration::from_secs(30);
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
 const READY_LINE: &str = "ready to serve client requests";
 
 /// Settings for the start of a server.
 #[derive(Debug, Clone)]
-pub struct Setup {
+pub struct ServerSetup {
     pub name: String,
     pub binary: PathBuf,
     pub initial_cluster: Option<String>,
@@ -36,15 +36,15 @@ pub struct Setup {
     pub dir: Option<PathBuf>,
 }
 
-impl Default for Setup {
+impl Default for ServerSetup {
     fn default() -> Self {
-        Self::of(server_path())
+        Self::with_binary(server_path())
     }
 }
 
-impl Setup {
+impl ServerSetup {
     /// Settings for another program than the server under test.
-    pub fn of(binary: impl Into<PathBuf>) -> Self {
+    pub fn with_binary(binary: impl Into<PathBuf>) -> Self {
         Self {
             name: "n1".to_owned(),
             binary: binary.into(),
@@ -59,12 +59,12 @@ impl Setup {
 
     /// Settings for a single member that elects itself quickly. Short timeouts are harmless without
     /// other members.
-    pub fn quick() -> Self {
-        Self::default().quickly()
+    pub fn single_member() -> Self {
+        Self::default().with_short_timeouts()
     }
 
     /// Applies the short timeouts for a single member.
-    pub fn quickly(self) -> Self {
+    pub fn with_short_timeouts(self) -> Self {
         self.flag("--heartbeat-interval=20").flag("--election-timeout=200")
     }
 
@@ -87,7 +87,7 @@ pub struct NotReady {
 /// directory is removed.
 #[derive(Debug)]
 pub struct Server {
-    pub setup: Setup,
+    pub setup: ServerSetup,
     pub client_port: Port,
     pub peer_port: Port,
     dir: TempDir,
@@ -102,10 +102,10 @@ pub struct Server {
 impl Server {
     /// Starts a new single member with short timeouts, and waits until it is ready.
     pub fn start() -> Self {
-        Self::start_with(Setup::quick())
+        Self::start_with(ServerSetup::single_member())
     }
 
-    pub fn start_with(setup: Setup) -> Self {
+    pub fn start_with(setup: ServerSetup) -> Self {
         let mut server = Self::prepare(setup);
         server.launch();
         server.wait_ready();
@@ -113,14 +113,14 @@ impl Server {
     }
 
     /// Creates ports and directories without starting the process.
-    pub fn prepare(setup: Setup) -> Self {
-        let port = || Port::take().expect("a free port");
+    pub fn prepare(setup: ServerSetup) -> Self {
+        let port = || Port::reserve().expect("a free port");
         Self::prepare_at(setup, port(), port())
     }
 
     /// Creates a server on the given ports. A member's ID is derived from its peer URL, so servers
     /// that use one port in succession have the same ID.
-    pub fn prepare_at(setup: Setup, client_port: Port, peer_port: Port) -> Self {
+    pub fn prepare_at(setup: ServerSetup, client_port: Port, peer_port: Port) -> Self {
         Self {
             setup,
             client_port,
@@ -219,13 +219,13 @@ impl Server {
     /// Starts the process, and waits until it is ready or has ended.
     pub fn try_start(&mut self) -> Result<(), NotReady> {
         self.launch();
-        let is_ready = poll::within(READY_LIMIT, || {
+        let is_ready = poll::within(READY_TIMEOUT, || {
             let is_ready = self.lines().iter().any(|line| line.contains(READY_LINE));
             (is_ready || !self.is_running()).then_some(is_ready)
         });
         let status = match is_ready {
             Some(true) => return Ok(()),
-            Some(false) => Some(self.wait_exit(READY_LIMIT)),
+            Some(false) => Some(self.wait_exit(READY_TIMEOUT)),
             None => None,
         };
         self.kill();
@@ -242,7 +242,7 @@ impl Server {
     /// Waits for a log line of the current process that contains `text`, and returns it.
     pub fn wait_log(&mut self, text: &str) -> String {
         let mut has_ended = false;
-        let found = poll::within(READY_LIMIT, || {
+        let found = poll::within(READY_TIMEOUT, || {
             let found = self.lines().into_iter().find(|line| line.contains(text));
             // After the process has ended and its output was read, the log is searched once more.
             if found.is_some() || has_ended {
@@ -250,19 +250,19 @@ impl Server {
             }
             let child = self.child.as_mut().expect("the server was launched");
             if child.try_wait().expect("a child can be waited for").is_some() {
-                self.read_out();
+                self.join_log_reader();
                 has_ended = true;
             }
             None
         });
         found.flatten().unwrap_or_else(|| {
             let why = if has_ended { "ended" } else { "went on" };
-            panic!("{} {why} without a line {text:?}\n{}", self.setup.name, self.tail())
+            panic!("{} {why} without a line {text:?}\n{}", self.setup.name, self.log_tail())
         })
     }
 
     /// Waits until all output of an exited process has been read.
-    fn read_out(&mut self) {
+    fn join_log_reader(&mut self) {
         if let Some(reader) = self.reader.take() {
             reader.join().expect("the reader of a log does not panic");
         }
@@ -279,7 +279,7 @@ impl Server {
 
     /// The last lines of the log, for error messages. Backtrace frames are omitted because they
     /// would hide the cause.
-    pub fn tail(&self) -> String {
+    pub fn log_tail(&self) -> String {
         let log = self.lock_log();
         let lines: Vec<&str> =
             log.iter().map(String::as_str).filter(|line| !line.starts_with("  ")).collect();
@@ -326,7 +326,7 @@ impl Server {
         if let Some(mut child) = self.child.take() {
             drop(child.kill());
             drop(child.wait());
-            self.read_out();
+            self.join_log_reader();
         }
     }
 
@@ -338,11 +338,11 @@ impl Server {
 
     pub fn wait_exit(&mut self, limit: Duration) -> ExitStatus {
         let mut child = self.child.take().expect("the server is running");
-        let Some(status) = poll::end_within(limit, &mut child) else {
+        let Some(status) = poll::exit_within(limit, &mut child) else {
             self.child = Some(child);
-            panic!("{} still runs after {limit:?}\n{}", self.setup.name, self.tail());
+            panic!("{} still runs after {limit:?}\n{}", self.setup.name, self.log_tail());
         };
-        self.read_out();
+        self.join_log_reader();
         status
     }
 
@@ -373,7 +373,7 @@ impl Server {
 
     /// Panics if the server has ended or panicked.
     pub fn assert_alive(&mut self) {
-        assert!(self.is_running(), "{} is dead\n{}", self.setup.name, self.tail());
+        assert!(self.is_running(), "{} is dead\n{}", self.setup.name, self.log_tail());
         let panics = self.panics();
         assert!(panics.is_empty(), "{} panicked: {panics:#?}", self.setup.name);
     }
@@ -383,19 +383,19 @@ impl Drop for Server {
     fn drop(&mut self) {
         self.kill();
         if thread::panicking() {
-            eprintln!("--- end of the log of {} ---\n{}", self.setup.name, self.tail());
+            eprintln!("--- end of the log of {} ---\n{}", self.setup.name, self.log_tail());
         }
     }
 }
 
 /// The signal that terminated a process, or `None` if it exited by itself.
-pub fn ended_by(status: ExitStatus) -> Option<i32> {
+pub fn terminating_signal(status: ExitStatus) -> Option<i32> {
     status.signal()
 }
 
 /// Waits until a port accepts connections, for servers that never become ready.
 pub fn wait_listening(address: &str) {
-    poll::until(&format!("{address} to listen"), READY_LIMIT, || {
+    poll::until(&format!("{address} to listen"), READY_TIMEOUT, || {
         std::net::TcpStream::connect(address).ok()
     });
 }

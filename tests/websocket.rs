@@ -4,10 +4,10 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use crate::http::Answer;
+use crate::http::HttpResponse;
 
 /// Time limit for each read.
-const LIMIT: Duration = Duration::from_secs(15);
+const READ_TIMEOUT: Duration = Duration::from_secs(15);
 /// The key from the example in RFC 6455, whose accept value is known.
 const KEY: &str = "dGhlIHNhbXBsZSBub25jZQ==";
 const MASK: [u8; 4] = [1, 2, 3, 4];
@@ -23,7 +23,7 @@ pub struct WebSocket {
 
 /// A message from the server.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Said {
+pub enum ServerMessage {
     Text(String),
     Pong(Vec<u8>),
     /// A close frame, with its optional code and its reason.
@@ -34,7 +34,7 @@ pub enum Said {
 
 impl WebSocket {
     /// Requests a WebSocket upgrade. Also returns the HTTP response.
-    pub fn open(address: &str, path: &str, headers: &[(&str, &str)]) -> (WebSocket, Answer) {
+    pub fn open(address: &str, path: &str, headers: &[(&str, &str)]) -> (WebSocket, HttpResponse) {
         let standard = [
             ("Connection", "keep-alive, Upgrade"),
             ("Upgrade", "websocket"),
@@ -43,18 +43,18 @@ impl WebSocket {
         ];
         let own = |name: &str| headers.iter().any(|(other, _)| *other == name);
         let all = standard.iter().filter(|(name, _)| !own(name)).chain(headers);
-        Self::ask(address, "GET", path, &all.copied().collect::<Vec<_>>())
+        Self::request(address, "GET", path, &all.copied().collect::<Vec<_>>())
     }
 
     /// Sends a request with exactly these headers.
-    pub fn ask(
+    pub fn request(
         address: &str,
         method: &str,
         path: &str,
         headers: &[(&str, &str)],
-    ) -> (WebSocket, Answer) {
+    ) -> (WebSocket, HttpResponse) {
         let mut stream = TcpStream::connect(address).expect("the server listens");
-        stream.set_read_timeout(Some(LIMIT)).expect("the timeout is valid");
+        stream.set_read_timeout(Some(READ_TIMEOUT)).expect("the timeout is valid");
         let mut head = format!("{method} {path} HTTP/1.1\r\nHost: {address}\r\n");
         headers.iter().for_each(|(name, value)| head.push_str(&format!("{name}: {value}\r\n")));
         stream.write_all(format!("{head}\r\n").as_bytes()).expect("the server reads");
@@ -73,32 +73,33 @@ impl WebSocket {
         let headers: Vec<(String, String)> = headers
             .map(|(name, value)| (name.to_ascii_lowercase(), value.trim().to_owned()))
             .collect();
-        let mut answer = Answer { status: status.expect("a status"), headers, body: Vec::new() };
-        if let Some(len) = answer.header("content-length").and_then(|len| len.parse().ok()) {
-            answer.body = vec![0; len];
-            reader.read_exact(&mut answer.body).expect("the body is as long as it says");
+        let mut response =
+            HttpResponse { status: status.expect("a status"), headers, body: Vec::new() };
+        if let Some(len) = response.header("content-length").and_then(|len| len.parse().ok()) {
+            response.body = vec![0; len];
+            reader.read_exact(&mut response.body).expect("the body is as long as it says");
         }
-        (WebSocket { reader }, answer)
+        (WebSocket { reader }, response)
     }
 
-    pub fn text(&mut self, text: &str) {
-        self.frame(0x80 | TEXT, text.as_bytes());
+    pub fn send_text(&mut self, text: &str) {
+        self.send_frame(0x80 | TEXT, text.as_bytes());
     }
 
-    pub fn binary(&mut self, bytes: &[u8]) {
-        self.frame(0x80 | BINARY, bytes);
+    pub fn send_binary(&mut self, bytes: &[u8]) {
+        self.send_frame(0x80 | BINARY, bytes);
     }
 
     pub fn ping(&mut self, bytes: &[u8]) {
-        self.frame(0x80 | PING, bytes);
+        self.send_frame(0x80 | PING, bytes);
     }
 
     pub fn close(&mut self, code: u16) {
-        self.frame(0x80 | CLOSE, &code.to_be_bytes());
+        self.send_frame(0x80 | CLOSE, &code.to_be_bytes());
     }
 
     /// Sends a frame. `first` is its first byte, with the opcode and the FIN bit.
-    pub fn frame(&mut self, first: u8, bytes: &[u8]) {
+    pub fn send_frame(&mut self, first: u8, bytes: &[u8]) {
         let len = u16::try_from(bytes.len()).expect("test frames are short");
         let mut frame = match u8::try_from(len) {
             Ok(len @ ..126) => vec![first, 0x80 | len],
@@ -106,15 +107,15 @@ impl WebSocket {
         };
         frame.extend_from_slice(&MASK);
         frame.extend(bytes.iter().zip(MASK.iter().cycle()).map(|(byte, mask)| byte ^ mask));
-        self.raw(&frame);
+        self.send_raw(&frame);
     }
 
-    pub fn raw(&mut self, bytes: &[u8]) {
+    pub fn send_raw(&mut self, bytes: &[u8]) {
         self.reader.get_mut().write_all(bytes).expect("the server reads");
     }
 
     /// The next message from the server. Panics if there is none in time.
-    pub fn hear(&mut self) -> Said {
+    pub fn receive(&mut self) -> ServerMessage {
         let mut head = [0; 2];
         match self.reader.read_exact(&mut head) {
             // If the server has not read all data, the end of the connection is a reset.
@@ -124,30 +125,32 @@ impl WebSocket {
                     std::io::ErrorKind::UnexpectedEof | std::io::ErrorKind::ConnectionReset
                 ) =>
             {
-                return Said::End;
+                return ServerMessage::End;
             }
             read => read.expect("the server sends a frame"),
         }
         let len = match head[1] {
-            126 => u64::from(u16::from_be_bytes(self.bytes())),
-            127 => u64::from_be_bytes(self.bytes()),
+            126 => u64::from(u16::from_be_bytes(self.read_array())),
+            127 => u64::from_be_bytes(self.read_array()),
             len => u64::from(len),
         };
         let mut payload = vec![0; usize::try_from(len).expect("an answer fits into memory")];
         self.reader.read_exact(&mut payload).expect("a frame is whole");
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         match head[0] {
-            0x81 => Said::Text(text(&payload)),
-            0x8a => Said::Pong(payload),
+            0x81 => ServerMessage::Text(text(&payload)),
+            0x8a => ServerMessage::Pong(payload),
             0x88 => match payload.split_first_chunk() {
-                Some((code, reason)) => Said::Close(Some(u16::from_be_bytes(*code)), text(reason)),
-                None => Said::Close(None, String::new()),
+                Some((code, reason)) => {
+                    ServerMessage::Close(Some(u16::from_be_bytes(*code)), text(reason))
+                }
+                None => ServerMessage::Close(None, String::new()),
             },
             other => panic!("a frame of kind {other:x}: {payload:?}"),
         }
     }
 
-    fn bytes<const N: usize>(&mut self) -> [u8; N] {
+    fn read_array<const N: usize>(&mut self) -> [u8; N] {
         let mut bytes = [0; N];
         self.reader.read_exact(&mut bytes).expect("a length is whole");
         bytes

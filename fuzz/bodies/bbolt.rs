@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use norn_storage::bbolt::{BoltError, BoltReader, BoltWriter};
 
-use crate::choices::Choices;
+use crate::choices::FuzzInput;
 use crate::memory;
 
 pub(crate) type Pairs = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -18,52 +18,52 @@ const PAGE_BYTES: usize = 1024;
 /// Parses the input as a database file, or writes a file, reads it back and corrupts it. The first
 /// byte selects which.
 pub fn body(bytes: &[u8]) {
-    let mut choices = Choices::new(bytes);
+    let mut choices = FuzzInput::new(bytes);
     if choices.one_in(4) {
         let _ = read(&Bytes::copy_from_slice(choices.rest()));
         return;
     }
-    let edits = Edits::read(&mut choices);
-    let contents = contents(&mut choices);
+    let edits = ByteEdits::generate(&mut choices);
+    let contents = generate_contents(&mut choices);
     let mut file = write(&contents);
     let whole = Bytes::from(file.clone());
     assert_eq!(read(&whole).as_ref(), Ok(&contents), "not what was written");
-    find(&whole, &contents);
-    if edits.make(&mut file) {
+    check_seeks(&whole, &contents);
+    if edits.apply(&mut file) {
         let _ = read(&Bytes::from(file));
     }
 }
 
 /// Corruptions of a file: offsets and the bytes to write there. An offset wraps around at the end
 /// of the file.
-pub(crate) struct Edits(Vec<(u16, u8)>);
+pub(crate) struct ByteEdits(Vec<(u16, u8)>);
 
-impl Edits {
-    pub(crate) fn read(choices: &mut Choices<'_>) -> Edits {
-        Edits((0..choices.below(6)).map(|_| (choices.word(), choices.byte())).collect())
+impl ByteEdits {
+    pub(crate) fn generate(choices: &mut FuzzInput<'_>) -> ByteEdits {
+        ByteEdits((0..choices.below(6)).map(|_| (choices.u16(), choices.byte())).collect())
     }
 
     /// Applies the edits. False if there are none.
-    pub(crate) fn make(&self, file: &mut [u8]) -> bool {
+    pub(crate) fn apply(&self, file: &mut [u8]) -> bool {
         for (at, value) in &self.0 {
             let at = usize::from(*at) % file.len();
             file[at] = *value;
         }
         // Without valid checksums, the reader would reject the file before reaching the corruption.
-        seal(file, 0);
-        seal(file, 1);
+        fix_meta_checksum(file, 0);
+        fix_meta_checksum(file, 1);
         !self.0.is_empty()
     }
 }
 
-fn contents(choices: &mut Choices<'_>) -> Contents {
+fn generate_contents(choices: &mut FuzzInput<'_>) -> Contents {
     let mut contents = Contents::new();
     for _ in 0..choices.below(4) {
         let mut pairs = Pairs::new();
         for _ in 0..choices.below(30) {
             let mut key = choices.bytes(6).to_vec();
             key.push(b'k');
-            let (len, fill) = (usize::from(choices.word()) % 2500, choices.byte());
+            let (len, fill) = (usize::from(choices.u16()) % 2500, choices.byte());
             // One value in eight is up to 2,499 bytes long, the others up to 99.
             let len = if choices.one_in(8) { len } else { len % 100 };
             pairs.insert(key, vec![fill; len]);
@@ -91,7 +91,7 @@ pub(crate) fn write(contents: &Contents) -> Vec<u8> {
 /// no two elements share bytes.
 fn read(file: &Bytes) -> Result<Contents, BoltError> {
     let copied = &mut 0usize;
-    memory::bounded(file.len(), 48, 256 << 10, || {
+    memory::with_limit(file.len(), 48, 256 << 10, || {
         let reader = BoltReader::open(file.clone())?;
         let mut contents = Contents::new();
         for (name, bucket) in reader.buckets()? {
@@ -111,7 +111,7 @@ fn read(file: &Bytes) -> Result<Contents, BoltError> {
 }
 
 /// Seeks to every key and to the position just after it, which must yield the next key.
-fn find(file: &Bytes, contents: &Contents) {
+fn check_seeks(file: &Bytes, contents: &Contents) {
     let reader = BoltReader::open(file.clone()).expect("our own file");
     for (name, pairs) in contents {
         let bucket = reader.bucket(name).expect("our own file").expect("a bucket that was written");
@@ -134,7 +134,7 @@ fn find(file: &Bytes, contents: &Contents) {
 }
 
 /// Recomputes the checksum of a meta page.
-fn seal(file: &mut [u8], page: usize) {
+fn fix_meta_checksum(file: &mut [u8], page: usize) {
     let from = page * PAGE_BYTES + 16;
     let Some(meta) = file.get_mut(from..from + 64) else { return };
     let sum = meta[..56].iter().fold(0xcbf2_9ce4_8422_2325u64, |sum, byte| {

@@ -1,13 +1,13 @@
 //! Structured decisions decoded from a fuzzer's bytes.
 
 /// Decodes numbers and slices from fuzzer input. Every input is valid: missing bytes read as zero.
-pub struct Choices<'a> {
+pub struct FuzzInput<'a> {
     rest: &'a [u8],
 }
 
-impl<'a> Choices<'a> {
-    pub fn new(bytes: &'a [u8]) -> Choices<'a> {
-        Choices { rest: bytes }
+impl<'a> FuzzInput<'a> {
+    pub fn new(bytes: &'a [u8]) -> FuzzInput<'a> {
+        FuzzInput { rest: bytes }
     }
 
     /// True if no bytes are left. Loops over operations end here.
@@ -30,18 +30,18 @@ impl<'a> Choices<'a> {
         self.byte() % n == n - 1
     }
 
-    pub fn word(&mut self) -> u16 {
+    pub fn u16(&mut self) -> u16 {
         u16::from(self.byte()) | u16::from(self.byte()) << 8
     }
 
-    pub fn long(&mut self) -> u64 {
-        (0..4).fold(0, |value, _| value << 16 | u64::from(self.word()))
+    pub fn u64(&mut self) -> u64 {
+        (0..4).fold(0, |value, _| value << 16 | u64::from(self.u16()))
     }
 
     /// A number in `0..n`. `n` is 1 to 65,536. Takes one byte for `n` up to 256, and two for more.
     pub fn below(&mut self, n: usize) -> usize {
         debug_assert!(n > 0 && n <= 1 << 16, "{n}");
-        if n <= 256 { usize::from(self.byte()) % n } else { usize::from(self.word()) % n }
+        if n <= 256 { usize::from(self.byte()) % n } else { usize::from(self.u16()) % n }
     }
 
     /// A length-prefixed slice of at most `most` bytes, or fewer if the input ends.

@@ -2,26 +2,26 @@
 //! implementations of Go's parsers.
 
 use norn_server::config::ServerConfig;
-use norn_server::config::flags::{self, FLAGS, Kind, Refusal};
+use norn_server::config::flags::{self, FLAGS, FlagKind, FlagsError};
 
-use crate::choices::Choices;
+use crate::choices::FuzzInput;
 
 /// Parses one value, or arguments and environment. The first byte selects which.
 pub fn body(bytes: &[u8]) {
-    let mut choices = Choices::new(bytes);
+    let mut choices = FuzzInput::new(bytes);
     match choices.byte() % 4 {
         0 => {
             let text = String::from_utf8_lossy(choices.rest()).into_owned();
-            value(&text);
+            check_value(&text);
         }
-        1 => value(&number(&mut choices)),
-        _ => words(&mut choices),
+        1 => check_value(&generate_number(&mut choices)),
+        _ => check_args_and_env(&mut choices),
     }
 }
 
 /// Generates text that resembles a number or a duration, which random bytes rarely do.
-fn number(choices: &mut Choices<'_>) -> String {
-    const PIECES: [&str; 24] = [
+fn generate_number(choices: &mut FuzzInput<'_>) -> String {
+    const FRAGMENTS: [&str; 24] = [
         "0",
         "1",
         "7",
@@ -48,12 +48,12 @@ fn number(choices: &mut Choices<'_>) -> String {
         "2562047",
     ];
     let count = choices.below(8);
-    (0..count).map(|_| PIECES[choices.below(PIECES.len())]).collect()
+    (0..count).map(|_| FRAGMENTS[choices.below(FRAGMENTS.len())]).collect()
 }
 
 /// Passes the text to a flag of each kind. It must be accepted exactly when Go accepts it, and with
 /// the same value.
-fn value(text: &str) {
+fn check_value(text: &str) {
     let parse = |name: &str| flags::parse(&[format!("--{name}={text}")], []);
     let uint = parse("snapshot-count").ok().map(|values| values.uint("snapshot-count"));
     assert_eq!(uint, go_uint(text), "an unsigned number: {text:?}");
@@ -127,11 +127,12 @@ fn go_duration(text: &str) -> Option<i64> {
             return None;
         }
         rest = &rest[digits..];
-        let (mut fraction, mut scale, mut behind) = (0u64, 1f64, 0);
+        let (mut fraction, mut scale, mut fraction_digits) = (0u64, 1f64, 0);
         if let Some(after) = rest.strip_prefix('.') {
-            behind = after.len() - after.trim_start_matches(|c: char| c.is_ascii_digit()).len();
+            fraction_digits =
+                after.len() - after.trim_start_matches(|c: char| c.is_ascii_digit()).len();
             let mut full = false;
-            for digit in after[..behind].bytes() {
+            for digit in after[..fraction_digits].bytes() {
                 // Digits beyond what a number holds are dropped.
                 let next = u128::from(fraction) * 10 + u128::from(digit - b'0');
                 full |= next > u128::from(most);
@@ -140,9 +141,9 @@ fn go_duration(text: &str) -> Option<i64> {
                     scale *= 10.0;
                 }
             }
-            rest = &after[behind..];
+            rest = &after[fraction_digits..];
         }
-        if digits + behind == 0 {
+        if digits + fraction_digits == 0 {
             return None;
         }
         let end = rest.find(|c: char| c == '.' || c.is_ascii_digit()).unwrap_or(rest.len());
@@ -156,11 +157,11 @@ fn go_duration(text: &str) -> Option<i64> {
             _ => return None,
         };
         rest = &rest[end..];
-        let mut piece = whole.checked_mul(unit).filter(|piece| *piece <= most)?;
+        let mut component = whole.checked_mul(unit).filter(|component| *component <= most)?;
         if fraction > 0 {
-            piece += (fraction as f64 * (unit as f64 / scale)) as u64;
+            component += (fraction as f64 * (unit as f64 / scale)) as u64;
         }
-        total = piece.checked_add(total).filter(|total| *total <= most)?;
+        total = component.checked_add(total).filter(|total| *total <= most)?;
     }
     match (negative, i64::try_from(total)) {
         (true, Ok(total)) => Some(-total),
@@ -171,17 +172,17 @@ fn go_duration(text: &str) -> Option<i64> {
 
 /// Parses arguments and variables. Parsing and configuration may each fail, but only with a
 /// message. The order of variables does not matter.
-fn words(choices: &mut Choices<'_>) {
+fn check_args_and_env(choices: &mut FuzzInput<'_>) {
     let (mut args, mut env) = (Vec::new(), Vec::new());
     for _ in 0..choices.below(8) {
         let flag = &FLAGS[choices.below(FLAGS.len())];
         let value = match choices.byte() % 6 {
-            0 => number(choices),
+            0 => generate_number(choices),
             1 => String::from_utf8_lossy(choices.bytes(30)).into_owned(),
             2 => "http://127.0.0.1:2380".to_owned(),
             3 => flag.default.to_owned(),
             4 => ["true", "false", "1", "T", ""][choices.below(5)].to_owned(),
-            _ => format!("a=http://h:{},b=https://[::1]:{}", choices.word(), choices.byte()),
+            _ => format!("a=http://h:{},b=https://[::1]:{}", choices.u16(), choices.byte()),
         };
         match choices.byte() % 5 {
             0 => args.push(format!("-{}={value}", flag.name)),
@@ -202,7 +203,7 @@ fn words(choices: &mut Choices<'_>) {
             assert!(flags::parse(&args, env).is_ok(), "the order of variables matters");
             for flag in FLAGS {
                 let text = values.text(flag.name);
-                if flag.kind == Kind::Duration {
+                if flag.kind == FlagKind::Duration {
                     assert!(go_duration(text).is_some(), "--{}={text}", flag.name);
                 }
             }
@@ -210,9 +211,9 @@ fn words(choices: &mut Choices<'_>) {
                 assert!(!text.is_empty());
             }
         }
-        Err(Refusal::Usage(text) | Refusal::Verify(text) | Refusal::Conflict(text)) => {
+        Err(FlagsError::Usage(text) | FlagsError::Verify(text) | FlagsError::Conflict(text)) => {
             assert!(!text.is_empty());
         }
-        Err(Refusal::Help) => {}
+        Err(FlagsError::Help) => {}
     }
 }

@@ -4,16 +4,16 @@
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 use norn_server::api::http::{gateway, paths};
-use norn_server::formats::json::values::{Json, Values};
-use norn_server::formats::json::{self, Shapes};
+use norn_server::formats::json::values::{Json, JsonSplitter};
+use norn_server::formats::json::{self, MethodTypes};
 use prost::Message as _;
 use prost_reflect::{DynamicMessage, MessageDescriptor};
 use serde::de::IgnoredAny;
 use serde_json::error::Category;
 
-use crate::choices::Choices;
+use crate::choices::FuzzInput;
 use crate::memory;
-use pieces::PIECES;
+use pieces::JSON_FRAGMENTS;
 
 #[path = "../../tests/httpdiff/pieces.rs"]
 mod pieces;
@@ -28,39 +28,39 @@ const PREFIXES_MAX: usize = 64;
 
 /// Feeds a path with headers, arbitrary bytes, or JSON-like text. The first byte selects which.
 pub fn body(bytes: &[u8]) {
-    let mut choices = Choices::new(bytes);
+    let mut choices = FuzzInput::new(bytes);
     match choices.byte() % 4 {
-        0 => head(&mut choices),
+        0 => check_path_and_headers(&mut choices),
         1 => {
-            let shape = shape(&mut choices);
+            let descriptor = pick_descriptor(&mut choices);
             let step = 1 + choices.below(16);
-            read(&shape, choices.rest(), step);
+            check_body(&descriptor, choices.rest(), step);
         }
         _ => {
-            let shape = shape(&mut choices);
+            let descriptor = pick_descriptor(&mut choices);
             let step = 1 + choices.below(16);
-            let text = written(&shape, &mut choices);
-            read(&shape, text.as_bytes(), step);
+            let text = generate_json(&descriptor, &mut choices);
+            check_body(&descriptor, text.as_bytes(), step);
         }
     }
 }
 
-fn shape(choices: &mut Choices<'_>) -> MessageDescriptor {
+fn pick_descriptor(choices: &mut FuzzInput<'_>) -> MessageDescriptor {
     let path = PATHS[choices.below(PATHS.len())];
-    let (service, method) = gateway::bound(path).expect("a path that is bound");
-    Shapes::of(service, method).expect("what is bound has a shape").question
+    let (service, method) = gateway::method_for_path(path).expect("a path that is bound");
+    MethodTypes::lookup(service, method).expect("what is bound has a shape").question
 }
 
 /// Generates text that resembles a request, which random bytes rarely do: field names and values of
 /// any kind.
-fn written(shape: &MessageDescriptor, choices: &mut Choices<'_>) -> String {
+fn generate_json(descriptor: &MessageDescriptor, choices: &mut FuzzInput<'_>) -> String {
     let mut text = String::new();
-    let mut shape = shape.clone();
+    let mut descriptor = descriptor.clone();
     while !choices.is_done() {
         match choices.byte() % 4 {
             // A field. Its value is often of the right kind.
             0 | 1 => {
-                let fields: Vec<_> = shape.fields().collect();
+                let fields: Vec<_> = descriptor.fields().collect();
                 if fields.is_empty() {
                     text.push('}');
                     continue;
@@ -76,10 +76,10 @@ fn written(shape: &MessageDescriptor, choices: &mut Choices<'_>) -> String {
                 }
                 if let Some(inner) = field.kind().as_message() {
                     text.push('{');
-                    shape = inner.clone();
+                    descriptor = inner.clone();
                 }
             }
-            _ => text.push_str(PIECES[choices.below(PIECES.len())]),
+            _ => text.push_str(JSON_FRAGMENTS[choices.below(JSON_FRAGMENTS.len())]),
         }
         // Without an outermost brace or bracket, no text is a request.
         if !text.starts_with(['{', '[']) {
@@ -94,14 +94,14 @@ type Outcome = (Vec<Vec<u8>>, Option<String>);
 /// Splits text, fed in chunks of `step` bytes, into its values and the error that ended it. Values
 /// are copied because they may share the parser's buffers, and only the parser's memory should be
 /// measured.
-fn values(text: &[u8], step: usize) -> Outcome {
+fn split_values(text: &[u8], step: usize) -> Outcome {
     // The factor 64 is for lists: a list that has just grown has 48 bytes for each value, and a
     // value may be one byte.
-    memory::bounded(text.len(), 64, 4 << 10, || {
-        let mut values = Values::default();
+    memory::with_limit(text.len(), 64, 4 << 10, || {
+        let mut values = JsonSplitter::default();
         let mut got = Vec::new();
-        for piece in text.chunks(step) {
-            values.push(piece);
+        for chunk in text.chunks(step) {
+            values.push(chunk);
             loop {
                 match values.next_value() {
                     Ok(Some(value)) => got.push(value.as_bytes().to_vec()),
@@ -121,29 +121,29 @@ fn values(text: &[u8], step: usize) -> Outcome {
 }
 
 /// Reads a text that has exactly one value.
-fn value(text: &[u8]) -> Json {
-    let mut values = Values::default();
+fn parse_single_value(text: &[u8]) -> Json {
+    let mut values = JsonSplitter::default();
     values.push(text);
     values.last_value().ok().flatten().expect("a value parses again")
 }
 
-fn read(shape: &MessageDescriptor, text: &[u8], step: usize) {
-    let outcome = values(text, text.len().max(1));
-    assert_eq!(outcome, values(text, step), "in chunks of {step}");
-    let (got, refusal) = outcome;
-    assert!(refusal.as_ref().is_none_or(|text| !text.is_empty()));
-    second_reader(text, &got, refusal.as_deref());
+fn check_body(descriptor: &MessageDescriptor, text: &[u8], step: usize) {
+    let outcome = split_values(text, text.len().max(1));
+    assert_eq!(outcome, split_values(text, step), "in chunks of {step}");
+    let (got, error_message) = outcome;
+    assert!(error_message.as_ref().is_none_or(|text| !text.is_empty()));
+    compare_with_serde(text, &got, error_message.as_deref());
     // Also parse every prefix, so that errors and EOFs occur at every position.
     for end in 1..text.len().min(PREFIXES_MAX) {
-        let (got, refusal) = values(&text[..end], end);
-        second_reader(&text[..end], &got, refusal.as_deref());
+        let (got, error_message) = split_values(&text[..end], end);
+        compare_with_serde(&text[..end], &got, error_message.as_deref());
     }
     for text in &got {
-        let value = value(text);
+        let value = parse_single_value(text);
         // An empty message still allocates its maps, and an error message repeats the rejected
         // text.
-        match memory::bounded(text.len(), 200, 16 << 10, || json::decode(shape, &value)) {
-            Ok(message) => there_and_back(shape, &message),
+        match memory::with_limit(text.len(), 200, 16 << 10, || json::decode(descriptor, &value)) {
+            Ok(message) => check_round_trip(descriptor, &message),
             Err(text) => assert!(text.starts_with("proto: "), "{text}"),
         }
     }
@@ -151,7 +151,7 @@ fn read(shape: &MessageDescriptor, text: &[u8], step: usize) {
 
 /// Compares with serde's parser, which must accept the same values and stop at the same point. Only
 /// arrays and objects are compared, because serde needs to see where a number ends.
-fn second_reader(text: &[u8], got: &[Vec<u8>], refusal: Option<&str>) {
+fn compare_with_serde(text: &[u8], got: &[Vec<u8>], error_message: Option<&str>) {
     let mut stream = serde_json::Deserializer::from_slice(text).into_iter::<IgnoredAny>();
     for at in 0.. {
         let begins = stream.byte_offset();
@@ -162,7 +162,7 @@ fn second_reader(text: &[u8], got: &[Vec<u8>], refusal: Option<&str>) {
         }
         match next {
             None => {
-                assert_eq!((got.len(), refusal), (at, None));
+                assert_eq!((got.len(), error_message), (at, None));
                 return;
             }
             Some(Ok(_)) => {
@@ -171,12 +171,12 @@ fn second_reader(text: &[u8], got: &[Vec<u8>], refusal: Option<&str>) {
             }
             Some(Err(error)) => {
                 assert_eq!(got.len(), at, "{error}");
-                let refusal = refusal.expect("an error has a message");
+                let error_message = error_message.expect("an error has a message");
                 // Serde reports an early end in two more cases: it counts the digits of an escape
                 // before it looks at them, and it calls a number that ends early an invalid one.
                 let is_number = error.to_string().starts_with("invalid number");
                 let ends_early = is_number || error.classify() == Category::Eof;
-                assert!(refusal != "unexpected EOF" || ends_early, "{error}");
+                assert!(error_message != "unexpected EOF" || ends_early, "{error}");
                 return;
             }
         }
@@ -184,13 +184,17 @@ fn second_reader(text: &[u8], got: &[Vec<u8>], refusal: Option<&str>) {
 }
 
 /// Encodes a decoded message as JSON. Both parsers must decode the same message from it.
-fn there_and_back(shape: &MessageDescriptor, message: &Bytes) {
-    let text = json::encode(shape, message.clone()).expect("our own message is one");
-    assert_eq!(values(text.as_bytes(), 7), (vec![text.as_bytes().to_vec()], None));
-    assert_eq!(json::decode(shape, &value(text.as_bytes())), Ok(message.clone()), "{text}");
+fn check_round_trip(descriptor: &MessageDescriptor, message: &Bytes) {
+    let text = json::encode(descriptor, message.clone()).expect("our own message is one");
+    assert_eq!(split_values(text.as_bytes(), 7), (vec![text.as_bytes().to_vec()], None));
+    assert_eq!(
+        json::decode(descriptor, &parse_single_value(text.as_bytes())),
+        Ok(message.clone()),
+        "{text}"
+    );
     let mut reader = serde_json::Deserializer::from_str(&text);
-    let theirs =
-        DynamicMessage::deserialize(shape.clone(), &mut reader).expect("what is written is read");
+    let theirs = DynamicMessage::deserialize(descriptor.clone(), &mut reader)
+        .expect("what is written is read");
     assert_eq!(theirs.encode_to_vec(), *message, "{text}");
     let escaped = json::escaped_for_html(text.clone());
     assert!(!escaped.contains(['<', '>', '&']));
@@ -200,7 +204,7 @@ fn there_and_back(shape: &MessageDescriptor, message: &Bytes) {
 
 /// Feeds a path and headers. The path is served, rejected or redirected, and a redirect never leads
 /// to another one. Headers are accepted or rejected with a message.
-fn head(choices: &mut Choices<'_>) {
+fn check_path_and_headers(choices: &mut FuzzInput<'_>) {
     const STEPS: [&str; 12] =
         ["/", "v3", "v3beta", "kv", "range", ".", "..", "%2e", "%", "%61", "put", "lease"];
     let mut path = String::from("/");
@@ -209,16 +213,20 @@ fn head(choices: &mut Choices<'_>) {
     }
     path.extend(choices.bytes(20).iter().map(|byte| char::from(byte & 0x7f)));
     if let Ok(uri) = path.parse::<Uri>() {
-        let understood = paths::refused(&uri).is_none();
-        assert_eq!(understood, paths::unescaped(uri.path()).is_some());
-        let elsewhere = |uri: &Uri| paths::elsewhere(&Method::GET, uri, Some(gateway::FOLDER));
+        let understood = paths::reject_invalid(&uri).is_none();
+        assert_eq!(understood, paths::percent_decode(uri.path()).is_some());
+        let elsewhere =
+            |uri: &Uri| paths::redirect_to_canonical(&Method::GET, uri, Some(gateway::PATH_PREFIX));
         if let Some(response) = elsewhere(&uri).filter(|_| understood) {
             let to = response.headers().get("location").expect("a redirect has a location");
-            let to: Uri =
-                to.to_str().ok().and_then(|to| to.parse().ok()).expect("the location is a valid URI");
+            let to: Uri = to
+                .to_str()
+                .ok()
+                .and_then(|to| to.parse().ok())
+                .expect("the location is a valid URI");
             assert!(elsewhere(&to).is_none(), "{uri} leads to {to}, and further");
-        } else if understood && gateway::bound(uri.path()).is_some() {
-            assert!(gateway::serves(uri.path()), "{uri}");
+        } else if understood && gateway::method_for_path(uri.path()).is_some() {
+            assert!(gateway::is_gateway_path(uri.path()), "{uri}");
         }
     }
     let mut headers = HeaderMap::new();
@@ -229,7 +237,7 @@ fn head(choices: &mut Choices<'_>) {
             headers.append(name, value);
         }
     }
-    match memory::bounded(200, 10, 8 << 10, || gateway::metadata(&headers)) {
+    match memory::with_limit(200, 10, 8 << 10, || gateway::extract_metadata(&headers)) {
         Ok(metadata) => assert!(metadata.headers.len() <= headers.len()),
         Err(text) => assert!(text.starts_with("invalid "), "{text}"),
     }

@@ -6,26 +6,26 @@ use norn_node::{Command, CommandError, Config, Method};
 use norn_proto::etcdserverpb as pb;
 use prost::Message;
 
-use crate::choices::Choices;
+use crate::choices::FuzzInput;
 use crate::memory;
-use crate::world::World;
+use crate::world::TestCluster;
 
 /// Decodes a command of the log, or makes calls. The first byte selects which.
 pub fn body(bytes: &[u8]) {
-    let mut choices = Choices::new(bytes);
+    let mut choices = FuzzInput::new(bytes);
     if !choices.one_in(4) {
-        command(choices.rest());
+        check_command(choices.rest());
     } else {
-        calls(&mut choices);
+        check_calls(&mut choices);
     }
 }
 
 /// Decodes a command and encodes it again. Norn's decoder and the generated message must agree on
 /// the new bytes.
-fn command(bytes: &[u8]) {
+fn check_command(bytes: &[u8]) {
     let body = Bytes::copy_from_slice(bytes);
     // The factor 512 is for empty fields: two bytes can become a struct of a few hundred.
-    let decoded = memory::bounded(bytes.len(), 512, 16 << 10, || Command::decode(body.clone()));
+    let decoded = memory::with_limit(bytes.len(), 512, 16 << 10, || Command::decode(body.clone()));
     let whole = pb::InternalRaftRequest::decode(body);
     match decoded {
         Ok((header, command)) => {
@@ -34,7 +34,7 @@ fn command(bytes: &[u8]) {
             let message = pb::InternalRaftRequest::decode(again).expect("our own encoding");
             let head = message.header.clone().unwrap_or_default();
             assert_eq!((head.id, head.auth_revision), (header.id, header.auth_revision));
-            same_field(&command, &message);
+            assert_same_field(&command, &message);
         }
         Err(CommandError::Empty) => {
             // An empty command has no field that we know. It may have others.
@@ -46,7 +46,7 @@ fn command(bytes: &[u8]) {
     }
 }
 
-fn same_field(command: &Command, message: &pb::InternalRaftRequest) {
+fn assert_same_field(command: &Command, message: &pb::InternalRaftRequest) {
     match command {
         Command::Range(m) => assert_eq!(message.range.as_ref(), Some(m)),
         Command::Put(m) => assert_eq!(message.put.as_ref(), Some(m)),
@@ -63,23 +63,30 @@ fn same_field(command: &Command, message: &pb::InternalRaftRequest) {
 
 /// Makes calls to a single-node cluster. The node responds to each with the right message type and
 /// keeps serving. A rejected call changes nothing.
-fn calls(choices: &mut Choices<'_>) {
-    let mut world = World::new(1, small);
-    let id = world.until_serving();
+fn check_calls(choices: &mut FuzzInput<'_>) {
+    let mut world = TestCluster::new(1, small_config);
+    let id = world.run_until_serving();
     let mut count = 0;
     while !choices.is_done() && count < 12 {
         count += 1;
-        let (method, request) = call(choices);
+        let (method, request) = generate_call(choices);
         let before = world.node(id).store().current();
         match method {
             Method::Range => {
-                check(&mut world, id, method, request, |r: pb::RangeResponse| r.header, before);
+                check_call(
+                    &mut world,
+                    id,
+                    method,
+                    request,
+                    |r: pb::RangeResponse| r.header,
+                    before,
+                );
             }
             Method::Put => {
-                check(&mut world, id, method, request, |r: pb::PutResponse| r.header, before);
+                check_call(&mut world, id, method, request, |r: pb::PutResponse| r.header, before);
             }
             Method::DeleteRange => {
-                check(
+                check_call(
                     &mut world,
                     id,
                     method,
@@ -89,10 +96,10 @@ fn calls(choices: &mut Choices<'_>) {
                 );
             }
             Method::Txn => {
-                check(&mut world, id, method, request, |r: pb::TxnResponse| r.header, before);
+                check_call(&mut world, id, method, request, |r: pb::TxnResponse| r.header, before);
             }
             Method::Compact => {
-                check(
+                check_call(
                     &mut world,
                     id,
                     method,
@@ -102,7 +109,7 @@ fn calls(choices: &mut Choices<'_>) {
                 );
             }
             Method::LeaseGrant => {
-                check(
+                check_call(
                     &mut world,
                     id,
                     method,
@@ -112,7 +119,7 @@ fn calls(choices: &mut Choices<'_>) {
                 );
             }
             Method::LeaseTimeToLive => {
-                check(
+                check_call(
                     &mut world,
                     id,
                     method,
@@ -122,10 +129,24 @@ fn calls(choices: &mut Choices<'_>) {
                 );
             }
             Method::HashKv => {
-                check(&mut world, id, method, request, |r: pb::HashKvResponse| r.header, before);
+                check_call(
+                    &mut world,
+                    id,
+                    method,
+                    request,
+                    |r: pb::HashKvResponse| r.header,
+                    before,
+                );
             }
             _ => {
-                check(&mut world, id, method, request, |r: pb::AlarmResponse| r.header, before);
+                check_call(
+                    &mut world,
+                    id,
+                    method,
+                    request,
+                    |r: pb::AlarmResponse| r.header,
+                    before,
+                );
             }
         }
     }
@@ -136,8 +157,8 @@ fn calls(choices: &mut Choices<'_>) {
     }
 }
 
-fn check<M: Message + Default>(
-    world: &mut World,
+fn check_call<M: Message + Default>(
+    world: &mut TestCluster,
     id: u64,
     method: Method,
     request: Bytes,
@@ -145,7 +166,7 @@ fn check<M: Message + Default>(
     before: i64,
 ) {
     let token = world.start_call_bytes(id, method, request);
-    let reply = world.finish::<M>(id, token);
+    let reply = world.wait_for_response::<M>(id, token);
     let after = world.node(id).store().current();
     match reply {
         Ok(reply) => {
@@ -164,7 +185,7 @@ fn check<M: Message + Default>(
 }
 
 /// A method and its request: any bytes, or a valid request with fields from the input.
-fn call(choices: &mut Choices<'_>) -> (Method, Bytes) {
+fn generate_call(choices: &mut FuzzInput<'_>) -> (Method, Bytes) {
     const METHODS: [Method; 9] = [
         Method::Range,
         Method::Put,
@@ -181,25 +202,27 @@ fn call(choices: &mut Choices<'_>) -> (Method, Bytes) {
         return (method, Bytes::copy_from_slice(choices.bytes(120)));
     }
     let bytes = match method {
-        Method::Range => range(choices).encode_to_vec(),
-        Method::Put => put(choices).encode_to_vec(),
-        Method::DeleteRange => delete(choices).encode_to_vec(),
-        Method::Txn => txn(choices, 0).encode_to_vec(),
+        Method::Range => generate_range(choices).encode_to_vec(),
+        Method::Put => generate_put(choices).encode_to_vec(),
+        Method::DeleteRange => generate_delete(choices).encode_to_vec(),
+        Method::Txn => generate_txn(choices, 0).encode_to_vec(),
         Method::Compact => {
             let revision = i64::from(choices.byte()) - 4;
             pb::CompactionRequest { revision, physical: choices.bool() }.encode_to_vec()
         }
         Method::LeaseGrant => {
-            let (ttl, id) = (choices.long() as i64 >> (choices.byte() % 64), number(choices));
+            let (ttl, id) =
+                (choices.u64() as i64 >> (choices.byte() % 64), generate_number(choices));
             pb::LeaseGrantRequest { ttl, id }.encode_to_vec()
         }
         Method::LeaseTimeToLive => {
-            pb::LeaseTimeToLiveRequest { id: number(choices), keys: choices.bool() }.encode_to_vec()
+            pb::LeaseTimeToLiveRequest { id: generate_number(choices), keys: choices.bool() }
+                .encode_to_vec()
         }
-        Method::HashKv => pb::HashKvRequest { revision: number(choices) }.encode_to_vec(),
+        Method::HashKv => pb::HashKvRequest { revision: generate_number(choices) }.encode_to_vec(),
         _ => pb::AlarmRequest {
             action: i32::from(choices.byte() % 4),
-            member_id: choices.long() % 2,
+            member_id: choices.u64() % 2,
             alarm: i32::from(choices.byte() % 4),
         }
         .encode_to_vec(),
@@ -208,80 +231,84 @@ fn call(choices: &mut Choices<'_>) -> (Method, Bytes) {
 }
 
 /// Generates a number that is usually small and occasionally arbitrary.
-fn number(choices: &mut Choices<'_>) -> i64 {
+fn generate_number(choices: &mut FuzzInput<'_>) -> i64 {
     match choices.byte() {
         255 => i64::MIN,
         254 => i64::MAX,
-        253 => choices.long() as i64,
+        253 => choices.u64() as i64,
         small => i64::from(small) - 2,
     }
 }
 
-fn key(choices: &mut Choices<'_>) -> Bytes {
+fn generate_key(choices: &mut FuzzInput<'_>) -> Bytes {
     Bytes::copy_from_slice(choices.bytes(3))
 }
 
-fn range(choices: &mut Choices<'_>) -> pb::RangeRequest {
+fn generate_range(choices: &mut FuzzInput<'_>) -> pb::RangeRequest {
     pb::RangeRequest {
-        key: key(choices),
-        range_end: key(choices),
-        limit: number(choices),
-        revision: number(choices),
+        key: generate_key(choices),
+        range_end: generate_key(choices),
+        limit: generate_number(choices),
+        revision: generate_number(choices),
         sort_order: i32::from(choices.byte() % 5) - 1,
         sort_target: i32::from(choices.byte() % 7) - 1,
         serializable: choices.bool(),
         keys_only: choices.bool(),
         count_only: choices.bool(),
-        min_mod_revision: number(choices),
-        max_mod_revision: number(choices),
-        min_create_revision: number(choices),
-        max_create_revision: number(choices),
+        min_mod_revision: generate_number(choices),
+        max_mod_revision: generate_number(choices),
+        min_create_revision: generate_number(choices),
+        max_create_revision: generate_number(choices),
     }
 }
 
-fn put(choices: &mut Choices<'_>) -> pb::PutRequest {
+fn generate_put(choices: &mut FuzzInput<'_>) -> pb::PutRequest {
     pb::PutRequest {
-        key: key(choices),
+        key: generate_key(choices),
         value: Bytes::copy_from_slice(choices.bytes(20)),
-        lease: number(choices),
+        lease: generate_number(choices),
         prev_kv: choices.bool(),
         ignore_value: choices.one_in(8),
         ignore_lease: choices.one_in(8),
     }
 }
 
-fn delete(choices: &mut Choices<'_>) -> pb::DeleteRangeRequest {
-    pb::DeleteRangeRequest { key: key(choices), range_end: key(choices), prev_kv: choices.bool() }
+fn generate_delete(choices: &mut FuzzInput<'_>) -> pb::DeleteRangeRequest {
+    pb::DeleteRangeRequest {
+        key: generate_key(choices),
+        range_end: generate_key(choices),
+        prev_kv: choices.bool(),
+    }
 }
 
-fn txn(choices: &mut Choices<'_>, depth: u32) -> pb::TxnRequest {
+fn generate_txn(choices: &mut FuzzInput<'_>, depth: u32) -> pb::TxnRequest {
     use pb::compare::TargetUnion;
     use pb::request_op::Request;
     let mut request = pb::TxnRequest::default();
     for _ in 0..choices.below(3) {
-        let value = number(choices);
+        let value = generate_number(choices);
         request.compare.push(pb::Compare {
             result: i32::from(choices.byte() % 5),
             target: i32::from(choices.byte() % 6),
-            key: key(choices),
+            key: generate_key(choices),
             target_union: [
                 None,
                 Some(TargetUnion::Version(value)),
                 Some(TargetUnion::CreateRevision(value)),
                 Some(TargetUnion::ModRevision(value)),
-                Some(TargetUnion::Value(key(choices))),
+                Some(TargetUnion::Value(generate_key(choices))),
                 Some(TargetUnion::Lease(value)),
             ][choices.below(6)]
             .clone(),
-            range_end: key(choices),
+            range_end: generate_key(choices),
         });
     }
     for _ in 0..choices.below(4) {
         let op = match choices.byte() % 5 {
-            0 => Some(Request::RequestRange(range(choices))),
-            1 => Some(Request::RequestPut(put(choices))),
-            2 => Some(Request::RequestDeleteRange(delete(choices))),
-            3 if depth < 3 => Some(Request::RequestTxn(txn(choices, depth + 1))),
+            0 => Some(Request::RequestRange(generate_range(choices))),
+            1 => Some(Request::RequestPut(generate_put(choices))),
+            2 => Some(Request::RequestDeleteRange(generate_delete(choices))),
+            3 if depth < 3 => Some(Request::RequestTxn(generate_txn(choices, depth + 1))),
             _ => None,
         };
         let op = pb::RequestOp { request: op };
@@ -291,7 +318,7 @@ fn txn(choices: &mut Choices<'_>, depth: u32) -> pb::TxnRequest {
 }
 
 /// Makes files and caches small, so that a new node costs little.
-pub(crate) fn small(config: &mut Config) {
+pub(crate) fn small_config(config: &mut Config) {
     config.wal_segment_bytes = 16 << 10;
     config.revlog_segment_bytes = 4 << 10;
     config.cache_bytes = 64 << 10;

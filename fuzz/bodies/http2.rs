@@ -9,18 +9,18 @@ use norn_grpc::frame::{
     CONTINUATION, DATA, END_HEADERS, END_STREAM, FrameHead, HEADERS, PADDED, PING, PREFACE,
     PRIORITIZED, PRIORITY, SETTINGS, WINDOW_UPDATE,
 };
-use norn_grpc::keepalive::Rules;
+use norn_grpc::keepalive::KeepaliveConfig;
 use norn_grpc::{Connection, Inbound, Limits, Time};
 use tokio::io::AsyncWriteExt;
 
-use crate::choices::Choices;
+use crate::choices::FuzzInput;
 
 const LIMITS: Limits = Limits {
     streams_max: 100,
     stream_window: 1 << 20,
     connection_window: 4 << 20,
     header_bytes_max: 64 << 10,
-    keepalive: Rules {
+    keepalive: KeepaliveConfig {
         ping_min: Time::ZERO,
         interval: Time::from_secs(7_200),
         timeout: Time::from_secs(20),
@@ -30,58 +30,58 @@ const LIMITS: Limits = Limits {
 const DATA_BYTES_MAX: usize = 50_000;
 
 /// A request: its stream ID, method, path, header `x` and body.
-type Request = (u32, Vec<u8>, Vec<u8>, Option<Vec<u8>>, Vec<u8>);
+type ParsedRequest = (u32, Vec<u8>, Vec<u8>, Option<Vec<u8>>, Vec<u8>);
 
 pub fn body(bytes: &[u8]) {
-    let mut choices = Choices::new(bytes);
+    let mut choices = FuzzInput::new(bytes);
     match choices.bool() {
-        true => any_frames(&mut choices),
-        false => sound_requests(&mut choices),
+        true => check_arbitrary_frames(&mut choices),
+        false => check_valid_requests(&mut choices),
     }
 }
 
-fn write(out: &mut Vec<u8>, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
+fn write_frame(out: &mut Vec<u8>, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
     FrameHead { len: payload.len(), kind, flags, stream }.write(out);
     out.extend_from_slice(payload);
 }
 
 /// Sends arbitrary frames. The server must behave the same however they are chunked.
-fn any_frames(choices: &mut Choices<'_>) {
+fn check_arbitrary_frames(choices: &mut FuzzInput<'_>) {
     let step = 1 + choices.below(40);
     let mut bytes = PREFACE.to_vec();
-    write(&mut bytes, SETTINGS, 0, 0, &[]);
+    write_frame(&mut bytes, SETTINGS, 0, 0, &[]);
     while !choices.is_done() {
         let (kind, flags) = (choices.byte() % 11, choices.byte());
         let stream = choices.below(8) as u32;
-        write(&mut bytes, kind, flags, stream, choices.bytes(60));
+        write_frame(&mut bytes, kind, flags, stream, choices.bytes(60));
     }
-    let whole = outcome(&bytes, bytes.len());
-    assert_eq!(outcome(&bytes, step), whole, "in chunks of {step}");
+    let whole = run_connection(&bytes, bytes.len());
+    assert_eq!(run_connection(&bytes, step), whole, "in chunks of {step}");
 }
 
 /// Returns the complete requests, the server's output, and whether it closed the connection.
-fn outcome(bytes: &[u8], step: usize) -> (Vec<Request>, Vec<u8>, bool) {
+fn run_connection(bytes: &[u8], step: usize) -> (Vec<ParsedRequest>, Vec<u8>, bool) {
     let mut connection = Connection::new(LIMITS, Time::ZERO);
-    for piece in bytes.chunks(step) {
-        connection.receive(piece, Time::ZERO);
+    for chunk in bytes.chunks(step) {
+        connection.receive(chunk, Time::ZERO);
     }
     let mut sent = Vec::new();
     while !connection.output().is_empty() {
-        let mut pieces = [std::io::IoSlice::new(&[])];
-        connection.output().pieces(&mut pieces);
-        sent.extend_from_slice(&pieces[0]);
-        let count = pieces[0].len();
-        connection.wrote(count);
+        let mut slices = [std::io::IoSlice::new(&[])];
+        connection.output().io_slices(&mut slices);
+        sent.extend_from_slice(&slices[0]);
+        let count = slices[0].len();
+        connection.advance_output(count);
     }
-    (requests(&mut connection), sent, connection.is_over())
+    (take_requests(&mut connection), sent, connection.should_close())
 }
 
-fn requests(connection: &mut Connection) -> Vec<Request> {
+fn take_requests(connection: &mut Connection) -> Vec<ParsedRequest> {
     let mut requests = Vec::new();
     while let Some((id, head)) = connection.next_request() {
         let mut body = Vec::new();
         let end = loop {
-            match connection.take(id) {
+            match connection.read_data(id) {
                 Inbound::Data(data) => body.extend_from_slice(&data),
                 end => break end,
             }
@@ -95,10 +95,10 @@ fn requests(connection: &mut Connection) -> Vec<Request> {
 }
 
 /// Sends valid requests in arbitrary framing. The `h2` crate must parse the same requests.
-fn sound_requests(choices: &mut Choices<'_>) {
+fn check_valid_requests(choices: &mut FuzzInput<'_>) {
     let mut encoder = loona_hpack::Encoder::new();
     let mut bytes = PREFACE.to_vec();
-    write(&mut bytes, SETTINGS, 0, 0, &[]);
+    write_frame(&mut bytes, SETTINGS, 0, 0, &[]);
     let (mut open, mut next, mut sent) = (Vec::new(), 1, 0);
     while !choices.is_done() {
         match choices.below(8) {
@@ -115,7 +115,7 @@ fn sound_requests(choices: &mut Choices<'_>) {
                     fields.push((b"x", &x));
                 }
                 let ends = choices.one_in(4);
-                headers(&mut bytes, next, ends, &encoder.encode(fields), choices);
+                write_headers(&mut bytes, next, ends, &encoder.encode(fields), choices);
                 if !ends {
                     open.push(next);
                 }
@@ -132,29 +132,35 @@ fn sound_requests(choices: &mut Choices<'_>) {
                 let ends = if choices.one_in(3) { END_STREAM } else { 0 };
                 let padded = [&[padding][..], &data, &vec![0; usize::from(padding)]].concat();
                 let (flags, payload) = if padding > 0 { (PADDED, &padded) } else { (0, &data) };
-                write(&mut bytes, DATA, flags | ends, open[at], payload);
+                write_frame(&mut bytes, DATA, flags | ends, open[at], payload);
                 if ends > 0 {
                     open.remove(at);
                 }
             }
             // Pings without any stream would close the connection.
-            6 if next > 1 => write(&mut bytes, PING, 0, 0, &[1; 8]),
-            _ => write(&mut bytes, WINDOW_UPDATE, 0, 0, &[0, 0, 0, 1]),
+            6 if next > 1 => write_frame(&mut bytes, PING, 0, 0, &[1; 8]),
+            _ => write_frame(&mut bytes, WINDOW_UPDATE, 0, 0, &[0, 0, 0, 1]),
         }
     }
     for stream in open {
-        write(&mut bytes, DATA, END_STREAM, stream, &[]);
+        write_frame(&mut bytes, DATA, END_STREAM, stream, &[]);
     }
     let mut connection = Connection::new(LIMITS, Time::ZERO);
     connection.receive(&bytes, Time::ZERO);
-    assert_eq!(requests(&mut connection), read_by_h2(&bytes));
+    assert_eq!(take_requests(&mut connection), parse_with_h2(&bytes));
 }
 
 /// Writes a header block in one frame or in several.
-fn headers(out: &mut Vec<u8>, stream: u32, ends: bool, block: &[u8], choices: &mut Choices<'_>) {
+fn write_headers(
+    out: &mut Vec<u8>,
+    stream: u32,
+    ends: bool,
+    block: &[u8],
+    choices: &mut FuzzInput<'_>,
+) {
     let ends = if ends { END_STREAM } else { 0 };
     if choices.one_in(4) {
-        write(out, PRIORITY, 0, stream, &[0, 0, 0, 0, 7]);
+        write_frame(out, PRIORITY, 0, stream, &[0, 0, 0, 0, 7]);
     }
     let (first, rest) =
         block.split_at(if choices.bool() { block.len() } else { choices.below(block.len()) });
@@ -162,16 +168,16 @@ fn headers(out: &mut Vec<u8>, stream: u32, ends: bool, block: &[u8], choices: &m
     match choices.one_in(4) {
         true => {
             let payload = [&[2, 0, 0, 0, 0, 7][..], first, &[0, 0]].concat();
-            write(out, HEADERS, ends | whole | PADDED | PRIORITIZED, stream, &payload);
+            write_frame(out, HEADERS, ends | whole | PADDED | PRIORITIZED, stream, &payload);
         }
-        false => write(out, HEADERS, ends | whole, stream, first),
+        false => write_frame(out, HEADERS, ends | whole, stream, first),
     }
     if !rest.is_empty() {
-        write(out, CONTINUATION, END_HEADERS, stream, rest);
+        write_frame(out, CONTINUATION, END_HEADERS, stream, rest);
     }
 }
 
-fn read_by_h2(bytes: &[u8]) -> Vec<Request> {
+fn parse_with_h2(bytes: &[u8]) -> Vec<ParsedRequest> {
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
     // Disable tokio's cooperative budget, whose `Pending` would look like the end of the input.
     runtime.block_on(tokio::task::unconstrained(async {
@@ -191,7 +197,7 @@ fn read_by_h2(bytes: &[u8]) -> Vec<Request> {
         }
         let mut requests = Vec::new();
         // Dropping a responder would reset its stream.
-        let mut answers = Vec::new();
+        let mut responders = Vec::new();
         for (request, respond) in all {
             let (head, mut stream) = request.into_parts();
             let mut body = Vec::new();
@@ -202,7 +208,7 @@ fn read_by_h2(bytes: &[u8]) -> Vec<Request> {
             let method = head.method.as_str().as_bytes().to_vec();
             let id = u32::from(stream.stream_id());
             requests.push((id, method, head.uri.path().as_bytes().to_vec(), x, body));
-            answers.push(respond);
+            responders.push(respond);
         }
         requests
     }))

@@ -24,8 +24,8 @@ pub mod revision_log;
 pub mod snapshot_file;
 mod support;
 pub mod wal_frame;
+mod wal_reference;
 pub mod wal_replay;
-mod wal_twin;
 #[path = "../../src/node/tests/it/world.rs"]
 #[allow(dead_code, unreachable_pub)]
 mod world;
@@ -33,7 +33,7 @@ mod world;
 use norn_planted::Mutant;
 
 /// A fuzz target: its body, and how it is tested.
-pub struct Target {
+pub struct FuzzTarget {
     pub name: &'static str,
     pub body: fn(&[u8]),
     /// The planted bug that this target must find from an empty corpus. `None` for the canary,
@@ -46,107 +46,107 @@ pub struct Target {
 }
 
 /// Every target, the canary first.
-pub const TARGETS: &[Target] = &[
-    Target { name: "canary", body: canary::body, bug: None, bytes_max: 8, cases: 0 },
-    Target {
+pub const TARGETS: &[FuzzTarget] = &[
+    FuzzTarget { name: "canary", body: canary::body, bug: None, bytes_max: 8, cases: 0 },
+    FuzzTarget {
         name: "wal_frame",
         body: wal_frame::body,
         bug: Some(Mutant::WalChecksumUnread),
         bytes_max: 400,
         cases: 2000,
     },
-    Target {
+    FuzzTarget {
         name: "wal_replay",
         body: wal_replay::body,
         bug: Some(Mutant::WalTailUnrepaired),
         bytes_max: 600,
         cases: 1000,
     },
-    Target {
+    FuzzTarget {
         name: "raft_log",
         body: raft_log::body,
         bug: Some(Mutant::LogStableWithoutTerm),
         bytes_max: 600,
         cases: 2000,
     },
-    Target {
+    FuzzTarget {
         name: "raft_cluster",
         body: raft_cluster::body,
         bug: Some(Mutant::VoteTwice),
         bytes_max: 1200,
         cases: 300,
     },
-    Target {
+    FuzzTarget {
         name: "revision_log",
         body: revision_log::body,
         bug: Some(Mutant::RevlogChainUnread),
         bytes_max: 700,
         cases: 500,
     },
-    Target {
+    FuzzTarget {
         name: "bbolt",
         body: bbolt::body,
         bug: Some(Mutant::BoltElementUnchecked),
         bytes_max: 500,
         cases: 500,
     },
-    Target {
+    FuzzTarget {
         name: "snapshot_file",
         body: snapshot_file::body,
         bug: Some(Mutant::SnapChecksumUnread),
         bytes_max: 300,
         cases: 2000,
     },
-    Target {
+    FuzzTarget {
         name: "mvcc_ops",
         body: mvcc_ops::body,
         bug: Some(Mutant::TombstoneDropped),
         bytes_max: 400,
         cases: 300,
     },
-    Target {
+    FuzzTarget {
         name: "node_ops",
         body: node_ops::body,
         bug: Some(Mutant::ProposalNeverExpires),
         bytes_max: 300,
         cases: 30,
     },
-    Target {
+    FuzzTarget {
         name: "peer_stream",
         body: peer_stream::body,
         bug: Some(Mutant::AppendPositionKept),
         bytes_max: 300,
         cases: 2000,
     },
-    Target {
+    FuzzTarget {
         name: "grpc_convert",
         body: grpc_convert::body,
         bug: Some(Mutant::RequestLengthBelieved),
         bytes_max: 200,
         cases: 100,
     },
-    Target {
+    FuzzTarget {
         name: "http2",
         body: http2::body,
         bug: Some(Mutant::PaddingKept),
         bytes_max: 400,
         cases: 2000,
     },
-    Target {
+    FuzzTarget {
         name: "flags",
         body: flags::body,
         bug: Some(Mutant::DurationWithoutUnit),
         bytes_max: 80,
         cases: 2000,
     },
-    Target {
+    FuzzTarget {
         name: "gateway_json",
         body: gateway_json::body,
         bug: Some(Mutant::JsonEscapeUnread),
         bytes_max: 120,
         cases: 2000,
     },
-    Target {
+    FuzzTarget {
         name: "config",
         body: config::body,
         bug: Some(Mutant::FileDurationInMillis),

@@ -4,7 +4,7 @@
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
-struct Counting;
+struct CountingAllocator;
 
 thread_local! {
     static HELD: Cell<isize> = const { Cell::new(0) };
@@ -12,9 +12,9 @@ thread_local! {
 }
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
-fn count(change: isize) {
+fn record_change(change: isize) {
     // A thread that ends may free memory after its counters are gone. Its memory is no longer
     // measured then.
     let _ = HELD.try_with(|held| {
@@ -24,27 +24,27 @@ fn count(change: isize) {
 }
 
 // SAFETY: every call goes to the system's allocator unchanged; counting allocates nothing (`const` thread locals).
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        count(layout.size() as isize);
+        record_change(layout.size() as isize);
         // SAFETY: the caller upholds the same contract.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        count(layout.size() as isize);
+        record_change(layout.size() as isize);
         // SAFETY: the caller upholds the same contract.
         unsafe { System.alloc_zeroed(layout) }
     }
 
     unsafe fn dealloc(&self, at: *mut u8, layout: Layout) {
-        count(-(layout.size() as isize));
+        record_change(-(layout.size() as isize));
         // SAFETY: the caller upholds the same contract.
         unsafe { System.dealloc(at, layout) }
     }
 
     unsafe fn realloc(&self, at: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        count(size as isize - layout.size() as isize);
+        record_change(size as isize - layout.size() as isize);
         // SAFETY: the caller upholds the same contract.
         unsafe { System.realloc(at, layout, size) }
     }
@@ -52,7 +52,7 @@ unsafe impl GlobalAlloc for Counting {
 
 /// Runs `work` and returns its result with the peak of its memory: the most bytes that this thread
 /// held at once, above what it held before.
-pub fn peak_of<T>(work: impl FnOnce() -> T) -> (T, usize) {
+pub fn measure_peak<T>(work: impl FnOnce() -> T) -> (T, usize) {
     let before = HELD.with(Cell::get);
     PEAK.with(|peak| peak.set(before));
     let result = work();
@@ -64,8 +64,8 @@ pub fn peak_of<T>(work: impl FnOnce() -> T) -> (T, usize) {
 ///
 /// # Panics
 /// The thread held more than `fixed + times * input` bytes at once, above what it held before.
-pub fn bounded<T>(input: usize, times: usize, fixed: usize, work: impl FnOnce() -> T) -> T {
-    let (result, peak) = peak_of(work);
+pub fn with_limit<T>(input: usize, times: usize, fixed: usize, work: impl FnOnce() -> T) -> T {
+    let (result, peak) = measure_peak(work);
     let most = fixed + times * input;
     assert!(peak <= most, "{peak} bytes held for {input} bytes of input, limit is {most}");
     result
@@ -76,8 +76,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_highest_moment_counts() {
-        let ((), peak) = peak_of(|| {
+    fn measures_peak_usage() {
+        let ((), peak) = measure_peak(|| {
             drop(std::hint::black_box(vec![0u8; 5000]));
             drop(std::hint::black_box(vec![0u8; 3000]));
         });
@@ -86,7 +86,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "bytes held for 10 bytes of input")]
-    fn a_greedy_decoder_is_caught() {
-        bounded(10, 4, 1000, || drop(std::hint::black_box(vec![0u8; 2000])));
+    fn exceeding_the_limit_panics() {
+        with_limit(10, 4, 1000, || drop(std::hint::black_box(vec![0u8; 2000])));
     }
 }

@@ -1,30 +1,30 @@
 //! The MVCC store compared with the naive model from its own tests, under arbitrary operations,
 //! compactions and restarts.
 
-use crate::choices::Choices;
-use model::{Action, Pair};
+use crate::choices::FuzzInput;
+use model::{Action, StoreAndModel};
 
 #[path = "../../src/mvcc/tests/model/mod.rs"]
 mod model;
 
 pub fn body(bytes: &[u8]) {
-    let mut choices = Choices::new(bytes);
-    let mut pair = Pair::new();
+    let mut choices = FuzzInput::new(bytes);
+    let mut pair = StoreAndModel::new();
     let mut steps = 0;
     while !choices.is_done() && steps < 120 {
         steps += 1;
-        match action(&mut choices) {
+        match next_action(&mut choices) {
             Some(action) => pair.run(&action),
             None => pair.restart(),
         }
     }
-    pair.settle();
+    pair.finish_compaction();
     pair.restart();
     pair.run(&Action::Events { a: 0, b: 15, back: 11 });
 }
 
 /// The next operation; `None` is a restart. The bounds are those of the model's own strategy.
-fn action(choices: &mut Choices<'_>) -> Option<Action> {
+fn next_action(choices: &mut FuzzInput<'_>) -> Option<Action> {
     let kind = choices.byte() % 32;
     let mut below = |n: usize| choices.below(n) as u8;
     Some(match kind {

@@ -3,19 +3,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use norn_node::{Credentials, Input, Method, StreamId, Token};
+use norn_node::{CallId, Credentials, Input, Method, StreamId};
 use norn_proto::etcdserverpb as pb;
 use norn_storage::{DiskQueue, FileName};
 use prost::Message;
 
-use crate::choices::Choices;
-use crate::grpc_convert::small;
-use crate::world::{World, bytes, put, watch};
+use crate::choices::FuzzInput;
+use crate::grpc_convert::small_config;
+use crate::world::{TestCluster, bytes, put_request, watch_request};
 
 pub fn body(input: &[u8]) {
-    let mut choices = Choices::new(input);
+    let mut choices = FuzzInput::new(input);
     let count = if choices.bool() { 3 } else { 1 };
-    let mut run = Run::new(count, choices.byte() & 3);
+    let mut run = Scenario::new(count, choices.byte() & 3);
     let mut steps = 0;
     while !choices.is_done() && steps < 80 {
         steps += 1;
@@ -24,12 +24,12 @@ pub fn body(input: &[u8]) {
     run.finish();
 }
 
-struct Run {
-    world: World,
+struct Scenario {
+    world: TestCluster,
     /// All members, up or down.
     ids: Vec<u64>,
     /// Calls in flight: the node that was called, and the key if it is a put.
-    pending: BTreeMap<Token, (u64, Option<String>)>,
+    pending: BTreeMap<CallId, (u64, Option<String>)>,
     acknowledged: BTreeSet<String>,
     /// Keys of all puts, in the order in which they were started.
     started: Vec<String>,
@@ -43,18 +43,21 @@ struct Run {
 
 const STREAM: StreamId = StreamId(7);
 
-impl Run {
-    fn new(count: u64, switches: u8) -> Run {
-        let mut world = World::new(count, |config| {
-            small(config);
+impl Scenario {
+    fn new(count: u64, switches: u8) -> Scenario {
+        let mut world = TestCluster::new(count, |config| {
+            small_config(config);
             config.lease_checkpoint = switches & 1 != 0;
             config.pre_vote = switches & 2 != 0;
         });
-        let leader = world.until_serving();
+        let leader = world.run_until_serving();
         let ids: Vec<u64> = world.nodes.keys().copied().collect();
         world.input(leader, Input::WatchOpen { stream: STREAM, by: Credentials::None });
-        world.input(leader, Input::WatchRequest { stream: STREAM, body: watch("a", "b", 1) });
-        let mut run = Run {
+        world.input(
+            leader,
+            Input::WatchRequest { stream: STREAM, body: watch_request("a", "b", 1) },
+        );
+        let mut run = Scenario {
             world,
             ids,
             pending: BTreeMap::new(),
@@ -69,7 +72,7 @@ impl Run {
         run
     }
 
-    fn step(&mut self, choices: &mut Choices<'_>) {
+    fn step(&mut self, choices: &mut FuzzInput<'_>) {
         let kind = choices.byte() % 32;
         let id = self.ids[choices.below(self.ids.len())];
         let peer = self.ids[choices.below(self.ids.len())];
@@ -78,7 +81,7 @@ impl Run {
             0..=6 if up => self.put(id),
             7..=11 if up => self.call(id, choices),
             12..=15 => self.world.run(u64::from(choices.byte()) * 4),
-            16 => self.world.settle(),
+            16 => self.world.deliver_all(),
             17 if up => self.world.input(id, Input::Wake),
             18 if up => {
                 let token = self.pending.keys().next().copied();
@@ -120,8 +123,8 @@ impl Run {
             }
             26 => {
                 let pair = (id, peer);
-                if !self.world.cut.remove(&pair) {
-                    self.world.cut.insert(pair);
+                if !self.world.blocked_links.remove(&pair) {
+                    self.world.blocked_links.insert(pair);
                 }
             }
             27 | 28 if up => self.crash(id, choices),
@@ -141,7 +144,7 @@ impl Run {
                         self.world.input(id, Input::Wake);
                     }
                 }
-                self.world.settle();
+                self.world.deliver_all();
             }
         }
         self.collect();
@@ -149,12 +152,13 @@ impl Run {
 
     fn put(&mut self, id: u64) {
         let key = format!("a{:04}", self.started.len());
-        let token = self.world.start_call(id, Method::Put, &put(&key, &format!("value of {key}")));
+        let token =
+            self.world.start_call(id, Method::Put, &put_request(&key, &format!("value of {key}")));
         self.pending.insert(token, (id, Some(key.clone())));
         self.started.push(key);
     }
 
-    fn call(&mut self, id: u64, choices: &mut Choices<'_>) {
+    fn call(&mut self, id: u64, choices: &mut FuzzInput<'_>) {
         let revision = i64::from(choices.byte()) - 1;
         let (method, body) = match choices.byte() % 12 {
             0 => (
@@ -181,7 +185,10 @@ impl Run {
             }
             5 => {
                 let lease = revision % (self.leases + 1);
-                (Method::Put, pb::PutRequest { lease, ..put("c", "leased") }.encode_to_vec())
+                (
+                    Method::Put,
+                    pb::PutRequest { lease, ..put_request("c", "leased") }.encode_to_vec(),
+                )
             }
             6 => (Method::HashKv, pb::HashKvRequest { revision }.encode_to_vec()),
             7 => (
@@ -203,10 +210,10 @@ impl Run {
         self.pending.insert(token, (id, None));
     }
 
-    fn crash(&mut self, id: u64, choices: &mut Choices<'_>) {
+    fn crash(&mut self, id: u64, choices: &mut FuzzInput<'_>) {
         self.collect();
         self.world.disks[&id].defer(choices.bool());
-        self.world.crash(id, choices.long());
+        self.world.crash(id, choices.u64());
         self.pending.retain(|_, (at, _)| *at != id);
         if self.watch_at == Some(id) {
             self.watch_at = None;
@@ -216,7 +223,7 @@ impl Run {
     /// Collects call results and watch responses.
     fn collect(&mut self) {
         for (id, running) in &mut self.world.nodes {
-            for (token, reply) in std::mem::take(&mut running.seen.replies) {
+            for (token, reply) in std::mem::take(&mut running.outputs.replies) {
                 // A cancelled call may already have completed.
                 let Some((at, key)) = self.pending.remove(&token) else { continue };
                 assert_eq!(at, *id, "answered by another node");
@@ -227,7 +234,7 @@ impl Run {
                     self.acknowledged.insert(key);
                 }
             }
-            let responses = std::mem::take(&mut running.seen.watch);
+            let responses = std::mem::take(&mut running.outputs.watch);
             for (stream, response) in responses {
                 if stream != STREAM || response.canceled {
                     continue;
@@ -250,7 +257,7 @@ impl Run {
     /// Ends all faults and checks the outcome: every call is answered, acknowledged puts are there,
     /// all members have the same data, and the watch has seen every acknowledged put.
     fn finish(mut self) {
-        self.world.cut.clear();
+        self.world.blocked_links.clear();
         for id in self.ids.clone() {
             self.world.disks[&id].defer(false);
             if !self.world.nodes.contains_key(&id) {

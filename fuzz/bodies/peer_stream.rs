@@ -7,10 +7,11 @@ use norn_raft::{
     ConfState, Entry, EntryKind, Index, Message, MessageKind, NodeId, Snapshot, Term, codec,
 };
 use norn_server::members::peer::codec::{
-    BadHead, BadStream, Decoder, Encoder, Pieces, SnapshotHead, StreamKind,
+    ChunkedBuffer, Decoder, Encoder, SnapshotHeaderDecoder, SnapshotHeaderError, StreamDecodeError,
+    StreamKind,
 };
 
-use crate::choices::Choices;
+use crate::choices::FuzzInput;
 use crate::memory;
 
 const FROM: u64 = 1;
@@ -19,14 +20,14 @@ const TO: u64 = 2;
 /// Decodes any bytes, or messages that were encoded. The first byte selects the kind of stream, and
 /// what comes over it.
 pub fn body(bytes: &[u8]) {
-    let mut choices = Choices::new(bytes);
+    let mut choices = FuzzInput::new(bytes);
     let switches = choices.byte();
     let kind = if switches & 1 == 0 { StreamKind::Message } else { StreamKind::MsgApp };
     match switches >> 1 & 3 {
-        0 => any_bytes(kind, &mut choices),
-        1 => snapshot(&mut choices),
-        2 => there_and_back(kind, &mut choices),
-        _ => codecs(choices.rest()),
+        0 => check_arbitrary_bytes(kind, &mut choices),
+        1 => check_snapshot(&mut choices),
+        2 => check_stream_round_trip(kind, &mut choices),
+        _ => check_codecs(choices.rest()),
     }
 }
 
@@ -34,14 +35,14 @@ pub fn body(bytes: &[u8]) {
 /// compared with their two bytes on the wire.
 const FIXED_BYTES: usize = (16 << 10) + 2 * RESPONSES_MAX * size_of::<Message>();
 
-type Outcome = (Vec<Message>, Option<BadStream>);
+type Outcome = (Vec<Message>, Option<StreamDecodeError>);
 
 fn decode(kind: StreamKind, bytes: &[u8], step: usize) -> Outcome {
-    memory::bounded(bytes.len(), 80, FIXED_BYTES, || {
+    memory::with_limit(bytes.len(), 80, FIXED_BYTES, || {
         let mut decoder = Decoder::new(kind, FROM, TO);
         let mut messages = Vec::new();
-        for piece in bytes.chunks(step) {
-            decoder.push(piece);
+        for chunk in bytes.chunks(step) {
+            decoder.push(chunk);
             loop {
                 match decoder.next_message() {
                     Ok(Some(message)) => messages.push(message),
@@ -55,27 +56,27 @@ fn decode(kind: StreamKind, bytes: &[u8], step: usize) -> Outcome {
 }
 
 /// Decodes arbitrary bytes. The messages and the error must not depend on the chunking.
-fn any_bytes(kind: StreamKind, choices: &mut Choices<'_>) {
+fn check_arbitrary_bytes(kind: StreamKind, choices: &mut FuzzInput<'_>) {
     let step = 1 + choices.below(16);
     let bytes = choices.rest();
     let whole = decode(kind, bytes, bytes.len().max(1));
     assert_eq!(decode(kind, bytes, step), whole, "in chunks of {step}");
     for message in whole.0 {
-        same_again(&message);
+        assert_round_trip(&message);
     }
 }
 
-type Head = Result<Option<(Message, Vec<u8>)>, BadHead>;
+type SnapshotResult = Result<Option<(Message, Vec<u8>)>, SnapshotHeaderError>;
 
 /// Decodes a posted snapshot: the message and the database that follows it.
-fn head(bytes: &[u8], step: usize) -> Head {
-    memory::bounded(bytes.len(), 80, FIXED_BYTES, || {
-        let mut head = SnapshotHead::default();
-        let mut pieces = bytes.chunks(step);
-        while let Some(piece) = pieces.next() {
-            head.push(piece);
-            if let Some((message, first)) = head.take()? {
-                let rest = pieces.flatten().copied();
+fn decode_snapshot(bytes: &[u8], step: usize) -> SnapshotResult {
+    memory::with_limit(bytes.len(), 80, FIXED_BYTES, || {
+        let mut head = SnapshotHeaderDecoder::default();
+        let mut chunks = bytes.chunks(step);
+        while let Some(chunk) = chunks.next() {
+            head.push(chunk);
+            if let Some((message, first)) = head.try_decode()? {
+                let rest = chunks.flatten().copied();
                 return Ok(Some((message, first.iter().copied().chain(rest).collect())));
             }
         }
@@ -85,38 +86,38 @@ fn head(bytes: &[u8], step: usize) -> Head {
 
 /// Decodes a posted snapshot in chunks: arbitrary bytes, or a message with a possibly wrong length
 /// prefix, followed by a database.
-fn snapshot(choices: &mut Choices<'_>) {
+fn check_snapshot(choices: &mut FuzzInput<'_>) {
     let step = 1 + choices.below(16);
     let mut bytes = Vec::new();
     let mut sent = None;
     if choices.bool() {
         let mut message = Message { from: NodeId(FROM), to: NodeId(TO), ..Message::default() };
-        other_fields(&mut message, choices);
+        randomize_fields(&mut message, choices);
         codec::encode_message_into(&message, &mut bytes);
         let len = bytes.len() as u64;
-        let told = if choices.one_in(4) { choices.long() } else { len };
-        bytes.splice(..0, told.to_be_bytes());
-        sent = (told == len).then_some(message);
+        let claimed_len = if choices.one_in(4) { choices.u64() } else { len };
+        bytes.splice(..0, claimed_len.to_be_bytes());
+        sent = (claimed_len == len).then_some(message);
     }
     let database = choices.rest();
     bytes.extend_from_slice(database);
-    let whole = head(&bytes, bytes.len().max(1));
-    assert_eq!(head(&bytes, step), whole, "in chunks of {step}");
+    let whole = decode_snapshot(&bytes, bytes.len().max(1));
+    assert_eq!(decode_snapshot(&bytes, step), whole, "in chunks of {step}");
     if let Some(message) = sent {
         let is_snapshot = message.kind == MessageKind::Snap;
         let expected = if is_snapshot {
             Ok(Some((message, database.to_vec())))
         } else {
-            Err(BadHead::NoSnapshot)
+            Err(SnapshotHeaderError::NoSnapshot)
         };
         assert_eq!(whole, expected);
     } else if let Ok(Some((message, _))) = whole {
-        same_again(&message);
+        assert_round_trip(&message);
     }
 }
 
 /// Checks that a decoded message round-trips.
-fn same_again(message: &Message) {
+fn assert_round_trip(message: &Message) {
     let mut bytes = Vec::new();
     codec::encode_message_into(message, &mut bytes);
     assert_eq!(bytes.len(), codec::message_len(message));
@@ -125,10 +126,10 @@ fn same_again(message: &Message) {
 
 /// Decodes arbitrary bytes as a message, an entry and a membership change. Each is rejected or
 /// round-trips.
-fn codecs(bytes: &[u8]) {
+fn check_codecs(bytes: &[u8]) {
     let bytes = Bytes::copy_from_slice(bytes);
     if let Ok(message) = codec::decode_message(bytes.clone()) {
-        same_again(&message);
+        assert_round_trip(&message);
     }
     if let Ok(entry) = codec::decode_entry(bytes.clone()) {
         let mut again = Vec::new();
@@ -146,7 +147,7 @@ fn codecs(bytes: &[u8]) {
 
 /// Round-trips appends. Some continue where the last one ended and some do not, with keep-alives in
 /// between.
-fn there_and_back(kind: StreamKind, choices: &mut Choices<'_>) {
+fn check_stream_round_trip(kind: StreamKind, choices: &mut FuzzInput<'_>) {
     let step = 1 + choices.below(40);
     let mut encoder = Encoder::new(kind);
     let mut wire = Vec::new();
@@ -159,7 +160,7 @@ fn there_and_back(kind: StreamKind, choices: &mut Choices<'_>) {
         }
         term += u64::from(how >> 1 & 7 == 7);
         if how >> 4 & 3 == 3 {
-            index = choices.long();
+            index = choices.u64();
         }
         let log_term = if how >> 6 & 1 == 1 { term.saturating_sub(1) } else { term };
         let mut message = Message {
@@ -184,11 +185,11 @@ fn there_and_back(kind: StreamKind, choices: &mut Choices<'_>) {
             });
         }
         if kind == StreamKind::Message {
-            other_fields(&mut message, choices);
+            randomize_fields(&mut message, choices);
         }
-        let mut pieces = Pieces::default();
-        encoder.encode(&message, &mut pieces);
-        wire.extend(pieces.into_whole().concat());
+        let mut chunks = ChunkedBuffer::default();
+        encoder.encode(&message, &mut chunks);
+        wire.extend(chunks.into_chunks().concat());
         sent.push(message);
     }
     let (got, error) = decode(kind, &wire, step);
@@ -196,18 +197,18 @@ fn there_and_back(kind: StreamKind, choices: &mut Choices<'_>) {
     assert_eq!(got, sent, "in chunks of {step}");
 }
 
-fn other_fields(message: &mut Message, choices: &mut Choices<'_>) {
+fn randomize_fields(message: &mut Message, choices: &mut FuzzInput<'_>) {
     message.kind = MessageKind::ALL[choices.below(24)];
     message.reject = choices.bool();
-    message.reject_hint = Index(u64::from(choices.word()));
-    message.vote = NodeId(choices.long());
+    message.reject_hint = Index(u64::from(choices.u16()));
+    message.vote = NodeId(choices.u64());
     message.context = Bytes::copy_from_slice(choices.bytes(9));
     if choices.one_in(4) {
         let voters = (0..choices.below(4)).map(|at| NodeId(at as u64 + 1)).collect();
         message.snapshot = Some(Box::new(Snapshot {
             data: Bytes::copy_from_slice(choices.bytes(30)),
             // A snapshot of index 0 decodes as no snapshot.
-            index: Index(choices.long().max(1)),
+            index: Index(choices.u64().max(1)),
             term: message.term,
             conf_state: ConfState { voters, auto_leave: choices.bool(), ..ConfState::default() },
         }));

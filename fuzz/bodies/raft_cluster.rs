@@ -7,19 +7,19 @@ use norn_raft::{
     Index, NodeId,
 };
 
-use crate::choices::Choices;
-use sim::{Sim, plain};
+use crate::choices::FuzzInput;
+use sim::{Sim, base_config};
 
 #[path = "../../src/raft/tests/sim/mod.rs"]
 mod sim;
 
 pub fn body(bytes: &[u8]) {
-    let mut choices = Choices::new(bytes);
+    let mut choices = FuzzInput::new(bytes);
     let count = 1 + choices.below(7) as u64;
     let voters: Vec<u64> = (1..=1 + choices.below(count as usize) as u64).collect();
     let heals = choices.one_in(4);
     let mut group = Group {
-        sim: Sim::new(count, &voters, settings(&mut choices)),
+        sim: Sim::new(count, &voters, generate_config(&mut choices)),
         count,
         committed: BTreeMap::new(),
         serial: 0,
@@ -31,14 +31,14 @@ pub fn body(bytes: &[u8]) {
         group.check();
     }
     if heals {
-        group.sim.make_progress();
+        group.sim.assert_makes_progress();
         // Hosts may have restarted meanwhile, which resets their commit indexes.
         group.committed.clear();
         group.check();
     }
 }
 
-fn settings(choices: &mut Choices<'_>) -> Config {
+fn generate_config(choices: &mut FuzzInput<'_>) -> Config {
     let switches = choices.byte();
     let bytes = [0, 40, 1 << 20][choices.below(3)];
     Config {
@@ -51,7 +51,7 @@ fn settings(choices: &mut Choices<'_>) -> Config {
         message_bytes_max: bytes,
         committed_bytes_max: bytes.max(1),
         election_ticks: 5,
-        ..plain()
+        ..base_config()
     }
 }
 
@@ -64,26 +64,26 @@ struct Group {
 }
 
 impl Group {
-    fn step(&mut self, choices: &mut Choices<'_>) {
+    fn step(&mut self, choices: &mut FuzzInput<'_>) {
         let kind = choices.byte();
         let n = 1 + choices.below(self.count as usize) as u64;
-        let under_way = self.sim.network.len();
+        let in_flight = self.sim.network.len();
         match kind % 64 {
             0..=7 => self.sim.tick(n, 1),
-            8..=19 => self.sim.work(n),
-            20..=25 => self.sim.append_thread(n),
-            26..=31 => self.sim.apply_thread(n),
-            32..=44 if under_way > 0 => {
-                let place = usize::from(choices.byte()) % under_way;
-                self.sim.deliver(place);
+            8..=19 => self.sim.process_ready(n),
+            20..=25 => self.sim.step_append_thread(n),
+            26..=31 => self.sim.step_apply_thread(n),
+            32..=44 if in_flight > 0 => {
+                let index = usize::from(choices.byte()) % in_flight;
+                self.sim.deliver(index);
             }
-            45..=46 if under_way > 0 => {
-                let place = usize::from(choices.byte()) % under_way;
-                drop(self.sim.network.remove(place));
+            45..=46 if in_flight > 0 => {
+                let index = usize::from(choices.byte()) % in_flight;
+                drop(self.sim.network.remove(index));
             }
-            47..=48 if under_way > 0 => {
-                let place = usize::from(choices.byte()) % under_way;
-                let again = self.sim.network[place].clone();
+            47..=48 if in_flight > 0 => {
+                let index = usize::from(choices.byte()) % in_flight;
+                let again = self.sim.network[index].clone();
                 self.sim.network.push(again);
             }
             32..=48 => {}
@@ -108,27 +108,27 @@ impl Group {
                 let peer = NodeId(1 + choices.below(self.count as usize) as u64);
                 match choices.byte() % 3 {
                     0 => self.sim.raw(n).report_unreachable(peer),
-                    answer => self.sim.raw(n).report_snapshot(peer, answer == 1),
+                    response => self.sim.raw(n).report_snapshot(peer, response == 1),
                 }
             }
             58 => self.sim.raw(n).forget_leader(),
-            59 | 60 => self.change(n, choices),
-            61 => self.change_jointly(n, choices),
+            59 | 60 => self.propose_change(n, choices),
+            61 => self.propose_joint_change(n, choices),
             // A few hosts exchange messages until none is left. All other messages are lost.
             62 => {
                 let some = choices.byte();
-                let all = self.sim.everyone();
+                let all = self.sim.all_ids();
                 let some: Vec<u64> = all.into_iter().filter(|n| some >> n & 1 == 1).collect();
                 self.sim.settle(&some);
             }
             _ => {
-                let all = self.sim.everyone();
+                let all = self.sim.all_ids();
                 self.sim.settle(&all);
             }
         }
     }
 
-    fn change(&mut self, n: u64, choices: &mut Choices<'_>) {
+    fn propose_change(&mut self, n: u64, choices: &mut FuzzInput<'_>) {
         let kinds = [
             ConfChangeKind::AddNode,
             ConfChangeKind::RemoveNode,
@@ -142,7 +142,7 @@ impl Group {
     }
 
     /// Replaces a member by another one in one change, or leaves a joint configuration.
-    fn change_jointly(&mut self, n: u64, choices: &mut Choices<'_>) {
+    fn propose_joint_change(&mut self, n: u64, choices: &mut FuzzInput<'_>) {
         let (add, remove) =
             (choices.below(self.count as usize), choices.below(self.count as usize));
         let single = |kind, at: usize| ConfChangeSingle { kind, node_id: NodeId(1 + at as u64) };
@@ -169,7 +169,7 @@ impl Group {
     /// Checks election safety, leader completeness and state machine safety with the group's own
     /// checks, then log matching and that no commit index decreases.
     fn check(&mut self) {
-        self.sim.check();
+        self.sim.check_invariants();
         self.sim.check_log_matching();
         for n in 1..=self.count {
             let now = self.sim.raw(n).committed();

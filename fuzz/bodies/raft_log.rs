@@ -13,14 +13,14 @@ use norn_raft::{
     Snapshot, Term,
 };
 
-use crate::choices::Choices;
+use crate::choices::FuzzInput;
 
 const SELF: NodeId = NodeId(1);
 const LEADER: NodeId = NodeId(2);
 const RIVAL: NodeId = NodeId(3);
 
 pub fn body(bytes: &[u8]) {
-    let mut choices = Choices::new(bytes);
+    let mut choices = FuzzInput::new(bytes);
     let mut follower = Follower::new(choices.byte());
     let mut steps = 0;
     while !choices.is_done() && steps < 300 {
@@ -28,23 +28,23 @@ pub fn body(bytes: &[u8]) {
         follower.step(&mut choices);
         follower.compare();
     }
-    while follower.append_done() || follower.apply_done() {
+    while follower.complete_append() || follower.complete_apply() {
         follower.compare();
     }
-    let twin = &follower.twin;
-    let wanted = twin.committed.max(twin.applied);
+    let model = &follower.model;
+    let wanted = model.committed.max(model.applied);
     assert_eq!(follower.raw.applied().0, wanted, "a committed entry is never applied");
 }
 
 /// A naive log. `base` is the index of the last compacted entry.
 #[derive(Clone, Debug, Default, PartialEq)]
-struct Line {
+struct NaiveLog {
     base: u64,
     base_term: u64,
     entries: Vec<Entry>,
 }
 
-impl Line {
+impl NaiveLog {
     fn last(&self) -> u64 {
         self.base + self.entries.len() as u64
     }
@@ -71,7 +71,7 @@ impl Line {
     }
 
     /// Adds entries. They replace all entries from the first new index on.
-    fn put(&mut self, entries: &[Entry]) {
+    fn append(&mut self, entries: &[Entry]) {
         let base = self.base;
         for entry in entries.iter().filter(|entry| entry.index.0 > base) {
             self.truncate(entry.index.0 - 1);
@@ -88,9 +88,9 @@ impl Line {
 }
 
 #[derive(Default)]
-struct Twin {
+struct FollowerModel {
     /// The follower's log as it is in memory, whether written or not.
-    log: Line,
+    log: NaiveLog,
     committed: u64,
     /// Index of the last entry that was handed to the application. `applied` is the last that it
     /// acknowledged.
@@ -100,14 +100,14 @@ struct Twin {
 
 struct Follower {
     raw: RawNode,
-    twin: Twin,
-    disk: Line,
+    model: FollowerModel,
+    disk: NaiveLog,
     hard: HardState,
     appends: VecDeque<Message>,
     applies: VecDeque<Message>,
     /// The log of the leader of `term`. Entries up to index `final_to` are committed, so every
     /// later leader has them too.
-    leader: Line,
+    leader: NaiveLog,
     term: u64,
     final_to: u64,
     settings: u8,
@@ -117,15 +117,15 @@ struct Follower {
 impl Follower {
     fn new(settings: u8) -> Follower {
         let storage = MemStorage::from_snapshot(snapshot(1, 1));
-        let line = Line { base: 1, base_term: 1, entries: Vec::new() };
+        let naive_log = NaiveLog { base: 1, base_term: 1, entries: Vec::new() };
         Follower {
             raw: RawNode::new(config(settings), storage).expect("a valid disk"),
-            twin: Twin { log: line.clone(), committed: 1, applying: 1, applied: 1 },
-            disk: line.clone(),
+            model: FollowerModel { log: naive_log.clone(), committed: 1, applying: 1, applied: 1 },
+            disk: naive_log.clone(),
             hard: HardState::default(),
             appends: VecDeque::new(),
             applies: VecDeque::new(),
-            leader: line,
+            leader: naive_log,
             term: 1,
             final_to: 1,
             settings,
@@ -133,7 +133,7 @@ impl Follower {
         }
     }
 
-    fn step(&mut self, choices: &mut Choices<'_>) {
+    fn step(&mut self, choices: &mut FuzzInput<'_>) {
         match choices.byte() % 16 {
             0..=3 => self.append(choices),
             4 => self.new_leader(choices),
@@ -143,9 +143,9 @@ impl Follower {
                 self.final_to += choices.below(4) as u64;
                 self.final_to = self.final_to.min(self.leader.last());
             }
-            6..=8 => self.work(),
-            9 | 10 => drop(self.append_done()),
-            11 | 12 => drop(self.apply_done()),
+            6..=8 => self.process_ready(),
+            9 | 10 => drop(self.complete_append()),
+            11 | 12 => drop(self.complete_apply()),
             13 => self.snapshot(choices),
             14 => match choices.byte() % 4 {
                 0 => self.crash(),
@@ -168,13 +168,13 @@ impl Follower {
 
     /// Elects a new leader. Its log has all entries up to `final_to`, followed by any prefix of the
     /// old leader's or the follower's later entries.
-    fn new_leader(&mut self, choices: &mut Choices<'_>) {
+    fn new_leader(&mut self, choices: &mut FuzzInput<'_>) {
         self.term += 1 + choices.below(2) as u64;
         if choices.bool() {
-            let own = self.twin.log.range(self.leader.base + 1, self.twin.log.last());
-            let agrees = self.twin.log.last() >= self.final_to
-                && self.twin.log.base <= self.leader.base
-                && self.twin.log.entry(self.final_to) == self.leader.entry(self.final_to);
+            let own = self.model.log.range(self.leader.base + 1, self.model.log.last());
+            let agrees = self.model.log.last() >= self.final_to
+                && self.model.log.base <= self.leader.base
+                && self.model.log.entry(self.final_to) == self.leader.entry(self.final_to);
             if agrees {
                 self.leader.entries = own;
             }
@@ -189,11 +189,11 @@ impl Follower {
     }
 
     /// Sends any slice of the leader's log, including a stale one or one too far ahead.
-    fn append(&mut self, choices: &mut Choices<'_>) {
+    fn append(&mut self, choices: &mut FuzzInput<'_>) {
         self.extend(choices.below(3));
         let back = choices.below((self.leader.last() - self.leader.base) as usize + 1) as u64;
         let prev = if choices.bool() {
-            self.twin.log.last().clamp(self.leader.base, self.leader.last())
+            self.model.log.last().clamp(self.leader.base, self.leader.last())
         } else {
             self.leader.last() - back
         };
@@ -208,7 +208,7 @@ impl Follower {
             commit: Index(commit),
             ..self.message(MessageKind::App, LEADER)
         };
-        let rejected = self.twin_append(prev, log_term, &entries, commit);
+        let rejected = self.model_append(prev, log_term, &entries, commit);
         self.raw.step(message).expect("a leader's message");
         if let Some((hint, hint_term)) = rejected {
             let found =
@@ -221,68 +221,68 @@ impl Follower {
 
     /// Appends to the model. If the model rejects the append, returns the hint for the leader:
     /// index and term.
-    fn twin_append(
+    fn model_append(
         &mut self,
         prev: u64,
         prev_term: u64,
         entries: &[Entry],
         commit: u64,
     ) -> Option<(u64, u64)> {
-        let twin = &mut self.twin;
-        if prev < twin.committed {
+        let model = &mut self.model;
+        if prev < model.committed {
             return None;
         }
-        if twin.log.term(prev) != Some(prev_term) {
+        if model.log.term(prev) != Some(prev_term) {
             // The hint is the last index up to `prev` whose term is not greater, found one entry at
             // a time.
-            let mut at = prev.min(twin.log.last());
-            while twin.log.term(at).is_some_and(|term| term > prev_term) {
+            let mut at = prev.min(model.log.last());
+            while model.log.term(at).is_some_and(|term| term > prev_term) {
                 at -= 1;
             }
-            return Some((at, twin.log.term(at).unwrap_or(0)));
+            return Some((at, model.log.term(at).unwrap_or(0)));
         }
-        let differs = |entry: &&Entry| twin.log.term(entry.index.0) != Some(entry.term.0);
+        let differs = |entry: &&Entry| model.log.term(entry.index.0) != Some(entry.term.0);
         if let Some(first) = entries.iter().find(differs).map(|entry| entry.index.0) {
-            assert!(first > twin.committed, "the model's leaders keep what is committed");
+            assert!(first > model.committed, "the model's leaders keep what is committed");
             let from = entries.iter().position(|entry| entry.index.0 == first).expect("just found");
-            twin.log.put(&entries[from..]);
+            model.log.append(&entries[from..]);
         }
-        twin.committed = twin.committed.max(commit.min(prev + entries.len() as u64));
+        model.committed = model.committed.max(commit.min(prev + entries.len() as u64));
         None
     }
 
-    fn heartbeat(&mut self, choices: &mut Choices<'_>) {
+    fn heartbeat(&mut self, choices: &mut FuzzInput<'_>) {
         // A leader sends no commit index beyond the entries that it knows to match.
         let mut matching = self.leader.base;
-        while matching < self.leader.last().min(self.twin.log.last())
-            && self.leader.entry(matching + 1) == self.twin.log.entry(matching + 1)
+        while matching < self.leader.last().min(self.model.log.last())
+            && self.leader.entry(matching + 1) == self.model.log.entry(matching + 1)
         {
             matching += 1;
         }
-        if self.twin.log.base > self.leader.base {
+        if self.model.log.base > self.leader.base {
             return;
         }
         let commit = self.final_to.min(matching).saturating_sub(choices.below(2) as u64);
         let message =
             Message { commit: Index(commit), ..self.message(MessageKind::Heartbeat, LEADER) };
-        self.twin.committed = self.twin.committed.max(commit);
+        self.model.committed = self.model.committed.max(commit);
         self.raw.step(message).expect("a leader's message");
     }
 
-    fn snapshot(&mut self, choices: &mut Choices<'_>) {
-        let room = (self.final_to - self.leader.base) as usize;
-        let index = self.final_to - choices.below(room.min(200) + 1) as u64;
+    fn snapshot(&mut self, choices: &mut FuzzInput<'_>) {
+        let available = (self.final_to - self.leader.base) as usize;
+        let index = self.final_to - choices.below(available.min(200) + 1) as u64;
         let term = self.leader.term(index).expect("an index of the leader's log");
         let snapshot = snapshot(index, term);
         let message = Message {
             snapshot: Some(Box::new(snapshot)),
             ..self.message(MessageKind::Snap, LEADER)
         };
-        let twin = &mut self.twin;
-        if index > twin.committed {
-            twin.committed = index;
-            if twin.log.term(index) != Some(term) {
-                twin.log = Line { base: index, base_term: term, entries: Vec::new() };
+        let model = &mut self.model;
+        if index > model.committed {
+            model.committed = index;
+            if model.log.term(index) != Some(term) {
+                model.log = NaiveLog { base: index, base_term: term, entries: Vec::new() };
             }
         }
         self.raw.step(message).expect("a leader's message");
@@ -290,9 +290,9 @@ impl Follower {
 
     /// Has a rival request a vote, which the follower grants only if the rival's log is at least as
     /// up to date as its own.
-    fn vote(&mut self, choices: &mut Choices<'_>) {
+    fn vote(&mut self, choices: &mut FuzzInput<'_>) {
         self.term += 1;
-        let log = &self.twin.log;
+        let log = &self.model.log;
         let (last, last_term) = (log.last(), log.term(log.last()).expect("known"));
         let index = (last + 2).saturating_sub(choices.below(5) as u64);
         let log_term = (last_term + 1).saturating_sub(choices.below(3) as u64);
@@ -302,10 +302,10 @@ impl Follower {
             ..self.message(MessageKind::Vote, RIVAL)
         };
         self.raw.step(message).expect("a rival's message");
-        let answers = self.drain(|message| message.kind == MessageKind::VoteResp);
-        let answer = answers.last().expect("a vote request is answered");
+        let responses = self.drain(|message| message.kind == MessageKind::VoteResp);
+        let response = responses.last().expect("a vote request is answered");
         assert_eq!(
-            answer.reject,
+            response.reject,
             (log_term, index) < (last_term, last),
             "vote for {log_term}/{index}"
         );
@@ -318,67 +318,71 @@ impl Follower {
     /// wait for the disk.
     fn drain(&mut self, wanted: impl Fn(&Message) -> bool) -> Vec<Message> {
         let queued = self.appends.len();
-        let mut found = self.work_sent();
+        let mut found = self.process_ready_and_collect();
         let waiting = self.appends.iter().skip(queued).flat_map(|work| work.responses.iter());
         found.extend(waiting.cloned());
         found.retain(|message| wanted(message));
         found
     }
 
-    fn work(&mut self) {
-        let _ = self.work_sent();
+    fn process_ready(&mut self) {
+        let _ = self.process_ready_and_collect();
     }
 
     /// Processes every `Ready`, queues its storage and apply work, and returns the messages that
     /// are sent immediately.
-    fn work_sent(&mut self) -> Vec<Message> {
+    fn process_ready_and_collect(&mut self) -> Vec<Message> {
         let mut sent = Vec::new();
         while self.raw.has_ready() {
             for message in self.raw.ready().messages {
                 match message.to {
                     NodeId::LOCAL_APPEND_THREAD => self.appends.push_back(message),
-                    NodeId::LOCAL_APPLY_THREAD => self.hand_out(message),
+                    NodeId::LOCAL_APPLY_THREAD => self.queue_apply(message),
                     _ => sent.push(message),
                 }
             }
         }
         // Every entry of the log is on disk, or in the disk's queue in this order.
-        let mut line = self.disk.clone();
+        let mut naive_log = self.disk.clone();
         for work in &self.appends {
             if let Some(snapshot) = &work.snapshot {
-                line = Line {
+                naive_log = NaiveLog {
                     base: snapshot.index.0,
                     base_term: snapshot.term.0,
                     entries: Vec::new(),
                 };
             }
-            line.put(&work.entries);
+            naive_log.append(&work.entries);
         }
-        let log = &self.twin.log;
-        assert_eq!(line.last(), log.last(), "the disk's last entry");
-        for index in log.base.max(line.base) + 1..=log.last() {
-            assert_eq!(line.entry(index), log.entry(index), "entry {index} on its way to the disk");
+        let log = &self.model.log;
+        assert_eq!(naive_log.last(), log.last(), "the disk's last entry");
+        for index in log.base.max(naive_log.base) + 1..=log.last() {
+            assert_eq!(
+                naive_log.entry(index),
+                log.entry(index),
+                "entry {index} on its way to the disk"
+            );
         }
         sent
     }
 
     /// Hands entries to the application. They are committed, durable, and follow the entries that
     /// were handed out before.
-    fn hand_out(&mut self, work: Message) {
+    fn queue_apply(&mut self, work: Message) {
         for entry in &work.entries {
             let index = entry.index.0;
-            assert_eq!(index, self.twin.applying + 1, "handed out of order");
-            assert!(index <= self.twin.committed, "{index} is not committed");
-            assert_eq!(Some(entry), self.twin.log.entry(index), "handed out something else");
+            assert_eq!(index, self.model.applying + 1, "handed out of order");
+            assert!(index <= self.model.committed, "{index} is not committed");
+            assert_eq!(Some(entry), self.model.log.entry(index), "handed out something else");
             assert_eq!(Some(entry), self.disk.entry(index), "{index} is not on disk");
-            self.twin.applying = index;
+            self.model.applying = index;
         }
         self.applies.push_back(work);
     }
 
     /// Completes the oldest storage task. Returns `false` if there is none.
-    fn append_done(&mut self) -> bool {
-        self.work();
+    fn complete_append(&mut self) -> bool {
+        self.process_ready();
         let Some(work) = self.appends.pop_front() else { return false };
         let hard = HardState { term: work.term, vote: work.vote, commit: work.commit };
         let storage = self.raw.storage_mut();
@@ -389,17 +393,17 @@ impl Follower {
         if let Some(snapshot) = &work.snapshot {
             storage.apply_snapshot((**snapshot).clone()).expect("newer than the one before");
             let (base, base_term) = (snapshot.index.0, snapshot.term.0);
-            self.disk = Line { base, base_term, entries: Vec::new() };
-            self.twin.applied = self.twin.applied.max(base);
-            self.twin.applying = self.twin.applying.max(base);
+            self.disk = NaiveLog { base, base_term, entries: Vec::new() };
+            self.model.applied = self.model.applied.max(base);
+            self.model.applying = self.model.applying.max(base);
         }
         self.raw.storage_mut().append(work.entries.clone());
-        self.disk.put(&work.entries);
+        self.disk.append(&work.entries);
         for response in work.responses {
             if response.to == SELF {
                 self.raw.step(response).expect("our own acknowledgement");
             } else if response.kind == MessageKind::AppResp && !response.reject {
-                self.promised(&response);
+                self.check_ack(&response);
             }
         }
         true
@@ -408,7 +412,7 @@ impl Follower {
     /// Checks an acknowledgement sent to the leader: all entries up to its index are on disk and
     /// match the leader's. One from an older term is not checked. It was true before the follower
     /// learned of a newer leader, and every vote since then took these entries into account.
-    fn promised(&self, response: &Message) {
+    fn check_ack(&self, response: &Message) {
         let index = response.index.0;
         if response.term != self.raw.term() {
             return;
@@ -422,33 +426,33 @@ impl Follower {
     }
 
     /// Completes the oldest apply task. Returns `false` if there is none.
-    fn apply_done(&mut self) -> bool {
-        self.work();
+    fn complete_apply(&mut self) -> bool {
+        self.process_ready();
         let Some(work) = self.applies.pop_front() else { return false };
         let last = work.entries.last().expect("something to apply").index.0;
-        self.twin.applied = self.twin.applied.max(last);
+        self.model.applied = self.model.applied.max(last);
         for response in work.responses {
             self.raw.step(response).expect("our own acknowledgement");
         }
         true
     }
 
-    fn compact(&mut self, choices: &mut Choices<'_>) {
+    fn compact(&mut self, choices: &mut FuzzInput<'_>) {
         // A log is compacted only up to entries that are applied and on disk.
-        let most = self.twin.applied.min(self.disk.last());
+        let most = self.model.applied.min(self.disk.last());
         let back = choices.below(4) as u64;
         let Some(index) = most.checked_sub(back).filter(|index| *index > self.disk.base) else {
             return;
         };
-        if self.twin.log.term(index) != self.disk.term(index) {
+        if self.model.log.term(index) != self.disk.term(index) {
             return;
         }
         let storage = self.raw.storage_mut();
         storage.create_snapshot(Index(index), conf_state(), Bytes::new()).expect("a newer one");
         storage.compact(Index(index)).expect("an index of the log");
         self.disk.compact(index);
-        if self.twin.log.base < index {
-            self.twin.log.compact(index);
+        if self.model.log.base < index {
+            self.model.log.compact(index);
         }
     }
 
@@ -460,7 +464,7 @@ impl Follower {
         self.appends.clear();
         self.applies.clear();
         let base = self.disk.base;
-        self.twin = Twin {
+        self.model = FollowerModel {
             log: self.disk.clone(),
             committed: self.hard.commit.0.max(base),
             applying: base,
@@ -469,16 +473,16 @@ impl Follower {
     }
 
     fn compare(&self) {
-        let (raw, twin) = (&self.raw, &self.twin);
-        assert_eq!(raw.committed().0, twin.committed, "committed");
-        assert_eq!(raw.applied().0, twin.applied, "applied");
-        assert_eq!(raw.last_index().0, twin.log.last(), "last");
-        assert!(twin.applied <= twin.applying && twin.applying <= twin.committed);
-        assert!(twin.committed <= twin.log.last(), "committed beyond the end");
-        assert!(twin.log.base <= twin.applied.max(twin.committed));
-        for index in twin.log.base..=twin.log.last() + 1 {
+        let (raw, model) = (&self.raw, &self.model);
+        assert_eq!(raw.committed().0, model.committed, "committed");
+        assert_eq!(raw.applied().0, model.applied, "applied");
+        assert_eq!(raw.last_index().0, model.log.last(), "last");
+        assert!(model.applied <= model.applying && model.applying <= model.committed);
+        assert!(model.committed <= model.log.last(), "committed beyond the end");
+        assert!(model.log.base <= model.applied.max(model.committed));
+        for index in model.log.base..=model.log.last() + 1 {
             let term = raw.term_at(Index(index)).map(|term| term.0);
-            assert_eq!(term, twin.log.term(index), "term at {index}");
+            assert_eq!(term, model.log.term(index), "term at {index}");
         }
     }
 }

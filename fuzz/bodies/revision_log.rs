@@ -8,10 +8,10 @@ use bytes::Bytes;
 use norn_storage::revlog::{RevLogError, RevLogOptions, RevisionLog};
 use norn_storage::{DiskOp, DiskRead, FileName, MemDisk};
 
-use crate::choices::Choices;
-use crate::support::Dice;
-use crate::{memory, wal_twin};
-use revlog_workload::{Workload, dir, fresh, scan, tables};
+use crate::choices::FuzzInput;
+use crate::support::Rng;
+use crate::{memory, wal_reference};
+use revlog_workload::{Workload, dir, fresh_disk, scan, tables};
 
 #[path = "../../src/storage/tests/it/revlog_workload.rs"]
 mod revlog_workload;
@@ -21,18 +21,18 @@ const OPTS: RevLogOptions = RevLogOptions { segment_bytes: 2000, cache_bytes: 0 
 
 /// Opens any files, a damaged log, or a log after power losses. The first byte selects which.
 pub fn body(bytes: &[u8]) {
-    let mut choices = Choices::new(bytes);
+    let mut choices = FuzzInput::new(bytes);
     match choices.byte() % 3 {
-        0 => any_files(&mut choices),
-        1 => damaged(&mut choices),
-        _ => crashes(&mut choices),
+        0 => check_arbitrary_files(&mut choices),
+        1 => check_corruption(&mut choices),
+        _ => check_crashes(&mut choices),
     }
 }
 
 /// Opens files that have valid names and any content.
-fn any_files(choices: &mut Choices<'_>) {
-    let mut disk = fresh();
-    wal_twin::run(&mut disk, &[DiskOp::MakeDir { dir: dir() }]);
+fn check_arbitrary_files(choices: &mut FuzzInput<'_>) {
+    let mut disk = fresh_disk();
+    wal_reference::run(&mut disk, &[DiskOp::MakeDir { dir: dir() }]);
     let mut len = 0;
     for _ in 0..=choices.below(4) {
         let base = match choices.byte() % 6 {
@@ -49,27 +49,28 @@ fn any_files(choices: &mut Choices<'_>) {
             4 => format!("index-{:016x}.idx", choices.below(9)),
             _ => "x.tmp".to_owned(),
         };
-        let size = choices.word() as usize % 600;
+        let size = choices.u16() as usize % 600;
         let bytes = choices.take(size);
         len += bytes.len();
-        wal_twin::put_file(&mut disk, &FileName::new(format!("{}/{base}", dir())), bytes);
+        wal_reference::put_file(&mut disk, &FileName::new(format!("{}/{base}", dir())), bytes);
     }
-    judge(&disk, len, &mut |_, _, _, _| {});
+    check_open(&disk, len, &mut |_, _, _, _| {});
 }
 
 /// Callback for every revision that is read: main, sub, whether it is a tombstone, and the record.
-type Seen<'a> = &'a mut dyn FnMut(i64, i64, bool, &[u8]);
+type RevisionVisitor<'a> = &'a mut dyn FnMut(i64, i64, bool, &[u8]);
 
 /// Opens the log and reads all of it. An error must name a file and an offset in it. Opening the
 /// log again must give the same result.
-fn judge(disk: &MemDisk, len: usize, seen: Seen<'_>) {
+fn check_open(disk: &MemDisk, len: usize, seen: RevisionVisitor<'_>) {
     let mut first = disk.snapshot_image();
     let reader = first.clone();
-    let opened =
-        memory::bounded(len, 64, 64 << 10, || RevisionLog::open(&mut first, reader, dir(), OPTS));
+    let opened = memory::with_limit(len, 64, 64 << 10, || {
+        RevisionLog::open(&mut first, reader, dir(), OPTS)
+    });
     let (log, recovered) = match opened {
         Ok(opened) => opened,
-        Err(error) => return named(&error, disk),
+        Err(error) => return check_error_location(&error, disk),
     };
     assert!(recovered.applied_index >= recovered.checkpoint_index, "{recovered:?}");
     let mut last = (-1, -1);
@@ -80,7 +81,7 @@ fn judge(disk: &MemDisk, len: usize, seen: Seen<'_>) {
         ControlFlow::Continue(())
     });
     if let Err(error) = read {
-        return named(&error, disk);
+        return check_error_location(&error, disk);
     }
     let reader = first.clone();
     let (_, again) =
@@ -92,7 +93,7 @@ fn judge(disk: &MemDisk, len: usize, seen: Seen<'_>) {
     );
 }
 
-fn named(error: &RevLogError, disk: &MemDisk) {
+fn check_error_location(error: &RevLogError, disk: &MemDisk) {
     match error {
         RevLogError::Corrupt { file, offset, .. } => {
             let len = disk.len(file).expect("a healthy disk");
@@ -104,11 +105,11 @@ fn named(error: &RevLogError, disk: &MemDisk) {
 }
 
 /// Damages one byte in one file of a good log. Every revision that is still read was written.
-fn damaged(choices: &mut Choices<'_>) {
+fn check_corruption(choices: &mut FuzzInput<'_>) {
     let steps = choices.below(40);
-    let (at, bit, pick) = (choices.word() as usize, choices.byte() % 8, choices.byte() as usize);
+    let (at, bit, pick) = (choices.u16() as usize, choices.byte() % 8, choices.byte() as usize);
     let zeros = choices.bool();
-    let mut load = Workload::new(fresh(), Dice::new(choices)).expect("a healthy disk");
+    let mut load = Workload::new(fresh_disk(), Rng::new(choices)).expect("a healthy disk");
     for _ in 0..steps {
         load.step().expect("a healthy disk");
     }
@@ -116,7 +117,7 @@ fn damaged(choices: &mut Choices<'_>) {
     let files = disk.list(&dir()).expect("a healthy disk");
     let Some(base) = files.get(pick % files.len().max(1)) else { return };
     let file = FileName::new(format!("{}/{base}", dir()));
-    let mut bytes = wal_twin::file(&disk, &file);
+    let mut bytes = wal_reference::read_file(&disk, &file);
     if bytes.is_empty() {
         return;
     }
@@ -124,14 +125,14 @@ fn damaged(choices: &mut Choices<'_>) {
     let before = bytes[at];
     bytes[at] = if zeros { 0 } else { before ^ 1 << bit };
     let mut disk = disk;
-    wal_twin::put_file(&mut disk, &file, &bytes);
+    wal_reference::put_file(&mut disk, &file, &bytes);
     let written: BTreeMap<(i64, i64), (bool, Bytes)> = load
-        .twin
+        .model
         .revisions
         .iter()
         .map(|(revision, (_, tombstone, value))| (*revision, (*tombstone, value.clone())))
         .collect();
-    judge(&disk, 4096 * files.len(), &mut |main, sub, tombstone, value| {
+    check_open(&disk, 4096 * files.len(), &mut |main, sub, tombstone, value| {
         let (was_tombstone, was) = &written[&(main, sub)];
         assert!(
             *was_tombstone == tombstone && was == value,
@@ -140,26 +141,26 @@ fn damaged(choices: &mut Choices<'_>) {
     });
 }
 
-fn crashes(choices: &mut Choices<'_>) {
-    let mut load = Workload::new(fresh(), Dice::new(choices)).expect("a healthy disk");
+fn check_crashes(choices: &mut FuzzInput<'_>) {
+    let mut load = Workload::new(fresh_disk(), Rng::new(choices)).expect("a healthy disk");
     let mut steps = 0;
-    while !load.dice.is_done() && steps < 150 {
+    while !load.rng.is_done() && steps < 150 {
         steps += 1;
-        if load.dice.one_in(12) {
+        if load.rng.one_in(12) {
             let mut disk = load.disk.clone();
-            if load.dice.one_in(4) {
-                disk.kill(load.dice.draw());
+            if load.rng.one_in(4) {
+                disk.kill(load.rng.next_u64());
             } else {
-                disk.crash(load.dice.draw());
+                disk.crash(load.rng.next_u64());
             }
             load.restart(disk, "after a crash");
         } else {
             load.step().expect("a healthy disk");
         }
     }
-    load.compare();
+    load.assert_matches_model();
     load.restart(load.disk.snapshot_image(), "at the end");
-    let live = load.twin.live(load.twin.applied, &load.twin.dead);
+    let live = load.model.live(load.model.applied, &load.model.dead);
     assert_eq!(scan(&load.log, (0, 0), i64::MAX), Ok(live));
-    assert_eq!(tables(&load.log), load.twin.tables[&load.twin.applied]);
+    assert_eq!(tables(&load.log), load.model.tables[&load.model.applied]);
 }

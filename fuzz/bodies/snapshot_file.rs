@@ -4,16 +4,16 @@ use bytes::Bytes;
 use norn_storage::snap_file::{self, SnapError, SnapName};
 use norn_storage::{DiskRead, FileName, MemDisk};
 
-use crate::choices::Choices;
+use crate::choices::FuzzInput;
 use crate::database;
 use crate::memory;
-use crate::wal_twin::{self, Value};
+use crate::wal_reference::{self, Value};
 
 /// Reads one file, a directory of files, or a database. The first byte selects which.
 pub fn body(bytes: &[u8]) {
-    let mut choices = Choices::new(bytes);
+    let mut choices = FuzzInput::new(bytes);
     match choices.byte() & 3 {
-        1 | 3 => return directory(&mut choices),
+        1 | 3 => return check_directory(&mut choices),
         2 => {
             database::body(&mut choices);
             return;
@@ -22,8 +22,8 @@ pub fn body(bytes: &[u8]) {
     }
     let file = FileName::new("a.snap");
     let body = Bytes::copy_from_slice(choices.rest());
-    let found = memory::bounded(body.len(), 1, 1 << 10, || snap_file::decode(&file, &body));
-    match (found, twin(&body)) {
+    let found = memory::with_limit(body.len(), 1, 1 << 10, || snap_file::decode(&file, &body));
+    match (found, reference_decode(&body)) {
         (Ok(found), Some(expected)) => {
             assert_eq!(found, expected);
             // The snapshot survives being saved again.
@@ -36,9 +36,9 @@ pub fn body(bytes: &[u8]) {
 }
 
 /// A reference decoder for `.snap` files. Returns `None` if the checksum does not match.
-fn twin(body: &[u8]) -> Option<Vec<u8>> {
+fn reference_decode(body: &[u8]) -> Option<Vec<u8>> {
     let (mut crc, mut data) = (0, Vec::new());
-    for (number, value) in wal_twin::fields(body)? {
+    for (number, value) in wal_reference::decode_fields(body)? {
         match (number, value) {
             (1, Value::Varint(value)) => crc = u32::try_from(value).ok()?,
             (2, Value::Bytes(value)) => data = value.to_vec(),
@@ -50,10 +50,10 @@ fn twin(body: &[u8]) -> Option<Vec<u8>> {
 
 /// Fills a directory with good and damaged files. The newest good one is used, and newer damaged
 /// ones are set aside.
-fn directory(choices: &mut Choices<'_>) {
+fn check_directory(choices: &mut FuzzInput<'_>) {
     let dir = FileName::new("member/snap");
-    let mut disk = wal_twin::disk(false);
-    wal_twin::run(&mut disk, &[norn_storage::DiskOp::MakeDir { dir: dir.clone() }]);
+    let mut disk = wal_reference::empty_disk(false);
+    wal_reference::run(&mut disk, &[norn_storage::DiskOp::MakeDir { dir: dir.clone() }]);
     let mut good = Vec::new();
     let mut bad = Vec::new();
     for _ in 0..choices.below(6) {
@@ -64,22 +64,22 @@ fn directory(choices: &mut Choices<'_>) {
         data.push(7);
         let mut ops = Vec::new();
         snap_file::save(&dir, name, &data, &mut ops);
-        wal_twin::run(&mut disk, &ops);
+        wal_reference::run(&mut disk, &ops);
         if choices.byte() % 4 != 3 {
             good.push((name, data));
             continue;
         }
         // Damages the file: cuts it short, or flips a bit.
         let file = name.file(&dir);
-        let mut bytes = wal_twin::file(&disk, &file);
+        let mut bytes = wal_reference::read_file(&disk, &file);
         let at = usize::from(choices.byte()) % bytes.len();
         if choices.bool() {
             bytes.truncate(at);
         } else {
             bytes[at] ^= 1 << (choices.byte() % 8);
         }
-        wal_twin::put_file(&mut disk, &file, &bytes);
-        match twin(&bytes) {
+        wal_reference::put_file(&mut disk, &file, &bytes);
+        match reference_decode(&bytes) {
             // The file can survive a flipped bit, if the bit is in a field's number or in bytes
             // that readers skip.
             Some(data) => good.push((name, data)),
@@ -93,10 +93,10 @@ fn directory(choices: &mut Choices<'_>) {
     let found = found.expect("damage is no failure");
     let found = found.map(|(name, data)| (name, data.to_vec()));
     assert_eq!(found.as_ref(), expected);
-    aside(&disk, &dir, &bad, least, expected.map(|(name, _)| *name));
+    assert_broken_files_renamed(&disk, &dir, &bad, least, expected.map(|(name, _)| *name));
 }
 
-fn aside(
+fn assert_broken_files_renamed(
     disk: &MemDisk,
     dir: &FileName,
     bad: &[SnapName],

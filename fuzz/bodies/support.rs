@@ -4,17 +4,17 @@
 use bytes::Bytes;
 use norn_storage::{Disk, DiskError, DiskOp, FileName, MemDisk};
 
-use crate::choices::Choices;
+use crate::choices::FuzzInput;
 
 /// A random source with the interface of the one in the storage tests. Every value comes from the
 /// input, and is zero once the input is exhausted.
-pub(crate) struct Dice {
+pub(crate) struct Rng {
     bytes: std::vec::IntoIter<u8>,
 }
 
-impl Dice {
-    pub(crate) fn new(choices: &mut Choices<'_>) -> Dice {
-        Dice { bytes: choices.rest().to_vec().into_iter() }
+impl Rng {
+    pub(crate) fn new(choices: &mut FuzzInput<'_>) -> Rng {
+        Rng { bytes: choices.rest().to_vec().into_iter() }
     }
 
     pub(crate) fn is_done(&self) -> bool {
@@ -25,7 +25,7 @@ impl Dice {
         self.bytes.next().map_or(0, u64::from)
     }
 
-    pub(crate) fn draw(&mut self) -> u64 {
+    pub(crate) fn next_u64(&mut self) -> u64 {
         (0..8).fold(0, |value, _| value << 8 | self.byte())
     }
 
@@ -45,10 +45,10 @@ impl Dice {
     }
 }
 
-pub(crate) fn run(disk: &mut MemDisk, ops: &[DiskOp]) -> Result<(), DiskError> {
+pub(crate) fn execute_ops(disk: &mut MemDisk, ops: &[DiskOp]) -> Result<(), DiskError> {
     ops.iter().try_for_each(|op| disk.execute(op))
 }
 
-pub(crate) fn name(path: &str) -> FileName {
+pub(crate) fn file_name(path: &str) -> FileName {
     FileName::new(path)
 }

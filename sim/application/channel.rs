@@ -12,10 +12,10 @@ use std::time::Duration;
 use http::{Request, Response, Uri};
 use tower_service::Service;
 
-use crate::cluster::grpc::{self, Answer};
+use crate::cluster::grpc::{self, ResponseBody};
 
 /// Timeout for connecting.
-const CONNECT_LIMIT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A channel for the generated clients, as in `KvClient::new(channel)`. Its clones share one
 /// connection.
@@ -43,14 +43,14 @@ impl Channel {
     }
 }
 
-type Failure = Box<dyn Error + Send + Sync>;
+type BoxError = Box<dyn Error + Send + Sync>;
 
 impl Service<Request<tonic::body::Body>> for Channel {
-    type Response = Response<Answer>;
-    type Error = Failure;
-    type Future = Pin<Box<dyn Future<Output = Result<Response<Answer>, Failure>>>>;
+    type Response = Response<ResponseBody>;
+    type Error = BoxError;
+    type Future = Pin<Box<dyn Future<Output = Result<Response<ResponseBody>, BoxError>>>>;
 
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Failure>> {
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
         Poll::Ready(Ok(()))
     }
 
@@ -67,7 +67,7 @@ impl Service<Request<tonic::body::Body>> for Channel {
             let mut channel = match there {
                 Some(channel) => channel,
                 None => {
-                    let opened = grpc::Channel::open(member, CONNECT_LIMIT).await;
+                    let opened = grpc::Channel::open(member, CONNECT_TIMEOUT).await;
                     let channel = opened.map_err(|_| Unreachable(member))?;
                     connection.borrow_mut().insert(channel).clone()
                 }

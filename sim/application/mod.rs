@@ -9,7 +9,7 @@
 
 mod channel;
 mod cluster;
-mod luck;
+mod environment;
 
 use std::any::Any;
 use std::ops::Range;
@@ -44,7 +44,11 @@ pub fn run<T>(seed: u64, members: usize, application: impl AsyncFnOnce(Cluster) 
 ///
 /// # Panics
 /// A run fails. The message names its seed.
-pub fn seeds(seeds: Range<u64>, members: usize, application: impl AsyncFn(Cluster) + Send + Sync) {
+pub fn run_seeds(
+    seeds: Range<u64>,
+    members: usize,
+    application: impl AsyncFn(Cluster) + Send + Sync,
+) {
     let only = std::env::var(SEED).ok().map(|text| {
         text.parse::<u64>().unwrap_or_else(|_| panic!("{SEED}={text} is not a number"))
     });
@@ -53,12 +57,12 @@ pub fn seeds(seeds: Range<u64>, members: usize, application: impl AsyncFn(Cluste
             scope.spawn(|| run(seed, members, async |cluster| application(cluster).await)).join()
         });
         if let Err(panic) = tried {
-            panic!("seed {seed} fails: {}\nOnly this one: {SEED}={seed}", text_of(&*panic));
+            panic!("seed {seed} fails: {}\nOnly this one: {SEED}={seed}", panic_message(&*panic));
         }
     }
 }
 
-fn text_of(panic: &(dyn Any + Send)) -> &str {
+fn panic_message(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("no panic message")
 }

@@ -11,7 +11,7 @@ thread_local! {
 }
 
 /// The actions in the page's numbering, each with its number of member arguments.
-const DEEDS: [(&str, usize); 8] = [
+const ACTIONS: [(&str, usize); 8] = [
     ("kill", 1),
     ("start", 1),
     ("pause", 1),
@@ -22,7 +22,7 @@ const DEEDS: [(&str, usize); 8] = [
     ("mend", 2),
 ];
 
-fn with(act: impl FnOnce(&mut Playground)) {
+fn with_playground(act: impl FnOnce(&mut Playground)) {
     PLAYGROUND.with_borrow_mut(|playground| playground.as_mut().map(act));
 }
 
@@ -36,17 +36,17 @@ pub extern "C" fn begin(seed: u32, members: u32) {
 #[allow(unsafe_code, reason = "a name that the page can call")]
 #[unsafe(no_mangle)]
 pub extern "C" fn run_until(ms: u32) {
-    with(|playground| playground.run_until_ms(ms.into()));
+    with_playground(|playground| playground.run_until_ms(ms.into()));
 }
 
 #[allow(unsafe_code, reason = "a name that the page can call")]
 #[unsafe(no_mangle)]
 pub extern "C" fn suffer(deed: u32, one: u32, other: u32) {
-    let Some((name, members)) = DEEDS.get(deed as usize) else { return };
+    let Some((name, members)) = ACTIONS.get(deed as usize) else { return };
     let text =
         if *members == 1 { format!("{name}-{one}") } else { format!("{name}-{one}-{other}") };
     if let Ok(deed) = text.parse() {
-        with(|playground| playground.suffer(deed));
+        with_playground(|playground| playground.apply_action(deed));
     }
 }
 
@@ -54,7 +54,9 @@ pub extern "C" fn suffer(deed: u32, one: u32, other: u32) {
 #[allow(unsafe_code, reason = "a name that the page can call")]
 #[unsafe(no_mangle)]
 pub extern "C" fn view() -> *const u8 {
-    with(|playground| VIEW.set(serde_json::to_string(&playground.view()).unwrap_or_default()));
+    with_playground(|playground| {
+        VIEW.set(serde_json::to_string(&playground.view()).unwrap_or_default())
+    });
     VIEW.with_borrow(|view| view.as_ptr())
 }
 

@@ -1,31 +1,31 @@
 //! The final checks of a run, which need its complete history.
 
-use crate::checking::promises::lease::Times;
-use crate::checking::promises::linearizable::{self, Effort};
-use crate::checking::promises::permissions::Visit;
-use crate::checking::promises::raft::RaftCheck;
-use crate::checking::promises::{
-    durability, lease, permissions, refusals, revision, stories, told, watch,
+use crate::checking::invariants::lease::ApplyTimes;
+use crate::checking::invariants::linearizable::{self, SearchStats};
+use crate::checking::invariants::permissions::AuthAttempt;
+use crate::checking::invariants::raft::RaftCheck;
+use crate::checking::invariants::{
+    durability, lease, permissions, rejections, revision, watch, watch_visibility, workloads,
 };
-use crate::tracing::history::{Op, Verdict};
-use crate::tracing::span::Span;
+use crate::tracing::history::{CheckResult, Op};
+use crate::tracing::watch_history::WatchHistory;
 
 /// History of a run.
-pub struct Record<'a> {
+pub struct RunHistory<'a> {
     pub ops: &'a [Op],
-    pub spans: &'a [Span],
+    pub spans: &'a [WatchHistory],
     /// Spans whose watcher still exists, as indexes of `spans`.
     pub open: &'a [usize],
-    pub visits: &'a [Visit],
+    pub visits: &'a [AuthAttempt],
     pub raft: &'a RaftCheck,
-    pub times: &'a Times,
+    pub times: &'a ApplyTimes,
     /// How much faster than real time the members' clocks may run, in ppm. `None`: clocks jump.
     pub drift_ppm: Option<u64>,
     /// Revision at which the cluster had converged. `None`: the run ended without waiting for that.
     pub quiet_revision: Option<i64>,
 }
 
-pub fn judge(record: &Record<'_>, effort: &mut Effort) -> Verdict {
+pub fn check_history(record: &RunHistory<'_>, effort: &mut SearchStats) -> CheckResult {
     *effort = linearizable::check(record.ops)?;
     if record.raft.lost_at.is_some() {
         return Ok(());
@@ -34,10 +34,10 @@ pub fn judge(record: &Record<'_>, effort: &mut Effort) -> Verdict {
     permissions::check(record.visits, record.ops, model)?;
     durability::check(record.ops, model)?;
     revision::check(record.ops, model)?;
-    told::check(record.ops, record.spans)?;
-    refusals::check(record.ops, model, record.times)?;
+    watch_visibility::check(record.ops, record.spans)?;
+    rejections::check(record.ops, model, record.times)?;
     lease::check(record.ops, model, record.times, record.drift_ppm)?;
-    stories::check(record.ops, model)?;
+    workloads::check(record.ops, model)?;
     for (at, span) in record.spans.iter().enumerate() {
         // The last events may still be in flight, unless the cluster has converged.
         let until = record.quiet_revision.filter(|_| record.open.contains(&at));

@@ -11,17 +11,17 @@ use norn_server::runtime::time::timeout;
 use norn_storage::{Disk, DiskOp, FileName};
 use norn_utl::database::Database;
 use norn_utl::hash_kv::hash_kv;
-use norn_utl::layered_disk::Place;
-use norn_utl::restore::Restore;
+use norn_utl::layered_disk::DataDirPaths;
+use norn_utl::restore::RestoreOptions;
 
 use super::addresses::peer_url;
-use super::grpc::{Broken, Channel};
+use super::grpc::{CallError, Channel};
 use super::state::{Backup, State, state};
 use crate::rng::Rng;
-use crate::tracing::history::{Failure, Verdict};
+use crate::tracing::history::{CheckResult, Failure};
 
 /// Timeout for saving a snapshot.
-const PATIENCE: Duration = Duration::from_secs(10);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Token of the restored cluster.
 pub const TOKEN: &str = "restored";
 pub const MEMBERS: usize = 3;
@@ -31,11 +31,11 @@ pub async fn save(mut rng: Rng) {
     let state = state();
     while state.options.setting.has_backups && !state.is_healed.get() && !state.has_failed() {
         madsim::time::sleep(Duration::from_micros(rng.between(500_000, 6_000_000))).await;
-        let node = state.member(rng.below(1 << 32) as usize);
-        let Ok(channel) = Channel::open(node, PATIENCE).await else { continue };
+        let node = state.pick_member(rng.below(1 << 32) as usize);
+        let Ok(channel) = Channel::open(node, SNAPSHOT_TIMEOUT).await else { continue };
         // A member that exits meanwhile breaks the stream, and the next attempt picks another.
-        let Ok(Ok(saved)) = timeout(PATIENCE, channel.snapshot()).await else { continue };
-        let file = state.folder().join(format!("{}.db", state.moment().1));
+        let Ok(Ok(saved)) = timeout(SNAPSHOT_TIMEOUT, channel.snapshot()).await else { continue };
+        let file = state.folder().join(format!("{}.db", state.timestamp().1));
         fs::write(&file, saved).expect("a file for a snapshot");
         if let Err(failure) = check(&state, node, &file) {
             return state.fail(failure);
@@ -44,7 +44,7 @@ pub async fn save(mut rng: Rng) {
 }
 
 /// Compares a saved snapshot with its checksum, and its keys with those of the members.
-fn check(state: &State, node: usize, file: &Path) -> Verdict {
+fn check(state: &State, node: usize, file: &Path) -> CheckResult {
     let broken = |why: String| Failure::new("A saved snapshot is whole.", why);
     let database = Database::open(file).map_err(broken)?;
     database.verify(file).map_err(broken)?;
@@ -52,7 +52,7 @@ fn check(state: &State, node: usize, file: &Path) -> Verdict {
     let revision = hashed.hash_revision;
     if revision > hashed.compact_revision {
         let place = (revision, hashed.compact_revision, false);
-        state.hashes.borrow_mut().hash(node, place, hashed.hash)?;
+        state.hashes.borrow_mut().check_hash(node, place, hashed.hash)?;
     }
     let old = state.backup.replace(Some(Backup { file: file.to_owned(), revision }));
     if let Some(old) = old {
@@ -68,14 +68,14 @@ pub fn restore(state: &State, backup: &Backup, host: usize, bump: u64) -> Result
     let members = (0..MEMBERS).map(|host| (format!("n{}", host + 1), vec![peer_url(host)]));
     let name = format!("n{}", host + 1);
     let folder = state.folder().join(&name);
-    let restore = Restore {
+    let restore = RestoreOptions {
         name: &name,
         cluster: &members.collect(),
         token: TOKEN,
         bump_revision: bump,
         mark_compacted: bump > 0,
     };
-    restore.run(&database, &Place::new(&folder))?;
+    restore.run(&database, &DataDirPaths::new(&folder))?;
     world::replace_disk(host);
     copy(&folder, "", &mut world::disk_of(host)).map_err(|error| error.to_string())
 }
@@ -102,7 +102,7 @@ fn copy(from: &Path, to: &str, disk: &mut impl Disk) -> Result<(), Box<dyn std::
 
 impl Channel {
     /// Downloads a whole snapshot.
-    async fn snapshot(&self) -> Result<Vec<u8>, Broken> {
+    async fn snapshot(&self) -> Result<Vec<u8>, CallError> {
         let mut client = self.maintenance();
         let mut parts = client.snapshot(pb::SnapshotRequest {}).await?.into_inner();
         let mut saved = Vec::new();

@@ -8,8 +8,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use norn_server::runtime::net::address;
-use norn_server::tls::{Dialling, Options};
-use norn_trust::Pair;
+use norn_server::tls::{Options, PeerTlsConnector};
+use norn_trust::KeyPairPaths;
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, IsCa, KeyPair,
     KeyUsagePurpose, PKCS_ED25519,
@@ -44,7 +44,7 @@ impl Certificates {
         self.folder.join(name)
     }
 
-    fn text(&self, name: &str) -> String {
+    fn path_string(&self, name: &str) -> String {
         self.path(name).to_string_lossy().into_owned()
     }
 
@@ -77,7 +77,7 @@ impl Certificates {
 
     /// Flags of `nornd` for clients and for members.
     pub fn flags(&self) -> Vec<String> {
-        let [ca, cert, key] = ["ca.crt", "node.crt", "node.key"].map(|name| self.text(name));
+        let [ca, cert, key] = ["ca.crt", "node.crt", "node.key"].map(|name| self.path_string(name));
         let mut flags = Vec::new();
         for whose in ["", "peer-"] {
             flags.push(format!("--{whose}cert-file={cert}"));
@@ -90,7 +90,7 @@ impl Certificates {
 
     /// Flags of `nornd grpc-proxy`, towards members and towards clients.
     pub fn proxy_flags(&self) -> Vec<String> {
-        let [ca, cert, key] = ["ca.crt", "node.crt", "node.key"].map(|name| self.text(name));
+        let [ca, cert, key] = ["ca.crt", "node.crt", "node.key"].map(|name| self.path_string(name));
         vec![
             format!("--cacert={ca}"),
             format!("--cert={cert}"),
@@ -102,14 +102,17 @@ impl Certificates {
     }
 
     /// The TLS configuration for clients.
-    pub fn dialling(&self) -> Dialling {
+    pub fn client_tls(&self) -> PeerTlsConnector {
         let options = Options {
-            own: Pair { cert: self.text("node.crt"), key: self.text("node.key") },
-            trusted_ca_file: self.text("ca.crt"),
+            own: KeyPairPaths {
+                cert: self.path_string("node.crt"),
+                key: self.path_string("node.key"),
+            },
+            trusted_ca_file: self.path_string("ca.crt"),
             speaks_http2: true,
             ..Options::default()
         };
-        Dialling::new(&options).expect("certificates that were just written")
+        PeerTlsConnector::new(&options).expect("certificates that were just written")
     }
 }
 

@@ -8,14 +8,14 @@ use bytes::Bytes;
 use norn_server::runtime::simulated as world;
 use norn_server::runtime::time::Instant;
 
-use super::grpc::{Broken, Channel};
+use super::grpc::{CallError, Channel};
 use super::state::{State, state};
 use super::{library, proxy};
 use crate::planning::profile::Profile;
 use crate::rng::Rng;
-use crate::tracing::history::{Ask, Op, Outcome};
-use crate::tracing::record::What;
-use crate::workload::{self, Client, attempts};
+use crate::tracing::history::{Op, OpRequest, Outcome};
+use crate::tracing::record::EventKind;
+use crate::workload::{self, Client, retries};
 
 /// Extra think time once the clients have used up their operations.
 const SLOW_THINK_US: u64 = 400_000;
@@ -39,21 +39,22 @@ async fn run(number: usize, mut rng: Rng) {
     let state = state();
     let options = &state.options;
     let mut client = Client::new(number, options, rng.fork(1));
-    let library = (options.profile == Profile::Client).then(|| library::client(&state, &mut rng));
+    let library =
+        (options.profile == Profile::Client).then(|| library::new_client(&state, &mut rng));
     let mut channels = Channels::new();
     pause(rng.below(2_000_000)).await;
     while !state.is_healed.get() && !state.has_failed() {
-        let node = state.member(client.choose_node(options.machines()));
-        if state.options.less.is_enough(client.next_number(options)) {
+        let node = state.pick_member(client.choose_node(options.machines()));
+        if state.options.less.has_reached_op_limit(client.next_number(options)) {
             return;
         }
         let deadline = rng.between(options.deadline_us / 2, options.deadline_us);
         let within = Duration::from_micros(deadline);
-        let proxy = proxy::of(&state, number);
+        let proxy = proxy::host_for_client(&state, number);
         let place = proxy.unwrap_or(node);
-        if library.is_some() || reach(&state, &mut channels, place, within).await.is_some() {
+        if library.is_some() || connect(&state, &mut channels, place, within).await.is_some() {
             let way = (library.as_ref(), proxy, &mut channels);
-            ask(&state, (number, &mut client), &mut rng, way, node, within).await;
+            run_op(&state, (number, &mut client), &mut rng, way, node, within).await;
         }
         let mut think = client.think_us(options);
         if state.ops.borrow().len() > options.ops_max {
@@ -65,7 +66,7 @@ async fn run(number: usize, mut rng: Rng) {
     }
 }
 
-async fn reach(
+async fn connect(
     state: &State,
     channels: &mut Channels,
     host: usize,
@@ -81,7 +82,7 @@ async fn reach(
 }
 
 /// Runs one operation, retrying as etcd's client would.
-async fn ask(
+async fn run_op(
     state: &State,
     (number, client): (usize, &mut Client),
     rng: &mut Rng,
@@ -90,14 +91,15 @@ async fn ask(
     within: Duration,
 ) {
     let ask_number = client.next_number(&state.options);
-    let ask = client.next(&state.options);
-    state.drew(ask_number);
-    if !state.options.less.keeps_ask(ask_number) {
+    let ask = client.next_request(&state.options);
+    state.record_drawn_op(ask_number);
+    if !state.options.less.keeps_op(ask_number) {
         return;
     }
-    let called = state.moment();
+    let called = state.timestamp();
     let at = state.ops.borrow().len();
-    state.tell(What::Ask { op: at, client: number, node }, || format!("{ask:?}"));
+    state
+        .record_with_detail(EventKind::Ask { op: at, client: number, node }, || format!("{ask:?}"));
     state.ops.borrow_mut().push(Op {
         client: number,
         node,
@@ -108,61 +110,73 @@ async fn ask(
         outcome: Outcome::Unknown,
     });
     state.counts.borrow_mut().calls += 1;
-    let tells_server = rng.permille(500);
+    let tells_server = rng.chance_permille(500);
     let sticks = client.sticks_to.is_some();
     if library.is_some() || proxy.is_some() {
         // It is unknown which member responds, so per-member invariants cannot be checked.
         state.ops.borrow_mut()[at].incarnation = u64::MAX - at as u64;
     }
-    let tries = Tries { at, ask: &ask, node, proxy, sticks, within, tells_server };
+    let tries = RetryLoop {
+        at,
+        ask: &ask,
+        node,
+        proxy,
+        sticks,
+        timeout: within,
+        sends_deadline: tells_server,
+    };
     let outcome = match library {
         None => {
             let (made, answered) = tries.run(state, channels).await;
-            let outcome = workload::outcome(&ask, answered.map_err(|broken| broken.error()));
-            attempts::after(made, &ask, outcome)
+            let outcome = workload::decode_outcome(&ask, answered.map_err(|broken| broken.error()));
+            retries::final_outcome(made, &ask, outcome)
         }
-        Some(library) => library::ask(library, &ask, within).await,
+        Some(library) => library::run_op(library, &ask, within).await,
     };
     let (end, revision) = outcome.end();
-    let answer = What::Answer { op: at, client: number, end, revision };
-    state.tell(answer, || format!("{outcome:?}"));
-    client.learn(&ask, &outcome);
+    let response = EventKind::Answer { op: at, client: number, end, revision };
+    state.record_with_detail(response, || format!("{outcome:?}"));
+    client.observe(&ask, &outcome);
     let op = &mut state.ops.borrow_mut()[at];
     op.outcome = outcome;
-    op.returned = Some(state.moment());
+    op.returned = Some(state.timestamp());
 }
 
 /// The attempts of one call.
-struct Tries<'a> {
+struct RetryLoop<'a> {
     /// The operation's index in the history.
     at: usize,
-    ask: &'a Ask,
+    ask: &'a OpRequest,
     /// The member to try first. With `sticks`, the only one.
     node: usize,
     /// The proxy to call instead.
     proxy: Option<usize>,
     sticks: bool,
-    within: Duration,
-    tells_server: bool,
+    timeout: Duration,
+    sends_deadline: bool,
 }
 
-impl Tries<'_> {
+impl RetryLoop<'_> {
     /// Returns the number of attempts and the result of the last.
-    async fn run(self, state: &State, channels: &mut Channels) -> (usize, Result<Bytes, Broken>) {
+    async fn run(
+        self,
+        state: &State,
+        channels: &mut Channels,
+    ) -> (usize, Result<Bytes, CallError>) {
         let (began, mut node, mut made, mut turns) = (Instant::now(), self.node, 0, 0);
         let (method, body) = workload::encode(self.ask);
         let mut next = || {
             turns += 1;
-            if self.sticks { self.node } else { state.member(self.node + turns) }
+            if self.sticks { self.node } else { state.pick_member(self.node + turns) }
         };
         loop {
-            let left = self.within.saturating_sub(began.elapsed());
+            let left = self.timeout.saturating_sub(began.elapsed());
             let place = self.proxy.unwrap_or(node);
-            let Some((channel, incarnation)) = reach(state, channels, place, left).await else {
-                if began.elapsed() >= self.within {
-                    return (made, Err(Broken::Silence));
+            let Some((channel, incarnation)) = connect(state, channels, place, left).await else {
+                if began.elapsed() >= self.timeout {
+                    return (made, Err(CallError::Silence));
                 }
-                pause(attempts::PAUSE_US).await;
+                pause(retries::BACKOFF_US).await;
                 node = next();
                 continue;
             };
@@ -171,19 +185,19 @@ impl Tries<'_> {
                 let op = &mut state.ops.borrow_mut()[self.at];
                 (op.node, op.incarnation) = (node, incarnation);
             }
-            let left = self.within.saturating_sub(began.elapsed());
-            let answered = channel.call(method, body.clone(), left, self.tells_server).await;
+            let left = self.timeout.saturating_sub(began.elapsed());
+            let answered = channel.call(method, body.clone(), left, self.sends_deadline).await;
             let Err(broken) = &answered else { return (made, answered) };
-            if matches!(broken, Broken::Silence | Broken::Untouched) {
+            if matches!(broken, CallError::Silence | CallError::Untouched) {
                 channels.remove(&place);
             }
-            let is_over = began.elapsed() >= self.within || made >= attempts::ATTEMPTS_MAX;
-            let repeats = matches!(broken, Broken::Untouched)
-                || attempts::repeats(self.ask, &broken.failed());
+            let is_over = began.elapsed() >= self.timeout || made >= retries::ATTEMPTS_MAX;
+            let repeats = matches!(broken, CallError::Untouched)
+                || retries::should_retry(self.ask, &broken.to_attempt_error());
             if is_over || !repeats {
                 return (made, answered);
             }
-            pause(attempts::pause_us(made, state.options.nodes).max(NO_THINK_US)).await;
+            pause(retries::backoff_us(made, state.options.nodes).max(NO_THINK_US)).await;
             node = next();
         }
     }

@@ -7,20 +7,20 @@ use super::{recordings, users};
 use crate::rng::Rng;
 
 /// Log entries that members retain in runs where one of them must need a snapshot.
-const SHORT_LOG: u64 = 20;
+const SHORT_LOG_ENTRIES: u64 = 20;
 /// Heartbeat interval during a long idle period, in milliseconds. It leaves less to simulate.
-const UNHURRIED_TICK_MS: u64 = 500;
+const IDLE_TICK_MS: u64 = 500;
 
 /// The command line of a member.
-pub fn of(state: &State, host: usize) -> Vec<String> {
+pub fn for_member(state: &State, host: usize) -> Vec<String> {
     let options = &state.options;
     let is_founder = host < options.nodes;
     let known = state.membership.borrow();
-    let belongs = |n: &usize| if is_founder { *n < options.nodes } else { known.has(*n) };
+    let belongs = |n: &usize| if is_founder { *n < options.nodes } else { known.has_member_on(*n) };
     let members = (0..options.machines()).filter(belongs);
     let members = members.map(|n| format!("n{}={}", n + 1, peer_url(n)));
-    let own = Own::of(state, host);
-    let tick_ms = if state.is_unhurried.get() { UNHURRIED_TICK_MS } else { options.tick_ms };
+    let own = MemberFlags::for_member(state, host);
+    let tick_ms = if state.is_unhurried.get() { IDLE_TICK_MS } else { options.tick_ms };
     let flags = [
         ("name", format!("n{}", host + 1)),
         ("data-dir", format!("n{}.norn", host + 1)),
@@ -38,7 +38,7 @@ pub fn of(state: &State, host: usize) -> Vec<String> {
         ("snapshot-catchup-entries", own.catch_up_entries.to_string()),
         ("watch-progress-notify-interval", format!("{}ms", own.watch_progress_ms)),
         ("strict-reconfig-check", own.strict_reconfig.to_string()),
-        ("feature-gates", own.gates(options.setting.compares_data)),
+        ("feature-gates", own.feature_gates(options.setting.compares_data)),
     ];
     let mut args: Vec<String> =
         flags.map(|(name, value)| format!("--{name}={value}")).into_iter().collect();
@@ -66,7 +66,7 @@ pub fn of(state: &State, host: usize) -> Vec<String> {
 }
 
 /// Flags that may differ between members. Election timing must not, in etcd as in Norn.
-struct Own {
+struct MemberFlags {
     pre_vote: bool,
     snapshot_count: u64,
     catch_up_entries: u64,
@@ -75,26 +75,26 @@ struct Own {
     lease_checkpoint: bool,
 }
 
-impl Own {
-    fn gates(&self, compares_data: bool) -> String {
+impl MemberFlags {
+    fn feature_gates(&self, compares_data: bool) -> String {
         let checks =
             format!("CompactHashCheck={compares_data},InitialCorruptCheck={compares_data}");
         format!("LeaseCheckpoint={},{checks}", self.lease_checkpoint)
     }
 
-    fn of(state: &State, host: usize) -> Own {
-        let mut own = Own::drawn(state, host);
-        if state.options.misses_much() || state.options.setting.has_recorder {
-            own.snapshot_count = own.snapshot_count.min(SHORT_LOG);
-            own.catch_up_entries = own.catch_up_entries.min(SHORT_LOG);
+    fn for_member(state: &State, host: usize) -> MemberFlags {
+        let mut own = MemberFlags::draw(state, host);
+        if state.options.has_snapshot_catch_up() || state.options.setting.has_recorder {
+            own.snapshot_count = own.snapshot_count.min(SHORT_LOG_ENTRIES);
+            own.catch_up_entries = own.catch_up_entries.min(SHORT_LOG_ENTRIES);
         }
         own
     }
 
-    fn drawn(state: &State, host: usize) -> Own {
+    fn draw(state: &State, host: usize) -> MemberFlags {
         let options = &state.options;
         if !options.hardships.has_mixed_flags {
-            return Own {
+            return MemberFlags {
                 pre_vote: options.pre_vote,
                 snapshot_count: options.snapshot_count,
                 catch_up_entries: options.catch_up_entries,
@@ -106,13 +106,13 @@ impl Own {
         // As in a rolling reconfiguration, every start gets its own flags.
         let life = state.members.borrow()[host].incarnation;
         let mut rng = Rng::new(options.seed ^ 0x466c_6167_7300 ^ ((host as u64) << 48 | life));
-        Own {
-            pre_vote: rng.permille(500),
+        MemberFlags {
+            pre_vote: rng.chance_permille(500),
             snapshot_count: *rng.pick(&[10, 60, options.snapshot_count]),
             catch_up_entries: *rng.pick(&[10, 100, options.catch_up_entries]),
             watch_progress_ms: *rng.pick(&[200, 2_000, options.watch_progress_ms]),
-            strict_reconfig: rng.permille(300),
-            lease_checkpoint: rng.permille(500),
+            strict_reconfig: rng.chance_permille(300),
+            lease_checkpoint: rng.chance_permille(500),
         }
     }
 }

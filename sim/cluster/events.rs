@@ -10,7 +10,7 @@ use super::state::{Event, State};
 use crate::rng::Rng;
 
 /// Advances time until `until_us` or a failure, handling the machines' events meanwhile.
-pub async fn pass(state: &Rc<State>, rng: &mut Rng, until_us: u64) {
+pub async fn run_until(state: &Rc<State>, rng: &mut Rng, until_us: u64) {
     loop {
         let events = std::mem::take(&mut *state.events.borrow_mut());
         for event in events {
@@ -19,14 +19,16 @@ pub async fn pass(state: &Rc<State>, rng: &mut Rng, until_us: u64) {
                     if state.members.borrow()[host].incarnation == incarnation
                         && world::is_running(host)
                     {
-                        members::ended(state, rng, host, how);
+                        members::on_exit(state, rng, host, how);
                     }
                 }
-                Event::CrashPoint { host, point } => members::crash_point(state, rng, host, point),
-                Event::Elected { host } => members::elected(state, host),
+                Event::CrashPoint { host, point } => {
+                    members::on_crash_point(state, rng, host, point)
+                }
+                Event::Elected { host } => members::on_elected(state, host),
                 Event::Joined { host } => members::start_later(host, 100_000),
-                Event::SendsDatabase { from, to } => members::interrupt(state, from, to),
-                Event::Moment { fault } => members::moment(state, rng, fault),
+                Event::SendsDatabase { from, to } => members::maybe_break_snapshot(state, from, to),
+                Event::Moment { fault } => members::inject_triggered(state, rng, fault),
             }
         }
         // This also frees finished tasks.

@@ -1,9 +1,9 @@
 //! The faults of the cluster tier: those of the core tier, plus those that need whole machines.
 
-use crate::planning::fault::{self, Fault, Kind};
-use crate::planning::less::Less;
+use crate::planning::fault::{self, Fault, FaultKind};
 use crate::planning::options::Options;
 use crate::planning::profile::Profile;
+use crate::planning::reductions::Reductions;
 use crate::rng::Rng;
 
 /// Bandwidths of a throttled link in bytes per second, from a bad mobile connection to a busy link
@@ -13,7 +13,7 @@ const RATES: [u64; 3] = [20_000, 200_000, 2_000_000];
 const SET_BACK_US: u64 = 5_000_000;
 
 #[derive(Clone, Copy, Debug)]
-pub enum Strike {
+pub enum ClusterFault {
     Shared(Fault),
     /// All connections between two machines are reset.
     Sever {
@@ -75,68 +75,72 @@ pub enum Strike {
     },
 }
 
-impl Strike {
-    pub fn kind(&self) -> Kind {
+impl ClusterFault {
+    pub fn kind(&self) -> FaultKind {
         match self {
-            Strike::Shared(fault) => fault.kind(),
-            Strike::Sever { .. } => Kind::Sever,
-            Strike::Deaf { .. } => Kind::Deaf,
-            Strike::Jump { .. } => Kind::Jump,
-            Strike::Drift { .. } => Kind::Drift,
-            Strike::Nonsense { .. } => Kind::Nonsense,
-            Strike::Rolling { .. } => Kind::Rolling,
-            Strike::LongPause { .. } => Kind::LongPause,
-            Strike::SlowLinks { .. } => Kind::SlowLinks,
-            Strike::NarrowLinks { .. } => Kind::NarrowLinks,
-            Strike::SetBack { .. } => Kind::SetBack,
-            Strike::SlowTurns { .. } => Kind::SlowTurns,
+            ClusterFault::Shared(fault) => fault.kind(),
+            ClusterFault::Sever { .. } => FaultKind::Sever,
+            ClusterFault::Deaf { .. } => FaultKind::Deaf,
+            ClusterFault::Jump { .. } => FaultKind::Jump,
+            ClusterFault::Drift { .. } => FaultKind::Drift,
+            ClusterFault::Nonsense { .. } => FaultKind::Nonsense,
+            ClusterFault::Rolling { .. } => FaultKind::Rolling,
+            ClusterFault::LongPause { .. } => FaultKind::LongPause,
+            ClusterFault::SlowLinks { .. } => FaultKind::SlowLinks,
+            ClusterFault::NarrowLinks { .. } => FaultKind::NarrowLinks,
+            ClusterFault::SetBack { .. } => FaultKind::SetBack,
+            ClusterFault::SlowTurns { .. } => FaultKind::SlowTurns,
         }
     }
 
     /// The member that it affects, if there is one.
     pub fn node(&self) -> Option<usize> {
         match *self {
-            Strike::Shared(fault) => fault.node(),
-            Strike::Sever { a, .. } => Some(a),
-            Strike::Deaf { .. }
-            | Strike::Rolling { .. }
-            | Strike::SlowLinks { .. }
-            | Strike::NarrowLinks { .. } => None,
-            Strike::Nonsense { from, .. } => Some(from),
-            Strike::Jump { node, .. }
-            | Strike::Drift { node, .. }
-            | Strike::SetBack { node, .. }
-            | Strike::SlowTurns { node, .. }
-            | Strike::LongPause { node, .. } => Some(node),
+            ClusterFault::Shared(fault) => fault.node(),
+            ClusterFault::Sever { a, .. } => Some(a),
+            ClusterFault::Deaf { .. }
+            | ClusterFault::Rolling { .. }
+            | ClusterFault::SlowLinks { .. }
+            | ClusterFault::NarrowLinks { .. } => None,
+            ClusterFault::Nonsense { from, .. } => Some(from),
+            ClusterFault::Jump { node, .. }
+            | ClusterFault::Drift { node, .. }
+            | ClusterFault::SetBack { node, .. }
+            | ClusterFault::SlowTurns { node, .. }
+            | ClusterFault::LongPause { node, .. } => Some(node),
         }
     }
 }
 
 /// Draws the run's fault schedule, in time order. Also returns how many faults were drawn before
 /// shrinking.
-pub fn draw(options: &Options, shared: &mut Rng, own: &mut Rng) -> (Vec<(u64, Strike)>, usize) {
-    let whole = options.drawn();
-    let mut list = all(&whole, shared, own);
-    for (_, strike) in &mut list {
+pub fn draw(
+    options: &Options,
+    shared: &mut Rng,
+    own: &mut Rng,
+) -> (Vec<(u64, ClusterFault)>, usize) {
+    let whole = options.unreduced();
+    let mut list = draw_all(&whole, shared, own);
+    for (_, fault) in &mut list {
         // Client machines are numbered after the members'.
-        if let Strike::Sever { b, .. } = strike
+        if let ClusterFault::Sever { b, .. } = fault
             && *b >= whole.nodes
         {
             *b = *b - whole.nodes + options.nodes;
         }
     }
     let count = list.len();
-    (Less::kept(options, list, Strike::node), count)
+    (Reductions::filter_faults(options, list, ClusterFault::node), count)
 }
 
-fn all(options: &Options, shared: &mut Rng, own: &mut Rng) -> Vec<(u64, Strike)> {
+fn draw_all(options: &Options, shared: &mut Rng, own: &mut Rng) -> Vec<(u64, ClusterFault)> {
     // This tier has only one kind of bad disk, and only one build to run.
     let drawn = fault::draw(options, shared).into_iter();
-    let drawn = drawn.filter(|(_, fault)| fault.kind().is_of(true));
-    let mut list: Vec<_> = drawn.map(|(at, fault)| (at, Strike::Shared(fault))).collect();
+    let drawn = drawn.filter(|(_, fault)| fault.kind().occurs_in_tier(true));
+    let mut list: Vec<_> = drawn.map(|(at, fault)| (at, ClusterFault::Shared(fault))).collect();
     let (nodes, clients) = (options.nodes as u64, options.clients as u64);
     let is_calm = options.partition_every_us == 0 && options.loss_permille == 0;
-    let mut every = |mean: u64, rng: &mut Rng, make: &mut dyn FnMut(&mut Rng) -> Strike| {
+    let mut every = |mean: u64, rng: &mut Rng, make: &mut dyn FnMut(&mut Rng) -> ClusterFault| {
         if mean == 0 {
             return;
         }
@@ -152,67 +156,67 @@ fn all(options: &Options, shared: &mut Rng, own: &mut Rng) -> Vec<(u64, Strike)>
     // Streams do not lose single messages, so the core tier's loss rate becomes a rate of
     // connection resets.
     let sever = 200_000_000_u64.checked_div(options.loss_permille).unwrap_or(0);
-    every(sever.min(8_000_000), own, &mut |rng| Strike::Sever {
+    every(sever.min(8_000_000), own, &mut |rng| ClusterFault::Sever {
         a: rng.below(nodes) as usize,
         b: rng.below(nodes + clients) as usize,
     });
     let deaf = if is_calm { 0 } else { 3_000_000 };
-    every(deaf, own, &mut |rng| Strike::Deaf {
+    every(deaf, own, &mut |rng| ClusterFault::Deaf {
         client: rng.below(clients) as usize,
         draw: rng.next(),
-        for_us: rng.heavy(700_000),
+        for_us: rng.heavy_tailed(700_000),
     });
     let off = if options.drift_ppm == 0 { 0 } else { 4_000_000 };
     // A jump of the leader's clock may expire a lease early, which no client can detect.
     let jump = if options.profile == Profile::Client { 0 } else { off };
-    every(jump, own, &mut |rng| Strike::Jump {
+    every(jump, own, &mut |rng| ClusterFault::Jump {
         node: rng.below(nodes) as usize,
-        by_us: rng.heavy(500_000),
+        by_us: rng.heavy_tailed(500_000),
     });
-    every(off, own, &mut |rng| Strike::Drift {
+    every(off, own, &mut |rng| ClusterFault::Drift {
         node: rng.below(nodes) as usize,
         ppm: rng.below(2 * options.drift_ppm + 1).cast_signed() - options.drift_ppm.cast_signed(),
     });
-    hardships(options, &mut every);
+    draw_extra_faults(options, &mut every);
     list.sort_by_key(|(at, _)| *at);
     list
 }
 
-type Every<'a> = &'a mut dyn FnMut(u64, &mut Rng, &mut dyn FnMut(&mut Rng) -> Strike);
+type Scheduler<'a> = &'a mut dyn FnMut(u64, &mut Rng, &mut dyn FnMut(&mut Rng) -> ClusterFault);
 
 /// Uses a separate RNG, so that these faults do not change the other draws of a seed.
-fn hardships(options: &Options, every: Every<'_>) {
+fn draw_extra_faults(options: &Options, every: Scheduler<'_>) {
     let (hardships, nodes) = (&options.hardships, options.nodes as u64);
     let mut rng = Rng::new(options.seed ^ 0x4e6f_6e73_656e);
     every(hardships.nonsense_every_us, &mut rng, &mut |rng| {
         let from = rng.below(nodes);
         let to = (from + rng.between(1, nodes.max(2) - 1)) % nodes;
-        Strike::Nonsense { from: from as usize, to: to as usize, draw: rng.next() }
+        ClusterFault::Nonsense { from: from as usize, to: to as usize, draw: rng.next() }
     });
-    every(hardships.rolling_every_us, &mut rng, &mut |rng| Strike::Rolling {
+    every(hardships.rolling_every_us, &mut rng, &mut |rng| ClusterFault::Rolling {
         rest_us: rng.between(10_000, 800_000),
     });
-    every(hardships.long_pause_every_us, &mut rng, &mut |rng| Strike::LongPause {
+    every(hardships.long_pause_every_us, &mut rng, &mut |rng| ClusterFault::LongPause {
         node: rng.below(nodes) as usize,
         for_us: rng.between(2_000_000, 12_000_000),
     });
-    every(hardships.slow_links_every_us, &mut rng, &mut |rng| Strike::SlowLinks {
+    every(hardships.slow_links_every_us, &mut rng, &mut |rng| ClusterFault::SlowLinks {
         draw: rng.next(),
         by_us: rng.between(20_000, 600_000),
-        for_us: rng.heavy(1_500_000),
+        for_us: rng.heavy_tailed(1_500_000),
     });
-    every(hardships.narrow_links_every_us, &mut rng, &mut |rng| Strike::NarrowLinks {
+    every(hardships.narrow_links_every_us, &mut rng, &mut |rng| ClusterFault::NarrowLinks {
         draw: rng.next(),
         rate: *rng.pick(&RATES),
-        for_us: rng.heavy(1_500_000),
+        for_us: rng.heavy_tailed(1_500_000),
     });
-    every(hardships.set_back_every_us, &mut rng, &mut |rng| Strike::SetBack {
+    every(hardships.set_back_every_us, &mut rng, &mut |rng| ClusterFault::SetBack {
         node: rng.below(nodes) as usize,
-        by_us: rng.heavy(SET_BACK_US),
+        by_us: rng.heavy_tailed(SET_BACK_US),
     });
-    every(hardships.slow_turns_every_us, &mut rng, &mut |rng| Strike::SlowTurns {
+    every(hardships.slow_turns_every_us, &mut rng, &mut |rng| ClusterFault::SlowTurns {
         node: rng.below(nodes) as usize,
         turn_us: rng.between(500, 30_000),
-        for_us: rng.heavy(1_500_000),
+        for_us: rng.heavy_tailed(1_500_000),
     });
 }

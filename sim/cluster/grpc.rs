@@ -27,15 +27,15 @@ use norn_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use norn_proto::etcdserverpb::watch_client::WatchClient;
 use norn_server::runtime::net::{Stream, address};
 use norn_server::runtime::time::timeout;
-use norn_server::tls::Wire;
+use norn_server::tls::MaybeTlsStream;
 use prost::Message;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Status, Streaming};
 
 use super::credentials::{PASSWORD, ROOT};
-use super::state::under_way;
-use crate::workload::attempts::Failed;
+use super::state::try_state;
+use crate::workload::retries::AttemptError;
 
 pub const CLIENT_PORT: u16 = 2379;
 /// `h2`'s limit on unread small frames. By default it closes the connection after about 200, and a
@@ -44,7 +44,7 @@ const SMALL_FRAMES_COST_MAX: usize = 64 << 20;
 
 /// Why a call failed.
 #[derive(Clone, Debug)]
-pub enum Broken {
+pub enum CallError {
     /// The server returned an error status with this message.
     Status(String),
     /// The server reset the stream without a status.
@@ -55,31 +55,31 @@ pub enum Broken {
     Silence,
 }
 
-impl From<&h2::Error> for Broken {
+impl From<&h2::Error> for CallError {
     /// As in grpc-go: a stream that is refused, or that a `GOAWAY` excludes, was not processed.
-    fn from(error: &h2::Error) -> Broken {
+    fn from(error: &h2::Error) -> CallError {
         let (is_theirs, reason) = (error.is_remote(), error.reason());
         match reason {
-            Some(Reason::REFUSED_STREAM) if is_theirs => Broken::Untouched,
-            Some(Reason::CANCEL) if is_theirs && error.is_reset() => Broken::Canceled,
-            Some(Reason::NO_ERROR) if is_theirs && error.is_go_away() => Broken::Untouched,
-            _ => Broken::Silence,
+            Some(Reason::REFUSED_STREAM) if is_theirs => CallError::Untouched,
+            Some(Reason::CANCEL) if is_theirs && error.is_reset() => CallError::Canceled,
+            Some(Reason::NO_ERROR) if is_theirs && error.is_go_away() => CallError::Untouched,
+            _ => CallError::Silence,
         }
     }
 }
 
-impl From<h2::Error> for Broken {
-    fn from(error: h2::Error) -> Broken {
-        Broken::from(&error)
+impl From<h2::Error> for CallError {
+    fn from(error: h2::Error) -> CallError {
+        CallError::from(&error)
     }
 }
 
-impl From<Status> for Broken {
+impl From<Status> for CallError {
     /// A status with a source error was produced on the client side.
-    fn from(status: Status) -> Broken {
+    fn from(status: Status) -> CallError {
         let mut cause = status.source();
         if cause.is_none() {
-            return Broken::Status(status.message().to_owned());
+            return CallError::Status(status.message().to_owned());
         }
         while let Some(error) = cause {
             if let Some(error) = error.downcast_ref::<h2::Error>() {
@@ -87,36 +87,36 @@ impl From<Status> for Broken {
             }
             cause = error.source();
         }
-        Broken::Silence
+        CallError::Silence
     }
 }
 
-impl Broken {
+impl CallError {
     /// The node's error, if the status carries one. Otherwise a timeout.
     pub fn error(&self) -> Error {
-        let Broken::Status(text) = self else { return Error::Timeout };
+        let CallError::Status(text) = self else { return Error::Timeout };
         let known = Error::FIXED.iter().find(|error| error.to_string() == *text);
         known.cloned().unwrap_or(Error::Timeout)
     }
 
     /// Whether the server timed the request out, so that its outcome is unknown.
     pub fn is_timeout(&self) -> bool {
-        matches!(self, Broken::Status(text) if text.contains("request timed out"))
+        matches!(self, CallError::Status(text) if text.contains("request timed out"))
     }
 
     /// Whether the request was rejected because of its token, and so had no effect.
-    fn wants_token(&self) -> bool {
+    fn needs_new_token(&self) -> bool {
         let refusals = [Error::InvalidAuthToken, Error::UserEmpty, Error::AuthOldRevision];
-        matches!(self, Broken::Status(_)) && refusals.contains(&self.error())
+        matches!(self, CallError::Status(_)) && refusals.contains(&self.error())
     }
 
     /// Classifies the error for the client's retry rules.
-    pub fn failed(&self) -> Failed {
+    pub fn to_attempt_error(&self) -> AttemptError {
         match self {
-            Broken::Status(_) => Failed::Said(self.error()),
+            CallError::Status(_) => AttemptError::Said(self.error()),
             // The only error with this code.
-            Broken::Canceled => Failed::Said(Error::WatchCanceled),
-            Broken::Untouched | Broken::Silence => Failed::Broken,
+            CallError::Canceled => AttemptError::Said(Error::WatchCanceled),
+            CallError::Untouched | CallError::Silence => AttemptError::Broken,
         }
     }
 }
@@ -127,22 +127,22 @@ pub struct Channel {
     sender: SendRequest<Bytes>,
     /// The caller's auth token, if the members require one.
     token: Rc<RefCell<Option<HeaderValue>>>,
-    shows_tokens: bool,
+    uses_tokens: bool,
 }
 
 impl Channel {
     /// # Errors
     /// The member is unreachable.
-    pub async fn open(host: usize, within: Duration) -> Result<Channel, Broken> {
+    pub async fn open(host: usize, timeout_after: Duration) -> Result<Channel, CallError> {
         let opened = async {
             let address = address(host).to_string();
             let target = format!("{address}:{CLIENT_PORT}");
-            let stream = Stream::connect(&target).await.map_err(|_| Broken::Silence)?;
-            let state = under_way();
+            let stream = Stream::connect(&target).await.map_err(|_| CallError::Silence)?;
+            let state = try_state();
             let wire = match state.as_ref().and_then(|state| state.dialling.as_ref()) {
-                None => Wire::plain(stream),
+                None => MaybeTlsStream::plain(stream),
                 Some(dialling) => {
-                    dialling.shake(&address, stream).await.map_err(|_| Broken::Silence)?
+                    dialling.connect(&address, stream).await.map_err(|_| CallError::Silence)?
                 }
             };
             let (sender, connection) = h2::client::Builder::new()
@@ -153,23 +153,23 @@ impl Channel {
                 // Users of the connection see the error themselves.
                 let _ = connection.await;
             });
-            let shows_tokens = state.is_some_and(|state| state.shows_tokens());
-            let channel = Channel { sender, token: Rc::default(), shows_tokens };
-            if channel.shows_tokens {
+            let shows_tokens = state.is_some_and(|state| state.uses_tokens());
+            let channel = Channel { sender, token: Rc::default(), uses_tokens: shows_tokens };
+            if channel.uses_tokens {
                 channel.renew_token().await?;
             }
             Ok(channel)
         };
-        timeout(within, opened).await.map_err(|_| Broken::Silence)?
+        timeout(timeout_after, opened).await.map_err(|_| CallError::Silence)?
     }
 
-    async fn renew_token(&self) -> Result<(), Broken> {
+    async fn renew_token(&self) -> Result<(), CallError> {
         self.token.replace(None);
         let request = pb::AuthenticateRequest { name: ROOT.into(), password: PASSWORD.into() };
         let mut client = AuthClient::with_origin(self.clone(), origin());
-        match client.authenticate(request).await.map_err(Broken::from) {
-            Ok(answer) => {
-                let token = HeaderValue::from_str(&answer.into_inner().token);
+        match client.authenticate(request).await.map_err(CallError::from) {
+            Ok(response) => {
+                let token = HeaderValue::from_str(&response.into_inner().token);
                 self.token.replace(Some(token.expect("a token is plain text")));
                 Ok(())
             }
@@ -188,20 +188,21 @@ impl Channel {
         &self,
         method: Method,
         body: Bytes,
-        within: Duration,
-        tells_server: bool,
-    ) -> Result<Bytes, Broken> {
+        timeout_after: Duration,
+        sends_deadline: bool,
+    ) -> Result<Bytes, CallError> {
         let answered = async {
-            let answer = self.call_once(method, body.clone(), within, tells_server).await;
-            match answer {
-                Err(broken) if self.shows_tokens && broken.wants_token() => {
+            let response =
+                self.call_once(method, body.clone(), timeout_after, sends_deadline).await;
+            match response {
+                Err(broken) if self.uses_tokens && broken.needs_new_token() => {
                     self.renew_token().await?;
-                    self.call_once(method, body, within, tells_server).await
+                    self.call_once(method, body, timeout_after, sends_deadline).await
                 }
-                answer => answer,
+                response => response,
             }
         };
-        timeout(within, answered).await.map_err(|_| Broken::Silence)?
+        timeout(timeout_after, answered).await.map_err(|_| CallError::Silence)?
     }
 
     async fn call_once(
@@ -210,7 +211,7 @@ impl Channel {
         body: Bytes,
         within: Duration,
         tells_server: bool,
-    ) -> Result<Bytes, Broken> {
+    ) -> Result<Bytes, CallError> {
         macro_rules! ask {
             ($client:ident, $call:ident) => {{
                 let message = Message::decode(body).expect("a valid request");
@@ -249,13 +250,14 @@ impl Channel {
     }
 
     /// Makes a keep-alive call with a single request.
-    async fn keep_alive(&self, body: Bytes) -> Result<Bytes, Broken> {
+    async fn keep_alive(&self, body: Bytes) -> Result<Bytes, CallError> {
         let message = pb::LeaseKeepAliveRequest::decode(body).expect("a valid request");
         let mut client = LeaseClient::with_origin(self.clone(), origin());
-        let mut answers = client.lease_keep_alive(tokio_stream::once(message)).await?.into_inner();
-        match (answers.message().await?, answers.message().await?) {
-            (Some(answer), None) => Ok(answer.encode_to_vec().into()),
-            _ => Err(Broken::Silence),
+        let mut responses =
+            client.lease_keep_alive(tokio_stream::once(message)).await?.into_inner();
+        match (responses.message().await?, responses.message().await?) {
+            (Some(response), None) => Ok(response.encode_to_vec().into()),
+            _ => Err(CallError::Silence),
         }
     }
 
@@ -264,8 +266,8 @@ impl Channel {
     }
 
     /// Creates a watch stream, which opens on the first receive.
-    pub fn watch(&self) -> Watch {
-        let (questions, receiver) = unbounded_channel();
+    pub fn watch(&self) -> WatchStream {
+        let (requests, receiver) = unbounded_channel();
         let client = WatchClient::with_origin(self.clone(), origin());
         let mut client = client.max_decoding_message_size(usize::MAX);
         let opening = async move {
@@ -274,7 +276,7 @@ impl Channel {
                 .await
                 .map(tonic::Response::into_inner)
         };
-        Watch { questions, answers: Answers::Opening(Box::pin(opening)) }
+        WatchStream { requests, responses: ResponseState::Opening(Box::pin(opening)) }
     }
 }
 
@@ -283,9 +285,9 @@ pub fn origin() -> Uri {
 }
 
 impl tower_service::Service<Request<tonic::body::Body>> for Channel {
-    type Response = Response<Answer>;
+    type Response = Response<ResponseBody>;
     type Error = h2::Error;
-    type Future = Pin<Box<dyn Future<Output = Result<Response<Answer>, h2::Error>>>>;
+    type Future = Pin<Box<dyn Future<Output = Result<Response<ResponseBody>, h2::Error>>>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), h2::Error>> {
         Poll::Ready(Ok(()))
@@ -298,14 +300,17 @@ impl tower_service::Service<Request<tonic::body::Body>> for Channel {
             head.headers.extend(token.map(|token| (AUTHORIZATION, token)));
             let mut sender = sender.ready().await?;
             let (response, out) = sender.send_request(Request::from_parts(head, ()), false)?;
-            spawn_local(say(body, out));
-            Ok(response.await?.map(|body| Answer { body, is_over: false }))
+            spawn_local(send_body(body, out));
+            Ok(response.await?.map(|body| ResponseBody { body, is_done: false }))
         })
     }
 }
 
 /// Sends the whole request body. A broken connection is reported by the response half.
-async fn say(mut body: tonic::body::Body, mut out: SendStream<Bytes>) -> Result<(), h2::Error> {
+async fn send_body(
+    mut body: tonic::body::Body,
+    mut out: SendStream<Bytes>,
+) -> Result<(), h2::Error> {
     while let Some(Ok(frame)) = body.frame().await {
         if let Ok(data) = frame.into_data() {
             out.send_data(data, false)?;
@@ -315,12 +320,12 @@ async fn say(mut body: tonic::body::Body, mut out: SendStream<Bytes>) -> Result<
 }
 
 /// The body of a gRPC response.
-pub struct Answer {
+pub struct ResponseBody {
     body: RecvStream,
-    is_over: bool,
+    is_done: bool,
 }
 
-impl Body for Answer {
+impl Body for ResponseBody {
     type Data = Bytes;
     type Error = h2::Error;
 
@@ -328,7 +333,7 @@ impl Body for Answer {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
-        if self.is_over {
+        if self.is_done {
             return Poll::Ready(None);
         }
         if let Some(data) = ready!(self.body.poll_data(cx)) {
@@ -337,43 +342,43 @@ impl Body for Answer {
             return Poll::Ready(Some(Ok(Frame::data(data))));
         }
         let trailers = ready!(self.body.poll_trailers(cx))?;
-        self.is_over = true;
+        self.is_done = true;
         Poll::Ready(trailers.map(|trailers| Ok(Frame::trailers(trailers))))
     }
 }
 
 /// A bidirectional watch stream.
-pub struct Watch {
-    questions: UnboundedSender<pb::WatchRequest>,
-    answers: Answers,
+pub struct WatchStream {
+    requests: UnboundedSender<pb::WatchRequest>,
+    responses: ResponseState,
 }
 
-type Opened = Result<Streaming<pb::WatchResponse>, Status>;
+type OpenResult = Result<Streaming<pb::WatchResponse>, Status>;
 
-enum Answers {
-    Opening(Pin<Box<dyn Future<Output = Opened>>>),
+enum ResponseState {
+    Opening(Pin<Box<dyn Future<Output = OpenResult>>>),
     Open(Box<Streaming<pb::WatchResponse>>),
 }
 
-impl Watch {
+impl WatchStream {
     /// # Errors
     /// The stream is closed.
-    pub fn say(&self, message: &Bytes) -> Result<(), Broken> {
+    pub fn send(&self, message: &Bytes) -> Result<(), CallError> {
         let message = pb::WatchRequest::decode(message.clone()).expect("a valid watch request");
-        self.questions.send(message).map_err(|_| Broken::Silence)
+        self.requests.send(message).map_err(|_| CallError::Silence)
     }
 
     /// Receives the next response, or `None` if the server ended the stream with status OK.
     ///
     /// # Errors
     /// The server ended it with another status, or the connection broke.
-    pub async fn hear(&mut self) -> Result<Option<pb::WatchResponse>, Broken> {
-        if let Answers::Opening(opening) = &mut self.answers {
-            self.answers = Answers::Open(Box::new(opening.await?));
+    pub async fn recv(&mut self) -> Result<Option<pb::WatchResponse>, CallError> {
+        if let ResponseState::Opening(opening) = &mut self.responses {
+            self.responses = ResponseState::Open(Box::new(opening.await?));
         }
-        match &mut self.answers {
-            Answers::Open(answers) => Ok(answers.message().await?),
-            Answers::Opening(_) => unreachable!("opened above"),
+        match &mut self.responses {
+            ResponseState::Open(responses) => Ok(responses.message().await?),
+            ResponseState::Opening(_) => unreachable!("opened above"),
         }
     }
 }

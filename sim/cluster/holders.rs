@@ -6,15 +6,15 @@ use crate::tracing::history::Failure;
 
 /// Lock holders and elected leaders that have not been notified of a loss.
 #[derive(Default)]
-pub struct Holders {
+pub struct LockHolders {
     /// Per lock: the holder's machine and fencing token.
     held: BTreeMap<u64, (usize, i64)>,
     highest: BTreeMap<u64, i64>,
     pub taken: u64,
 }
 
-impl Holders {
-    pub fn take(&mut self, lock: u64, holder: usize, fence: i64) -> Result<(), Failure> {
+impl LockHolders {
+    pub fn acquire(&mut self, lock: u64, holder: usize, fence: i64) -> Result<(), Failure> {
         self.taken += 1;
         let highest = self.highest.insert(lock, fence).unwrap_or(0);
         if fence <= highest {
@@ -30,7 +30,7 @@ impl Holders {
         Ok(())
     }
 
-    pub fn leave(&mut self, lock: u64, holder: usize) {
+    pub fn release(&mut self, lock: u64, holder: usize) {
         if self.held.get(&lock).is_some_and(|(there, _)| *there == holder) {
             self.held.remove(&lock);
         }

@@ -20,11 +20,11 @@ pub async fn post(host: usize, path: &str, token: &str, body: &Value) -> io::Res
         body.len()
     );
     stream.write_all((head + &body).as_bytes()).await?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await?;
-    let (head, body) = answer.split_once("\r\n\r\n").ok_or(io::ErrorKind::UnexpectedEof)?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await?;
+    let (head, body) = response.split_once("\r\n\r\n").ok_or(io::ErrorKind::UnexpectedEof)?;
     if !head.starts_with("HTTP/1.1 200") {
-        return Err(io::Error::other(answer));
+        return Err(io::Error::other(response));
     }
     Ok(serde_json::from_str(body)?)
 }

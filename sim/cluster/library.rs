@@ -12,7 +12,7 @@ use norn_client::method::{self, Method};
 use norn_client::{Client, Error, Options, ResumedWatch, Session};
 use norn_node::Method as Asked;
 use norn_proto::etcdserverpb as pb;
-use norn_server::client_world::ClientWorld;
+use norn_server::client_runtime::LocalClientRuntime;
 use norn_server::runtime::net::address;
 use norn_server::runtime::simulated as world;
 use prost::Message;
@@ -20,32 +20,32 @@ use prost::Message;
 use super::grpc::CLIENT_PORT;
 use super::state::{State, state};
 use crate::rng::Rng;
-use crate::tracing::history::{Ask, Failure, Outcome};
-use crate::tracing::record::What;
-use crate::tracing::span::Span;
+use crate::tracing::history::{Failure, OpRequest, Outcome};
+use crate::tracing::record::EventKind;
+use crate::tracing::watch_history::WatchHistory;
 use crate::workload;
-use crate::workload::lock::HELD;
+use crate::workload::lock::CLIENT_LOCK_PREFIX;
 
 /// Machines that take locks: enough for a queue on each lock.
 pub const HOLDERS: usize = 4;
 const LOCKS: u64 = 2;
 /// The session TTL. Members round short TTLs up, according to their election timeout.
-const SESSION: Duration = Duration::from_secs(4);
+const SESSION_TTL: Duration = Duration::from_secs(4);
 
 /// A client that knows every machine on which a member may run.
-pub fn client(state: &State, rng: &mut Rng) -> Client {
+pub fn new_client(state: &State, rng: &mut Rng) -> Client {
     let machines = 0..state.options.machines();
     let endpoints = machines.map(|host| format!("http://{}:{CLIENT_PORT}", address(host)));
     let options = Options::new(endpoints.collect::<Vec<_>>());
-    let options = options.world(Arc::new(ClientWorld::new(rng.next()))).limit(None);
+    let options = options.runtime(Arc::new(LocalClientRuntime::new(rng.next()))).timeout(None);
     options.client().expect("there are endpoints")
 }
 
 /// Runs one operation of the workload.
-pub async fn ask(client: &Client, ask: &Ask, within: Duration) -> Outcome {
-    let client = client.within(within);
+pub async fn run_op(client: &Client, ask: &OpRequest, within: Duration) -> Outcome {
+    let client = client.with_timeout(within);
     let (asked, body) = workload::encode(ask);
-    let answer = match asked {
+    let response = match asked {
         Asked::Range if ask.is_serializable() => {
             call(&client, &method::RANGE.without_leader(), body).await
         }
@@ -59,8 +59,8 @@ pub async fn ask(client: &Client, ask: &Ask, within: Duration) -> Outcome {
         Asked::LeaseKeepAlive => call(&client, &method::LEASE_KEEP_ALIVE, body).await,
         other => panic!("no client asks for {other:?}"),
     };
-    match answer {
-        Ok(answer) => workload::outcome(ask, Ok(answer)),
+    match response {
+        Ok(response) => workload::decode_outcome(ask, Ok(response)),
         Err(error) if error.may_have_happened() => Outcome::Unknown,
         Err(error) => Outcome::Refused(error.to_string()),
     }
@@ -71,37 +71,38 @@ where
     Q: Message + Default,
     R: Message + Default,
 {
-    let question = Q::decode(body).expect("a valid request");
-    Ok(client.call(method, &question).await?.encode_to_vec().into())
+    let request = Q::decode(body).expect("a valid request");
+    Ok(client.call(method, &request).await?.encode_to_vec().into())
 }
 
 /// Runs a watcher that relies on the client to resume. A watch ends when its revisions are
 /// compacted, or is dropped at random.
-pub async fn watch(number: usize, mut rng: Rng) {
+pub async fn run_watcher(number: usize, mut rng: Rng) {
     let state = state();
     madsim::time::sleep(Duration::from_micros(rng.below(5_000_000))).await;
-    let client = client(&state, &mut rng);
+    let client = new_client(&state, &mut rng);
     let key = Bytes::from(format!("k{}", rng.below(state.options.keys)));
-    let key = rng.permille(500).then_some(key);
+    let key = rng.chance_permille(500).then_some(key);
     let mut start = *rng.pick(&[0, 1, 1, 5]);
     while !state.has_failed() {
         let incarnation = u64::MAX - state.spans.borrow().len() as u64;
         let node = 0;
-        let span = Span { node, incarnation, key: key.clone(), start, ..Span::default() };
-        let request = workload::watch(&span, rng.permille(500), 0, false);
+        let span =
+            WatchHistory { node, incarnation, key: key.clone(), start, ..WatchHistory::default() };
+        let request = workload::watch(&span, rng.chance_permille(500), 0, false);
         let request = pb::WatchRequest::decode(request).expect("a valid request");
         let Some(pb::watch_request::RequestUnion::CreateRequest(request)) = request.request_union
         else {
             unreachable!("it creates a watch")
         };
-        state.note(What::Watch { watcher: number, node, start });
+        state.record(EventKind::Watch { watcher: number, node, start });
         let at = state.spans.borrow().len();
         state.spans.borrow_mut().push(span);
         state.open.borrow_mut()[number] = Some(at);
-        let ended = hear(&state, (number, at), &client, request, &mut rng).await;
-        state.note(What::Unwatch { watcher: number });
+        let ended = receive_events(&state, (number, at), &client, request, &mut rng).await;
+        state.record(EventKind::Unwatch { watcher: number });
         state.open.borrow_mut()[number] = None;
-        start = state.spans.borrow()[at].next();
+        start = state.spans.borrow()[at].resume_revision();
         if let Err(error) = ended
             && !matches!(error, Error::Compacted { .. })
         {
@@ -111,7 +112,7 @@ pub async fn watch(number: usize, mut rng: Rng) {
     }
 }
 
-async fn hear(
+async fn receive_events(
     state: &State,
     (number, at): (usize, usize),
     client: &Client,
@@ -122,22 +123,23 @@ async fn hear(
     let tell = |response: pb::WatchResponse| {
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
         let (node, events) = (0, response.events.len());
-        state.tell(What::Told { watcher: number, node, revision, events }, || {
-            format!("{response:?}")
-        });
-        let moment = state.moment();
-        state.spans.borrow_mut()[at].tell(moment, response);
+        state.record_with_detail(
+            EventKind::Told { watcher: number, node, revision, events },
+            || format!("{response:?}"),
+        );
+        let moment = state.timestamp();
+        state.spans.borrow_mut()[at].record(moment, response);
     };
     tell(watch.last_message().clone());
     // After healing, keep the watch open: it must receive every event by the end.
-    while state.is_healed.get() || !rng.permille(10) {
+    while state.is_healed.get() || !rng.chance_permille(10) {
         let told = watch.next().await.expect("it has not ended before");
         let response = told.inspect_err(|_| tell(watch.last_message().clone()))?;
         tell(response);
-        if !state.is_healed.get() && rng.permille(state.options.slow_watcher_permille) {
-            madsim::time::sleep(Duration::from_micros(rng.heavy(400_000))).await;
+        if !state.is_healed.get() && rng.chance_permille(state.options.slow_watcher_permille) {
+            madsim::time::sleep(Duration::from_micros(rng.heavy_tailed(400_000))).await;
         }
-        if rng.permille(100) {
+        if rng.chance_permille(100) {
             let _ = watch.request_progress();
         }
     }
@@ -145,18 +147,20 @@ async fn hear(
 }
 
 /// Starts a machine that takes locks, one after the other.
-pub fn hold(host: usize, rng: Rng) {
+pub fn start_lock_holder(host: usize, rng: Rng) {
     world::start(host, &format!("holder {host}"), move || run(host, rng));
 }
 
 async fn run(host: usize, mut rng: Rng) {
     let state = state();
-    let client = client(&state, &mut rng);
+    let client = new_client(&state, &mut rng);
     while !state.is_healed.get() && !state.has_failed() {
-        madsim::time::sleep(Duration::from_micros(rng.heavy(500_000))).await;
-        let Ok(session) = client.within(SESSION).session(SESSION).await else { continue };
+        madsim::time::sleep(Duration::from_micros(rng.heavy_tailed(500_000))).await;
+        let Ok(session) = client.with_timeout(SESSION_TTL).session(SESSION_TTL).await else {
+            continue;
+        };
         while session.is_alive() && !state.is_healed.get() && !state.has_failed() {
-            if take(&state, host, &session, &mut rng).await.is_err() {
+            if acquire_and_release(&state, host, &session, &mut rng).await.is_err() {
                 break;
             }
         }
@@ -164,24 +168,29 @@ async fn run(host: usize, mut rng: Rng) {
     }
 }
 
-async fn take(state: &State, host: usize, session: &Session, rng: &mut Rng) -> Result<(), Error> {
+async fn acquire_and_release(
+    state: &State,
+    host: usize,
+    session: &Session,
+    rng: &mut Rng,
+) -> Result<(), Error> {
     let lock = rng.below(2 * LOCKS);
-    let name = format!("{HELD}{lock}");
-    let patience = Duration::from_micros(rng.between(200_000, 8_000_000));
+    let name = format!("{CLIENT_LOCK_PREFIX}{lock}");
+    let timeout = Duration::from_micros(rng.between(200_000, 8_000_000));
     let time = Duration::from_micros(rng.between(1_000, 3_000_000));
     let taken = |fence: i64| {
-        if let Err(failure) = state.holders.borrow_mut().take(lock, host, fence) {
+        if let Err(failure) = state.holders.borrow_mut().acquire(lock, host, fence) {
             state.fail(failure);
         }
     };
-    let left = || state.holders.borrow_mut().leave(lock, host);
+    let left = || state.holders.borrow_mut().release(lock, host);
     // Half of them are elections, which use the same queue.
     if lock < LOCKS {
-        let Ok(held) = madsim::time::timeout(patience, session.lock(name)).await else {
+        let Ok(held) = madsim::time::timeout(timeout, session.lock(name)).await else {
             return Ok(());
         };
         let held = held?;
-        taken(held.fence());
+        taken(held.fencing_token());
         tokio::select! {
             biased;
             () = held.lost() => {}
@@ -191,9 +200,9 @@ async fn take(state: &State, host: usize, session: &Session, rng: &mut Rng) -> R
         return held.unlock().await;
     }
     let campaign = session.campaign(name, host.to_string());
-    let Ok(won) = madsim::time::timeout(patience, campaign).await else { return Ok(()) };
+    let Ok(won) = madsim::time::timeout(timeout, campaign).await else { return Ok(()) };
     let won = won?;
-    taken(won.fence());
+    taken(won.fencing_token());
     tokio::select! {
         biased;
         () = won.lost() => {}

@@ -7,21 +7,21 @@ use madsim::task::spawn_local;
 use norn_server::config::ServerConfig;
 use norn_server::flags;
 use norn_server::log::Log;
-use norn_server::runtime::simulated::{self as world, Death, Nonsense};
-use norn_server::serve::{self, End};
+use norn_server::runtime::simulated::{self as world, Corruption, CrashKind};
+use norn_server::serve::{self, ProcessExit};
 
-use super::fault::Strike;
+use super::fault::ClusterFault;
 use super::state::{Event, State, state};
 use super::{command_line, operator, rot};
-use crate::planning::fault::{Act, Fault};
+use crate::planning::fault::{Fault, TargetedFault};
 use crate::rng::Rng;
 use crate::running::member::CrashPoint;
 use crate::running::network::Network;
 use crate::tracing::history::Failure;
-use crate::tracing::record::What;
+use crate::tracing::record::EventKind;
 
 /// Runs `nornd` with a command line.
-pub async fn nornd(args: Vec<String>) -> Result<End, String> {
+pub async fn run_nornd(args: Vec<String>) -> Result<ProcessExit, String> {
     let values = flags::parse(&args, []).map_err(|refusal| format!("{refusal:?}"))?;
     let log = Log::new(values.text("log-level"), "json", "default")?;
     let config = ServerConfig::new(&values)?;
@@ -45,15 +45,15 @@ pub fn start(state: &State, host: usize) {
         member.may_end = true;
     }
     drop(members);
-    state.raft.borrow_mut().host_restarted(host);
-    state.note(What::Start { node: host, life: incarnation });
-    let args = command_line::of(state, host);
+    state.raft.borrow_mut().on_host_restart(host);
+    state.record(EventKind::Start { node: host, life: incarnation });
+    let args = command_line::for_member(state, host);
     world::start(host, &format!("n{}", host + 1), move || async move {
-        let how = match nornd(args).await {
+        let how = match run_nornd(args).await {
             Ok(how) => how,
             Err(error) => panic!("the harness' command line was refused: {error}"),
         };
-        self::state().happened(Event::Ended { host, incarnation, how });
+        self::state().push_event(Event::Ended { host, incarnation, how });
     });
 }
 
@@ -66,9 +66,9 @@ pub fn start_later(host: usize, after_us: u64) {
 }
 
 /// Kills the process, and restarts it after `down_us`.
-pub fn crash(state: &Rc<State>, rng: &mut Rng, host: usize, death: Death, down_us: u64) {
+pub fn crash(state: &Rc<State>, rng: &mut Rng, host: usize, death: CrashKind, down_us: u64) {
     let mut members = state.members.borrow_mut();
-    state.note(What::Crash { node: host, power: matches!(death, Death::Power) });
+    state.record(EventKind::Crash { node: host, power: matches!(death, CrashKind::Power) });
     members[host].crash_in = None;
     members[host].may_end = false;
     members[host].place = None;
@@ -79,13 +79,13 @@ pub fn crash(state: &Rc<State>, rng: &mut Rng, host: usize, death: Death, down_u
 }
 
 /// Handles a process that exited by itself.
-pub fn ended(state: &Rc<State>, rng: &mut Rng, host: usize, how: End) {
+pub fn on_exit(state: &Rc<State>, rng: &mut Rng, host: usize, how: ProcessExit) {
     let is_frozen = world::disk_of(host).is_frozen();
     let what = match is_frozen {
-        true => What::StartCut { node: host },
-        false => What::End { node: host },
+        true => EventKind::StartCut { node: host },
+        false => EventKind::End { node: host },
     };
-    state.tell(what, || format!("{how:?}"));
+    state.record_with_detail(what, || format!("{how:?}"));
     let mut counts = state.counts.borrow_mut();
     counts.ends += 1;
     counts.boot_crashes += u64::from(is_frozen);
@@ -96,14 +96,14 @@ pub fn ended(state: &Rc<State>, rng: &mut Rng, host: usize, how: End) {
     if members[host].is_leaving {
         members[host].is_leaving = false;
         drop(members);
-        return world::kill(host, Death::Power, rng.next());
+        return world::kill(host, CrashKind::Power, rng.next());
     }
     // A member with a corrupt WAL is replaced. It repairs other corruption at its next start.
     if members[host].has_damaged_wal {
         members[host].is_replaced = true;
         members[host].place = None;
         drop(members);
-        world::kill(host, Death::Power, rng.next());
+        world::kill(host, CrashKind::Power, rng.next());
         spawn_local(rot::replace(host));
         return;
     }
@@ -121,7 +121,7 @@ pub fn ended(state: &Rc<State>, rng: &mut Rng, host: usize, how: End) {
     if may_end {
         // After a failed sync only the process restarts, and finds data in the page cache that is
         // not on disk.
-        let death = if is_frozen || has_no_room { Death::Power } else { Death::Process };
+        let death = if is_frozen || has_no_room { CrashKind::Power } else { CrashKind::Process };
         return crash(state, rng, host, death, 100_000);
     }
     let detail = format!("n{}: {how:?}\n{}", host + 1, last.join("\n"));
@@ -132,9 +132,9 @@ pub fn ended(state: &Rc<State>, rng: &mut Rng, host: usize, how: End) {
 }
 
 /// Cuts links, and heals them after `for_us` unless another partition has started since.
-pub fn cut(state: &Rc<State>, links: Vec<(usize, usize)>, for_us: u64) {
+pub fn partition(state: &Rc<State>, links: Vec<(usize, usize)>, for_us: u64) {
     for (from, to) in &links {
-        state.note(What::Cut { from: *from, to: *to });
+        state.record(EventKind::Cut { from: *from, to: *to });
     }
     world::cut(links);
     state.counts.borrow_mut().partitions += 1;
@@ -143,53 +143,59 @@ pub fn cut(state: &Rc<State>, links: Vec<(usize, usize)>, for_us: u64) {
     spawn_local(async move {
         madsim::time::sleep(Duration::from_micros(for_us)).await;
         if state.counts.borrow().partitions == count {
-            state.note(What::Mend);
-            world::mend();
+            state.record(EventKind::Mend);
+            world::heal_links();
         }
     });
 }
 
-pub fn strike(state: &Rc<State>, rng: &mut Rng, strike: Strike) {
-    let what = What::Fault { kind: strike.kind(), node: strike.node() };
-    state.tell(what, || format!("{strike:?}"));
+pub fn inject(state: &Rc<State>, rng: &mut Rng, strike: ClusterFault) {
+    let what = EventKind::Fault { kind: strike.kind(), node: strike.node() };
+    state.record_with_detail(what, || format!("{strike:?}"));
     let nodes = state.options.machines();
     match strike {
-        Strike::Shared(fault) => shared(state, rng, fault),
-        Strike::Sever { a, b } => {
+        ClusterFault::Shared(fault) => inject_shared(state, rng, fault),
+        ClusterFault::Sever { a, b } => {
             state.counts.borrow_mut().severed += 1;
-            world::sever(a, b);
+            world::reset_connections(a, b);
         }
-        Strike::Deaf { client, draw, for_us } => {
+        ClusterFault::Deaf { client, draw, for_us } => {
             let mut rng = Rng::new(draw);
             let client = state.options.machines() + client;
             let both = (0..nodes).flat_map(|node| [(client, node), (node, client)]);
-            let links = both.filter(|_| rng.permille(600)).collect();
-            cut(state, links, for_us);
+            let links = both.filter(|_| rng.chance_permille(600)).collect();
+            partition(state, links, for_us);
         }
-        Strike::Jump { node, by_us } => {
-            let node = state.member(node);
+        ClusterFault::Jump { node, by_us } => {
+            let node = state.pick_member(node);
             state.counts.borrow_mut().jumps += 1;
-            world::jump(node, Duration::from_micros(by_us));
+            world::jump_clock(node, Duration::from_micros(by_us));
         }
-        Strike::Drift { node, ppm } => world::set_rate(state.member(node), ppm),
-        Strike::Nonsense { from, to, draw } => {
-            world::spoil(state.member(from), state.member(to), Some(Nonsense::new(draw)));
+        ClusterFault::Drift { node, ppm } => world::set_clock_rate(state.pick_member(node), ppm),
+        ClusterFault::Nonsense { from, to, draw } => {
+            world::corrupt_next(
+                state.pick_member(from),
+                state.pick_member(to),
+                Some(Corruption::new(draw)),
+            );
         }
-        Strike::Rolling { rest_us } => {
-            spawn_local(roll(Rc::clone(state), rest_us));
+        ClusterFault::Rolling { rest_us } => {
+            spawn_local(rolling_restart(Rc::clone(state), rest_us));
         }
-        Strike::LongPause { node, for_us } => shared(state, rng, Fault::Pause { node, for_us }),
-        Strike::SlowLinks { draw, by_us, for_us } => {
-            state.slow_links.borrow_mut().extend(some_links(state, draw, (by_us, for_us)));
+        ClusterFault::LongPause { node, for_us } => {
+            inject_shared(state, rng, Fault::Pause { node, for_us })
         }
-        Strike::NarrowLinks { draw, rate, for_us } => {
-            state.narrow_links.borrow_mut().extend(some_links(state, draw, (rate, for_us)));
+        ClusterFault::SlowLinks { draw, by_us, for_us } => {
+            state.slow_links.borrow_mut().extend(random_links(state, draw, (by_us, for_us)));
         }
-        Strike::SetBack { node, by_us } => {
-            world::set_back(state.member(node), Duration::from_micros(by_us));
+        ClusterFault::NarrowLinks { draw, rate, for_us } => {
+            state.narrow_links.borrow_mut().extend(random_links(state, draw, (rate, for_us)));
         }
-        Strike::SlowTurns { node, turn_us, for_us } => {
-            let node = state.member(node);
+        ClusterFault::SetBack { node, by_us } => {
+            world::set_wall_clock_back(state.pick_member(node), Duration::from_micros(by_us));
+        }
+        ClusterFault::SlowTurns { node, turn_us, for_us } => {
+            let node = state.pick_member(node);
             let until = State::now_us() + for_us;
             state.members.borrow_mut()[node].slow_turns = Some((turn_us, until));
         }
@@ -197,7 +203,7 @@ pub fn strike(state: &Rc<State>, rng: &mut Rng, strike: Strike) {
 }
 
 /// The links of a random partition, each with a parameter and an expiry time.
-fn some_links(
+fn random_links(
     state: &State,
     draw: u64,
     (number, for_us): (u64, u64),
@@ -209,7 +215,7 @@ fn some_links(
 }
 
 /// Pauses members for the duration of their slow turns.
-pub async fn take_turns(state: Rc<State>) {
+pub async fn run_slow_turns(state: Rc<State>) {
     loop {
         state.turn_bell.notified().await;
         for (host, for_us) in std::mem::take(&mut *state.in_turns.borrow_mut()) {
@@ -239,26 +245,26 @@ fn pause(state: &Rc<State>, host: usize, for_us: u64) {
     });
 }
 
-fn ask_to_end(state: &State, host: usize) {
+fn terminate(state: &State, host: usize) {
     let member = &mut state.members.borrow_mut()[host];
     (member.may_end, member.asked_to_end) = (true, Some(member.incarnation));
     world::terminate(host);
 }
 
-pub fn death(power: bool) -> Death {
-    if power { Death::Power } else { Death::Process }
+pub fn crash_kind(power: bool) -> CrashKind {
+    if power { CrashKind::Power } else { CrashKind::Process }
 }
 
-fn shared(state: &Rc<State>, rng: &mut Rng, fault: Fault) {
+fn inject_shared(state: &Rc<State>, rng: &mut Rng, fault: Fault) {
     match fault {
         Fault::Crash { node, power, in_batches, sends, down_us, boot_syncs } => {
-            let node = state.member(node);
+            let node = state.pick_member(node);
             if !world::is_running(node) {
                 return;
             }
             state.members.borrow_mut()[node].boot_syncs = boot_syncs;
             if in_batches == 0 {
-                crash(state, rng, node, death(power), down_us);
+                crash(state, rng, node, crash_kind(power), down_us);
             } else {
                 let point = CrashPoint { batches: in_batches, power, sends, down_us };
                 state.members.borrow_mut()[node].crash_in = Some(point);
@@ -267,7 +273,7 @@ fn shared(state: &Rc<State>, rng: &mut Rng, fault: Fault) {
         Fault::Blackout { power, down_us } => {
             for node in 0..state.options.machines() {
                 if world::is_running(node) {
-                    crash(state, rng, node, death(power), down_us + node as u64 * 1_000);
+                    crash(state, rng, node, crash_kind(power), down_us + node as u64 * 1_000);
                 }
             }
         }
@@ -275,34 +281,36 @@ fn shared(state: &Rc<State>, rng: &mut Rng, fault: Fault) {
             let leader = state.leader();
             let links =
                 Network::draw_partition(&mut Rng::new(draw), state.options.machines(), leader);
-            cut(state, links, for_us);
+            partition(state, links, for_us);
         }
         Fault::Pause { node, for_us } => {
-            let node = state.member(node);
-            state.note(What::Pause { node, for_us });
+            let node = state.pick_member(node);
+            state.record(EventKind::Pause { node, for_us });
             pause(state, node, for_us);
         }
         Fault::FailSync { node, nth } => {
-            let node = state.member(node);
+            let node = state.pick_member(node);
             if world::is_running(node) {
                 world::disk_of(node).fail_sync(nth);
                 state.members.borrow_mut()[node].may_end = true;
             }
         }
-        Fault::PauseLeader { for_us } => upon_leader(state, rng, Act::Pause, for_us),
+        Fault::PauseLeader { for_us } => inject_on_leader(state, rng, TargetedFault::Pause, for_us),
         Fault::AtElection { act, after_us, for_us } => {
             *state.at_election.borrow_mut() = Some((act, after_us, for_us));
         }
         Fault::Upon { node, act, for_us } => match act {
-            Act::Pause => shared(state, rng, Fault::Pause { node, for_us }),
-            Act::Crash if world::is_running(node) => {
-                crash(state, rng, node, Death::Power, for_us);
+            TargetedFault::Pause => inject_shared(state, rng, Fault::Pause { node, for_us }),
+            TargetedFault::Crash if world::is_running(node) => {
+                crash(state, rng, node, CrashKind::Power, for_us);
             }
-            Act::Crash => {}
-            Act::Isolate(way) => cut(state, way.links(node, state.options.machines()), for_us),
+            TargetedFault::Crash => {}
+            TargetedFault::Isolate(way) => {
+                partition(state, way.links(node, state.options.machines()), for_us)
+            }
         },
         Fault::Full { node, room_bytes, for_us } => {
-            let disk = world::disk_of(state.member(node));
+            let disk = world::disk_of(state.pick_member(node));
             disk.limit_bytes(Some(disk.used_bytes() + room_bytes));
             spawn_local(async move {
                 madsim::time::sleep(Duration::from_micros(for_us)).await;
@@ -310,9 +318,9 @@ fn shared(state: &Rc<State>, rng: &mut Rng, fault: Fault) {
             });
         }
         Fault::Rot { node, draw, down_us } => {
-            let node = state.member(node);
+            let node = state.pick_member(node);
             if rot::may_rot(state, node) {
-                crash(state, rng, node, Death::Power, down_us);
+                crash(state, rng, node, CrashKind::Power, down_us);
                 rot::damage_disk(state, node, draw);
             }
         }
@@ -320,9 +328,9 @@ fn shared(state: &Rc<State>, rng: &mut Rng, fault: Fault) {
         Fault::Unreadable { .. } | Fault::Stray { .. } | Fault::Upgrade { .. } => {}
         // On SIGTERM, a leader transfers its leadership.
         Fault::Transfer { node } => {
-            let node = state.member(node);
+            let node = state.pick_member(node);
             if world::is_running(node) {
-                ask_to_end(state, node);
+                terminate(state, node);
             }
         }
     }
@@ -330,24 +338,24 @@ fn shared(state: &Rc<State>, rng: &mut Rng, fault: Fault) {
 
 /// Called when a snapshot transfer starts. Breaks it with a chance of 30%, or always while
 /// snapshots are to be lost.
-pub fn interrupt(state: &Rc<State>, from: usize, to: usize) {
+pub fn maybe_break_snapshot(state: &Rc<State>, from: usize, to: usize) {
     let mut rng = Rng::new(state.options.seed ^ State::now_us());
     let lost = state.loses_databases.get();
     if lost > 0 {
         state.loses_databases.set(lost - 1);
-    } else if state.is_healed.get() || !rng.permille(300) {
+    } else if state.is_healed.get() || !rng.chance_permille(300) {
         return;
     }
-    let after = Duration::from_micros(rng.heavy(8 * state.options.latency_us));
+    let after = Duration::from_micros(rng.heavy_tailed(8 * state.options.latency_us));
     state.counts.borrow_mut().severed += 1;
     spawn_local(async move {
         madsim::time::sleep(after).await;
-        world::sever(from, to);
+        world::reset_connections(from, to);
     });
 }
 
 /// Called when a leader is elected, which triggers some faults.
-pub fn elected(state: &Rc<State>, host: usize) {
+pub fn on_elected(state: &Rc<State>, host: usize) {
     let Some((act, after_us, for_us)) = state.at_election.borrow_mut().take() else { return };
     if state.options.member_every_us > 0 {
         // The previous leader may have left a membership change unfinished, too.
@@ -357,24 +365,24 @@ pub fn elected(state: &Rc<State>, host: usize) {
     spawn_local(async move {
         madsim::time::sleep(Duration::from_micros(after_us)).await;
         let fault = Fault::Upon { node: host, act, for_us };
-        state.happened(Event::Moment { fault });
+        state.push_event(Event::Moment { fault });
     });
 }
 
 /// Injects a fault whose trigger has fired.
-pub fn moment(state: &Rc<State>, rng: &mut Rng, fault: Fault) {
+pub fn inject_triggered(state: &Rc<State>, rng: &mut Rng, fault: Fault) {
     if !state.is_healed.get() {
-        shared(state, rng, fault);
+        inject_shared(state, rng, fault);
     }
 }
 
 /// How often a restarting member is polled.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// After this many polls, the next member is restarted regardless.
-const LOOKS: usize = 60;
+const POLLS_MAX: usize = 60;
 
 /// Restarts one member after the other.
-async fn roll(state: Rc<State>, rest_us: u64) {
+async fn rolling_restart(state: Rc<State>, rest_us: u64) {
     for host in 0..state.options.machines() {
         if state.is_healed.get() || state.has_failed() {
             return;
@@ -383,9 +391,9 @@ async fn roll(state: Rc<State>, rest_us: u64) {
             continue;
         }
         let life = state.members.borrow()[host].incarnation;
-        ask_to_end(&state, host);
-        for _ in 0..LOOKS {
-            madsim::time::sleep(LOOK_EVERY).await;
+        terminate(&state, host);
+        for _ in 0..POLLS_MAX {
+            madsim::time::sleep(POLL_INTERVAL).await;
             let member = &state.members.borrow()[host];
             if member.incarnation > life && member.place.is_some() {
                 break;
@@ -395,39 +403,39 @@ async fn roll(state: Rc<State>, rest_us: u64) {
     }
 }
 
-fn upon_leader(state: &Rc<State>, rng: &mut Rng, act: Act, for_us: u64) {
+fn inject_on_leader(state: &Rc<State>, rng: &mut Rng, act: TargetedFault, for_us: u64) {
     if let Some(node) = state.leader() {
-        shared(state, rng, Fault::Upon { node, act, for_us });
+        inject_shared(state, rng, Fault::Upon { node, act, for_us });
     }
 }
 
-pub fn crash_point(state: &Rc<State>, rng: &mut Rng, host: usize, point: CrashPoint) {
+pub fn on_crash_point(state: &Rc<State>, rng: &mut Rng, host: usize, point: CrashPoint) {
     if world::is_running(host) {
-        crash(state, rng, host, death(point.power), point.down_us);
+        crash(state, rng, host, crash_kind(point.power), point.down_us);
     }
 }
 
 /// Ends all faults.
 pub fn heal(state: &Rc<State>, rng: &mut Rng) {
     state.is_healed.set(true);
-    state.note(What::Heal);
-    state.note(What::Mend);
-    world::mend();
+    state.record(EventKind::Heal);
+    state.record(EventKind::Mend);
+    world::heal_links();
     for host in 0..state.options.machines() {
         world::disk_of(host).limit_bytes(None);
-        world::disk_of(host).mend();
+        world::disk_of(host).clear_media_faults();
         let mut members = state.members.borrow_mut();
         members[host].crash_in = None;
         (members[host].slow_turns, members[host].still_until_us) = (None, 0);
         drop(members);
         world::resume(host);
         for other in 0..state.options.machines() {
-            world::spoil(host, other, None);
+            world::corrupt_next(host, other, None);
         }
         start(state, host);
         // A larger quota needs a restart.
         if state.options.quota_bytes > 0 && world::is_running(host) {
-            crash(state, rng, host, Death::Process, 1_000);
+            crash(state, rng, host, CrashKind::Process, 1_000);
         }
     }
 }

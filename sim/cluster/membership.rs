@@ -12,12 +12,12 @@ pub struct Membership {
 pub const PEER_PORT: u16 = 2380;
 
 impl Membership {
-    pub fn has(&self, host: usize) -> bool {
-        self.on(host).is_some()
+    pub fn has_member_on(&self, host: usize) -> bool {
+        self.member_on(host).is_some()
     }
 
     /// The member on a machine, at whichever port.
-    pub fn on(&self, host: usize) -> Option<&norn_node::Member> {
+    pub fn member_on(&self, host: usize) -> Option<&norn_node::Member> {
         let at = |url: &String| norn_server::url::host(url) == address(host).to_string();
         self.members.iter().find(|member| member.peer_urls.first().is_some_and(at))
     }

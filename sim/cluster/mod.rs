@@ -9,9 +9,10 @@
 //!
 //! Options, faults, workload, oracles and trace are those of the core tier. One seed, one process.
 
+mod address_changes;
 mod addresses;
-mod afterwards;
 mod backups;
+mod cert_rotation;
 mod certificates;
 mod clients;
 mod command_line;
@@ -22,18 +23,17 @@ pub(crate) mod grpc;
 mod holders;
 mod json;
 mod library;
-mod luck;
 pub(crate) mod members;
 mod membership;
-mod moves;
 mod operator;
 mod prober;
 mod program;
 mod proxy;
+mod randomness;
 mod recordings;
-mod renewal;
 mod rot;
 mod run;
+mod scenarios;
 mod state;
 mod users;
 mod versions;

@@ -10,16 +10,16 @@ use norn_server::runtime::disk::Reader;
 use prost::Message;
 
 use super::addresses::peer_url;
-use super::grpc::{Broken, Channel};
+use super::grpc::{CallError, Channel};
 use super::state::{Event, State, state};
-use crate::planning::fault::Kind;
+use crate::planning::fault::FaultKind;
 use crate::rng::Rng;
-use crate::tracing::record::What;
+use crate::tracing::record::EventKind;
 
 /// The timeout of the operator's requests.
-const PATIENCE: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often alarms are checked.
-const TIDY_EVERY: Duration = Duration::from_millis(700);
+const ALARM_POLL_INTERVAL: Duration = Duration::from_millis(700);
 /// No voter is removed with this few started voters. A removed leader of two exits before the other
 /// is sure to learn of it, and so does the leader of three with a fourth that has not started.
 const VOTERS_MIN: usize = 3;
@@ -39,14 +39,14 @@ pub fn observe(state: &State, node: &Node<Reader>) {
     known.members = node.members().iter().cloned().collect();
     let mut machines = state.members.borrow_mut();
     for (host, machine) in machines.iter_mut().enumerate() {
-        let member = known.on(host);
+        let member = known.member_on(host);
         machine.is_learner = member.is_some_and(|member| member.is_learner);
         match (machine.is_member, member.is_some()) {
             (false, true) if !machine.is_retired => {
                 machine.is_member = true;
                 state.counts.borrow_mut().joins += 1;
                 // A task spawned from a member's own turn would die with that member.
-                state.happened(Event::Joined { host });
+                state.push_event(Event::Joined { host });
             }
             (true, false) => {
                 (machine.is_member, machine.is_leaving, machine.is_retired) = (false, true, true);
@@ -64,12 +64,12 @@ pub async fn run(mut rng: Rng) {
     while mean > 0 && !state.is_healed.get() && !state.has_failed() {
         let pause = rng.between(mean / 4, mean * 7 / 4);
         madsim::time::sleep(Duration::from_micros(pause)).await;
-        let Some((method, body)) = choose(&state, &mut rng) else { continue };
-        let node = state.member(rng.below(1 << 32) as usize);
-        state.tell(What::Operate { node }, || format!("{method:?}"));
-        if let Ok(channel) = Channel::open(node, PATIENCE).await {
+        let Some((method, body)) = choose_change(&state, &mut rng) else { continue };
+        let node = state.pick_member(rng.below(1 << 32) as usize);
+        state.record_with_detail(EventKind::Operate { node }, || format!("{method:?}"));
+        if let Ok(channel) = Channel::open(node, REQUEST_TIMEOUT).await {
             // The outcome shows in the membership.
-            let _ = channel.call(method, body, PATIENCE, false).await;
+            let _ = channel.call(method, body, REQUEST_TIMEOUT, false).await;
         }
     }
 }
@@ -78,51 +78,51 @@ pub async fn run(mut rng: Rng) {
 pub async fn change_at(host: usize, after_us: u64) {
     let state = state();
     madsim::time::sleep(Duration::from_micros(after_us)).await;
-    let drawn = choose(&state, &mut Rng::new(state.options.seed ^ State::now_us()));
+    let drawn = choose_change(&state, &mut Rng::new(state.options.seed ^ State::now_us()));
     let Some((method, body)) = drawn.filter(|_| !state.is_healed.get()) else { return };
-    state.tell(What::Operate { node: host }, || format!("{method:?}"));
-    if let Ok(channel) = Channel::open(host, PATIENCE).await {
-        let _ = channel.call(method, body, PATIENCE, false).await;
+    state.record_with_detail(EventKind::Operate { node: host }, || format!("{method:?}"));
+    if let Ok(channel) = Channel::open(host, REQUEST_TIMEOUT).await {
+        let _ = channel.call(method, body, REQUEST_TIMEOUT, false).await;
     }
 }
 
 /// Disarms the alarms raised by full disks and quotas, after freeing space.
-pub async fn tidy_up() {
+pub async fn clear_alarms_loop() {
     let state = state();
     let has_limits = state.options.full_every_us > 0 || state.options.quota_bytes > 0;
     let mut turn = 0;
     while has_limits && !state.has_failed() && !state.is_unhurried.get() {
-        madsim::time::sleep(TIDY_EVERY).await;
+        madsim::time::sleep(ALARM_POLL_INTERVAL).await;
         turn += 1;
-        if let Ok(channel) = Channel::open(state.member(turn), PATIENCE).await {
+        if let Ok(channel) = Channel::open(state.pick_member(turn), REQUEST_TIMEOUT).await {
             // It is retried in the next round.
-            let _ = call_off(&state, &channel).await;
+            let _ = clear_alarms(&state, &channel).await;
         }
     }
 }
 
-async fn call_off(state: &State, channel: &Channel) -> Result<(), Broken> {
+async fn clear_alarms(state: &State, channel: &Channel) -> Result<(), CallError> {
     let get = pb::AlarmRequest::default().encode_to_vec().into();
-    let listed = channel.call(Method::Alarm, get, PATIENCE, false).await?;
+    let listed = channel.call(Method::Alarm, get, REQUEST_TIMEOUT, false).await?;
     let listed = pb::AlarmResponse::decode(listed).expect("a list of alarms");
     if state.options.quota_bytes > 0 && !listed.alarms.is_empty() {
-        state.note(What::Fault { kind: Kind::Quota, node: None });
+        state.record(EventKind::Fault { kind: FaultKind::Quota, node: None });
         let revision = listed.header.map_or(0, |header| header.revision);
         let compact = pb::CompactionRequest { revision, physical: true }.encode_to_vec().into();
         // It may be compacted already.
-        let _ = channel.call(Method::Compact, compact, PATIENCE, false).await;
+        let _ = channel.call(Method::Compact, compact, REQUEST_TIMEOUT, false).await;
         let defragment = pb::DefragmentRequest::default().encode_to_vec().into();
-        channel.call(Method::Defragment, defragment, PATIENCE, false).await?;
+        channel.call(Method::Defragment, defragment, REQUEST_TIMEOUT, false).await?;
     }
     for alarm in listed.alarms {
         let action = pb::alarm_request::AlarmAction::Deactivate.into();
         let r = pb::AlarmRequest { action, member_id: alarm.member_id, alarm: alarm.alarm };
-        channel.call(Method::Alarm, r.encode_to_vec().into(), PATIENCE, false).await?;
+        channel.call(Method::Alarm, r.encode_to_vec().into(), REQUEST_TIMEOUT, false).await?;
     }
     Ok(())
 }
 
-fn choose(state: &State, rng: &mut Rng) -> Option<(Method, Bytes)> {
+fn choose_change(state: &State, rng: &mut Rng) -> Option<(Method, Bytes)> {
     let known = state.membership.borrow();
     let learner = known.members.iter().find(|member| member.is_learner);
     // A member has a name once it has started.
@@ -134,7 +134,7 @@ fn choose(state: &State, rng: &mut Rng) -> Option<(Method, Bytes)> {
             let is_spare = |host: &usize| !machines[*host].is_member && !machines[*host].is_retired;
             let spare = (0..machines.len()).find(is_spare)?;
             let peer_ur_ls = vec![peer_url(spare)];
-            let add = pb::MemberAddRequest { peer_ur_ls, is_learner: rng.permille(600) };
+            let add = pb::MemberAddRequest { peer_ur_ls, is_learner: rng.chance_permille(600) };
             (Method::MemberAdd, add.encode_to_vec())
         }
         (4..7, Some(learner)) => {

@@ -9,95 +9,102 @@ use norn_proto::etcdserverpb as pb;
 use norn_server::runtime::simulated as world;
 use prost::Message;
 
-use super::grpc::{Broken, Channel};
+use super::grpc::{CallError, Channel};
 use super::state::{State, state};
-use super::{backups, moves, operator, renewal, users, versions};
-use crate::checking::promises::hash::HashCheck;
+use super::{address_changes, backups, cert_rotation, operator, users, versions};
+use crate::checking::invariants::hash::HashCheck;
 use crate::rng::Rng;
-use crate::tracing::history::{Ask, Failure};
-use crate::tracing::record::What;
+use crate::tracing::history::{Failure, OpRequest};
+use crate::tracing::record::EventKind;
 use crate::workload;
 
-const PATIENCE: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time between probes, normally and during a long idle period.
-const LOOK_EVERY: Duration = Duration::from_millis(700);
-const LOOK_RARELY: Duration = Duration::from_secs(30);
+const PROBE_INTERVAL: Duration = Duration::from_millis(700);
+const IDLE_PROBE_INTERVAL: Duration = Duration::from_secs(30);
 
 pub fn start(host: usize, rng: Rng) {
     world::start(host, "prober", || async {
         let state = state();
-        spawn_local(users::require(Rng::new(state.options.seed ^ 0x0055_7365_7273)));
+        spawn_local(users::enable_auth_later(Rng::new(state.options.seed ^ 0x0055_7365_7273)));
         spawn_local(backups::save(Rng::new(state.options.seed ^ 0x4261_636b_7570)));
-        spawn_local(renewal::run(Rng::new(state.options.seed ^ 0x0052_656e_6577)));
-        spawn_local(moves::run(Rng::new(state.options.seed ^ 0x004d_6f76_6573)));
+        spawn_local(cert_rotation::run(Rng::new(state.options.seed ^ 0x0052_656e_6577)));
+        spawn_local(address_changes::run(Rng::new(state.options.seed ^ 0x004d_6f76_6573)));
         spawn_local(versions::run(Rng::new(state.options.seed ^ 0x0042_6163_6b77)));
         spawn_local(operator::run(rng));
-        spawn_local(operator::tidy_up());
+        spawn_local(operator::clear_alarms_loop());
         for node in 0..state.options.machines() {
-            spawn_local(look(node));
+            spawn_local(probe_loop(node));
         }
         std::future::pending::<()>().await;
     });
 }
 
-async fn look(node: usize) {
+async fn probe_loop(node: usize) {
     let state = state();
     let mut probes = 0;
     while !state.has_failed() {
-        madsim::time::sleep(LOOK_EVERY).await;
-        let Ok(channel) = Channel::open(node, PATIENCE).await else { continue };
+        madsim::time::sleep(PROBE_INTERVAL).await;
+        let Ok(channel) = Channel::open(node, REQUEST_TIMEOUT).await else { continue };
         loop {
-            if is_probed(&state, node) {
+            if needs_write_probe(&state, node) {
                 probes += 1;
                 if probe(&state, &channel, node, probes).await.is_err() {
                     break;
                 }
             }
-            if compare(&state, &channel, node).await.is_err() || state.has_failed() {
+            if check_member_data(&state, &channel, node).await.is_err() || state.has_failed() {
                 break;
             }
             let is_unhurried = state.is_unhurried.get();
-            madsim::time::sleep(if is_unhurried { LOOK_RARELY } else { LOOK_EVERY }).await;
+            madsim::time::sleep(if is_unhurried { IDLE_PROBE_INTERVAL } else { PROBE_INTERVAL })
+                .await;
         }
     }
 }
 
 /// Whether the member still has to prove that it serves writes. A learner never does.
-fn is_probed(state: &State, node: usize) -> bool {
+fn needs_write_probe(state: &State, node: usize) -> bool {
     let member = &state.members.borrow()[node];
     state.is_healed.get() && member.is_member && !member.is_learner && !member.served
 }
 
-async fn probe(state: &State, channel: &Channel, node: usize, number: u64) -> Result<(), Broken> {
+async fn probe(
+    state: &State,
+    channel: &Channel,
+    node: usize,
+    number: u64,
+) -> Result<(), CallError> {
     let value = Bytes::from(format!("probe-{node}-{number}"));
     let body = workload::put(&Bytes::from_static(b"probe"), &value, 0).encode_to_vec();
-    channel.call(Method::Put, body.into(), PATIENCE, true).await?;
+    channel.call(Method::Put, body.into(), REQUEST_TIMEOUT, true).await?;
     state.members.borrow_mut()[node].served = true;
-    state.note(What::Served { node });
+    state.record(EventKind::Served { node });
     Ok(())
 }
 
 /// Checks the hash and contents of the member's own state.
-async fn compare(state: &State, channel: &Channel, node: usize) -> Result<(), Broken> {
+async fn check_member_data(state: &State, channel: &Channel, node: usize) -> Result<(), CallError> {
     let body = pb::HashKvRequest { revision: 0 }.encode_to_vec().into();
-    let hashed = channel.call(Method::HashKv, body, PATIENCE, false).await?;
+    let hashed = channel.call(Method::HashKv, body, REQUEST_TIMEOUT, false).await?;
     let r = pb::HashKvResponse::decode(hashed).expect("a hash");
-    state.tell(What::Hash { node, hash: r.hash }, || format!("{r:?}"));
+    state.record_with_detail(EventKind::Hash { node, hash: r.hash }, || format!("{r:?}"));
     // At a compaction's revision, etcd's hash depends on whether that compaction cached one.
     if r.hash_revision > r.compact_revision {
         let hashed = (r.hash_revision, r.compact_revision, false);
-        let verdict = state.hashes.borrow_mut().hash(node, hashed, r.hash);
+        let verdict = state.hashes.borrow_mut().check_hash(node, hashed, r.hash);
         if let Err(failure) = verdict {
             state.fail(failure);
         }
     }
-    let (method, body) = workload::encode(&Ask::Range { revision: 0, serializable: true });
-    let shown = channel.call(method, body, PATIENCE, false).await?;
+    let (method, body) = workload::encode(&OpRequest::Range { revision: 0, serializable: true });
+    let shown = channel.call(method, body, REQUEST_TIMEOUT, false).await?;
     let r = pb::RangeResponse::decode(shown).expect("a range");
     let revision = r.header.map_or(0, |header| header.revision);
     let raft = state.raft.borrow();
     if raft.lost_at.is_none() {
-        let verdict: Result<(), Failure> = HashCheck::content(node, revision, &r.kvs, &raft.model);
+        let verdict: Result<(), Failure> =
+            HashCheck::check_content(node, revision, &r.kvs, &raft.model);
         drop(raft);
         if let Err(failure) = verdict {
             state.fail(failure);

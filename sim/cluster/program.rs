@@ -4,31 +4,31 @@
 use std::process::ExitCode;
 
 use super::run::{Report, run};
-use crate::hunting::command::say;
-use crate::hunting::runner::Ran;
+use crate::hunting::command::print_result;
+use crate::hunting::runner::CaseResult;
 use crate::planning::case::Case;
 use crate::tracing::history::Outcome;
 use crate::tracing::recording::Recording;
-use crate::tracing::report::{Exit, Stats, failed};
+use crate::tracing::report::{RunStatus, Stats, describe_failure};
 
 pub fn main() -> ExitCode {
-    match one() {
+    match run_case() {
         Ok(exit) => exit.into(),
         Err(error) => {
             eprintln!("{error}");
-            Exit::Harness.into()
+            RunStatus::Harness.into()
         }
     }
 }
 
-fn one() -> Result<Exit, String> {
+fn run_case() -> Result<RunStatus, String> {
     let (mut case, mut file) = (Case::default(), None);
     let mut args = std::env::args().skip(1);
     while let Some(flag) = args.next() {
         let mut value = || args.next().ok_or(format!("{flag} wants a value"));
         if flag == "--recording" {
             file = Some(value()?);
-        } else if !case.take(&flag, value)? {
+        } else if !case.apply_flag(&flag, value)? {
             return Err(format!(
                 "unknown flag {flag}; this is the tool of `cargo sim --tier cluster`"
             ));
@@ -43,17 +43,17 @@ fn one() -> Result<Exit, String> {
         norn_planted::only(case.plant);
     }
     let report = run(case.options(), file.is_some());
-    let ran = ran(&report);
+    let ran = summarize(&report);
     let state = &report.state;
     let records = state.trace.borrow_mut().records.take();
     if let (Some(file), Some(records)) = (file, records) {
         let (failure, hash) = (state.failure.borrow(), ran.stats.hash);
         Recording::new(&state.options, hash, failure.as_ref(), records).write(file.as_ref())?;
     }
-    Ok(say(&ran))
+    Ok(print_result(&ran))
 }
 
-fn ran(report: &Report) -> Ran {
+fn summarize(report: &Report) -> CaseResult {
     let cpu = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
     let cpu_us = cpu.tv_sec.cast_unsigned() * 1_000_000 + cpu.tv_nsec.cast_unsigned() / 1000;
     let state = &report.state;
@@ -75,7 +75,7 @@ fn ran(report: &Report) -> Ran {
         if unfollowed { "lost" } else { "followed" },
     );
     let failure = state.failure.borrow();
-    let exit = failed(seed, failure.as_ref(), &mut text);
+    let exit = describe_failure(seed, failure.as_ref(), &mut text);
     let stats = Stats {
         hash: trace.hash,
         simulated_us: report.simulated_us,
@@ -88,5 +88,5 @@ fn ran(report: &Report) -> Ran {
         cpu_us,
     };
     let promise = failure.as_ref().map(|failure| failure.promise.to_owned());
-    Ran { exit, stats, tally: trace.tally.clone(), promise, text }
+    CaseResult { exit, stats, tally: trace.tally.clone(), promise, text }
 }

@@ -35,6 +35,6 @@ pub fn start(state: &State, host: usize) {
 }
 
 /// The proxy's machine, if the client or watcher with this number uses it.
-pub fn of(state: &State, number: usize) -> Option<usize> {
+pub fn host_for_client(state: &State, number: usize) -> Option<usize> {
     state.proxy.get().filter(|_| number % 2 == 1)
 }

@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use norn_node::NodeEvent;
 
 use super::state::State;
-use crate::flight::member::{Member, Step};
-use crate::tracing::history::{Failure, Verdict};
+use crate::flight::member::{RecordedMember, ReplayStep};
+use crate::tracing::history::{CheckResult, Failure};
 
 /// Size limit of a member's recording. A part is a 64th of it, so most incarnations have several
 /// parts.
 const BYTES_MAX: u64 = 8 << 20;
-const PROMISE: &str = "A recorded member does the same when it is replayed.";
+const INVARIANT: &str = "A recorded member does the same when it is replayed.";
 
 fn folder(state: &State) -> PathBuf {
     state.folder().join("flight")
@@ -27,22 +27,22 @@ pub fn flags(state: &State) -> [String; 2] {
 }
 
 /// Checks a member's log line. Nothing in a run may make the recorder give up.
-pub fn check_line(host: usize, line: &str) -> Verdict {
+pub fn check_line(host: usize, line: &str) -> CheckResult {
     match line.contains("the flight recorder has stopped") {
-        true => Err(Failure::new(PROMISE, format!("n{}: {line}", host + 1))),
+        true => Err(Failure::new(INVARIANT, format!("n{}: {line}", host + 1))),
         false => Ok(()),
     }
 }
 
 /// Replays each member from its first start. Then removes every second part and replays again, so
 /// that the remaining parts must stand alone.
-pub fn check(state: &State) -> Verdict {
+pub fn check(state: &State) -> CheckResult {
     if !state.options.setting.has_recorder {
         return Ok(());
     }
     let root = folder(state);
-    let broken = |why: String| Failure::new(PROMISE, why.replace(&*root.to_string_lossy(), ""));
-    for member in norn_flight::members(&root).map_err(broken)? {
+    let broken = |why: String| Failure::new(INVARIANT, why.replace(&*root.to_string_lossy(), ""));
+    for member in norn_flight::member_dirs(&root).map_err(broken)? {
         replay(&member).map_err(broken)?;
         let entries = fs::read_dir(&member).expect("the folder was just read");
         let parts: BTreeSet<_> = entries.flatten().map(|entry| entry.path()).collect();
@@ -55,13 +55,15 @@ pub fn check(state: &State) -> Verdict {
 }
 
 fn replay(dir: &Path) -> Result<(), String> {
-    let mut member = Member::read(dir)?;
-    while member.due().is_some() {
-        member.take_seen();
+    let mut member = RecordedMember::read(dir)?;
+    while member.next_step_time().is_some() {
+        member.take_outputs();
         let why = match member.step()? {
-            Step::Part { agrees: Some(false) } => "its state is not the recorded one".to_owned(),
-            Step::Differs { given, recorded } => {
-                let events = member.take_seen().events;
+            ReplayStep::Part { agrees: Some(false) } => {
+                "its state is not the recorded one".to_owned()
+            }
+            ReplayStep::Differs { given, recorded } => {
+                let events = member.take_outputs().events;
                 // A recording does not have the disk's errors while a snapshot is installed.
                 let installs =
                     |event: &_| matches!(event, NodeEvent::Log { text: "applied snapshot", .. });
@@ -70,7 +72,7 @@ fn replay(dir: &Path) -> Result<(), String> {
                 }
                 format!("{given:?} led to {recorded:?}, and now to {events:?}")
             }
-            Step::Panicked(text) => text,
+            ReplayStep::Panicked(text) => text,
             _ => continue,
         };
         return Err(format!(

@@ -15,11 +15,11 @@ use super::grpc::Channel;
 use super::state::{State, state};
 use crate::planning::profile::Profile;
 use crate::running::damage;
-use crate::tracing::record::What;
+use crate::tracing::record::EventKind;
 
 /// The interval and timeout of attempts to replace a member.
-const REPLACE_EVERY: Duration = Duration::from_secs(1);
-const PATIENCE: Duration = Duration::from_secs(3);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const VOTERS_MIN: usize = 3;
 
 /// Whether this member's disk may be corrupted now: the others must be able to continue without it.
@@ -40,7 +40,7 @@ pub fn damage_disk(state: &State, node: usize, draw: u64) {
     members[node].has_damaged_wal |= damage.is_in_wal;
     drop(members);
     state.counts.borrow_mut().flipped_bits += 1;
-    state.tell(What::Log { node }, || damage.text);
+    state.record_with_detail(EventKind::Log { node }, || damage.text);
 }
 
 /// Removes a member with a corrupt disk and adds a new one, as its error message advises.
@@ -54,7 +54,7 @@ pub async fn replace(host: usize) {
     let mut turn = 0;
     while !state.has_failed() && !state.is_over.get() {
         let has_spare = state.members.borrow()[spare].is_member;
-        let old = state.membership.borrow().on(host).map(|member| member.id);
+        let old = state.membership.borrow().member_on(host).map(|member| member.id);
         let (method, body) = match old {
             Some(id) => (Method::MemberRemove, pb::MemberRemoveRequest { id }.encode_to_vec()),
             None if has_spare => {
@@ -68,14 +68,14 @@ pub async fn replace(host: usize) {
             }
         };
         turn += 1;
-        let node = state.member(turn);
+        let node = state.pick_member(turn);
         if node != host {
-            state.tell(What::Operate { node }, || format!("{method:?}"));
-            if let Ok(channel) = Channel::open(node, PATIENCE).await {
+            state.record_with_detail(EventKind::Operate { node }, || format!("{method:?}"));
+            if let Ok(channel) = Channel::open(node, REQUEST_TIMEOUT).await {
                 // The outcome shows in the membership.
-                let _ = channel.call(method, body.into(), PATIENCE, false).await;
+                let _ = channel.call(method, body.into(), REQUEST_TIMEOUT, false).await;
             }
         }
-        madsim::time::sleep(REPLACE_EVERY).await;
+        madsim::time::sleep(RETRY_INTERVAL).await;
     }
 }

@@ -7,20 +7,20 @@ use std::time::Duration;
 use madsim::task::spawn_local;
 use norn_server::runtime::simulated::{self as world, Clock};
 
-use super::events::pass;
-use super::fault::{self, Strike};
-use super::luck::Norns;
+use super::events::run_until;
+use super::fault::{self, ClusterFault};
+use super::randomness::SeededEnvironment;
 use super::state::State;
-use super::{afterwards, clients, library, members, prober, proxy, recordings, watchers};
-use crate::checking::promises::convergence::{self, Standing};
-use crate::checking::promises::linearizable::Effort;
-use crate::checking::promises::{lease, watch};
-use crate::checking::verdict::{self, Record};
+use super::{clients, library, members, prober, proxy, recordings, scenarios, watchers};
+use crate::checking::invariants::convergence::{self, ClusterStatus};
+use crate::checking::invariants::linearizable::SearchStats;
+use crate::checking::invariants::{lease, watch};
+use crate::checking::verdict::{self, RunHistory};
 use crate::planning::options::Options;
 use crate::planning::profile::Profile;
 use crate::rng::Rng;
 use crate::running::panics;
-use crate::running::run::LEASES_END_US;
+use crate::running::run::LEASE_EXPIRY_TIMEOUT_US;
 use crate::tracing::history::Failure;
 
 /// How long a healed cluster may take until every member serves and all are equal.
@@ -28,11 +28,11 @@ const CONVERGENCE_US: u64 = 60_000_000;
 /// A quiet period afterwards, to check that nothing else happens.
 const QUIET_US: u64 = 1_500_000;
 /// The wall clocks begin here (2023-11-14), in seconds since 1970.
-const WALL: u64 = 1_700_000_000;
+const WALL_CLOCK_START_S: u64 = 1_700_000_000;
 
 pub struct Report {
     pub state: Rc<State>,
-    pub effort: Effort,
+    pub effort: SearchStats,
     pub simulated_us: u64,
 }
 
@@ -43,18 +43,18 @@ pub fn run(options: Options, keeps_records: bool) -> Report {
     // exists.
     let runtime = madsim::runtime::Runtime::with_seed_and_config(seed, madsim::Config::default());
     let state = State::begin(options, keeps_records);
-    let (inner, mut effort, mut simulated_us) = (Rc::clone(&state), Effort::default(), 0);
+    let (inner, mut effort, mut simulated_us) = (Rc::clone(&state), SearchStats::default(), 0);
     let outcome = catch_unwind(AssertUnwindSafe(|| {
-        panics::watched(|| {
+        panics::capture(|| {
             runtime.block_on(async {
-                live(&inner).await;
+                simulate(&inner).await;
                 State::now_us()
             })
         })
     }));
     match outcome {
         Ok(at) => simulated_us = at,
-        Err(_) => state.fail(Failure::new("A member never panics.", panics::take())),
+        Err(_) => state.fail(Failure::new("A member never panics.", panics::take_message())),
     }
     // Leftover tasks must not run, not even their destructors.
     std::mem::forget(runtime);
@@ -66,7 +66,7 @@ pub fn run(options: Options, keeps_records: bool) -> Report {
     state.files.take();
     if !state.has_failed() {
         let open: Vec<usize> = state.open.borrow().iter().copied().flatten().collect();
-        let record = Record {
+        let record = RunHistory {
             ops: &state.ops.borrow(),
             spans: &state.spans.borrow(),
             visits: &[],
@@ -77,32 +77,32 @@ pub fn run(options: Options, keeps_records: bool) -> Report {
             drift_ppm: (state.options.drift_ppm == 0).then_some(0),
             quiet_revision: state.quiet_revision.get(),
         };
-        if let Err(failure) = verdict::judge(&record, &mut effort) {
+        if let Err(failure) = verdict::check_history(&record, &mut effort) {
             state.fail(failure);
         }
     }
     Report { state, effort, simulated_us }
 }
 
-async fn live(state: &Rc<State>) {
+async fn simulate(state: &Rc<State>) {
     let options = &state.options;
     let mut rng = Rng::new(options.seed ^ 0x436c_7573_7465);
-    let norns = Norns::new(Rc::clone(state), &mut rng);
-    world::begin(Box::new(norns));
+    let environment = SeededEnvironment::new(Rc::clone(state), &mut rng);
+    world::begin(Box::new(environment));
     let mut clocks = rng.fork(3);
-    let (strikes, drawn) = fault::draw(options, &mut rng.fork(1), &mut rng.fork(2));
+    let (faults, drawn) = fault::draw(options, &mut rng.fork(1), &mut rng.fork(2));
     state.counts.borrow_mut().faults = drawn;
     let machines = options.machines() + options.clients + options.watchers + 1;
     for host in 0..machines {
         let ppm =
             clocks.below(2 * options.drift_ppm + 1).cast_signed() - options.drift_ppm.cast_signed();
         let shown = Duration::from_millis(1 + clocks.below(3_600_000));
-        let wall = Duration::from_secs(WALL);
+        let wall = Duration::from_secs(WALL_CLOCK_START_S);
         // Clients keep real time, by which their guarantees are checked.
         let ppm = if host < options.machines() { ppm } else { 0 };
         world::add_machine(Clock::new(shown, ppm, wall));
     }
-    spawn_local(members::take_turns(Rc::clone(state)));
+    spawn_local(members::run_slow_turns(Rc::clone(state)));
     for host in 0..options.nodes {
         members::start(state, host);
     }
@@ -124,50 +124,50 @@ async fn live(state: &Rc<State>) {
     let is_library = options.profile == Profile::Client;
     let mut crashes = rng.fork(6);
     prober::start(host, rng.fork(7));
-    let wall = Duration::from_secs(WALL);
-    let visitor = world::add_machine(Clock::new(Duration::from_millis(1), 0, wall));
+    let wall = Duration::from_secs(WALL_CLOCK_START_S);
+    let client_host = world::add_machine(Clock::new(Duration::from_millis(1), 0, wall));
     for _ in 0..if is_library { library::HOLDERS } else { 0 } {
         let host = world::add_machine(Clock::new(Duration::from_millis(1), 0, wall));
-        library::hold(host, rng.fork(8));
+        library::start_lock_holder(host, rng.fork(8));
     }
     if options.setting.has_proxy {
         proxy::start(state, world::add_machine(Clock::new(Duration::from_millis(1), 0, wall)));
     }
-    safety(state, &mut crashes, strikes).await;
+    run_fault_phase(state, &mut crashes, faults).await;
     if state.has_failed() || options.profile == Profile::Ruin {
         return;
     }
-    if afterwards::is_given_up(state) {
-        afterwards::in_new_clusters(state, &mut crashes, visitor).await;
+    if scenarios::is_cluster_abandoned(state) {
+        scenarios::run_on_new_cluster(state, &mut crashes, client_host).await;
     }
     if !state.is_over.get() {
-        recover(state, &mut crashes, visitor).await;
-        afterwards::in_new_clusters(state, &mut crashes, visitor).await;
+        run_recovery_phase(state, &mut crashes, client_host).await;
+        scenarios::run_on_new_cluster(state, &mut crashes, client_host).await;
     }
 }
 
 /// Runs the fault phase.
-async fn safety(state: &Rc<State>, rng: &mut Rng, strikes: Vec<(u64, Strike)>) {
-    for (at, strike) in strikes {
-        pass(state, rng, at).await;
+async fn run_fault_phase(state: &Rc<State>, rng: &mut Rng, faults: Vec<(u64, ClusterFault)>) {
+    for (at, strike) in faults {
+        run_until(state, rng, at).await;
         if state.has_failed() {
             return;
         }
-        members::strike(state, rng, strike);
+        members::inject(state, rng, strike);
     }
-    pass(state, rng, state.options.safety_us).await;
+    run_until(state, rng, state.options.safety_us).await;
 }
 
-async fn recover(state: &Rc<State>, rng: &mut Rng, visitor: usize) {
+async fn run_recovery_phase(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
     let from = State::now_us();
     members::heal(state, rng);
     loop {
-        pass(state, rng, State::now_us() + 500_000).await;
+        run_until(state, rng, State::now_us() + 500_000).await;
         if state.has_failed() {
             return;
         }
         let members = state.members.borrow();
-        let standing = Standing {
+        let standing = ClusterStatus {
             waited_us: State::now_us() - from,
             // A learner serves no writes.
             members: members
@@ -187,35 +187,36 @@ async fn recover(state: &Rc<State>, rng: &mut Rng, visitor: usize) {
             return state.fail(failure);
         }
     }
-    afterwards::in_the_same_cluster(state, rng, visitor).await;
-    leases_end(state, rng).await;
+    scenarios::run_on_same_cluster(state, rng, client_host).await;
+    wait_for_leases_to_expire(state, rng).await;
     state.quiet_revision.set(Some(state.raft.borrow().model.revision));
     // Watchers get the rest of the convergence bound; the final check reports what one still
     // misses. A watcher whose machine vanished silently notices only when it requests progress in
     // the quiet period, and then reconnects.
     let has_time = || State::now_us() < from + CONVERGENCE_US && !state.has_failed();
     loop {
-        while !are_told(state) && has_time() {
-            pass(state, rng, State::now_us() + 500_000).await;
+        while !are_watchers_caught_up(state) && has_time() {
+            run_until(state, rng, State::now_us() + 500_000).await;
         }
-        pass(state, rng, State::now_us() + QUIET_US).await;
-        if are_told(state) || !has_time() {
+        run_until(state, rng, State::now_us() + QUIET_US).await;
+        if are_watchers_caught_up(state) || !has_time() {
             return;
         }
     }
 }
 
 /// Waits for all leases to expire, now that nobody renews them.
-async fn leases_end(state: &Rc<State>, rng: &mut Rng) {
+async fn wait_for_leases_to_expire(state: &Rc<State>, rng: &mut Rng) {
     let from = State::now_us();
     while has_leases(state) && !state.has_failed() {
         let waited_us = State::now_us() - from;
-        if waited_us >= LEASES_END_US
-            && let Err(failure) = lease::all_gone(&state.raft.borrow().model.lives, waited_us)
+        if waited_us >= LEASE_EXPIRY_TIMEOUT_US
+            && let Err(failure) =
+                lease::check_all_expired(&state.raft.borrow().model.lives, waited_us)
         {
             return state.fail(failure);
         }
-        pass(state, rng, State::now_us() + 1_000_000).await;
+        run_until(state, rng, State::now_us() + 1_000_000).await;
     }
 }
 
@@ -225,7 +226,7 @@ fn has_leases(state: &State) -> bool {
 }
 
 /// Whether every watcher has received every event.
-fn are_told(state: &State) -> bool {
+fn are_watchers_caught_up(state: &State) -> bool {
     let (raft, spans) = (state.raft.borrow(), state.spans.borrow());
     let until = state.quiet_revision.get();
     let mut open = state.open.borrow().clone().into_iter();

@@ -6,36 +6,36 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use norn_server::runtime::simulated as world;
-use norn_server::tls::Dialling;
+use norn_server::tls::PeerTlsConnector;
 use tempfile::TempDir;
 use tokio::sync::Notify;
 
 use super::certificates::Certificates;
 use super::credentials::ROOT;
-use super::holders::Holders;
+use super::holders::LockHolders;
 use super::membership::{Membership, PEER_PORT};
-use crate::checking::promises::convergence::Place;
-use crate::checking::promises::hash::HashCheck;
-use crate::checking::promises::lease::Times;
-use crate::checking::promises::raft::RaftCheck;
-use crate::planning::fault::{Act, Fault};
+use crate::checking::invariants::convergence::MemberProgress;
+use crate::checking::invariants::hash::HashCheck;
+use crate::checking::invariants::lease::ApplyTimes;
+use crate::checking::invariants::raft::RaftCheck;
+use crate::planning::fault::{Fault, TargetedFault};
 use crate::planning::options::Options;
-use crate::planning::setting::Setting;
+use crate::planning::setting::Deployment;
 use crate::running::member::CrashPoint;
 use crate::tracing::history::{Failure, Op};
-use crate::tracing::record::What;
-use crate::tracing::span::Span;
+use crate::tracing::record::EventKind;
 use crate::tracing::trace::Trace;
+use crate::tracing::watch_history::WatchHistory;
 
 /// Lines of a member's log that are kept for a report.
 const LOG_LINES: usize = 40;
 /// Maximum number of machines that are neither members nor workload clients.
-const CHORES_MAX: usize = 16;
+const EXTRA_MACHINES_MAX: usize = 16;
 
 #[derive(Default)]
 pub struct Member {
     /// Its progress after its last turn.
-    pub place: Option<Place>,
+    pub place: Option<MemberProgress>,
     /// Responses that its fullest watch stream has not handed to the connection.
     pub held_responses: usize,
     /// Incremented at every start.
@@ -111,7 +111,7 @@ pub struct Counts {
 #[derive(Clone, Debug)]
 pub enum Event {
     /// Its process ended by itself.
-    Ended { host: usize, incarnation: u64, how: norn_server::serve::End },
+    Ended { host: usize, incarnation: u64, how: norn_server::serve::ProcessExit },
     /// It is in the middle of a disk batch, where it was to crash.
     CrashPoint { host: usize, point: CrashPoint },
     /// It leads a term that nobody led before.
@@ -128,12 +128,12 @@ pub struct State {
     pub options: Options,
     pub members: RefCell<Vec<Member>>,
     pub ops: RefCell<Vec<Op>>,
-    pub spans: RefCell<Vec<Span>>,
+    pub spans: RefCell<Vec<WatchHistory>>,
     /// Per watcher: its span, while it is open.
     pub open: RefCell<Vec<Option<usize>>>,
     pub membership: RefCell<Membership>,
     pub raft: RefCell<RaftCheck>,
-    pub times: RefCell<Times>,
+    pub times: RefCell<ApplyTimes>,
     pub hashes: RefCell<HashCheck>,
     pub trace: RefCell<Trace>,
     pub counts: RefCell<Counts>,
@@ -151,7 +151,7 @@ pub struct State {
     /// The running members are no longer the checked cluster.
     pub is_over: Cell<bool>,
     /// The fault for the next elected leader, with its delay and duration.
-    pub at_election: RefCell<Option<(Act, u64, u64)>>,
+    pub at_election: RefCell<Option<(TargetedFault, u64, u64)>>,
     /// By how much links are slower, and until when.
     pub slow_links: RefCell<BTreeMap<(usize, usize), (u64, u64)>>,
     /// Members whose turn takes time, and how long.
@@ -163,7 +163,7 @@ pub struct State {
     pub slow_reader: Cell<Option<(usize, usize)>>,
     /// Number of upcoming snapshot transfers to break.
     pub loses_databases: Cell<u32>,
-    pub holders: RefCell<Holders>,
+    pub holders: RefCell<LockHolders>,
     /// The machine of the `grpc-proxy`.
     pub proxy: Cell<Option<usize>>,
     /// Real files of the run: certificates and snapshots. They are removed at its end.
@@ -171,7 +171,7 @@ pub struct State {
     pub backup: RefCell<Option<Backup>>,
     /// With TLS: the certificate files, and the clients' TLS configuration.
     pub certificates: RefCell<Option<Certificates>>,
-    pub dialling: Option<Dialling>,
+    pub dialling: Option<PeerTlsConnector>,
     /// Time until which a starting member may find a mismatched certificate and key.
     pub misfit_until_us: Cell<u64>,
     /// A member's address is changing. The others may not reach it until it has restarted.
@@ -179,7 +179,7 @@ pub struct State {
     /// The revision when the cluster had converged. `None`: it has not.
     pub quiet_revision: Cell<Option<i64>>,
     /// The sequence number of the last timestamp, which orders simultaneous events.
-    number: Cell<u64>,
+    sequence: Cell<u64>,
 }
 
 thread_local! {
@@ -190,11 +190,11 @@ thread_local! {
 /// # Panics
 /// Outside of a run.
 pub fn state() -> Rc<State> {
-    under_way().expect("a run is in progress")
+    try_state().expect("a run is in progress")
 }
 
 /// `None` when simulating an application, which has no such state.
-pub fn under_way() -> Option<Rc<State>> {
+pub fn try_state() -> Option<Rc<State>> {
     STATE.with_borrow(Option::clone)
 }
 
@@ -208,7 +208,7 @@ impl State {
             })
             .collect();
         // Members, their clients, and a few auxiliary machines.
-        let machines = options.machines() + options.clients + options.watchers + CHORES_MAX;
+        let machines = options.machines() + options.clients + options.watchers + EXTRA_MACHINES_MAX;
         // A proxy must not use a certificate with a common name: all its clients would be that
         // user.
         let user = if options.setting.has_proxy { "" } else { ROOT };
@@ -216,7 +216,7 @@ impl State {
         let certificates =
             options.setting.has_tls.then(|| Certificates::new(files.path(), machines, user));
         let state = Rc::new(State {
-            dialling: certificates.as_ref().map(Certificates::dialling),
+            dialling: certificates.as_ref().map(Certificates::client_tls),
             certificates: RefCell::new(certificates),
             files: RefCell::new(Some(files)),
             backup: RefCell::default(),
@@ -250,7 +250,7 @@ impl State {
             holders: RefCell::default(),
             proxy: Cell::new(None),
             quiet_revision: Cell::new(None),
-            number: Cell::new(0),
+            sequence: Cell::new(0),
             options,
         });
         STATE.set(Some(Rc::clone(&state)));
@@ -263,9 +263,9 @@ impl State {
     }
 
     /// A timestamp that is later than all earlier ones.
-    pub fn moment(&self) -> (u64, u64) {
-        self.number.set(self.number.get() + 1);
-        (State::now_us(), self.number.get())
+    pub fn timestamp(&self) -> (u64, u64) {
+        self.sequence.set(self.sequence.get() + 1);
+        (State::now_us(), self.sequence.get())
     }
 
     /// # Panics
@@ -275,8 +275,8 @@ impl State {
     }
 
     /// Whether clients send auth tokens. They need none if their certificate names a user.
-    pub fn shows_tokens(&self) -> bool {
-        let Setting { has_users, has_tls, has_proxy, .. } = self.options.setting;
+    pub fn uses_tokens(&self) -> bool {
+        let Deployment { has_users, has_tls, has_proxy, .. } = self.options.setting;
         has_users && (!has_tls || has_proxy)
     }
 
@@ -285,12 +285,12 @@ impl State {
         self.is_moving.get() || State::now_us() < self.misfit_until_us.get()
     }
 
-    pub fn note(&self, what: What) {
-        self.trace.borrow_mut().note(State::now_us(), what);
+    pub fn record(&self, what: EventKind) {
+        self.trace.borrow_mut().record(State::now_us(), what);
     }
 
-    pub fn tell(&self, what: What, more: impl FnOnce() -> String) {
-        self.trace.borrow_mut().tell(State::now_us(), what, more);
+    pub fn record_with_detail(&self, what: EventKind, more: impl FnOnce() -> String) {
+        self.trace.borrow_mut().record_with_detail(State::now_us(), what, more);
     }
 
     pub fn fail(&self, failure: Failure) {
@@ -302,12 +302,12 @@ impl State {
         self.failure.borrow().is_some()
     }
 
-    pub fn happened(&self, event: Event) {
+    pub fn push_event(&self, event: Event) {
         self.events.borrow_mut().push(event);
         self.bell.notify_one();
     }
 
-    pub fn said(&self, host: usize, line: &str) {
+    pub fn push_log_line(&self, host: usize, line: &str) {
         let mut members = self.members.borrow_mut();
         let Some(member) = members.get_mut(host) else { return };
         if member.log.len() == LOG_LINES {
@@ -317,7 +317,7 @@ impl State {
     }
 
     /// Picks a current member by a random number.
-    pub fn member(&self, drawn: usize) -> usize {
+    pub fn pick_member(&self, drawn: usize) -> usize {
         let members = self.members.borrow();
         let hosts: Vec<usize> =
             (0..members.len()).filter(|host| members[*host].is_member).collect();
@@ -325,7 +325,7 @@ impl State {
     }
 
     /// Records that a client drew the operation with this number, whether or not it was sent.
-    pub fn drew(&self, number: usize) {
+    pub fn record_drawn_op(&self, number: usize) {
         let mut counts = self.counts.borrow_mut();
         counts.drawn = counts.drawn.max(number + 1);
     }

@@ -12,41 +12,41 @@ use norn_proto::etcdserverpb::{
 use norn_server::runtime::time::timeout;
 
 use super::credentials::{PASSWORD, ROOT};
-use super::grpc::{Broken, Channel, origin};
+use super::grpc::{CallError, Channel, origin};
 use super::state::state;
 use crate::rng::Rng;
 
 /// TTL of an unused token, in seconds.
-const TOKEN_LIVES_S: u64 = 2;
-const PATIENCE: Duration = Duration::from_secs(3);
+const TOKEN_TTL_S: u64 = 2;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time between two tries to turn authentication on.
-const TRY_EVERY: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Flags of `nornd`. The cheapest hash suffices for a hard-coded password.
 pub fn flags() -> [String; 2] {
-    [format!("--auth-token-ttl={TOKEN_LIVES_S}"), "--bcrypt-cost=4".to_owned()]
+    [format!("--auth-token-ttl={TOKEN_TTL_S}"), "--bcrypt-cost=4".to_owned()]
 }
 
 /// Turns authentication on, some time after the clients have begun.
-pub async fn require(mut rng: Rng) {
+pub async fn enable_auth_later(mut rng: Rng) {
     let state = state();
     if !state.options.setting.has_users {
         return;
     }
     madsim::time::sleep(Duration::from_micros(rng.below(4_000_000))).await;
     while !state.has_failed() {
-        let node = state.member(rng.below(1 << 32) as usize);
-        if let Ok(channel) = Channel::open(node, PATIENCE).await
-            && let Ok(Ok(())) = timeout(PATIENCE, turn_on(&channel)).await
+        let node = state.pick_member(rng.below(1 << 32) as usize);
+        if let Ok(channel) = Channel::open(node, REQUEST_TIMEOUT).await
+            && let Ok(Ok(())) = timeout(REQUEST_TIMEOUT, enable_auth(&channel)).await
         {
             state.is_auth_enabled.set(true);
             return;
         }
-        madsim::time::sleep(TRY_EVERY).await;
+        madsim::time::sleep(RETRY_DELAY).await;
     }
 }
 
-async fn turn_on(channel: &Channel) -> Result<(), Broken> {
+async fn enable_auth(channel: &Channel) -> Result<(), CallError> {
     let mut client = AuthClient::with_origin(channel.clone(), origin());
     let (name, password) = (ROOT.to_owned(), PASSWORD.to_owned());
     let user = AuthUserAddRequest { name: name.clone(), password, ..Default::default() };

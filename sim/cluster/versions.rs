@@ -8,20 +8,20 @@ use norn_proto::etcdserverpb as pb;
 use pb::downgrade_request::DowngradeAction;
 use prost::Message;
 
-use super::events::pass;
+use super::events::run_until;
 use super::grpc::Channel;
 use super::state::{State, state};
-use crate::checking::promises::versions::{self, OLDER};
+use crate::checking::invariants::versions::{self, OLDER};
 use crate::rng::Rng;
-use crate::tracing::record::What;
+use crate::tracing::record::EventKind;
 
-const PATIENCE: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Typical time between two decisions, in microseconds.
-const DECIDES_EVERY_US: u64 = 1_500_000;
+const TOGGLE_INTERVAL_US: u64 = 1_500_000;
 /// Timeout for the cluster to return to its members' version. They poll each other's versions
 /// periodically.
-const RETURNS_WITHIN_US: u64 = 60_000_000;
-const LOOK_EVERY_US: u64 = 1_000_000;
+const RECOVERY_TIMEOUT_US: u64 = 60_000_000;
+const POLL_INTERVAL_US: u64 = 1_000_000;
 
 /// Toggles the downgrade during the fault phase. Afterwards it is cancelled, because it would block
 /// joining members.
@@ -29,13 +29,13 @@ pub async fn run(mut rng: Rng) {
     let state = state();
     let mut action = DowngradeAction::Enable;
     while state.options.goes_back && !state.has_failed() {
-        madsim::time::sleep(Duration::from_micros(rng.heavy(DECIDES_EVERY_US))).await;
+        madsim::time::sleep(Duration::from_micros(rng.heavy_tailed(TOGGLE_INTERVAL_US))).await;
         // A request that timed out may still take effect, so keep checking.
-        if state.is_healed.get() && behind(&state).is_none() {
+        if state.is_healed.get() && find_downgraded_member(&state).is_none() {
             continue;
         }
         let decides = if state.is_healed.get() { DowngradeAction::Cancel } else { action };
-        ask(state.member(rng.below(1 << 32) as usize), decides).await;
+        request_downgrade(state.pick_member(rng.below(1 << 32) as usize), decides).await;
         action = match action {
             DowngradeAction::Enable => DowngradeAction::Cancel,
             _ => DowngradeAction::Enable,
@@ -44,7 +44,7 @@ pub async fn run(mut rng: Rng) {
 }
 
 /// A member that still sees a downgrade or an old cluster version.
-fn behind(state: &State) -> Option<(usize, Option<String>)> {
+fn find_downgraded_member(state: &State) -> Option<(usize, Option<String>)> {
     let members = state.members.borrow();
     let members = members.iter().enumerate().filter(|(_, member)| member.is_member);
     let is_newest = |version: &Option<String>| versions::is_newest(version.as_deref());
@@ -52,24 +52,26 @@ fn behind(state: &State) -> Option<(usize, Option<String>)> {
     behind.next().map(|(host, member)| (host, member.cluster_version.clone()))
 }
 
-async fn ask(node: usize, action: DowngradeAction) {
+async fn request_downgrade(node: usize, action: DowngradeAction) {
     let version = format!("{}.{}.0", OLDER.0, OLDER.1);
-    let wish = pb::DowngradeRequest { action: action.into(), version };
-    state().tell(What::Operate { node }, || format!("{wish:?}"));
-    if let Ok(channel) = Channel::open(node, PATIENCE).await {
+    let request = pb::DowngradeRequest { action: action.into(), version };
+    state().record_with_detail(EventKind::Operate { node }, || format!("{request:?}"));
+    if let Ok(channel) = Channel::open(node, REQUEST_TIMEOUT).await {
         // The outcome shows in the cluster version.
-        let _ = channel.call(Method::Downgrade, wish.encode_to_vec().into(), PATIENCE, false).await;
+        let _ = channel
+            .call(Method::Downgrade, request.encode_to_vec().into(), REQUEST_TIMEOUT, false)
+            .await;
     }
 }
 
 /// Waits until the cluster has the version of its members again, now that all downgrades are cancelled.
-pub async fn return_to_newest(state: &Rc<State>, rng: &mut Rng) {
+pub async fn wait_for_newest_version(state: &Rc<State>, rng: &mut Rng) {
     let from = State::now_us();
     while state.options.goes_back && !state.has_failed() {
-        let Some((host, version)) = behind(state) else { return };
-        if State::now_us() - from > RETURNS_WITHIN_US {
-            return state.fail(versions::stays_behind(host, version.as_deref()));
+        let Some((host, version)) = find_downgraded_member(state) else { return };
+        if State::now_us() - from > RECOVERY_TIMEOUT_US {
+            return state.fail(versions::stale_version_failure(host, version.as_deref()));
         }
-        pass(state, rng, State::now_us() + LOOK_EVERY_US).await;
+        run_until(state, rng, State::now_us() + POLL_INTERVAL_US).await;
     }
 }

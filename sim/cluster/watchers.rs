@@ -5,22 +5,22 @@ use std::time::Duration;
 use bytes::Bytes;
 use norn_server::runtime::simulated as world;
 
-use super::grpc::{Broken, Channel, Watch};
+use super::grpc::{CallError, Channel, WatchStream};
 use super::state::{State, state};
 use super::{library, proxy};
 use crate::planning::profile::Profile;
 use crate::rng::Rng;
-use crate::tracing::record::What;
-use crate::tracing::span::Span;
+use crate::tracing::record::EventKind;
+use crate::tracing::watch_history::WatchHistory;
 use crate::workload;
 
 /// Timeout for connecting, and for the response to a create request.
-const PATIENCE: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub fn start(host: usize, number: usize, rng: Rng) {
     if state().options.profile == Profile::Client {
         return world::start(host, &format!("watcher {number}"), move || {
-            library::watch(number, rng)
+            library::run_watcher(number, rng)
         });
     }
     world::start(host, &format!("watcher {number}"), move || run(number, rng));
@@ -31,15 +31,15 @@ async fn run(number: usize, mut rng: Rng) {
     madsim::time::sleep(Duration::from_micros(rng.below(5_000_000))).await;
     let mut last = None;
     while !state.has_failed() {
-        let node = state.member(rng.below(state.options.machines() as u64) as usize);
-        let place = proxy::of(&state, number).unwrap_or(node);
-        if let Ok(channel) = Channel::open(place, PATIENCE).await {
+        let node = state.pick_member(rng.below(state.options.machines() as u64) as usize);
+        let place = proxy::host_for_client(&state, number).unwrap_or(node);
+        if let Ok(channel) = Channel::open(place, REQUEST_TIMEOUT).await {
             // Why a stream ended does not matter, only what it delivered.
             let _ = watch(&state, number, node, &channel, &mut last, &mut rng).await;
-            state.note(What::Unwatch { watcher: number });
+            state.record(EventKind::Unwatch { watcher: number });
             state.open.borrow_mut()[number] = None;
         }
-        madsim::time::sleep(Duration::from_micros(rng.heavy(50_000))).await;
+        madsim::time::sleep(Duration::from_micros(rng.heavy_tailed(50_000))).await;
     }
 }
 
@@ -51,74 +51,75 @@ async fn watch(
     channel: &Channel,
     last: &mut Option<usize>,
     rng: &mut Rng,
-) -> Result<(), Broken> {
+) -> Result<(), CallError> {
     let (key, start) = match *last {
         Some(span) => {
             let spans = state.spans.borrow();
-            (spans[span].key.clone(), spans[span].next())
+            (spans[span].key.clone(), spans[span].resume_revision())
         }
         None => {
             let key = rng.below(state.options.keys);
-            let key = rng.permille(500).then(|| Bytes::from(format!("k{key}")));
+            let key = rng.chance_permille(500).then(|| Bytes::from(format!("k{key}")));
             (key, *rng.pick(&[0, 1, 1, 5]))
         }
     };
-    let incarnation = match proxy::of(state, number) {
+    let incarnation = match proxy::host_for_client(state, number) {
         None => state.members.borrow()[node].incarnation,
         // It is unknown which member responds.
         Some(_) => u64::MAX - state.spans.borrow().len() as u64,
     };
     let mut stream = channel.watch();
-    let span = Span { node, incarnation, key, start, ..Span::default() };
-    stream.say(&workload::watch(&span, rng.permille(500), 0, false))?;
-    state.note(What::Watch { watcher: number, node, start });
+    let span = WatchHistory { node, incarnation, key, start, ..WatchHistory::default() };
+    stream.send(&workload::watch(&span, rng.chance_permille(500), 0, false))?;
+    state.record(EventKind::Watch { watcher: number, node, start });
     let at = state.spans.borrow().len();
     state.spans.borrow_mut().push(span);
     *last = Some(at);
     state.open.borrow_mut()[number] = Some(at);
     loop {
-        let is_over = hear(state, (number, at), &mut stream, rng).await?;
+        let is_over = receive_one(state, (number, at), &mut stream, rng).await?;
         if is_over || state.has_failed() {
             return Ok(());
         }
     }
 }
 
-async fn hear(
+async fn receive_one(
     state: &State,
     (number, at): (usize, usize),
-    stream: &mut Watch,
+    stream: &mut WatchStream,
     rng: &mut Rng,
-) -> Result<bool, Broken> {
+) -> Result<bool, CallError> {
     let is_new = state.spans.borrow()[at].responses.is_empty();
     let quiet = Duration::from_micros(rng.between(1_000_000, 4_000_000));
-    let heard = if is_new { None } else { madsim::time::timeout(quiet, stream.hear()).await.ok() };
+    let heard = if is_new { None } else { madsim::time::timeout(quiet, stream.recv()).await.ok() };
     let heard = match heard {
         Some(heard) => heard?,
         // A quiet watch is normal, but its machine may have vanished silently: request progress.
         None => {
             if !is_new {
-                stream.say(&workload::watch_progress())?;
+                stream.send(&workload::watch_progress())?;
             }
-            let answered = madsim::time::timeout(PATIENCE, stream.hear()).await;
-            answered.map_err(|_| Broken::Silence)??
+            let answered = madsim::time::timeout(REQUEST_TIMEOUT, stream.recv()).await;
+            answered.map_err(|_| CallError::Silence)??
         }
     };
     let Some(response) = heard else { return Ok(true) };
     let revision = response.header.as_ref().map_or(0, |header| header.revision);
     let (node, events) = (state.spans.borrow()[at].node, response.events.len());
-    let told = What::Told { watcher: number, node, revision, events };
-    state.tell(told, || format!("{response:?}"));
-    let is_slow = !state.is_healed.get() && rng.permille(state.options.slow_watcher_permille);
-    let asks_progress = !response.events.is_empty() && rng.permille(100);
+    let told = EventKind::Told { watcher: number, node, revision, events };
+    state.record_with_detail(told, || format!("{response:?}"));
+    let is_slow =
+        !state.is_healed.get() && rng.chance_permille(state.options.slow_watcher_permille);
+    let asks_progress = !response.events.is_empty() && rng.chance_permille(100);
     let is_over = response.canceled;
-    let moment = state.moment();
-    state.spans.borrow_mut()[at].tell(moment, response);
+    let moment = state.timestamp();
+    state.spans.borrow_mut()[at].record(moment, response);
     if is_slow {
-        madsim::time::sleep(Duration::from_micros(rng.heavy(400_000))).await;
+        madsim::time::sleep(Duration::from_micros(rng.heavy_tailed(400_000))).await;
     }
     if asks_progress {
-        stream.say(&workload::watch_progress())?;
+        stream.send(&workload::watch_progress())?;
     }
     Ok(is_over)
 }

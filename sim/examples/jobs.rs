@@ -19,8 +19,8 @@ fn main() {
 #[cfg(madsim)]
 fn main() {
     let has = |wanted: &str| std::env::args().any(|word| word == wanted);
-    let day = jobs::Day { is_mended: has("--mended"), is_calm: has("--calm") };
-    norn_sim::application::seeds(1..21, 3, async |cluster| day.pass(cluster).await);
+    let day = jobs::Scenario { is_mended: has("--mended"), is_calm: has("--calm") };
+    norn_sim::application::run_seeds(1..21, 3, async |cluster| day.run(cluster).await);
     println!("never two workers at one job");
 }
 
@@ -41,14 +41,14 @@ mod jobs {
 
     const WORKERS: usize = 3;
     /// Time to live of the lease on the job, in seconds. The job is free afterwards.
-    const TURN_S: i64 = 2;
-    const DAY: Duration = Duration::from_secs(20);
-    const PATIENCE: Duration = Duration::from_secs(1);
+    const LEASE_TTL_S: i64 = 2;
+    const RUN_DURATION: Duration = Duration::from_secs(20);
+    const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
     /// Time from taking the job to the first work. Without faults, no member lags that much.
     const SETUP: Duration = Duration::from_millis(150);
 
     /// ID of the lease on the job. It differs each time, so that a worker recognises its own.
-    type Turn = i64;
+    type JobLease = i64;
 
     struct Worker {
         kv: KvClient<Channel>,
@@ -58,8 +58,8 @@ mod jobs {
 
     impl Worker {
         /// Takes the job if it is free. `None`: another worker has it, or a call failed.
-        async fn take_job(&mut self) -> Option<Turn> {
-            let wanted = LeaseGrantRequest { ttl: TURN_S, id: 0 };
+        async fn take_job(&mut self) -> Option<JobLease> {
+            let wanted = LeaseGrantRequest { ttl: LEASE_TTL_S, id: 0 };
             let turn = self.leases.lease_grant(wanted).await.ok()?.into_inner().id;
             let is_free = Compare {
                 result: CompareResult::Equal as i32,
@@ -78,47 +78,48 @@ mod jobs {
             taken.then_some(turn)
         }
 
-        async fn has_job(&mut self, turn: Turn) -> bool {
+        async fn has_job(&mut self, turn: JobLease) -> bool {
             let serializable = !self.is_mended;
             let read = RangeRequest { key: "job".into(), serializable, ..RangeRequest::default() };
-            let answer = self.kv.range(read).await;
-            answer.is_ok_and(|answer| answer.into_inner().kvs.iter().any(|kv| kv.lease == turn))
+            let response = self.kv.range(read).await;
+            response
+                .is_ok_and(|response| response.into_inner().kvs.iter().any(|kv| kv.lease == turn))
         }
     }
 
-    pub struct Day {
+    pub struct Scenario {
         pub is_mended: bool,
         /// Whether the run is without faults.
         pub is_calm: bool,
     }
 
-    impl Day {
+    impl Scenario {
         /// Lets some workers share a job.
-        pub async fn pass(&self, cluster: Cluster) {
+        pub async fn run(&self, cluster: Cluster) {
             cluster.wait_for("a leader", async |cluster| cluster.leader()).await;
             // Turns that began, in order. Only the test knows them, not the application.
-            let turns = Rc::new(RefCell::new(Vec::<Turn>::new()));
+            let turns = Rc::new(RefCell::new(Vec::<JobLease>::new()));
             for number in 0..WORKERS {
                 let channel = cluster.channel(number);
                 let (kv, leases) = (KvClient::new(channel.clone()), LeaseClient::new(channel));
                 spawn(work(Worker { kv, leases, is_mended: self.is_mended }, Rc::clone(&turns)));
             }
             match self.is_calm {
-                true => sleep(DAY).await,
-                false => cluster.trouble(DAY).await,
+                true => sleep(RUN_DURATION).await,
+                false => cluster.inject_faults(RUN_DURATION).await,
             }
             assert!(turns.borrow().len() > 2, "the job changes hands");
         }
     }
 
-    async fn work(mut worker: Worker, turns: Rc<RefCell<Vec<Turn>>>) {
+    async fn work(mut worker: Worker, turns: Rc<RefCell<Vec<JobLease>>>) {
         loop {
-            if let Ok(Some(turn)) = timeout(PATIENCE, worker.take_job()).await {
+            if let Ok(Some(turn)) = timeout(REQUEST_TIMEOUT, worker.take_job()).await {
                 sleep(SETUP).await;
                 turns.borrow_mut().push(turn);
                 loop {
                     let newest = turns.borrow().last().copied();
-                    if timeout(PATIENCE, worker.has_job(turn)).await != Ok(true) {
+                    if timeout(REQUEST_TIMEOUT, worker.has_job(turn)).await != Ok(true) {
                         break;
                     }
                     assert_eq!(newest, Some(turn), "two workers are at the same job");

@@ -12,7 +12,7 @@ pub struct RecordedDisk {
     /// Completions of this turn in reverse order, each with the number of polls that return nothing
     /// before it.
     script: Vec<(u32, Completion)>,
-    looked: u32,
+    empty_polls: u32,
     /// Set once the member diverges from its recording. All work then completes at the next poll.
     pub is_free: bool,
 }
@@ -20,11 +20,11 @@ pub struct RecordedDisk {
 impl RecordedDisk {
     pub fn new(files: LayeredDisk) -> RecordedDisk {
         let (waiting, script) = (BTreeMap::new(), Vec::new());
-        RecordedDisk { files, waiting, script, looked: 0, is_free: false }
+        RecordedDisk { files, waiting, script, empty_polls: 0, is_free: false }
     }
 
     /// Adds batches that were in flight when the recording started.
-    pub fn owes(&mut self, batches: impl Iterator<Item = DiskBatch>) {
+    pub fn add_in_flight(&mut self, batches: impl Iterator<Item = DiskBatch>) {
         self.waiting.extend(batches.map(|batch| (batch.id, batch)));
     }
 
@@ -33,9 +33,9 @@ impl RecordedDisk {
     }
 
     /// Begins a turn with these completions.
-    pub fn follow(&mut self, mut script: Vec<(u32, Completion)>) {
+    pub fn begin_turn(&mut self, mut script: Vec<(u32, Completion)>) {
         script.reverse();
-        (self.script, self.looked) = (script, 0);
+        (self.script, self.empty_polls) = (script, 0);
     }
 
     fn next(&mut self) -> Option<Completion> {
@@ -44,7 +44,7 @@ impl RecordedDisk {
             return Some(Completion { id: *id, ran: batch.ops.len(), result: Ok(()) });
         }
         let (looked, _) = self.script.last()?;
-        if *looked > self.looked {
+        if *looked > self.empty_polls {
             return None;
         }
         self.script.pop().map(|(_, completion)| completion)
@@ -74,7 +74,7 @@ impl Disk for RecordedDisk {
             }
             return Some(completion);
         }
-        self.looked += 1;
+        self.empty_polls += 1;
         None
     }
 }

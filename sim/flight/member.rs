@@ -7,11 +7,14 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
 use bytes::Bytes;
-use norn_files::{LayeredDisk, LayeredReader, Place};
-use norn_flight::{Course, Event, Given, HEAD_BYTES, Life, Part, Standing, Turns, Witness, lives};
+use norn_files::{DataDirPaths, LayeredDisk, LayeredReader};
+use norn_flight::{
+    NodeStatus, RecordedEvent, RecordedEvents, RecordedRun, RecordingPart, TurnInput, TurnObserver,
+    TurnOutcome, WAL_PREFIX_BYTES, read_runs,
+};
 use norn_node::{
-    Config, Error, Host, Input, Moment, Node, NodeEvent, Ports, RangePieces, Readers, Start,
-    StreamId, Token,
+    CallId, ChunkedRange, Config, Error, Host, Input, Node, NodeEvent, Ports, ReaderGuards, Start,
+    StreamId, TurnEvent,
 };
 use norn_raft::Message;
 use norn_storage::{Disk as _, DiskError, DiskOp, DiskRead as _, FileName};
@@ -21,32 +24,32 @@ use super::disk::RecordedDisk;
 use crate::running::panics;
 
 /// Chunk size for copying received snapshots to the replayed disk.
-const PIECE_BYTES: usize = 1 << 20;
+const CHUNK_BYTES: usize = 1 << 20;
 
 /// Outputs of the member's last turn.
 #[derive(Default)]
-pub struct Seen {
+pub struct TurnOutputs {
     pub sent: Vec<Message>,
-    pub replies: Vec<(Token, Result<Bytes, Error>)>,
+    pub replies: Vec<(CallId, Result<Bytes, Error>)>,
     pub watch: Vec<(StreamId, Bytes)>,
     pub events: Vec<NodeEvent>,
     /// Streamed range responses that clients are still reading.
-    ranges: BTreeMap<Token, RangePieces>,
+    ranges: BTreeMap<CallId, ChunkedRange>,
     /// Streamed range responses that were in progress when the replay started mid-incarnation.
-    readers: Readers,
-    witness: Witness,
+    readers: ReaderGuards,
+    witness: TurnObserver,
 }
 
-impl Ports for Seen {
+impl Ports for TurnOutputs {
     fn send(&mut self, messages: Vec<Message>) {
         self.sent.extend(messages);
     }
 
-    fn reply(&mut self, token: Token, result: Result<Bytes, Error>) {
+    fn reply(&mut self, token: CallId, result: Result<Bytes, Error>) {
         self.replies.push((token, result));
     }
 
-    fn range(&mut self, token: Token, pieces: RangePieces) {
+    fn range(&mut self, token: CallId, pieces: ChunkedRange) {
         self.ranges.insert(token, pieces);
     }
 
@@ -58,21 +61,21 @@ impl Ports for Seen {
         self.events.push(event);
     }
 
-    fn witness(&mut self, moment: Moment<'_>) {
-        self.witness.see(moment);
+    fn witness(&mut self, moment: TurnEvent<'_>) {
+        self.witness.observe(moment);
     }
 }
 
 /// The first bytes of each file of the write-ahead log, by its name.
-type Heads = BTreeMap<String, Bytes>;
+type WalPrefixes = BTreeMap<String, Bytes>;
 
-fn heads(config: &Config, files: &LayeredReader) -> Result<Heads, String> {
-    let told = |error: DiskError| error.to_string();
-    let mut heads = Heads::new();
-    for name in files.list(&config.wal_dir).map_err(told)? {
+fn read_wal_prefixes(config: &Config, files: &LayeredReader) -> Result<WalPrefixes, String> {
+    let describe = |error: DiskError| error.to_string();
+    let mut heads = WalPrefixes::new();
+    for name in files.list(&config.wal_dir).map_err(describe)? {
         if name.ends_with(".wal") {
             let file = FileName::new(format!("{}/{name}", config.wal_dir));
-            heads.insert(name, files.read_at(&file, 0, HEAD_BYTES).map_err(told)?);
+            heads.insert(name, files.read_at(&file, 0, WAL_PREFIX_BYTES).map_err(describe)?);
         }
     }
     Ok(heads)
@@ -80,7 +83,7 @@ fn heads(config: &Config, files: &LayeredReader) -> Result<Heads, String> {
 
 /// Whether the files found at the next start continue those that were left. They may have more in
 /// them, because the last moments may be unrecorded.
-fn goes_on(left: &Heads, found: &Heads) -> bool {
+fn wal_continues(left: &WalPrefixes, found: &WalPrefixes) -> bool {
     let written =
         |head: &Bytes| head.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
     found.is_empty() == left.is_empty()
@@ -91,32 +94,32 @@ fn goes_on(left: &Heads, found: &Heads) -> bool {
 
 /// Position in a recording.
 struct Cursor {
-    turns: Turns,
-    next: Option<Result<Event, String>>,
+    turns: RecordedEvents,
+    next: Option<Result<RecordedEvent, String>>,
     zero_unix_us: u64,
 }
 
-struct Running {
+struct RunningNode {
     host: Host<RecordedDisk, LayeredReader>,
     reader: LayeredReader,
     /// Number of snapshots received so far in this part of the recording.
     received: usize,
-    part: Part,
-    is_free: bool,
+    part: RecordingPart,
+    has_diverged: bool,
     _scratch: TempDir,
 }
 
-pub struct Member {
-    lives: VecDeque<Life>,
+pub struct RecordedMember {
+    lives: VecDeque<RecordedRun>,
     /// Position in the current incarnation's recording. `None`: the member is down.
     cursor: Option<Cursor>,
     /// The running node. `None`: the member is down, or its recording has only digests, which
     /// cannot be replayed.
-    running: Option<Running>,
-    seen: Seen,
+    running: Option<RunningNode>,
+    outputs: TurnOutputs,
     /// Whether the next incarnation continues the same history: it starts with the files that the
     /// last one left, and without `--force-new-cluster`.
-    goes_on: bool,
+    continues_history: bool,
     /// Number of incarnations started.
     pub life: u64,
     pub turns: u64,
@@ -125,7 +128,7 @@ pub struct Member {
 }
 
 /// A step of the replay.
-pub enum Step {
+pub enum ReplayStep {
     /// The member started. `goes_on`: with the files that it had left.
     Started {
         unix_us: u64,
@@ -136,9 +139,9 @@ pub enum Step {
     /// The member's files did not open, neither now nor when they were recorded.
     Refused(String),
     /// A turn that was recorded only as a digest, and cannot be replayed.
-    Shown(Given, Course),
+    Shown(TurnInput, TurnOutcome),
     /// A turn was replayed with these inputs.
-    Turned(Given),
+    Turned(TurnInput),
     /// The next part of the recording begins. `agrees`: whether the member's state is the recorded
     /// one, byte for byte. `None`: it was not recorded.
     Part {
@@ -151,23 +154,23 @@ pub enum Step {
     /// The turn diverged from the recording. The member is not compared with it again in this
     /// incarnation.
     Differs {
-        given: Given,
-        recorded: Standing,
+        given: TurnInput,
+        recorded: NodeStatus,
     },
     Panicked(String),
 }
 
-impl Member {
+impl RecordedMember {
     /// # Errors
     /// There is no recording, or it cannot be read.
-    pub fn read(dir: &Path) -> Result<Member, String> {
-        let lives = lives(dir)?.into();
-        Ok(Member {
+    pub fn read(dir: &Path) -> Result<RecordedMember, String> {
+        let lives = read_runs(dir)?.into();
+        Ok(RecordedMember {
             lives,
             cursor: None,
             running: None,
-            seen: Seen::default(),
-            goes_on: true,
+            outputs: TurnOutputs::default(),
+            continues_history: true,
             life: 0,
             turns: 0,
             has_turned: false,
@@ -179,21 +182,21 @@ impl Member {
     }
 
     /// The outputs of the last turn, as text.
-    pub fn gives(&self) -> String {
-        let Seen { sent, replies, watch, .. } = &self.seen;
+    pub fn describe_outputs(&self) -> String {
+        let TurnOutputs { sent, replies, watch, .. } = &self.outputs;
         format!("answers {replies:?}, messages {sent:?}, responses to watchers {watch:?}")
     }
 
     /// Takes the outputs of the last turn.
-    pub fn take_seen(&mut self) -> Seen {
-        let Seen { ranges, readers, witness, .. } = &mut self.seen;
-        let kept = Seen {
+    pub fn take_outputs(&mut self) -> TurnOutputs {
+        let TurnOutputs { ranges, readers, witness, .. } = &mut self.outputs;
+        let kept = TurnOutputs {
             ranges: std::mem::take(ranges),
             readers: std::mem::take(readers),
             witness: std::mem::take(witness),
-            ..Seen::default()
+            ..TurnOutputs::default()
         };
-        std::mem::replace(&mut self.seen, kept)
+        std::mem::replace(&mut self.outputs, kept)
     }
 
     /// The member's name, from its next incarnation, if there is one.
@@ -207,11 +210,11 @@ impl Member {
 
     /// Time of the member's next step, in Unix microseconds. 0: immediately. `None`: there are no
     /// more steps.
-    pub fn due(&self) -> Option<u64> {
+    pub fn next_step_time(&self) -> Option<u64> {
         if let Some(cursor) = &self.cursor {
             let zero = cursor.zero_unix_us;
             return match &cursor.next {
-                Some(Ok(Event::Turn(given, _))) => Some(zero + given.at_us),
+                Some(Ok(RecordedEvent::Turn(given, _))) => Some(zero + given.at_us),
                 // The end of a recording, and damage in it, have no time.
                 _ => Some(0),
             };
@@ -219,20 +222,20 @@ impl Member {
         let next = self.lives.front()?;
         // Open the next incarnation as soon as the member is down: its files show what the
         // recording missed.
-        Some(if self.life > 0 && self.goes_on { 0 } else { next.begin.unix_us() })
+        Some(if self.life > 0 && self.continues_history { 0 } else { next.begin.unix_us() })
     }
 
     /// The inputs of the next step, if it is a turn.
-    pub fn next_given(&self) -> Option<&Given> {
+    pub fn next_input(&self) -> Option<&TurnInput> {
         match self.cursor.as_ref()?.next.as_ref()? {
-            Ok(Event::Turn(given, _)) => Some(given),
+            Ok(RecordedEvent::Turn(given, _)) => Some(given),
             _ => None,
         }
     }
 
     /// # Errors
     /// The recording is damaged, or its files do not open as they did.
-    pub fn step(&mut self) -> Result<Step, String> {
+    pub fn step(&mut self) -> Result<ReplayStep, String> {
         let Some(cursor) = &mut self.cursor else {
             let life = self.lives.pop_front().ok_or("there is no further incarnation")?;
             return self.start(life);
@@ -242,36 +245,36 @@ impl Member {
             let is_known = cursor.turns.is_whole;
             self.cursor = None;
             self.end()?;
-            return Ok(Step::Ended { is_known });
+            return Ok(ReplayStep::Ended { is_known });
         };
         let (given, course) = match event? {
-            Event::Turn(given, course) => (given, course),
-            Event::Part(part) => {
-                let agrees = self.running.as_mut().map(|running| running.go_on_in(part));
-                return Ok(Step::Part { agrees: agrees.transpose()?.flatten() });
+            RecordedEvent::Turn(given, course) => (given, course),
+            RecordedEvent::Part(part) => {
+                let agrees = self.running.as_mut().map(|running| running.enter_part(part));
+                return Ok(ReplayStep::Part { agrees: agrees.transpose()?.flatten() });
             }
         };
         self.turns += 1;
         self.has_turned = true;
         let Some(running) = &mut self.running else {
-            return Ok(Step::Shown(given, course.unwrap_or_default()));
+            return Ok(ReplayStep::Shown(given, course.unwrap_or_default()));
         };
-        let seen = &mut self.seen;
+        let seen = &mut self.outputs;
         let turned = catch_unwind(AssertUnwindSafe(|| {
-            panics::watched(|| running.turn(&given, course.as_ref(), seen))
+            panics::capture(|| running.turn(&given, course.as_ref(), seen))
         }));
         match turned {
             Err(_) => {
                 // After a panic, no code of the host may run, not even to drop it.
                 std::mem::forget(self.running.take());
                 self.cursor = None;
-                Ok(Step::Panicked(panics::take()))
+                Ok(ReplayStep::Panicked(panics::take_message()))
             }
             Ok(Err(error)) => Err(error),
-            Ok(Ok(true)) => Ok(Step::Turned(given)),
+            Ok(Ok(true)) => Ok(ReplayStep::Turned(given)),
             Ok(Ok(false)) => {
                 let recorded = course.map(|course| course.standing).unwrap_or_default();
-                Ok(Step::Differs { given, recorded })
+                Ok(ReplayStep::Differs { given, recorded })
             }
         }
     }
@@ -279,49 +282,51 @@ impl Member {
     /// Ends an incarnation, and compares the files that it left with those of the next.
     fn end(&mut self) -> Result<(), String> {
         let Some(running) = self.running.take() else { return Ok(()) };
-        let left = heads(running.host.node().config(), &running.reader)?;
+        let left = read_wal_prefixes(running.host.node().config(), &running.reader)?;
         if let Some(next) = self.lives.front() {
-            let files = LayeredDisk::above(Place::new(&next.part.state()), Path::new(""));
-            let found = heads(&next.begin.config, &files.reader())?;
+            let files =
+                LayeredDisk::overlay(DataDirPaths::new(&next.part.state_dir()), Path::new(""));
+            let found = read_wal_prefixes(&next.begin.config, &files.reader())?;
             let is_alone = next.begin.config.force_new_cluster;
-            self.goes_on = !is_alone && goes_on(&left, &found);
+            self.continues_history = !is_alone && wal_continues(&left, &found);
         }
         Ok(())
     }
 
-    fn start(&mut self, mut life: Life) -> Result<Step, String> {
+    fn start(&mut self, mut life: RecordedRun) -> Result<ReplayStep, String> {
         let unix_us = life.begin.unix_us();
         let joins = matches!(life.begin.config.start, Start::Join { .. });
         if !life.begin.has_digests
             && let Some(why) = self.open(&mut life)?
         {
-            return Ok(Step::Refused(why));
+            return Ok(ReplayStep::Refused(why));
         }
         self.life += 1;
         self.has_turned = false;
         let (next, zero_unix_us) = (life.turns.next(), life.begin.zero_unix_us);
         self.cursor = Some(Cursor { next, turns: life.turns, zero_unix_us });
-        Ok(Step::Started { unix_us, joins, goes_on: self.goes_on })
+        Ok(ReplayStep::Started { unix_us, joins, goes_on: self.continues_history })
     }
 
     /// Opens the member's files. `Some`: they did not open, for this reason, and neither did they
     /// when they were recorded.
-    fn open(&mut self, life: &mut Life) -> Result<Option<String>, String> {
+    fn open(&mut self, life: &mut RecordedRun) -> Result<Option<String>, String> {
         let scratch = tempfile::tempdir().map_err(|error| error.to_string())?;
-        let files = LayeredDisk::above(Place::new(&life.part.state()), scratch.path());
+        let files = LayeredDisk::overlay(DataDirPaths::new(&life.part.state_dir()), scratch.path());
         let mut disk = RecordedDisk::new(files);
         let reader = disk.reader();
         let begin = life.begin.clone();
         let files = reader.clone();
-        self.seen = Seen { witness: Witness::behind(begin.sum), ..Seen::default() };
+        self.outputs =
+            TurnOutputs { witness: TurnObserver::resume_from(begin.sum), ..TurnOutputs::default() };
         let node = match life.part.image().filter(|_| begin.goes_on) {
             Some(image) => {
                 let bytes =
                     std::fs::read(&image).map_err(|e| format!("{}: {e}", image.display()))?;
                 let resumed = Node::resume(reader, bytes.into());
                 let (node, readers) = resumed.map_err(|e| format!("{}: {e}", image.display()))?;
-                disk.owes(node.writes_under_way().cloned());
-                self.seen.readers = readers;
+                disk.add_in_flight(node.writes_in_flight().cloned());
+                self.outputs.readers = readers;
                 Ok(node)
             }
             None => Node::open(&mut disk, reader, begin.config, begin.now),
@@ -331,53 +336,53 @@ impl Member {
             Err(error) if life.turns.next().is_none() => {
                 return Ok(Some(error.to_string()));
             }
-            Err(error) => return Err(format!("{}: {error}", life.part.state().display())),
+            Err(error) => return Err(format!("{}: {error}", life.part.state_dir().display())),
         };
-        self.running = Some(Running {
+        self.running = Some(RunningNode {
             reader: files,
             host: Host::new(node, disk).with_long_ranges(),
             received: 0,
             part: life.part.clone(),
-            is_free: false,
+            has_diverged: false,
             _scratch: scratch,
         });
         Ok(None)
     }
 }
 
-impl Running {
+impl RunningNode {
     /// Moves to the next part of the recording. Returns whether the member's state matches the
     /// recorded one, if there is one.
-    fn go_on_in(&mut self, part: Part) -> Result<Option<bool>, String> {
+    fn enter_part(&mut self, part: RecordingPart) -> Result<Option<bool>, String> {
         self.received = 0;
         self.part = part;
         let node = self.host.node();
-        let Some(image) = self.part.image().filter(|_| !self.is_free) else { return Ok(None) };
-        let told = |error: io::Error| format!("{}: {error}", image.display());
+        let Some(image) = self.part.image().filter(|_| !self.has_diverged) else { return Ok(None) };
+        let describe = |error: io::Error| format!("{}: {error}", image.display());
         if !node.can_be_imaged() {
             return Ok(Some(false));
         }
-        let mut then = BufReader::new(File::open(&image).map_err(told)?);
+        let mut then = BufReader::new(File::open(&image).map_err(describe)?);
         let mut buffer = Vec::new();
-        let compared: io::Result<()> = node.image().write(|piece| {
-            buffer.resize(piece.len(), 0);
+        let compared: io::Result<()> = node.image().write(|chunk| {
+            buffer.resize(chunk.len(), 0);
             then.read_exact(&mut buffer)?;
-            if buffer == piece { Ok(()) } else { Err(io::ErrorKind::InvalidData.into()) }
+            if buffer == chunk { Ok(()) } else { Err(io::ErrorKind::InvalidData.into()) }
         });
         match compared {
-            Ok(()) => then.fill_buf().map(|rest| Some(rest.is_empty())).map_err(told),
+            Ok(()) => then.fill_buf().map(|rest| Some(rest.is_empty())).map_err(describe),
             Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(Some(false)),
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(Some(false)),
-            Err(error) => Err(told(error)),
+            Err(error) => Err(describe(error)),
         }
     }
 
     /// Replays a turn. Returns false the first time that the result diverges from the recording.
     fn turn(
         &mut self,
-        given: &Given,
-        course: Option<&Course>,
-        seen: &mut Seen,
+        given: &TurnInput,
+        course: Option<&TurnOutcome>,
+        seen: &mut TurnOutputs,
     ) -> Result<bool, String> {
         for token in course.iter().flat_map(|course| &course.ranges_over) {
             seen.ranges.remove(token);
@@ -387,38 +392,38 @@ impl Running {
             if let Input::SnapshotReceived { file, .. } = input {
                 let from = self.part.received(self.received);
                 self.received += 1;
-                copy(&from, self.host.disk_mut(), file)?;
+                copy_snapshot(&from, self.host.disk_mut(), file)?;
             }
         }
-        seen.witness.begin();
+        seen.witness.begin_turn();
         match course {
-            Some(course) => self.host.disk_mut().follow(course.done.clone()),
+            Some(course) => self.host.disk_mut().begin_turn(course.done.clone()),
             // The completions of this turn were not recorded.
             None => self.host.disk_mut().is_free = true,
         }
         self.host.turn(given.now, given.inputs.iter().cloned(), seen);
-        let now = seen.witness.turned(self.host.node());
-        if self.is_free
+        let now = seen.witness.end_turn(self.host.node());
+        if self.has_diverged
             || course.is_none_or(|then| (now.sum, now.standing) == (then.sum, then.standing))
         {
             return Ok(true);
         }
-        self.is_free = true;
+        self.has_diverged = true;
         self.host.disk_mut().is_free = true;
         Ok(false)
     }
 }
 
 /// Copies a received snapshot to the file that the node reads it from.
-fn copy(from: &Path, disk: &mut RecordedDisk, file: &FileName) -> Result<(), String> {
+fn copy_snapshot(from: &Path, disk: &mut RecordedDisk, file: &FileName) -> Result<(), String> {
     let bytes = std::fs::read(from).map_err(|error| format!("{}: {error}", from.display()))?;
-    let told = |error| format!("{file}: {error}");
-    disk.execute(&DiskOp::Create { file: file.clone() }).map_err(told)?;
+    let describe = |error| format!("{file}: {error}");
+    disk.execute(&DiskOp::Create { file: file.clone() }).map_err(describe)?;
     let mut offset = 0;
-    for piece in bytes.chunks(PIECE_BYTES) {
-        let data = Bytes::copy_from_slice(piece);
+    for chunk in bytes.chunks(CHUNK_BYTES) {
+        let data = Bytes::copy_from_slice(chunk);
         let len = data.len() as u64;
-        disk.execute(&DiskOp::Write { file: file.clone(), offset, data }).map_err(told)?;
+        disk.execute(&DiskOp::Write { file: file.clone(), offset, data }).map_err(describe)?;
         offset += len;
     }
     Ok(())

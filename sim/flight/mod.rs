@@ -8,10 +8,10 @@
 //! A member gets exactly the inputs that were recorded. Its messages are not delivered, because the
 //! other members have them in their own recordings.
 
-mod asked;
+mod client_history;
+mod digest_check;
 pub mod disk;
 pub(crate) mod member;
 mod replay;
-mod standings;
 
-pub use replay::{Replay, Summary, Window, replay};
+pub use replay::{Replay, Summary, TimeWindow, replay};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::planning::case::{Case, cases};
+use crate::planning::case::{Case, parse_seed_file};
 
 pub const USAGE: &str = "\
 usage: norn-sim run --seed N             run one seed, and describe its setup and result
@@ -92,7 +92,7 @@ pub struct Args {
 /// Limit for a range of seeds, because each seed is an element of a list.
 const SEEDS_MAX: u64 = 1_000_000;
 
-fn command(word: &str) -> Option<Command> {
+fn parse_command(word: &str) -> Option<Command> {
     Some(match word {
         "run" => Command::Run,
         "sweep" => Command::Sweep,
@@ -111,7 +111,7 @@ fn command(word: &str) -> Option<Command> {
 /// Parses the command line. The error is a message for the user.
 pub fn parse(args: impl Iterator<Item = String>) -> Result<Args, String> {
     let mut args = args.peekable();
-    let word = args.peek().and_then(|word| command(word));
+    let word = args.peek().and_then(|word| parse_command(word));
     if word.is_some() {
         args.next();
     }
@@ -142,7 +142,7 @@ pub fn parse(args: impl Iterator<Item = String>) -> Result<Args, String> {
     let seconds = |text: &str| text.parse::<f64>().map_err(|e| format!("{text}: {e}"));
     while let Some(flag) = args.next() {
         let mut value = || args.next().ok_or(format!("{flag} wants a value"));
-        if case.take(&flag, &mut value)? {
+        if case.apply_flag(&flag, &mut value)? {
             has_seed |= flag == "--seed";
             tier = if flag == "--tier" { Some(case.tier) } else { tier };
             continue;
@@ -158,7 +158,7 @@ pub fn parse(args: impl Iterator<Item = String>) -> Result<Args, String> {
                 seeds = Some(a..b);
             }
             "--file" => seed_file = Some(value()?),
-            "--shard" => shard = Some(self::shard(&value()?)?),
+            "--shard" => shard = Some(self::parse_shard(&value()?)?),
             "--time" => parsed.time = Some(Duration::from_secs(number(&value()?)?)),
             "--from" => parsed.from_s = seconds(&value()?)?,
             "--until" => parsed.until_s = seconds(&value()?)?,
@@ -199,7 +199,7 @@ pub fn parse(args: impl Iterator<Item = String>) -> Result<Args, String> {
         Command::Bugs => {
             let file = seed_file.unwrap_or_else(|| "sim/seeds.txt".to_owned());
             let text = std::fs::read_to_string(&file).map_err(|e| format!("{file}: {e}"))?;
-            let all = cases(&text)?;
+            let all = parse_seed_file(&text)?;
             all.into_iter().filter(|case| tier.is_none_or(|tier| tier == case.tier)).collect()
         }
         Command::Sweep => {
@@ -211,7 +211,7 @@ pub fn parse(args: impl Iterator<Item = String>) -> Result<Args, String> {
             None => return Err("replay wants a file".to_owned()),
         },
         Command::Shrink | Command::Report if parsed.file.is_some() && !has_seed => Vec::new(),
-        _ if !has_seed => return Err(format!("{} wants --seed N", name(parsed.command))),
+        _ if !has_seed => return Err(format!("{} wants --seed N", command_name(parsed.command))),
         _ => vec![case],
     };
     if let Some((part, of)) = shard {
@@ -228,17 +228,17 @@ pub fn parse(args: impl Iterator<Item = String>) -> Result<Args, String> {
     if parsed.file.is_some()
         && !matches!(parsed.command, Command::Replay | Command::Shrink | Command::Report)
     {
-        return Err(format!("{} takes no file", name(parsed.command)));
+        return Err(format!("{} takes no file", command_name(parsed.command)));
     }
     Ok(parsed)
 }
 
-fn name(command: Command) -> String {
+fn command_name(command: Command) -> String {
     format!("{command:?}").to_lowercase()
 }
 
 /// Parses `I/N`, where `I` counts from 1, into (index, count), where the index counts from 0.
-fn shard(text: &str) -> Result<(usize, usize), String> {
+fn parse_shard(text: &str) -> Result<(usize, usize), String> {
     let numbers = text.split_once('/').and_then(|(i, n)| Some((i.parse().ok()?, n.parse().ok()?)));
     match numbers {
         Some((part, of)) if (1..=of).contains(&part) => Ok((part - 1, of)),
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn words_and_the_lack_of_them() {
+    fn parses_explicit_and_implied_subcommands() {
         let args = parsed("--seed 7").unwrap();
         assert_eq!(args.command, Command::Run);
         assert_eq!(args.cases, [Case { seed: 7, ..Case::default() }]);
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn shards_share_the_seeds_and_nothing_is_an_error() {
+    fn shards_partition_seeds_and_empty_shards_fail() {
         let seeds = |line: &str| -> Vec<u64> {
             parsed(line).unwrap().cases.iter().map(|case| case.seed).collect()
         };

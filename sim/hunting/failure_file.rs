@@ -9,7 +9,7 @@ use std::path::Path;
 
 use bincode::{Decode, Encode};
 
-use crate::hunting::runner::Ran;
+use crate::hunting::runner::CaseResult;
 use crate::planning::case::Case;
 
 const MAGIC: &[u8; 9] = b"norn case";
@@ -17,7 +17,7 @@ const VERSION: u32 = 1;
 const BYTES_MAX: usize = 1 << 20;
 
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct Kept {
+pub struct SavedFailure {
     /// The flags of the case, as on a command line.
     flags: Vec<String>,
     /// Commit of the source that the case failed on.
@@ -28,14 +28,14 @@ pub struct Kept {
     pub promise: Option<String>,
 }
 
-fn config() -> impl bincode::config::Config {
+fn bincode_config() -> impl bincode::config::Config {
     bincode::config::standard().with_limit::<BYTES_MAX>()
 }
 
-impl Kept {
-    pub fn new(case: &Case, ran: &Ran, commit: &str) -> Kept {
+impl SavedFailure {
+    pub fn new(case: &Case, ran: &CaseResult, commit: &str) -> SavedFailure {
         let (hash, promise) = (ran.stats.hash, ran.promise.clone());
-        Kept { flags: case.flags(), commit: commit.to_owned(), hash, promise }
+        SavedFailure { flags: case.flags(), commit: commit.to_owned(), hash, promise }
     }
 
     /// # Errors
@@ -45,7 +45,7 @@ impl Kept {
         let mut flags = self.flags.iter();
         while let Some(flag) = flags.next() {
             let value = || flags.next().cloned().ok_or(format!("{flag} without a value"));
-            if !case.take(flag, value)? {
+            if !case.apply_flag(flag, value)? {
                 return Err(format!("unknown flag {flag}"));
             }
         }
@@ -54,20 +54,20 @@ impl Kept {
 
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = [MAGIC.as_slice(), &VERSION.to_le_bytes()].concat();
-        bytes.extend(bincode::encode_to_vec(self, config()).expect("memory takes it"));
+        bytes.extend(bincode::encode_to_vec(self, bincode_config()).expect("memory takes it"));
         bytes
     }
 
     /// # Errors
     /// The bytes are not a file of this format and version.
-    pub fn decode(bytes: &[u8]) -> Result<Kept, String> {
+    pub fn decode(bytes: &[u8]) -> Result<SavedFailure, String> {
         let rest = bytes.strip_prefix(MAGIC).ok_or("no case of norn-sim")?;
         let (version, rest) = rest.split_first_chunk().ok_or("cut short")?;
         let version = u32::from_le_bytes(*version);
         if version != VERSION {
             return Err(format!("of version {version}; this is {VERSION}"));
         }
-        match bincode::decode_from_slice(rest, config()) {
+        match bincode::decode_from_slice(rest, bincode_config()) {
             Ok((kept, length)) if length == rest.len() => Ok(kept),
             Ok((_, length)) => Err(format!("{} bytes too long", rest.len() - length)),
             Err(error) => Err(format!("damaged: {error}")),
@@ -80,7 +80,7 @@ impl Kept {
 
     /// # Errors
     /// The file cannot be read, or has no case in it.
-    pub fn read(file: &Path) -> Result<Kept, String> {
+    pub fn read(file: &Path) -> Result<SavedFailure, String> {
         let told = |error: String| format!("{}: {error}", file.display());
         let from = std::fs::File::open(file).map_err(|e| told(e.to_string()))?;
         let mut bytes = Vec::new();
@@ -89,7 +89,7 @@ impl Kept {
         if bytes.len() > BYTES_MAX {
             return Err(told(format!("no case of norn-sim: over {BYTES_MAX} bytes")));
         }
-        Kept::decode(&bytes).map_err(told)
+        SavedFailure::decode(&bytes).map_err(told)
     }
 }
 
@@ -97,32 +97,32 @@ impl Kept {
 mod tests {
     use super::*;
 
-    fn kept() -> Kept {
+    fn sample() -> SavedFailure {
         let case = Case { seed: 7, ..Case::default() };
         let (commit, promise) = ("abc".to_owned(), Some("Water flows down.".to_owned()));
-        Kept { flags: case.flags(), commit, hash: 0x1234_5678_9abc_def0, promise }
+        SavedFailure { flags: case.flags(), commit, hash: 0x1234_5678_9abc_def0, promise }
     }
 
     #[test]
-    fn a_file_is_read_as_it_was_written() {
-        let read = Kept::decode(&kept().encode()).unwrap();
-        assert_eq!(read, kept());
+    fn failure_file_round_trips() {
+        let read = SavedFailure::decode(&sample().encode()).unwrap();
+        assert_eq!(read, sample());
         assert_eq!(read.case().unwrap(), Case { seed: 7, ..Case::default() });
     }
 
     #[test]
-    fn damage_is_an_error() {
-        let whole = kept().encode();
+    fn corrupt_failure_file_is_rejected() {
+        let whole = sample().encode();
         for len in 0..whole.len() {
-            assert!(Kept::decode(&whole[..len]).is_err(), "cut at {len}");
+            assert!(SavedFailure::decode(&whole[..len]).is_err(), "cut at {len}");
         }
         for at in 0..whole.len() {
             let mut bytes = whole.clone();
             bytes[at] ^= 0xff;
             // Damage can turn a flag or a seed into another valid one. The hash in the file shows
             // that later.
-            let _ = Kept::decode(&bytes).and_then(|kept| kept.case());
+            let _ = SavedFailure::decode(&bytes).and_then(|kept| kept.case());
         }
-        assert!(Kept::decode(&[whole, vec![0]].concat()).is_err());
+        assert!(SavedFailure::decode(&[whole, vec![0]].concat()).is_err());
     }
 }

@@ -4,10 +4,10 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::hunting::ran::Ran;
+use crate::hunting::case_result::CaseResult;
 use crate::planning::case::Case;
-use crate::tracing::report::{Exit, Stats, promise_of};
-use crate::tracing::tally::Tally;
+use crate::tracing::report::{RunStatus, Stats, parse_invariant};
+use crate::tracing::tally::EventCounts;
 
 const CLUSTER: &str = "norn-sim-cluster";
 const CORE: &str = "norn-sim";
@@ -78,7 +78,7 @@ impl Launcher {
     ///
     /// # Errors
     /// The program cannot be started, or did not run to its end.
-    pub fn run(&self, case: &Case, recording: Option<&Path>) -> Result<Ran, String> {
+    pub fn run(&self, case: &Case, recording: Option<&Path>) -> Result<CaseResult, String> {
         let mut command = Command::new(&self.program);
         command.args(self.first).args(case.flags());
         if let Some(file) = recording {
@@ -91,10 +91,10 @@ impl Launcher {
         for line in said.lines() {
             if let Some(found) = Stats::parse(line) {
                 stats = Some(found);
-            } else if let Some(found) = Tally::parse(line) {
+            } else if let Some(found) = EventCounts::parse(line) {
                 tally = Some(found);
             } else {
-                promise = promise.or(promise_of(line).map(str::to_owned));
+                promise = promise.or(parse_invariant(line).map(str::to_owned));
                 text += line;
                 text.push('\n');
             }
@@ -104,8 +104,8 @@ impl Launcher {
             let seed = case.seed;
             return Err(format!("seed {seed}: no result, {}\n{text}{errors}", output.status));
         };
-        let exit = output.status.code().map_or(Exit::Harness, Exit::of);
-        Ok(Ran { exit, stats, tally, promise, text })
+        let exit = output.status.code().map_or(RunStatus::Harness, RunStatus::from_code);
+        Ok(CaseResult { exit, stats, tally, promise, text })
     }
 }
 

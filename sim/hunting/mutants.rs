@@ -18,7 +18,7 @@ use crate::hunting::launch::Launcher;
 use crate::planning::case::{self, Case, Tier};
 use crate::running::restored::restore;
 use crate::running::run::run;
-use crate::tracing::report::{self, Exit};
+use crate::tracing::report::{self, RunStatus};
 
 /// Distance between the first seeds of two starts. No start takes as many seeds.
 const STRIDE: u64 = 1_000_000;
@@ -49,7 +49,7 @@ struct Tools {
 ///
 /// # Errors
 /// A program cannot be built or run.
-pub fn exam(args: &Args) -> Result<Exit, String> {
+pub fn exam(args: &Args) -> Result<RunStatus, String> {
     let only = args.cases.first().and_then(|case| case.plant);
     let wanted = |bug: &&Mutant| only.is_none_or(|only| **bug == only);
     let bugs: Vec<Mutant> = Mutant::ALL
@@ -114,7 +114,7 @@ pub fn exam(args: &Args) -> Result<Exit, String> {
 ///
 /// # Errors
 /// No bug was named, or this build has no planted bugs.
-pub fn hunt(args: &Args) -> Result<Exit, String> {
+pub fn hunt(args: &Args) -> Result<RunStatus, String> {
     let case = args.cases.first().filter(|case| case.plant.is_some());
     let case = case.ok_or("hunt wants --plant NAME")?;
     if !norn_planted::is_switchable() {
@@ -133,7 +133,7 @@ pub fn hunt(args: &Args) -> Result<Exit, String> {
         find.cpu_us = cpu_us();
         if let Some(failure) = failure {
             if !args.is_quiet {
-                println!("{}", report::shorten(&failure.detail));
+                println!("{}", report::collapse_padding(&failure.detail));
             }
             println!("seed {seed}");
             find.promise = Some(failure.promise.to_owned());
@@ -141,7 +141,7 @@ pub fn hunt(args: &Args) -> Result<Exit, String> {
     }
     let promise = find.promise.unwrap_or_default();
     println!("{FOUND} {} {} {promise}", find.seeds, find.cpu_us);
-    Ok(Exit::Pass)
+    Ok(RunStatus::Pass)
 }
 
 impl Tools {
@@ -179,7 +179,7 @@ impl Tools {
 
     fn cluster(&self, bug: Mutant, profile: &str, from: u64) -> Result<Find, String> {
         let launcher = self.cluster.as_ref().expect("built for it");
-        let profile = case::profile(profile).ok_or(format!("no profile {profile}"))?;
+        let profile = case::parse_profile(profile).ok_or(format!("no profile {profile}"))?;
         let mut find = Find::default();
         while find.promise.is_none() && find.cpu_us < self.budget_us {
             let (tier, seed, plant) = (Tier::Cluster, from + find.seeds, Some(bug));
@@ -187,7 +187,7 @@ impl Tools {
                 launcher.run(&Case { tier, profile, seed, plant, ..Case::default() }, None)?;
             find.seeds += 1;
             find.cpu_us += ran.stats.cpu_us;
-            if ran.exit != Exit::Pass {
+            if ran.exit != RunStatus::Pass {
                 find.promise = Some(ran.promise.unwrap_or_default());
             }
         }
@@ -245,7 +245,7 @@ fn row(bug: Mutant, patches: &[Patch], finds: &mut [Find]) -> String {
     )
 }
 
-fn summary(all: &[Vec<Find>]) -> Exit {
+fn summary(all: &[Vec<Find>]) -> RunStatus {
     let caught: Vec<&Vec<Find>> = all.iter().filter(|finds| is_caught(finds)).collect();
     let mut medians: Vec<f64> = caught.iter().map(|finds| median_s(finds)).collect();
     medians.sort_by(f64::total_cmp);
@@ -253,7 +253,7 @@ fn summary(all: &[Vec<Find>]) -> Exit {
     let median = medians.get(medians.len() / 2).copied().unwrap_or(0.0);
     println!("within 30 CPU seconds: {soon}; median of all: {median:.1} CPU seconds");
     println!("caught {} of {}", caught.len(), all.len());
-    if caught.len() == all.len() { Exit::Pass } else { Exit::Harness }
+    if caught.len() == all.len() { RunStatus::Pass } else { RunStatus::Harness }
 }
 
 /// CPU time of this process, in microseconds.

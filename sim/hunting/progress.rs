@@ -5,8 +5,8 @@ use std::io::{IsTerminal as _, Write as _};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-const TERMINAL_EVERY: Duration = Duration::from_millis(200);
-const PLAIN_EVERY: Duration = Duration::from_secs(30);
+const TERMINAL_INTERVAL: Duration = Duration::from_millis(200);
+const PLAIN_INTERVAL: Duration = Duration::from_secs(30);
 
 pub struct Progress {
     count: usize,
@@ -23,13 +23,13 @@ impl Progress {
         Progress { count, started: now, is_terminal, last: Mutex::new((now, false)) }
     }
 
-    pub fn tell(&self, done: usize, failed: usize) {
+    pub fn report(&self, done: usize, failed: usize) {
         let mut last = self.last.lock().expect("no holder panics");
-        let every = if self.is_terminal { TERMINAL_EVERY } else { PLAIN_EVERY };
+        let every = if self.is_terminal { TERMINAL_INTERVAL } else { PLAIN_INTERVAL };
         if last.0.elapsed() < every {
             return;
         }
-        let line = line(done, self.count, failed, self.started.elapsed());
+        let line = format_line(done, self.count, failed, self.started.elapsed());
         *last = (Instant::now(), self.is_terminal);
         match self.is_terminal {
             true => eprint!("\r{line}\x1b[K"),
@@ -44,12 +44,12 @@ impl Progress {
         if std::mem::take(&mut last.1) {
             eprint!("\r\x1b[K");
             // The next report is due at once.
-            last.0 -= TERMINAL_EVERY.min(self.started.elapsed());
+            last.0 -= TERMINAL_INTERVAL.min(self.started.elapsed());
         }
     }
 }
 
-fn line(done: usize, count: usize, failed: usize, elapsed: Duration) -> String {
+fn format_line(done: usize, count: usize, failed: usize, elapsed: Duration) -> String {
     let rate = done as f64 / elapsed.as_secs_f64().max(1e-3);
     let left = (count - done.min(count)) as f64 / rate.max(1e-3);
     format!("{done} of {count}, {failed} failed, {rate:.1} seeds/s, {left:.0} s left")
@@ -60,8 +60,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rate_and_rest() {
-        let line = line(20, 100, 1, Duration::from_secs(10));
+    fn progress_line_shows_rate_and_eta() {
+        let line = format_line(20, 100, 1, Duration::from_secs(10));
         assert_eq!(line, "20 of 100, 1 failed, 2.0 seeds/s, 40 s left");
     }
 }

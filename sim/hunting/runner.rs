@@ -5,14 +5,14 @@ use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+pub use crate::hunting::case_result::CaseResult;
 use crate::hunting::launch::Launcher;
-pub use crate::hunting::ran::Ran;
 use crate::planning::case::{Case, Tier};
 use crate::running::panics;
 use crate::running::run::{Report, run};
 use crate::tracing::recording::Recording;
-use crate::tracing::report::{Exit, Stats, failed};
-use crate::tracing::tally::Tally;
+use crate::tracing::report::{RunStatus, Stats, describe_failure};
+use crate::tracing::tally::EventCounts;
 
 /// The programs that run cases.
 #[derive(Default)]
@@ -44,27 +44,27 @@ impl Runner {
         Ok(Runner { own: OnceLock::new(), planted, cluster })
     }
 
-    pub fn run(&self, case: &Case) -> Result<Ran, String> {
+    pub fn run(&self, case: &Case) -> Result<CaseResult, String> {
         match case.tier {
-            Tier::Core if case.plant.is_none() => Ok(core(case, false).0),
-            Tier::Core | Tier::Cluster => self.again(case),
+            Tier::Core if case.plant.is_none() => Ok(run_core(case, false).0),
+            Tier::Core | Tier::Cluster => self.run_in_subprocess(case),
         }
     }
 
     /// Runs a case in another process, whatever its tier.
-    pub fn again(&self, case: &Case) -> Result<Ran, String> {
+    pub fn run_in_subprocess(&self, case: &Case) -> Result<CaseResult, String> {
         self.launcher(case)?.run(case, None)
     }
 
     /// Runs a case and records all its events.
-    pub fn record(&self, case: &Case) -> Result<(Ran, Recording), String> {
+    pub fn record(&self, case: &Case) -> Result<(CaseResult, Recording), String> {
         if case.tier == Tier::Core
             && case.plant.is_none()
-            && let (ran, Some(recording)) = core(case, true)
+            && let (ran, Some(recording)) = run_core(case, true)
         {
             return Ok((ran, recording));
         }
-        let file = aside();
+        let file = temp_recording_path();
         let ran = self.launcher(case)?.run(case, Some(&file));
         let recording = Recording::read(&file);
         // The file of a failed run may not exist, so errors are ignored.
@@ -90,24 +90,27 @@ impl Runner {
 }
 
 /// Path of a temporary file that no other process or thread uses.
-fn aside() -> PathBuf {
+fn temp_recording_path() -> PathBuf {
     static COUNT: AtomicU64 = AtomicU64::new(0);
     let number = COUNT.fetch_add(1, Ordering::Relaxed);
     std::env::temp_dir().join(format!("norn-sim-{}-{number}.recording", std::process::id()))
 }
 
 /// Runs a case of the core tier in this thread.
-pub fn core(case: &Case, keeps_records: bool) -> (Ran, Option<Recording>) {
+pub fn run_core(case: &Case, keeps_records: bool) -> (CaseResult, Option<Recording>) {
     let started = cpu_us();
     let report =
-        catch_unwind(AssertUnwindSafe(|| panics::watched(|| run(case.options(), keeps_records))));
+        catch_unwind(AssertUnwindSafe(|| panics::capture(|| run(case.options(), keeps_records))));
     let Ok(mut report) = report else {
-        let text =
-            format!("FAILED seed {}: the simulator panicked\n{}\n", case.seed, panics::take());
-        let (stats, tally) = (Stats::default(), Tally::default());
-        return (Ran { exit: Exit::Harness, stats, tally, promise: None, text }, None);
+        let text = format!(
+            "FAILED seed {}: the simulator panicked\n{}\n",
+            case.seed,
+            panics::take_message()
+        );
+        let (stats, tally) = (Stats::default(), EventCounts::default());
+        return (CaseResult { exit: RunStatus::Harness, stats, tally, promise: None, text }, None);
     };
-    let mut ran = ran(&report);
+    let mut ran = summarize(&report);
     ran.stats.cpu_us = cpu_us() - started;
     let recording = report.records.take().map(|records| {
         Recording::new(&report.options, report.trace_hash, report.failure.as_ref(), records)
@@ -121,7 +124,7 @@ fn cpu_us() -> u64 {
     cpu.tv_sec.cast_unsigned() * 1_000_000 + cpu.tv_nsec.cast_unsigned() / 1000
 }
 
-fn ran(report: &Report) -> Ran {
+fn summarize(report: &Report) -> CaseResult {
     let seed = report.options.seed;
     let mut text = format!(
         "seed {seed}: trace {:016x}, {} members, {:.0} s, {} operations ({} unknown), revision {}, {} terms, {:?}, \
@@ -141,7 +144,7 @@ fn ran(report: &Report) -> Ran {
         },
         report.lost_at.map_or(String::new(), |i| format!(", log not followed from index {i}")),
     );
-    let exit = failed(seed, report.failure.as_ref(), &mut text);
+    let exit = describe_failure(seed, report.failure.as_ref(), &mut text);
     let stats = Stats {
         hash: report.trace_hash,
         simulated_us: report.simulated_us,
@@ -154,7 +157,7 @@ fn ran(report: &Report) -> Ran {
         cpu_us: 0,
     };
     let promise = report.failure.as_ref().map(|failure| failure.promise.to_owned());
-    Ran { exit, stats, tally: report.tally.clone(), promise, text }
+    CaseResult { exit, stats, tally: report.tally.clone(), promise, text }
 }
 
 #[cfg(test)]
@@ -162,8 +165,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_recording_is_read_as_it_was_written() {
-        let recording = core(&Case { seed: 3, ..Case::default() }, true).1.unwrap();
+    fn recording_file_round_trips() {
+        let recording = run_core(&Case { seed: 3, ..Case::default() }, true).1.unwrap();
         let name = format!("norn-sim-test-{}.recording", std::process::id());
         let file = std::env::temp_dir().join(name);
         recording.write(&file).unwrap();

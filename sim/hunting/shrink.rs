@@ -7,11 +7,11 @@
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use crate::hunting::runner::Ran;
+use crate::hunting::runner::CaseResult;
 use crate::planning::case::Case;
-use crate::planning::leaving_out::RATES;
-use crate::planning::less::Less;
 use crate::planning::options::Options;
+use crate::planning::reduction_syntax::RATES;
+use crate::planning::reductions::Reductions;
 
 /// Limits for the number of runs and for the time.
 pub struct Budget {
@@ -33,7 +33,7 @@ impl Budget {
 
 /// Size of a case, to show how much is left.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Size {
+pub struct CaseSize {
     pub nodes: usize,
     pub clients: usize,
     pub watchers: usize,
@@ -45,9 +45,9 @@ pub struct Size {
     pub safety_us: u64,
 }
 
-impl fmt::Display for Size {
+impl fmt::Display for CaseSize {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Size { nodes, clients, watchers, keys, ops, faults, rates, safety_us } = self;
+        let CaseSize { nodes, clients, watchers, keys, ops, faults, rates, safety_us } = self;
         let ms = safety_us / 1000;
         write!(
             f,
@@ -67,43 +67,56 @@ pub struct Shrinker<R> {
     ops: u64,
     drawn: u64,
     faults: usize,
-    promise: String,
+    invariant: String,
     runs: usize,
     /// Whether every step is printed.
     pub tells: bool,
 }
 
 /// Maximum number of operations for delta debugging. Longer runs are only truncated.
-const ASKS_MAX: u64 = 20_000;
+const DELTA_OPS_MAX: u64 = 20_000;
 
-type List = fn(&mut Less) -> &mut Option<Vec<usize>>;
+type ListSelector = fn(&mut Reductions) -> &mut Option<Vec<usize>>;
 
-impl<R: Fn(&Case) -> Result<Ran, String>> Shrinker<R> {
+impl<R: Fn(&Case) -> Result<CaseResult, String>> Shrinker<R> {
     /// # Errors
     /// The case violates no invariant, or cannot be run.
     pub fn new(case: &Case, budget: Budget, run: R) -> Result<Shrinker<R>, String> {
         let ran = run(case)?;
         let Some(promise) = ran.promise else {
-            return Err(format!("nothing to shrink: {} violated no invariant", case.line()));
+            return Err(format!(
+                "nothing to shrink: {} violated no invariant",
+                case.command_line()
+            ));
         };
         let (ops, drawn, faults) = (ran.stats.ops, ran.stats.drawn, ran.stats.faults as usize);
         let best = case.clone();
-        Ok(Shrinker { run, budget, best, ops, drawn, faults, promise, runs: 1, tells: false })
+        Ok(Shrinker {
+            run,
+            budget,
+            best,
+            ops,
+            drawn,
+            faults,
+            invariant: promise,
+            runs: 1,
+            tells: false,
+        })
     }
 
-    pub fn promise(&self) -> &str {
-        &self.promise
+    pub fn invariant(&self) -> &str {
+        &self.invariant
     }
 
     pub fn runs(&self) -> usize {
         self.runs
     }
 
-    pub fn size(&self) -> Size {
+    pub fn size(&self) -> CaseSize {
         let (options, less) = (self.best.options(), &self.best.less);
         let left = |list: &Option<Vec<usize>>, all: usize| list.as_ref().map_or(all, Vec::len);
         let rates = RATES.iter().filter(|(_, off)| self.has_rate(*off)).count();
-        Size {
+        CaseSize {
             nodes: options.nodes,
             clients: left(&less.clients, options.clients),
             watchers: left(&less.watchers, options.watchers),
@@ -120,20 +133,20 @@ impl<R: Fn(&Case) -> Result<Ran, String>> Shrinker<R> {
     pub fn shrink(&mut self) -> Result<Case, String> {
         for _ in 0..ROUNDS {
             let before = self.best.clone();
-            let drawn = self.best.options().drawn();
-            self.time()?;
-            self.ops()?;
-            self.list("faults", |less| &mut less.faults, self.faults)?;
+            let drawn = self.best.options().unreduced();
+            self.shrink_time()?;
+            self.shrink_op_count()?;
+            self.shrink_list("faults", |less| &mut less.faults, self.faults)?;
             for (name, off) in RATES {
                 if !self.best.less.off.contains(&name) && self.has_rate(off) {
                     self.attempt(name, |less| less.off.push(name))?;
                 }
             }
-            self.list("clients", |less| &mut less.clients, drawn.clients)?;
-            self.list("watchers", |less| &mut less.watchers, drawn.watchers)?;
-            self.number(1, self.best.options().keys, "keys", |less, n| less.keys = Some(n))?;
-            if self.drawn <= ASKS_MAX {
-                self.list("operations", |less| &mut less.asks, self.drawn as usize)?;
+            self.shrink_list("clients", |less| &mut less.clients, drawn.clients)?;
+            self.shrink_list("watchers", |less| &mut less.watchers, drawn.watchers)?;
+            self.shrink_number(1, self.best.options().keys, "keys", |less, n| less.keys = Some(n))?;
+            if self.drawn <= DELTA_OPS_MAX {
+                self.shrink_list("operations", |less| &mut less.asks, self.drawn as usize)?;
             }
             // Members come last. With fewer of them, the whole run differs and may violate another
             // invariant.
@@ -158,22 +171,22 @@ impl<R: Fn(&Case) -> Result<Ran, String>> Shrinker<R> {
     }
 
     /// Shortens the fault phase.
-    fn time(&mut self) -> Result<(), String> {
+    fn shrink_time(&mut self) -> Result<(), String> {
         let most = self.best.options().safety_us / 1000;
-        self.number(1, most, "time", |less, ms| less.safety_us = Some(ms * 1000))
+        self.shrink_number(1, most, "time", |less, ms| less.safety_us = Some(ms * 1000))
     }
 
-    fn ops(&mut self) -> Result<(), String> {
-        self.number(0, self.drawn, "operations", |less, ops| less.ops = Some(ops as usize))
+    fn shrink_op_count(&mut self) -> Result<(), String> {
+        self.shrink_number(0, self.drawn, "operations", |less, ops| less.ops = Some(ops as usize))
     }
 
     /// Bisects for the smallest number with which the run still fails.
-    fn number(
+    fn shrink_number(
         &mut self,
         least: u64,
         most: u64,
         what: &str,
-        set: impl Fn(&mut Less, u64),
+        set: impl Fn(&mut Reductions, u64),
     ) -> Result<(), String> {
         let (mut low, mut high) = (least, most);
         while low < high {
@@ -192,7 +205,7 @@ impl<R: Fn(&Case) -> Result<Ran, String>> Shrinker<R> {
     }
 
     /// Finds a smallest part of a list with which the run still fails, by delta debugging.
-    fn list(&mut self, what: &str, list: List, all: usize) -> Result<(), String> {
+    fn shrink_list(&mut self, what: &str, list: ListSelector, all: usize) -> Result<(), String> {
         let now = list(&mut self.best.less.clone()).clone();
         let mut left = now.unwrap_or_else(|| (0..all).collect());
         let mut chunk = left.len();
@@ -214,7 +227,11 @@ impl<R: Fn(&Case) -> Result<Ran, String>> Shrinker<R> {
 
     /// Runs the best case so far with a change. If it violates the same invariant, it becomes the
     /// new best.
-    fn attempt(&mut self, what: &str, change: impl FnOnce(&mut Less)) -> Result<bool, String> {
+    fn attempt(
+        &mut self,
+        what: &str,
+        change: impl FnOnce(&mut Reductions),
+    ) -> Result<bool, String> {
         let mut case = self.best.clone();
         change(&mut case.less);
         if case == self.best || !self.budget.spend() {
@@ -222,7 +239,7 @@ impl<R: Fn(&Case) -> Result<Ran, String>> Shrinker<R> {
         }
         self.runs += 1;
         let ran = (self.run)(&case)?;
-        let is_same = ran.promise.as_ref() == Some(&self.promise);
+        let is_same = ran.promise.as_ref() == Some(&self.invariant);
         if is_same {
             (self.ops, self.drawn) = (ran.stats.ops, ran.stats.drawn);
             self.best = case;
@@ -237,11 +254,11 @@ impl<R: Fn(&Case) -> Result<Ran, String>> Shrinker<R> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tracing::report::{Exit, Stats};
-    use crate::tracing::tally::Tally;
+    use crate::tracing::report::{RunStatus, Stats};
+    use crate::tracing::tally::EventCounts;
 
     /// A case that fails if it has faults 3 and 17, client 1, and at least ten operations.
-    fn run(case: &Case) -> Result<Ran, String> {
+    fn run(case: &Case) -> Result<CaseResult, String> {
         let has = |list: &Option<Vec<usize>>, at| list.as_ref().is_none_or(|l| l.contains(&at));
         let less = &case.less;
         let ops = less.ops.unwrap_or(500);
@@ -250,10 +267,10 @@ mod tests {
             && has(&less.clients, 1)
             && ops >= 10
             && case.options().nodes > 0;
-        Ok(Ran {
-            exit: if breaks { Exit::Safety } else { Exit::Pass },
+        Ok(CaseResult {
+            exit: if breaks { RunStatus::Safety } else { RunStatus::Pass },
             stats: Stats { ops: ops as u64, drawn: ops as u64, faults: 40, ..Stats::default() },
-            tally: Tally::default(),
+            tally: EventCounts::default(),
             promise: breaks.then(|| "Water flows down.".to_owned()),
             text: String::new(),
         })
@@ -264,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_needed_stays_and_the_rest_goes() {
+    fn shrinker_keeps_only_what_the_failure_needs() {
         let mut shrinker = Shrinker::new(&case(), Budget::new(1000, None), run).unwrap();
         let less = shrinker.shrink().unwrap().less;
         assert_eq!(less.faults, Some(vec![3, 17]));
@@ -275,12 +292,12 @@ mod tests {
     }
 
     #[test]
-    fn the_budget_is_kept() {
+    fn shrinker_respects_budget() {
         let mut shrinker = Shrinker::new(&case(), Budget::new(7, None), run).unwrap();
         let small = shrinker.shrink().unwrap();
         assert_eq!(shrinker.runs(), 8);
         assert!(run(&small).unwrap().promise.is_some());
-        let whole = Case { less: Less { ops: Some(1), ..Less::default() }, ..case() };
+        let whole = Case { less: Reductions { ops: Some(1), ..Reductions::default() }, ..case() };
         assert!(Shrinker::new(&whole, Budget::new(7, None), run).is_err());
     }
 }

@@ -2,9 +2,9 @@
 
 use norn_planted::Mutant;
 
-use crate::planning::less::Less;
-use crate::planning::options::{BUGS, Bug, Options};
+use crate::planning::options::{BUGS, HarnessMutant, Options};
 use crate::planning::profile::Profile;
+use crate::planning::reductions::Reductions;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Tier {
@@ -28,13 +28,13 @@ pub struct Case {
     pub profile: Profile,
     pub seed: u64,
     /// A mutant in the core tier's harness.
-    pub bug: Option<Bug>,
+    pub bug: Option<HarnessMutant>,
     /// A mutant in the server.
     pub plant: Option<Mutant>,
-    pub less: Less,
+    pub less: Reductions,
 }
 
-pub fn profile(name: &str) -> Option<Profile> {
+pub fn parse_profile(name: &str) -> Option<Profile> {
     Some(match name {
         "swarm" => Profile::Swarm,
         "calm" => Profile::Calm,
@@ -68,7 +68,7 @@ impl Case {
     ///
     /// # Errors
     /// The value is missing or invalid.
-    pub fn take(
+    pub fn apply_flag(
         &mut self,
         flag: &str,
         value: impl FnOnce() -> Result<String, String>,
@@ -87,7 +87,7 @@ impl Case {
             }
             "--profile" => {
                 let name = value()?;
-                self.profile = profile(&name).ok_or(format!("no profile {name}"))?;
+                self.profile = parse_profile(&name).ok_or(format!("no profile {name}"))?;
             }
             "--bug" => {
                 let name = value()?;
@@ -99,7 +99,7 @@ impl Case {
                 let found = Mutant::ALL.iter().find(|bug| bug.name() == name);
                 self.plant = Some(*found.ok_or(format!("no planted bug {name}"))?);
             }
-            "--less" => self.less = Less::parse(&value()?)?,
+            "--less" => self.less = Reductions::parse(&value()?)?,
             _ => return Ok(false),
         }
         Ok(true)
@@ -121,14 +121,14 @@ impl Case {
         if let Some(plant) = self.plant {
             flag("--plant", plant.name());
         }
-        if self.less != Less::default() {
+        if self.less != Reductions::default() {
             flag("--less", &self.less.to_string());
         }
         flags
     }
 
     /// Command line that runs this case.
-    pub fn line(&self) -> String {
+    pub fn command_line(&self) -> String {
         format!("cargo sim run {}", self.flags().join(" "))
     }
 
@@ -147,7 +147,7 @@ impl Case {
 ///
 /// # Errors
 /// A line is invalid. The error quotes it.
-pub fn cases(text: &str) -> Result<Vec<Case>, String> {
+pub fn parse_seed_file(text: &str) -> Result<Vec<Case>, String> {
     let mut cases = Vec::new();
     for line in text.lines().filter(|line| !line.starts_with('#')) {
         let mut words = line.split_whitespace();
@@ -155,7 +155,7 @@ pub fn cases(text: &str) -> Result<Vec<Case>, String> {
         let seed = seed.parse().map_err(|e| format!("{line}: {e}"))?;
         let mut case = Case { seed, ..Case::default() };
         for word in words.map_while(|word| word.strip_prefix('@')) {
-            match (word, profile(word)) {
+            match (word, parse_profile(word)) {
                 ("cluster", _) => case.tier = Tier::Cluster,
                 (_, Some(profile)) => case.profile = profile,
                 _ => return Err(format!("{line}: no tier or profile {word}")),
@@ -171,30 +171,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seeds_say_where_they_belong() {
+    fn seed_file_tags_select_tier_and_profile() {
         let text = "# seeds\n7 once failed\n8 @cluster @storm also @home\n";
         let seven = Case { seed: 7, ..Case::default() };
         let (tier, profile) = (Tier::Cluster, Profile::Storm);
         let eight = Case { tier, profile, seed: 8, ..Case::default() };
-        assert_eq!(cases(text).unwrap(), [seven, eight]);
-        assert!(cases("9 @nowhere").is_err());
+        assert_eq!(parse_seed_file(text).unwrap(), [seven, eight]);
+        assert!(parse_seed_file("9 @nowhere").is_err());
     }
 
     #[test]
-    fn flags_say_all_of_it() {
+    fn case_round_trips_through_flags() {
         let case = Case {
             tier: Tier::Cluster,
             profile: Profile::Storm,
             seed: 8,
             bug: None,
             plant: Some(Mutant::WatchSkips),
-            less: Less { ops: Some(3), ..Less::default() },
+            less: Reductions { ops: Some(3), ..Reductions::default() },
         };
         let line = "--seed 8 --profile storm --tier cluster --plant WatchSkips --less ops=3";
         assert_eq!(case.flags().join(" "), line);
         let (mut read, flags) = (Case::default(), case.flags());
         for pair in flags.chunks(2) {
-            assert_eq!(read.take(&pair[0], || Ok(pair[1].clone())), Ok(true));
+            assert_eq!(read.apply_flag(&pair[0], || Ok(pair[1].clone())), Ok(true));
         }
         assert_eq!(read, case);
     }

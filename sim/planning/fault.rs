@@ -41,14 +41,14 @@ pub enum Fault {
     },
     /// The fault hits the next leader, some time after its election.
     AtElection {
-        act: Act,
+        act: TargetedFault,
         after_us: u64,
         for_us: u64,
     },
     /// The fault hits this member.
     Upon {
         node: usize,
-        act: Act,
+        act: TargetedFault,
         for_us: u64,
     },
     /// The leader pauses for longer than an election takes.
@@ -90,15 +90,15 @@ pub enum Fault {
 
 /// A fault that targets one member, usually a new leader.
 #[derive(Clone, Copy, Debug)]
-pub enum Act {
+pub enum TargetedFault {
     Crash,
     Pause,
-    Isolate(Way),
+    Isolate(Direction),
 }
 
 /// Directions in which a member is cut off.
 #[derive(Clone, Copy, Debug)]
-pub enum Way {
+pub enum Direction {
     Both,
     /// Messages from the member are lost.
     Out,
@@ -112,7 +112,7 @@ const ENDLESS_PERMILLE: u64 = 60;
 const ENDLESS_US: u64 = 3_600_000_000;
 
 impl Fault {
-    fn for_ever(&mut self) {
+    fn make_permanent(&mut self) {
         match self {
             Fault::Crash { down_us: us, .. }
             | Fault::Blackout { down_us: us, .. }
@@ -130,14 +130,14 @@ impl Fault {
     }
 }
 
-impl Way {
+impl Direction {
     /// Links between a member and all others that are cut, as (from, to).
     pub fn links(self, node: usize, machines: usize) -> Vec<(usize, usize)> {
         let others = (0..machines).filter(|other| *other != node);
         let links = others.flat_map(|other| match self {
-            Way::Both => vec![(node, other), (other, node)],
-            Way::Out => vec![(node, other)],
-            Way::In => vec![(other, node)],
+            Direction::Both => vec![(node, other), (other, node)],
+            Direction::Out => vec![(node, other)],
+            Direction::In => vec![(other, node)],
         });
         links.collect()
     }
@@ -145,7 +145,7 @@ impl Way {
 
 /// Kinds of faults in both tiers, to name and count them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub enum Kind {
+pub enum FaultKind {
     Kill,
     PowerLoss,
     KillInBatch,
@@ -178,106 +178,108 @@ pub enum Kind {
     SlowTurns,
 }
 
-impl Kind {
-    pub const ALL: [Kind; 30] = [
-        Kind::Kill,
-        Kind::PowerLoss,
-        Kind::KillInBatch,
-        Kind::PowerLossInBatch,
-        Kind::CrashAndCutStart,
-        Kind::Blackout,
-        Kind::Partition,
-        Kind::Pause,
-        Kind::FailSync,
-        Kind::Transfer,
-        Kind::AtElection,
-        Kind::PauseLeader,
-        Kind::Rot,
-        Kind::Full,
-        Kind::Unreadable,
-        Kind::Stray,
-        Kind::Upgrade,
-        Kind::Garble,
-        Kind::Sever,
-        Kind::Deaf,
-        Kind::Jump,
-        Kind::Drift,
-        Kind::Nonsense,
-        Kind::Rolling,
-        Kind::LongPause,
-        Kind::SlowLinks,
-        Kind::Quota,
-        Kind::NarrowLinks,
-        Kind::SetBack,
-        Kind::SlowTurns,
+impl FaultKind {
+    pub const ALL: [FaultKind; 30] = [
+        FaultKind::Kill,
+        FaultKind::PowerLoss,
+        FaultKind::KillInBatch,
+        FaultKind::PowerLossInBatch,
+        FaultKind::CrashAndCutStart,
+        FaultKind::Blackout,
+        FaultKind::Partition,
+        FaultKind::Pause,
+        FaultKind::FailSync,
+        FaultKind::Transfer,
+        FaultKind::AtElection,
+        FaultKind::PauseLeader,
+        FaultKind::Rot,
+        FaultKind::Full,
+        FaultKind::Unreadable,
+        FaultKind::Stray,
+        FaultKind::Upgrade,
+        FaultKind::Garble,
+        FaultKind::Sever,
+        FaultKind::Deaf,
+        FaultKind::Jump,
+        FaultKind::Drift,
+        FaultKind::Nonsense,
+        FaultKind::Rolling,
+        FaultKind::LongPause,
+        FaultKind::SlowLinks,
+        FaultKind::Quota,
+        FaultKind::NarrowLinks,
+        FaultKind::SetBack,
+        FaultKind::SlowTurns,
     ];
 
     pub fn name(self) -> &'static str {
         match self {
-            Kind::Kill => "kill",
-            Kind::PowerLoss => "power loss",
-            Kind::KillInBatch => "kill in a batch",
-            Kind::PowerLossInBatch => "power loss in a batch",
-            Kind::CrashAndCutStart => "crash, also while opening",
-            Kind::Blackout => "blackout",
-            Kind::Partition => "partition",
-            Kind::Pause => "pause",
-            Kind::FailSync => "failed sync",
-            Kind::Transfer => "transfer",
-            Kind::AtElection => "upon an election",
-            Kind::PauseLeader => "pause of a leader",
-            Kind::Rot => "damaged file",
-            Kind::Full => "full disk",
-            Kind::Sever => "reset connections",
-            Kind::Deaf => "client cut off",
-            Kind::Jump => "clock jump",
-            Kind::Drift => "clock rate",
-            Kind::Unreadable => "failed read",
-            Kind::Stray => "misdirected write",
-            Kind::Upgrade => "upgrade",
-            Kind::Garble => "damaged message",
-            Kind::Nonsense => "nonsense between members",
-            Kind::Rolling => "rolling restart",
-            Kind::LongPause => "long pause",
-            Kind::SlowLinks => "slow links",
-            Kind::Quota => "quota used up",
-            Kind::NarrowLinks => "narrow links",
-            Kind::SetBack => "wall clock set back",
-            Kind::SlowTurns => "slow turns",
+            FaultKind::Kill => "kill",
+            FaultKind::PowerLoss => "power loss",
+            FaultKind::KillInBatch => "kill in a batch",
+            FaultKind::PowerLossInBatch => "power loss in a batch",
+            FaultKind::CrashAndCutStart => "crash, also while opening",
+            FaultKind::Blackout => "blackout",
+            FaultKind::Partition => "partition",
+            FaultKind::Pause => "pause",
+            FaultKind::FailSync => "failed sync",
+            FaultKind::Transfer => "transfer",
+            FaultKind::AtElection => "upon an election",
+            FaultKind::PauseLeader => "pause of a leader",
+            FaultKind::Rot => "damaged file",
+            FaultKind::Full => "full disk",
+            FaultKind::Sever => "reset connections",
+            FaultKind::Deaf => "client cut off",
+            FaultKind::Jump => "clock jump",
+            FaultKind::Drift => "clock rate",
+            FaultKind::Unreadable => "failed read",
+            FaultKind::Stray => "misdirected write",
+            FaultKind::Upgrade => "upgrade",
+            FaultKind::Garble => "damaged message",
+            FaultKind::Nonsense => "nonsense between members",
+            FaultKind::Rolling => "rolling restart",
+            FaultKind::LongPause => "long pause",
+            FaultKind::SlowLinks => "slow links",
+            FaultKind::Quota => "quota used up",
+            FaultKind::NarrowLinks => "narrow links",
+            FaultKind::SetBack => "wall clock set back",
+            FaultKind::SlowTurns => "slow turns",
         }
     }
 
     /// Whether a tier has faults of this kind.
-    pub fn is_of(self, is_cluster: bool) -> bool {
+    pub fn occurs_in_tier(self, is_cluster: bool) -> bool {
         match self {
-            Kind::Unreadable | Kind::Stray | Kind::Upgrade | Kind::Garble => !is_cluster,
-            _ => is_cluster || (self as usize) < Kind::Sever as usize,
+            FaultKind::Unreadable | FaultKind::Stray | FaultKind::Upgrade | FaultKind::Garble => {
+                !is_cluster
+            }
+            _ => is_cluster || (self as usize) < FaultKind::Sever as usize,
         }
     }
 }
 
 impl Fault {
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> FaultKind {
         match *self {
-            Fault::Crash { boot_syncs, .. } if boot_syncs > 0 => Kind::CrashAndCutStart,
+            Fault::Crash { boot_syncs, .. } if boot_syncs > 0 => FaultKind::CrashAndCutStart,
             Fault::Crash { power: true, in_batches, .. } if in_batches > 0 => {
-                Kind::PowerLossInBatch
+                FaultKind::PowerLossInBatch
             }
-            Fault::Crash { in_batches, .. } if in_batches > 0 => Kind::KillInBatch,
-            Fault::Crash { power: true, .. } => Kind::PowerLoss,
-            Fault::Crash { .. } => Kind::Kill,
-            Fault::Blackout { .. } => Kind::Blackout,
-            Fault::Partition { .. } => Kind::Partition,
-            Fault::Pause { .. } => Kind::Pause,
-            Fault::FailSync { .. } => Kind::FailSync,
-            Fault::Transfer { .. } => Kind::Transfer,
-            Fault::AtElection { .. } | Fault::Upon { .. } => Kind::AtElection,
-            Fault::PauseLeader { .. } => Kind::PauseLeader,
-            Fault::Rot { .. } => Kind::Rot,
-            Fault::Full { .. } => Kind::Full,
-            Fault::Unreadable { .. } => Kind::Unreadable,
-            Fault::Stray { .. } => Kind::Stray,
-            Fault::Upgrade { .. } => Kind::Upgrade,
+            Fault::Crash { in_batches, .. } if in_batches > 0 => FaultKind::KillInBatch,
+            Fault::Crash { power: true, .. } => FaultKind::PowerLoss,
+            Fault::Crash { .. } => FaultKind::Kill,
+            Fault::Blackout { .. } => FaultKind::Blackout,
+            Fault::Partition { .. } => FaultKind::Partition,
+            Fault::Pause { .. } => FaultKind::Pause,
+            Fault::FailSync { .. } => FaultKind::FailSync,
+            Fault::Transfer { .. } => FaultKind::Transfer,
+            Fault::AtElection { .. } | Fault::Upon { .. } => FaultKind::AtElection,
+            Fault::PauseLeader { .. } => FaultKind::PauseLeader,
+            Fault::Rot { .. } => FaultKind::Rot,
+            Fault::Full { .. } => FaultKind::Full,
+            Fault::Unreadable { .. } => FaultKind::Unreadable,
+            Fault::Stray { .. } => FaultKind::Stray,
+            Fault::Upgrade { .. } => FaultKind::Upgrade,
         }
     }
 
@@ -320,23 +322,31 @@ pub fn draw(options: &Options, rng: &mut Rng) -> Vec<(u64, Fault)> {
     };
     every(options.crash_every_us, rng, &mut |rng| Fault::Crash {
         node: rng.below(nodes) as usize,
-        power: rng.permille(options.power_off_permille),
-        in_batches: if rng.permille(options.crash_point_permille) { rng.between(1, 6) } else { 0 },
-        sends: rng.permille(500),
-        down_us: rng.heavy(300_000),
-        boot_syncs: if rng.permille(options.boot_crash_permille) { rng.between(1, 8) } else { 0 },
+        power: rng.chance_permille(options.power_off_permille),
+        in_batches: if rng.chance_permille(options.crash_point_permille) {
+            rng.between(1, 6)
+        } else {
+            0
+        },
+        sends: rng.chance_permille(500),
+        down_us: rng.heavy_tailed(300_000),
+        boot_syncs: if rng.chance_permille(options.boot_crash_permille) {
+            rng.between(1, 8)
+        } else {
+            0
+        },
     });
     every(options.blackout_every_us, rng, &mut |rng| Fault::Blackout {
-        power: rng.permille(options.power_off_permille),
-        down_us: rng.heavy(200_000),
+        power: rng.chance_permille(options.power_off_permille),
+        down_us: rng.heavy_tailed(200_000),
     });
     every(options.partition_every_us, rng, &mut |rng| Fault::Partition {
         draw: rng.next(),
-        for_us: rng.heavy(700_000),
+        for_us: rng.heavy_tailed(700_000),
     });
     every(options.pause_every_us, rng, &mut |rng| Fault::Pause {
         node: rng.below(nodes) as usize,
-        for_us: rng.heavy(400_000),
+        for_us: rng.heavy_tailed(400_000),
     });
     every(options.sync_failure_every_us, rng, &mut |rng| Fault::FailSync {
         node: rng.below(nodes) as usize,
@@ -348,11 +358,11 @@ pub fn draw(options: &Options, rng: &mut Rng) -> Vec<(u64, Fault)> {
     let election_us = options.election_us();
     every(options.election_fault_every_us, rng, &mut |rng| Fault::AtElection {
         act: *rng.pick(&[
-            Act::Crash,
-            Act::Pause,
-            Act::Isolate(Way::Both),
-            Act::Isolate(Way::Out),
-            Act::Isolate(Way::In),
+            TargetedFault::Crash,
+            TargetedFault::Pause,
+            TargetedFault::Isolate(Direction::Both),
+            TargetedFault::Isolate(Direction::Out),
+            TargetedFault::Isolate(Direction::In),
         ]),
         after_us: rng.below(3 * (options.latency_us + options.disk_us)),
         for_us: rng.between(election_us / 2, election_us * 4),
@@ -362,19 +372,19 @@ pub fn draw(options: &Options, rng: &mut Rng) -> Vec<(u64, Fault)> {
     });
     every(options.full_every_us, rng, &mut |rng| Fault::Full {
         node: rng.below(nodes) as usize,
-        room_bytes: rng.heavy(2_000),
-        for_us: rng.heavy(500_000),
+        room_bytes: rng.heavy_tailed(2_000),
+        for_us: rng.heavy_tailed(500_000),
     });
     every(options.rot_every_us, rng, &mut |rng| Fault::Rot {
         node: rng.below(nodes) as usize,
         draw: rng.next(),
-        down_us: rng.heavy(300_000),
+        down_us: rng.heavy_tailed(300_000),
     });
     every(options.unreadable_every_us, rng, &mut |rng| Fault::Unreadable {
         node: rng.below(nodes) as usize,
         nth: rng.between(1, 12),
-        at_start: rng.permille(600),
-        down_us: rng.heavy(300_000),
+        at_start: rng.chance_permille(600),
+        down_us: rng.heavy_tailed(300_000),
     });
     every(options.stray_every_us, rng, &mut |rng| Fault::Stray {
         node: rng.below(nodes) as usize,
@@ -382,14 +392,16 @@ pub fn draw(options: &Options, rng: &mut Rng) -> Vec<(u64, Fault)> {
         draw: rng.next(),
     });
     for node in 0..options.nodes {
-        let (at, is_old) = (rng.below(options.safety_us), rng.permille(500));
-        let down_us = rng.heavy(200_000);
+        let (at, is_old) = (rng.below(options.safety_us), rng.chance_permille(500));
+        let down_us = rng.heavy_tailed(200_000);
         if options.is_mixed && options.profile != Profile::Calm && is_old {
             list.push((at, Fault::Upgrade { node, down_us }));
         }
     }
     if options.profile == Profile::Ruin {
-        list.iter_mut().filter(|_| rng.permille(ENDLESS_PERMILLE)).for_each(|(_, f)| f.for_ever());
+        list.iter_mut()
+            .filter(|_| rng.chance_permille(ENDLESS_PERMILLE))
+            .for_each(|(_, f)| f.make_permanent());
     }
     list
 }

@@ -1,13 +1,13 @@
 //! Plan of a run, which the seed decides before it starts: members, clients, faults, and the parts
 //! that are left out.
 
+pub mod action;
 pub mod case;
-pub mod deed;
+pub mod description;
 pub mod fault;
-pub mod hardships;
-pub mod leaving_out;
-pub mod less;
+pub mod fault_rates;
 pub mod options;
 pub mod profile;
+pub mod reduction_syntax;
+pub mod reductions;
 pub mod setting;
-pub mod words;

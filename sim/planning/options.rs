@@ -3,15 +3,15 @@
 
 use norn_node::{Limits, WatchLimits};
 
-use crate::planning::hardships::Hardships;
-use crate::planning::less::Less;
+use crate::planning::fault_rates::FaultRates;
 use crate::planning::profile::Profile;
-use crate::planning::setting::Setting;
+use crate::planning::reductions::Reductions;
+use crate::planning::setting::Deployment;
 use crate::rng::{Rng, mix};
 
 /// A mutant in the harness, to test that the checkers notice it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Bug {
+pub enum HarnessMutant {
     /// Disks that report a sync as done and do nothing.
     SyncIgnored,
     /// A write that timed out is reported as acknowledged.
@@ -26,13 +26,13 @@ pub enum Bug {
     ProposalTwice,
 }
 
-pub const BUGS: [(&str, Bug); 6] = [
-    ("sync-ignored", Bug::SyncIgnored),
-    ("lost-write-acked", Bug::LostWriteAcked),
-    ("disk-forgotten", Bug::DiskForgotten),
-    ("stale-read", Bug::StaleRead),
-    ("watch-response-lost", Bug::WatchResponseLost),
-    ("proposal-twice", Bug::ProposalTwice),
+pub const BUGS: [(&str, HarnessMutant); 6] = [
+    ("sync-ignored", HarnessMutant::SyncIgnored),
+    ("lost-write-acked", HarnessMutant::LostWriteAcked),
+    ("disk-forgotten", HarnessMutant::DiskForgotten),
+    ("stale-read", HarnessMutant::StaleRead),
+    ("watch-response-lost", HarnessMutant::WatchResponseLost),
+    ("proposal-twice", HarnessMutant::ProposalTwice),
 ];
 
 /// Enough extra watchers that many share a member, with overlapping ranges.
@@ -47,7 +47,7 @@ const CLIENT_DRIFT_PPM: u64 = 20_000;
 pub struct Options {
     pub seed: u64,
     pub profile: Profile,
-    pub bug: Option<Bug>,
+    pub bug: Option<HarnessMutant>,
     pub nodes: usize,
     pub safety_us: u64,
 
@@ -160,15 +160,15 @@ pub struct Options {
     /// The members' resource limits.
     pub limits: Limits,
     /// Cluster tier only.
-    pub hardships: Hardships,
-    pub setting: Setting,
+    pub hardships: FaultRates,
+    pub setting: Deployment,
     /// What this run omits of the above.
-    pub less: Less,
+    pub less: Reductions,
 }
 
 /// Minimum interval between checkpoints, in milliseconds. Members meant to checkpoint very often
 /// have none. For the others, a checkpoint may become due while nothing else happens.
-pub(crate) fn rest_between_checkpoints(snapshot_count: u64) -> u64 {
+pub(crate) fn checkpoint_interval_ms(snapshot_count: u64) -> u64 {
     match snapshot_count {
         ..60 => 0,
         60..200 => 300,
@@ -192,14 +192,14 @@ pub(crate) fn watch_limits(responses: usize, revisions: usize) -> WatchLimits {
 }
 
 impl Options {
-    pub fn draw(seed: u64, profile: Profile, bug: Option<Bug>) -> Options {
+    pub fn draw(seed: u64, profile: Profile, bug: Option<HarnessMutant>) -> Options {
         let mut rng = Rng::new(seed);
         let r = &mut rng;
-        let calm = profile.is_calm();
-        let storm = profile.is_stormy();
+        let calm = profile.is_fault_free();
+        let storm = profile.has_all_faults();
         let snapshot_count = *r.pick(&[10, 25, 60, 200, 2000]);
         let mut fault = |low: u64, high: u64, permille: u64| {
-            let (value, on) = (r.between(low, high), r.permille(permille));
+            let (value, on) = (r.between(low, high), r.chance_permille(permille));
             if !calm && (on || storm) { value } else { 0 }
         };
         let seconds = 1_000_000;
@@ -223,14 +223,14 @@ impl Options {
             safety_us: r.between(4, 18) * seconds,
             tick_ms: *r.pick(&[10, 30, 100]),
             election_ticks: *r.pick(&[5, 10, 10]) as u32,
-            pre_vote: r.permille(750),
+            pre_vote: r.chance_permille(750),
             snapshot_count,
             catch_up_entries: *r.pick(&[10, 20, 100, 1000]),
             wal_segment_bytes: *r.pick(&[4096, 16 << 10, 256 << 10]),
             wal_spare_pieces: 1,
             revlog_segment_bytes: *r.pick(&[4096, 32 << 10, 1 << 20]),
             cache_bytes: *r.pick(&[0, 4096, 1 << 20]) as usize,
-            lease_checkpoint: r.permille(300),
+            lease_checkpoint: r.chance_permille(300),
             watch_progress_ms: *r.pick(&[200, 2_000, 600_000]),
             clients: r.between(2, 8) as usize,
             keys: r.between(1, 12),
@@ -298,21 +298,21 @@ impl Options {
             watch_responses: 0,
             watch_revisions: 0,
             limits: Limits::default(),
-            hardships: Hardships::draw(profile, &mut Rng::new(seed ^ 0x4861_7264_7368)),
-            setting: Setting::draw(profile, &mut Rng::new(seed ^ 0x0053_6574_7570)),
-            less: Less::default(),
+            hardships: FaultRates::draw(profile, &mut Rng::new(seed ^ 0x4861_7264_7368)),
+            setting: Deployment::draw(profile, &mut Rng::new(seed ^ 0x0053_6574_7570)),
+            less: Reductions::default(),
         };
-        options.draw_windows(&mut Rng::new(seed ^ 0x5769_6e64_6f77));
+        options.draw_triggered_faults(&mut Rng::new(seed ^ 0x5769_6e64_6f77));
         options.draw_members(&mut Rng::new(seed ^ 0x4f70_6572_6174));
-        options.draw_room(&mut Rng::new(seed ^ 0x0052_6f6f_6d73));
-        options.draw_stories(&mut Rng::new(seed ^ 0x5374_6f72_6965));
+        options.draw_quota_and_rot(&mut Rng::new(seed ^ 0x0052_6f6f_6d73));
+        options.draw_workloads(&mut Rng::new(seed ^ 0x5374_6f72_6965));
         options.draw_disks(&mut Rng::new(seed ^ 0x0044_6973_6b73));
-        options.is_mixed = Rng::new(seed ^ 0x004d_6978_6564).permille(300);
+        options.is_mixed = Rng::new(seed ^ 0x004d_6978_6564).chance_permille(300);
         let mut r = Rng::new(seed ^ 0x0055_7365_7273);
-        options.guests = if r.permille(200) { r.between(1, 3) as usize } else { 0 };
-        options.goes_back = !calm && Rng::new(seed ^ 0x0042_6163_6b77).permille(150);
+        options.guests = if r.chance_permille(200) { r.between(1, 3) as usize } else { 0 };
+        options.goes_back = !calm && Rng::new(seed ^ 0x0042_6163_6b77).chance_permille(150);
         let mut r = Rng::new(seed ^ 0x004c_6561_7365);
-        if !calm && r.permille(300) {
+        if !calm && r.chance_permille(300) {
             options.last_pause_us = r.between(3, 7) * options.election_us();
         }
         options.has_inspector = mix(seed ^ 0x496e_7370_6563).is_multiple_of(2);
@@ -323,7 +323,7 @@ impl Options {
             // An image of hundreds of keys is slow.
             options.image_every_turns = if options.has_inspector { 500 } else { 50 };
         }
-        options.draw_garbling(&mut Rng::new(seed ^ 0x4761_7262_6c65));
+        options.draw_message_corruption(&mut Rng::new(seed ^ 0x4761_7262_6c65));
         options.draw_elections(&mut Rng::new(seed ^ 0x456c_6563_7473));
         let mut r = Rng::new(seed ^ 0x0050_6965_6365);
         options.compact_records = *r.pick(&[1_000, 1_000, 30, 3]) as usize;
@@ -351,13 +351,13 @@ impl Options {
     }
 
     /// Whether a cluster-tier run ends with a member that must catch up from a snapshot.
-    pub fn misses_much(&self) -> bool {
+    pub fn has_snapshot_catch_up(&self) -> bool {
         matches!(self.seed % 8, 0 | 6)
     }
 
     /// Options for the playground: no faults, default sizes, and slow enough for a person to
     /// follow.
-    pub fn watched(seed: u64, nodes: usize) -> Options {
+    pub fn for_playground(seed: u64, nodes: usize) -> Options {
         let mut options = Options::draw(seed, Profile::Busy, None);
         (options.nodes, options.clients, options.watchers) = (nodes, 3, 2);
         (options.think_us, options.latency_us) = (400_000, 20_000);
@@ -365,10 +365,10 @@ impl Options {
     }
 
     /// Draws the faults that wait for a trigger, from their own RNG.
-    fn draw_windows(&mut self, r: &mut Rng) {
-        let (calm, storm) = (self.profile.is_calm(), self.profile.is_stormy());
+    fn draw_triggered_faults(&mut self, r: &mut Rng) {
+        let (calm, storm) = (self.profile.is_fault_free(), self.profile.has_all_faults());
         let mut fault = |low: u64, high: u64, permille: u64| {
-            let (value, on) = (r.between(low, high), r.permille(permille));
+            let (value, on) = (r.between(low, high), r.chance_permille(permille));
             if !calm && (on || storm) { value } else { 0 }
         };
         self.election_fault_every_us = fault(300_000, 4_000_000, 250);
@@ -409,37 +409,37 @@ impl Options {
     }
 
     fn draw_members(&mut self, rng: &mut Rng) {
-        let (every, is_on) = (rng.between(300_000, 3_000_000), rng.permille(350));
-        if self.profile.is_stormy() || (self.profile == Profile::Swarm && is_on) {
+        let (every, is_on) = (rng.between(300_000, 3_000_000), rng.chance_permille(350));
+        if self.profile.has_all_faults() || (self.profile == Profile::Swarm && is_on) {
             self.member_every_us = every;
         }
-        self.strict_reconfig = rng.permille(200);
+        self.strict_reconfig = rng.chance_permille(200);
     }
 
-    fn draw_room(&mut self, rng: &mut Rng) {
-        let (quota, has_quota) = (rng.between(20_000, 300_000), rng.permille(150));
-        let (every, gets_full) = (rng.between(1_000_000, 8_000_000), rng.permille(200));
-        let (flips, rots) = (rng.between(1_000_000, 8_000_000), rng.permille(200));
+    fn draw_quota_and_rot(&mut self, rng: &mut Rng) {
+        let (quota, has_quota) = (rng.between(20_000, 300_000), rng.chance_permille(150));
+        let (every, gets_full) = (rng.between(1_000_000, 8_000_000), rng.chance_permille(200));
+        let (flips, rots) = (rng.between(1_000_000, 8_000_000), rng.chance_permille(200));
         // The operator makes no other membership change while replacing a member with a bad disk.
-        let rots = if self.profile.is_stormy() { rng.permille(500) } else { rots };
-        if !self.profile.is_calm() && rots {
+        let rots = if self.profile.has_all_faults() { rng.chance_permille(500) } else { rots };
+        if !self.profile.is_fault_free() && rots {
             self.rot_every_us = flips;
             self.member_every_us = 0;
         }
-        if !self.profile.is_calm() && has_quota {
+        if !self.profile.is_fault_free() && has_quota {
             self.quota_bytes = quota;
         }
-        if self.profile.is_stormy() || (self.profile == Profile::Swarm && gets_full) {
+        if self.profile.has_all_faults() || (self.profile == Profile::Swarm && gets_full) {
             self.full_every_us = every;
         }
     }
 
     /// Draws read errors and misdirected writes.
     fn draw_disks(&mut self, rng: &mut Rng) {
-        let storm = self.profile.is_stormy();
-        let (reads, fails_reads) = (rng.between(1_000_000, 8_000_000), rng.permille(200));
-        let (writes, misdirects) = (rng.between(1_000_000, 8_000_000), rng.permille(200));
-        if self.profile.is_calm() {
+        let storm = self.profile.has_all_faults();
+        let (reads, fails_reads) = (rng.between(1_000_000, 8_000_000), rng.chance_permille(200));
+        let (writes, misdirects) = (rng.between(1_000_000, 8_000_000), rng.chance_permille(200));
+        if self.profile.is_fault_free() {
             return;
         }
         if fails_reads || storm {
@@ -452,30 +452,30 @@ impl Options {
     }
 
     /// Uses its own RNG, so that the other draws of a seed stay the same.
-    fn draw_stories(&mut self, rng: &mut Rng) {
+    fn draw_workloads(&mut self, rng: &mut Rng) {
         self.stories[0] = 10;
         for weight in &mut self.stories[1..6] {
-            *weight = if rng.permille(400) { rng.between(1, 12) } else { 0 };
+            *weight = if rng.chance_permille(400) { rng.between(1, 12) } else { 0 };
         }
     }
 
-    fn draw_garbling(&mut self, rng: &mut Rng) {
-        let (permille, is_on) = (rng.between(1, 30), rng.permille(200));
-        if self.profile.is_stormy() || (self.profile == Profile::Swarm && is_on) {
+    fn draw_message_corruption(&mut self, rng: &mut Rng) {
+        let (permille, is_on) = (rng.between(1, 30), rng.chance_permille(200));
+        if self.profile.has_all_faults() || (self.profile == Profile::Swarm && is_on) {
             self.garble_permille = permille;
         }
     }
 
     /// Uses its own RNG, so that the other draws of a seed stay the same.
     fn draw_elections(&mut self, rng: &mut Rng) {
-        let (weight, is_on) = (rng.between(1, 12), rng.permille(300));
+        let (weight, is_on) = (rng.between(1, 12), rng.chance_permille(300));
         self.stories[6] = if is_on { weight } else { 0 };
     }
 
     /// Draws limits small enough to be reached. Only in a quarter of the runs, because they
     /// suppress much else.
     fn draw_limits(&mut self, rng: &mut Rng) {
-        if !rng.permille(250) || self.profile.is_calm() {
+        if !rng.chance_permille(250) || self.profile.is_fault_free() {
             return;
         }
         let many = Limits::default();
@@ -502,15 +502,15 @@ impl Options {
     }
 
     /// The options as the seed draws them, without reductions.
-    pub fn drawn(&self) -> Options {
-        if self.less == Less::default() {
+    pub fn unreduced(&self) -> Options {
+        if self.less == Reductions::default() {
             return self.clone();
         }
         Options::draw(self.seed, self.profile, self.bug)
     }
 
     /// The command line that reproduces this run.
-    pub fn replay(&self) -> String {
+    pub fn replay_command(&self) -> String {
         let mut line = format!("cargo sim run --seed {}", self.seed);
         if self.profile != Profile::Swarm {
             line += &format!(" --profile {}", format!("{:?}", self.profile).to_lowercase());
@@ -518,7 +518,7 @@ impl Options {
         if let Some((name, _)) = BUGS.iter().find(|(_, bug)| Some(*bug) == self.bug) {
             line += &format!(" --bug {name}");
         }
-        if self.less != Less::default() {
+        if self.less != Reductions::default() {
             line += &format!(" --less {}", self.less);
         }
         line

@@ -4,7 +4,7 @@ use crate::planning::profile::Profile;
 use crate::rng::Rng;
 
 #[derive(Clone, Debug, Default)]
-pub struct Setting {
+pub struct Deployment {
     /// Mutual TLS for peers and clients.
     pub has_tls: bool,
     /// An operator turns authentication on while clients work.
@@ -23,24 +23,24 @@ pub struct Setting {
     pub has_recorder: bool,
 }
 
-impl Setting {
-    pub fn draw(profile: Profile, rng: &mut Rng) -> Setting {
-        let drawn = Setting {
-            has_tls: rng.permille(250),
-            has_users: rng.permille(250),
-            has_proxy: rng.permille(250),
-            compares_data: rng.permille(400),
-            has_backups: rng.permille(400),
-            moves_members: rng.permille(200) && !profile.is_calm(),
+impl Deployment {
+    pub fn draw(profile: Profile, rng: &mut Rng) -> Deployment {
+        let drawn = Deployment {
+            has_tls: rng.chance_permille(250),
+            has_users: rng.chance_permille(250),
+            has_proxy: rng.chance_permille(250),
+            compares_data: rng.chance_permille(400),
+            has_backups: rng.chance_permille(400),
+            moves_members: rng.chance_permille(200) && !profile.is_fault_free(),
             compacts_after_s: *rng.pick(&[0, 0, 0, 1, 5]),
             // The files of `busy` have their real sizes, and take long to copy.
-            has_recorder: rng.permille(250) && profile != Profile::Busy,
+            has_recorder: rng.chance_permille(250) && profile != Profile::Busy,
         };
         match profile {
             // Its clients use `norn-client`, which connects directly, and without TLS in the
             // simulation.
             Profile::Client => {
-                Setting { has_tls: false, has_users: false, has_proxy: false, ..drawn }
+                Deployment { has_tls: false, has_users: false, has_proxy: false, ..drawn }
             }
             _ => drawn,
         }

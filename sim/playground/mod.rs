@@ -4,12 +4,12 @@
 use norn_node::Command;
 use serde::Serialize;
 
-use crate::planning::deed::Deed;
+use crate::planning::action::UserAction;
 use crate::planning::options::Options;
 use crate::running::member::Member;
 use crate::running::world::World;
 use crate::tracing::history::Outcome;
-use crate::tracing::record::Place;
+use crate::tracing::record::NodeStatus;
 
 /// Number of entries shown of each log.
 const ENTRIES_SHOWN: u64 = 14;
@@ -60,7 +60,7 @@ pub struct EntryView {
 
 impl Playground {
     pub fn new(seed: u64, members: usize) -> Playground {
-        Playground { world: World::new(Options::watched(seed, members), false) }
+        Playground { world: World::new(Options::for_playground(seed, members), false) }
     }
 
     /// Runs until this time, or until an invariant is violated.
@@ -69,8 +69,8 @@ impl Playground {
     }
 
     /// Carries out an action now.
-    pub fn suffer(&mut self, deed: Deed) {
-        self.world.suffer(deed);
+    pub fn apply_action(&mut self, action: UserAction) {
+        self.world.apply_action(action);
     }
 
     pub fn view(&self) -> View {
@@ -81,7 +81,7 @@ impl Playground {
         let pairs = places.clone().flat_map(|one| places.clone().map(move |other| (one, other)));
         View {
             now_ms: world.now / 1_000,
-            members: world.members.iter().map(|member| self.member(member)).collect(),
+            members: world.members.iter().map(|member| self.member_view(member)).collect(),
             cut: pairs.filter(|(one, other)| one < other && world.is_cut(*one, *other)).collect(),
             answered: count(|outcome| matches!(outcome, Outcome::Ok { .. })),
             unanswered: count(|outcome| matches!(outcome, Outcome::Unknown)),
@@ -91,7 +91,7 @@ impl Playground {
         }
     }
 
-    fn member(&self, member: &Member) -> MemberView {
+    fn member_view(&self, member: &Member) -> MemberView {
         let mut view = MemberView {
             is_running: member.host.is_some(),
             is_paused: member.paused_until > self.world.now,
@@ -104,7 +104,7 @@ impl Playground {
             log: Vec::new(),
         };
         let Some(host) = &member.host else { return view };
-        let place = Place::of(host.node());
+        let place = NodeStatus::from_node(host.node());
         view.role = format!("{:?}", place.role());
         (view.term, view.commit, view.revision) = (place.term, place.commit, place.revision);
         view.leader = self.world.members.iter().position(|other| other.id == place.leader);
@@ -112,14 +112,14 @@ impl Playground {
         let last = raft.last_index().0;
         for index in last.saturating_sub(ENTRIES_SHOWN - 1).max(1)..=last {
             let Some(entry) = raft.entry(norn_raft::Index(index)) else { continue };
-            view.log.push(EntryView { index, term: entry.term.0, what: what(&entry.data) });
+            view.log.push(EntryView { index, term: entry.term.0, what: command_name(&entry.data) });
         }
         view
     }
 }
 
 /// Name of the command in an entry's data.
-fn what(data: &bytes::Bytes) -> String {
+fn command_name(data: &bytes::Bytes) -> String {
     let Ok((_, command)) = Command::decode(data.clone()) else { return String::new() };
     let text = format!("{command:?}");
     text.split(['(', ' ', '{']).next().unwrap_or_default().to_owned()
@@ -136,11 +136,11 @@ mod tests {
         members.iter().position(|member| member.role == "Leader" && member.term == newest)
     }
 
-    fn run(seed: u64, deeds: &[(u64, &str)], until_ms: u64) -> Playground {
+    fn run(seed: u64, actions: &[(u64, &str)], until_ms: u64) -> Playground {
         let mut playground = Playground::new(seed, 3);
-        for (at, deed) in deeds {
+        for (at, action) in actions {
             playground.run_until_ms(*at);
-            playground.suffer(deed.parse().expect("a deed"));
+            playground.apply_action(action.parse().expect("a deed"));
         }
         playground.run_until_ms(until_ms);
         playground
@@ -151,7 +151,7 @@ mod tests {
         let mut playground = run(7, &[], 5_000);
         let first = leader(&playground).expect("a leader");
         for other in (0..3).filter(|other| *other != first) {
-            playground.suffer(Deed::Cut(first, other));
+            playground.apply_action(UserAction::Cut(first, other));
         }
         playground.run_until_ms(15_000);
         let second = leader(&playground).expect("another leader");
@@ -159,7 +159,7 @@ mod tests {
         let view = playground.view();
         assert!(view.failure.is_none() && view.cut.len() == 2 && view.answered > 10);
         for other in (0..3).filter(|other| *other != first) {
-            playground.suffer(Deed::Mend(other, first));
+            playground.apply_action(UserAction::Mend(other, first));
         }
         playground.run_until_ms(25_000);
         assert!(
@@ -168,13 +168,13 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_stood_still_follows_the_next_one() {
+    fn paused_leader_follows_its_successor() {
         let mut playground = run(5, &[], 5_000);
         let first = leader(&playground).expect("a leader");
-        playground.suffer(Deed::Pause(first));
+        playground.apply_action(UserAction::Pause(first));
         playground.run_until_ms(12_000);
         assert_ne!(leader(&playground), Some(first));
-        playground.suffer(Deed::Resume(first));
+        playground.apply_action(UserAction::Resume(first));
         playground.run_until_ms(14_000);
         let members = playground.view().members;
         assert_eq!(
@@ -183,7 +183,7 @@ mod tests {
         );
 
         for member in 0..2 {
-            playground.suffer(Deed::Kill(member));
+            playground.apply_action(UserAction::Kill(member));
         }
         playground.run_until_ms(18_000);
         let before = playground.view().members[2].revision;
@@ -192,20 +192,20 @@ mod tests {
     }
 
     #[test]
-    fn the_same_deeds_give_the_same_run_however_time_is_cut_up() {
-        let deeds = [
+    fn run_is_independent_of_step_size() {
+        let actions = [
             (3_000, "kill-0"),
             (5_500, "cut-1-2"),
             (7_000, "start-0"),
             (9_000, "mend-1-2"),
             (9_500, "fill-1"),
         ];
-        let whole = run(3, &deeds, 20_000);
+        let whole = run(3, &actions, 20_000);
         let mut steps = Playground::new(3, 3);
         for ms in (0..=20_000).step_by(100) {
             steps.run_until_ms(ms);
-            let now = deeds.iter().filter(|(at, _)| *at == ms);
-            now.for_each(|(_, deed)| steps.suffer(deed.parse().expect("a deed")));
+            let now = actions.iter().filter(|(at, _)| *at == ms);
+            now.for_each(|(_, action)| steps.apply_action(action.parse().expect("a deed")));
         }
         let text =
             |playground: &Playground| serde_json::to_string(&playground.view()).expect("JSON");
@@ -214,14 +214,14 @@ mod tests {
     }
 
     #[test]
-    fn deeds_are_written_as_they_are_read() {
+    fn actions_round_trip_through_text() {
         for text in
             ["kill-0", "start-2", "pause-1", "resume-1", "fill-4", "clear-4", "cut-0-1", "mend-1-0"]
         {
-            assert_eq!(text.parse::<Deed>().expect("a deed").to_string(), text);
+            assert_eq!(text.parse::<UserAction>().expect("a deed").to_string(), text);
         }
         for text in ["", "kill", "kill-x", "cut-1", "kill-1-2", "praise-1"] {
-            assert!(text.parse::<Deed>().is_err(), "{text}");
+            assert!(text.parse::<UserAction>().is_err(), "{text}");
         }
     }
 }

@@ -8,15 +8,15 @@ use norn_storage::wal::{RecordKind, Wal};
 use norn_storage::{Disk, DiskOp, DiskRead, FileName, MemDisk, identity};
 
 use crate::rng::Rng;
-use crate::running::disk::still;
-use crate::tracing::history::{Failure, Verdict};
+use crate::running::disk::sealed_files;
+use crate::tracing::history::{CheckResult, Failure};
 
 const WAL: &str = "member/wal";
 const STORE: &str = "member/rev";
 const SECTOR_BYTES: u64 = 512;
 
 /// The corruption that was injected.
-pub(crate) struct Damage {
+pub(crate) struct InjectedDamage {
     pub(crate) text: String,
     /// Whether the member may have lost acknowledged Raft state, and so may refuse to start. It
     /// must repair any other damage by itself.
@@ -24,7 +24,7 @@ pub(crate) struct Damage {
 }
 
 /// Damages a disk. `None`: there is nothing to damage in the way that `draw` chooses.
-pub(crate) fn inflict(disk: &MemDisk, draw: u64) -> Option<Damage> {
+pub(crate) fn inflict(disk: &MemDisk, draw: u64) -> Option<InjectedDamage> {
     let mut rng = Rng::new(draw);
     let kind = rng.below(10);
     if kind < 2 {
@@ -37,9 +37,12 @@ pub(crate) fn inflict(disk: &MemDisk, draw: u64) -> Option<Damage> {
         // The identity file stays: it shows that Norn has run here.
         let is_identity = |op: &DiskOp| op.file().is_some_and(|file| file.base() == identity::FILE);
         execute(disk, removals.filter(|op| !is_identity(op)))?;
-        return Some(Damage { text: format!("removed the files of {STORE}"), is_in_wal: false });
+        return Some(InjectedDamage {
+            text: format!("removed the files of {STORE}"),
+            is_in_wal: false,
+        });
     }
-    let files = still(disk);
+    let files = sealed_files(disk);
     let file = files.get(rng.below(files.len().max(1) as u64) as usize)?.clone();
     let len = disk.len(&file).ok()?.filter(|len| *len > 0)?;
     let (offset, bit) = (rng.below(len), rng.below(8) as u8);
@@ -60,7 +63,7 @@ pub(crate) fn inflict(disk: &MemDisk, draw: u64) -> Option<Damage> {
             .flip_bit(&file, offset, bit)
             .then(|| format!("flipped bit {bit} of byte {offset} of {file}"))?,
     };
-    Some(Damage { text, is_in_wal })
+    Some(InjectedDamage { text, is_in_wal })
 }
 
 /// Runs operations on the disk of a member that does not run. A failure leaves some of them done.
@@ -78,7 +81,7 @@ pub(crate) fn keeps_files(draw: u64) -> bool {
 }
 
 /// Zeroes a sector of the newest segment that several later writes follow.
-fn zero_synced_wal_sector(disk: &MemDisk, rng: &mut Rng) -> Option<Damage> {
+fn zero_synced_wal_sector(disk: &MemDisk, rng: &mut Rng) -> Option<InjectedDamage> {
     // Offsets of the records that follow an entry and a state: each begins another write.
     let (mut writes, mut before) = (Vec::new(), [RecordKind::Crc; 2]);
     Wal::records(&disk.snapshot_image(), &FileName::new(WAL), &mut |record| {
@@ -96,11 +99,12 @@ fn zero_synced_wal_sector(disk: &MemDisk, rng: &mut Rng) -> Option<Damage> {
     let sectors = end / SECTOR_BYTES;
     let offset = rng.below(sectors.max(1)) * SECTOR_BYTES;
     let text = format!("zeroed the sector at byte {offset} of {file}");
-    (sectors > 0 && disk.zero_sector(file, offset)).then_some(Damage { text, is_in_wal: true })
+    (sectors > 0 && disk.zero_sector(file, offset))
+        .then_some(InjectedDamage { text, is_in_wal: true })
 }
 
 /// Starts a member on a copy of its disk without the WAL, as after a wrong `--wal-dir`.
-pub(crate) fn start_without_wal(disk: &MemDisk, config: &Config) -> Verdict {
+pub(crate) fn check_start_without_wal(disk: &MemDisk, config: &Config) -> CheckResult {
     let mut copy = disk.snapshot_image();
     if copy.len(&FileName::new(STORE).join(identity::FILE)).ok().flatten().is_none() {
         return Ok(());

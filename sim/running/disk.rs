@@ -9,28 +9,28 @@ use norn_storage::{
 };
 
 /// Ids from here on belong to the simulator's batches.
-const FOREIGN: u64 = 1 << 60;
+const SIM_BATCH_ID_BASE: u64 = 1 << 60;
 
 #[derive(Clone)]
 pub struct SimDisk {
     pub inner: MemDisk,
     pub ignores_sync: bool,
     /// Completions of the simulator's batches, and the number still in flight.
-    foreign: Arc<Mutex<(Vec<Completion>, usize)>>,
+    sim_batches: Arc<Mutex<(Vec<Completion>, usize)>>,
 }
 
 impl SimDisk {
     pub fn new(ignores_sync: bool) -> SimDisk {
-        SimDisk { ignores_sync, ..SimDisk::holding(MemDisk::new()) }
+        SimDisk { ignores_sync, ..SimDisk::wrapping(MemDisk::new()) }
     }
 
-    pub fn holding(inner: MemDisk) -> SimDisk {
-        SimDisk { inner, ignores_sync: false, foreign: Arc::default() }
+    pub fn wrapping(inner: MemDisk) -> SimDisk {
+        SimDisk { inner, ignores_sync: false, sim_batches: Arc::default() }
     }
 
     /// Writes a received snapshot as the server does: to a temporary file that is synced and
     /// renamed, followed by a directory sync.
-    pub fn store(&mut self, number: u64, file: &FileName, data: Bytes) {
+    pub fn store_snapshot(&mut self, number: u64, file: &FileName, data: Bytes) {
         let aside = FileName::new(format!("member/snap/receive-{number}.tmp"));
         let ops = vec![
             DiskOp::Create { file: aside.clone() },
@@ -39,21 +39,25 @@ impl SimDisk {
             DiskOp::Rename { from: aside, to: file.clone() },
             DiskOp::SyncDir { dir: FileName::new("member/snap") },
         ];
-        self.foreign.lock().expect("no holder panics").1 += 1;
-        self.submit(DiskBatch { id: BatchId(FOREIGN + number), queue: DiskQueue::Bulk, ops });
+        self.sim_batches.lock().expect("no holder panics").1 += 1;
+        self.submit(DiskBatch {
+            id: BatchId(SIM_BATCH_ID_BASE + number),
+            queue: DiskQueue::Bulk,
+            ops,
+        });
     }
 
     /// Completions of the simulator's batches since the last call.
-    pub fn stored(&self) -> Vec<(u64, Result<(), DiskError>)> {
-        let done = std::mem::take(&mut self.foreign.lock().expect("no holder panics").0);
-        done.into_iter().map(|c| (c.id.0 - FOREIGN, c.result)).collect()
+    pub fn take_snapshot_completions(&self) -> Vec<(u64, Result<(), DiskError>)> {
+        let done = std::mem::take(&mut self.sim_batches.lock().expect("no holder panics").0);
+        done.into_iter().map(|c| (c.id.0 - SIM_BATCH_ID_BASE, c.result)).collect()
     }
 
-    pub fn forget_foreign(&mut self) {
-        self.foreign = Arc::default();
+    pub fn clear_sim_batches(&mut self) {
+        self.sim_batches = Arc::default();
     }
 
-    fn honest(&self, op: &DiskOp) -> bool {
+    fn should_execute(&self, op: &DiskOp) -> bool {
         !self.ignores_sync || !matches!(op, DiskOp::Sync { .. } | DiskOp::SyncDir { .. })
     }
 }
@@ -64,28 +68,28 @@ impl Disk for SimDisk {
     fn execute(&mut self, op: &DiskOp) -> Result<(), DiskError> {
         // The node executes operations directly only when none of its batches is in flight.
         // Complete the simulator's batches first.
-        while self.foreign.lock().expect("no holder panics").1 > 0
+        while self.sim_batches.lock().expect("no holder panics").1 > 0
             && self.inner.complete_next(DiskQueue::Bulk).is_some()
         {
             if let Some(done) = self.poll() {
                 panic!("execute beside a batch of the node: {:?}", done.id);
             }
         }
-        if self.honest(op) { self.inner.execute(op) } else { Ok(()) }
+        if self.should_execute(op) { self.inner.execute(op) } else { Ok(()) }
     }
 
     fn submit(&mut self, mut batch: DiskBatch) {
-        batch.ops.retain(|op| self.honest(op));
+        batch.ops.retain(|op| self.should_execute(op));
         self.inner.submit(batch);
     }
 
     fn poll(&mut self) -> Option<Completion> {
         loop {
             let done = self.inner.poll()?;
-            if done.id.0 < FOREIGN {
+            if done.id.0 < SIM_BATCH_ID_BASE {
                 return Some(done);
             }
-            let mut foreign = self.foreign.lock().expect("no holder panics");
+            let mut foreign = self.sim_batches.lock().expect("no holder panics");
             foreign.0.push(done);
             foreign.1 -= 1;
         }
@@ -95,7 +99,7 @@ impl Disk for SimDisk {
 /// The files that are complete and checksummed, so that corruption is detected. This excludes the
 /// WAL's tail, files being received, and snapshots from leaders, whose etcd format has no data
 /// checksums.
-pub fn still(disk: &impl DiskRead) -> Vec<FileName> {
+pub fn sealed_files(disk: &impl DiskRead) -> Vec<FileName> {
     let mut files = Vec::new();
     for dir in ["member/wal", "member/snap", "member/rev"] {
         let mut names = disk.list(&FileName::new(dir)).unwrap_or_default();

@@ -1,7 +1,9 @@
 //! A simulated member: its disk, its clock, and, while it runs, its node.
 
 use bytes::Bytes;
-use norn_node::{Config, Error, Host, Input, NodeEvent, Ports, RangePieces, StreamId, Time, Token};
+use norn_node::{
+    CallId, ChunkedRange, Config, Error, Host, Input, NodeEvent, Ports, StreamId, Time,
+};
 use norn_raft::Message;
 
 use crate::running::disk::SimDisk;
@@ -70,13 +72,13 @@ pub struct Clock {
 }
 
 impl Clock {
-    pub fn at(self, now_us: u64) -> Time {
+    pub fn time_at(self, now_us: u64) -> Time {
         let rate = (1_000_000 + self.ppm).cast_unsigned();
         Time::from_ms(self.offset_ms + now_us * rate / 1_000_000_000)
     }
 
     /// Earliest simulated time, in microseconds, at which the clock shows `time`.
-    pub fn when(self, time: Time) -> u64 {
+    pub fn sim_time_of(self, time: Time) -> u64 {
         let rate = (1_000_000 + self.ppm).cast_unsigned();
         (time.ms.saturating_sub(self.offset_ms) * 1_000_000_000).div_ceil(rate)
     }
@@ -84,24 +86,24 @@ impl Clock {
 
 /// Outputs of one turn.
 #[derive(Default)]
-pub struct Seen {
+pub struct TurnOutputs {
     pub sent: Vec<Message>,
-    pub replies: Vec<(Token, Result<Bytes, Error>)>,
-    pub ranges: Vec<(Token, RangePieces)>,
+    pub replies: Vec<(CallId, Result<Bytes, Error>)>,
+    pub ranges: Vec<(CallId, ChunkedRange)>,
     pub watch: Vec<(StreamId, Bytes)>,
     pub events: Vec<NodeEvent>,
 }
 
-impl Ports for Seen {
+impl Ports for TurnOutputs {
     fn send(&mut self, messages: Vec<Message>) {
         self.sent.extend(messages);
     }
 
-    fn reply(&mut self, token: Token, result: Result<Bytes, Error>) {
+    fn reply(&mut self, token: CallId, result: Result<Bytes, Error>) {
         self.replies.push((token, result));
     }
 
-    fn range(&mut self, token: Token, pieces: RangePieces) {
+    fn range(&mut self, token: CallId, pieces: ChunkedRange) {
         self.ranges.push((token, pieces));
     }
 

@@ -2,11 +2,11 @@
 //! one queue of events.
 
 pub(crate) mod damage;
+pub mod disaster_recovery;
 pub mod disk;
 pub mod member;
 pub mod network;
 pub mod panics;
-pub mod rescue;
 #[cfg(not(target_family = "wasm"))]
 pub mod restored;
 pub mod run;

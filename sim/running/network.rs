@@ -31,7 +31,8 @@ impl Network {
             tail_permille: options.tail_permille,
             late_reply_permille: options.late_reply_permille,
             election_us: options.election_us(),
-            duplicates_proposals: options.bug == Some(crate::planning::options::Bug::ProposalTwice),
+            duplicates_proposals: options.bug
+                == Some(crate::planning::options::HarnessMutant::ProposalTwice),
         }
     }
 
@@ -43,19 +44,19 @@ impl Network {
         self.cut.extend(links);
     }
 
-    pub fn mend_link(&mut self, one: usize, other: usize) {
+    pub fn restore_link(&mut self, one: usize, other: usize) {
         self.cut.remove(&(one, other));
         self.cut.remove(&(other, one));
     }
 
     /// Restores all links. Loss and long delays stay.
-    pub fn mend(&mut self) {
+    pub fn restore_links(&mut self) {
         self.cut.clear();
     }
 
     /// Restores all links, and ends loss, duplicates and long delays.
     pub fn heal(&mut self) {
-        self.mend();
+        self.restore_links();
         self.loss_permille = 0;
         self.duplicate_permille = 0;
         self.tail_permille = 0;
@@ -65,18 +66,18 @@ impl Network {
     /// Delay of each copy of a message, in microseconds. Empty: the message is lost.
     pub fn delays(&mut self, message: &Message) -> Vec<u64> {
         let mut delays = Vec::new();
-        if !self.rng.permille(self.loss_permille) {
+        if !self.rng.chance_permille(self.loss_permille) {
             delays.push(self.delay());
         }
         // A proposal that arrives twice would be two proposals. The streams between members never
         // duplicate messages, and etcd relies on that.
         let is_proposal = message.kind == MessageKind::Prop;
-        if self.rng.permille(self.duplicate_permille) && !is_proposal {
+        if self.rng.chance_permille(self.duplicate_permille) && !is_proposal {
             delays.push(self.rng.between(0, 2_000_000));
         }
         if self.late_reply_permille > 0
             && message.kind.is_response()
-            && self.rng.permille(self.late_reply_permille)
+            && self.rng.chance_permille(self.late_reply_permille)
         {
             // Other late replies are limited to half an election timeout. Later ones would keep a
             // leader in office that nobody follows, and its lease responses are not confirmed by a
@@ -92,7 +93,11 @@ impl Network {
     }
 
     pub fn delay(&mut self) -> u64 {
-        let tail = if self.rng.permille(self.tail_permille) { self.rng.heavy(200_000) } else { 0 };
+        let tail = if self.rng.chance_permille(self.tail_permille) {
+            self.rng.heavy_tailed(200_000)
+        } else {
+            0
+        };
         10 + self.rng.between(self.latency_us / 2, self.latency_us * 2) + tail
     }
 
@@ -112,15 +117,15 @@ impl Network {
             2 => all().filter(|(a, b)| *a == victim && *b != victim).collect(),
             3 => all().filter(|(a, b)| *b == victim && *a != victim).collect(),
             4 => {
-                let side: Vec<bool> = (0..nodes).map(|_| rng.permille(500)).collect();
+                let side: Vec<bool> = (0..nodes).map(|_| rng.chance_permille(500)).collect();
                 all().filter(|(a, b)| side[*a] != side[*b]).collect()
             }
             // A bridge: two sides, and one member that reaches both.
             5 => {
-                let side: Vec<bool> = (0..nodes).map(|_| rng.permille(500)).collect();
+                let side: Vec<bool> = (0..nodes).map(|_| rng.chance_permille(500)).collect();
                 all().filter(|(a, b)| side[*a] != side[*b] && *a != one && *b != one).collect()
             }
-            _ => all().filter(|(a, b)| a != b && rng.permille(300)).collect(),
+            _ => all().filter(|(a, b)| a != b && rng.chance_permille(300)).collect(),
         }
     }
 }

@@ -10,87 +10,87 @@ mod failures;
 #[path = "it/restore.rs"]
 mod restore;
 
-use norn_files::{LayeredDisk, Place};
-use norn_sim::case::{Tier, cases};
+use norn_files::{DataDirPaths, LayeredDisk};
+use norn_sim::case::{Tier, parse_seed_file};
 use norn_sim::flight::disk::RecordedDisk;
 use norn_sim::running::disk::SimDisk;
-use norn_sim::{BUGS, Bug, Options, Profile, Report, run};
+use norn_sim::{BUGS, HarnessMutant, Options, Profile, Report, run};
 use norn_storage::{Disk, contract};
 
-fn seed(seed: u64, profile: Profile, bug: Option<Bug>) -> Report {
+fn run_seed(seed: u64, profile: Profile, bug: Option<HarnessMutant>) -> Report {
     run(Options::draw(seed, profile, bug), false)
 }
 
-fn must_hold(report: &Report) {
+fn assert_passed(report: &Report) {
     if let Some(failure) = &report.failure {
         let (promise, detail) = (failure.promise, &failure.detail);
-        panic!("{promise}\n{detail}\nreplay: {}", report.options.replay());
+        panic!("{promise}\n{detail}\nreplay: {}", report.options.replay_command());
     }
 }
 
 #[test]
-fn its_disks_do_what_every_disk_does() {
+fn simulated_disks_satisfy_the_disk_contract() {
     let open = || SimDisk::new(false);
-    contract::operations(open);
-    contract::batches(open, |disk| disk.poll().unwrap());
+    contract::check_operations(open);
+    contract::check_batches(open, |disk| disk.poll().unwrap());
     let mut dirs = Vec::new();
     let mut open = || {
         dirs.push(tempfile::tempdir().unwrap());
-        let place = Place::new(dirs.last().unwrap().path());
+        let place = DataDirPaths::new(dirs.last().unwrap().path());
         RecordedDisk::new(LayeredDisk::plain(place))
     };
     // This disk's batches complete as recorded, so they are not tested here.
-    contract::operations(&mut open);
+    contract::check_operations(&mut open);
 }
 
 #[test]
-fn seeds_hold() {
+fn swarm_seeds_pass() {
     for n in 0..50 {
-        must_hold(&seed(n, Profile::Swarm, None));
+        assert_passed(&run_seed(n, Profile::Swarm, None));
     }
 }
 
 #[test]
-fn stormy_seeds_hold() {
+fn storm_seeds_pass() {
     for n in 0..50 {
-        must_hold(&seed(n, Profile::Storm, None));
+        assert_passed(&run_seed(n, Profile::Storm, None));
     }
 }
 
 #[test]
-fn what_ruined_clusters_say_holds() {
+fn ruin_seeds_pass() {
     for n in 0..50 {
-        must_hold(&seed(n, Profile::Ruin, None));
+        assert_passed(&run_seed(n, Profile::Ruin, None));
     }
 }
 
 #[test]
-fn calm_seeds_hold() {
+fn calm_seeds_pass() {
     for n in 0..30 {
-        must_hold(&seed(n, Profile::Calm, None));
+        assert_passed(&run_seed(n, Profile::Calm, None));
     }
 }
 
 #[test]
-fn past_failures_hold() {
+fn regression_seeds_pass() {
     // Past failures of the cluster tier run with `cargo sim bugs`.
-    let cases = cases(include_str!("../seeds.txt")).expect("seeds");
+    let cases = parse_seed_file(include_str!("../seeds.txt")).expect("seeds");
     for case in cases.into_iter().filter(|case| case.tier == Tier::Core) {
-        must_hold(&seed(case.seed, case.profile, None));
+        assert_passed(&run_seed(case.seed, case.profile, None));
     }
 }
 
 #[test]
 fn the_same_seed_is_the_same_run() {
     for n in [3, 7, 10, 21, 34] {
-        let (a, b) = (seed(n, Profile::Storm, None), seed(n, Profile::Storm, None));
+        let (a, b) = (run_seed(n, Profile::Storm, None), run_seed(n, Profile::Storm, None));
         assert_eq!(a.trace_hash, b.trace_hash, "seed {n}");
-        assert_ne!(a.trace_hash, seed(n + 1, Profile::Storm, None).trace_hash);
+        assert_ne!(a.trace_hash, run_seed(n + 1, Profile::Storm, None).trace_hash);
     }
 }
 
 #[test]
-fn a_member_goes_on_from_its_image_as_if_nothing_had_happened() {
+fn resuming_from_an_image_gives_the_same_trace() {
     let mut images = 0;
     for n in 0..8 {
         // An image does not include the cache, so the disk reads differ and disk faults would hit
@@ -105,7 +105,7 @@ fn a_member_goes_on_from_its_image_as_if_nothing_had_happened() {
         };
         let plain = run(Options { image_every_turns: 0, ..options.clone() }, false);
         let imaged = run(Options { image_every_turns: 101, ..options }, false);
-        must_hold(&imaged);
+        assert_passed(&imaged);
         assert_eq!(plain.trace_hash, imaged.trace_hash, "seed {n}");
         images += imaged.counts.images;
     }
@@ -116,7 +116,7 @@ fn a_member_goes_on_from_its_image_as_if_nothing_had_happened() {
 #[test]
 fn planted_bugs_are_caught() {
     for (name, bug) in BUGS {
-        let caught = (0..10).find(|n| seed(*n, Profile::Swarm, Some(bug)).failure.is_some());
+        let caught = (0..10).find(|n| run_seed(*n, Profile::Swarm, Some(bug)).failure.is_some());
         assert!(caught.is_some(), "{name} went unnoticed");
     }
 }

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use norn_proto::{etcdserverpb as pb, mvccpb};
 
-use crate::tracing::record::End;
+use crate::tracing::record::CallOutcome;
 
 #[derive(Clone, Debug)]
-pub enum Ask {
+pub enum OpRequest {
     Put {
         key: Bytes,
         value: Bytes,
@@ -51,16 +51,24 @@ pub enum Ask {
     },
 }
 
-impl Ask {
+impl OpRequest {
     pub fn is_write(&self) -> bool {
-        !matches!(self, Ask::Get { .. } | Ask::Range { .. } | Ask::Query(_) | Ask::KeepAlive { .. })
+        !matches!(
+            self,
+            OpRequest::Get { .. }
+                | OpRequest::Range { .. }
+                | OpRequest::Query(_)
+                | OpRequest::KeepAlive { .. }
+        )
     }
 
     pub fn is_serializable(&self) -> bool {
         match self {
-            Ask::Get { serializable, .. } | Ask::Range { serializable, .. } => *serializable,
-            Ask::Query(r) => r.serializable,
-            Ask::Txn(r) => is_unconfirmed(r),
+            OpRequest::Get { serializable, .. } | OpRequest::Range { serializable, .. } => {
+                *serializable
+            }
+            OpRequest::Query(r) => r.serializable,
+            OpRequest::Txn(r) => is_serializable_txn(r),
             _ => false,
         }
     }
@@ -69,9 +77,9 @@ impl Ask {
     pub fn values(&self) -> Vec<&Bytes> {
         let mut values = Vec::new();
         match self {
-            Ask::Put { value, .. } | Ask::Swap { value, .. } => values.push(value),
-            Ask::Write(r) if !r.ignore_value => values.push(&r.value),
-            Ask::Txn(r) => values_of(r, &mut values),
+            OpRequest::Put { value, .. } | OpRequest::Swap { value, .. } => values.push(value),
+            OpRequest::Write(r) if !r.ignore_value => values.push(&r.value),
+            OpRequest::Txn(r) => collect_put_values(r, &mut values),
             _ => {}
         }
         values
@@ -80,27 +88,27 @@ impl Ask {
 
 /// Whether a transaction only compares or does serializable reads. By etcd's rule, a member serves
 /// it from its local state.
-fn is_unconfirmed(r: &pb::TxnRequest) -> bool {
+fn is_serializable_txn(r: &pb::TxnRequest) -> bool {
     r.success.iter().chain(&r.failure).all(|op| match &op.request {
         Some(pb::request_op::Request::RequestRange(range)) => range.serializable,
         _ => false,
     })
 }
 
-fn values_of<'a>(r: &'a pb::TxnRequest, values: &mut Vec<&'a Bytes>) {
+fn collect_put_values<'a>(r: &'a pb::TxnRequest, values: &mut Vec<&'a Bytes>) {
     for op in r.success.iter().chain(&r.failure) {
         match &op.request {
             Some(pb::request_op::Request::RequestPut(put)) if !put.ignore_value => {
                 values.push(&put.value);
             }
-            Some(pb::request_op::Request::RequestTxn(inner)) => values_of(inner, values),
+            Some(pb::request_op::Request::RequestTxn(inner)) => collect_put_values(inner, values),
             _ => {}
         }
     }
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub enum Answer {
+pub enum OpResponse {
     Done,
     Found(Vec<mvccpb::KeyValue>),
     Deleted(i64),
@@ -113,17 +121,17 @@ pub enum Answer {
     Ttl(i64),
 }
 
-impl Answer {
+impl OpResponse {
     /// Whether this response shows that the operation wrote something.
-    pub fn wrote(&self, ask: &Ask) -> bool {
+    pub fn wrote(&self, request: &OpRequest) -> bool {
         match self {
-            Answer::Done => matches!(ask, Ask::Put { .. }),
-            Answer::Written(_) => true,
-            Answer::Deleted(n) => *n > 0,
-            Answer::Swapped(done) => *done,
-            Answer::Gone(r) => r.deleted > 0,
-            Answer::Txn(r) => txn_wrote(r),
-            Answer::Found(_) | Answer::Listed(_) | Answer::Ttl(_) => false,
+            OpResponse::Done => matches!(request, OpRequest::Put { .. }),
+            OpResponse::Written(_) => true,
+            OpResponse::Deleted(n) => *n > 0,
+            OpResponse::Swapped(done) => *done,
+            OpResponse::Gone(r) => r.deleted > 0,
+            OpResponse::Txn(r) => txn_wrote(r),
+            OpResponse::Found(_) | OpResponse::Listed(_) | OpResponse::Ttl(_) => false,
         }
     }
 }
@@ -146,17 +154,17 @@ pub enum Outcome {
     Refused(String),
     Ok {
         revision: i64,
-        answer: Answer,
+        answer: OpResponse,
     },
 }
 
 impl Outcome {
     /// The outcome as a trace event, with the response's revision, or 0 if there is none.
-    pub fn end(&self) -> (End, i64) {
+    pub fn end(&self) -> (CallOutcome, i64) {
         match self {
-            Outcome::Unknown => (End::Unknown, 0),
-            Outcome::Refused(_) => (End::Refused, 0),
-            Outcome::Ok { revision, .. } => (End::Done, *revision),
+            Outcome::Unknown => (CallOutcome::Unknown, 0),
+            Outcome::Refused(_) => (CallOutcome::Refused, 0),
+            Outcome::Ok { revision, .. } => (CallOutcome::Done, *revision),
         }
     }
 }
@@ -166,7 +174,7 @@ pub struct Op {
     pub client: usize,
     pub node: usize,
     pub incarnation: u64,
-    pub ask: Ask,
+    pub ask: OpRequest,
     /// Time of the call: microseconds, and the event's sequence number, which orders simultaneous
     /// events.
     pub called: (u64, u64),
@@ -187,6 +195,7 @@ impl Op {
 #[derive(Clone, Debug)]
 pub struct Failure {
     /// The invariant, as one sentence.
+    #[doc(alias = "invariant")]
     pub promise: &'static str,
     /// The smallest part of the history that shows it.
     pub detail: String,
@@ -197,14 +206,14 @@ pub struct Failure {
 }
 
 impl Failure {
-    pub fn new(promise: &'static str, detail: impl Into<String>) -> Failure {
-        Failure { promise, detail: detail.into(), calls: Vec::new(), watch: None }
+    pub fn new(invariant: &'static str, detail: impl Into<String>) -> Failure {
+        Failure { promise: invariant, detail: detail.into(), calls: Vec::new(), watch: None }
     }
 
-    pub fn shown_by(mut self, ops: &[&Op]) -> Failure {
+    pub fn with_ops(mut self, ops: &[&Op]) -> Failure {
         self.calls = ops.iter().map(|op| (op.client, op.called.0)).collect();
         self
     }
 }
 
-pub type Verdict = Result<(), Failure>;
+pub type CheckResult = Result<(), Failure>;

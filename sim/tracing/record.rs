@@ -6,11 +6,11 @@ use bincode::{Decode, Encode};
 use norn_node::{Node, Reader};
 use norn_raft::{Message, MessageKind, Role};
 
-use crate::planning::fault::Kind;
+use crate::planning::fault::FaultKind;
 
 /// An event. Members, clients and watchers are numbered from 0, each separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub enum What {
+pub enum EventKind {
     Start {
         node: usize,
         life: u64,
@@ -32,7 +32,7 @@ pub enum What {
         node: usize,
     },
     Fault {
-        kind: Kind,
+        kind: FaultKind,
         node: Option<usize>,
     },
     /// A link is cut in one direction. In the cluster tier, client machines are numbered after
@@ -51,7 +51,7 @@ pub enum What {
     Heal,
     Place {
         node: usize,
-        place: Place,
+        place: NodeStatus,
     },
     /// A message is sent. `copies`: number of copies that will arrive, unless the receiver stops
     /// first.
@@ -95,7 +95,7 @@ pub enum What {
     Answer {
         op: usize,
         client: usize,
-        end: End,
+        end: CallOutcome,
         revision: i64,
     },
     /// A watcher begins to watch.
@@ -140,7 +140,7 @@ pub enum What {
 
 /// Outcome of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub enum End {
+pub enum CallOutcome {
     Done,
     Refused,
     Unknown,
@@ -148,7 +148,7 @@ pub enum End {
 
 /// State of a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
-pub struct Place {
+pub struct NodeStatus {
     pub id: u64,
     pub role: u8,
     pub term: u64,
@@ -159,10 +159,10 @@ pub struct Place {
     pub revision: i64,
 }
 
-impl Place {
-    pub fn of<R: Reader>(node: &Node<R>) -> Place {
+impl NodeStatus {
+    pub fn from_node<R: Reader>(node: &Node<R>) -> NodeStatus {
         let raft = node.raft();
-        Place {
+        NodeStatus {
             id: node.id(),
             role: raft.role() as u8,
             term: raft.term().0,
@@ -180,7 +180,7 @@ impl Place {
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for NodeStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (role, term, leader) = (self.role(), self.term, self.leader);
         let (commit, applied, revision) = (self.commit, self.applied, self.revision);
@@ -193,16 +193,16 @@ impl fmt::Display for Place {
 
 /// An event with its time, in microseconds, and a detail text.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct Record {
+pub struct TraceRecord {
     pub at: u64,
-    pub what: What,
+    pub what: EventKind,
     pub more: String,
 }
 
-impl What {
+impl EventKind {
     /// The event for a sent message. For a snapshot, the index is the snapshot's.
-    pub fn sent(id: u64, from: usize, to: usize, message: &Message, copies: u8) -> What {
-        What::Send {
+    pub fn sent(id: u64, from: usize, to: usize, message: &Message, copies: u8) -> EventKind {
+        EventKind::Send {
             id,
             from,
             to,
@@ -215,73 +215,75 @@ impl What {
     }
 
     /// The event as numbers for the hash: its kind, and up to three of its fields.
-    pub fn words(&self) -> [u64; 4] {
+    pub fn hash_words(&self) -> [u64; 4] {
         let n = |n: usize| n as u64;
         match *self {
-            What::Start { node, life } => [1, n(node), life, 0],
-            What::StartCut { node } => [2, n(node), 0, 0],
-            What::Crash { node, power } => [3, n(node), power.into(), 0],
-            What::End { node } => [4, n(node), 0, 0],
-            What::Failed { node } => [5, n(node), 0, 0],
-            What::Fault { kind, node } => [6, kind as u64, node.map_or(u64::MAX, n), 0],
-            What::Cut { from, to } => [7, n(from), n(to), 0],
-            What::Mend => [8, 0, 0, 0],
-            What::Pause { node, for_us } => [9, n(node), for_us, 0],
-            What::Heal => [10, 0, 0, 0],
-            What::Place { node, place: p } => [
+            EventKind::Start { node, life } => [1, n(node), life, 0],
+            EventKind::StartCut { node } => [2, n(node), 0, 0],
+            EventKind::Crash { node, power } => [3, n(node), power.into(), 0],
+            EventKind::End { node } => [4, n(node), 0, 0],
+            EventKind::Failed { node } => [5, n(node), 0, 0],
+            EventKind::Fault { kind, node } => [6, kind as u64, node.map_or(u64::MAX, n), 0],
+            EventKind::Cut { from, to } => [7, n(from), n(to), 0],
+            EventKind::Mend => [8, 0, 0, 0],
+            EventKind::Pause { node, for_us } => [9, n(node), for_us, 0],
+            EventKind::Heal => [10, 0, 0, 0],
+            EventKind::Place { node, place: p } => [
                 11 ^ p.leader ^ n(node) << 32,
                 p.term ^ u64::from(p.role) << 56,
                 p.commit ^ p.revision.cast_unsigned() << 32,
                 p.applied,
             ],
-            What::Send { id, from, to, kind, term, index, entries, copies } => [
+            EventKind::Send { id, from, to, kind, term, index, entries, copies } => [
                 12 ^ n(from) << 16 ^ n(to) << 32 ^ u64::from(kind) << 48,
                 id ^ u64::from(copies) << 56,
                 term,
                 index ^ n(entries) << 48,
             ],
-            What::Drop { id, is_cut } => [13, id, is_cut.into(), 0],
-            What::Arrive { id, to } => [14, id, n(to), 0],
-            What::Snapshot { node, index } => [15, n(node), index, 0],
-            What::Data { from, to, bytes, sum } => [16, n(from) << 32 ^ n(to), bytes, sum],
-            What::Ask { op, client, node } => [17, n(op), n(client), n(node)],
-            What::Answer { op, client, end, revision } => {
+            EventKind::Drop { id, is_cut } => [13, id, is_cut.into(), 0],
+            EventKind::Arrive { id, to } => [14, id, n(to), 0],
+            EventKind::Snapshot { node, index } => [15, n(node), index, 0],
+            EventKind::Data { from, to, bytes, sum } => [16, n(from) << 32 ^ n(to), bytes, sum],
+            EventKind::Ask { op, client, node } => [17, n(op), n(client), n(node)],
+            EventKind::Answer { op, client, end, revision } => {
                 [18, n(op), n(client) ^ (end as u64) << 32, revision.cast_unsigned()]
             }
-            What::Watch { watcher, node, start } => {
+            EventKind::Watch { watcher, node, start } => {
                 [19, n(watcher), n(node), start.cast_unsigned()]
             }
-            What::Told { watcher, node, revision, events } => {
+            EventKind::Told { watcher, node, revision, events } => {
                 [20, n(watcher) ^ n(node) << 32, revision.cast_unsigned(), n(events)]
             }
-            What::Unwatch { watcher } => [21, n(watcher), 0, 0],
-            What::Served { node } => [22, n(node), 0, 0],
-            What::Hash { node, hash } => [23, n(node), hash.into(), 0],
-            What::Leader { node } => [24, n(node), 0, 0],
-            What::Log { node } => [25, n(node), 0, 0],
-            What::Operate { node } => [26, n(node), 0, 0],
-            What::Retire { node } => [27, n(node), 0, 0],
+            EventKind::Unwatch { watcher } => [21, n(watcher), 0, 0],
+            EventKind::Served { node } => [22, n(node), 0, 0],
+            EventKind::Hash { node, hash } => [23, n(node), hash.into(), 0],
+            EventKind::Leader { node } => [24, n(node), 0, 0],
+            EventKind::Log { node } => [25, n(node), 0, 0],
+            EventKind::Operate { node } => [26, n(node), 0, 0],
+            EventKind::Retire { node } => [27, n(node), 0, 0],
         }
     }
 }
 
-impl fmt::Display for What {
+impl fmt::Display for EventKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let n = |node: usize| format!("n{}", node + 1);
         match *self {
-            What::Start { node, life } => write!(f, "start     {} (incarnation {life})", n(node)),
-            What::StartCut { node } => write!(f, "start cut {}", n(node)),
-            What::Crash { node, power: true } => write!(f, "power off {}", n(node)),
-            What::Crash { node, .. } => write!(f, "killed    {}", n(node)),
-            What::End { node } => write!(f, "ended     {}", n(node)),
-            What::Failed { node } => write!(f, "failed    {}", n(node)),
-            What::Fault { kind, .. } => write!(f, "fault     {}", kind.name()),
-            What::Cut { from, to } => write!(f, "cut       {} -> {}", n(from), n(to)),
-            What::Mend => write!(f, "mend"),
-            What::Pause { node, for_us } => write!(f, "pause     {} for {for_us} us", n(node)),
-            What::Heal => write!(f, "heal"),
-            What::Place { node, place } => write!(f, "place     {} {place}", n(node)),
-            What::Send { id, from, to, kind, term, index, entries, copies } => {
+            EventKind::Start { node, life } => {
+                write!(f, "start     {} (incarnation {life})", n(node))
+            }
+            EventKind::StartCut { node } => write!(f, "start cut {}", n(node)),
+            EventKind::Crash { node, power: true } => write!(f, "power off {}", n(node)),
+            EventKind::Crash { node, .. } => write!(f, "killed    {}", n(node)),
+            EventKind::End { node } => write!(f, "ended     {}", n(node)),
+            EventKind::Failed { node } => write!(f, "failed    {}", n(node)),
+            EventKind::Fault { kind, .. } => write!(f, "fault     {}", kind.name()),
+            EventKind::Cut { from, to } => write!(f, "cut       {} -> {}", n(from), n(to)),
+            EventKind::Mend => write!(f, "mend"),
+            EventKind::Pause { node, for_us } => write!(f, "pause     {} for {for_us} us", n(node)),
+            EventKind::Heal => write!(f, "heal"),
+            EventKind::Place { node, place } => write!(f, "place     {} {place}", n(node)),
+            EventKind::Send { id, from, to, kind, term, index, entries, copies } => {
                 let name = MessageKind::from_number(kind.into()).unwrap_or_default().name();
                 let (from, to) = (n(from), n(to));
                 write!(f, "send      #{id} {from} -> {to} {name} term {term} index {index}")?;
@@ -290,37 +292,37 @@ impl fmt::Display for What {
                 }
                 if copies == 1 { Ok(()) } else { write!(f, " copies {copies}") }
             }
-            What::Drop { id, is_cut: true } => write!(f, "drop      #{id}: link cut"),
-            What::Drop { id, .. } => write!(f, "drop      #{id}: receiver down"),
-            What::Arrive { id, to } => write!(f, "arrive    #{id} at {}", n(to)),
-            What::Snapshot { node, index } => write!(f, "snapshot  {} index {index}", n(node)),
-            What::Data { from, to, bytes, sum } => {
+            EventKind::Drop { id, is_cut: true } => write!(f, "drop      #{id}: link cut"),
+            EventKind::Drop { id, .. } => write!(f, "drop      #{id}: receiver down"),
+            EventKind::Arrive { id, to } => write!(f, "arrive    #{id} at {}", n(to)),
+            EventKind::Snapshot { node, index } => write!(f, "snapshot  {} index {index}", n(node)),
+            EventKind::Data { from, to, bytes, sum } => {
                 write!(f, "data      {from} -> {to} {bytes} bytes, {sum:08x}")
             }
-            What::Ask { op, client, node } => {
+            EventKind::Ask { op, client, node } => {
                 write!(f, "ask       {op} c{client} -> {}", n(node))
             }
-            What::Answer { op, client, end, revision } => {
+            EventKind::Answer { op, client, end, revision } => {
                 write!(f, "answer    {op} c{client} {end:?} revision {revision}")
             }
-            What::Watch { watcher, node, start } => {
+            EventKind::Watch { watcher, node, start } => {
                 write!(f, "watch     w{watcher} at {} from {start}", n(node))
             }
-            What::Told { watcher, node, revision, events } => {
+            EventKind::Told { watcher, node, revision, events } => {
                 write!(f, "told      w{watcher} by {} {events} to {revision}", n(node))
             }
-            What::Unwatch { watcher } => write!(f, "unwatch   w{watcher}"),
-            What::Served { node } => write!(f, "served    {}", n(node)),
-            What::Hash { node, hash } => write!(f, "hash      {} {hash:08x}", n(node)),
-            What::Leader { node } => write!(f, "leader    {}", n(node)),
-            What::Operate { node } => write!(f, "operator  {}", n(node)),
-            What::Retire { node } => write!(f, "retired   {}", n(node)),
-            What::Log { node } => write!(f, "log       {}", n(node)),
+            EventKind::Unwatch { watcher } => write!(f, "unwatch   w{watcher}"),
+            EventKind::Served { node } => write!(f, "served    {}", n(node)),
+            EventKind::Hash { node, hash } => write!(f, "hash      {} {hash:08x}", n(node)),
+            EventKind::Leader { node } => write!(f, "leader    {}", n(node)),
+            EventKind::Operate { node } => write!(f, "operator  {}", n(node)),
+            EventKind::Retire { node } => write!(f, "retired   {}", n(node)),
+            EventKind::Log { node } => write!(f, "log       {}", n(node)),
         }
     }
 }
 
-impl fmt::Display for Record {
+impl fmt::Display for TraceRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (s, us) = (self.at / 1_000_000, self.at % 1_000_000);
         write!(f, "{s:3}.{us:06} {} {}", self.what, self.more)

@@ -9,7 +9,7 @@ use bincode::{Decode, Encode};
 
 use crate::planning::options::Options;
 use crate::tracing::history::Failure;
-use crate::tracing::record::Record;
+use crate::tracing::record::TraceRecord;
 
 /// Maximum size of a recording. The reader rejects lengths in a corrupt file that would need more.
 const BYTES_MAX: usize = 1 << 30;
@@ -24,13 +24,13 @@ pub struct Recording {
     pub watchers: usize,
     pub options: String,
     pub hash: u64,
-    pub failure: Option<Broken>,
-    pub records: Vec<Record>,
+    pub failure: Option<RecordedFailure>,
+    pub records: Vec<TraceRecord>,
 }
 
 /// An invariant violation, as in [`Failure`].
 #[derive(Clone, Debug, Encode, Decode)]
-pub struct Broken {
+pub struct RecordedFailure {
     pub promise: String,
     pub detail: String,
     pub calls: Vec<(usize, u64)>,
@@ -46,7 +46,7 @@ impl Recording {
         options: &Options,
         hash: u64,
         failure: Option<&Failure>,
-        records: Vec<Record>,
+        records: Vec<TraceRecord>,
     ) -> Recording {
         Recording {
             nodes: options.nodes,
@@ -55,9 +55,9 @@ impl Recording {
             watchers: options.watchers,
             options: format!("{options:#?}"),
             hash,
-            failure: failure.map(|failure| Broken {
+            failure: failure.map(|failure| RecordedFailure {
                 promise: failure.promise.to_owned(),
-                detail: crate::tracing::report::shorten(&failure.detail),
+                detail: crate::tracing::report::collapse_padding(&failure.detail),
                 calls: failure.calls.clone(),
                 watch: failure.watch,
             }),
@@ -66,31 +66,32 @@ impl Recording {
     }
 
     pub fn write(&self, file: &Path) -> Result<(), String> {
-        let told = |error: &dyn std::fmt::Display| format!("{}: {error}", file.display());
-        let mut out = BufWriter::new(File::create(file).map_err(|e| told(&e))?);
-        bincode::encode_into_std_write(self, &mut out, config()).map_err(|e| told(&e))?;
-        out.flush().map_err(|e| told(&e))
+        let describe = |error: &dyn std::fmt::Display| format!("{}: {error}", file.display());
+        let mut out = BufWriter::new(File::create(file).map_err(|e| describe(&e))?);
+        bincode::encode_into_std_write(self, &mut out, config()).map_err(|e| describe(&e))?;
+        out.flush().map_err(|e| describe(&e))
     }
 
     /// # Errors
     /// The file cannot be read, or is not a recording.
     pub fn read(file: &Path) -> Result<Recording, String> {
-        let told = |error: &dyn std::fmt::Display| format!("{}: {error}", file.display());
-        let mut from = BufReader::new(File::open(file).map_err(|e| told(&e))?);
-        let recording = bincode::decode_from_std_read(&mut from, config()).map_err(|e| told(&e))?;
-        match from.fill_buf().map_err(|e| told(&e))? {
+        let describe = |error: &dyn std::fmt::Display| format!("{}: {error}", file.display());
+        let mut from = BufReader::new(File::open(file).map_err(|e| describe(&e))?);
+        let recording =
+            bincode::decode_from_std_read(&mut from, config()).map_err(|e| describe(&e))?;
+        match from.fill_buf().map_err(|e| describe(&e))? {
             [] => Ok(recording),
-            _ => Err(told(&"a recording of another version")),
+            _ => Err(describe(&"a recording of another version")),
         }
     }
 
     /// Writes every event as a line of text.
     pub fn write_lines(&self, file: &str) -> Result<(), String> {
-        let told = |error: std::io::Error| format!("{file}: {error}");
-        let mut out = BufWriter::new(File::create(file).map_err(told)?);
+        let describe = |error: std::io::Error| format!("{file}: {error}");
+        let mut out = BufWriter::new(File::create(file).map_err(describe)?);
         for record in &self.records {
-            writeln!(out, "{}", record.to_string().trim_end()).map_err(told)?;
+            writeln!(out, "{}", record.to_string().trim_end()).map_err(describe)?;
         }
-        out.flush().map_err(told)
+        out.flush().map_err(describe)
     }
 }

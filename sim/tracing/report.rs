@@ -6,7 +6,7 @@ use crate::tracing::history::Failure;
 
 /// Outcome of a run, as an exit status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Exit {
+pub enum RunStatus {
     Pass = 0,
     /// A safety invariant was violated: something happened that must never happen.
     Safety = 2,
@@ -19,55 +19,55 @@ pub enum Exit {
     Harness = 6,
 }
 
-impl From<Exit> for ExitCode {
-    fn from(exit: Exit) -> ExitCode {
+impl From<RunStatus> for ExitCode {
+    fn from(exit: RunStatus) -> ExitCode {
         ExitCode::from(exit as u8)
     }
 }
 
-impl Exit {
-    pub fn of(code: i32) -> Exit {
+impl RunStatus {
+    pub fn from_code(code: i32) -> RunStatus {
         match code {
-            0 => Exit::Pass,
-            2 => Exit::Safety,
-            3 => Exit::Liveness,
-            4 => Exit::Panic,
-            5 => Exit::Difference,
-            _ => Exit::Harness,
+            0 => RunStatus::Pass,
+            2 => RunStatus::Safety,
+            3 => RunStatus::Liveness,
+            4 => RunStatus::Panic,
+            5 => RunStatus::Difference,
+            _ => RunStatus::Harness,
         }
     }
 }
 
 /// Exit status for an invariant violation.
-pub fn exit_of(failure: &Failure) -> Exit {
+pub fn exit_status_for(failure: &Failure) -> RunStatus {
     match failure.promise {
         "A healed cluster serves through every member and converges."
         | "A lease that nobody renews ends."
         | "A run comes to an end."
-        | "A watcher is told everything in the end." => Exit::Liveness,
-        "A node never panics." | "A member never panics." => Exit::Panic,
-        _ => Exit::Safety,
+        | "A watcher is told everything in the end." => RunStatus::Liveness,
+        "A node never panics." | "A member never panics." => RunStatus::Panic,
+        _ => RunStatus::Safety,
     }
 }
 
 /// Adds a description of the failure to `text`, and returns the exit status.
-pub fn failed(seed: u64, failure: Option<&Failure>, text: &mut String) -> Exit {
-    let Some(failure) = failure else { return Exit::Pass };
-    text.push_str(&format!("{FAILED} {seed}: {}\n", failure.promise));
-    text.push_str(&shorten(&failure.detail));
+pub fn describe_failure(seed: u64, failure: Option<&Failure>, text: &mut String) -> RunStatus {
+    let Some(failure) = failure else { return RunStatus::Pass };
+    text.push_str(&format!("{FAILURE_PREFIX} {seed}: {}\n", failure.promise));
+    text.push_str(&collapse_padding(&failure.detail));
     text.push('\n');
-    exit_of(failure)
+    exit_status_for(failure)
 }
 
 /// The violated invariant in a line of output, or `None` if it is not a failure line.
-pub fn promise_of(line: &str) -> Option<&str> {
-    Some(line.strip_prefix(FAILED)?.split_once(": ")?.1)
+pub fn parse_invariant(line: &str) -> Option<&str> {
+    Some(line.strip_prefix(FAILURE_PREFIX)?.split_once(": ")?.1)
 }
 
-const FAILED: &str = "FAILED seed";
+const FAILURE_PREFIX: &str = "FAILED seed";
 
 /// Shortens runs of dots, which values are padded with, to three.
-pub fn shorten(text: &str) -> String {
+pub fn collapse_padding(text: &str) -> String {
     let mut out = String::new();
     let mut dots = 0;
     for c in text.chars() {
@@ -98,11 +98,11 @@ pub struct Stats {
     pub cpu_us: u64,
 }
 
-const STATS: &str = "stats";
+const STATS_PREFIX: &str = "stats";
 
 impl Stats {
     /// Formats the statistics as a line for another `norn-sim` process.
-    pub fn line(&self) -> String {
+    pub fn to_line(&self) -> String {
         let Stats {
             hash,
             simulated_us,
@@ -115,12 +115,12 @@ impl Stats {
             cpu_us,
         } = self;
         format!(
-            "{STATS} {hash} {simulated_us} {ops} {events} {unsearched} {unfollowed} {faults} {drawn} {cpu_us}"
+            "{STATS_PREFIX} {hash} {simulated_us} {ops} {events} {unsearched} {unfollowed} {faults} {drawn} {cpu_us}"
         )
     }
 
     pub fn parse(line: &str) -> Option<Stats> {
-        let mut words = line.strip_prefix(STATS)?.split_whitespace().map(str::parse);
+        let mut words = line.strip_prefix(STATS_PREFIX)?.split_whitespace().map(str::parse);
         let mut next = || words.next()?.ok();
         Some(Stats {
             hash: next()?,
@@ -152,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_of_numbers_is_read_as_it_was_written() {
+    fn stats_line_round_trips() {
         let stats = Stats {
             hash: u64::MAX,
             simulated_us: 1,
@@ -164,17 +164,17 @@ mod tests {
             drawn: 7,
             cpu_us: 8,
         };
-        assert_eq!(Stats::parse(&stats.line()), Some(stats));
+        assert_eq!(Stats::parse(&stats.to_line()), Some(stats));
         assert_eq!(Stats::parse("statistics"), None);
         assert_eq!(Stats::parse("stats 1 2 x"), None);
     }
 
     #[test]
-    fn a_broken_promise_is_read_as_it_was_written() {
+    fn failure_line_round_trips() {
         let mut text = String::new();
         let failure = Failure::new("Water flows down.", "b1: up......");
-        assert_eq!(failed(7, Some(&failure), &mut text), Exit::Safety);
-        assert_eq!(text.lines().find_map(promise_of), Some("Water flows down."));
+        assert_eq!(describe_failure(7, Some(&failure), &mut text), RunStatus::Safety);
+        assert_eq!(text.lines().find_map(parse_invariant), Some("Water flows down."));
         assert!(text.ends_with("b1: up...\n"));
     }
 }

@@ -4,13 +4,13 @@ use std::fmt::Write as _;
 
 use norn_raft::MessageKind;
 
-use crate::planning::fault::Kind;
-use crate::tracing::record::{End, What};
+use crate::planning::fault::FaultKind;
+use crate::tracing::record::{CallOutcome, EventKind};
 
 const MESSAGES: usize = MessageKind::ALL.len();
-const FAULTS: usize = Kind::ALL.len();
+const FAULTS: usize = FaultKind::ALL.len();
 const ROLES: [&str; 4] = ["Follower", "PreCandidate", "Candidate", "Leader"];
-const BLOWS: [&str; 11] = [
+const EFFECTS: [&str; 11] = [
     "message lost",
     "message twice",
     "message into a cut",
@@ -23,10 +23,10 @@ const BLOWS: [&str; 11] = [
     "snapshot sent",
     "answer unknown",
 ];
-const WORD: &str = "tally";
+const TALLY_PREFIX: &str = "tally";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Tally {
+pub struct EventCounts {
     /// Messages between members, by kind.
     pub messages: [u64; MESSAGES],
     /// Injected faults, by kind.
@@ -34,24 +34,24 @@ pub struct Tally {
     /// Number of times that members took each role.
     pub roles: [u64; ROLES.len()],
     /// Effects of faults and other rare events, in the order of `EFFECTS`.
-    pub blows: [u64; BLOWS.len()],
+    pub blows: [u64; EFFECTS.len()],
 }
 
-impl Default for Tally {
-    fn default() -> Tally {
-        Tally {
+impl Default for EventCounts {
+    fn default() -> EventCounts {
+        EventCounts {
             messages: [0; MESSAGES],
             faults: [0; FAULTS],
             roles: [0; ROLES.len()],
-            blows: [0; BLOWS.len()],
+            blows: [0; EFFECTS.len()],
         }
     }
 }
 
-impl Tally {
-    pub fn count(&mut self, what: &What) {
-        let blow = match *what {
-            What::Send { kind, copies, .. } => {
+impl EventCounts {
+    pub fn count(&mut self, event: &EventKind) {
+        let effect = match *event {
+            EventKind::Send { kind, copies, .. } => {
                 self.messages[usize::from(kind)] += 1;
                 match copies {
                     0 => 0,
@@ -59,29 +59,29 @@ impl Tally {
                     _ => 1,
                 }
             }
-            What::Fault { kind, .. } => return self.faults[kind as usize] += 1,
-            What::Drop { is_cut, .. } => {
+            EventKind::Fault { kind, .. } => return self.faults[kind as usize] += 1,
+            EventKind::Drop { is_cut, .. } => {
                 if is_cut {
                     2
                 } else {
                     3
                 }
             }
-            What::Crash { power, .. } => {
+            EventKind::Crash { power, .. } => {
                 if power {
                     4
                 } else {
                     5
                 }
             }
-            What::StartCut { .. } => 6,
-            What::End { .. } => 7,
-            What::Failed { .. } => 8,
-            What::Snapshot { .. } => 9,
-            What::Answer { end: End::Unknown, .. } => 10,
+            EventKind::StartCut { .. } => 6,
+            EventKind::End { .. } => 7,
+            EventKind::Failed { .. } => 8,
+            EventKind::Snapshot { .. } => 9,
+            EventKind::Answer { end: CallOutcome::Unknown, .. } => 10,
             _ => return,
         };
-        self.blows[blow] += 1;
+        self.blows[effect] += 1;
     }
 
     fn all(&self) -> impl Iterator<Item = &u64> {
@@ -89,25 +89,25 @@ impl Tally {
     }
 
     fn all_mut(&mut self) -> impl Iterator<Item = &mut u64> {
-        let Tally { messages, faults, roles, blows } = self;
+        let EventCounts { messages, faults, roles, blows } = self;
         messages.iter_mut().chain(faults).chain(roles).chain(blows)
     }
 
-    pub fn add(&mut self, other: &Tally) {
+    pub fn add(&mut self, other: &EventCounts) {
         self.all_mut().zip(other.all()).for_each(|(sum, n)| *sum += n);
     }
 
     /// Formats the counts as a line for another `norn-sim` process.
-    pub fn line(&self) -> String {
-        self.all().fold(WORD.to_owned(), |mut line, n| {
+    pub fn to_line(&self) -> String {
+        self.all().fold(TALLY_PREFIX.to_owned(), |mut line, n| {
             let _ = write!(line, " {n}");
             line
         })
     }
 
-    pub fn parse(line: &str) -> Option<Tally> {
-        let mut words = line.strip_prefix(WORD)?.split_whitespace();
-        let mut tally = Tally::default();
+    pub fn parse(line: &str) -> Option<EventCounts> {
+        let mut words = line.strip_prefix(TALLY_PREFIX)?.split_whitespace();
+        let mut tally = EventCounts::default();
         for n in tally.all_mut() {
             *n = words.next()?.parse().ok()?;
         }
@@ -116,16 +116,16 @@ impl Tally {
 
     /// Formats the counts for humans. Kinds that this tier has but that never occurred are shown
     /// with a zero.
-    pub fn show(&self, is_cluster: bool) -> String {
+    pub fn summary(&self, is_cluster: bool) -> String {
         let messages = MessageKind::ALL.iter().zip(&self.messages);
-        let messages = messages.filter(|(kind, n)| travels(**kind) || **n > 0);
-        let faults = Kind::ALL.iter().zip(&self.faults);
-        let faults = faults.filter(|(kind, n)| kind.is_of(is_cluster) || **n > 0);
+        let messages = messages.filter(|(kind, n)| is_sent_between_members(**kind) || **n > 0);
+        let faults = FaultKind::ALL.iter().zip(&self.faults);
+        let faults = faults.filter(|(kind, n)| kind.occurs_in_tier(is_cluster) || **n > 0);
         let lines = [
-            ("messages", list(messages.map(|(kind, n)| (kind.name(), *n)))),
-            ("faults", list(faults.map(|(kind, n)| (kind.name(), *n)))),
-            ("roles", list(ROLES.into_iter().zip(self.roles))),
-            ("effects", list(BLOWS.into_iter().zip(self.blows).filter(|(_, n)| *n > 0))),
+            ("messages", format_counts(messages.map(|(kind, n)| (kind.name(), *n)))),
+            ("faults", format_counts(faults.map(|(kind, n)| (kind.name(), *n)))),
+            ("roles", format_counts(ROLES.into_iter().zip(self.roles))),
+            ("effects", format_counts(EFFECTS.into_iter().zip(self.blows).filter(|(_, n)| *n > 0))),
         ];
         lines.iter().fold(String::new(), |mut text, (name, list)| {
             let _ = writeln!(text, "{name}: {list}");
@@ -136,9 +136,9 @@ impl Tally {
     /// The message kinds that members send and the fault kinds of this tier that never occurred.
     pub fn missing(&self, is_cluster: bool) -> Vec<&'static str> {
         let messages = MessageKind::ALL.iter().zip(&self.messages);
-        let messages = messages.filter(|(kind, n)| travels(**kind) && **n == 0);
-        let faults = Kind::ALL.iter().zip(&self.faults);
-        let faults = faults.filter(|(kind, n)| kind.is_of(is_cluster) && **n == 0);
+        let messages = messages.filter(|(kind, n)| is_sent_between_members(**kind) && **n == 0);
+        let faults = FaultKind::ALL.iter().zip(&self.faults);
+        let faults = faults.filter(|(kind, n)| kind.occurs_in_tier(is_cluster) && **n == 0);
         let names = messages.map(|(kind, _)| kind.name());
         names.chain(faults.map(|(kind, _)| kind.name())).collect()
     }
@@ -146,11 +146,11 @@ impl Tally {
 
 /// Whether Norn members send each other messages of this kind. The leader itself starts leadership
 /// transfers, so no member sends a request for one.
-fn travels(kind: MessageKind) -> bool {
+fn is_sent_between_members(kind: MessageKind) -> bool {
     !kind.is_local() && !matches!(kind, MessageKind::ForgetLeader | MessageKind::TransferLeader)
 }
 
-fn list(of: impl Iterator<Item = (&'static str, u64)>) -> String {
+fn format_counts(of: impl Iterator<Item = (&'static str, u64)>) -> String {
     of.map(|(name, n)| format!("{name} {n}")).collect::<Vec<_>>().join(", ")
 }
 
@@ -159,11 +159,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tally_is_read_as_it_was_written() {
-        let mut tally = Tally::default();
+    fn tally_line_round_trips() {
+        let mut tally = EventCounts::default();
         tally.all_mut().enumerate().for_each(|(at, n)| *n = at as u64);
-        assert_eq!(Tally::parse(&tally.line()), Some(tally.clone()));
-        assert_eq!(Tally::parse(&format!("{} 1", tally.line())), None);
-        assert_eq!(Tally::parse("tally 1 2"), None);
+        assert_eq!(EventCounts::parse(&tally.to_line()), Some(tally.clone()));
+        assert_eq!(EventCounts::parse(&format!("{} 1", tally.to_line())), None);
+        assert_eq!(EventCounts::parse("tally 1 2"), None);
     }
 }

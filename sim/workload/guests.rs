@@ -11,20 +11,20 @@ use pb::compare::TargetUnion;
 use pb::request_op::Request;
 use prost::Message;
 
-use super::wire::{equals, txn};
+use super::wire::{compare_equal, txn};
 use crate::rng::Rng;
-use crate::tracing::history::Ask;
+use crate::tracing::history::OpRequest;
 
 pub const ROOT: &str = "root";
 const ROLES: u64 = 3;
 /// Number of keys that only guests use.
 const KEYS: u64 = 6;
 
-pub fn name(guest: usize) -> String {
+pub fn guest_name(guest: usize) -> String {
     format!("guest{guest}")
 }
 
-fn role(number: u64) -> String {
+fn role_name(number: u64) -> String {
     format!("role{number}")
 }
 
@@ -33,7 +33,7 @@ fn key(number: u64) -> Bytes {
 }
 
 /// End of the range that starts at this key. One of the ranges is nested in another.
-fn end(number: u64) -> Bytes {
+fn range_end(number: u64) -> Bytes {
     match number {
         1 => key(KEYS),
         3 => key(5),
@@ -43,23 +43,28 @@ fn end(number: u64) -> Bytes {
 }
 
 /// A request of the steward, as it appears in the log.
-pub type Order = (AuthCall, Bytes);
+pub type AdminRequest = (AuthCall, Bytes);
 
 /// Requests that add users and enable authentication, in this order.
-pub fn setup(guests: usize) -> Vec<Order> {
+pub fn setup_requests(guests: usize) -> Vec<AdminRequest> {
     let mut all = vec![add_user(ROOT.to_owned()), grant_role(ROOT.to_owned(), ROOT.to_owned())];
     all.extend((0..ROLES).map(|number| {
-        let name = role(number);
+        let name = role_name(number);
         (AuthCall::RoleAdd, pb::AuthRoleAddRequest { name }.encode_to_vec().into())
     }));
     for guest in 0..guests {
-        all.push(add_user(name(guest)));
-        all.push(grant_role(name(guest), role(guest as u64 % ROLES)));
+        all.push(add_user(guest_name(guest)));
+        all.push(grant_role(guest_name(guest), role_name(guest as u64 % ROLES)));
     }
     // The first role starts with a range, a key at the start of that range, and another key inside
     // it.
-    for (number, range_end) in [(1, end(1)), (1, Bytes::new()), (2, Bytes::new())] {
-        all.push(permit(role(0), permission::Type::Readwrite, key(number), range_end));
+    for (number, range_end) in [(1, range_end(1)), (1, Bytes::new()), (2, Bytes::new())] {
+        all.push(grant_permission(
+            role_name(0),
+            permission::Type::Readwrite,
+            key(number),
+            range_end,
+        ));
     }
     all.push((AuthCall::Enable, Bytes::new()));
     all
@@ -69,7 +74,7 @@ pub fn setup(guests: usize) -> Vec<Order> {
 const GUESTS_MAX: usize = 10;
 
 /// A password hash, as it appears in the log. Simulated members never check it.
-const HASH: &str = "cGFzc3dvcmQ=";
+const PASSWORD_HASH: &str = "cGFzc3dvcmQ=";
 
 /// Whether a guest authenticates once with a password and then uses a token. Every second guest
 /// does.
@@ -77,21 +82,26 @@ pub fn has_token(guest: usize) -> bool {
     guest.is_multiple_of(2)
 }
 
-fn add_user(name: String) -> Order {
+fn add_user(name: String) -> AdminRequest {
     // Users with certificates need no password.
-    let no_password = (1..GUESTS_MAX).step_by(2).any(|guest| self::name(guest) == name);
+    let no_password = (1..GUESTS_MAX).step_by(2).any(|guest| self::guest_name(guest) == name);
     let options = Some(UserAddOptions { no_password });
-    let hashed_password = HASH.to_owned();
+    let hashed_password = PASSWORD_HASH.to_owned();
     let r = pb::AuthUserAddRequest { name, options, hashed_password, ..Default::default() };
     (AuthCall::UserAdd, r.encode_to_vec().into())
 }
 
-fn grant_role(user: String, role: String) -> Order {
+fn grant_role(user: String, role: String) -> AdminRequest {
     let r = pb::AuthUserGrantRoleRequest { user, role };
     (AuthCall::UserGrantRole, r.encode_to_vec().into())
 }
 
-fn permit(name: String, kind: permission::Type, key: Bytes, range_end: Bytes) -> Order {
+fn grant_permission(
+    name: String,
+    kind: permission::Type,
+    key: Bytes,
+    range_end: Bytes,
+) -> AdminRequest {
     let perm = Some(Permission { perm_type: kind.into(), key, range_end });
     let r = pb::AuthRoleGrantPermissionRequest { name, perm };
     (AuthCall::RoleGrantPermission, r.encode_to_vec().into())
@@ -99,8 +109,8 @@ fn permit(name: String, kind: permission::Type, key: Bytes, range_end: Bytes) ->
 
 /// Occasionally deletes or adds a role while it is in use, or disables authentication. `draw` is
 /// any number.
-pub fn change_roles(draw: u64) -> Option<Order> {
-    let name = role((draw >> 8) % ROLES);
+pub fn random_role_change(draw: u64) -> Option<AdminRequest> {
+    let name = role_name((draw >> 8) % ROLES);
     Some(match draw % 12 {
         0 => {
             let r = pb::AuthRoleDeleteRequest { role: name };
@@ -114,9 +124,13 @@ pub fn change_roles(draw: u64) -> Option<Order> {
 
 /// Grants or revokes a permission or a role. `roles` lists all roles with their current
 /// permissions.
-pub fn change(rng: &mut Rng, roles: &BTreeMap<String, Vec<Permission>>, guests: usize) -> Order {
-    let guest = name(rng.below(guests as u64) as usize);
-    let role = role(rng.below(ROLES));
+pub fn random_permission_change(
+    rng: &mut Rng,
+    roles: &BTreeMap<String, Vec<Permission>>,
+    guests: usize,
+) -> AdminRequest {
+    let guest = guest_name(rng.below(guests as u64) as usize);
+    let role = role_name(rng.below(ROLES));
     let number = rng.below(KEYS);
     let held: Vec<&Permission> = roles.get(&role).into_iter().flatten().collect();
     match rng.below(20) {
@@ -125,8 +139,8 @@ pub fn change(rng: &mut Rng, roles: &BTreeMap<String, Vec<Permission>>, guests: 
                 [permission::Type::Read, permission::Type::Write, permission::Type::Readwrite];
             let kind = *rng.pick(&kinds);
             // Some permissions start at the same key but end elsewhere.
-            let range_end = if rng.permille(300) { Bytes::new() } else { end(number) };
-            permit(role, kind, key(number), range_end)
+            let range_end = if rng.chance_permille(300) { Bytes::new() } else { range_end(number) };
+            grant_permission(role, kind, key(number), range_end)
         }
         8..14 if !held.is_empty() => {
             let Permission { key, range_end, .. } = (*rng.pick(&held)).clone();
@@ -142,20 +156,20 @@ pub fn change(rng: &mut Rng, roles: &BTreeMap<String, Vec<Permission>>, guests: 
             (AuthCall::UserDelete, r.encode_to_vec().into())
         }
         17 => add_user(guest),
-        18 if rng.permille(500) => {
-            let (name, hashed_password) = (guest, HASH.to_owned());
+        18 if rng.chance_permille(500) => {
+            let (name, hashed_password) = (guest, PASSWORD_HASH.to_owned());
             let r =
                 pb::AuthUserChangePasswordRequest { name, hashed_password, ..Default::default() };
             (AuthCall::UserChangePassword, r.encode_to_vec().into())
         }
-        18 if rng.permille(200) => (AuthCall::Disable, Bytes::new()),
+        18 if rng.chance_permille(200) => (AuthCall::Disable, Bytes::new()),
         19 => (AuthCall::Enable, Bytes::new()),
         _ => grant_role(guest, role),
     }
 }
 
 /// A guest's next request. `mark` is a value that no other client writes.
-pub fn next(rng: &mut Rng, mark: &str, lease: i64) -> Ask {
+pub fn next_request(rng: &mut Rng, mark: &str, lease: i64) -> OpRequest {
     let (some, other) = (rng.below(KEYS), rng.below(KEYS));
     let (from, value) = (key(some), Bytes::copy_from_slice(mark.as_bytes()));
     let put = |key: Bytes| pb::PutRequest {
@@ -166,26 +180,26 @@ pub fn next(rng: &mut Rng, mark: &str, lease: i64) -> Ask {
     };
     let list = |serializable: bool| pb::RangeRequest {
         key: from.clone(),
-        range_end: end(some),
+        range_end: range_end(some),
         serializable,
         ..Default::default()
     };
     match rng.below(10) {
-        0..3 => Ask::Get { key: from, serializable: rng.permille(500) },
-        3 => Ask::Query(list(rng.permille(500))),
-        4 => Ask::Put { key: from, value, lease: 0 },
-        5 => Ask::Put { key: from, value, lease },
-        6 => Ask::DeleteRange(pb::DeleteRangeRequest {
+        0..3 => OpRequest::Get { key: from, serializable: rng.chance_permille(500) },
+        3 => OpRequest::Query(list(rng.chance_permille(500))),
+        4 => OpRequest::Put { key: from, value, lease: 0 },
+        5 => OpRequest::Put { key: from, value, lease },
+        6 => OpRequest::DeleteRange(pb::DeleteRangeRequest {
             key: from,
-            prev_kv: rng.permille(500),
+            prev_kv: rng.chance_permille(500),
             ..Default::default()
         }),
-        7 => Ask::Txn(txn(vec![], vec![Request::RequestPut(put(from))], vec![])),
+        7 => OpRequest::Txn(txn(vec![], vec![Request::RequestPut(put(from))], vec![])),
         8 => {
-            let compare = equals(&key(other), TargetUnion::Version(0));
+            let compare = compare_equal(&key(other), TargetUnion::Version(0));
             let (success, failure) = (Request::RequestPut(put(from.clone())), list(false));
-            Ask::Txn(txn(vec![compare], vec![success], vec![Request::RequestRange(failure)]))
+            OpRequest::Txn(txn(vec![compare], vec![success], vec![Request::RequestRange(failure)]))
         }
-        _ => Ask::Revoke { id: lease },
+        _ => OpRequest::Revoke { id: lease },
     }
 }

@@ -6,10 +6,10 @@ use norn_node::{AuthCall, Method};
 use norn_proto::etcdserverpb as pb;
 use prost::Message;
 
-use super::blunders;
+use super::invalid_requests;
 
 #[derive(Clone, Debug)]
-pub enum Question {
+pub enum InspectorRequest {
     Status,
     Leases,
     TimeToLive(i64),
@@ -55,7 +55,7 @@ pub enum Question {
     Blunder(usize),
 }
 
-impl Question {
+impl InspectorRequest {
     /// Whether the request may get no response. A membership change can be lost in transit, and its
     /// client has a deadline, as in etcd.
     pub fn may_be_lost(&self) -> bool {
@@ -65,56 +65,56 @@ impl Question {
     }
 }
 
-pub fn encode(question: &Question) -> (Method, Bytes) {
-    let (method, body) = match question.clone() {
-        Question::Status => (Method::Status, pb::StatusRequest::default().encode_to_vec()),
-        Question::Leases => {
+pub fn encode(request: &InspectorRequest) -> (Method, Bytes) {
+    let (method, body) = match request.clone() {
+        InspectorRequest::Status => (Method::Status, pb::StatusRequest::default().encode_to_vec()),
+        InspectorRequest::Leases => {
             (Method::LeaseLeases, pb::LeaseLeasesRequest::default().encode_to_vec())
         }
-        Question::TimeToLive(id) => {
+        InspectorRequest::TimeToLive(id) => {
             (Method::LeaseTimeToLive, pb::LeaseTimeToLiveRequest { id, keys: true }.encode_to_vec())
         }
-        Question::Members { linearizable } => {
+        InspectorRequest::Members { linearizable } => {
             (Method::MemberList, pb::MemberListRequest { linearizable }.encode_to_vec())
         }
-        Question::Alarms => (Method::Alarm, pb::AlarmRequest::default().encode_to_vec()),
-        Question::AuthStatus => (Method::Auth(AuthCall::Status), Vec::new()),
-        Question::Users => (Method::Auth(AuthCall::UserList), Vec::new()),
-        Question::User(name) => {
+        InspectorRequest::Alarms => (Method::Alarm, pb::AlarmRequest::default().encode_to_vec()),
+        InspectorRequest::AuthStatus => (Method::Auth(AuthCall::Status), Vec::new()),
+        InspectorRequest::Users => (Method::Auth(AuthCall::UserList), Vec::new()),
+        InspectorRequest::User(name) => {
             (Method::Auth(AuthCall::UserGet), pb::AuthUserGetRequest { name }.encode_to_vec())
         }
-        Question::Roles => (Method::Auth(AuthCall::RoleList), Vec::new()),
-        Question::Role(role) => {
+        InspectorRequest::Roles => (Method::Auth(AuthCall::RoleList), Vec::new()),
+        InspectorRequest::Role(role) => {
             (Method::Auth(AuthCall::RoleGet), pb::AuthRoleGetRequest { role }.encode_to_vec())
         }
-        Question::Hash => (Method::Hash, Vec::new()),
-        Question::Defragment => (Method::Defragment, Vec::new()),
-        Question::Export => (Method::Export, Vec::new()),
-        Question::Validate => {
+        InspectorRequest::Hash => (Method::Hash, Vec::new()),
+        InspectorRequest::Defragment => (Method::Defragment, Vec::new()),
+        InspectorRequest::Export => (Method::Export, Vec::new()),
+        InspectorRequest::Validate => {
             let action = pb::downgrade_request::DowngradeAction::Validate.into();
             let r = pb::DowngradeRequest { action, version: "3.6.0".to_owned() };
             (Method::Downgrade, r.encode_to_vec())
         }
-        Question::Grant { ttl } => {
+        InspectorRequest::Grant { ttl } => {
             (Method::LeaseGrant, pb::LeaseGrantRequest { id: 0, ttl }.encode_to_vec())
         }
-        Question::Compact { revision } => {
+        InspectorRequest::Compact { revision } => {
             (Method::Compact, pb::CompactionRequest { revision, physical: true }.encode_to_vec())
         }
-        Question::Update { id, urls } => {
+        InspectorRequest::Update { id, urls } => {
             (Method::MemberUpdate, pb::MemberUpdateRequest { id, peer_ur_ls: urls }.encode_to_vec())
         }
-        Question::Renew(id) => {
+        InspectorRequest::Renew(id) => {
             (Method::LeaseKeepAlive, pb::LeaseKeepAliveRequest { id }.encode_to_vec())
         }
-        Question::Promote { id } => {
+        InspectorRequest::Promote { id } => {
             (Method::MemberPromote, pb::MemberPromoteRequest { id }.encode_to_vec())
         }
-        Question::Blunder(number) => {
-            let (method, body, _) = blunders::all().swap_remove(number);
+        InspectorRequest::Blunder(number) => {
+            let (method, body, _) = invalid_requests::all().swap_remove(number);
             return (method, body);
         }
-        Question::Move { to } => {
+        InspectorRequest::Move { to } => {
             (Method::MoveLeader, pb::MoveLeaderRequest { target_id: to }.encode_to_vec())
         }
     };

@@ -5,9 +5,9 @@ use bytes::Bytes;
 use norn_proto::etcdserverpb as pb;
 use pb::request_op::Request;
 
-use super::queue::{Queue, Step};
-use super::{Pen, wire};
-use crate::tracing::history::{Ask, Outcome};
+use super::queue::{QueueState, WaitQueue};
+use super::{GeneratorContext, wire};
+use crate::tracing::history::{OpRequest, Outcome};
 
 pub const PREFIX: &[u8] = b"lock/";
 pub const END: &[u8] = b"lock0";
@@ -15,39 +15,39 @@ pub const END: &[u8] = b"lock0";
 pub const FENCED: &[u8] = b"fenced";
 
 /// Prefix of the locks that `norn-client` takes in the `client` profile.
-pub const HELD: &str = "held/";
+pub const CLIENT_LOCK_PREFIX: &str = "held/";
 
-pub struct Lock(Queue);
+pub struct LockWorkload(WaitQueue);
 
-impl Default for Lock {
-    fn default() -> Lock {
-        Lock(Queue::new(PREFIX, END))
+impl Default for LockWorkload {
+    fn default() -> LockWorkload {
+        LockWorkload(WaitQueue::new(PREFIX, END))
     }
 }
 
-impl Lock {
-    pub(super) fn next(&mut self, pen: &mut Pen<'_>) -> Ask {
-        if let Some(ask) = self.0.next(pen, &Bytes::new()) {
-            return ask;
+impl LockWorkload {
+    pub(super) fn next_request(&mut self, ctx: &mut GeneratorContext<'_>) -> OpRequest {
+        if let Some(request) = self.0.next_request(ctx, &Bytes::new()) {
+            return request;
         }
         let (key, queue) = (self.0.key(), &mut self.0);
         match queue.step {
-            Step::First(_) if pen.rng.permille(300) => {
-                queue.step = Step::Idle;
-                Ask::DeleteRange(pb::DeleteRangeRequest { key, ..Default::default() })
+            QueueState::First(_) if ctx.rng.chance_permille(300) => {
+                queue.step = QueueState::Idle;
+                OpRequest::DeleteRange(pb::DeleteRangeRequest { key, ..Default::default() })
             }
-            Step::First(since) => {
+            QueueState::First(since) => {
                 let name = String::from_utf8_lossy(&key);
-                let value = Bytes::from(format!("{} by {name}", pen.mark()));
+                let value = Bytes::from(format!("{} by {name}", ctx.unique_tag()));
                 let put = wire::put(&Bytes::from_static(FENCED), &value, 0);
                 let put = Request::RequestPut(put);
-                Ask::Txn(wire::txn(vec![queue.created(since)], vec![put], vec![]))
+                OpRequest::Txn(wire::txn(vec![queue.compare_created_at(since)], vec![put], vec![]))
             }
-            _ => Ask::Query(queue.everybody()),
+            _ => OpRequest::Query(queue.all_waiters_request()),
         }
     }
 
-    pub fn learn(&mut self, ask: &Ask, outcome: &Outcome) {
-        self.0.learn(ask, outcome);
+    pub fn observe(&mut self, request: &OpRequest, outcome: &Outcome) {
+        self.0.observe(request, outcome);
     }
 }

@@ -2,17 +2,17 @@
 //! on earlier responses.
 
 pub mod append;
-pub mod attempts;
 pub mod bank;
-pub mod blunders;
 pub mod election;
 pub mod guests;
 pub mod inspection;
+pub mod invalid_requests;
 pub mod lock;
 mod pods;
 mod queue;
-pub mod rare;
+pub mod rare_options;
 mod register;
+pub mod retries;
 mod txns;
 pub mod wire;
 
@@ -21,13 +21,13 @@ use norn_proto::mvccpb::KeyValue;
 
 use crate::planning::options::Options;
 use crate::rng::Rng;
-use crate::tracing::history::{Answer, Ask, Outcome};
-pub use wire::{encode, outcome, put, txn, watch, watch_cancel, watch_progress};
+use crate::tracing::history::{OpRequest, OpResponse, Outcome};
+pub use wire::{decode_outcome, encode, put, txn, watch, watch_cancel, watch_progress};
 
 /// The workload that a request belongs to. Each has its own keys, so that none breaks the
 /// assumptions of another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Story {
+enum Workload {
     Register,
     Txns,
     Bank,
@@ -38,14 +38,14 @@ enum Story {
 }
 
 /// All workloads, in the order of `Options::stories`.
-const STORIES: [Story; 7] = [
-    Story::Register,
-    Story::Txns,
-    Story::Bank,
-    Story::Append,
-    Story::Pods,
-    Story::Lock,
-    Story::Election,
+const WORKLOADS: [Workload; 7] = [
+    Workload::Register,
+    Workload::Txns,
+    Workload::Bank,
+    Workload::Append,
+    Workload::Pods,
+    Workload::Lock,
+    Workload::Election,
 ];
 
 /// A simulated client. It sends a request, waits for the response or the deadline, pauses, and
@@ -53,35 +53,35 @@ const STORIES: [Story; 7] = [
 pub struct Client {
     rng: Rng,
     number: usize,
-    asked: u64,
+    requests_sent: u64,
     /// The member to which it sends all requests, or `None` for any member.
     pub sticks_to: Option<usize>,
     pub revision_seen: i64,
-    story: Story,
-    register: register::Register,
-    bank: bank::Bank,
-    append: append::Append,
-    pods: pods::Pods,
-    lock: lock::Lock,
-    election: election::Election,
+    workload: Workload,
+    register: register::RegisterWorkload,
+    bank: bank::BankWorkload,
+    append: append::AppendWorkload,
+    pods: pods::PodsWorkload,
+    lock: lock::LockWorkload,
+    election: election::ElectionWorkload,
 }
 
 /// The RNG and client state from which a workload generates a request.
-struct Pen<'a> {
+struct GeneratorContext<'a> {
     rng: &'a mut Rng,
     options: &'a Options,
     client: usize,
     /// Sequence number of this request within its client.
-    asked: u64,
+    request_number: u64,
     revision_seen: i64,
     /// A lease of this client that may still exist, or 0.
     lease: i64,
 }
 
-impl Pen<'_> {
+impl GeneratorContext<'_> {
     /// Text that no other request writes.
-    fn mark(&self) -> String {
-        format!("c{}-{}", self.client, self.asked)
+    fn unique_tag(&self) -> String {
+        format!("c{}-{}", self.client, self.request_number)
     }
 
     /// A unique value of random length.
@@ -91,7 +91,7 @@ impl Pen<'_> {
 
     /// The n-th unique value of a request.
     fn nth_value(&mut self, nth: usize) -> Bytes {
-        let mut value = self.mark().into_bytes();
+        let mut value = self.unique_tag().into_bytes();
         if nth > 0 {
             value.extend_from_slice(format!("/{nth}").as_bytes());
         }
@@ -101,27 +101,27 @@ impl Pen<'_> {
     }
 
     fn lease_id(&self) -> i64 {
-        (self.client as u64 * 1_000_000 + self.asked + 1).cast_signed()
+        (self.client as u64 * 1_000_000 + self.request_number + 1).cast_signed()
     }
 }
 
 impl Client {
     pub fn new(number: usize, options: &Options, mut rng: Rng) -> Client {
         let node = rng.below(options.nodes as u64) as usize;
-        let sticks_to = rng.permille(500).then_some(node);
+        let sticks_to = rng.chance_permille(500).then_some(node);
         Client {
             rng,
             number,
-            asked: 0,
+            requests_sent: 0,
             sticks_to,
             revision_seen: 1,
-            story: Story::Register,
-            register: register::Register::new(options),
-            bank: bank::Bank::default(),
-            append: append::Append::default(),
-            pods: pods::Pods::default(),
-            lock: lock::Lock::default(),
-            election: election::Election::default(),
+            workload: Workload::Register,
+            register: register::RegisterWorkload::new(options),
+            bank: bank::BankWorkload::default(),
+            append: append::AppendWorkload::default(),
+            pods: pods::PodsWorkload::default(),
+            lock: lock::LockWorkload::default(),
+            election: election::ElectionWorkload::default(),
         }
     }
 
@@ -137,50 +137,50 @@ impl Client {
     /// Number of the next request among those of all clients. It is stable when parts of a run are
     /// removed by shrinking.
     pub fn next_number(&self, options: &Options) -> usize {
-        self.asked as usize * options.clients + self.number
+        self.requests_sent as usize * options.clients + self.number
     }
 
-    pub fn next(&mut self, options: &Options) -> Ask {
-        self.asked += 1;
-        self.story = STORIES[weighted(&mut self.rng, &options.stories)];
-        let mut pen = Pen {
+    pub fn next_request(&mut self, options: &Options) -> OpRequest {
+        self.requests_sent += 1;
+        self.workload = WORKLOADS[weighted_index(&mut self.rng, &options.stories)];
+        let mut ctx = GeneratorContext {
             rng: &mut self.rng,
             options,
             client: self.number,
-            asked: self.asked,
+            request_number: self.requests_sent,
             revision_seen: self.revision_seen,
             lease: self.register.lease(),
         };
-        match self.story {
-            Story::Register => self.register.next(&mut pen),
-            Story::Txns => txns::next(&mut pen),
-            Story::Bank => self.bank.next(&mut pen),
-            Story::Append => self.append.next(&mut pen),
-            Story::Pods => self.pods.next(&mut pen),
-            Story::Lock => self.lock.next(&mut pen),
-            Story::Election => self.election.next(&mut pen),
+        match self.workload {
+            Workload::Register => self.register.next_request(&mut ctx),
+            Workload::Txns => txns::next_request(&mut ctx),
+            Workload::Bank => self.bank.next_request(&mut ctx),
+            Workload::Append => self.append.next_request(&mut ctx),
+            Workload::Pods => self.pods.next_request(&mut ctx),
+            Workload::Lock => self.lock.next_request(&mut ctx),
+            Workload::Election => self.election.next_request(&mut ctx),
         }
     }
 
     /// Records a response, on which later requests depend.
-    pub fn learn(&mut self, ask: &Ask, outcome: &Outcome) {
+    pub fn observe(&mut self, request: &OpRequest, outcome: &Outcome) {
         if let Outcome::Ok { revision, .. } = outcome {
             self.revision_seen = self.revision_seen.max(*revision);
         }
-        match self.story {
-            Story::Register => self.register.learn(ask, outcome),
-            Story::Txns => {}
-            Story::Bank => self.bank.learn(outcome),
-            Story::Append => self.append.learn(ask, outcome),
-            Story::Pods => self.pods.learn(ask, outcome),
-            Story::Lock => self.lock.learn(ask, outcome),
-            Story::Election => self.election.learn(ask, outcome),
+        match self.workload {
+            Workload::Register => self.register.observe(request, outcome),
+            Workload::Txns => {}
+            Workload::Bank => self.bank.observe(outcome),
+            Workload::Append => self.append.observe(request, outcome),
+            Workload::Pods => self.pods.observe(request, outcome),
+            Workload::Lock => self.lock.observe(request, outcome),
+            Workload::Election => self.election.observe(request, outcome),
         }
     }
 }
 
 /// Draws an index with a probability proportional to its weight.
-fn weighted(rng: &mut Rng, weights: &[u64]) -> usize {
+fn weighted_index(rng: &mut Rng, weights: &[u64]) -> usize {
     let mut at = rng.below(weights.iter().sum());
     let mut kind = 0;
     while at >= weights[kind] {
@@ -191,18 +191,18 @@ fn weighted(rng: &mut Rng, weights: &[u64]) -> usize {
 }
 
 /// The key-value pairs in a range response, on its own or inside a transaction.
-fn shown(outcome: &Outcome) -> impl Iterator<Item = &KeyValue> {
+fn returned_kvs(outcome: &Outcome) -> impl Iterator<Item = &KeyValue> {
     use norn_proto::etcdserverpb::response_op::Response;
-    let answer = match outcome {
-        Outcome::Ok { answer, .. } => Some(answer),
+    let response = match outcome {
+        Outcome::Ok { answer: response, .. } => Some(response),
         _ => None,
     };
-    let alone = answer.and_then(|answer| match answer {
-        Answer::Listed(r) => Some(&r.kvs),
+    let alone = response.and_then(|response| match response {
+        OpResponse::Listed(r) => Some(&r.kvs),
         _ => None,
     });
-    let inside = answer.and_then(|answer| match answer {
-        Answer::Txn(r) => Some(&r.responses),
+    let inside = response.and_then(|response| match response {
+        OpResponse::Txn(r) => Some(&r.responses),
         _ => None,
     });
     let inside = inside.into_iter().flatten().filter_map(|op| match &op.response {
@@ -213,6 +213,6 @@ fn shown(outcome: &Outcome) -> impl Iterator<Item = &KeyValue> {
 }
 
 /// Whether a transaction's compares succeeded.
-fn succeeded(outcome: &Outcome) -> bool {
-    matches!(outcome, Outcome::Ok { answer: Answer::Txn(r), .. } if r.succeeded)
+fn txn_succeeded(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Ok { answer: OpResponse::Txn(r), .. } if r.succeeded)
 }

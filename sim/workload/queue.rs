@@ -6,11 +6,11 @@ use norn_proto::etcdserverpb as pb;
 use pb::compare::TargetUnion;
 use pb::request_op::Request;
 
-use super::{Pen, shown, wire};
-use crate::tracing::history::{Answer, Ask, Outcome};
+use super::{GeneratorContext, returned_kvs, wire};
+use crate::tracing::history::{OpRequest, OpResponse, Outcome};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum QueueState {
     #[default]
     Idle,
     Granted,
@@ -19,16 +19,16 @@ pub(super) enum Step {
     First(i64),
 }
 
-pub(super) struct Queue {
+pub(super) struct WaitQueue {
     prefix: &'static [u8],
     end: &'static [u8],
     lease: i64,
-    pub(super) step: Step,
+    pub(super) step: QueueState,
 }
 
-impl Queue {
-    pub(super) fn new(prefix: &'static [u8], end: &'static [u8]) -> Queue {
-        Queue { prefix, end, lease: 0, step: Step::Idle }
+impl WaitQueue {
+    pub(super) fn new(prefix: &'static [u8], end: &'static [u8]) -> WaitQueue {
+        WaitQueue { prefix, end, lease: 0, step: QueueState::Idle }
     }
 
     pub(super) fn lease(&self) -> i64 {
@@ -41,47 +41,55 @@ impl Queue {
 
     /// Compares that the client's own key was created at this revision, or does not exist if it
     /// is 0.
-    pub(super) fn created(&self, revision: i64) -> pb::Compare {
-        wire::equals(&self.key(), TargetUnion::CreateRevision(revision))
+    pub(super) fn compare_created_at(&self, revision: i64) -> pb::Compare {
+        wire::compare_equal(&self.key(), TargetUnion::CreateRevision(revision))
     }
 
-    pub(super) fn everybody(&self) -> pb::RangeRequest {
+    pub(super) fn all_waiters_request(&self) -> pb::RangeRequest {
         let (key, range_end) = (Bytes::from_static(self.prefix), Bytes::from_static(self.end));
         pb::RangeRequest { key, range_end, ..Default::default() }
     }
 
     /// The next request to enter the queue or stay in it, or `None` if none is needed now.
-    pub(super) fn next(&mut self, pen: &mut Pen<'_>, value: &Bytes) -> Option<Ask> {
+    pub(super) fn next_request(
+        &mut self,
+        ctx: &mut GeneratorContext<'_>,
+        value: &Bytes,
+    ) -> Option<OpRequest> {
         match self.step {
-            Step::Idle => {
-                self.lease = pen.lease_id();
-                Some(Ask::Grant { id: self.lease, ttl: pen.rng.between(1, 4).cast_signed() })
+            QueueState::Idle => {
+                self.lease = ctx.lease_id();
+                Some(OpRequest::Grant { id: self.lease, ttl: ctx.rng.between(1, 4).cast_signed() })
             }
-            Step::Granted => {
+            QueueState::Granted => {
                 let key = self.key();
                 let put = Request::RequestPut(wire::put(&key, value, self.lease));
                 let get = Request::RequestRange(pb::RangeRequest { key, ..Default::default() });
-                let all = Request::RequestRange(self.everybody());
-                let compare = vec![self.created(0)];
-                Some(Ask::Txn(wire::txn(compare, vec![put, all.clone()], vec![get, all])))
+                let all = Request::RequestRange(self.all_waiters_request());
+                let compare = vec![self.compare_created_at(0)];
+                Some(OpRequest::Txn(wire::txn(compare, vec![put, all.clone()], vec![get, all])))
             }
-            Step::Queued(_) | Step::First(_) => {
-                pen.rng.permille(200).then_some(Ask::KeepAlive { id: self.lease })
+            QueueState::Queued(_) | QueueState::First(_) => {
+                ctx.rng.chance_permille(200).then_some(OpRequest::KeepAlive { id: self.lease })
             }
         }
     }
 
-    pub(super) fn learn(&mut self, ask: &Ask, outcome: &Outcome) {
-        let next = match (self.step, ask, outcome) {
-            (Step::Idle, Ask::Grant { .. }, Outcome::Ok { .. }) => Step::Granted,
-            (Step::Granted | Step::Queued(_), Ask::Txn(_) | Ask::Query(_), Outcome::Ok { .. }) => {
-                self.place(outcome)
+    pub(super) fn observe(&mut self, request: &OpRequest, outcome: &Outcome) {
+        let next = match (self.step, request, outcome) {
+            (QueueState::Idle, OpRequest::Grant { .. }, Outcome::Ok { .. }) => QueueState::Granted,
+            (
+                QueueState::Granted | QueueState::Queued(_),
+                OpRequest::Txn(_) | OpRequest::Query(_),
+                Outcome::Ok { .. },
+            ) => self.position(outcome),
+            (QueueState::First(_), OpRequest::Txn(_), Outcome::Ok { .. })
+                if !super::txn_succeeded(outcome) =>
+            {
+                QueueState::Idle
             }
-            (Step::First(_), Ask::Txn(_), Outcome::Ok { .. }) if !super::succeeded(outcome) => {
-                Step::Idle
-            }
-            (_, Ask::KeepAlive { .. }, Outcome::Ok { answer: Answer::Ttl(0), .. })
-            | (_, _, Outcome::Refused(_)) => Step::Idle,
+            (_, OpRequest::KeepAlive { .. }, Outcome::Ok { answer: OpResponse::Ttl(0), .. })
+            | (_, _, Outcome::Refused(_)) => QueueState::Idle,
             (step, ..) => step,
         };
         self.step = next;
@@ -89,17 +97,19 @@ impl Queue {
 
     /// The client's position in the queue according to a response. Its key may have expired with
     /// its lease.
-    fn place(&self, outcome: &Outcome) -> Step {
+    fn position(&self, outcome: &Outcome) -> QueueState {
         let mine = self.key();
         let put_at = match (self.step, outcome) {
-            (Step::Granted, Outcome::Ok { revision, .. }) if super::succeeded(outcome) => {
+            (QueueState::Granted, Outcome::Ok { revision, .. })
+                if super::txn_succeeded(outcome) =>
+            {
                 Some(*revision)
             }
             _ => None,
         };
-        let found = shown(outcome).find(|kv| kv.key == mine).map(|kv| kv.create_revision);
-        let Some(since) = found.or(put_at) else { return Step::Idle };
-        let oldest = shown(outcome).map(|kv| kv.create_revision).min();
-        if oldest == Some(since) { Step::First(since) } else { Step::Queued(since) }
+        let found = returned_kvs(outcome).find(|kv| kv.key == mine).map(|kv| kv.create_revision);
+        let Some(since) = found.or(put_at) else { return QueueState::Idle };
+        let oldest = returned_kvs(outcome).map(|kv| kv.create_revision).min();
+        if oldest == Some(since) { QueueState::First(since) } else { QueueState::Queued(since) }
     }
 }

@@ -3,12 +3,12 @@
 
 use bytes::Bytes;
 
-use super::{Pen, weighted};
+use super::{GeneratorContext, weighted_index};
 use crate::planning::options::Options;
 use crate::rng::mix;
-use crate::tracing::history::{Answer, Ask, Outcome};
+use crate::tracing::history::{OpRequest, OpResponse, Outcome};
 
-pub struct Register {
+pub struct RegisterWorkload {
     /// Last value read or written for each key, for compare-and-swap.
     seen: Vec<Option<Bytes>>,
     lease: Option<i64>,
@@ -16,9 +16,9 @@ pub struct Register {
     deleted_at: i64,
 }
 
-impl Register {
-    pub fn new(options: &Options) -> Register {
-        Register { seen: vec![None; options.keys as usize], lease: None, deleted_at: 0 }
+impl RegisterWorkload {
+    pub fn new(options: &Options) -> RegisterWorkload {
+        RegisterWorkload { seen: vec![None; options.keys as usize], lease: None, deleted_at: 0 }
     }
 
     /// The client's lease. 0: it has none.
@@ -26,79 +26,86 @@ impl Register {
         self.lease.unwrap_or_default()
     }
 
-    pub(super) fn next(&mut self, pen: &mut Pen<'_>) -> Ask {
-        let kind = weighted(pen.rng, &pen.options.weights);
-        let number = pen.rng.below(pen.options.keys) as usize;
+    pub(super) fn next_request(&mut self, ctx: &mut GeneratorContext<'_>) -> OpRequest {
+        let kind = weighted_index(ctx.rng, &ctx.options.weights);
+        let number = ctx.rng.below(ctx.options.keys) as usize;
         let key = Bytes::from(format!("k{number}"));
-        let value = pen.value();
+        let value = ctx.value();
         match kind {
-            0 => Ask::Put { key, value, lease: 0 },
-            1 => Ask::Get { key, serializable: false },
-            2 => Ask::Delete { key },
-            3 => Ask::Swap { key, expect: self.seen[number].clone(), value },
+            0 => OpRequest::Put { key, value, lease: 0 },
+            1 => OpRequest::Get { key, serializable: false },
+            2 => OpRequest::Delete { key },
+            3 => OpRequest::Swap { key, expect: self.seen[number].clone(), value },
             4 => {
-                let at_old = pen.rng.permille(400);
-                let back = pen.rng.below(20).cast_signed();
-                let revision = if at_old { (pen.revision_seen - back).max(1) } else { 0 };
-                Ask::Range { revision, serializable: false }
+                let at_old = ctx.rng.chance_permille(400);
+                let back = ctx.rng.below(20).cast_signed();
+                let revision = if at_old { (ctx.revision_seen - back).max(1) } else { 0 };
+                OpRequest::Range { revision, serializable: false }
             }
             // Leased keys have different names, because they may expire, and registers must not
             // vanish.
-            5 => self.next_lease(Bytes::from(format!("l{number}")), value, pen),
+            5 => self.next_lease_request(Bytes::from(format!("l{number}")), value, ctx),
             6 => {
-                let back = pen.rng.below(30).cast_signed();
+                let back = ctx.rng.below(30).cast_signed();
                 // At the revision of a deletion, a compaction must decide whether to keep the
                 // tombstone.
-                if self.deleted_at > 0 && mix(pen.asked).is_multiple_of(2) {
-                    return Ask::Compact { revision: self.deleted_at };
+                if self.deleted_at > 0 && mix(ctx.request_number).is_multiple_of(2) {
+                    return OpRequest::Compact { revision: self.deleted_at };
                 }
-                Ask::Compact { revision: (pen.revision_seen - back).max(1) }
+                OpRequest::Compact { revision: (ctx.revision_seen - back).max(1) }
             }
-            _ if pen.rng.permille(500) => Ask::Get { key, serializable: true },
-            _ => Ask::Range { revision: 0, serializable: true },
+            _ if ctx.rng.chance_permille(500) => OpRequest::Get { key, serializable: true },
+            _ => OpRequest::Range { revision: 0, serializable: true },
         }
     }
 
-    fn next_lease(&mut self, key: Bytes, value: Bytes, pen: &mut Pen<'_>) -> Ask {
-        match (self.lease, pen.rng.below(10)) {
-            (_, 9) => Ask::Put { key, value, lease: 0 },
-            (Some(lease), 0..5) => Ask::Put { key, value, lease },
-            (Some(id), 5..8) => Ask::KeepAlive { id },
+    fn next_lease_request(
+        &mut self,
+        key: Bytes,
+        value: Bytes,
+        ctx: &mut GeneratorContext<'_>,
+    ) -> OpRequest {
+        match (self.lease, ctx.rng.below(10)) {
+            (_, 9) => OpRequest::Put { key, value, lease: 0 },
+            (Some(lease), 0..5) => OpRequest::Put { key, value, lease },
+            (Some(id), 5..8) => OpRequest::KeepAlive { id },
             (Some(id), 8) => {
                 self.lease = None;
-                Ask::Revoke { id }
+                OpRequest::Revoke { id }
             }
             _ => {
-                let id = pen.lease_id();
+                let id = ctx.lease_id();
                 self.lease = Some(id);
-                Ask::Grant { id, ttl: pen.rng.between(1, 8).cast_signed() }
+                OpRequest::Grant { id, ttl: ctx.rng.between(1, 8).cast_signed() }
             }
         }
     }
 
-    pub fn learn(&mut self, ask: &Ask, outcome: &Outcome) {
-        let Outcome::Ok { answer, revision } = outcome else {
+    pub fn observe(&mut self, request: &OpRequest, outcome: &Outcome) {
+        let Outcome::Ok { answer: response, revision } = outcome else {
             if matches!(outcome, Outcome::Refused(_)) {
                 self.lease = None;
             }
             return;
         };
-        if matches!((ask, answer), (Ask::Delete { .. }, Answer::Deleted(1))) {
+        if matches!((request, response), (OpRequest::Delete { .. }, OpResponse::Deleted(1))) {
             self.deleted_at = *revision;
         }
         let number = |key: &Bytes| -> usize {
             std::str::from_utf8(&key[1..]).expect("ours").parse().expect("ours")
         };
-        match (ask, answer) {
-            (Ask::Put { key, .. }, _) if key[0] == b'l' => {}
-            (Ask::Put { key, value, .. }, _) => self.seen[number(key)] = Some(value.clone()),
-            (Ask::Swap { key, value, .. }, Answer::Swapped(true)) => {
+        match (request, response) {
+            (OpRequest::Put { key, .. }, _) if key[0] == b'l' => {}
+            (OpRequest::Put { key, value, .. }, _) => self.seen[number(key)] = Some(value.clone()),
+            (OpRequest::Swap { key, value, .. }, OpResponse::Swapped(true)) => {
                 self.seen[number(key)] = Some(value.clone());
             }
-            (Ask::Get { key, .. } | Ask::Swap { key, .. }, Answer::Found(kvs)) => {
+            (OpRequest::Get { key, .. } | OpRequest::Swap { key, .. }, OpResponse::Found(kvs)) => {
                 self.seen[number(key)] = kvs.first().map(|kv| kv.value.clone());
             }
-            (Ask::Delete { key } | Ask::Swap { key, .. }, _) => self.seen[number(key)] = None,
+            (OpRequest::Delete { key } | OpRequest::Swap { key, .. }, _) => {
+                self.seen[number(key)] = None
+            }
             _ => {}
         }
     }

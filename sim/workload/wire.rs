@@ -6,20 +6,20 @@ use norn_proto::etcdserverpb as pb;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use prost::Message;
 
-use crate::tracing::history::{Answer, Ask, Outcome};
-use crate::tracing::span::Span;
+use crate::tracing::history::{OpRequest, OpResponse, Outcome};
+use crate::tracing::watch_history::WatchHistory;
 
 pub fn put(key: &Bytes, value: &Bytes, lease: i64) -> pb::PutRequest {
     pb::PutRequest { key: key.clone(), value: value.clone(), lease, ..Default::default() }
 }
 
 /// Compares that a key was last modified at this revision, or does not exist if it is 0.
-pub fn unmodified(key: &Bytes, revision: i64) -> pb::Compare {
-    equals(key, TargetUnion::ModRevision(revision))
+pub fn compare_mod_revision(key: &Bytes, revision: i64) -> pb::Compare {
+    compare_equal(key, TargetUnion::ModRevision(revision))
 }
 
 /// Compares that a property of a key has this value.
-pub fn equals(key: &Bytes, union: TargetUnion) -> pb::Compare {
+pub fn compare_equal(key: &Bytes, union: TargetUnion) -> pb::Compare {
     let target = match union {
         TargetUnion::Version(_) => CompareTarget::Version,
         TargetUnion::CreateRevision(_) => CompareTarget::Create,
@@ -49,7 +49,7 @@ pub fn txn(
 
 /// A request that creates a watch with ID `watch_id` on its stream. 0 lets the server choose the
 /// ID.
-pub fn watch(span: &Span, progress_notify: bool, watch_id: i64, fragment: bool) -> Bytes {
+pub fn watch(span: &WatchHistory, progress_notify: bool, watch_id: i64, fragment: bool) -> Bytes {
     use pb::watch_create_request::FilterType;
     let all = Bytes::from_static(&[0]);
     let filters =
@@ -81,20 +81,22 @@ pub fn watch_progress() -> Bytes {
     pb::WatchRequest { request_union: Some(request) }.encode_to_vec().into()
 }
 
-pub fn encode(ask: &Ask) -> (Method, Bytes) {
-    let (method, body) = match ask {
-        Ask::Put { key, value, lease } => (Method::Put, put(key, value, *lease).encode_to_vec()),
-        Ask::Get { key, serializable } => {
+pub fn encode(request: &OpRequest) -> (Method, Bytes) {
+    let (method, body) = match request {
+        OpRequest::Put { key, value, lease } => {
+            (Method::Put, put(key, value, *lease).encode_to_vec())
+        }
+        OpRequest::Get { key, serializable } => {
             let serializable = *serializable;
             let r = pb::RangeRequest { key: key.clone(), serializable, ..Default::default() };
             (Method::Range, r.encode_to_vec())
         }
-        Ask::Delete { key } => {
+        OpRequest::Delete { key } => {
             let r = pb::DeleteRangeRequest { key: key.clone(), ..Default::default() };
             (Method::DeleteRange, r.encode_to_vec())
         }
-        Ask::Swap { key, expect, value } => (Method::Txn, swap(key, expect, value)),
-        Ask::Range { revision, serializable } => {
+        OpRequest::Swap { key, expect, value } => (Method::Txn, encode_swap(key, expect, value)),
+        OpRequest::Range { revision, serializable } => {
             let r = pb::RangeRequest {
                 key: Bytes::from_static(&[0]),
                 range_end: Bytes::from_static(&[0]),
@@ -104,20 +106,20 @@ pub fn encode(ask: &Ask) -> (Method, Bytes) {
             };
             (Method::Range, r.encode_to_vec())
         }
-        Ask::Query(r) => (Method::Range, r.encode_to_vec()),
-        Ask::Write(r) => (Method::Put, r.encode_to_vec()),
-        Ask::Txn(r) => (Method::Txn, r.encode_to_vec()),
-        Ask::DeleteRange(r) => (Method::DeleteRange, r.encode_to_vec()),
-        Ask::Grant { id, ttl } => {
+        OpRequest::Query(r) => (Method::Range, r.encode_to_vec()),
+        OpRequest::Write(r) => (Method::Put, r.encode_to_vec()),
+        OpRequest::Txn(r) => (Method::Txn, r.encode_to_vec()),
+        OpRequest::DeleteRange(r) => (Method::DeleteRange, r.encode_to_vec()),
+        OpRequest::Grant { id, ttl } => {
             (Method::LeaseGrant, pb::LeaseGrantRequest { id: *id, ttl: *ttl }.encode_to_vec())
         }
-        Ask::KeepAlive { id } => {
+        OpRequest::KeepAlive { id } => {
             (Method::LeaseKeepAlive, pb::LeaseKeepAliveRequest { id: *id }.encode_to_vec())
         }
-        Ask::Revoke { id } => {
+        OpRequest::Revoke { id } => {
             (Method::LeaseRevoke, pb::LeaseRevokeRequest { id: *id }.encode_to_vec())
         }
-        Ask::Compact { revision } => {
+        OpRequest::Compact { revision } => {
             let r = pb::CompactionRequest { revision: *revision, physical: false };
             (Method::Compact, r.encode_to_vec())
         }
@@ -125,18 +127,18 @@ pub fn encode(ask: &Ask) -> (Method, Bytes) {
     (method, body.into())
 }
 
-fn swap(key: &Bytes, expect: &Option<Bytes>, value: &Bytes) -> Vec<u8> {
+fn encode_swap(key: &Bytes, expect: &Option<Bytes>, value: &Bytes) -> Vec<u8> {
     let union = match expect {
         Some(value) => TargetUnion::Value(value.clone()),
         None => TargetUnion::Version(0),
     };
     let put = pb::request_op::Request::RequestPut(put(key, value, 0));
-    txn(vec![equals(key, union)], vec![put], vec![]).encode_to_vec()
+    txn(vec![compare_equal(key, union)], vec![put], vec![]).encode_to_vec()
 }
 
-pub fn outcome(ask: &Ask, result: Result<Bytes, Error>) -> Outcome {
+pub fn decode_outcome(request: &OpRequest, result: Result<Bytes, Error>) -> Outcome {
     match result {
-        Ok(body) => answer(ask, body),
+        Ok(body) => decode_response(request, body),
         // Only these errors come from the apply step. After any other error, the write may still
         // take effect.
         Err(
@@ -151,58 +153,62 @@ pub fn outcome(ask: &Ask, result: Result<Bytes, Error>) -> Outcome {
     }
 }
 
-fn answer(ask: &Ask, body: Bytes) -> Outcome {
+fn decode_response(request: &OpRequest, body: Bytes) -> Outcome {
     fn read<M: Message + Default>(body: Bytes) -> M {
         M::decode(body).expect("a node's reply has the expected message type")
     }
-    let (header, answer) = match ask {
-        Ask::Put { .. } => (read::<pb::PutResponse>(body).header, Answer::Done),
-        Ask::Get { .. } | Ask::Range { .. } => {
+    let (header, response) = match request {
+        OpRequest::Put { .. } => (read::<pb::PutResponse>(body).header, OpResponse::Done),
+        OpRequest::Get { .. } | OpRequest::Range { .. } => {
             let r = read::<pb::RangeResponse>(body);
-            (r.header, Answer::Found(r.kvs))
+            (r.header, OpResponse::Found(r.kvs))
         }
-        Ask::Delete { .. } => {
+        OpRequest::Delete { .. } => {
             let r = read::<pb::DeleteRangeResponse>(body);
-            (r.header, Answer::Deleted(r.deleted))
+            (r.header, OpResponse::Deleted(r.deleted))
         }
-        Ask::Swap { .. } => {
+        OpRequest::Swap { .. } => {
             let r = read::<pb::TxnResponse>(body);
-            (r.header, Answer::Swapped(r.succeeded))
+            (r.header, OpResponse::Swapped(r.succeeded))
         }
-        Ask::Query(_) => {
+        OpRequest::Query(_) => {
             let mut r = read::<pb::RangeResponse>(body);
-            (r.header.take(), Answer::Listed(r))
+            (r.header.take(), OpResponse::Listed(r))
         }
-        Ask::Txn(_) => {
+        OpRequest::Txn(_) => {
             let mut r = read::<pb::TxnResponse>(body);
             let header = r.header.take();
-            behead(&mut r);
-            (header, Answer::Txn(r))
+            strip_headers(&mut r);
+            (header, OpResponse::Txn(r))
         }
-        Ask::Write(_) => {
+        OpRequest::Write(_) => {
             let mut r = read::<pb::PutResponse>(body);
-            (r.header.take(), Answer::Written(r))
+            (r.header.take(), OpResponse::Written(r))
         }
-        Ask::DeleteRange(_) => {
+        OpRequest::DeleteRange(_) => {
             let mut r = read::<pb::DeleteRangeResponse>(body);
-            (r.header.take(), Answer::Gone(r))
+            (r.header.take(), OpResponse::Gone(r))
         }
-        Ask::Grant { .. } => {
+        OpRequest::Grant { .. } => {
             let r = read::<pb::LeaseGrantResponse>(body);
-            (r.header, Answer::Ttl(r.ttl))
+            (r.header, OpResponse::Ttl(r.ttl))
         }
-        Ask::KeepAlive { .. } => {
+        OpRequest::KeepAlive { .. } => {
             let r = read::<pb::LeaseKeepAliveResponse>(body);
-            (r.header, Answer::Ttl(r.ttl))
+            (r.header, OpResponse::Ttl(r.ttl))
         }
-        Ask::Revoke { .. } => (read::<pb::LeaseRevokeResponse>(body).header, Answer::Done),
-        Ask::Compact { .. } => (read::<pb::CompactionResponse>(body).header, Answer::Done),
+        OpRequest::Revoke { .. } => {
+            (read::<pb::LeaseRevokeResponse>(body).header, OpResponse::Done)
+        }
+        OpRequest::Compact { .. } => {
+            (read::<pb::CompactionResponse>(body).header, OpResponse::Done)
+        }
     };
-    Outcome::Ok { revision: header.unwrap_or_default().revision, answer }
+    Outcome::Ok { revision: header.unwrap_or_default().revision, answer: response }
 }
 
 /// Removes the headers inside a transaction's response. `norn-diff` compares those with etcd's.
-fn behead(r: &mut pb::TxnResponse) {
+fn strip_headers(r: &mut pb::TxnResponse) {
     use pb::response_op::Response;
     r.header = None;
     for op in &mut r.responses {
@@ -210,7 +216,7 @@ fn behead(r: &mut pb::TxnResponse) {
             Some(Response::ResponseRange(r)) => r.header = None,
             Some(Response::ResponsePut(r)) => r.header = None,
             Some(Response::ResponseDeleteRange(r)) => r.header = None,
-            Some(Response::ResponseTxn(r)) => behead(r),
+            Some(Response::ResponseTxn(r)) => strip_headers(r),
             None => {}
         }
     }

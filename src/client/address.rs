@@ -6,7 +6,7 @@ use crate::error::Error;
 
 /// The transport address of an endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum DialTarget {
     /// `host:port`. The host is a name or an IP address.
     Tcp(String),
     /// The path of a Unix domain socket.
@@ -18,7 +18,7 @@ pub enum Place {
 pub(crate) struct Address {
     /// The endpoint as the user wrote it, for messages.
     pub text: String,
-    pub place: Place,
+    pub target: DialTarget,
     /// `None`: the endpoint has no scheme. TLS is used if the client has TLS options.
     pub wants_tls: Option<bool>,
 }
@@ -37,15 +37,16 @@ impl Address {
             _ => (false, None),
         };
         let rest = rest.trim_end_matches('/');
-        let place = if is_unix { Place::Unix(rest.into()) } else { Place::Tcp(rest.to_owned()) };
-        Address { text: text.to_owned(), place, wants_tls }
+        let place =
+            if is_unix { DialTarget::Unix(rest.into()) } else { DialTarget::Tcp(rest.to_owned()) };
+        Address { text: text.to_owned(), target: place, wants_tls }
     }
 
     /// Host and port for the header `:authority`.
     pub fn authority(&self) -> &str {
-        match &self.place {
-            Place::Tcp(address) => address,
-            Place::Unix(_) => "localhost",
+        match &self.target {
+            DialTarget::Tcp(address) => address,
+            DialTarget::Unix(_) => "localhost",
         }
     }
 
@@ -72,9 +73,9 @@ impl Endpoints {
     ///
     /// # Errors
     /// No DNS server responds, or the domain has neither record.
-    pub async fn of_domain(domain: &str) -> Result<Endpoints, Error> {
+    pub async fn discover_srv(domain: &str) -> Result<Endpoints, Error> {
         let domain = domain.to_owned();
-        let found = tokio::task::spawn_blocking(move || of_domain("", &domain)).await;
+        let found = tokio::task::spawn_blocking(move || discover_srv_blocking("", &domain)).await;
         let found = found.map_err(|error| Error::Setup(error.to_string()))?;
         found.map_err(Error::Setup)
     }
@@ -84,7 +85,7 @@ impl Endpoints {
 ///
 /// # Errors
 /// No DNS server responds, or the domain has neither record. The message matches Go's resolver.
-pub fn of_domain(suffix: &str, domain: &str) -> Result<Endpoints, String> {
+pub fn discover_srv_blocking(suffix: &str, domain: &str) -> Result<Endpoints, String> {
     let url = |(scheme, target): (&str, norn_dns::Target)| {
         let is_ipv6 = target.host.contains(':');
         let host = if is_ipv6 { format!("[{}]", target.host) } else { target.host };
@@ -130,24 +131,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn endpoints_are_read_as_users_write_them() {
-        let tcp = |text: &str| Place::Tcp(text.into());
+    fn parses_endpoint_schemes() {
+        let tcp = |text: &str| DialTarget::Tcp(text.into());
         let cases = [
             ("localhost:2379", tcp("localhost:2379"), None, "localhost"),
             ("http://a:1/", tcp("a:1"), Some(false), "a"),
             ("https://[::1]:2379", tcp("[::1]:2379"), Some(true), "::1"),
-            ("unix:/run/etcd", Place::Unix("/run/etcd".into()), Some(false), "localhost"),
-            ("unixs:///run/etcd", Place::Unix("/run/etcd".into()), Some(true), "localhost"),
+            ("unix:/run/etcd", DialTarget::Unix("/run/etcd".into()), Some(false), "localhost"),
+            ("unixs:///run/etcd", DialTarget::Unix("/run/etcd".into()), Some(true), "localhost"),
         ];
         for (text, place, wants_tls, host) in cases {
             let address = Address::parse(text);
-            assert_eq!((&address.place, address.wants_tls), (&place, wants_tls), "{text}");
+            assert_eq!((&address.target, address.wants_tls), (&place, wants_tls), "{text}");
             assert_eq!(address.host(), host, "{text}");
         }
     }
 
     #[test]
-    fn several_endpoints_are_one_text_or_many() {
+    fn endpoints_convert_from_string_or_list() {
         let wanted = Endpoints(vec!["a:1".into(), "b:2".into()]);
         assert_eq!(Endpoints::from("a:1, b:2,"), wanted);
         assert_eq!(Endpoints::from(["a:1", "b:2"]), wanted);

@@ -11,57 +11,65 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use prost::Message;
 use tokio::select;
 
-use crate::client::{Client, Core};
-use crate::connection::{Connection, Exchange, Length};
-use crate::error::{Error, Failure, Fate};
-use crate::frames::framed;
-use crate::method::{AUTHENTICATE, LEASE_KEEP_ALIVE, Method, Repeat, WATCH};
+use crate::client::{Client, ClientInner};
+use crate::connection::{CallKind, Connection, RpcStream};
+use crate::error::{AttemptError, AttemptOutcome, Error};
+use crate::frames::encode_frame;
+use crate::method::{AUTHENTICATE, Idempotency, LEASE_KEEP_ALIVE, Method, WATCH};
 use crate::status::{Code, Status};
 
 /// Exponential backoff between rounds over all endpoints. The cap is below the second that an
 /// election takes.
-const FIRST_PAUSE: Duration = Duration::from_millis(25);
-const LONGEST_PAUSE: Duration = Duration::from_millis(400);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(25);
+const MAX_BACKOFF: Duration = Duration::from_millis(400);
 /// Maximum number of auth tokens fetched for one call. Every change to users or roles invalidates
 /// all tokens.
-const TOKENS_MAX: usize = 100;
+const TOKEN_REFRESHES_MAX: usize = 100;
 
 /// A stream that has received its first response.
-pub(crate) struct Opened {
-    pub exchange: Exchange,
+pub(crate) struct OpenedStream {
+    pub exchange: RpcStream,
     pub first: Bytes,
     pub connection: Arc<Connection>,
 }
 
 /// A request, encoded and ready to send.
-pub(crate) struct Question {
+pub(crate) struct EncodedRequest {
     pub path: PathAndQuery,
     /// Headers in addition to the client's default headers.
     pub headers: HeaderMap,
-    pub repeat: Repeat,
+    pub idempotency: Idempotency,
     pub needs_leader: bool,
-    pub length: Length,
+    pub kind: CallKind,
     /// Whether this message ends the request stream.
-    pub is_whole: bool,
+    pub end_stream: bool,
     pub framed: Bytes,
 }
 
-impl Question {
+impl EncodedRequest {
     /// # Errors
     /// The message is too long.
     pub fn new<Q: Message, R>(
         method: &Method<Q, R>,
-        length: Length,
+        length: CallKind,
         message: &Q,
         bytes_max: usize,
-    ) -> Result<Question, Error> {
-        let Method { path, repeat, needs_leader, .. } = *method;
-        let framed = framed(message, bytes_max).map_err(Error::Refused)?;
+    ) -> Result<EncodedRequest, Error> {
+        let Method { path, idempotency: repeat, needs_leader, .. } = *method;
+        let framed = encode_frame(message, bytes_max).map_err(Error::Refused)?;
         // Keep a keep-alive stream open until its response arrives: some servers do not respond on
         // a half-closed stream.
         let is_whole = path != WATCH.path && path != LEASE_KEEP_ALIVE.path;
         let (path, headers) = (PathAndQuery::from_static(path), HeaderMap::new());
-        Ok(Question { path, headers, repeat, needs_leader, length, is_whole, framed })
+        Ok(EncodedRequest {
+            path,
+            headers,
+            idempotency: repeat,
+            needs_leader,
+            kind: length,
+            end_stream: is_whole,
+            framed,
+        })
     }
 }
 
@@ -83,11 +91,12 @@ impl Client {
     pub async fn call<Q: Message, R: Message + Default>(
         &self,
         method: &Method<Q, R>,
-        question: &Q,
+        request: &Q,
     ) -> Result<R, Error> {
-        let question = Question::new(method, Length::Call, question, self.core.send_bytes_max)?;
-        let answer = self.answer(&question, self.limit).await?;
-        decoded(answer)
+        let request =
+            EncodedRequest::new(method, CallKind::Unary, request, self.inner.send_bytes_max)?;
+        let response = self.unary(&request, self.timeout).await?;
+        decode_response(response)
     }
 
     /// Starts a server-streaming RPC and waits for its first response.
@@ -108,161 +117,162 @@ impl Client {
     pub async fn stream<Q: Message, R: Message + Default>(
         &self,
         method: &Method<Q, R>,
-        question: &Q,
-    ) -> Result<Answers<R>, Error> {
-        let question = Question::new(method, Length::Stream, question, self.core.send_bytes_max)?;
-        let Opened { exchange, first, .. } =
-            self.open(&question, self.limit, &mut Tries::new(question.repeat)).await?;
-        Ok(Answers { exchange, first: Some(first), answers: PhantomData })
+        request: &Q,
+    ) -> Result<ResponseStream<R>, Error> {
+        let request =
+            EncodedRequest::new(method, CallKind::Stream, request, self.inner.send_bytes_max)?;
+        let OpenedStream { exchange, first, .. } =
+            self.open(&request, self.timeout, &mut RetryState::new(request.idempotency)).await?;
+        Ok(ResponseStream { exchange, first: Some(first), response_type: PhantomData })
     }
 
     /// Fetches an auth token now, if the client has credentials. Otherwise the first call does so.
     ///
     /// # Errors
     /// The credentials are wrong, or the timeout expires.
-    pub async fn sign_in(&self) -> Result<(), Error> {
-        if self.core.tokens.credentials.is_none() {
+    pub async fn authenticate(&self) -> Result<(), Error> {
+        if self.inner.tokens.credentials.is_none() {
             return Ok(());
         }
-        let mut tries = Tries::new(Repeat::Read);
-        let Some(limit) = self.limit else { return tries.sign_in(&self.core).await };
+        let mut retry = RetryState::new(Idempotency::Read);
+        let Some(timeout) = self.timeout else { return retry.authenticate(&self.inner).await };
         let in_time = select! {
             biased;
-            signed_in = tries.sign_in(&self.core) => Some(signed_in),
-            () = self.world().sleep(limit) => None,
+            signed_in = retry.authenticate(&self.inner) => Some(signed_in),
+            () = self.runtime().sleep(timeout) => None,
         };
-        in_time.unwrap_or_else(|| Err(tries.timed_out()))
+        in_time.unwrap_or_else(|| Err(retry.timed_out()))
     }
 
     /// Makes a unary call and returns the encoded response. The timeout covers all attempts.
-    pub(crate) async fn answer(
+    pub(crate) async fn unary(
         &self,
-        question: &Question,
-        limit: Option<Duration>,
+        request: &EncodedRequest,
+        timeout: Option<Duration>,
     ) -> Result<Bytes, Error> {
-        let mut tries = Tries::new(question.repeat);
-        let opened = within(self, limit, &mut tries, question).await?;
+        let mut retry = RetryState::new(request.idempotency);
+        let opened = run_with_timeout(self, timeout, &mut retry, request).await?;
         Ok(opened.first)
     }
 
     /// Opens a stream: sends the first request and waits for the first response.
     pub(crate) async fn open(
         &self,
-        question: &Question,
-        limit: Option<Duration>,
-        tries: &mut Tries,
-    ) -> Result<Opened, Error> {
-        within(self, limit, tries, question).await
+        request: &EncodedRequest,
+        timeout: Option<Duration>,
+        retry: &mut RetryState,
+    ) -> Result<OpenedStream, Error> {
+        run_with_timeout(self, timeout, retry, request).await
     }
 }
 
 /// The responses of a server-streaming RPC. Dropping it cancels the RPC.
-pub struct Answers<R> {
-    exchange: Exchange,
+pub struct ResponseStream<R> {
+    exchange: RpcStream,
     first: Option<Bytes>,
-    answers: PhantomData<fn() -> R>,
+    response_type: PhantomData<fn() -> R>,
 }
 
-impl<R: Message + Default> Answers<R> {
+impl<R: Message + Default> ResponseStream<R> {
     /// Returns the next response, or `None` at the end of the stream.
     ///
     /// # Errors
     /// The stream broke, or the server ended it with an error.
     pub async fn next(&mut self) -> Result<Option<R>, Error> {
-        let answer = match self.first.take() {
+        let response = match self.first.take() {
             Some(first) => Some(first),
             None => self.exchange.next().await?,
         };
-        answer.map(decoded).transpose()
+        response.map(decode_response).transpose()
     }
 }
 
-fn decoded<R: Message + Default>(answer: Bytes) -> Result<R, Error> {
-    R::decode(answer).map_err(|error| {
+fn decode_response<R: Message + Default>(response: Bytes) -> Result<R, Error> {
+    R::decode(response).map_err(|error| {
         let text = format!("cannot decode the response: {error}");
         Error::Unanswered(Status::new(Code::Internal, text))
     })
 }
 
-async fn within(
+async fn run_with_timeout(
     client: &Client,
-    limit: Option<Duration>,
-    tries: &mut Tries,
-    question: &Question,
-) -> Result<Opened, Error> {
-    let core = &*client.core;
-    let world = &core.pool.dialler.world;
-    tries.retry_timeout = client.retry_timeout;
-    let Some(limit) = limit else { return tries.run(core, question, None).await };
-    let until = world.now().saturating_add(limit);
+    timeout: Option<Duration>,
+    retry: &mut RetryState,
+    request: &EncodedRequest,
+) -> Result<OpenedStream, Error> {
+    let core = &*client.inner;
+    let world = &core.pool.dialer.runtime;
+    retry.retry_timeout = client.retry_timeout;
+    let Some(timeout) = timeout else { return retry.run(core, request, None).await };
+    let deadline = world.now().saturating_add(timeout);
     let in_time = select! {
         biased;
-        opened = tries.run(core, question, Some(until)) => Some(opened),
-        () = world.sleep(limit) => None,
+        opened = retry.run(core, request, Some(deadline)) => Some(opened),
+        () = world.sleep(timeout) => None,
     };
     in_time.unwrap_or_else(|| {
         // The member may be partitioned or overloaded.
-        if let Some(connection) = &tries.connection {
-            core.pool.leave(connection);
+        if let Some(connection) = &retry.connection {
+            core.pool.abandon(connection);
         }
-        Err(tries.timed_out())
+        Err(retry.timed_out())
     })
 }
 
 /// The retry state of one call.
-pub(crate) struct Tries {
-    repeat: Repeat,
+pub(crate) struct RetryState {
+    idempotency: Idempotency,
     /// Time of the first attempt that could not be sent.
-    began: Option<Duration>,
+    first_unsent: Option<Duration>,
     /// Time of the first failed attempt, and for how long after it the call is retried.
     first_failure: Option<Duration>,
     retry_timeout: Option<Duration>,
-    count: u32,
-    tokens: usize,
+    attempts: u32,
+    token_refreshes: usize,
     /// Whether an earlier attempt may have taken effect.
-    is_doubtful: bool,
-    last: Option<Status>,
+    is_indeterminate: bool,
+    last_status: Option<Status>,
     /// Token of the last attempt.
     token: Option<HeaderValue>,
     /// Connection of the attempt in flight.
     connection: Option<Arc<Connection>>,
     /// Whether the call fails when no member has a leader, instead of waiting for one.
-    pub ends_without_leader: bool,
+    pub fail_without_leader: bool,
 }
 
-impl Tries {
-    pub fn new(repeat: Repeat) -> Tries {
-        Tries {
-            repeat,
-            began: None,
+impl RetryState {
+    pub fn new(repeat: Idempotency) -> RetryState {
+        RetryState {
+            idempotency: repeat,
+            first_unsent: None,
             first_failure: None,
             retry_timeout: None,
-            count: 0,
-            tokens: 0,
-            is_doubtful: false,
-            last: None,
+            attempts: 0,
+            token_refreshes: 0,
+            is_indeterminate: false,
+            last_status: None,
             token: None,
             connection: None,
-            ends_without_leader: false,
+            fail_without_leader: false,
         }
     }
 
     pub async fn run(
         &mut self,
-        core: &Core,
-        question: &Question,
-        until: Option<Duration>,
-    ) -> Result<Opened, Error> {
+        core: &ClientInner,
+        request: &EncodedRequest,
+        deadline: Option<Duration>,
+    ) -> Result<OpenedStream, Error> {
         loop {
-            let failure = match self.attempt(core, question, until).await {
+            let failure = match self.attempt(core, request, deadline).await {
                 Ok(opened) => return Ok(opened),
                 Err(failure) => failure,
             };
-            self.failed(core, question.path.as_str(), failure).await?;
+            self.on_failure(core, request.path.as_str(), failure).await?;
         }
     }
 
-    async fn sign_in(&mut self, core: &Core) -> Result<(), Error> {
+    async fn authenticate(&mut self, core: &ClientInner) -> Result<(), Error> {
         loop {
             let failure = match core.pool.connection().await {
                 Err(failure) => failure,
@@ -270,72 +280,76 @@ impl Tries {
                     Ok(_) => return Ok(()),
                     Err(failure) => {
                         if failure.status.code == Code::Unavailable {
-                            core.pool.leave(&connection);
+                            core.pool.abandon(&connection);
                         }
                         failure
                     }
                 },
             };
-            self.failed(core, AUTHENTICATE.path, failure).await?;
+            self.on_failure(core, AUTHENTICATE.path, failure).await?;
         }
     }
 
     async fn attempt(
         &mut self,
-        core: &Core,
-        question: &Question,
-        until: Option<Duration>,
-    ) -> Result<Opened, Failure> {
+        core: &ClientInner,
+        request: &EncodedRequest,
+        deadline: Option<Duration>,
+    ) -> Result<OpenedStream, AttemptError> {
         let connection = core.pool.connection().await?;
-        let result = self.on(core, &connection, question, until).await;
-        let is_well = match &result {
+        let result = self.attempt_on(core, &connection, request, deadline).await;
+        let is_healthy = match &result {
             Ok(_) => true,
             Err(failure) => {
-                failure.fate == Fate::Answered
+                failure.outcome == AttemptOutcome::Responded
                     && failure.status.code != Code::Unavailable
                     && !failure.is_learner()
             }
         };
-        if !is_well {
-            core.pool.leave(&connection);
+        if !is_healthy {
+            core.pool.abandon(&connection);
         }
         result
     }
 
-    async fn on(
+    async fn attempt_on(
         &mut self,
-        core: &Core,
+        core: &ClientInner,
         connection: &Arc<Connection>,
-        question: &Question,
-        until: Option<Duration>,
-    ) -> Result<Opened, Failure> {
+        request: &EncodedRequest,
+        deadline: Option<Duration>,
+    ) -> Result<OpenedStream, AttemptError> {
         self.token = core.token(connection).await?;
-        let left = until.map(|until| until.saturating_sub(core.pool.dialler.world.now()));
-        let mut headers = core.headers(self.token.as_ref(), question.needs_leader, left);
-        for name in question.headers.keys() {
+        let left = deadline.map(|deadline| deadline.saturating_sub(core.pool.dialer.runtime.now()));
+        let mut headers = core.headers(self.token.as_ref(), request.needs_leader, left);
+        for name in request.headers.keys() {
             headers.remove(name);
         }
         // A forwarded call carries another client's headers, which may overflow the header map.
-        for (name, value) in &question.headers {
+        for (name, value) in &request.headers {
             headers.try_append(name, value.clone()).map_err(|_| {
-                Failure::answered(Status::new(Code::ResourceExhausted, "too many header names"))
+                AttemptError::responded(Status::new(
+                    Code::ResourceExhausted,
+                    "too many header names",
+                ))
             })?;
         }
-        let may_leave = question.repeat != Repeat::Never && core.pool.addresses.len() > 1;
+        let may_fail_over =
+            request.idempotency != Idempotency::Never && core.pool.addresses.len() > 1;
         self.connection = Some(Arc::clone(connection));
-        let exchange = exchange(core, connection, question, headers);
-        let result = if may_leave {
+        let exchange = send_request(core, connection, request, headers);
+        let result = if may_fail_over {
             select! {
                 biased;
                 result = exchange => result,
-                () = connection.pulse.silence() => Err(Failure::lost("the member is not responding")),
+                () = connection.keepalive.wait_unresponsive() => Err(AttemptError::lost("the member is not responding")),
             }
         } else {
             exchange.await
         };
         self.connection = None;
         let (exchange, first) = result?;
-        Ok(Opened { exchange, first, connection: Arc::clone(connection) })
+        Ok(OpenedStream { exchange, first, connection: Arc::clone(connection) })
     }
 
     /// Decides whether to retry a failed attempt, and backs off after each round over the
@@ -343,68 +357,79 @@ impl Tries {
     ///
     /// # Errors
     /// The call must not be retried.
-    pub async fn failed(&mut self, core: &Core, path: &str, failure: Failure) -> Result<(), Error> {
+    pub async fn on_failure(
+        &mut self,
+        core: &ClientInner,
+        path: &str,
+        failure: AttemptError,
+    ) -> Result<(), Error> {
         tracing::warn!(
             target: "norn_client",
             method = path,
-            attempt = self.count,
+            attempt = self.attempts,
             error = %failure.status,
             "attempt failed"
         );
-        self.count += 1;
-        let is_certain = failure.is_certain();
-        self.is_doubtful |= !is_certain && self.repeat != Repeat::Read;
+        self.attempts += 1;
+        let is_certain = failure.had_no_effect();
+        self.is_indeterminate |= !is_certain && self.idempotency != Idempotency::Read;
         let members = core.pool.addresses.len() as u32;
-        if failure.wants_token(core.tokens.credentials.is_some()) {
-            core.tokens.forget(self.token.as_ref());
-            self.tokens += 1;
-            return if self.tokens < TOKENS_MAX { Ok(()) } else { Err(self.error(failure)) };
+        if failure.needs_new_token(core.tokens.credentials.is_some()) {
+            core.tokens.invalidate(self.token.as_ref());
+            self.token_refreshes += 1;
+            return if self.token_refreshes < TOKEN_REFRESHES_MAX {
+                Ok(())
+            } else {
+                Err(self.error(failure))
+            };
         }
-        let is_passing = match failure.fate {
-            _ if failure.is_leaderless() && self.ends_without_leader => self.count < members,
-            Fate::Untouched => {
-                let now = core.pool.dialler.world.now();
-                let began = *self.began.get_or_insert(now);
-                core.options.reach.is_none_or(|reach| now.saturating_sub(began) < reach)
+        let is_retryable = match failure.outcome {
+            _ if failure.is_leaderless() && self.fail_without_leader => self.attempts < members,
+            AttemptOutcome::NotSent => {
+                let now = core.pool.dialer.runtime.now();
+                let began = *self.first_unsent.get_or_insert(now);
+                core.options
+                    .wait_for_ready_timeout
+                    .is_none_or(|reach| now.saturating_sub(began) < reach)
             }
             // The other members may be down now and accept the call later.
             _ if failure.is_learner() => members > 1,
             _ => {
                 use Code::{Canceled, DeadlineExceeded, Unavailable};
                 let code = failure.status.code;
-                let may_pass = matches!(code, Unavailable | Canceled | DeadlineExceeded);
-                let is_harmless = self.repeat != Repeat::Never;
-                may_pass && (is_certain || is_harmless)
+                let is_transient = matches!(code, Unavailable | Canceled | DeadlineExceeded);
+                let is_idempotent = self.idempotency != Idempotency::Never;
+                is_transient && (is_certain || is_idempotent)
             }
         };
-        if !is_passing || self.has_retried_too_long(core) {
+        if !is_retryable || self.has_retried_too_long(core) {
             return Err(self.error(failure));
         }
-        self.last = Some(failure.status);
-        if self.count.is_multiple_of(members) {
-            let rounds = (self.count / members - 1).min(10);
-            let pause = FIRST_PAUSE.saturating_mul(1 << rounds).min(LONGEST_PAUSE);
-            core.pool.dialler.world.sleep(pause).await;
+        self.last_status = Some(failure.status);
+        if self.attempts.is_multiple_of(members) {
+            let rounds = (self.attempts / members - 1).min(10);
+            let backoff = INITIAL_BACKOFF.saturating_mul(1 << rounds).min(MAX_BACKOFF);
+            core.pool.dialer.runtime.sleep(backoff).await;
         }
         Ok(())
     }
 
-    fn has_retried_too_long(&mut self, core: &Core) -> bool {
+    fn has_retried_too_long(&mut self, core: &ClientInner) -> bool {
         let Some(timeout) = self.retry_timeout else { return false };
-        let now = core.pool.dialler.world.now();
+        let now = core.pool.dialer.runtime.now();
         now.saturating_sub(*self.first_failure.get_or_insert(now)) >= timeout
     }
 
-    fn error(&self, failure: Failure) -> Error {
-        if self.is_doubtful { Error::Unanswered(failure.status) } else { failure.into() }
+    fn error(&self, failure: AttemptError) -> Error {
+        if self.is_indeterminate { Error::Unanswered(failure.status) } else { failure.into() }
     }
 
     fn timed_out(&self) -> Error {
-        let cause = self.last.as_ref().map_or("", |status| &status.message);
+        let cause = self.last_status.as_ref().map_or("", |status| &status.message);
         let separator = if cause.is_empty() { "" } else { ", last: " };
         let text = format!("context deadline exceeded{separator}{cause}");
         let status = Status::new(Code::DeadlineExceeded, text);
-        if self.connection.is_some() || self.is_doubtful {
+        if self.connection.is_some() || self.is_indeterminate {
             Error::Unanswered(status)
         } else {
             Error::NotSent(status)
@@ -412,26 +437,26 @@ impl Tries {
     }
 }
 
-async fn exchange(
-    core: &Core,
+async fn send_request(
+    core: &ClientInner,
     connection: &Connection,
-    question: &Question,
+    request: &EncodedRequest,
     headers: HeaderMap,
-) -> Result<(Exchange, Bytes), Failure> {
-    let Question { length, is_whole, .. } = *question;
-    let path = question.path.clone();
-    let mut exchange = connection.call(path, headers, length, core.answer_bytes_max).await?;
-    exchange.say(question.framed.clone(), is_whole)?;
+) -> Result<(RpcStream, Bytes), AttemptError> {
+    let EncodedRequest { kind: length, end_stream: is_whole, .. } = *request;
+    let path = request.path.clone();
+    let mut exchange = connection.call(path, headers, length, core.response_bytes_max).await?;
+    exchange.send(request.framed.clone(), is_whole)?;
     let no_answer = || {
-        Failure::answered(Status::new(
+        AttemptError::responded(Status::new(
             Code::Internal,
             "the server ended the call without a response",
         ))
     };
     let first = exchange.next().await?.ok_or_else(no_answer)?;
-    if length == Length::Call {
+    if length == CallKind::Unary {
         if !is_whole {
-            exchange.say(Bytes::new(), true)?;
+            exchange.send(Bytes::new(), true)?;
         }
         // The status follows the response.
         exchange.next().await?;
@@ -439,8 +464,8 @@ async fn exchange(
     Ok((exchange, first))
 }
 
-impl Core {
-    async fn token(&self, connection: &Connection) -> Result<Option<HeaderValue>, Failure> {
+impl ClientInner {
+    async fn token(&self, connection: &Connection) -> Result<Option<HeaderValue>, AttemptError> {
         let fetch =
             async |name: &str, password: &str| self.authenticate(connection, name, password).await;
         self.tokens.get(fetch).await
@@ -452,22 +477,25 @@ impl Core {
         connection: &Connection,
         name: &str,
         password: &str,
-    ) -> Result<String, Failure> {
+    ) -> Result<String, AttemptError> {
         let message = norn_proto::etcdserverpb::AuthenticateRequest {
             name: name.to_owned(),
             password: password.to_owned(),
         };
-        let question = Question::new(&AUTHENTICATE, Length::Call, &message, self.send_bytes_max)
-            .map_err(|_| Failure::untouched("the password is too long"))?;
+        let request =
+            EncodedRequest::new(&AUTHENTICATE, CallKind::Unary, &message, self.send_bytes_max)
+                .map_err(|_| AttemptError::not_sent("the password is too long"))?;
         let headers = self.headers(None, true, None);
-        let answer = exchange(self, connection, &question, headers).await;
+        let response = send_request(self, connection, &request, headers).await;
         // The call that needs the token has not been sent, so it cannot have taken effect.
-        let (_, answer) = answer.map_err(|failure| match failure.fate {
-            Fate::Lost => Failure { fate: Fate::Untouched, ..failure },
+        let (_, response) = response.map_err(|failure| match failure.outcome {
+            AttemptOutcome::Lost => AttemptError { outcome: AttemptOutcome::NotSent, ..failure },
             _ => failure,
         })?;
-        let answer = norn_proto::etcdserverpb::AuthenticateResponse::decode(answer);
-        answer.map(|answer| answer.token).map_err(|error| Failure::untouched(error.to_string()))
+        let response = norn_proto::etcdserverpb::AuthenticateResponse::decode(response);
+        response
+            .map(|response| response.token)
+            .map_err(|error| AttemptError::not_sent(error.to_string()))
     }
 
     fn headers(

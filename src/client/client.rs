@@ -11,15 +11,15 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use crate::address::Endpoints;
 use crate::error::Error;
 use crate::options::Options;
-use crate::pool::Pool;
-use crate::tokens::Tokens;
-use crate::world::{Tokio, World};
+use crate::pool::EndpointPool;
+use crate::runtime::{Runtime, Tokio};
+use crate::tokens::TokenCache;
 
 impl Options {
     /// # Errors
     /// There is no endpoint, a TLS file is unusable, or there is no tokio runtime.
     pub fn client(self) -> Result<Client, Error> {
-        let world = match &self.world {
+        let world = match &self.runtime {
             Some(world) => Arc::clone(world),
             None => {
                 let outside =
@@ -27,28 +27,28 @@ impl Options {
                 Arc::new(Tokio::current().ok_or_else(outside)?)
             }
         };
-        Client::with(self, world)
+        Client::with_runtime(self, world)
     }
 }
 
 /// A client of one cluster. Clones share its connections.
 #[derive(Clone)]
 pub struct Client {
-    pub(crate) core: Arc<Core>,
+    pub(crate) inner: Arc<ClientInner>,
     /// Timeout of a call, covering all attempts. `None`: no timeout.
-    pub(crate) limit: Option<Duration>,
+    pub(crate) timeout: Option<Duration>,
     /// How long a call is retried after its first failed attempt. `None`: only `timeout` ends the
     /// retries.
     pub(crate) retry_timeout: Option<Duration>,
 }
 
-pub(crate) struct Core {
-    pub pool: Pool,
-    pub tokens: Tokens,
+pub(crate) struct ClientInner {
+    pub pool: EndpointPool,
+    pub tokens: TokenCache,
     /// Headers sent with every call.
     pub headers: HeaderMap,
     pub send_bytes_max: usize,
-    pub answer_bytes_max: usize,
+    pub response_bytes_max: usize,
     pub options: Options,
 }
 
@@ -75,10 +75,10 @@ impl Client {
         Options::new(endpoints).client()
     }
 
-    pub(crate) fn with(options: Options, world: Arc<dyn World>) -> Result<Client, Error> {
-        let dialler = options.dialler(world)?;
-        let first = if options.begins_with_first { 0 } else { dialler.world.random() as usize };
-        let pool = Pool::new(dialler, &options.endpoints.0, first)?;
+    pub(crate) fn with_runtime(options: Options, world: Arc<dyn Runtime>) -> Result<Client, Error> {
+        let dialler = options.dialer(world)?;
+        let first = if options.start_with_first { 0 } else { dialler.runtime.random() as usize };
+        let pool = EndpointPool::new(dialler, &options.endpoints.0, first)?;
         let token = options.token.as_ref().map(|token| token.parse()).transpose();
         let token =
             token.map_err(|_| Error::Setup("the token contains invalid characters".to_owned()))?;
@@ -89,20 +89,20 @@ impl Client {
         headers.insert(USER_AGENT, HeaderValue::from_static(agent));
         let version = HeaderName::from_static("client-api-version");
         headers.insert(version, HeaderValue::from_static("3.7"));
-        let core = Core {
+        let core = ClientInner {
             pool,
-            tokens: Tokens::new(options.credentials.clone(), token),
+            tokens: TokenCache::new(options.credentials.clone(), token),
             headers,
             send_bytes_max: options.send_bytes_max,
-            answer_bytes_max: options.answer_bytes_max,
+            response_bytes_max: options.response_bytes_max,
             options,
         };
-        Ok(Client { limit: core.options.limit, retry_timeout: None, core: Arc::new(core) })
+        Ok(Client { timeout: core.options.timeout, retry_timeout: None, inner: Arc::new(core) })
     }
 
     /// The endpoints of this client.
     pub fn endpoints(&self) -> &[String] {
-        &self.core.options.endpoints.0
+        &self.inner.options.endpoints.0
     }
 
     /// Returns a clone with a different timeout, which covers all attempts of a call.
@@ -115,14 +115,14 @@ impl Client {
     /// # Ok(()) });
     /// ```
     #[must_use]
-    pub fn within(&self, limit: Duration) -> Client {
-        Client { limit: Some(limit), retry_timeout: None, ..self.clone() }
+    pub fn with_timeout(&self, timeout: Duration) -> Client {
+        Client { timeout: Some(timeout), retry_timeout: None, ..self.clone() }
     }
 
     /// Returns a clone whose calls have no timeout.
     #[must_use]
-    pub fn patient(&self) -> Client {
-        Client { limit: None, retry_timeout: None, ..self.clone() }
+    pub fn without_timeout(&self) -> Client {
+        Client { timeout: None, retry_timeout: None, ..self.clone() }
     }
 
     /// Returns a clone for long-running requests, such as a snapshot. It waits for the response as
@@ -130,7 +130,7 @@ impl Client {
     /// timeout has passed since the first failed attempt.
     #[must_use]
     pub fn without_response_timeout(&self) -> Client {
-        Client { limit: None, retry_timeout: self.limit.or(self.retry_timeout), ..self.clone() }
+        Client { timeout: None, retry_timeout: self.timeout.or(self.retry_timeout), ..self.clone() }
     }
 
     /// Creates a client with the same options for other endpoints, such as a single member.
@@ -144,19 +144,19 @@ impl Client {
     ///
     /// # Errors
     /// There is no endpoint, or a TLS file is unusable.
-    pub fn at(&self, endpoints: impl Into<Endpoints>) -> Result<Client, Error> {
-        let options = Options { endpoints: endpoints.into(), ..self.core.options.clone() };
-        let client = Client::with(options, Arc::clone(self.world()))?;
-        Ok(Client { limit: self.limit, retry_timeout: self.retry_timeout, ..client })
+    pub fn with_endpoints(&self, endpoints: impl Into<Endpoints>) -> Result<Client, Error> {
+        let options = Options { endpoints: endpoints.into(), ..self.inner.options.clone() };
+        let client = Client::with_runtime(options, Arc::clone(self.runtime()))?;
+        Ok(Client { timeout: self.timeout, retry_timeout: self.retry_timeout, ..client })
     }
 
     /// Sends later calls to the next endpoint, if there is one.
-    pub fn move_on(&self) {
-        self.core.pool.move_on();
+    pub fn switch_endpoint(&self) {
+        self.inner.pool.switch_endpoint();
     }
 
-    pub(crate) fn world(&self) -> &Arc<dyn World> {
-        &self.core.pool.dialler.world
+    pub(crate) fn runtime(&self) -> &Arc<dyn Runtime> {
+        &self.inner.pool.dialer.runtime
     }
 
     /// Sends an HTTP GET, for example for `/metrics` or `/health`, to the first endpoint and
@@ -171,15 +171,15 @@ impl Client {
     /// # Errors
     /// The endpoint is unreachable, or the status is not 200.
     pub async fn http_get(&self, path: &str) -> std::io::Result<String> {
-        let address = &self.core.pool.addresses[0];
-        let mut wire = self.core.pool.dialler.wire(address, &["http/1.1"]).await?;
+        let address = &self.inner.pool.addresses[0];
+        let mut wire = self.inner.pool.dialer.connect_transport(address, &["http/1.1"]).await?;
         // With HTTP/1.0, the server closes the connection after the response.
-        let question = format!("GET {path} HTTP/1.0\r\nHost: {}\r\n\r\n", address.authority());
-        wire.write_all(question.as_bytes()).await?;
-        let mut answer = Vec::new();
-        wire.read_to_end(&mut answer).await?;
-        let answer = String::from_utf8_lossy(&answer);
-        let (head, body) = answer.split_once("\r\n\r\n").unwrap_or_default();
+        let request = format!("GET {path} HTTP/1.0\r\nHost: {}\r\n\r\n", address.authority());
+        wire.write_all(request.as_bytes()).await?;
+        let mut response = Vec::new();
+        wire.read_to_end(&mut response).await?;
+        let response = String::from_utf8_lossy(&response);
+        let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
         let status = head.lines().next().unwrap_or_default();
         if status.split(' ').nth(1) != Some("200") {
             return Err(std::io::Error::other(format!("{path}: {status:?}")));

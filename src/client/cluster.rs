@@ -129,6 +129,6 @@ impl Client {
     pub async fn with_all_members(&self) -> Result<Client, Error> {
         let members = self.members().await?;
         let voting = members.into_iter().filter(|member| !member.is_learner);
-        self.at(voting.flat_map(|member| member.client_urls).collect::<Vec<_>>())
+        self.with_endpoints(voting.flat_map(|member| member.client_urls).collect::<Vec<_>>())
     }
 }

@@ -14,11 +14,11 @@ use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{HeaderMap, Request, StatusCode, Uri, Version};
 use tokio::select;
 
-use crate::error::Failure;
-use crate::frames::Frames;
-use crate::pulse::{Counted, KeepAlive, Pulse};
+use crate::error::AttemptError;
+use crate::frames::FrameDecoder;
+use crate::keepalive::{KeepaliveConfig, KeepaliveState, ReadCountingStream};
+use crate::runtime::{AsyncStream, Runtime};
 use crate::status::{Code, Status};
-use crate::world::{Wire, World};
 
 /// Flow-control windows per stream and per connection. They are large so that big range responses
 /// do not wait for window updates.
@@ -27,7 +27,7 @@ const CONNECTION_WINDOW: u32 = 16 << 20;
 /// `h2`'s limits on unread small frames and on locally reset streams. Its defaults would close the
 /// connection of a slow reader with many watches.
 const SMALL_FRAMES_COST_MAX: usize = 64 << 20;
-const BROKEN_STREAMS_MAX: usize = 1_000_000;
+const RESET_STREAMS_MAX: usize = 1_000_000;
 
 /// The `:scheme` and `:authority` of a connection's requests.
 #[derive(Clone, Debug)]
@@ -39,16 +39,16 @@ pub(crate) struct Origin {
 pub(crate) struct Connection {
     sender: SendRequest<Bytes>,
     origin: Origin,
-    pub pulse: Arc<Pulse>,
+    pub keepalive: Arc<KeepaliveState>,
     /// Index of the endpoint in the client's list.
     pub endpoint: usize,
 }
 
 /// Whether a call is unary or a long-lived stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Length {
+pub(crate) enum CallKind {
     /// One request and one response.
-    Call,
+    Unary,
     /// A stream that may be idle for hours.
     Stream,
 }
@@ -59,22 +59,22 @@ impl Connection {
     ///
     /// # Errors
     /// The peer closes the connection or does not speak HTTP/2.
-    pub async fn begin(
-        world: &Arc<dyn World>,
-        wire: Box<dyn Wire>,
+    pub async fn handshake(
+        world: &Arc<dyn Runtime>,
+        wire: Box<dyn AsyncStream>,
         origin: Origin,
-        keep_alive: KeepAlive,
+        keep_alive: KeepaliveConfig,
         endpoint: usize,
     ) -> io::Result<Connection> {
-        let pulse = Arc::new(Pulse::default());
+        let pulse = Arc::new(KeepaliveState::default());
         let mut builder = h2::client::Builder::new();
         builder
             .initial_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
-            .max_local_error_reset_streams(Some(BROKEN_STREAMS_MAX))
+            .max_local_error_reset_streams(Some(RESET_STREAMS_MAX))
             .data_frame_budget(SMALL_FRAMES_COST_MAX)
             .enable_push(false);
-        let counted = Counted { wire, pulse: Arc::clone(&pulse) };
+        let counted = ReadCountingStream { inner: wire, keepalive: Arc::clone(&pulse) };
         let (sender, mut connection) =
             builder.handshake::<_, Bytes>(counted).await.map_err(io::Error::other)?;
         let mut pings = connection.ping_pong();
@@ -82,7 +82,7 @@ impl Connection {
             let mut hello = pin!(pings.ping(Ping::opaque()));
             select! {
                 biased;
-                answer = &mut hello => answer.map(|_| ()).map_err(io::Error::other)?,
+                response = &mut hello => response.map(|_| ()).map_err(io::Error::other)?,
                 ended = &mut connection => {
                     let hung_up = || io::Error::new(io::ErrorKind::ConnectionReset, "the server closed the connection");
                     return Err(ended.err().map_or_else(hung_up, io::Error::other));
@@ -95,15 +95,15 @@ impl Connection {
             // call is left.
             select! {
                 _ = connection => {}
-                () = watched.end(&*tasks, pings, keep_alive) => {}
+                () = watched.run(&*tasks, pings, keep_alive) => {}
             }
         }));
-        Ok(Connection { sender, origin, pulse, endpoint })
+        Ok(Connection { sender, origin, keepalive: pulse, endpoint })
     }
 
     /// Whether the server's limit on concurrent streams is reached.
     pub fn is_full(&self) -> bool {
-        let open = self.pulse.calls.load(Relaxed) + self.pulse.streams.load(Relaxed);
+        let open = self.keepalive.calls.load(Relaxed) + self.keepalive.streams.load(Relaxed);
         open >= self.sender.current_max_send_streams()
     }
 
@@ -111,11 +111,11 @@ impl Connection {
         &self,
         path: PathAndQuery,
         headers: HeaderMap,
-        length: Length,
+        length: CallKind,
         answer_bytes_max: usize,
-    ) -> Result<Exchange, Failure> {
-        let unsent = |error: h2::Error| Failure::untouched(error.to_string());
-        let guard = Open::new(&self.pulse, length);
+    ) -> Result<RpcStream, AttemptError> {
+        let unsent = |error: h2::Error| AttemptError::not_sent(error.to_string());
+        let guard = OpenCallGuard::new(&self.keepalive, length);
         let mut sender = self.sender.clone().ready().await.map_err(unsent)?;
         let mut uri = http::uri::Parts::default();
         uri.scheme = Some(self.origin.scheme.clone());
@@ -126,87 +126,87 @@ impl Connection {
         *request.version_mut() = Version::HTTP_2;
         *request.uri_mut() = Uri::from_parts(uri).expect("it has all three parts");
         *request.headers_mut() = headers;
-        let (response, questions) = sender.send_request(request, false).map_err(unsent)?;
-        let frames = Frames::new(answer_bytes_max);
-        Ok(Exchange { questions, answers: Answers::Awaited(response), frames, _open: guard })
+        let (response, requests) = sender.send_request(request, false).map_err(unsent)?;
+        let frames = FrameDecoder::new(answer_bytes_max);
+        Ok(RpcStream { send: requests, recv: RecvState::Headers(response), frames, _open: guard })
     }
 }
 
 /// Counts a call as open until dropped.
-struct Open {
-    pulse: Arc<Pulse>,
-    length: Length,
+struct OpenCallGuard {
+    keepalive: Arc<KeepaliveState>,
+    kind: CallKind,
 }
 
-impl Open {
-    fn new(pulse: &Arc<Pulse>, length: Length) -> Open {
-        let open = Open { pulse: Arc::clone(pulse), length };
+impl OpenCallGuard {
+    fn new(pulse: &Arc<KeepaliveState>, length: CallKind) -> OpenCallGuard {
+        let open = OpenCallGuard { keepalive: Arc::clone(pulse), kind: length };
         open.count().fetch_add(1, Relaxed);
         open
     }
 
     fn count(&self) -> &AtomicUsize {
-        match self.length {
-            Length::Call => &self.pulse.calls,
-            Length::Stream => &self.pulse.streams,
+        match self.kind {
+            CallKind::Unary => &self.keepalive.calls,
+            CallKind::Stream => &self.keepalive.streams,
         }
     }
 }
 
-impl Drop for Open {
+impl Drop for OpenCallGuard {
     fn drop(&mut self) {
         self.count().fetch_sub(1, Relaxed);
     }
 }
 
-enum Answers {
-    Awaited(ResponseFuture),
-    Coming(RecvStream),
+enum RecvState {
+    Headers(ResponseFuture),
+    Body(RecvStream),
     /// All messages were read. The status follows.
-    Read(RecvStream),
-    Over,
+    Trailers(RecvStream),
+    Closed,
 }
 
 /// The HTTP/2 stream of one RPC. Dropping it cancels the RPC.
-pub(crate) struct Exchange {
-    questions: SendStream<Bytes>,
-    answers: Answers,
-    frames: Frames,
-    _open: Open,
+pub(crate) struct RpcStream {
+    send: SendStream<Bytes>,
+    recv: RecvState,
+    frames: FrameDecoder,
+    _open: OpenCallGuard,
 }
 
-impl Exchange {
+impl RpcStream {
     /// Sends a length-prefixed message.
-    pub fn say(&mut self, framed: Bytes, is_last: bool) -> Result<(), Failure> {
-        self.questions.send_data(framed, is_last).map_err(Failure::from)
+    pub fn send(&mut self, framed: Bytes, is_last: bool) -> Result<(), AttemptError> {
+        self.send.send_data(framed, is_last).map_err(AttemptError::from)
     }
 
     /// Returns the next response, or `None` if the call ended with status OK.
-    pub async fn next(&mut self) -> Result<Option<Bytes>, Failure> {
+    pub async fn next(&mut self) -> Result<Option<Bytes>, AttemptError> {
         poll_fn(|cx| self.poll_next(cx)).await
     }
 
-    pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Failure>> {
+    pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, AttemptError>> {
         loop {
-            match &mut self.answers {
-                Answers::Awaited(response) => {
+            match &mut self.recv {
+                RecvState::Headers(response) => {
                     let (head, body) = match ready!(std::pin::Pin::new(response).poll(cx)) {
                         Ok(response) => response.into_parts(),
-                        Err(error) => return self.broke(error),
+                        Err(error) => return self.fail_transport(error),
                     };
-                    if let Some(status) = Status::said_in(&head.headers) {
-                        return self.ended(status);
+                    if let Some(status) = Status::from_headers(&head.headers) {
+                        return self.finish(status);
                     }
                     if head.status != StatusCode::OK {
-                        return self.ended(Status::of_http(head.status));
+                        return self.finish(Status::from_http(head.status));
                     }
-                    self.answers = Answers::Coming(body);
+                    self.recv = RecvState::Body(body);
                 }
-                Answers::Coming(body) => {
+                RecvState::Body(body) => {
                     match self.frames.next() {
                         Ok(Some(message)) => return Poll::Ready(Ok(Some(message))),
                         Ok(None) => {}
-                        Err(status) => return self.misread(status),
+                        Err(status) => return self.fail_decode(status),
                     }
                     match ready!(body.poll_data(cx)) {
                         Some(Ok(data)) => {
@@ -214,51 +214,51 @@ impl Exchange {
                             let _ = body.flow_control().release_capacity(data.len());
                             self.frames.push(data);
                         }
-                        Some(Err(error)) => return self.broke(error),
+                        Some(Err(error)) => return self.fail_transport(error),
                         None => {
-                            let Answers::Coming(body) =
-                                std::mem::replace(&mut self.answers, Answers::Over)
+                            let RecvState::Body(body) =
+                                std::mem::replace(&mut self.recv, RecvState::Closed)
                             else {
                                 unreachable!("the state was matched above")
                             };
-                            self.answers = Answers::Read(body);
+                            self.recv = RecvState::Trailers(body);
                         }
                     }
                 }
-                Answers::Read(body) => {
+                RecvState::Trailers(body) => {
                     let trailers = match ready!(body.poll_trailers(cx)) {
                         Ok(trailers) => trailers,
-                        Err(error) => return self.broke(error),
+                        Err(error) => return self.fail_transport(error),
                     };
                     let silent = || {
                         let text = "server closed the stream without sending trailers";
                         Status::new(Code::Internal, text)
                     };
-                    let status = trailers.as_ref().and_then(Status::said_in);
-                    return self.ended(status.unwrap_or_else(silent));
+                    let status = trailers.as_ref().and_then(Status::from_headers);
+                    return self.finish(status.unwrap_or_else(silent));
                 }
-                Answers::Over => return Poll::Ready(Ok(None)),
+                RecvState::Closed => return Poll::Ready(Ok(None)),
             }
         }
     }
 
-    fn ended(&mut self, status: Status) -> Poll<Result<Option<Bytes>, Failure>> {
-        self.answers = Answers::Over;
+    fn finish(&mut self, status: Status) -> Poll<Result<Option<Bytes>, AttemptError>> {
+        self.recv = RecvState::Closed;
         Poll::Ready(match status.code {
             Code::Ok => Ok(None),
-            _ => Err(Failure::answered(status)),
+            _ => Err(AttemptError::responded(status)),
         })
     }
 
-    fn broke(&mut self, error: h2::Error) -> Poll<Result<Option<Bytes>, Failure>> {
-        self.answers = Answers::Over;
+    fn fail_transport(&mut self, error: h2::Error) -> Poll<Result<Option<Bytes>, AttemptError>> {
+        self.recv = RecvState::Closed;
         Poll::Ready(Err(error.into()))
     }
 
     /// Fails a call whose response cannot be decoded. The server did respond, so the request has
     /// taken effect.
-    fn misread(&mut self, status: Status) -> Poll<Result<Option<Bytes>, Failure>> {
-        self.answers = Answers::Over;
-        Poll::Ready(Err(Failure { status, fate: crate::error::Fate::Lost }))
+    fn fail_decode(&mut self, status: Status) -> Poll<Result<Option<Bytes>, AttemptError>> {
+        self.recv = RecvState::Closed;
+        Poll::Ready(Err(AttemptError { status, outcome: crate::error::AttemptOutcome::Lost }))
     }
 }

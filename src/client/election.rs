@@ -10,9 +10,9 @@ use crate::error::Error;
 use crate::keys::{Binary, prefix};
 use crate::kv::{KeyValue, SortBy, revision_of};
 use crate::method;
-use crate::queue::Place;
 use crate::session::Session;
 use crate::txn::Compare;
+use crate::wait_queue::Waiter;
 use crate::watch::Watch;
 
 impl Session {
@@ -38,28 +38,28 @@ impl Session {
         election: impl Binary,
         value: impl Binary,
     ) -> Result<Leadership, Error> {
-        let mut place = Place::enter(self, election.into_bytes(), value.into_bytes()).await?;
+        let mut place = Waiter::enqueue(self, election.into_bytes(), value.into_bytes()).await?;
         place.wait().await?;
         Ok(Leadership(place))
     }
 }
 
 /// Leadership of an election. Dropping it resigns.
-pub struct Leadership(Place);
+pub struct Leadership(Waiter);
 
 impl fmt::Debug for Leadership {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Leadership")
             .field("key", &self.0.key)
-            .field("fence", &self.fence())
+            .field("fence", &self.fencing_token())
             .finish()
     }
 }
 
 impl Leadership {
     /// The fencing token: greater than that of every earlier leader.
-    pub fn fence(&self) -> i64 {
-        self.0.fence
+    pub fn fencing_token(&self) -> i64 {
+        self.0.fencing_token
     }
 
     /// The leader key.
@@ -90,9 +90,9 @@ impl Leadership {
         let (client, key) = (self.0.session.client(), &self.0.key);
         let proclaimed = client
             .txn()
-            .when(Compare::create_revision(key).is(self.fence()))
+            .when(Compare::create_revision(key).is(self.fencing_token()))
             .then(client.put(key, value).lease(self.0.session.lease()))
-            .repeatable()
+            .idempotent()
             .await?;
         if proclaimed.succeeded { Ok(()) } else { Err(Error::SessionLost) }
     }
@@ -113,7 +113,7 @@ impl Leadership {
     }
 }
 
-async fn first(client: &Client, election: &Bytes) -> Result<pb::RangeResponse, Error> {
+async fn get_leader_key(client: &Client, election: &Bytes) -> Result<pb::RangeResponse, Error> {
     let queue = [&election[..], b"/"].concat();
     let first = client.range(prefix(queue)).ascending(SortBy::CreateRevision).limit(1);
     client.call(&method::RANGE, &first.request).await
@@ -128,7 +128,7 @@ impl Client {
     /// # Ok(()) });
     /// ```
     pub async fn leader(&self, election: impl Binary) -> Result<Option<KeyValue>, Error> {
-        Ok(first(self, &election.into_bytes()).await?.kvs.pop().map(KeyValue::from))
+        Ok(get_leader_key(self, &election.into_bytes()).await?.kvs.pop().map(KeyValue::from))
     }
 
     /// Observes the leader changes of an election.
@@ -145,9 +145,9 @@ impl Client {
     /// ```
     pub fn observe(&self, election: impl Binary) -> Leaders {
         Leaders {
-            client: self.patient(),
+            client: self.without_timeout(),
             election: election.into_bytes(),
-            told: pb::RangeResponse::default(),
+            last_response: pb::RangeResponse::default(),
             watch: None,
         }
     }
@@ -158,34 +158,39 @@ pub struct Leaders {
     client: Client,
     election: Bytes,
     /// The response that contained the last leader.
-    told: pb::RangeResponse,
+    last_response: pb::RangeResponse,
     watch: Option<Watch>,
 }
 
 impl Leaders {
     /// The raw response that contained the last leader.
-    pub fn answer(&self) -> &pb::RangeResponse {
-        &self.told
+    pub fn response(&self) -> &pb::RangeResponse {
+        &self.last_response
     }
 
     /// Waits for a new leader, or a new value from the same one. Skips leaders that are already
     /// gone.
     pub async fn next(&mut self) -> Result<KeyValue, Error> {
         loop {
-            let found = first(&self.client, &self.election).await?;
+            let found = get_leader_key(&self.client, &self.election).await?;
             let revision = revision_of(found.header);
-            let change = |answer: &pb::RangeResponse| answer.kvs.first().map(|kv| kv.mod_revision);
+            let change =
+                |response: &pb::RangeResponse| response.kvs.first().map(|kv| kv.mod_revision);
             if let Some(leader) = found.kvs.first()
-                && change(&found) != change(&self.told)
+                && change(&found) != change(&self.last_response)
             {
                 let leader = KeyValue::from(leader.clone());
-                self.told = found;
+                self.last_response = found;
                 return Ok(leader);
             }
             // Any change under the prefix may change the leader.
             let queue = [&self.election[..], b"/"].concat();
             if self.watch.is_none() {
-                let watch = self.client.watch(prefix(queue)).from(revision.saturating_add(1)).await;
+                let watch = self
+                    .client
+                    .watch(prefix(queue))
+                    .start_revision(revision.saturating_add(1))
+                    .await;
                 self.watch = match watch {
                     Ok(watch) => Some(watch),
                     Err(Error::Compacted { .. }) => continue,

@@ -80,41 +80,47 @@ impl std::error::Error for Error {
 
 /// One attempt that failed.
 #[derive(Clone, Debug)]
-pub(crate) struct Failure {
+pub(crate) struct AttemptError {
     pub status: Status,
-    pub fate: Fate,
+    pub outcome: AttemptOutcome,
 }
 
 /// How far a failed attempt got.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum AttemptOutcome {
     /// No server has started to process the request, and none will.
-    Untouched,
+    NotSent,
     /// A server ended the call with a status.
-    Answered,
+    Responded,
     /// The connection broke, or the member stopped responding.
     Lost,
 }
 
-impl Failure {
-    pub fn untouched(message: impl Into<String>) -> Failure {
-        Failure { status: Status::new(Code::Unavailable, message), fate: Fate::Untouched }
+impl AttemptError {
+    pub fn not_sent(message: impl Into<String>) -> AttemptError {
+        AttemptError {
+            status: Status::new(Code::Unavailable, message),
+            outcome: AttemptOutcome::NotSent,
+        }
     }
 
-    pub fn answered(status: Status) -> Failure {
-        Failure { status, fate: Fate::Answered }
+    pub fn responded(status: Status) -> AttemptError {
+        AttemptError { status, outcome: AttemptOutcome::Responded }
     }
 
-    pub fn lost(message: impl Into<String>) -> Failure {
-        Failure { status: Status::new(Code::Unavailable, message), fate: Fate::Lost }
+    pub fn lost(message: impl Into<String>) -> AttemptError {
+        AttemptError {
+            status: Status::new(Code::Unavailable, message),
+            outcome: AttemptOutcome::Lost,
+        }
     }
 
     /// Whether the attempt certainly had no effect.
-    pub fn is_certain(&self) -> bool {
-        match self.fate {
-            Fate::Untouched => true,
-            Fate::Lost => false,
-            Fate::Answered => {
+    pub fn had_no_effect(&self) -> bool {
+        match self.outcome {
+            AttemptOutcome::NotSent => true,
+            AttemptOutcome::Lost => false,
+            AttemptOutcome::Responded => {
                 use Code::{
                     Aborted, Canceled, DataLoss, DeadlineExceeded, Internal, Unavailable, Unknown,
                 };
@@ -144,7 +150,7 @@ impl Failure {
     }
 
     /// Whether a new auth token would help. `has_password`: the client can fetch one.
-    pub fn wants_token(&self, has_password: bool) -> bool {
+    pub fn needs_new_token(&self, has_password: bool) -> bool {
         use EtcdError::{AuthOldRevision, InvalidAuthToken, UserEmpty};
         has_password
             && matches!(
@@ -154,23 +160,25 @@ impl Failure {
     }
 }
 
-impl From<Failure> for Error {
-    fn from(failure: Failure) -> Error {
-        match (failure.fate, failure.is_certain()) {
-            (Fate::Untouched, _) | (Fate::Lost, true) => Error::NotSent(failure.status),
-            (Fate::Answered, true) => Error::Refused(failure.status),
+impl From<AttemptError> for Error {
+    fn from(failure: AttemptError) -> Error {
+        match (failure.outcome, failure.had_no_effect()) {
+            (AttemptOutcome::NotSent, _) | (AttemptOutcome::Lost, true) => {
+                Error::NotSent(failure.status)
+            }
+            (AttemptOutcome::Responded, true) => Error::Refused(failure.status),
             _ => Error::Unanswered(failure.status),
         }
     }
 }
 
-impl From<h2::Error> for Failure {
-    fn from(error: h2::Error) -> Failure {
+impl From<h2::Error> for AttemptError {
+    fn from(error: h2::Error) -> AttemptError {
         // A server sends these two only for streams that it has not processed and never will.
         let is_untouched = error.is_remote()
             && (error.reason() == Some(h2::Reason::REFUSED_STREAM)
                 || error.is_go_away() && error.reason() == Some(h2::Reason::NO_ERROR));
         let text = format!("error reading from server: {error}");
-        if is_untouched { Failure::untouched(text) } else { Failure::lost(text) }
+        if is_untouched { AttemptError::not_sent(text) } else { AttemptError::lost(text) }
     }
 }

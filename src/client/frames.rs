@@ -5,19 +5,19 @@ use prost::Message;
 
 use crate::status::{Code, Status};
 
-const HEAD_BYTES: usize = 5;
+const HEADER_BYTES: usize = 5;
 
 /// Encodes a message with its length prefix.
 ///
 /// # Errors
 /// The message exceeds `bytes_max`. The error text matches grpc-go.
-pub(crate) fn framed(message: &impl Message, bytes_max: usize) -> Result<Bytes, Status> {
+pub(crate) fn encode_frame(message: &impl Message, bytes_max: usize) -> Result<Bytes, Status> {
     let len = message.encoded_len();
     if len > bytes_max || u32::try_from(len).is_err() {
         let text = format!("trying to send message larger than max ({len} vs. {bytes_max})");
         return Err(Status::new(Code::ResourceExhausted, text));
     }
-    let mut frame = BytesMut::with_capacity(HEAD_BYTES + len);
+    let mut frame = BytesMut::with_capacity(HEADER_BYTES + len);
     frame.put_u8(0);
     frame.put_u32(len as u32);
     message.encode(&mut frame).expect("a buffer in memory grows");
@@ -26,28 +26,28 @@ pub(crate) fn framed(message: &impl Message, bytes_max: usize) -> Result<Bytes, 
 
 /// Splits received bytes into messages.
 #[derive(Debug)]
-pub(crate) struct Frames {
+pub(crate) struct FrameDecoder {
     /// The latest chunk, if the buffer was empty when it arrived. This avoids a copy.
-    whole: Bytes,
+    chunk: Bytes,
     /// Reassembly buffer for a message that spans several chunks.
-    joined: BytesMut,
+    buffer: BytesMut,
     bytes_max: usize,
 }
 
-impl Frames {
-    pub fn new(bytes_max: usize) -> Frames {
-        Frames { whole: Bytes::new(), joined: BytesMut::new(), bytes_max }
+impl FrameDecoder {
+    pub fn new(bytes_max: usize) -> FrameDecoder {
+        FrameDecoder { chunk: Bytes::new(), buffer: BytesMut::new(), bytes_max }
     }
 
     pub fn push(&mut self, data: Bytes) {
-        if self.joined.is_empty() && self.whole.is_empty() {
-            self.whole = data;
+        if self.buffer.is_empty() && self.chunk.is_empty() {
+            self.chunk = data;
             return;
         }
-        if !self.whole.is_empty() {
-            self.joined.extend_from_slice(&std::mem::take(&mut self.whole));
+        if !self.chunk.is_empty() {
+            self.buffer.extend_from_slice(&std::mem::take(&mut self.chunk));
         }
-        self.joined.extend_from_slice(&data);
+        self.buffer.extend_from_slice(&data);
     }
 
     /// Returns the next complete message, or `None` if more bytes are needed.
@@ -55,8 +55,8 @@ impl Frames {
     /// # Errors
     /// The message is too large, or is compressed although the client never offers compression.
     pub fn next(&mut self) -> Result<Option<Bytes>, Status> {
-        let head = if self.joined.is_empty() { &self.whole[..] } else { &self.joined[..] };
-        let Some(([is_compressed, length @ ..], rest)) = head.split_first_chunk::<HEAD_BYTES>()
+        let head = if self.buffer.is_empty() { &self.chunk[..] } else { &self.buffer[..] };
+        let Some(([is_compressed, length @ ..], rest)) = head.split_first_chunk::<HEADER_BYTES>()
         else {
             return Ok(None);
         };
@@ -75,12 +75,12 @@ impl Frames {
         if rest.len() < len {
             return Ok(None);
         }
-        if self.joined.is_empty() {
-            self.whole.advance(HEAD_BYTES);
-            return Ok(Some(self.whole.split_to(len)));
+        if self.buffer.is_empty() {
+            self.chunk.advance(HEADER_BYTES);
+            return Ok(Some(self.chunk.split_to(len)));
         }
-        self.joined.advance(HEAD_BYTES);
-        Ok(Some(self.joined.split_to(len).freeze()))
+        self.buffer.advance(HEADER_BYTES);
+        Ok(Some(self.buffer.split_to(len).freeze()))
     }
 }
 
@@ -89,14 +89,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_are_found_wherever_the_pieces_end() {
+    fn decodes_messages_across_chunk_boundaries() {
         let texts = ["", "a", "some text"];
         let sent: Vec<u8> = texts
             .iter()
-            .flat_map(|text| framed(&(*text).to_owned(), 100).expect("short enough"))
+            .flat_map(|text| encode_frame(&(*text).to_owned(), 100).expect("short enough"))
             .collect();
         for size in 1..=sent.len() {
-            let (mut frames, mut found) = (Frames::new(100), Vec::new());
+            let (mut frames, mut found) = (FrameDecoder::new(100), Vec::new());
             for piece in sent.chunks(size) {
                 frames.push(Bytes::copy_from_slice(piece));
                 while let Some(message) = frames.next().expect("a good message") {
@@ -108,12 +108,12 @@ mod tests {
     }
 
     #[test]
-    fn long_messages_are_refused_in_both_directions() {
+    fn oversized_messages_are_rejected_in_both_directions() {
         let text = "x".repeat(50);
-        let error = framed(&text, 20).expect_err("too long");
+        let error = encode_frame(&text, 20).expect_err("too long");
         assert_eq!(error.message, "trying to send message larger than max (52 vs. 20)");
-        let mut frames = Frames::new(20);
-        frames.push(framed(&text, 100).expect("short enough"));
+        let mut frames = FrameDecoder::new(20);
+        frames.push(encode_frame(&text, 100).expect("short enough"));
         let error = frames.next().expect_err("too long");
         assert_eq!(error.message, "grpc: received message larger than max (52 vs. 20)");
     }

@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_prefix_ends_before_the_next_key_of_its_length() {
+    fn prefix_range_end_increments_last_byte() {
         let end = |text: &[u8]| prefix(text).end;
         assert_eq!(end(b"ab"), b"ac"[..]);
         assert_eq!(end(b"a\xff"), b"b"[..]);

@@ -13,7 +13,7 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::keys::{Binary, Keys};
 use crate::method;
-use crate::world::Boxed;
+use crate::runtime::BoxFuture;
 
 /// A key with its value and metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -55,7 +55,7 @@ pub(crate) fn revision_of(header: Option<pb::ResponseHeader>) -> i64 {
     header.map_or(0, |header| header.revision)
 }
 
-fn list(kvs: Vec<mvccpb::KeyValue>) -> Vec<KeyValue> {
+fn convert_kvs(kvs: Vec<mvccpb::KeyValue>) -> Vec<KeyValue> {
     kvs.into_iter().map(KeyValue::from).collect()
 }
 
@@ -161,8 +161,8 @@ pub struct Get(pub(crate) Range);
 
 impl Get {
     /// Reads the key as it was in an older revision.
-    pub fn at(self, revision: i64) -> Get {
-        Get(self.0.at(revision))
+    pub fn at_revision(self, revision: i64) -> Get {
+        Get(self.0.at_revision(revision))
     }
 
     /// Reads from the member's local state, which may be stale. This is faster and works without a
@@ -174,7 +174,7 @@ impl Get {
 
 impl IntoFuture for Get {
     type Output = Result<Option<KeyValue>, Error>;
-    type IntoFuture = Boxed<Self::Output>;
+    type IntoFuture = BoxFuture<Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move { Ok(self.0.await?.kvs.pop()) })
@@ -191,7 +191,7 @@ pub struct Range {
 
 /// The result of a range request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Found {
+pub struct RangeResponse {
     /// Revision of the store when it was read.
     pub revision: i64,
     /// The keys that were returned.
@@ -210,7 +210,7 @@ impl Range {
     }
 
     /// Reads the keys as they were in an older revision.
-    pub fn at(mut self, revision: i64) -> Range {
+    pub fn at_revision(mut self, revision: i64) -> Range {
         self.request.revision = revision;
         self
     }
@@ -278,7 +278,7 @@ impl Range {
     pub fn pages(mut self, size: i64) -> Pages {
         self.request.limit = size.max(1);
         (self.request.sort_target, self.request.sort_order) = (0, 0);
-        Pages { range: self, reading: None, is_over: false }
+        Pages { range: self, in_flight: None, is_done: false }
     }
 
     /// Reads the range key by key. Pages of 1,000 keys are fetched.
@@ -298,8 +298,8 @@ impl Range {
 }
 
 impl IntoFuture for Range {
-    type Output = Result<Found, Error>;
-    type IntoFuture = Boxed<Self::Output>;
+    type Output = Result<RangeResponse, Error>;
+    type IntoFuture = BoxFuture<Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
@@ -307,7 +307,7 @@ impl IntoFuture for Range {
                 true => method::RANGE.without_leader(),
                 false => method::RANGE,
             };
-            self.client.call(&method, &self.request).await.map(Found::from)
+            self.client.call(&method, &self.request).await.map(RangeResponse::from)
         })
     }
 }
@@ -316,8 +316,8 @@ impl IntoFuture for Range {
 pub struct Pages {
     /// The rest of the range.
     range: Range,
-    reading: Option<Boxed<Result<Found, Error>>>,
-    is_over: bool,
+    in_flight: Option<BoxFuture<Result<RangeResponse, Error>>>,
+    is_done: bool,
 }
 
 impl Pages {
@@ -331,25 +331,25 @@ impl Stream for Pages {
     type Item = Result<Vec<KeyValue>, Error>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        if self.is_over {
+        if self.is_done {
             return Poll::Ready(None);
         }
-        let mut reading = match self.reading.take() {
+        let mut reading = match self.in_flight.take() {
             Some(reading) => reading,
             None => self.range.clone().into_future(),
         };
         let Poll::Ready(found) = reading.as_mut().poll(cx) else {
-            self.reading = Some(reading);
+            self.in_flight = Some(reading);
             return Poll::Pending;
         };
         let found = match found {
             Ok(found) => found,
             Err(error) => {
-                self.is_over = true;
+                self.is_done = true;
                 return Poll::Ready(Some(Err(error)));
             }
         };
-        self.is_over = !found.has_more;
+        self.is_done = !found.has_more;
         let request = &mut self.range.request;
         if request.revision == 0 {
             request.revision = found.revision;
@@ -401,7 +401,7 @@ pub struct Put {
 
 /// The result of a put.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Written {
+pub struct PutResponse {
     /// The revision of the write.
     pub revision: i64,
     /// The previous key-value pair, if [`Put::prev_kv`] requested it and the key existed.
@@ -416,7 +416,7 @@ impl Put {
     }
 
     /// Requests the previous key-value pair.
-    pub fn previous(mut self) -> Put {
+    pub fn prev_kv(mut self) -> Put {
         self.request.prev_kv = true;
         self
     }
@@ -435,13 +435,13 @@ impl Put {
 }
 
 impl IntoFuture for Put {
-    type Output = Result<Written, Error>;
-    type IntoFuture = Boxed<Self::Output>;
+    type Output = Result<PutResponse, Error>;
+    type IntoFuture = BoxFuture<Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(
-            async move { self.client.call(&method::PUT, &self.request).await.map(Written::from) },
-        )
+        Box::pin(async move {
+            self.client.call(&method::PUT, &self.request).await.map(PutResponse::from)
+        })
     }
 }
 
@@ -455,7 +455,7 @@ pub struct Delete {
 
 /// The result of a delete.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Deleted {
+pub struct DeleteResponse {
     /// The store's revision after the delete.
     pub revision: i64,
     /// Number of deleted keys.
@@ -466,39 +466,42 @@ pub struct Deleted {
 
 impl Delete {
     /// Returns the deleted keys.
-    pub fn previous(mut self) -> Delete {
+    pub fn prev_kv(mut self) -> Delete {
         self.request.prev_kv = true;
         self
     }
 }
 
 impl IntoFuture for Delete {
-    type Output = Result<Deleted, Error>;
-    type IntoFuture = Boxed<Self::Output>;
+    type Output = Result<DeleteResponse, Error>;
+    type IntoFuture = BoxFuture<Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            self.client.call(&method::DELETE, &self.request).await.map(Deleted::from)
+            self.client.call(&method::DELETE, &self.request).await.map(DeleteResponse::from)
         })
     }
 }
 
-impl From<pb::RangeResponse> for Found {
-    fn from(reply: pb::RangeResponse) -> Found {
-        let (revision, kvs) = (revision_of(reply.header), list(reply.kvs));
-        Found { revision, kvs, count: reply.count, has_more: reply.more }
+impl From<pb::RangeResponse> for RangeResponse {
+    fn from(reply: pb::RangeResponse) -> RangeResponse {
+        let (revision, kvs) = (revision_of(reply.header), convert_kvs(reply.kvs));
+        RangeResponse { revision, kvs, count: reply.count, has_more: reply.more }
     }
 }
 
-impl From<pb::PutResponse> for Written {
-    fn from(reply: pb::PutResponse) -> Written {
-        Written { revision: revision_of(reply.header), previous: reply.prev_kv.map(KeyValue::from) }
+impl From<pb::PutResponse> for PutResponse {
+    fn from(reply: pb::PutResponse) -> PutResponse {
+        PutResponse {
+            revision: revision_of(reply.header),
+            previous: reply.prev_kv.map(KeyValue::from),
+        }
     }
 }
 
-impl From<pb::DeleteRangeResponse> for Deleted {
-    fn from(reply: pb::DeleteRangeResponse) -> Deleted {
-        let (revision, previous) = (revision_of(reply.header), list(reply.prev_kvs));
-        Deleted { revision, count: reply.deleted, previous }
+impl From<pb::DeleteRangeResponse> for DeleteResponse {
+    fn from(reply: pb::DeleteRangeResponse) -> DeleteResponse {
+        let (revision, previous) = (revision_of(reply.header), convert_kvs(reply.prev_kvs));
+        DeleteResponse { revision, count: reply.deleted, previous }
     }
 }

@@ -12,17 +12,17 @@ use tokio::sync::watch;
 use crate::client::Client;
 use crate::error::Error;
 use crate::method;
-use crate::world::World;
+use crate::runtime::Runtime;
 
 /// A lease is renewed after its TTL divided by this.
-const RENEW_AFTER: u32 = 3;
+const RENEW_INTERVAL_DIVISOR: u32 = 3;
 /// A renewal times out after the TTL divided by this, but no sooner than the minimum. It is then
 /// retried on another member.
-const ANSWER_WITHIN: u32 = 6;
-const ANSWER_WITHIN_MIN: Duration = Duration::from_millis(300);
-const PAUSE: Duration = Duration::from_millis(100);
+const RENEW_TIMEOUT_DIVISOR: u32 = 6;
+const RENEW_TIMEOUT_MIN: Duration = Duration::from_millis(300);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The TTL divided by this is the safety margin for clock drift.
-const CLOCK_MARGIN: u32 = 20;
+const CLOCK_DRIFT_DIVISOR: u32 = 20;
 
 /// A lease as the cluster sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -121,11 +121,11 @@ impl Client {
     /// # Ok(()) });
     /// ```
     pub async fn renew(&self, lease: i64) -> Result<Option<Duration>, Error> {
-        let answer = self.ask_to_renew(lease).await?;
-        Ok((answer.ttl > 0).then(|| seconds(answer.ttl)))
+        let response = self.send_keep_alive(lease).await?;
+        Ok((response.ttl > 0).then(|| seconds(response.ttl)))
     }
 
-    async fn ask_to_renew(&self, id: i64) -> Result<pb::LeaseKeepAliveResponse, Error> {
+    async fn send_keep_alive(&self, id: i64) -> Result<pb::LeaseKeepAliveResponse, Error> {
         self.call(&method::LEASE_KEEP_ALIVE, &pb::LeaseKeepAliveRequest { id }).await
     }
 
@@ -140,104 +140,110 @@ impl Client {
     /// assert_eq!(kept.renewed().await?, Duration::from_secs(10));
     /// # Ok(()) });
     /// ```
-    pub fn keep_alive(&self, lease: i64) -> KeptLease {
-        self.keep(lease, None)
+    pub fn keep_alive(&self, lease: i64) -> LeaseKeepAlive {
+        self.spawn_keep_alive(lease, None)
     }
 
     /// Spawns the keep-alive task. `known`: when the lease was granted, by the client's clock, and
     /// its TTL.
-    pub(crate) fn keep(&self, lease: i64, known: Option<(Duration, Duration)>) -> KeptLease {
-        let sure_until = known.map(|(began, time)| began + sure(time));
-        let (tell, state) = watch::channel(State {
+    pub(crate) fn spawn_keep_alive(
+        &self,
+        lease: i64,
+        known: Option<(Duration, Duration)>,
+    ) -> LeaseKeepAlive {
+        let valid_until = known.map(|(began, time)| began + safe_ttl(time));
+        let (sender, state) = watch::channel(RenewalState {
             renewals: 0,
-            answer: pb::LeaseKeepAliveResponse::default(),
-            sure_until,
-            end: None,
+            response: pb::LeaseKeepAliveResponse::default(),
+            valid_until,
+            error: None,
         });
         let client = self.clone();
-        self.world().spawn(Box::pin(async move {
+        self.runtime().spawn(Box::pin(async move {
             // The channel is closed when the last handle is dropped.
             select! {
-                () = tell.closed() => {}
-                () = renew_for_ever(&client, lease, known, &tell) => {}
+                () = sender.closed() => {}
+                () = keep_alive_loop(&client, lease, known, &sender) => {}
             }
         }));
-        KeptLease { id: lease, world: Arc::clone(self.world()), state, seen: 0 }
+        LeaseKeepAlive { id: lease, runtime: Arc::clone(self.runtime()), state, seen: 0 }
     }
 }
 
-fn sure(time: Duration) -> Duration {
-    time - time / CLOCK_MARGIN
+fn safe_ttl(time: Duration) -> Duration {
+    time - time / CLOCK_DRIFT_DIVISOR
 }
 
-async fn renew_for_ever(
+async fn keep_alive_loop(
     client: &Client,
     lease: i64,
     known: Option<(Duration, Duration)>,
-    tell: &watch::Sender<State>,
+    sender: &watch::Sender<RenewalState>,
 ) {
-    let world = client.world();
+    let world = client.runtime();
     let mut time = known.map_or(Duration::ZERO, |(_, time)| time);
-    let mut next = known.map_or(world.now(), |(began, time)| began + time / RENEW_AFTER);
+    let mut next = known.map_or(world.now(), |(began, time)| began + time / RENEW_INTERVAL_DIVISOR);
     loop {
         world.sleep(next.saturating_sub(world.now())).await;
         // Count the TTL from the send time. The member receives the request later, so the lease
         // lasts at least that long.
         let sent = world.now();
-        let limit = match time.is_zero() {
-            true => client.limit.unwrap_or(ANSWER_WITHIN_MIN.saturating_mul(10)),
-            false => (time / ANSWER_WITHIN).max(ANSWER_WITHIN_MIN),
+        let timeout = match time.is_zero() {
+            true => client.timeout.unwrap_or(RENEW_TIMEOUT_MIN.saturating_mul(10)),
+            false => (time / RENEW_TIMEOUT_DIVISOR).max(RENEW_TIMEOUT_MIN),
         };
-        match client.within(limit).ask_to_renew(lease).await {
-            Ok(answer) if answer.ttl > 0 => {
-                time = seconds(answer.ttl);
-                next = sent + time / RENEW_AFTER;
-                tell.send_modify(|state| {
+        match client.with_timeout(timeout).send_keep_alive(lease).await {
+            Ok(response) if response.ttl > 0 => {
+                time = seconds(response.ttl);
+                next = sent + time / RENEW_INTERVAL_DIVISOR;
+                sender.send_modify(|state| {
                     state.renewals += 1;
-                    state.answer = answer;
-                    state.sure_until = Some(sent + sure(time));
+                    state.response = response;
+                    state.valid_until = Some(sent + safe_ttl(time));
                 });
             }
-            Ok(_) => return end(tell, Error::SessionLost),
-            Err(error @ (Error::Refused(_) | Error::Setup(_))) => return end(tell, error),
-            Err(_) => next = world.now() + PAUSE,
+            Ok(_) => return publish_error(sender, Error::SessionLost),
+            Err(error @ (Error::Refused(_) | Error::Setup(_))) => {
+                return publish_error(sender, error);
+            }
+            Err(_) => next = world.now() + RETRY_DELAY,
         }
     }
 }
 
-fn end(tell: &watch::Sender<State>, error: Error) {
-    tell.send_modify(|state| state.end = Some(error));
+fn publish_error(sender: &watch::Sender<RenewalState>, error: Error) {
+    sender.send_modify(|state| state.error = Some(error));
 }
 
 #[derive(Clone, Debug)]
-struct State {
+struct RenewalState {
     renewals: u64,
     /// Response to the last renewal.
-    answer: pb::LeaseKeepAliveResponse,
+    response: pb::LeaseKeepAliveResponse,
     /// Time until which the lease is certainly alive, by the client's clock. `None`: no response
     /// yet.
-    sure_until: Option<Duration>,
-    end: Option<Error>,
+    valid_until: Option<Duration>,
+    error: Option<Error>,
 }
 
 /// A handle to a lease that is renewed in the background. When all clones are dropped, renewals
 /// stop and the lease expires after its TTL.
 #[derive(Clone)]
-pub struct KeptLease {
+pub struct LeaseKeepAlive {
     id: i64,
-    world: Arc<dyn World>,
-    state: watch::Receiver<State>,
+    runtime: Arc<dyn Runtime>,
+    state: watch::Receiver<RenewalState>,
     /// Number of renewals that [`LeaseKeepAlive::renewed`] has reported.
     seen: u64,
 }
 
-impl fmt::Debug for KeptLease {
+impl fmt::Debug for LeaseKeepAlive {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("LeaseKeepAlive").field("id", &self.id).finish_non_exhaustive()
     }
 }
 
-impl KeptLease {
+impl LeaseKeepAlive {
     /// The lease ID.
     pub fn id(&self) -> i64 {
         self.id
@@ -253,9 +259,9 @@ impl KeptLease {
                 let state = self.state.borrow_and_update();
                 if state.renewals > self.seen {
                     self.seen = state.renewals;
-                    return Ok(seconds(state.answer.ttl));
+                    return Ok(seconds(state.response.ttl));
                 }
-                if let Some(error) = &state.end {
+                if let Some(error) = &state.error {
                     return Err(error.clone());
                 }
             }
@@ -266,29 +272,29 @@ impl KeptLease {
     }
 
     /// The raw response to the last renewal.
-    pub fn answer(&self) -> pb::LeaseKeepAliveResponse {
-        self.state.borrow().answer
+    pub fn response(&self) -> pb::LeaseKeepAliveResponse {
+        self.state.borrow().response
     }
 
     /// Whether the lease is certainly alive now.
-    pub fn is_sure(&self) -> bool {
+    pub fn is_alive(&self) -> bool {
         let state = self.state.borrow();
-        state.end.is_none() && state.sure_until.is_none_or(|until| self.world.now() < until)
+        state.error.is_none() && state.valid_until.is_none_or(|until| self.runtime.now() < until)
     }
 
     /// Waits until the lease has expired or may have. Returns before the TTL runs out, after which
     /// another client may acquire what the lease protected.
-    pub async fn in_doubt(&self) {
+    pub async fn lost(&self) {
         let mut state = self.state.clone();
         loop {
             let until = {
                 let state = state.borrow_and_update();
-                if state.end.is_some() {
+                if state.error.is_some() {
                     return;
                 }
-                state.sure_until
+                state.valid_until
             };
-            let now = self.world.now();
+            let now = self.runtime.now();
             let left = match until {
                 Some(until) if until <= now => return,
                 Some(until) => until - now,
@@ -297,7 +303,7 @@ impl KeptLease {
             let over = async {
                 match left {
                     Duration::MAX => std::future::pending().await,
-                    left => self.world.sleep(left).await,
+                    left => self.runtime.sleep(left).await,
                 }
             };
             select! {

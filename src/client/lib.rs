@@ -29,6 +29,7 @@ mod election;
 mod error;
 mod etcd_error;
 mod frames;
+mod keepalive;
 mod keys;
 mod kv;
 mod lease;
@@ -38,22 +39,21 @@ pub mod method;
 mod options;
 mod pool;
 mod proxy;
-mod pulse;
-mod queue;
 mod relay;
+pub mod runtime;
 mod session;
 mod status;
 mod tls;
 mod tokens;
 mod txn;
 mod users;
+mod wait_queue;
 mod watch;
-pub mod world;
 
 pub use norn_proto as proto;
 
-pub use self::address::{Endpoints, Place, of_domain};
-pub use self::call::Answers;
+pub use self::address::{DialTarget, Endpoints, discover_srv_blocking};
+pub use self::call::ResponseStream;
 pub use self::client::Client;
 pub use self::cluster::Member;
 pub use self::election::{Leaders, Leadership};
@@ -61,16 +61,17 @@ pub use self::error::Error;
 pub use self::etcd_error::EtcdError;
 pub use self::keys::{Binary, Keys, prefix};
 pub use self::kv::{
-    Delete, Deleted, Found, Get, KeyStream, KeyValue, Pages, Put, Range, SortBy, Written,
+    Delete, DeleteResponse, Get, KeyStream, KeyValue, Pages, Put, PutResponse, Range,
+    RangeResponse, SortBy,
 };
-pub use self::lease::{KeptLease, LeaseInfo};
+pub use self::lease::{LeaseInfo, LeaseKeepAlive};
 pub use self::lock::Lock;
 pub use self::maintenance::{MemberStatus, Snapshot};
 pub use self::options::Options;
 pub use self::relay::{RelayedCall, RelayedStream};
 pub use self::session::Session;
 pub use self::status::{Code, Status};
-pub use self::tls::{Handshakes, Tls};
-pub use self::txn::{Answer, Compare, Comparing, Operation, Outcome, Txn};
+pub use self::tls::{ClientTlsConnector, Tls};
+pub use self::txn::{Compare, CompareBuilder, OpResponse, Operation, Txn, TxnResponse};
 pub use self::users::{Access, Permission};
 pub use self::watch::{Changes, Event, EventKind, ResumedWatch, Watch, WatchRequest};

@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use crate::error::Error;
 use crate::keys::Binary;
-use crate::queue::Place;
 use crate::session::Session;
+use crate::wait_queue::Waiter;
 
 impl Session {
     /// Acquires a lock, waiting if it is held. Compatible with Go's `concurrency` package and with
@@ -35,26 +35,29 @@ impl Session {
     /// # Errors
     /// The session is lost, or the server rejects a request.
     pub async fn lock(&self, name: impl Binary) -> Result<Lock, Error> {
-        let mut place = Place::enter(self, name.into_bytes(), Bytes::new()).await?;
+        let mut place = Waiter::enqueue(self, name.into_bytes(), Bytes::new()).await?;
         place.wait().await?;
         Ok(Lock(place))
     }
 }
 
 /// A held lock. Dropping it releases the lock.
-pub struct Lock(Place);
+pub struct Lock(Waiter);
 
 impl fmt::Debug for Lock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Lock").field("key", &self.0.key).field("fence", &self.fence()).finish()
+        f.debug_struct("Lock")
+            .field("key", &self.0.key)
+            .field("fence", &self.fencing_token())
+            .finish()
     }
 }
 
 impl Lock {
     /// The fencing token: greater than that of every earlier holder. Send it with each write, so
     /// that the resource can reject a stale holder.
-    pub fn fence(&self) -> i64 {
-        self.0.fence
+    pub fn fencing_token(&self) -> i64 {
+        self.0.fencing_token
     }
 
     /// The lock's key.

@@ -3,7 +3,7 @@
 
 use norn_proto::etcdserverpb as pb;
 
-use crate::call::Answers;
+use crate::call::ResponseStream;
 use crate::client::Client;
 use crate::error::Error;
 use crate::method;
@@ -113,15 +113,15 @@ impl Client {
             return Err(absent);
         }
         let client = self.without_response_timeout();
-        let answers = client.stream(&method::SNAPSHOT, &pb::SnapshotRequest {}).await?;
-        Ok(Snapshot { answers, version: String::new(), remaining: u64::MAX })
+        let responses = client.stream(&method::SNAPSHOT, &pb::SnapshotRequest {}).await?;
+        Ok(Snapshot { responses, version: String::new(), remaining: u64::MAX })
     }
 }
 
 /// A snapshot download. As in every etcd snapshot file, the last 32 bytes are the SHA-256 of the
 /// rest.
 pub struct Snapshot {
-    answers: Answers<pb::SnapshotResponse>,
+    responses: ResponseStream<pb::SnapshotResponse>,
     version: String,
     remaining: u64,
 }
@@ -132,7 +132,7 @@ impl Snapshot {
     /// # Errors
     /// The connection broke. A snapshot cannot be resumed: request a new one.
     pub async fn next(&mut self) -> Result<Option<bytes::Bytes>, Error> {
-        let Some(reply) = self.answers.next().await? else {
+        let Some(reply) = self.responses.next().await? else {
             let is_whole = self.remaining == 0;
             let cut = || {
                 let text = format!("the snapshot ended {} bytes too early", self.remaining);

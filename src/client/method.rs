@@ -7,12 +7,15 @@ use norn_proto::{etcdserverpb as pb, nornpb};
 /// Whether a call is retried after an attempt that may have taken effect. An attempt that certainly
 /// had no effect is always retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Repeat {
+pub enum Idempotency {
     /// The call changes nothing.
+    #[doc(alias = "ReadOnly")]
     Read,
     /// The call is idempotent: it writes, but is safe to apply twice.
+    #[doc(alias = "Idempotent")]
     Harmless,
     /// The call is not idempotent and must not be applied twice.
+    #[doc(alias = "NonIdempotent")]
     Never,
 }
 
@@ -20,7 +23,7 @@ pub enum Repeat {
 #[derive(Debug)]
 pub struct Method<Q, R> {
     pub(crate) path: &'static str,
-    pub(crate) repeat: Repeat,
+    pub(crate) idempotency: Idempotency,
     /// Whether a member without a leader rejects the call, which then fails over.
     pub(crate) needs_leader: bool,
     types: PhantomData<fn(Q) -> R>,
@@ -36,8 +39,8 @@ impl<Q, R> Copy for Method<Q, R> {}
 
 impl<Q, R> Method<Q, R> {
     /// Describes the method at `path`, such as `/etcdserverpb.KV/Range`. It requires a leader.
-    pub const fn new(path: &'static str, repeat: Repeat) -> Method<Q, R> {
-        Method { path, repeat, needs_leader: true, types: PhantomData }
+    pub const fn new(path: &'static str, repeat: Idempotency) -> Method<Q, R> {
+        Method { path, idempotency: repeat, needs_leader: true, types: PhantomData }
     }
 
     /// The method's `:path`.
@@ -54,21 +57,21 @@ impl<Q, R> Method<Q, R> {
 
     /// Overrides whether the call is safe to retry.
     #[must_use]
-    pub const fn repeated(mut self, repeat: Repeat) -> Method<Q, R> {
-        self.repeat = repeat;
+    pub const fn with_idempotency(mut self, repeat: Idempotency) -> Method<Q, R> {
+        self.idempotency = repeat;
         self
     }
 }
 
 /// Norn's own method, which verifies and repairs a member's files. etcd does not implement it.
 pub const SCRUB: Method<nornpb::ScrubRequest, nornpb::ScrubResponse> =
-    Method::new("/nornpb.Maintenance/Scrub", Repeat::Harmless).without_leader();
+    Method::new("/nornpb.Maintenance/Scrub", Idempotency::Harmless).without_leader();
 
 macro_rules! methods {
     ($($name:ident: $path:literal, $question:ident => $answer:ident, $repeat:ident $(, $without:ident)?;)*) => {
         /// A method of etcd's `etcdserverpb` API.
         $(pub const $name: Method<pb::$question, pb::$answer> =
-            Method::new(concat!("/etcdserverpb.", $path), Repeat::$repeat)$(.$without())?;)*
+            Method::new(concat!("/etcdserverpb.", $path), Idempotency::$repeat)$(.$without())?;)*
     };
 }
 

@@ -6,20 +6,20 @@ use std::time::Duration;
 
 use crate::address::{Address, Endpoints};
 use crate::error::Error;
-use crate::pool::Dialler;
+use crate::keepalive::KeepaliveConfig;
+use crate::pool::Dialer;
 use crate::proxy::Proxy;
-use crate::pulse::KeepAlive;
+use crate::runtime::Runtime;
 use crate::tls::Tls;
-use crate::world::World;
 
 /// Default timeout of a call. An election or a slow disk can take several seconds.
-const LIMIT: Duration = Duration::from_secs(30);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for connecting to any endpoint, including the handshakes.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum request size: slightly above etcd's default limit of 1.5 MiB.
 const SEND_BYTES_MAX: usize = 2 << 20;
 /// Maximum response size, which is also the protocol's limit.
-const ANSWER_BYTES_MAX: usize = i32::MAX as usize;
+const RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
 /// Minimum ping interval on an idle connection. etcd closes connections that ping more than once in
 /// 5 seconds.
 const KEEP_ALIVE_MIN: Duration = Duration::from_secs(10);
@@ -42,14 +42,14 @@ pub struct Options {
     pub(crate) tls: Option<Tls>,
     pub(crate) credentials: Option<(String, String)>,
     pub(crate) token: Option<String>,
-    pub(crate) limit: Option<Duration>,
-    pub(crate) reach: Option<Duration>,
+    pub(crate) timeout: Option<Duration>,
+    pub(crate) wait_for_ready_timeout: Option<Duration>,
     pub(crate) dial_timeout: Duration,
-    pub(crate) keep_alive: KeepAlive,
+    pub(crate) keep_alive: KeepaliveConfig,
     pub(crate) send_bytes_max: usize,
-    pub(crate) answer_bytes_max: usize,
-    pub(crate) begins_with_first: bool,
-    pub(crate) world: Option<Arc<dyn World>>,
+    pub(crate) response_bytes_max: usize,
+    pub(crate) start_with_first: bool,
+    pub(crate) runtime: Option<Arc<dyn Runtime>>,
 }
 
 impl fmt::Debug for Options {
@@ -67,18 +67,18 @@ impl Options {
             tls: None,
             credentials: None,
             token: None,
-            limit: Some(LIMIT),
-            reach: None,
+            timeout: Some(DEFAULT_TIMEOUT),
+            wait_for_ready_timeout: None,
             dial_timeout: DIAL_TIMEOUT,
-            keep_alive: KeepAlive {
+            keep_alive: KeepaliveConfig {
                 time: KEEP_ALIVE_MIN,
                 timeout: KEEP_ALIVE_TIMEOUT,
                 without_calls: false,
             },
             send_bytes_max: SEND_BYTES_MAX,
-            answer_bytes_max: ANSWER_BYTES_MAX,
-            begins_with_first: false,
-            world: None,
+            response_bytes_max: RESPONSE_BYTES_MAX,
+            start_with_first: false,
+            runtime: None,
         }
     }
 
@@ -107,15 +107,15 @@ impl Options {
     /// Sets the timeout of a call, covering all attempts. The default is 30 seconds. `None`
     /// disables it.
     #[must_use]
-    pub fn limit(mut self, limit: Option<Duration>) -> Options {
-        self.limit = limit;
+    pub fn timeout(mut self, timeout: Option<Duration>) -> Options {
+        self.timeout = timeout;
         self
     }
 
     /// Sets how long a call waits for a member that accepts it. The default is the call's timeout.
     #[must_use]
-    pub fn reach(mut self, limit: Duration) -> Options {
-        self.reach = Some(limit);
+    pub fn wait_for_ready_timeout(mut self, timeout: Duration) -> Options {
+        self.wait_for_ready_timeout = Some(timeout);
         self
     }
 
@@ -132,7 +132,7 @@ impl Options {
     #[must_use]
     pub fn keep_alive(mut self, time: Duration, timeout: Duration) -> Options {
         let time = time.max(KEEP_ALIVE_MIN);
-        self.keep_alive = KeepAlive { time, timeout, ..self.keep_alive };
+        self.keep_alive = KeepaliveConfig { time, timeout, ..self.keep_alive };
         self
     }
 
@@ -145,34 +145,34 @@ impl Options {
 
     /// Sets the maximum request and response sizes, in bytes. The defaults are 2 MiB and 2 GiB.
     #[must_use]
-    pub fn message_limits(mut self, request: usize, answer: usize) -> Options {
-        (self.send_bytes_max, self.answer_bytes_max) = (request, answer);
+    pub fn message_limits(mut self, request: usize, response: usize) -> Options {
+        (self.send_bytes_max, self.response_bytes_max) = (request, response);
         self
     }
 
     /// Starts with the first endpoint. By default each client starts with a random one, to spread
     /// the load.
     #[must_use]
-    pub fn begin_with_first(mut self) -> Options {
-        self.begins_with_first = true;
+    pub fn start_with_first_endpoint(mut self) -> Options {
+        self.start_with_first = true;
         self
     }
 
     /// Replaces the tokio runtime, for example with a simulated one.
     #[must_use]
-    pub fn world(mut self, world: Arc<dyn World>) -> Options {
-        self.world = Some(world);
+    pub fn runtime(mut self, world: Arc<dyn Runtime>) -> Options {
+        self.runtime = Some(world);
         self
     }
 
-    pub(crate) fn dialler(&self, world: Arc<dyn World>) -> Result<Dialler, Error> {
+    pub(crate) fn dialer(&self, world: Arc<dyn Runtime>) -> Result<Dialer, Error> {
         let addresses = self.endpoints.0.iter().map(|text| Address::parse(text));
         let is_wanted =
             self.tls.is_some() || addresses.into_iter().any(|at| at.wants_tls == Some(true));
         let tls = is_wanted.then(|| self.tls.clone().unwrap_or_default().load().map(Arc::new));
-        Ok(Dialler {
-            proxy: if self.world.is_none() { Proxy::of_environment() } else { None },
-            world,
+        Ok(Dialer {
+            proxy: if self.runtime.is_none() { Proxy::from_env() } else { None },
+            runtime: world,
             tls: tls.transpose().map_err(Error::Setup)?,
             prefers_tls: self.tls.is_some(),
             keep_alive: self.keep_alive,

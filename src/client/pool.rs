@@ -8,41 +8,46 @@ use std::time::Duration;
 use http::uri::{Authority, Scheme};
 use tokio::select;
 
-use crate::address::{Address, Place};
+use crate::address::{Address, DialTarget};
 use crate::connection::{Connection, Origin};
-use crate::error::{Error, Failure};
+use crate::error::{AttemptError, Error};
+use crate::keepalive::KeepaliveConfig;
 use crate::proxy::Proxy;
-use crate::pulse::KeepAlive;
-use crate::tls::Handshakes;
-use crate::world::{Wire, World};
+use crate::runtime::{AsyncStream, Runtime};
+use crate::tls::ClientTlsConnector;
 
 /// Connects to endpoints.
 #[derive(Clone)]
-pub(crate) struct Dialler {
-    pub world: Arc<dyn World>,
-    pub tls: Option<Arc<Handshakes>>,
+pub(crate) struct Dialer {
+    pub runtime: Arc<dyn Runtime>,
+    pub tls: Option<Arc<ClientTlsConnector>>,
     /// Whether endpoints without a scheme are reached with TLS.
     pub prefers_tls: bool,
     pub proxy: Option<Proxy>,
-    pub keep_alive: KeepAlive,
+    pub keep_alive: KeepaliveConfig,
     pub timeout: Duration,
 }
 
-impl Dialler {
+impl Dialer {
     /// Opens a transport, with TLS if the endpoint uses it. `protocols` are offered through ALPN.
-    pub async fn wire(&self, address: &Address, protocols: &[&str]) -> io::Result<Box<dyn Wire>> {
+    pub async fn connect_transport(
+        &self,
+        address: &Address,
+        protocols: &[&str],
+    ) -> io::Result<Box<dyn AsyncStream>> {
         let tls = self.tls.as_ref().filter(|_| self.uses_tls(address));
-        let wire = match (&address.place, &self.proxy) {
-            (Place::Tcp(to), Some(proxy)) if proxy.is_for(to) => {
-                let mut wire = self.world.connect(Place::Tcp(proxy.address.clone())).await?;
-                proxy.tunnel(&mut *wire, to).await?;
-                wire
+        let stream = match (&address.target, &self.proxy) {
+            (DialTarget::Tcp(to), Some(proxy)) if proxy.applies_to(to) => {
+                let mut stream =
+                    self.runtime.connect(DialTarget::Tcp(proxy.address.clone())).await?;
+                proxy.tunnel(&mut *stream, to).await?;
+                stream
             }
-            (place, _) => self.world.connect(place.clone()).await?,
+            (place, _) => self.runtime.connect(place.clone()).await?,
         };
         match tls {
-            Some(tls) => Ok(Box::new(tls.shake(address.host(), wire, protocols).await?)),
-            None => Ok(wire),
+            Some(tls) => Ok(Box::new(tls.connect(address.host(), stream, protocols).await?)),
+            None => Ok(stream),
         }
     }
 
@@ -50,61 +55,61 @@ impl Dialler {
         address.wants_tls.unwrap_or(self.prefers_tls)
     }
 
-    async fn connection(&self, address: &Address, endpoint: usize) -> io::Result<Connection> {
+    async fn connect(&self, address: &Address, endpoint: usize) -> io::Result<Connection> {
         let authority = address.authority().parse::<Authority>().map_err(io::Error::other)?;
         let scheme = if self.uses_tls(address) { Scheme::HTTPS } else { Scheme::HTTP };
-        let wire = self.wire(address, &["h2"]).await?;
+        let stream = self.connect_transport(address, &["h2"]).await?;
         let origin = Origin { scheme, authority };
-        Connection::begin(&self.world, wire, origin, self.keep_alive, endpoint).await
+        Connection::handshake(&self.runtime, stream, origin, self.keep_alive, endpoint).await
     }
 }
 
-pub(crate) struct Pool {
-    pub dialler: Dialler,
+pub(crate) struct EndpointPool {
+    pub dialer: Dialer,
     pub addresses: Vec<Address>,
-    state: Mutex<State>,
+    state: Mutex<PoolState>,
     /// Serializes dialing. Holds the start time and error of the last failed dial, for callers that
     /// waited.
-    dialling: tokio::sync::Mutex<Option<(Duration, Failure)>>,
+    dial_lock: tokio::sync::Mutex<Option<(Duration, AttemptError)>>,
 }
 
-struct State {
+struct PoolState {
     current: Option<Arc<Connection>>,
     /// For each endpoint, a sequence number of when it was last abandoned. The lowest is tried
     /// first.
-    left: Vec<usize>,
-    next_number: usize,
+    abandoned_seq: Vec<usize>,
+    next_seq: usize,
 }
 
-impl Pool {
+impl EndpointPool {
     /// `first`: the endpoint to begin with.
     ///
     /// # Errors
     /// There is no endpoint.
-    pub fn new(dialler: Dialler, endpoints: &[String], first: usize) -> Result<Pool, Error> {
+    pub fn new(dialer: Dialer, endpoints: &[String], first: usize) -> Result<EndpointPool, Error> {
         let count = endpoints.len();
         if count == 0 {
             return Err(Error::Setup("etcdclient: no available endpoints".to_owned()));
         }
         let left = (0..count).map(|at| (at + count - first % count) % count).collect();
         let addresses = endpoints.iter().map(|text| Address::parse(text)).collect();
-        let state = Mutex::new(State { current: None, left, next_number: count });
-        Ok(Pool { dialler, addresses, state, dialling: tokio::sync::Mutex::new(None) })
+        let state = Mutex::new(PoolState { current: None, abandoned_seq: left, next_seq: count });
+        Ok(EndpointPool { dialer, addresses, state, dial_lock: tokio::sync::Mutex::new(None) })
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, PoolState> {
         // No lock holder panics in the middle of an update.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The connection for the next call.
-    pub async fn connection(&self) -> Result<Arc<Connection>, Failure> {
+    pub async fn connection(&self) -> Result<Arc<Connection>, AttemptError> {
         if let Some(connection) = self.current() {
             return Ok(connection);
         }
-        let world = &self.dialler.world;
+        let world = &self.dialer.runtime;
         let asked_at = world.now();
-        let mut last = self.dialling.lock().await;
+        let mut last = self.dial_lock.lock().await;
         if let Some(connection) = self.current() {
             return Ok(connection);
         }
@@ -114,19 +119,19 @@ impl Pool {
             return Err(failure.clone());
         }
         let began = world.now();
-        let dialled = select! {
+        let dialed = select! {
             biased;
-            dialled = self.dial() => dialled,
-            () = world.sleep(self.dialler.timeout) => Err(io::ErrorKind::TimedOut.into()),
+            dialed = self.dial() => dialed,
+            () = world.sleep(self.dialer.timeout) => Err(io::ErrorKind::TimedOut.into()),
         };
-        match dialled {
+        match dialed {
             Ok(connection) => {
                 let connection = Arc::new(connection);
                 self.state().current = Some(Arc::clone(&connection));
                 Ok(connection)
             }
             Err(error) => {
-                let failure = Failure::untouched(self.why(&error));
+                let failure = AttemptError::not_sent(self.describe_dial_error(&error));
                 *last = Some((began, failure.clone()));
                 Err(failure)
             }
@@ -140,9 +145,9 @@ impl Pool {
         if current.is_full() {
             return None;
         }
-        if current.pulse.is_silent() && self.addresses.len() > 1 {
+        if current.keepalive.is_unresponsive() && self.addresses.len() > 1 {
             let endpoint = current.endpoint;
-            state.leave(endpoint);
+            state.abandon(endpoint);
             return None;
         }
         state.current.clone()
@@ -153,20 +158,21 @@ impl Pool {
         let mut order: Vec<usize> = (0..self.addresses.len()).collect();
         {
             let state = self.state();
-            order.sort_by_key(|endpoint| state.left[*endpoint]);
+            order.sort_by_key(|endpoint| state.abandoned_seq[*endpoint]);
         }
-        let dial = |endpoint: usize| self.dialler.connection(&self.addresses[endpoint], endpoint);
-        let sleep = |length| self.dialler.world.sleep(length);
-        let connection = norn_dial::race::first(order.clone(), dial, sleep).await?;
+        let dial = |endpoint: usize| self.dialer.connect(&self.addresses[endpoint], endpoint);
+        let sleep = |length| self.dialer.runtime.sleep(length);
+        let connection =
+            norn_dial::happy_eyeballs::race_connections(order.clone(), dial, sleep).await?;
         // The endpoints before this one did not respond.
         let mut state = self.state();
         for endpoint in order.into_iter().take_while(|endpoint| *endpoint != connection.endpoint) {
-            state.leave(endpoint);
+            state.abandon(endpoint);
         }
         Ok(connection)
     }
 
-    fn why(&self, error: &io::Error) -> String {
+    fn describe_dial_error(&self, error: &io::Error) -> String {
         let text = match error.kind() {
             io::ErrorKind::ConnectionRefused => "connect: connection refused".to_owned(),
             io::ErrorKind::TimedOut => "i/o timeout".to_owned(),
@@ -179,27 +185,27 @@ impl Pool {
     }
 
     /// Abandons the current endpoint.
-    pub fn move_on(&self) {
+    pub fn switch_endpoint(&self) {
         let mut state = self.state();
         if let Some(endpoint) = state.current.as_ref().map(|current| current.endpoint) {
-            state.leave(endpoint);
+            state.abandon(endpoint);
         }
     }
 
     /// Abandons this connection's endpoint if it is still the current one, so that later calls fail
     /// over.
-    pub fn leave(&self, connection: &Arc<Connection>) {
+    pub fn abandon(&self, connection: &Arc<Connection>) {
         let mut state = self.state();
         if state.current.as_ref().is_some_and(|current| Arc::ptr_eq(current, connection)) {
-            state.leave(connection.endpoint);
+            state.abandon(connection.endpoint);
         }
     }
 }
 
-impl State {
-    fn leave(&mut self, endpoint: usize) {
-        self.left[endpoint] = self.next_number;
-        self.next_number += 1;
+impl PoolState {
+    fn abandon(&mut self, endpoint: usize) {
+        self.abandoned_seq[endpoint] = self.next_seq;
+        self.next_seq += 1;
         if self.current.as_ref().is_some_and(|current| current.endpoint == endpoint) {
             self.current = None;
         }

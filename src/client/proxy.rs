@@ -8,10 +8,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use crate::world::Wire;
+use crate::runtime::AsyncStream;
 
 /// Maximum size of the response to `CONNECT`, which has only a few headers.
-const ANSWER_BYTES_MAX: usize = 16 << 10;
+const RESPONSE_BYTES_MAX: usize = 16 << 10;
 
 /// An HTTP proxy and its `NO_PROXY` list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,12 +20,12 @@ pub(crate) struct Proxy {
     pub address: String,
     /// Base64-encoded credentials for `Proxy-Authorization`.
     credentials: Option<String>,
-    exceptions: Vec<String>,
+    no_proxy: Vec<String>,
 }
 
 impl Proxy {
     /// Reads `HTTPS_PROXY` and `NO_PROXY`, in upper or lower case.
-    pub fn of_environment() -> Option<Proxy> {
+    pub fn from_env() -> Option<Proxy> {
         let variable = |names: [&str; 2]| {
             names.iter().filter_map(|name| std::env::var(name).ok()).find(|text| !text.is_empty())
         };
@@ -37,7 +37,7 @@ impl Proxy {
         let (scheme, rest) = proxy.split_once("://").unwrap_or(("http", proxy));
         let rest = rest.split(['/', '?', '#']).next().unwrap_or_default();
         let (credentials, host) = match rest.rsplit_once('@') {
-            Some((credentials, host)) => (Some(encoded(credentials)), host),
+            Some((credentials, host)) => (Some(encode_credentials(credentials)), host),
             None => (None, rest),
         };
         let has_port = host.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
@@ -45,41 +45,41 @@ impl Proxy {
         let address = if has_port { host.to_owned() } else { format!("{host}:{port}") };
         let exceptions = exceptions.split(',').map(|each| each.trim().to_lowercase());
         let exceptions = exceptions.filter(|each| !each.is_empty()).collect();
-        Proxy { address, credentials, exceptions }
+        Proxy { address, credentials, no_proxy: exceptions }
     }
 
     /// Whether `host:port` is reached through the proxy. Loopback addresses never are.
-    pub fn is_for(&self, address: &str) -> bool {
+    pub fn applies_to(&self, address: &str) -> bool {
         let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
         let host = host.trim_matches(['[', ']']).trim_end_matches('.').to_lowercase();
         let ip: Option<IpAddr> = host.parse().ok();
         if host == "localhost" || ip.is_some_and(|ip| ip.is_loopback()) {
             return false;
         }
-        !self.exceptions.iter().any(|exception| excepts(exception, &host, ip, port))
+        !self.no_proxy.iter().any(|exception| no_proxy_matches(exception, &host, ip, port))
     }
 
     /// Opens a `CONNECT` tunnel to `host:port`.
     ///
     /// # Errors
     /// The proxy refuses.
-    pub async fn tunnel(&self, wire: &mut dyn Wire, to: &str) -> io::Result<()> {
+    pub async fn tunnel(&self, wire: &mut dyn AsyncStream, to: &str) -> io::Result<()> {
         let credentials = self.credentials.as_ref();
         let credentials = credentials.map(|text| format!("Proxy-Authorization: Basic {text}\r\n"));
         let credentials = credentials.unwrap_or_default();
-        let question = format!("CONNECT {to} HTTP/1.1\r\nHost: {to}\r\n{credentials}\r\n");
-        wire.write_all(question.as_bytes()).await?;
+        let request = format!("CONNECT {to} HTTP/1.1\r\nHost: {to}\r\n{credentials}\r\n");
+        wire.write_all(request.as_bytes()).await?;
         wire.flush().await?;
-        let mut answer = Vec::new();
+        let mut response = Vec::new();
         // Do not read past the empty line: what follows comes from the server.
-        while !answer.ends_with(b"\r\n\r\n") {
-            answer.push(wire.read_u8().await?);
-            if answer.len() > ANSWER_BYTES_MAX {
+        while !response.ends_with(b"\r\n\r\n") {
+            response.push(wire.read_u8().await?);
+            if response.len() > RESPONSE_BYTES_MAX {
                 return Err(io::Error::other("the proxy's response is too long"));
             }
         }
-        let answer = String::from_utf8_lossy(&answer);
-        let first = answer.lines().next().unwrap_or_default();
+        let response = String::from_utf8_lossy(&response);
+        let first = response.lines().next().unwrap_or_default();
         match first.split(' ').nth(1) {
             Some("200") => Ok(()),
             _ => Err(io::Error::other(format!(
@@ -91,17 +91,17 @@ impl Proxy {
 }
 
 /// Encodes URL credentials for Basic authentication.
-fn encoded(credentials: &str) -> String {
-    STANDARD.encode(norn_go::urls::unescaped(credentials).as_deref().unwrap_or(credentials))
+fn encode_credentials(credentials: &str) -> String {
+    STANDARD.encode(norn_go::urls::percent_decode(credentials).as_deref().unwrap_or(credentials))
 }
 
 /// Whether an entry of `NO_PROXY` matches a host. `port`: empty if there is none.
-fn excepts(entry: &str, host: &str, ip: Option<IpAddr>, port: &str) -> bool {
+fn no_proxy_matches(entry: &str, host: &str, ip: Option<IpAddr>, port: &str) -> bool {
     if entry == "*" {
         return true;
     }
     if let (Some((network, length)), Some(ip)) = (entry.split_once('/'), ip) {
-        return is_in(ip, network, length).unwrap_or(false);
+        return is_in_cidr(ip, network, length).unwrap_or(false);
     }
     let (name, wanted_port) = match entry.rsplit_once(':') {
         Some((name, port)) if !name.contains(':') || name.ends_with(']') => (name, Some(port)),
@@ -123,7 +123,7 @@ fn excepts(entry: &str, host: &str, ip: Option<IpAddr>, port: &str) -> bool {
 }
 
 /// Whether an address is in a CIDR block such as `10.0.0.0/8`. `None`: the block is malformed.
-fn is_in(ip: IpAddr, network: &str, length: &str) -> Option<bool> {
+fn is_in_cidr(ip: IpAddr, network: &str, length: &str) -> Option<bool> {
     let bits = |ip: IpAddr| match ip {
         IpAddr::V4(ip) => (u128::from(ip.to_bits()) << 96, 32),
         IpAddr::V6(ip) => (ip.to_bits(), 128),
@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_proxy_is_read_from_its_url() {
+    fn parses_proxy_url() {
         let proxy = |text: &str| {
             let Proxy { address, credentials, .. } = Proxy::new(text, "");
             (address, credentials)
@@ -155,8 +155,9 @@ mod tests {
     }
 
     #[test]
-    fn exceptions_follow_gos_rules() {
-        let is_for = |exceptions: &str, address: &str| Proxy::new("p", exceptions).is_for(address);
+    fn no_proxy_follows_go_rules() {
+        let is_for =
+            |exceptions: &str, address: &str| Proxy::new("p", exceptions).applies_to(address);
         for local in ["localhost:1", "127.0.0.1:1", "[::1]:1"] {
             assert!(!is_for("", local), "{local}");
         }

@@ -7,12 +7,12 @@ use bytes::{BufMut, Bytes, BytesMut};
 use http::HeaderMap;
 use http::uri::PathAndQuery;
 
-use crate::call::{Opened, Question, Tries};
+use crate::call::{EncodedRequest, OpenedStream, RetryState};
 use crate::client::Client;
-use crate::connection::Length;
+use crate::connection::CallKind;
 use crate::error::Error;
-use crate::method::Repeat;
-use crate::world::Boxed;
+use crate::method::Idempotency;
+use crate::runtime::BoxFuture;
 
 /// A call as received by a proxy.
 #[derive(Clone, Debug)]
@@ -22,18 +22,27 @@ pub struct RelayedCall {
     /// Headers in addition to the client's own, such as an auth token.
     pub headers: HeaderMap,
     /// Whether the call is safe to retry.
-    pub repeat: Repeat,
+    #[doc(alias = "idempotency")]
+    pub repeat: Idempotency,
 }
 
 impl RelayedCall {
-    fn question(&self, message: &[u8], length: Length, is_whole: bool) -> Question {
+    fn encode_request(&self, message: &[u8], length: CallKind, is_whole: bool) -> EncodedRequest {
         let RelayedCall { path, headers, repeat } = self.clone();
-        let framed = framed(message);
-        Question { path, headers, repeat, needs_leader: false, length, is_whole, framed }
+        let framed = add_length_prefix(message);
+        EncodedRequest {
+            path,
+            headers,
+            idempotency: repeat,
+            needs_leader: false,
+            kind: length,
+            end_stream: is_whole,
+            framed,
+        }
     }
 }
 
-fn framed(message: &[u8]) -> Bytes {
+fn add_length_prefix(message: &[u8]) -> Bytes {
     let mut frame = BytesMut::with_capacity(5 + message.len());
     frame.put_u8(0);
     frame.put_u32(message.len() as u32);
@@ -47,13 +56,13 @@ impl Client {
     /// # Errors
     /// The server rejects the request, or the timeout expires.
     pub async fn relay(&self, call: &RelayedCall, message: &[u8]) -> Result<Bytes, Error> {
-        self.answer(&call.question(message, Length::Call, true), self.limit).await
+        self.unary(&call.encode_request(message, CallKind::Unary, true), self.timeout).await
     }
 
     /// Forwards a streaming call. The stream opens when the first request is sent.
     pub fn relay_stream(&self, call: RelayedCall) -> RelayedStream {
-        let state = State::Waiting;
-        RelayedStream { client: self.clone(), call, said: VecDeque::new(), state }
+        let state = StreamState::Waiting;
+        RelayedStream { client: self.clone(), call, pending: VecDeque::new(), state }
     }
 }
 
@@ -62,22 +71,22 @@ pub struct RelayedStream {
     client: Client,
     call: RelayedCall,
     /// Unsent requests, each with its end-of-stream flag.
-    said: VecDeque<(Bytes, bool)>,
-    state: State,
+    pending: VecDeque<(Bytes, bool)>,
+    state: StreamState,
 }
 
-enum State {
+enum StreamState {
     Waiting,
-    Opening(Boxed<Result<Opened, Error>>),
-    Open(Box<Opened>),
-    Over,
+    Opening(BoxFuture<Result<OpenedStream, Error>>),
+    Open(Box<OpenedStream>),
+    Closed,
 }
 
 impl RelayedStream {
     /// Queues an encoded request, which is sent when [`RelayedStream::next`] is polled. `is_last`
     /// ends the request stream.
-    pub fn say(&mut self, message: &[u8], is_last: bool) {
-        self.said.push_back((Bytes::copy_from_slice(message), is_last));
+    pub fn send(&mut self, message: &[u8], is_last: bool) {
+        self.pending.push_back((Bytes::copy_from_slice(message), is_last));
     }
 
     /// Returns the next response, or `None` if the call ended with status OK. Cancel safe.
@@ -91,42 +100,44 @@ impl RelayedStream {
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Error>> {
         loop {
             match &mut self.state {
-                State::Waiting => {
-                    let Some((message, is_last)) = self.said.pop_front() else {
+                StreamState::Waiting => {
+                    let Some((message, is_last)) = self.pending.pop_front() else {
                         return Poll::Pending;
                     };
-                    let question = self.call.question(&message, Length::Stream, is_last);
+                    let request = self.call.encode_request(&message, CallKind::Stream, is_last);
                     let client = self.client.clone();
-                    self.state = State::Opening(Box::pin(async move {
-                        let mut tries = Tries::new(question.repeat);
-                        client.open(&question, client.limit, &mut tries).await
+                    self.state = StreamState::Opening(Box::pin(async move {
+                        let mut tries = RetryState::new(request.idempotency);
+                        client.open(&request, client.timeout, &mut tries).await
                     }));
                 }
-                State::Opening(opening) => match ready!(opening.as_mut().poll(cx)) {
+                StreamState::Opening(opening) => match ready!(opening.as_mut().poll(cx)) {
                     Ok(opened) => {
                         let first = opened.first.clone();
-                        self.state = State::Open(Box::new(opened));
+                        self.state = StreamState::Open(Box::new(opened));
                         return Poll::Ready(Ok(Some(first)));
                     }
                     Err(error) => {
-                        self.state = State::Over;
+                        self.state = StreamState::Closed;
                         return Poll::Ready(Err(error));
                     }
                 },
-                State::Open(opened) => {
-                    while let Some((message, is_last)) = self.said.pop_front() {
-                        if let Err(failure) = opened.exchange.say(framed(&message), is_last) {
-                            self.state = State::Over;
+                StreamState::Open(opened) => {
+                    while let Some((message, is_last)) = self.pending.pop_front() {
+                        if let Err(failure) =
+                            opened.exchange.send(add_length_prefix(&message), is_last)
+                        {
+                            self.state = StreamState::Closed;
                             return Poll::Ready(Err(failure.into()));
                         }
                     }
-                    let answer = ready!(opened.exchange.poll_next(cx));
-                    if !matches!(answer, Ok(Some(_))) {
-                        self.state = State::Over;
+                    let response = ready!(opened.exchange.poll_next(cx));
+                    if !matches!(response, Ok(Some(_))) {
+                        self.state = StreamState::Closed;
                     }
-                    return Poll::Ready(answer.map_err(Error::from));
+                    return Poll::Ready(response.map_err(Error::from));
                 }
-                State::Over => return Poll::Ready(Ok(None)),
+                StreamState::Closed => return Poll::Ready(Ok(None)),
             }
         }
     }

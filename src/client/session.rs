@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::lease::KeptLease;
+use crate::lease::LeaseKeepAlive;
 
 /// How long a dropped session or lock tries to clean up. After that, the lease is left to expire.
-pub(crate) const FAREWELL: Duration = Duration::from_secs(5);
+pub(crate) const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Client {
     /// Starts a session with the given TTL. If this program dies, everything that the session holds
@@ -26,24 +26,29 @@ impl Client {
     /// # Ok(()) });
     /// ```
     pub async fn session(&self, time: Duration) -> Result<Session, Error> {
-        let began = self.world().now();
+        let began = self.runtime().now();
         let lease = self.grant(time).await?;
-        let kept = self.keep(lease, Some((began, time)));
+        let kept = self.spawn_keep_alive(lease, Some((began, time)));
         let (client, places) = (self.clone(), AtomicUsize::new(0));
-        Ok(Session(Arc::new(Shared { client, kept, places, is_closed: AtomicBool::new(false) })))
+        Ok(Session(Arc::new(SessionInner {
+            client,
+            keep_alive: kept,
+            waiters: places,
+            is_closed: AtomicBool::new(false),
+        })))
     }
 }
 
 /// A session, shared by its clones. It ends when it is closed, or when all clones, locks and
 /// leaderships are dropped.
 #[derive(Clone)]
-pub struct Session(Arc<Shared>);
+pub struct Session(Arc<SessionInner>);
 
-struct Shared {
+struct SessionInner {
     client: Client,
-    kept: KeptLease,
+    keep_alive: LeaseKeepAlive,
     /// Number of waiters that this session has created.
-    places: AtomicUsize,
+    waiters: AtomicUsize,
     is_closed: AtomicBool,
 }
 
@@ -56,7 +61,7 @@ impl fmt::Debug for Session {
 impl Session {
     /// The session's lease ID, for keys that should expire with it.
     pub fn lease(&self) -> i64 {
-        self.0.kept.id()
+        self.0.keep_alive.id()
     }
 
     /// The client that created this session.
@@ -66,13 +71,13 @@ impl Session {
 
     /// Whether the session is certainly alive now. Check this before every step that needs a lock.
     pub fn is_alive(&self) -> bool {
-        self.0.kept.is_sure()
+        self.0.keep_alive.is_alive()
     }
 
     /// Waits until the session is lost or may be lost. Returns before another client can acquire
     /// what the session holds.
     pub async fn lost(&self) {
-        self.0.kept.in_doubt().await;
+        self.0.keep_alive.lost().await;
     }
 
     /// Revokes the lease, which releases the session's keys, locks and elections at once.
@@ -86,18 +91,18 @@ impl Session {
     }
 
     /// Returns a number that distinguishes this session's waiters.
-    pub(crate) fn next_place(&self) -> usize {
-        self.0.places.fetch_add(1, Relaxed)
+    pub(crate) fn next_waiter_number(&self) -> usize {
+        self.0.waiters.fetch_add(1, Relaxed)
     }
 }
 
-impl Drop for Shared {
+impl Drop for SessionInner {
     fn drop(&mut self) {
         if self.is_closed.load(Relaxed) {
             return;
         }
-        let (client, lease) = (self.client.within(FAREWELL), self.kept.id());
-        self.client.world().spawn(Box::pin(async move {
+        let (client, lease) = (self.client.with_timeout(CLEANUP_TIMEOUT), self.keep_alive.id());
+        self.client.runtime().spawn(Box::pin(async move {
             // If this fails, the lease expires after its TTL.
             let _ = client.revoke(lease).await;
         }));

@@ -87,14 +87,14 @@ impl Status {
     }
 
     /// Parses the status from headers or trailers, if they have one.
-    pub(crate) fn said_in(headers: &HeaderMap) -> Option<Status> {
+    pub(crate) fn from_headers(headers: &HeaderMap) -> Option<Status> {
         let number = headers.get("grpc-status")?.to_str().ok().and_then(|text| text.parse().ok());
         let message = headers.get("grpc-message").map_or(&b""[..], |text| text.as_bytes());
-        Some(Status::new(number.map_or(Code::Unknown, Code::from_number), unescaped(message)))
+        Some(Status::new(number.map_or(Code::Unknown, Code::from_number), percent_decode(message)))
     }
 
     /// Maps a non-gRPC response, such as a proxy's, to a status.
-    pub(crate) fn of_http(status: StatusCode) -> Status {
+    pub(crate) fn from_http(status: StatusCode) -> Status {
         let code = match status.as_u16() {
             400 => Code::Internal,
             401 => Code::Unauthenticated,
@@ -118,9 +118,9 @@ impl fmt::Display for Status {
 }
 
 /// Decodes a `grpc-message` header, which is percent-encoded.
-fn unescaped(text: &[u8]) -> String {
+fn percent_decode(text: &[u8]) -> String {
     let text = String::from_utf8_lossy(text);
-    norn_go::urls::unescaped(&text).unwrap_or_else(|| text.into_owned())
+    norn_go::urls::percent_decode(&text).unwrap_or_else(|| text.into_owned())
 }
 
 #[cfg(test)]
@@ -128,11 +128,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_is_read_with_its_escapes() {
+    fn status_message_is_percent_decoded() {
         for (escaped, text) in
             [("a b", "a b"), ("%C3%A4%0a", "ä\n"), ("100%", "100%"), ("%zz", "%zz")]
         {
-            assert_eq!(unescaped(escaped.as_bytes()), text);
+            assert_eq!(percent_decode(escaped.as_bytes()), text);
         }
     }
 }

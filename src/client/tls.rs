@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use norn_trust::{Authorities, Judge, Pair, Renewed};
+use norn_trust::{CertVerifier, KeyPairPaths, ReloadingKeyPair, TrustStore};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -17,9 +17,9 @@ use tokio_rustls::client::TlsStream;
 /// ```
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tls {
-    pair: (String, String),
-    authorities: String,
-    trusts_everybody: bool,
+    cert_and_key: (String, String),
+    ca_file: String,
+    insecure_skip_verify: bool,
 }
 
 impl Tls {
@@ -30,8 +30,8 @@ impl Tls {
 
     /// Trusts only the CAs in this PEM file.
     #[must_use]
-    pub fn authorities(mut self, file: impl Into<String>) -> Tls {
-        self.authorities = file.into();
+    pub fn ca_file(mut self, file: impl Into<String>) -> Tls {
+        self.ca_file = file.into();
         self
     }
 
@@ -39,14 +39,14 @@ impl Tls {
     /// change.
     #[must_use]
     pub fn certificate(mut self, certificate: impl Into<String>, key: impl Into<String>) -> Tls {
-        self.pair = (certificate.into(), key.into());
+        self.cert_and_key = (certificate.into(), key.into());
         self
     }
 
     /// Disables verification of the server's certificate. This is insecure: use it only in tests.
     #[must_use]
-    pub fn trust_everybody(mut self) -> Tls {
-        self.trusts_everybody = true;
+    pub fn insecure_skip_verify(mut self) -> Tls {
+        self.insecure_skip_verify = true;
         self
     }
 
@@ -54,62 +54,62 @@ impl Tls {
     ///
     /// # Errors
     /// A file is unusable. The message names the file and the problem.
-    pub fn load(&self) -> Result<Handshakes, String> {
-        let authorities = match (self.trusts_everybody, self.authorities.as_str()) {
+    pub fn load(&self) -> Result<ClientTlsConnector, String> {
+        let authorities = match (self.insecure_skip_verify, self.ca_file.as_str()) {
             (true, _) => None,
-            (false, "") => Some(Arc::new(Authorities::of_system())),
-            (false, path) => Some(Arc::new(Authorities::in_file(path)?)),
+            (false, "") => Some(Arc::new(TrustStore::from_system())),
+            (false, path) => Some(Arc::new(TrustStore::from_file(path)?)),
         };
-        let (cert, key) = self.pair.clone();
+        let (cert, key) = self.cert_and_key.clone();
         if cert.is_empty() != key.is_empty() {
             return Err(format!(
                 "KeyFile and CertFile must both be present[key: {key}, cert: {cert}]"
             ));
         }
-        let own = (!cert.is_empty()).then(|| Renewed::new(&Pair { cert, key }));
-        own.as_ref().map(Renewed::read).transpose()?;
-        Ok(Handshakes { own, authorities })
+        let own = (!cert.is_empty()).then(|| ReloadingKeyPair::new(&KeyPairPaths { cert, key }));
+        own.as_ref().map(ReloadingKeyPair::read).transpose()?;
+        Ok(ClientTlsConnector { client_cert: own, trust_store: authorities })
     }
 }
 
 /// Performs TLS handshakes with the options of a [`Tls`].
 #[derive(Debug)]
-pub struct Handshakes {
+pub struct ClientTlsConnector {
     /// The client certificate, reloaded when its file changes.
-    own: Option<Renewed>,
+    client_cert: Option<ReloadingKeyPair>,
     /// `None`: the server's certificate is not verified.
-    authorities: Option<Arc<Authorities>>,
+    trust_store: Option<Arc<TrustStore>>,
 }
 
-impl Handshakes {
+impl ClientTlsConnector {
     /// Performs the handshake with `host`. `protocols` are offered through ALPN.
     ///
     /// # Errors
     /// One side rejects the other's certificate. The message matches Go's.
-    pub async fn shake<S>(
+    pub async fn connect<S>(
         &self,
         host: &str,
-        wire: S,
+        stream: S,
         protocols: &[&str],
     ) -> io::Result<TlsStream<S>>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        let judge = Arc::new(Judge::new(self.authorities.clone(), None));
-        let mut config = self.config(Arc::clone(&judge)).map_err(io::Error::other)?;
+        let verifier = Arc::new(CertVerifier::new(self.trust_store.clone(), None));
+        let mut config = self.config(Arc::clone(&verifier)).map_err(io::Error::other)?;
         config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
-        let shaken = TlsConnector::from(Arc::new(config)).connect(name, wire).await;
-        shaken.map_err(|error| io::Error::new(error.kind(), judge.why(&error)))
+        let result = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
+        result.map_err(|error| io::Error::new(error.kind(), verifier.describe_error(&error)))
     }
 
-    fn config(&self, judge: Arc<Judge>) -> Result<ClientConfig, String> {
+    fn config(&self, verifier: Arc<CertVerifier>) -> Result<ClientConfig, String> {
         let builder = ClientConfig::builder_with_provider(Arc::new(norn_trust::provider()))
             .with_safe_default_protocol_versions()
             .map_err(|error| format!("tls: {error}"))?
             .dangerous()
-            .with_custom_certificate_verifier(judge);
-        Ok(match &self.own {
+            .with_custom_certificate_verifier(verifier);
+        Ok(match &self.client_cert {
             None => builder.with_no_client_auth(),
             Some(own) => builder.with_client_cert_resolver(own.read()?),
         })

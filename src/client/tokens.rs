@@ -5,55 +5,55 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use http::HeaderValue;
 
-use crate::error::Failure;
+use crate::error::AttemptError;
 use crate::etcd_error::EtcdError;
 
 #[derive(Clone, Debug)]
-enum Known {
+enum TokenState {
     /// No token has been fetched yet, or it has expired.
-    Nothing,
+    Missing,
     /// Authentication is not in use.
     NotNeeded,
     Token(HeaderValue),
 }
 
-pub(crate) struct Tokens {
+pub(crate) struct TokenCache {
     /// Name and password.
     pub credentials: Option<(String, String)>,
-    known: Mutex<Known>,
+    state: Mutex<TokenState>,
     /// Held while fetching a token, so that concurrent calls share one fetch.
     fetching: tokio::sync::Mutex<()>,
 }
 
-impl Tokens {
+impl TokenCache {
     /// `token`: a token issued elsewhere, which is never refreshed.
-    pub fn new(credentials: Option<(String, String)>, token: Option<HeaderValue>) -> Tokens {
+    pub fn new(credentials: Option<(String, String)>, token: Option<HeaderValue>) -> TokenCache {
         let known = match (&credentials, token) {
-            (_, Some(token)) => Known::Token(token),
-            (Some(_), None) => Known::Nothing,
-            (None, None) => Known::NotNeeded,
+            (_, Some(token)) => TokenState::Token(token),
+            (Some(_), None) => TokenState::Missing,
+            (None, None) => TokenState::NotNeeded,
         };
-        Tokens { credentials, known: Mutex::new(known), fetching: tokio::sync::Mutex::new(()) }
+        TokenCache { credentials, state: Mutex::new(known), fetching: tokio::sync::Mutex::new(()) }
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
+    fn state(&self) -> MutexGuard<'_, TokenState> {
         // No lock holder panics in the middle of an update.
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn current(&self) -> Option<Option<HeaderValue>> {
-        match &*self.known() {
-            Known::Nothing => None,
-            Known::NotNeeded => Some(None),
-            Known::Token(token) => Some(Some(token.clone())),
+        match &*self.state() {
+            TokenState::Missing => None,
+            TokenState::NotNeeded => Some(None),
+            TokenState::Token(token) => Some(Some(token.clone())),
         }
     }
 
     /// Returns the token for a call, using `fetch` if a new one is needed.
     pub async fn get(
         &self,
-        fetch: impl AsyncFnOnce(&str, &str) -> Result<String, Failure>,
-    ) -> Result<Option<HeaderValue>, Failure> {
+        fetch: impl AsyncFnOnce(&str, &str) -> Result<String, AttemptError>,
+    ) -> Result<Option<HeaderValue>, AttemptError> {
         if let Some(current) = self.current() {
             return Ok(current);
         }
@@ -66,31 +66,31 @@ impl Tokens {
             Ok(token) => {
                 let token = token
                     .parse()
-                    .map_err(|_| Failure::untouched("the token contains invalid characters"))?;
-                Known::Token(token)
+                    .map_err(|_| AttemptError::not_sent("the token contains invalid characters"))?;
+                TokenState::Token(token)
             }
             // Authentication is disabled, so the credentials are ignored.
             Err(failure) if failure.status.etcd_error() == Some(EtcdError::AuthNotEnabled) => {
-                Known::NotNeeded
+                TokenState::NotNeeded
             }
             Err(failure) => return Err(failure),
         };
-        *self.known() = known;
+        *self.state() = known;
         Ok(self.current().flatten())
     }
 
     /// Discards a token that a member rejected, unless it has been replaced already.
-    pub fn forget(&self, refused: Option<&HeaderValue>) {
+    pub fn invalidate(&self, refused: Option<&HeaderValue>) {
         if self.credentials.is_none() {
             return;
         }
-        let mut known = self.known();
+        let mut known = self.state();
         let current = match &*known {
-            Known::Token(token) => Some(token),
+            TokenState::Token(token) => Some(token),
             _ => None,
         };
         if current == refused {
-            *known = Known::Nothing;
+            *known = TokenState::Missing;
         }
     }
 }

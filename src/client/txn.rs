@@ -10,9 +10,9 @@ use pb::response_op::Response;
 use crate::client::Client;
 use crate::error::Error;
 use crate::keys::{Binary, Keys};
-use crate::kv::{Delete, Deleted, Found, Get, Put, Range, Written, revision_of};
-use crate::method::{self, Repeat};
-use crate::world::Boxed;
+use crate::kv::{Delete, DeleteResponse, Get, Put, PutResponse, Range, RangeResponse, revision_of};
+use crate::method::{self, Idempotency};
+use crate::runtime::BoxFuture;
 
 impl Client {
     /// Starts building an atomic transaction.
@@ -31,8 +31,8 @@ impl Client {
     /// # Ok(()) });
     /// ```
     pub fn txn(&self) -> Txn {
-        let (request, repeat) = (pb::TxnRequest::default(), Repeat::Never);
-        Txn { client: self.clone(), request, repeat }
+        let (request, repeat) = (pb::TxnRequest::default(), Idempotency::Never);
+        Txn { client: self.clone(), request, idempotency: repeat }
     }
 }
 
@@ -42,7 +42,7 @@ impl Client {
 pub struct Txn {
     client: Client,
     request: pb::TxnRequest,
-    repeat: Repeat,
+    idempotency: Idempotency,
 }
 
 impl Txn {
@@ -65,20 +65,20 @@ impl Txn {
     }
 
     /// Marks the transaction as safe to apply twice, so that it is retried when a response is lost.
-    pub fn repeatable(mut self) -> Txn {
-        self.repeat = Repeat::Harmless;
+    pub fn idempotent(mut self) -> Txn {
+        self.idempotency = Idempotency::Harmless;
         self
     }
 }
 
 impl IntoFuture for Txn {
-    type Output = Result<Outcome, Error>;
-    type IntoFuture = Boxed<Self::Output>;
+    type Output = Result<TxnResponse, Error>;
+    type IntoFuture = BoxFuture<Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let method = method::TXN.repeated(self.repeat);
-            self.client.call(&method, &self.request).await.map(Outcome::from)
+            let method = method::TXN.with_idempotency(self.idempotency);
+            self.client.call(&method, &self.request).await.map(TxnResponse::from)
         })
     }
 }
@@ -121,72 +121,72 @@ impl Compare {
     }
 
     /// Compares the value of a key, or of all keys of a range.
-    pub fn value<V: Binary>(keys: impl Into<Keys>) -> Comparing<V> {
-        Comparing::new(keys, CompareTarget::Value, |value: V| {
+    pub fn value<V: Binary>(keys: impl Into<Keys>) -> CompareBuilder<V> {
+        CompareBuilder::new(keys, CompareTarget::Value, |value: V| {
             TargetUnion::Value(value.into_bytes())
         })
     }
 
     /// Compares a key's version: the number of writes since its creation. A missing key has 0.
-    pub fn version(keys: impl Into<Keys>) -> Comparing<i64> {
-        Comparing::new(keys, CompareTarget::Version, TargetUnion::Version)
+    pub fn version(keys: impl Into<Keys>) -> CompareBuilder<i64> {
+        CompareBuilder::new(keys, CompareTarget::Version, TargetUnion::Version)
     }
 
     /// Compares a key's create revision. A missing key has 0.
-    pub fn create_revision(keys: impl Into<Keys>) -> Comparing<i64> {
-        Comparing::new(keys, CompareTarget::Create, TargetUnion::CreateRevision)
+    pub fn create_revision(keys: impl Into<Keys>) -> CompareBuilder<i64> {
+        CompareBuilder::new(keys, CompareTarget::Create, TargetUnion::CreateRevision)
     }
 
     /// Compares the revision of a key's last modification. A missing key has 0.
-    pub fn mod_revision(keys: impl Into<Keys>) -> Comparing<i64> {
-        Comparing::new(keys, CompareTarget::Mod, TargetUnion::ModRevision)
+    pub fn mod_revision(keys: impl Into<Keys>) -> CompareBuilder<i64> {
+        CompareBuilder::new(keys, CompareTarget::Mod, TargetUnion::ModRevision)
     }
 
     /// Compares the lease of a key. 0: none.
-    pub fn lease(keys: impl Into<Keys>) -> Comparing<i64> {
-        Comparing::new(keys, CompareTarget::Lease, TargetUnion::Lease)
+    pub fn lease(keys: impl Into<Keys>) -> CompareBuilder<i64> {
+        CompareBuilder::new(keys, CompareTarget::Lease, TargetUnion::Lease)
     }
 }
 
 /// A comparison that still needs its operator and operand.
 #[derive(Clone, Debug)]
 #[must_use = "it needs something to compare with"]
-pub struct Comparing<V> {
+pub struct CompareBuilder<V> {
     keys: Keys,
     target: CompareTarget,
     union: fn(V) -> TargetUnion,
 }
 
-impl<V> Comparing<V> {
+impl<V> CompareBuilder<V> {
     fn new(
         keys: impl Into<Keys>,
         target: CompareTarget,
         union: fn(V) -> TargetUnion,
-    ) -> Comparing<V> {
-        Comparing { keys: keys.into(), target, union }
+    ) -> CompareBuilder<V> {
+        CompareBuilder { keys: keys.into(), target, union }
     }
 
     /// Holds if the target equals `other`.
     pub fn is(self, other: V) -> Compare {
-        self.with(CompareResult::Equal, other)
+        self.build(CompareResult::Equal, other)
     }
 
     /// Holds if the target differs from `other`.
     pub fn is_not(self, other: V) -> Compare {
-        self.with(CompareResult::NotEqual, other)
+        self.build(CompareResult::NotEqual, other)
     }
 
     /// Holds if the target is greater than `other`.
     pub fn above(self, other: V) -> Compare {
-        self.with(CompareResult::Greater, other)
+        self.build(CompareResult::Greater, other)
     }
 
     /// Holds if the target is less than `other`.
     pub fn below(self, other: V) -> Compare {
-        self.with(CompareResult::Less, other)
+        self.build(CompareResult::Less, other)
     }
 
-    fn with(self, result: CompareResult, other: V) -> Compare {
+    fn build(self, result: CompareResult, other: V) -> Compare {
         let Keys { first, end } = self.keys;
         Compare(pb::Compare {
             result: result.into(),
@@ -200,39 +200,44 @@ impl<V> Comparing<V> {
 
 /// The result of a transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Outcome {
+pub struct TxnResponse {
     /// Whether all comparisons held.
     pub succeeded: bool,
     /// The store's revision after the transaction.
     pub revision: i64,
     /// The response to each operation of the branch that ran, in order.
-    pub answers: Vec<Answer>,
+    #[doc(alias = "responses")]
+    pub answers: Vec<OpResponse>,
 }
 
 /// The response to one operation of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum OpResponse {
     /// The response to a get or a range.
-    Found(Found),
+    Found(RangeResponse),
     /// The response to a put.
-    Written(Written),
+    Written(PutResponse),
     /// The response to a delete.
-    Deleted(Deleted),
+    Deleted(DeleteResponse),
     /// The response to a nested transaction.
-    Outcome(Outcome),
+    Outcome(TxnResponse),
 }
 
-impl From<pb::TxnResponse> for Outcome {
-    fn from(reply: pb::TxnResponse) -> Outcome {
-        let answers = reply.responses.into_iter().filter_map(|answer| {
-            Some(match answer.response? {
-                Response::ResponseRange(reply) => Answer::Found(reply.into()),
-                Response::ResponsePut(reply) => Answer::Written(reply.into()),
-                Response::ResponseDeleteRange(reply) => Answer::Deleted(reply.into()),
-                Response::ResponseTxn(reply) => Answer::Outcome(reply.into()),
+impl From<pb::TxnResponse> for TxnResponse {
+    fn from(reply: pb::TxnResponse) -> TxnResponse {
+        let responses = reply.responses.into_iter().filter_map(|response| {
+            Some(match response.response? {
+                Response::ResponseRange(reply) => OpResponse::Found(reply.into()),
+                Response::ResponsePut(reply) => OpResponse::Written(reply.into()),
+                Response::ResponseDeleteRange(reply) => OpResponse::Deleted(reply.into()),
+                Response::ResponseTxn(reply) => OpResponse::Outcome(reply.into()),
             })
         });
-        let answers = answers.collect();
-        Outcome { succeeded: reply.succeeded, revision: revision_of(reply.header), answers }
+        let responses = responses.collect();
+        TxnResponse {
+            succeeded: reply.succeeded,
+            revision: revision_of(reply.header),
+            answers: responses,
+        }
     }
 }

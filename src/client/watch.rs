@@ -15,7 +15,7 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::keys::Keys;
 use crate::kv::{KeyValue, revision_of};
-use crate::world::Boxed;
+use crate::runtime::BoxFuture;
 
 impl Client {
     /// Watches a key or a range of keys. The watch delivers every change from its creation until it
@@ -49,13 +49,13 @@ pub struct WatchRequest {
 impl WatchRequest {
     /// Starts at this revision, inclusive. To continue from a read, pass the read's revision
     /// plus 1.
-    pub fn from(mut self, revision: i64) -> WatchRequest {
+    pub fn start_revision(mut self, revision: i64) -> WatchRequest {
         self.request.start_revision = revision;
         self
     }
 
     /// Includes the previous key-value pair in each event.
-    pub fn previous(mut self) -> WatchRequest {
+    pub fn prev_kv(mut self) -> WatchRequest {
         self.request.prev_kv = true;
         self
     }
@@ -75,7 +75,7 @@ impl WatchRequest {
 
 impl IntoFuture for WatchRequest {
     type Output = Result<Watch, Error>;
-    type IntoFuture = Boxed<Self::Output>;
+    type IntoFuture = BoxFuture<Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move { Ok(Watch(ResumedWatch::open(&self.client, self.request).await?)) })
@@ -139,8 +139,8 @@ impl Stream for Watch {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         loop {
-            let Some(told) = ready!(self.0.poll_next(cx)) else { return Poll::Ready(None) };
-            let reply = match told {
+            let Some(next) = ready!(self.0.poll_next(cx)) else { return Poll::Ready(None) };
+            let reply = match next {
                 Ok(reply) => reply,
                 Err(error) => return Poll::Ready(Some(Err(error))),
             };

@@ -1,19 +1,19 @@
 //! Shell completion. The scripts query the program for candidates, so they contain no commands or
 //! flags.
 
-use crate::exit::Outcome;
-use crate::flags::{Grammar, Line, Spec};
+use crate::exit::CommandResult;
+use crate::flags::{CliSpec, CommandLine, CommandSpec};
 
 /// The hidden command that the scripts call, followed by the words up to the cursor. The last word
 /// may be empty.
-pub const ASK: &str = "__complete";
+pub const COMPLETE_COMMAND: &str = "__complete";
 
 pub const SHELLS: &[&str] = &["bash", "fish", "powershell", "zsh"];
 
 /// Candidates for the last word. Each line has one, then a tab and its description.
-pub fn candidates(grammar: &Grammar, words: &[String]) -> String {
+pub fn candidates(grammar: &CliSpec, words: &[String]) -> String {
     let Some((last, before)) = words.split_last() else { return String::new() };
-    let mut found: Option<&Spec> = None;
+    let mut found: Option<&CommandSpec> = None;
     for word in before.iter().filter(|word| !word.starts_with('-')) {
         let subs = found.map_or(grammar.commands, |spec| spec.subs);
         found = subs.iter().find(|spec| spec.name == word).or(found);
@@ -38,7 +38,7 @@ pub fn candidates(grammar: &Grammar, words: &[String]) -> String {
 ///
 /// # Errors
 /// The argument is not the name of a known shell.
-pub fn run(grammar: &Grammar, line: &Line) -> Outcome {
+pub fn run(grammar: &CliSpec, line: &CommandLine) -> CommandResult {
     match &line.args[..] {
         [shell] => {
             print!("{}", script(&grammar.program, shell)?);
@@ -52,7 +52,7 @@ pub fn run(grammar: &Grammar, line: &Line) -> Outcome {
 ///
 /// # Errors
 /// The shell is not supported.
-pub fn script(program: &str, shell: &str) -> Outcome<String> {
+pub fn script(program: &str, shell: &str) -> CommandResult<String> {
     let template = match shell {
         "bash" => BASH,
         "zsh" => ZSH,
@@ -64,7 +64,7 @@ pub fn script(program: &str, shell: &str) -> Outcome<String> {
             ));
         }
     };
-    Ok(template.replace("PROGRAM", program).replace("ASK", ASK))
+    Ok(template.replace("PROGRAM", program).replace("ASK", COMPLETE_COMMAND))
 }
 
 const BASH: &str = r#"# source <(PROGRAM completion bash)

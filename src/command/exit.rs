@@ -12,7 +12,7 @@ pub const BAD_ARGS: i32 = 128;
 /// A command's failure. `after` is printed to stderr below the error line, for example the usage
 /// after an invalid flag.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Exit {
+pub struct CommandError {
     pub code: i32,
     /// The message after `Error: `. If empty, nothing is printed, for example because a child
     /// process has printed its own error.
@@ -20,20 +20,20 @@ pub struct Exit {
     pub after: String,
 }
 
-pub type Outcome<T = ()> = Result<T, Exit>;
+pub type CommandResult<T = ()> = Result<T, CommandError>;
 
-impl Exit {
+impl CommandError {
     pub fn new(code: i32, message: impl fmt::Display) -> Self {
         Self { code, message: message.to_string(), after: String::new() }
     }
 }
 
 /// The error for a wrong number or form of arguments.
-pub fn bad_args<T>(message: impl fmt::Display) -> Outcome<T> {
-    Err(Exit::new(BAD_ARGS, message))
+pub fn bad_args<T>(message: impl fmt::Display) -> CommandResult<T> {
+    Err(CommandError::new(BAD_ARGS, message))
 }
 
 /// The error for a command that failed.
-pub fn failed<T>(message: impl fmt::Display) -> Outcome<T> {
-    Err(Exit::new(ERROR, message))
+pub fn failed<T>(message: impl fmt::Display) -> CommandResult<T> {
+    Err(CommandError::new(ERROR, message))
 }

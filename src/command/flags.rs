@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use norn_go as go;
 
-use crate::exit::{self, Exit, Outcome};
+use crate::exit::{self, CommandError, CommandResult};
 use crate::log;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Kind {
+pub enum FlagKind {
     Bool,
     Int,
     Text,
@@ -26,38 +26,38 @@ pub enum Kind {
 pub struct Flag {
     pub name: &'static str,
     pub short: Option<char>,
-    pub kind: Kind,
+    pub kind: FlagKind,
     pub default: &'static str,
     pub about: &'static str,
 }
 
 pub const fn flag(
     name: &'static str,
-    kind: Kind,
+    kind: FlagKind,
     default: &'static str,
     about: &'static str,
 ) -> Flag {
     Flag { name, short: None, kind, default, about }
 }
 
-pub const fn short(short: char, flag: Flag) -> Flag {
+pub const fn with_short(short: char, flag: Flag) -> Flag {
     Flag { short: Some(short), ..flag }
 }
 
 #[derive(Debug)]
-pub struct Spec {
+pub struct CommandSpec {
     pub name: &'static str,
     /// The text after the name in the usage line.
     pub usage: &'static str,
     pub about: &'static str,
     pub group: &'static str,
     pub flags: &'static [Flag],
-    pub subs: &'static [Spec],
+    pub subs: &'static [CommandSpec],
 }
 
 /// A parsed command line.
 #[derive(Debug, Clone)]
-pub struct Line {
+pub struct CommandLine {
     /// Full names of the command and its parents.
     pub path: Vec<&'static str>,
     pub args: Vec<String>,
@@ -68,13 +68,13 @@ pub struct Line {
 }
 
 #[derive(Debug)]
-pub enum Parsed {
-    Run(Line),
+pub enum ParseOutcome {
+    Run(CommandLine),
     /// A help text for stdout. The exit code is 0.
     Help(String),
 }
 
-impl Line {
+impl CommandLine {
     /// Whether the flag was given, on the command line or in the environment.
     pub fn is_set(&self, name: &str) -> bool {
         self.values.contains_key(name)
@@ -97,7 +97,7 @@ impl Line {
         self.text(name).parse().unwrap_or(0)
     }
 
-    pub fn time(&self, name: &str) -> Duration {
+    pub fn duration(&self, name: &str) -> Duration {
         go::parse_duration(self.text(name)).unwrap_or_default()
     }
 
@@ -110,9 +110,9 @@ impl Line {
     ///
     /// # Errors
     /// A value or an argument is not UTF-8. The message names it.
-    pub fn expect_text(&mut self, takes_bytes: bool) -> Outcome {
+    pub fn require_utf8(&mut self, takes_bytes: bool) -> CommandResult {
         let text = |word: &mut String, what: &str| {
-            match String::from_utf8(go::bytes(word)) {
+            match String::from_utf8(go::unescape_bytes(word)) {
                 Ok(text) => *word = text,
                 Err(error) => {
                     let shown = go::quote(error.as_bytes());
@@ -125,8 +125,8 @@ impl Line {
             text(value, &format!("--{name}"))?;
         }
         if !takes_bytes {
-            for (place, word) in self.args.iter_mut().enumerate() {
-                text(word, &format!("argument {}", place + 1))?;
+            for (index, word) in self.args.iter_mut().enumerate() {
+                text(word, &format!("argument {}", index + 1))?;
             }
         }
         Ok(())
@@ -134,14 +134,14 @@ impl Line {
 
     fn set(&mut self, flag: &Flag, value: &str) -> Result<(), String> {
         match flag.kind {
-            Kind::Bool => drop(go::parse_bool(value)?),
-            Kind::Int => drop(go::parse_i64(value, 10)?),
-            Kind::Time => drop(go::parse_duration(value)?),
-            Kind::Text | Kind::List => {}
+            FlagKind::Bool => drop(go::parse_bool(value)?),
+            FlagKind::Int => drop(go::parse_i64(value, 10)?),
+            FlagKind::Time => drop(go::parse_duration(value)?),
+            FlagKind::Text | FlagKind::List => {}
         }
         let name = flag.name;
         match self.values.get_mut(name) {
-            Some(old) if flag.kind == Kind::List => {
+            Some(old) if flag.kind == FlagKind::List => {
                 old.push(',');
                 old.push_str(value);
             }
@@ -152,24 +152,28 @@ impl Line {
 }
 
 /// All commands and global flags of a program.
-pub struct Grammar {
+pub struct CliSpec {
     pub program: String,
-    pub commands: &'static [Spec],
+    pub commands: &'static [CommandSpec],
     pub globals: &'static [Flag],
     pub env_prefix: &'static str,
     pub groups: &'static [&'static str],
 }
 
-impl Grammar {
+impl CliSpec {
     /// Parses the arguments of a known command, for transactions and interactive watches. Ignores
     /// the environment.
-    pub fn parse_command(&self, spec: &'static Spec, words: &[String]) -> Outcome<Line> {
-        self.read(spec, vec![spec.name], words)
+    pub fn parse_command(
+        &self,
+        spec: &'static CommandSpec,
+        words: &[String],
+    ) -> CommandResult<CommandLine> {
+        self.parse_flags(spec, vec![spec.name], words)
     }
 
-    pub fn parse(&self, words: &[String], env: &[(String, String)]) -> Outcome<Parsed> {
+    pub fn parse(&self, words: &[String], env: &[(String, String)]) -> CommandResult<ParseOutcome> {
         let mut subs = self.commands;
-        let mut found: Option<&'static Spec> = None;
+        let mut found: Option<&'static CommandSpec> = None;
         let mut path = Vec::new();
         let mut command_words = Vec::new();
         let mut i = 0;
@@ -182,8 +186,8 @@ impl Grammar {
                 // As in etcdctl, every option that is not known to be a bool takes the next word as
                 // its value.
                 let bare = body.trim_start_matches('-');
-                let is_bool = |f: &&Flag| f.kind == Kind::Bool;
-                let swallows = match word.strip_prefix("--") {
+                let is_bool = |f: &&Flag| f.kind == FlagKind::Bool;
+                let takes_value = match word.strip_prefix("--") {
                     Some(_) => {
                         !bare.contains('=')
                             && bare != "help"
@@ -206,9 +210,9 @@ impl Grammar {
                     }
                 };
                 let known_elsewhere = found
-                    .and_then(|s: &Spec| s.flags.iter().find(|f| f.name == bare))
-                    .is_some_and(|f| f.kind == Kind::Bool);
-                i += if swallows && !known_elsewhere { 2 } else { 1 };
+                    .and_then(|s: &CommandSpec| s.flags.iter().find(|f| f.name == bare))
+                    .is_some_and(|f| f.kind == FlagKind::Bool);
+                i += if takes_value && !known_elsewhere { 2 } else { 1 };
                 continue;
             }
             let exact = subs.iter().find(|s| s.name == word);
@@ -228,15 +232,15 @@ impl Grammar {
                     }
                 }
                 None if found.is_none() => {
-                    return Err(Exit {
+                    return Err(CommandError {
                         after: format!("Run '{} --help' for usage.", self.program),
-                        ..Exit::new(
+                        ..CommandError::new(
                             exit::ERROR,
                             format!(
                                 "unknown command {} for {}{}",
                                 go::quote(word.as_bytes()),
                                 go::quote(self.program.as_bytes()),
-                                self.meant(word)
+                                self.suggestions(word)
                             ),
                         )
                     });
@@ -247,9 +251,10 @@ impl Grammar {
         }
         let Some(spec) = found else {
             let rest: Vec<String> = words.to_vec();
-            self.read(&ROOT, Vec::new(), &rest)
-                .or_else(|e| if e.code == HELP { Ok(no_line()) } else { Err(e) })?;
-            return Ok(Parsed::Help(self.root_help()));
+            self.parse_flags(&ROOT, Vec::new(), &rest).or_else(|e| {
+                if e.code == HELP_SENTINEL { Ok(empty_command_line()) } else { Err(e) }
+            })?;
+            return Ok(ParseOutcome::Help(self.root_help()));
         };
         let rest: Vec<String> = words
             .iter()
@@ -257,12 +262,14 @@ impl Grammar {
             .filter(|(i, _)| !command_words.contains(i))
             .map(|(_, w)| w.clone())
             .collect();
-        let mut line = match self.read(spec, path.clone(), &rest) {
-            Err(e) if e.code == HELP => return Ok(Parsed::Help(self.help(spec, &path))),
+        let mut line = match self.parse_flags(spec, path.clone(), &rest) {
+            Err(e) if e.code == HELP_SENTINEL => {
+                return Ok(ParseOutcome::Help(self.help(spec, &path)));
+            }
             other => other?,
         };
         if !spec.subs.is_empty() {
-            return Ok(Parsed::Help(self.help(spec, &path)));
+            return Ok(ParseOutcome::Help(self.help(spec, &path)));
         }
         if spec.name == "help" {
             let target = line.args.iter().try_fold((None, self.commands), |(_, subs), word| {
@@ -271,26 +278,27 @@ impl Grammar {
             });
             let names: Vec<&'static str> =
                 target.and_then(|t| t.0).map(|s| vec![s.name]).unwrap_or_default();
-            return Ok(Parsed::Help(match target.and_then(|t| t.0) {
+            return Ok(ParseOutcome::Help(match target.and_then(|t| t.0) {
                 Some(spec) => self.help(spec, &names),
                 None => self.root_help(),
             }));
         }
-        self.environment(&mut line, env)?;
-        Ok(Parsed::Run(line))
+        self.apply_env(&mut line, env)?;
+        Ok(ParseOutcome::Run(line))
     }
 
     /// Returns a "Did you mean" hint with the commands that are close to a mistyped one.
-    fn meant(&self, word: &str) -> String {
+    fn suggestions(&self, word: &str) -> String {
         let word = word.to_lowercase();
         let close = self.commands.iter().filter(|spec| {
-            strsim::levenshtein(&word, spec.name) <= MISTYPED_MAX || spec.name.starts_with(&word)
+            strsim::levenshtein(&word, spec.name) <= SUGGESTION_DISTANCE_MAX
+                || spec.name.starts_with(&word)
         });
         let names: String = close.map(|spec| format!("\t{}\n", spec.name)).collect();
         if names.is_empty() { names } else { format!("\n\nDid you mean this?\n{names}") }
     }
 
-    fn environment(&self, line: &mut Line, env: &[(String, String)]) -> Outcome {
+    fn apply_env(&self, line: &mut CommandLine, env: &[(String, String)]) -> CommandResult {
         for flag in self.globals {
             let name = format!("{}{}", self.env_prefix, flag.name.to_uppercase().replace('-', "_"));
             let Some((_, value)) = env.iter().find(|(n, _)| *n == name) else { continue };
@@ -301,11 +309,11 @@ impl Grammar {
                     "conflicting environment variable is shadowed by corresponding command-line flag (either unset environment variable or disable flag))",
                     &[("environment-variable", &name)],
                 );
-                return Err(Exit::new(exit::ERROR, ""));
+                return Err(CommandError::new(exit::ERROR, ""));
             }
             if !value.is_empty() {
                 line.set(flag, value).map_err(|e| {
-                    Exit::new(
+                    CommandError::new(
                         exit::ERROR,
                         format!("invalid value {} for {name}: {e}", go::quote(value.as_bytes())),
                     )
@@ -329,13 +337,13 @@ impl Grammar {
         Ok(())
     }
 
-    fn read(
+    fn parse_flags(
         &self,
-        spec: &'static Spec,
+        spec: &'static CommandSpec,
         path: Vec<&'static str>,
         words: &[String],
-    ) -> Outcome<Line> {
-        let mut line = no_line();
+    ) -> CommandResult<CommandLine> {
+        let mut line = empty_command_line();
         line.path = path;
         for f in self.globals.iter().chain(spec.flags) {
             line.defaults.insert(f.name, f.default);
@@ -348,7 +356,7 @@ impl Grammar {
             }
         };
         let fail = |message: String, usage: String| {
-            Err(Exit { after: usage, ..Exit::new(exit::ERROR, message) })
+            Err(CommandError { after: usage, ..CommandError::new(exit::ERROR, message) })
         };
         let usage = usage();
         let mut words = words.iter();
@@ -366,20 +374,20 @@ impl Grammar {
                 let Some(flag) = spec.flags.iter().chain(self.globals).find(|f| f.name == name)
                 else {
                     if name == "help" {
-                        return Err(Exit::new(HELP, ""));
+                        return Err(CommandError::new(HELP_SENTINEL, ""));
                     }
                     return fail(format!("unknown flag: --{name}"), usage);
                 };
                 let value = match given {
                     Some(value) => value,
-                    None if flag.kind == Kind::Bool => "true".into(),
+                    None if flag.kind == FlagKind::Bool => "true".into(),
                     None => match words.next() {
                         Some(value) => value.clone(),
                         None => return fail(format!("flag needs an argument: --{name}"), usage),
                     },
                 };
                 if let Err(e) = line.set(flag, &value) {
-                    return fail(invalid(flag, &value, &e), usage);
+                    return fail(invalid_argument_message(flag, &value, &e), usage);
                 }
             } else if let Some(body) = word.strip_prefix('-').filter(|b| !b.is_empty()) {
                 let chars = body.char_indices();
@@ -388,7 +396,7 @@ impl Grammar {
                         spec.flags.iter().chain(self.globals).find(|f| f.short == Some(c))
                     else {
                         if c == 'h' {
-                            return Err(Exit::new(HELP, ""));
+                            return Err(CommandError::new(HELP_SENTINEL, ""));
                         }
                         return fail(
                             format!(
@@ -400,7 +408,7 @@ impl Grammar {
                         );
                     };
                     let rest = &body[at + c.len_utf8()..];
-                    if flag.kind == Kind::Bool && !rest.starts_with('=') {
+                    if flag.kind == FlagKind::Bool && !rest.starts_with('=') {
                         line.set(flag, "true").expect("true is a bool");
                         continue;
                     }
@@ -417,7 +425,7 @@ impl Grammar {
                         rest => rest.to_owned(),
                     };
                     if let Err(e) = line.set(flag, &value) {
-                        return fail(invalid(flag, &value, &e), usage);
+                        return fail(invalid_argument_message(flag, &value, &e), usage);
                     }
                     break;
                 }
@@ -428,7 +436,7 @@ impl Grammar {
         Ok(line)
     }
 
-    fn usage(&self, spec: &Spec, path: &[&str]) -> String {
+    fn usage(&self, spec: &CommandSpec, path: &[&str]) -> String {
         let full = format!("{} {}", self.program, path.join(" "));
         let space = if spec.usage.is_empty() { "" } else { " " };
         if !spec.subs.is_empty() {
@@ -436,17 +444,17 @@ impl Grammar {
             for sub in spec.subs {
                 out.push_str(&format!("  {:<11} {}\n", sub.name, sub.about));
             }
-            out.push_str(&format!("\nFlags:\n{}", table(spec.flags, Some(spec.name))));
+            out.push_str(&format!("\nFlags:\n{}", flag_table(spec.flags, Some(spec.name))));
             return out;
         }
         format!(
             "Usage:\n  {full}{space}{} [flags]\n\nFlags:\n{}",
             spec.usage,
-            table(spec.flags, Some(spec.name))
+            flag_table(spec.flags, Some(spec.name))
         )
     }
 
-    fn help(&self, spec: &Spec, path: &[&str]) -> String {
+    fn help(&self, spec: &CommandSpec, path: &[&str]) -> String {
         let mut out = format!("{}\n\n{}", spec.about, self.usage(spec, path));
         out.push('\n');
         if !spec.subs.is_empty() {
@@ -478,10 +486,10 @@ impl Grammar {
         out
     }
 
-    pub fn options(&self) -> String {
+    pub fn global_options_help(&self) -> String {
         format!(
             "The following options can be passed to any command:\n\n{}\n",
-            table(self.globals, None)
+            flag_table(self.globals, None)
         )
     }
 }
@@ -490,8 +498,8 @@ fn line_path(path: &[&'static str]) -> Vec<&'static str> {
     path.to_vec()
 }
 
-fn no_line() -> Line {
-    Line {
+fn empty_command_line() -> CommandLine {
+    CommandLine {
         path: Vec::new(),
         args: Vec::new(),
         dash_at: None,
@@ -504,7 +512,7 @@ fn quote_char(c: char) -> String {
     format!("'{c}'")
 }
 
-fn invalid(flag: &Flag, value: &str, why: &str) -> String {
+fn invalid_argument_message(flag: &Flag, value: &str, why: &str) -> String {
     let name = match flag.short {
         Some(c) => format!("-{c}, --{}", flag.name),
         None => format!("--{}", flag.name),
@@ -517,21 +525,21 @@ fn invalid(flag: &Flag, value: &str, why: &str) -> String {
 }
 
 /// Formats an aligned, sorted table of flags. With a command name, it includes a row for `help`.
-fn table(flags: &[Flag], command: Option<&str>) -> String {
+fn flag_table(flags: &[Flag], command: Option<&str>) -> String {
     let mut rows: Vec<(String, String, String)> = flags
         .iter()
         .map(|f| {
             let kind = match f.kind {
-                Kind::Bool => "",
-                Kind::Int => " int",
-                Kind::Text => " string",
-                Kind::Time => " duration",
-                Kind::List => " strings",
+                FlagKind::Bool => "",
+                FlagKind::Int => " int",
+                FlagKind::Text => " string",
+                FlagKind::Time => " duration",
+                FlagKind::List => " strings",
             };
             let default = match (f.kind, f.default) {
-                (_, "") | (Kind::Bool, "false") | (Kind::Int, "0") => String::new(),
-                (Kind::Text, d) => format!(" (default \"{d}\")"),
-                (Kind::List, d) => format!(" (default [{d}])"),
+                (_, "") | (FlagKind::Bool, "false") | (FlagKind::Int, "0") => String::new(),
+                (FlagKind::Text, d) => format!(" (default \"{d}\")"),
+                (FlagKind::List, d) => format!(" (default [{d}])"),
                 (_, d) => format!(" (default {d})"),
             };
             let dash = match f.short {
@@ -550,9 +558,10 @@ fn table(flags: &[Flag], command: Option<&str>) -> String {
 }
 
 /// Maximum edit distance for suggesting a command.
-const MISTYPED_MAX: usize = 2;
+const SUGGESTION_DISTANCE_MAX: usize = 2;
 
 /// A sentinel exit code that means that `--help` was given.
-const HELP: i32 = i32::MIN;
+const HELP_SENTINEL: i32 = i32::MIN;
 
-static ROOT: Spec = Spec { name: "", usage: "", about: "", group: "", flags: &[], subs: &[] };
+static ROOT: CommandSpec =
+    CommandSpec { name: "", usage: "", about: "", group: "", flags: &[], subs: &[] };

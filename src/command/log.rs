@@ -10,12 +10,12 @@ pub fn line(level: &str, logger: &str, message: &str, fields: &[(&str, &str)]) {
     let mut text = format!("{{\"level\":\"{level}\",\"ts\":\"{}\"", go::timestamp(now));
     let named = [("logger", logger), ("msg", message)];
     for (name, value) in named.iter().filter(|(_, v)| !v.is_empty()).chain(fields) {
-        text.push_str(&format!(",\"{name}\":{}", string(value)));
+        text.push_str(&format!(",\"{name}\":{}", json_string(value)));
     }
     eprintln!("{text}}}");
 }
 
 /// Quotes a JSON string. Unlike `encoding/json`, etcd's logger does not escape `<`, `>` and `&`.
-pub fn string(text: &str) -> String {
+pub fn json_string(text: &str) -> String {
     go::json_string(text).replace("\\u003c", "<").replace("\\u003e", ">").replace("\\u0026", "&")
 }

@@ -4,14 +4,14 @@ use std::path::Path;
 
 use norn_go as go;
 
-use crate::exit::{BAD_ARGS, Outcome};
+use crate::exit::{BAD_ARGS, CommandResult};
 
 /// Calls `start` with the program's name and arguments, then exits the process. If the program was
 /// invoked under the name of etcd's tool, for example through a symlink, it uses that name.
 pub fn run(
     name: &'static str,
     name_in_etcd: &'static str,
-    start: impl FnOnce(&str, &[String]) -> Outcome,
+    start: impl FnOnce(&str, &[String]) -> CommandResult,
 ) -> ! {
     let words = go::arguments().unwrap_or_else(|error| {
         eprintln!("Error: {error}");
@@ -25,9 +25,9 @@ pub fn run_with(
     words: &[String],
     name: &'static str,
     name_in_etcd: &'static str,
-    start: impl FnOnce(&str, &[String]) -> Outcome,
+    start: impl FnOnce(&str, &[String]) -> CommandResult,
 ) -> ! {
-    go::end_when_unread();
+    go::exit_on_broken_pipe();
     let (called, words) = words.split_first().map_or(("", &[][..]), |(name, rest)| (name, rest));
     let is_etcds = Path::new(called).file_name().is_some_and(|called| called == name_in_etcd);
     let ended = start(if is_etcds { name_in_etcd } else { name }, words);

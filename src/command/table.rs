@@ -1,7 +1,7 @@
 //! Human-readable tables.
 
 /// Renders a table with box-drawing borders, like etcd's tools.
-pub fn boxed(head: &[&str], rows: &[Vec<String>]) -> String {
+pub fn render(head: &[&str], rows: &[Vec<String>]) -> String {
     let count = |s: &str| s.chars().count();
     let widths: Vec<usize> = head
         .iter()

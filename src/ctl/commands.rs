@@ -17,7 +17,7 @@ pub mod txn;
 pub mod watch;
 
 use norn_command::completion;
-use norn_command::exit::{self, Exit, Outcome};
+use norn_command::exit::{self, CommandError, CommandResult};
 pub use norn_command::{API_VERSION, VERSION};
 
 pub use crate::context::Context;
@@ -27,7 +27,7 @@ pub use crate::flag_defaults::{COMMANDS, GLOBALS, grammar, spec};
 #[doc(hidden)]
 pub use crate::compat::session;
 
-pub async fn run(context: Context) -> Outcome {
+pub async fn run(context: Context) -> CommandResult {
     let c = &context;
     match c.line.path.as_slice() {
         ["get"] => kv::get(c).await,
@@ -72,10 +72,10 @@ pub async fn run(context: Context) -> Outcome {
         }
         ["completion"] => completion::run(&c.grammar, &c.line),
         ["options"] => {
-            print!("{}", c.grammar.options());
+            print!("{}", c.grammar.global_options_help());
             Ok(())
         }
-        other => Err(Exit::new(
+        other => Err(CommandError::new(
             exit::BAD_FEATURE,
             format!("{} is not supported by {}", other.join(" "), c.grammar.program),
         )),

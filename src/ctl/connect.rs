@@ -7,15 +7,15 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use norn_client::method::Method;
 use norn_client::{Code, Endpoints, Error, Options, Status};
-use norn_command::exit::{self, Exit, Outcome};
-use norn_command::flags::Line;
+use norn_command::exit::{self, CommandError, CommandResult};
+use norn_command::flags::CommandLine;
 use norn_go as go;
 use prost::Message;
 
 use crate::password_prompt::ask_password;
-use crate::tls::Files;
+use crate::tls::TlsFiles;
+pub use norn_command::log::json_string as log_string;
 pub use norn_command::log::line as log;
-pub use norn_command::log::string as log_string;
 
 #[allow(deprecated)]
 #[doc(hidden)]
@@ -34,14 +34,14 @@ pub struct Config {
     pub keepalive_timeout: Duration,
     pub send_bytes_max: usize,
     pub receive_bytes_max: usize,
-    pub tls: Files,
+    pub tls: TlsFiles,
     pub insecure_transport: bool,
     pub user: Option<(String, String)>,
     pub token: String,
 }
 
 impl Config {
-    pub fn from_line(line: &Line) -> Outcome<Self> {
+    pub fn from_line(line: &CommandLine) -> CommandResult<Self> {
         for name in ["cert", "key", "cacert"] {
             if line.is_set(name) && line.text(name).is_empty() {
                 return exit::bad_args(format!("empty string is passed to --{name} option"));
@@ -54,14 +54,14 @@ impl Config {
         };
         Ok(Self {
             endpoints: endpoints(line)?,
-            dial_timeout: line.time("dial-timeout"),
-            command_timeout: line.time("command-timeout"),
+            dial_timeout: line.duration("dial-timeout"),
+            command_timeout: line.duration("command-timeout"),
             command_timeout_set: line.is_set("command-timeout"),
-            keepalive_time: line.time("keepalive-time"),
-            keepalive_timeout: line.time("keepalive-timeout"),
+            keepalive_time: line.duration("keepalive-time"),
+            keepalive_timeout: line.duration("keepalive-timeout"),
             send_bytes_max: limit("max-request-bytes", 2 << 20),
             receive_bytes_max: limit("max-recv-bytes", i32::MAX as usize),
-            tls: Files {
+            tls: TlsFiles {
                 cert: text("cert"),
                 key: text("key"),
                 cacert: text("cacert"),
@@ -75,8 +75,8 @@ impl Config {
 
     fn options(&self) -> Options {
         let mut options = Options::new(Endpoints::from(self.endpoints.as_slice()))
-            .begin_with_first()
-            .limit(Some(self.command_timeout))
+            .start_with_first_endpoint()
+            .timeout(Some(self.command_timeout))
             .dial_timeout(self.dial_timeout)
             .keep_alive(self.keepalive_time, self.keepalive_timeout)
             .message_limits(self.send_bytes_max, self.receive_bytes_max);
@@ -92,18 +92,18 @@ impl Config {
 }
 
 /// The endpoints from the SRV records of a domain, or else from `--endpoints`.
-fn endpoints(line: &Line) -> Outcome<Vec<String>> {
+fn endpoints(line: &CommandLine) -> CommandResult<Vec<String>> {
     let domain = line.text("discovery-srv");
     if domain.is_empty() {
         return Ok(line.list("endpoints").into_iter().filter(|e| !e.is_empty()).collect());
     }
-    let found = norn_client::of_domain(line.text("discovery-srv-name"), domain);
+    let found = norn_client::discover_srv_blocking(line.text("discovery-srv-name"), domain);
     let mut found: Vec<String> = found.or_else(exit::bad_args)?.iter().map(str::to_owned).collect();
     found.retain(|url| line.bool("insecure-discovery") || url.starts_with("https://"));
     Ok(found)
 }
 
-fn user(line: &Line) -> Outcome<Option<(String, String)>> {
+fn user(line: &CommandLine) -> CommandResult<Option<(String, String)>> {
     let (user, password) = (line.text("user"), line.text("password"));
     if user.is_empty() || !line.text("auth-jwt-token").is_empty() {
         return Ok(None);
@@ -114,7 +114,8 @@ fn user(line: &Line) -> Outcome<Option<(String, String)>> {
     match user.split_once(':') {
         Some((name, password)) => Ok(Some((name.into(), password.into()))),
         None => {
-            let password = ask_password("Password: ").map_err(|e| Exit::new(exit::ERROR, e))?;
+            let password =
+                ask_password("Password: ").map_err(|e| CommandError::new(exit::ERROR, e))?;
             Ok(Some((user.into(), password)))
         }
     }
@@ -122,22 +123,22 @@ fn user(line: &Line) -> Outcome<Option<(String, String)>> {
 
 /// The status of a failed call, displayed as etcd's client does.
 #[derive(Debug, Clone)]
-pub struct Failure(pub Status);
+pub struct CallFailure(pub Status);
 
-impl Failure {
-    pub fn exit(&self, code: i32) -> Exit {
-        Exit::new(code, self)
+impl CallFailure {
+    pub fn exit(&self, code: i32) -> CommandError {
+        CommandError::new(code, self)
     }
 }
 
-impl From<Error> for Failure {
-    fn from(error: Error) -> Failure {
+impl From<Error> for CallFailure {
+    fn from(error: Error) -> CallFailure {
         let status = error.status().cloned();
-        Failure(status.unwrap_or_else(|| Status::new(Code::Unknown, error.to_string())))
+        CallFailure(status.unwrap_or_else(|| Status::new(Code::Unknown, error.to_string())))
     }
 }
 
-impl fmt::Display for Failure {
+impl fmt::Display for CallFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = self.0.message.as_str();
         let known = ["etcdserver: ", "auth: ", "raft: ", "lease: ", "membership: "];
@@ -152,9 +153,9 @@ impl fmt::Display for Failure {
     }
 }
 
-impl From<Failure> for Exit {
-    fn from(failure: Failure) -> Self {
-        Exit::new(exit::ERROR, failure)
+impl From<CallFailure> for CommandError {
+    fn from(failure: CallFailure) -> Self {
+        CommandError::new(exit::ERROR, failure)
     }
 }
 
@@ -175,16 +176,16 @@ impl Deref for Client {
 }
 
 impl Client {
-    pub async fn new(config: &Config) -> Outcome<Self> {
+    pub async fn new(config: &Config) -> CommandResult<Self> {
         Self::with_endpoints(config, config.endpoints.clone()).await
     }
 
-    pub async fn with_endpoints(config: &Config, endpoints: Vec<String>) -> Outcome<Self> {
+    pub async fn with_endpoints(config: &Config, endpoints: Vec<String>) -> CommandResult<Self> {
         let config = Config { endpoints, ..config.clone() };
-        let bad = |error: Error| Failure::from(error).exit(exit::BAD_CONNECTION);
-        let setup = |error: Error| Exit::new(exit::BAD_CONNECTION, error);
+        let bad = |error: Error| CallFailure::from(error).exit(exit::BAD_CONNECTION);
+        let setup = |error: Error| CommandError::new(exit::BAD_CONNECTION, error);
         let client = config.options().client().map_err(setup)?;
-        client.sign_in().await.map_err(bad)?;
+        client.authenticate().await.map_err(bad)?;
         Ok(Self { config, client })
     }
 
@@ -193,19 +194,19 @@ impl Client {
     }
 
     /// Makes a call to any endpoint, within the command timeout.
-    pub async fn call<Q, R>(&self, method: &Method<Q, R>, question: &Q) -> Result<R, Failure>
+    pub async fn call<Q, R>(&self, method: &Method<Q, R>, request: &Q) -> Result<R, CallFailure>
     where
         Q: Message,
         R: Message + Default,
     {
-        self.client.call(method, question).await.map_err(|error| {
-            let failure = Failure::from(error);
-            self.warn(method.path(), &failure.0);
+        self.client.call(method, request).await.map_err(|error| {
+            let failure = CallFailure::from(error);
+            self.log_failed_call(method.path(), &failure.0);
             failure
         })
     }
 
-    fn warn(&self, path: &str, status: &Status) {
+    fn log_failed_call(&self, path: &str, status: &Status) {
         let first = &self.config.endpoints[0];
         let bare = first.split_once("://").map_or(first.as_str(), |(_, rest)| rest);
         let target = format!("etcd-endpoints://{self:p}/{bare}");

@@ -1,15 +1,15 @@
 //! The context that every command gets.
 
-use norn_command::exit::Outcome;
-use norn_command::flags::{Grammar, Line};
+use norn_command::exit::CommandResult;
+use norn_command::flags::{CliSpec, CommandLine};
 
 use crate::connect::{Client, Config};
 use crate::print::Printer;
 
 /// Context of a command: its parsed command line, a printer, and connection options.
 pub struct Context {
-    pub grammar: Grammar,
-    pub line: Line,
+    pub grammar: CliSpec,
+    pub line: CommandLine,
     pub printer: Printer,
     pub config: Config,
 }
@@ -17,7 +17,7 @@ pub struct Context {
 impl Context {
     /// Creates a client for the configured endpoints and authenticates. If that fails, the exit
     /// code is 2.
-    pub async fn client(&self) -> Outcome<Client> {
+    pub async fn client(&self) -> CommandResult<Client> {
         Client::new(&self.config).await
     }
 }

@@ -1,11 +1,11 @@
 //! The commands of `nornctl` and their flags as data, with etcdctl's names, default values and help
 //! texts.
 
-use norn_command::flags::Kind::{Bool, Int, List, Text, Time};
-use norn_command::flags::{Flag, Grammar, Spec, flag, short};
+use norn_command::flags::FlagKind::{Bool, Int, List, Text, Time};
+use norn_command::flags::{CliSpec, CommandSpec, Flag, flag, with_short};
 
-pub fn grammar(program: &str) -> Grammar {
-    Grammar {
+pub fn grammar(program: &str) -> CliSpec {
+    CliSpec {
         program: program.to_owned(),
         commands: COMMANDS,
         globals: GLOBALS,
@@ -14,7 +14,7 @@ pub fn grammar(program: &str) -> Grammar {
     }
 }
 
-pub fn spec(name: &str) -> &'static Spec {
+pub fn spec(name: &str) -> &'static CommandSpec {
     COMMANDS.iter().find(|s| s.name == name).expect("a command of the table below")
 }
 
@@ -24,26 +24,26 @@ const CONCURRENCY: &str = "Concurrency commands";
 const AUTH: &str = "Authentication commands";
 const UTILITY: &str = "Utility commands";
 
-const fn leaf(
+const fn leaf_command(
     name: &'static str,
     usage: &'static str,
     about: &'static str,
     flags: &'static [Flag],
-) -> Spec {
-    Spec { name, usage, about, group: "", flags, subs: &[] }
+) -> CommandSpec {
+    CommandSpec { name, usage, about, group: "", flags, subs: &[] }
 }
 
-const fn top(group: &'static str, spec: Spec) -> Spec {
-    Spec { group, ..spec }
+const fn top_level(group: &'static str, spec: CommandSpec) -> CommandSpec {
+    CommandSpec { group, ..spec }
 }
 
-const fn tree(
+const fn command_group(
     group: &'static str,
     name: &'static str,
     about: &'static str,
-    subs: &'static [Spec],
-) -> Spec {
-    Spec { name, usage: "", about, group, flags: &[], subs }
+    subs: &'static [CommandSpec],
+) -> CommandSpec {
+    CommandSpec { name, usage: "", about, group, flags: &[], subs }
 }
 
 const PREFIX: Flag = flag("prefix", Bool, "false", "the key is a prefix");
@@ -81,9 +81,9 @@ pub static GLOBALS: &[Flag] = &[
     flag("user", Text, "", "name[:password]; prompts if the password is omitted"),
     flag("password", Text, "", "password, when --user is only a name"),
     flag("auth-jwt-token", Text, "", "JWT token instead of user and password"),
-    short('d', flag("discovery-srv", Text, "", "domain whose SRV records name the endpoints")),
+    with_short('d', flag("discovery-srv", Text, "", "domain whose SRV records name the endpoints")),
     flag("discovery-srv-name", Text, "", "service name for SRV discovery"),
-    short(
+    with_short(
         'w',
         flag("write-out", Text, "simple", "output format (fields, json, protobuf, simple, table)"),
     ),
@@ -91,39 +91,47 @@ pub static GLOBALS: &[Flag] = &[
     flag("debug", Bool, "false", "client-side debug output"),
 ];
 
-pub static COMMANDS: &[Spec] = &[
-    tree(
+pub static COMMANDS: &[CommandSpec] = &[
+    command_group(
         CLUSTER,
         "alarm",
         "Lists and disarms alarms",
-        &[leaf("disarm", "", "Disarms all alarms", &[]), leaf("list", "", "Lists all alarms", &[])],
+        &[
+            leaf_command("disarm", "", "Disarms all alarms", &[]),
+            leaf_command("list", "", "Lists all alarms", &[]),
+        ],
     ),
-    tree(
+    command_group(
         AUTH,
         "auth",
         "Turns authentication on and off",
         &[
-            leaf("disable", "", "Disables authentication", &[]),
-            leaf("enable", "", "Enables authentication", &[]),
-            leaf("status", "", "Shows whether authentication is on", &[]),
+            leaf_command("disable", "", "Disables authentication", &[]),
+            leaf_command("enable", "", "Enables authentication", &[]),
+            leaf_command("status", "", "Shows whether authentication is on", &[]),
         ],
     ),
-    top(
+    top_level(
         KEYS,
-        leaf(
+        leaf_command(
             "compaction",
             "[options] <revision>",
             "Drops history before a revision",
             &[flag("physical", Bool, "false", "wait until the old revisions are gone from disk")],
         ),
     ),
-    top(
+    top_level(
         CLUSTER,
-        leaf("defrag", "", "Defragments the members at the given endpoints", &[ALL_MEMBERS]),
+        leaf_command(
+            "defrag",
+            "",
+            "Defragments the members at the given endpoints",
+            &[ALL_MEMBERS],
+        ),
     ),
-    top(
+    top_level(
         KEYS,
-        leaf(
+        leaf_command(
             "del",
             "[options] <key> [range_end]",
             "Removes a key or the keys [key, range_end)",
@@ -135,43 +143,48 @@ pub static COMMANDS: &[Spec] = &[
             ],
         ),
     ),
-    tree(
+    command_group(
         CLUSTER,
         "downgrade",
         "Downgrade related commands",
         &[
-            leaf("cancel", "", "Cancels a downgrade", &[]),
-            leaf("enable", "<TARGET_VERSION>", "Starts a downgrade", &[]),
-            leaf("validate", "<TARGET_VERSION>", "Checks whether a downgrade is possible", &[]),
+            leaf_command("cancel", "", "Cancels a downgrade", &[]),
+            leaf_command("enable", "<TARGET_VERSION>", "Starts a downgrade", &[]),
+            leaf_command(
+                "validate",
+                "<TARGET_VERSION>",
+                "Checks whether a downgrade is possible",
+                &[],
+            ),
         ],
     ),
-    top(
+    top_level(
         CONCURRENCY,
-        leaf(
+        leaf_command(
             "elect",
             "<election-name> [proposal]",
             "Takes part in or observes an election",
-            &[short('l', flag("listen", Bool, "false", "observe only"))],
+            &[with_short('l', flag("listen", Bool, "false", "observe only"))],
         ),
     ),
-    tree(
+    command_group(
         CLUSTER,
         "endpoint",
         "Health, status and hash of endpoints",
         &[
-            leaf(
+            leaf_command(
                 "hashkv",
                 "",
                 "Prints the hash of each endpoint's key history",
                 &[ALL_MEMBERS, flag("rev", Int, "0", "revision to hash up to (0: the latest)")],
             ),
-            leaf("health", "", "Checks that endpoints can commit", &[ALL_MEMBERS]),
-            leaf("status", "", "Prints the status of endpoints", &[ALL_MEMBERS]),
+            leaf_command("health", "", "Checks that endpoints can commit", &[ALL_MEMBERS]),
+            leaf_command("status", "", "Prints the status of endpoints", &[ALL_MEMBERS]),
         ],
     ),
-    top(
+    top_level(
         KEYS,
-        leaf(
+        leaf_command(
             "get",
             "[options] <key> [range_end]",
             "Gets a key or the keys [key, range_end)",
@@ -194,22 +207,22 @@ pub static COMMANDS: &[Spec] = &[
             ],
         ),
     ),
-    top(UTILITY, leaf("help", "[command]", "Help about any command", &[])),
-    tree(
+    top_level(UTILITY, leaf_command("help", "[command]", "Help about any command", &[])),
+    command_group(
         KEYS,
         "lease",
         "Grants, renews, lists and revokes leases",
         &[
-            leaf("grant", "<ttl>", "Creates a lease", &[]),
-            leaf(
+            leaf_command("grant", "<ttl>", "Creates a lease", &[]),
+            leaf_command(
                 "keep-alive",
                 "[options] <leaseID>",
                 "Keeps a lease alive",
                 &[flag("once", Bool, "false", "renew once and exit")],
             ),
-            leaf("list", "", "Lists all leases", &[]),
-            leaf("revoke", "<leaseID>", "Revokes a lease", &[]),
-            leaf(
+            leaf_command("list", "", "Lists all leases", &[]),
+            leaf_command("revoke", "<leaseID>", "Revokes a lease", &[]),
+            leaf_command(
                 "timetolive",
                 "<leaseID> [options]",
                 "Shows the remaining TTL of a lease",
@@ -217,30 +230,30 @@ pub static COMMANDS: &[Spec] = &[
             ),
         ],
     ),
-    top(
+    top_level(
         CONCURRENCY,
-        leaf(
+        leaf_command(
             "lock",
             "<lockname> [exec-command arg1 arg2 ...]",
             "Acquires a named lock",
             &[flag("ttl", Int, "10", "timeout for session")],
         ),
     ),
-    tree(
+    command_group(
         CLUSTER,
         "member",
         "Membership of the cluster",
         &[
-            leaf(
+            leaf_command(
                 "add",
                 "<memberName> [options]",
                 "Adds a member",
                 &[PEER_URLS, flag("learner", Bool, "false", "add it as a learner (non-voting)")],
             ),
-            leaf("list", "", "Lists all members", &[CONSISTENCY]),
-            leaf("promote", "<memberID>", "Promotes a learner to a voting member", &[]),
-            leaf("remove", "<memberID>", "Removes a member", &[]),
-            leaf(
+            leaf_command("list", "", "Lists all members", &[CONSISTENCY]),
+            leaf_command("promote", "<memberID>", "Promotes a learner to a voting member", &[]),
+            leaf_command("remove", "<memberID>", "Removes a member", &[]),
+            leaf_command(
                 "replace",
                 "<memberID or name> [options]",
                 "Replaces a failed member: removes it, adds a learner, waits for it and promotes it",
@@ -256,22 +269,27 @@ pub static COMMANDS: &[Spec] = &[
                     flag("wait", Time, "1h", "timeout of each step"),
                 ],
             ),
-            leaf("update", "<memberID> [options]", "Changes a member's peer URLs", &[PEER_URLS]),
+            leaf_command(
+                "update",
+                "<memberID> [options]",
+                "Changes a member's peer URLs",
+                &[PEER_URLS],
+            ),
         ],
     ),
-    top(
+    top_level(
         CLUSTER,
-        leaf(
+        leaf_command(
             "move-leader",
             "<transferee-member-id>",
             "Transfers leadership to another member",
             &[],
         ),
     ),
-    top(UTILITY, leaf("options", "", "Shows the global options", &[])),
-    top(
+    top_level(UTILITY, leaf_command("options", "", "Shows the global options", &[])),
+    top_level(
         KEYS,
-        leaf(
+        leaf_command(
             "put",
             "[options] <key> <value> (<value> can also be given from stdin)",
             "Stores a key",
@@ -283,22 +301,22 @@ pub static COMMANDS: &[Spec] = &[
             ],
         ),
     ),
-    tree(
+    command_group(
         AUTH,
         "role",
         "Roles and their permissions",
         &[
-            leaf("add", "<role name>", "Adds a role", &[]),
-            leaf("delete", "<role name>", "Deletes a role", &[]),
-            leaf("get", "<role name>", "Shows a role", &[]),
-            leaf(
+            leaf_command("add", "<role name>", "Adds a role", &[]),
+            leaf_command("delete", "<role name>", "Deletes a role", &[]),
+            leaf_command("get", "<role name>", "Shows a role", &[]),
+            leaf_command(
                 "grant-permission",
                 "[options] <role name> <permission type> <key> [endkey]",
                 "Grants a role permission on a key or range",
                 &[PREFIX, FROM_KEY],
             ),
-            leaf("list", "", "Lists all roles", &[]),
-            leaf(
+            leaf_command("list", "", "Lists all roles", &[]),
+            leaf_command(
                 "revoke-permission",
                 "<role name> <key> [endkey]",
                 "Revokes a role's permission on a key or range",
@@ -306,36 +324,36 @@ pub static COMMANDS: &[Spec] = &[
             ),
         ],
     ),
-    top(
+    top_level(
         CLUSTER,
-        leaf(
+        leaf_command(
             "scrub",
             "",
             "Verifies the files of the members at the given endpoints, and repairs them",
             &[ALL_MEMBERS],
         ),
     ),
-    tree(
+    command_group(
         CLUSTER,
         "snapshot",
         "Saves snapshots of a member",
-        &[leaf("save", "<filename>", "Stores a snapshot of the backend in a file", &[])],
+        &[leaf_command("save", "<filename>", "Stores a snapshot of the backend in a file", &[])],
     ),
-    top(
+    top_level(
         KEYS,
-        leaf(
+        leaf_command(
             "txn",
             "[options]",
             "Runs several requests as one transaction",
-            &[short('i', flag("interactive", Bool, "false", "prompt for each section"))],
+            &[with_short('i', flag("interactive", Bool, "false", "prompt for each section"))],
         ),
     ),
-    tree(
+    command_group(
         AUTH,
         "user",
         "Users and their roles",
         &[
-            leaf(
+            leaf_command(
                 "add",
                 "<user name or user:password> [options]",
                 "Adds a user",
@@ -350,27 +368,32 @@ pub static COMMANDS: &[Spec] = &[
                     ),
                 ],
             ),
-            leaf("delete", "<user name>", "Deletes a user", &[]),
-            leaf(
+            leaf_command("delete", "<user name>", "Deletes a user", &[]),
+            leaf_command(
                 "get",
                 "<user name> [options]",
                 "Shows a user",
                 &[flag("detail", Bool, "false", "also the permissions of the roles")],
             ),
-            leaf("grant-role", "<user name> <role name>", "Grants a role to a user", &[]),
-            leaf("list", "", "Lists all users", &[]),
-            leaf(
+            leaf_command("grant-role", "<user name> <role name>", "Grants a role to a user", &[]),
+            leaf_command("list", "", "Lists all users", &[]),
+            leaf_command(
                 "passwd",
                 "<user name> [options]",
                 "Changes a password",
                 &[flag("interactive", Bool, "true", "ask for the password on the terminal")],
             ),
-            leaf("revoke-role", "<user name> <role name>", "Revokes a role from a user", &[]),
+            leaf_command(
+                "revoke-role",
+                "<user name> <role name>",
+                "Revokes a role from a user",
+                &[],
+            ),
         ],
     ),
-    top(
+    top_level(
         CLUSTER,
-        leaf(
+        leaf_command(
             "migrate",
             "<old member> <name of the new one> --peer-urls={URLs} [options]",
             "Replaces an etcd member with a Norn member, or the reverse",
@@ -387,12 +410,12 @@ pub static COMMANDS: &[Spec] = &[
             ],
         ),
     ),
-    tree(
+    command_group(
         UTILITY,
         "check",
         "Checks whether a cluster can sustain a load",
         &[
-            leaf(
+            leaf_command(
                 "datascale",
                 "[options]",
                 "Measures the memory that many keys use, from the server's metrics",
@@ -408,7 +431,7 @@ pub static COMMANDS: &[Spec] = &[
                     AUTO_DEFRAG,
                 ],
             ),
-            leaf(
+            leaf_command(
                 "perf",
                 "[options]",
                 "Checks write throughput and latency for 60 seconds",
@@ -426,13 +449,18 @@ pub static COMMANDS: &[Spec] = &[
             ),
         ],
     ),
-    top(
+    top_level(
         UTILITY,
-        leaf("completion", "bash|fish|powershell|zsh", "Prints a shell completion script", &[]),
+        leaf_command(
+            "completion",
+            "bash|fish|powershell|zsh",
+            "Prints a shell completion script",
+            &[],
+        ),
     ),
-    top(
+    top_level(
         UTILITY,
-        leaf(
+        leaf_command(
             "make-mirror",
             "[options] <destination>",
             "Copies keys to another cluster, and then every change to them",
@@ -451,15 +479,18 @@ pub static COMMANDS: &[Spec] = &[
             ],
         ),
     ),
-    top(UTILITY, leaf("version", "", "Prints the version", &[])),
-    top(
+    top_level(UTILITY, leaf_command("version", "", "Prints the version", &[])),
+    top_level(
         KEYS,
-        leaf(
+        leaf_command(
             "watch",
             "[options] [key or prefix] [range_end] [--] [exec-command arg1 arg2 ...]",
             "Watches keys",
             &[
-                short('i', flag("interactive", Bool, "false", "read watch requests from stdin")),
+                with_short(
+                    'i',
+                    flag("interactive", Bool, "false", "read watch requests from stdin"),
+                ),
                 PREFIX,
                 flag("rev", Int, "0", "start at this revision"),
                 PREV_KV,
@@ -472,56 +503,57 @@ pub static COMMANDS: &[Spec] = &[
 #[cfg(test)]
 mod tests {
     use norn_command::completion;
-    use norn_command::exit::Outcome;
-    use norn_command::flags::{Line, Parsed};
+    use norn_command::exit::CommandResult;
+    use norn_command::flags::{CommandLine, ParseOutcome};
 
     use super::*;
 
-    fn words(text: &str) -> Vec<String> {
+    fn split_args(text: &str) -> Vec<String> {
         text.split(' ').map(str::to_owned).collect()
     }
 
-    fn parse(text: &str, env: &[(&str, &str)]) -> Outcome<Parsed> {
+    fn parse(text: &str, env: &[(&str, &str)]) -> CommandResult<ParseOutcome> {
         let env: Vec<_> = env.iter().map(|(a, b)| ((*a).into(), (*b).into())).collect();
-        grammar("etcdctl").parse(&words(text), &env)
+        grammar("etcdctl").parse(&split_args(text), &env)
     }
 
-    fn line(text: &str) -> Line {
+    fn parse_line(text: &str) -> CommandLine {
         match parse(text, &[]) {
-            Ok(Parsed::Run(line)) => line,
+            Ok(ParseOutcome::Run(line)) => line,
             other => panic!("{text}: {other:?}"),
         }
     }
 
-    fn ask(line: &str) -> Vec<String> {
-        let text = completion::candidates(&grammar("nornctl"), &words(line));
+    fn complete(line: &str) -> Vec<String> {
+        let text = completion::candidates(&grammar("nornctl"), &split_args(line));
         text.lines().map(|line| line.split('\t').next().unwrap_or_default().to_owned()).collect()
     }
 
     #[test]
     fn commands_flags_and_shells_are_completed() {
-        assert_eq!(ask("mem"), ["member"]);
-        assert_eq!(ask("member pro"), ["promote"]);
-        assert_eq!(ask("-w json member add --lea"), ["--learner"]);
-        assert_eq!(ask("get --keys"), ["--keys-only"]);
-        assert_eq!(ask("completion "), completion::SHELLS);
-        assert!(ask("get ke").is_empty());
+        assert_eq!(complete("mem"), ["member"]);
+        assert_eq!(complete("member pro"), ["promote"]);
+        assert_eq!(complete("-w json member add --lea"), ["--learner"]);
+        assert_eq!(complete("get --keys"), ["--keys-only"]);
+        assert_eq!(complete("completion "), completion::SHELLS);
+        assert!(complete("get ke").is_empty());
     }
 
     #[test]
-    fn flags_stand_anywhere_and_commands_may_be_shortened() {
-        let l = line("--endpoints a:1,b:2 pu --endpoints=c:3 k v --lease 1f -w json --prev-kv");
+    fn flags_are_accepted_anywhere_and_commands_can_be_abbreviated() {
+        let l =
+            parse_line("--endpoints a:1,b:2 pu --endpoints=c:3 k v --lease 1f -w json --prev-kv");
         assert_eq!(l.path, ["put"]);
         assert_eq!(l.args, ["k", "v"]);
         assert_eq!(l.list("endpoints"), ["a:1", "b:2", "c:3"]);
         assert_eq!((l.text("lease"), l.text("write-out"), l.bool("prev-kv")), ("1f", "json", true));
-        let l = line("watch foo --rev=3 -- echo --prefix x");
+        let l = parse_line("watch foo --rev=3 -- echo --prefix x");
         assert_eq!((l.args.len(), l.dash_at, l.bool("prefix")), (4, Some(1), false));
-        assert_eq!(line("member l -wtable").text("write-out"), "table");
+        assert_eq!(parse_line("member l -wtable").text("write-out"), "table");
     }
 
     #[test]
-    fn errors_of_the_line() {
+    fn invalid_command_lines_are_rejected() {
         let message = |text: &str| parse(text, &[]).unwrap_err().message;
         assert_eq!(message("foo"), "unknown command \"foo\" for \"etcdctl\"");
         assert_eq!(message("get a --nope"), "unknown flag: --nope");
@@ -535,16 +567,18 @@ mod tests {
     }
 
     #[test]
-    fn environment_stands_in_but_never_beside() {
-        let Ok(Parsed::Run(l)) = parse("get a", &[("ETCDCTL_WRITE_OUT", "json")]) else { panic!() };
+    fn env_var_sets_flag_but_conflicts_with_explicit_flag() {
+        let Ok(ParseOutcome::Run(l)) = parse("get a", &[("ETCDCTL_WRITE_OUT", "json")]) else {
+            panic!()
+        };
         assert_eq!(l.text("write-out"), "json");
         assert!(parse("get a -w simple", &[("ETCDCTL_WRITE_OUT", "json")]).is_err());
     }
 
     #[test]
-    fn parents_print_help() {
-        assert!(matches!(parse("member foo", &[]), Ok(Parsed::Help(_))));
-        assert!(matches!(parse("get --help", &[]), Ok(Parsed::Help(_))));
-        assert!(matches!(parse("--endpoints x", &[]), Ok(Parsed::Help(_))));
+    fn parent_commands_print_help() {
+        assert!(matches!(parse("member foo", &[]), Ok(ParseOutcome::Help(_))));
+        assert!(matches!(parse("get --help", &[]), Ok(ParseOutcome::Help(_))));
+        assert!(matches!(parse("--endpoints x", &[]), Ok(ParseOutcome::Help(_))));
     }
 }

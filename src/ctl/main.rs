@@ -1,15 +1,15 @@
 //! `nornctl`: etcdctl's commands, flags, environment, output and exit codes.
 
 use norn_command::completion;
-use norn_command::exit::{Exit, Outcome};
-use norn_command::flags::Parsed;
+use norn_command::exit::{CommandError, CommandResult};
+use norn_command::flags::ParseOutcome;
 use norn_ctl::commands::{Context, grammar, run};
 use norn_ctl::connect::Config;
 use norn_ctl::print::Printer;
 use norn_go as go;
 
 /// Commands whose arguments are keys and values, and so may be any bytes.
-const TAKE_BYTES: [&[&str]; 8] = [
+const BINARY_ARG_COMMANDS: [&[&str]; 8] = [
     &["get"],
     &["put"],
     &["del"],
@@ -22,26 +22,27 @@ const TAKE_BYTES: [&[&str]; 8] = [
 
 fn main() {
     // Arguments are not checked for UTF-8 here, because keys and values may be any bytes.
-    norn_command::program::run_with(&go::any_arguments(), "nornctl", "etcdctl", start);
+    norn_command::program::run_with(&go::escaped_arguments(), "nornctl", "etcdctl", run_command);
 }
 
-fn start(program: &str, words: &[String]) -> Outcome {
+fn run_command(program: &str, args: &[String]) -> CommandResult {
     let grammar = grammar(program);
-    if let [first, rest @ ..] = words
-        && first == completion::ASK
+    if let [first, rest @ ..] = args
+        && first == completion::COMPLETE_COMMAND
     {
         print!("{}", completion::candidates(&grammar, rest));
         return Ok(());
     }
-    let env = go::variables("ETCDCTL_").map_err(|e| Exit::new(norn_command::exit::BAD_ARGS, e))?;
-    let mut line = match grammar.parse(words, &env)? {
-        Parsed::Help(text) => {
+    let env = go::env_vars_with_prefix("ETCDCTL_")
+        .map_err(|e| CommandError::new(norn_command::exit::BAD_ARGS, e))?;
+    let mut line = match grammar.parse(args, &env)? {
+        ParseOutcome::Help(text) => {
             print!("{text}");
             return Ok(());
         }
-        Parsed::Run(line) => line,
+        ParseOutcome::Run(line) => line,
     };
-    line.expect_text(TAKE_BYTES.contains(&&line.path[..]))?;
+    line.require_utf8(BINARY_ARG_COMMANDS.contains(&&line.path[..]))?;
     let printer = Printer::new(line.text("write-out"), line.bool("hex"))?;
     if line.bool("debug") {
         for flag in grammar.globals {
@@ -53,7 +54,7 @@ fn start(program: &str, words: &[String]) -> Outcome {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|e| Exit::new(norn_command::exit::ERROR, e))?;
+        .map_err(|e| CommandError::new(norn_command::exit::ERROR, e))?;
     let result = runtime.block_on(run(Context { grammar, line, printer, config }));
     // A read of stdin may still block in the background. It must not delay the exit.
     runtime.shutdown_background();

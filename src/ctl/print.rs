@@ -12,13 +12,13 @@ mod table;
 use std::io::Write as _;
 use std::time::Duration;
 
-use norn_command::exit::{self, Exit, Outcome};
+use norn_command::exit::{self, CommandError, CommandResult};
 use norn_go as go;
 use norn_proto::{etcdserverpb as pb, mvccpb};
 
 // The old name, for programs that were written for earlier versions.
 #[doc(hidden)]
-pub use norn_command::table::boxed;
+pub use norn_command::table::render;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Format {
@@ -94,14 +94,14 @@ pub struct Printer {
 }
 
 impl Printer {
-    pub fn new(format: &str, hex: bool) -> Outcome<Self> {
+    pub fn new(format: &str, hex: bool) -> CommandResult<Self> {
         let format = match format {
             "fields" => Format::Fields,
             "json" => Format::Json,
             "protobuf" => Format::Protobuf,
             "simple" => Format::Simple,
             "table" => Format::Table,
-            _ => return Err(Exit::new(exit::BAD_FEATURE, "unsupported output format")),
+            _ => return Err(CommandError::new(exit::BAD_FEATURE, "unsupported output format")),
         };
         Ok(Self { format, hex, values_only: false })
     }
@@ -118,7 +118,7 @@ impl Printer {
         Ok(out)
     }
 
-    pub fn print(&self, reply: &Reply<'_>) -> Outcome {
+    pub fn print(&self, reply: &Reply<'_>) -> CommandResult {
         let out = self.render(reply).map_err(|Unsupported| {
             let name = match self.format {
                 Format::Fields => "fields",
@@ -127,15 +127,15 @@ impl Printer {
                 Format::Simple => "simple",
                 Format::Table => "table",
             };
-            Exit::new(exit::BAD_FEATURE, format!("{name} not supported as output format"))
+            CommandError::new(exit::BAD_FEATURE, format!("{name} not supported as output format"))
         })?;
         let mut stdout = std::io::stdout().lock();
         match stdout.write_all(&out).and_then(|()| stdout.flush()) {
             // Without this exit, a watch would run forever after its reader has closed the pipe.
             Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => {
-                norn_go::reader_has_gone()
+                norn_go::exit_with_sigpipe_status()
             }
-            written => written.map_err(|error| Exit::new(exit::ERROR, error)),
+            written => written.map_err(|error| CommandError::new(exit::ERROR, error)),
         }
     }
 }
@@ -175,10 +175,10 @@ fn status_rows(statuses: &[(String, pb::StatusResponse)]) -> Vec<Vec<String>> {
                 format!("{:x}", header.member_id),
                 s.version.clone(),
                 s.storage_version.clone(),
-                go::size(s.db_size as u64),
-                go::size(s.db_size_in_use as u64),
+                go::format_size(s.db_size as u64),
+                go::format_size(s.db_size_in_use as u64),
                 format!("{unused}%"),
-                go::size(s.db_size_quota as u64),
+                go::format_size(s.db_size_quota as u64),
                 (s.leader == header.member_id).to_string(),
                 s.is_learner.to_string(),
                 s.raft_term.to_string(),

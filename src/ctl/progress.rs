@@ -18,15 +18,15 @@ pub struct Progress {
 impl Progress {
     pub fn new(what: &'static str) -> Progress {
         let start = Instant::now();
-        let is_seen = std::io::stderr().is_terminal();
-        Progress { what, start, shown: is_seen.then_some(start) }
+        let is_terminal = std::io::stderr().is_terminal();
+        Progress { what, start, shown: is_terminal.then_some(start) }
     }
 
-    pub fn at(&mut self, done: u64, all: u64) {
+    pub fn update(&mut self, done: u64, all: u64) {
         let Some(shown) = &mut self.shown else { return };
         if shown.elapsed() >= REFRESH {
             *shown = Instant::now();
-            eprint!("\r\x1b[K{}", line(self.what, done, all, self.start.elapsed()));
+            eprint!("\r\x1b[K{}", format_progress(self.what, done, all, self.start.elapsed()));
         }
     }
 }
@@ -39,13 +39,17 @@ impl Drop for Progress {
     }
 }
 
-fn line(what: &str, done: u64, all: u64, took: Duration) -> String {
+fn format_progress(what: &str, done: u64, all: u64, took: Duration) -> String {
     let share = done.min(all) as f64 / all.max(1) as f64;
     let left = match share > 0.0 {
         true => took.mul_f64((1.0 - share) / share).as_secs() + 1,
         false => return format!("{what}: 0 %"),
     };
-    format!("{what}: {:.0} %, {} left", share * 100.0, go::duration(Duration::from_secs(left)))
+    format!(
+        "{what}: {:.0} %, {} left",
+        share * 100.0,
+        go::format_duration(Duration::from_secs(left))
+    )
 }
 
 #[cfg(test)]
@@ -53,10 +57,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_left_follows_from_what_was_done() {
+    fn remaining_time_is_extrapolated_from_progress() {
         let took = Duration::from_secs(30);
-        assert_eq!(line("saving", 0, 10, took), "saving: 0 %");
-        assert_eq!(line("saving", 3, 10, took), "saving: 30 %, 1m11s left");
-        assert_eq!(line("saving", 20, 10, took), "saving: 100 %, 1s left");
+        assert_eq!(format_progress("saving", 0, 10, took), "saving: 0 %");
+        assert_eq!(format_progress("saving", 3, 10, took), "saving: 30 %, 1m11s left");
+        assert_eq!(format_progress("saving", 20, 10, took), "saving: 100 %, 1s left");
     }
 }

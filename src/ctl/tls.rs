@@ -2,31 +2,31 @@
 
 use std::io;
 
-pub use norn_client::Handshakes as Tls;
-pub use norn_client::world::Wire as Socket;
+pub use norn_client::ClientTlsConnector as Tls;
+pub use norn_client::runtime::AsyncStream as Socket;
 
 #[allow(deprecated)]
 #[doc(hidden)]
 pub use crate::compat::old_client::over;
 
 #[derive(Debug, Clone, Default)]
-pub struct Files {
+pub struct TlsFiles {
     pub cert: String,
     pub key: String,
     pub cacert: String,
     pub skip_verify: bool,
 }
 
-impl Files {
+impl TlsFiles {
     pub fn is_empty(&self) -> bool {
         self.cert.is_empty() && self.key.is_empty() && self.cacert.is_empty() && !self.skip_verify
     }
 
     /// Converts these files into options of the client library.
     pub fn options(&self) -> norn_client::Tls {
-        let tls = norn_client::Tls::new().authorities(&self.cacert);
+        let tls = norn_client::Tls::new().ca_file(&self.cacert);
         let tls = tls.certificate(&self.cert, &self.key);
-        if self.skip_verify { tls.trust_everybody() } else { tls }
+        if self.skip_verify { tls.insecure_skip_verify() } else { tls }
     }
 
     /// # Errors
@@ -55,5 +55,5 @@ pub(crate) async fn secure(
     let Some(tls) = tls else { return Ok(Box::new(socket)) };
     // Certificates name hosts without ports.
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    Ok(Box::new(tls.shake(host.trim_matches(['[', ']']), socket, &["h2"]).await?))
+    Ok(Box::new(tls.connect(host.trim_matches(['[', ']']), socket, &["h2"]).await?))
 }

@@ -6,8 +6,8 @@ use norn_go as go;
 
 /// Returns the input as UTF-8. A file that was saved on Windows may begin with a byte order mark,
 /// and may be UTF-16.
-pub fn text(input: &mut dyn BufRead) -> io::Result<Box<dyn BufRead + '_>> {
-    let of_two: fn([u8; 2]) -> u16 = match input.fill_buf()? {
+pub fn decode_to_utf8(input: &mut dyn BufRead) -> io::Result<Box<dyn BufRead + '_>> {
+    let from_bytes: fn([u8; 2]) -> u16 = match input.fill_buf()? {
         [0xef, 0xbb, 0xbf, ..] => {
             input.consume(3);
             return Ok(Box::new(input));
@@ -20,7 +20,7 @@ pub fn text(input: &mut dyn BufRead) -> io::Result<Box<dyn BufRead + '_>> {
     let mut bytes = Vec::new();
     input.read_to_end(&mut bytes)?;
     let (pairs, rest) = bytes.as_chunks();
-    let units: Vec<u16> = pairs.iter().map(|pair| of_two(*pair)).collect();
+    let units: Vec<u16> = pairs.iter().map(|pair| from_bytes(*pair)).collect();
     match String::from_utf16(&units) {
         Ok(text) if rest.is_empty() => Ok(Box::new(Cursor::new(text))),
         _ => Err(io::Error::new(io::ErrorKind::InvalidData, "the input is not valid UTF-16")),
@@ -37,18 +37,18 @@ pub fn split_words(line: &str) -> Option<Vec<String>> {
             '"' => {
                 let (bytes, after) = quoted_prefix(rest)?;
                 rest = after;
-                go::word(&bytes)
+                go::escape_bytes(&bytes)
             }
             '\'' => {
                 let (word, after) = rest[1..].split_once('\'')?;
                 rest = after;
-                go::word(word.as_bytes())
+                go::escape_bytes(word.as_bytes())
             }
             _ => {
                 let end = rest.find(char::is_whitespace).unwrap_or(rest.len());
                 let (word, after) = rest.split_at(end);
                 rest = after;
-                go::word(word.as_bytes())
+                go::escape_bytes(word.as_bytes())
             }
         };
         out.push(word);

@@ -15,6 +15,7 @@ pub struct KeepAlive {
     /// Time from one unanswered probe to the next.
     pub interval: Duration,
     /// Number of unanswered probes after which the connection is dropped.
+    #[doc(alias = "probes_max")]
     pub questions_max: u32,
 }
 
@@ -39,7 +40,7 @@ impl KeepAlive {
     }
 
     /// Reads the parameters of a TCP socket. `None` if keepalive is off.
-    pub fn of(socket: &impl AsFd) -> io::Result<Option<KeepAlive>> {
+    pub fn from_socket(socket: &impl AsFd) -> io::Result<Option<KeepAlive>> {
         if !sockopt::socket_keepalive(socket)? {
             return Ok(None);
         }
@@ -58,12 +59,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connections_have_the_times_of_their_listener() {
+    fn accepted_connections_inherit_keepalive() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         KeepAlive::ACCEPTED.set(&listener).expect("a TCP socket");
         let stream = TcpStream::connect(listener.local_addr().expect("an address"));
         let accepted = listener.accept().expect("a connection").0;
-        assert_eq!(KeepAlive::of(&accepted).ok(), Some(Some(KeepAlive::ACCEPTED)));
-        assert_eq!(KeepAlive::of(&stream.expect("a connection")).ok(), Some(None));
+        assert_eq!(KeepAlive::from_socket(&accepted).ok(), Some(Some(KeepAlive::ACCEPTED)));
+        assert_eq!(KeepAlive::from_socket(&stream.expect("a connection")).ok(), Some(None));
     }
 }

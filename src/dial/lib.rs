@@ -1,7 +1,7 @@
 //! Dials servers by name, with Happy Eyeballs and TCP keepalive.
 
+pub mod happy_eyeballs;
 pub mod keep_alive;
-pub mod race;
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
@@ -17,11 +17,16 @@ use self::keep_alive::KeepAlive;
 /// # Errors
 /// The name does not resolve, or all addresses fail.
 pub async fn connect(address: &str) -> io::Result<TcpStream> {
-    first_of(lookup_host(address).await?.collect()).await
+    connect_any(lookup_host(address).await?.collect()).await
 }
 
-async fn first_of(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
-    race::first(race::in_turns(addresses), |address| dial(None, address), sleep).await
+async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
+    happy_eyeballs::race_connections(
+        happy_eyeballs::interleave_families(addresses),
+        |address| dial(None, address),
+        sleep,
+    )
+    .await
 }
 
 /// Like [`connect`], but binds to the given local address.
@@ -35,7 +40,7 @@ pub async fn connect_from(local: IpAddr, address: &str) -> io::Result<TcpStream>
         let text = format!("{address} cannot be reached from {local}");
         return Err(io::Error::new(ErrorKind::AddrNotAvailable, text));
     }
-    race::first(addresses, |address| dial(Some(local), address), sleep).await
+    happy_eyeballs::race_connections(addresses, |address| dial(Some(local), address), sleep).await
 }
 
 async fn dial(local: Option<IpAddr>, address: SocketAddr) -> io::Result<TcpStream> {
@@ -56,7 +61,7 @@ mod tests {
     use super::*;
 
     /// A listener that never accepts: its backlog of one is already full.
-    async fn silent(address: &str) -> (TcpListener, TcpStream) {
+    async fn unresponsive_listener(address: &str) -> (TcpListener, TcpStream) {
         let socket = TcpSocket::new_v4().expect("a socket");
         socket.bind(address.parse().expect("an address")).expect("a port");
         let listener = socket.listen(0).expect("a listener");
@@ -65,18 +70,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_address_that_does_not_answer_is_left_for_the_next() {
-        let (dead, _first) = silent("127.0.0.2:0").await;
+    async fn unresponsive_address_falls_back_to_the_next() {
+        let (dead, _first) = unresponsive_listener("127.0.0.2:0").await;
         let alive = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let addresses = [&dead, &alive].map(|at| at.local_addr().expect("an address"));
-        let connected = tokio::time::timeout(Duration::from_secs(20), first_of(addresses.into()));
+        let connected =
+            tokio::time::timeout(Duration::from_secs(20), connect_any(addresses.into()));
         let stream = connected.await.expect("in time").expect("a connection");
         assert_eq!(stream.peer_addr().ok(), alive.local_addr().ok());
-        assert_eq!(KeepAlive::of(&stream).ok(), Some(Some(KeepAlive::DIALLED)));
+        assert_eq!(KeepAlive::from_socket(&stream).ok(), Some(Some(KeepAlive::DIALLED)));
     }
 
     #[tokio::test]
-    async fn a_connection_comes_from_the_address_that_was_wanted() {
+    async fn connect_from_binds_the_local_address() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let to = listener.local_addr().expect("an address").to_string();
         let local: IpAddr = "127.0.0.2".parse().expect("an address");

@@ -3,10 +3,10 @@
 //! The C library only resolves addresses, so this crate queries DNS servers itself. It blocks,
 //! because it is only used at startup.
 
-mod question;
+mod query;
 mod servers;
 
-pub use question::{Target, lookup};
+pub use query::{Target, lookup};
 
 /// Looks up the members of a cluster under etcd's SRV service names. `name` is the suffix from
 /// `--discovery-srv-name`.

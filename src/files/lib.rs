@@ -22,15 +22,15 @@ const OPEN_MAX: usize = 256;
 
 /// The location of a data directory's files.
 #[derive(Clone, Debug)]
-pub struct Place {
+pub struct DataDirPaths {
     pub data_dir: PathBuf,
     /// The directory of the `member/wal` files, if it is separate.
     pub wal_dir: Option<PathBuf>,
 }
 
-impl Place {
-    pub fn new(data_dir: &Path) -> Place {
-        Place { data_dir: data_dir.to_owned(), wal_dir: None }
+impl DataDirPaths {
+    pub fn new(data_dir: &Path) -> DataDirPaths {
+        DataDirPaths { data_dir: data_dir.to_owned(), wal_dir: None }
     }
 
     pub fn path(&self, file: &FileName) -> PathBuf {
@@ -43,9 +43,9 @@ impl Place {
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct OverlayState {
     /// Files of the lower directory that were removed or renamed (whiteouts).
-    gone: BTreeSet<FileName>,
+    whiteouts: BTreeSet<FileName>,
     open: HashMap<FileName, Arc<File>>,
 }
 
@@ -53,10 +53,10 @@ struct State {
 #[derive(Clone, Debug)]
 pub struct LayeredReader {
     /// The read-only lower directory, if any.
-    lower: Option<Arc<Place>>,
-    upper: Arc<Place>,
+    lower: Option<Arc<DataDirPaths>>,
+    upper: Arc<DataDirPaths>,
     syncs: bool,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<OverlayState>>,
 }
 
 #[derive(Debug)]
@@ -68,7 +68,7 @@ pub struct LayeredDisk {
 }
 
 /// Converts an I/O error into a `DiskError`.
-pub fn failed(file: &FileName, action: &'static str, error: &io::Error) -> DiskError {
+pub fn to_disk_error(file: &FileName, action: &'static str, error: &io::Error) -> DiskError {
     match error.kind() {
         io::ErrorKind::NotFound => DiskError::NotFound { file: file.clone() },
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
@@ -79,7 +79,7 @@ pub fn failed(file: &FileName, action: &'static str, error: &io::Error) -> DiskE
 }
 
 /// Copies everything on a small disk into a directory.
-pub fn copy_out(disk: &impl DiskRead, to: &Path) -> io::Result<()> {
+pub fn copy_to_dir(disk: &impl DiskRead, to: &Path) -> io::Result<()> {
     let mut dirs = vec![FileName::new("")];
     while let Some(dir) = dirs.pop() {
         std::fs::create_dir_all(to.join(dir.as_str()))?;
@@ -104,7 +104,7 @@ fn is_within(name: &FileName, dir: &FileName) -> bool {
 }
 
 impl LayeredReader {
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn lock_state(&self) -> MutexGuard<'_, OverlayState> {
         self.state.lock().expect("no holder of this lock panics")
     }
 
@@ -119,16 +119,17 @@ impl LayeredReader {
             return Some(upper);
         }
         let lower = self.lower.as_ref()?.path(file);
-        (!self.state().gone.contains(file) && lower.exists()).then_some(lower)
+        (!self.lock_state().whiteouts.contains(file) && lower.exists()).then_some(lower)
     }
 
     fn handle(&self, file: &FileName) -> Result<Arc<File>, DiskError> {
-        if let Some(handle) = self.state().open.get(file) {
+        if let Some(handle) = self.lock_state().open.get(file) {
             return Ok(Arc::clone(handle));
         }
         let path = self.path(file).ok_or_else(|| DiskError::NotFound { file: file.clone() })?;
-        let handle = Arc::new(File::open(path).map_err(|error| failed(file, "open", &error))?);
-        let mut state = self.state();
+        let handle =
+            Arc::new(File::open(path).map_err(|error| to_disk_error(file, "open", &error))?);
+        let mut state = self.lock_state();
         if state.open.len() >= OPEN_MAX {
             state.open.clear();
         }
@@ -143,7 +144,7 @@ impl LayeredReader {
     }
 
     /// Opens the file for writing in the upper directory, copying it up first if necessary.
-    fn writable(&self, file: &FileName) -> Result<File, DiskError> {
+    fn open_writable(&self, file: &FileName) -> Result<File, DiskError> {
         let upper = self.upper(file);
         if !upper.exists() {
             let lower =
@@ -152,23 +153,26 @@ impl LayeredReader {
                 std::fs::copy(lower, self.make_parent(file)?)?;
                 Ok(())
             };
-            copy().map_err(|error| failed(file, "copy", &error))?;
-            self.state().open.remove(file);
+            copy().map_err(|error| to_disk_error(file, "copy", &error))?;
+            self.lock_state().open.remove(file);
         }
-        OpenOptions::new().write(true).open(upper).map_err(|error| failed(file, "open", &error))
+        OpenOptions::new()
+            .write(true)
+            .open(upper)
+            .map_err(|error| to_disk_error(file, "open", &error))
     }
 
     /// Copies a file, or a directory with everything in it, into the upper directory, and adds the
     /// names to `names`.
-    fn lift(&self, file: &FileName, names: &mut Vec<FileName>) -> Result<(), DiskError> {
+    fn copy_up(&self, file: &FileName, names: &mut Vec<FileName>) -> Result<(), DiskError> {
         if self.path(file).is_some_and(|path| path.is_dir()) {
             std::fs::create_dir_all(self.upper(file))
-                .map_err(|error| failed(file, "create", &error))?;
+                .map_err(|error| to_disk_error(file, "create", &error))?;
             for name in self.list(file)? {
-                self.lift(&FileName::new(format!("{file}/{name}")), names)?;
+                self.copy_up(&FileName::new(format!("{file}/{name}")), names)?;
             }
         } else {
-            drop(self.writable(file)?);
+            drop(self.open_writable(file)?);
         }
         names.push(file.clone());
         Ok(())
@@ -180,29 +184,30 @@ impl LayeredReader {
 
     /// Rejects operations that a file system would reject if the two directories were one.
     fn check(&self, op: &DiskOp) -> Result<(), DiskError> {
-        let in_the_way = |file: &FileName, action| {
+        let conflict = |file: &FileName, action| {
             let reason = "the name is taken, or the directory is not empty".to_owned();
             Err(DiskError::Io { file: file.clone(), action, reason })
         };
-        let is_full = |dir| Ok::<_, DiskError>(self.is_dir(dir) && !self.list(dir)?.is_empty());
+        let is_non_empty_dir =
+            |dir| Ok::<_, DiskError>(self.is_dir(dir) && !self.list(dir)?.is_empty());
         match op {
             DiskOp::Create { file } if !self.is_dir(&parent(file)) => {
                 Err(DiskError::NotFound { file: file.clone() })
             }
-            DiskOp::Create { file } if self.is_dir(file) => in_the_way(file, "create"),
+            DiskOp::Create { file } if self.is_dir(file) => conflict(file, "create"),
             DiskOp::MakeDir { dir } if self.path(dir).is_some() && !self.is_dir(dir) => {
-                in_the_way(dir, "create")
+                conflict(dir, "create")
             }
             DiskOp::Sync { file } | DiskOp::SyncDir { dir: file } if self.path(file).is_none() => {
                 Err(DiskError::NotFound { file: file.clone() })
             }
-            DiskOp::Remove { file } if is_full(file)? => in_the_way(file, "remove"),
+            DiskOp::Remove { file } if is_non_empty_dir(file)? => conflict(file, "remove"),
             DiskOp::Rename { from, to }
                 if self.path(from).is_some()
                     && self.path(to).is_some()
-                    && (self.is_dir(from) != self.is_dir(to) || is_full(to)?) =>
+                    && (self.is_dir(from) != self.is_dir(to) || is_non_empty_dir(to)?) =>
             {
-                in_the_way(to, "replace")
+                conflict(to, "replace")
             }
             _ => Ok(()),
         }
@@ -211,55 +216,56 @@ impl LayeredReader {
     fn run(&self, op: &DiskOp) -> Result<(), DiskError> {
         self.check(op)?;
         let grown = |file: &FileName, to: u64| -> Result<(), DiskError> {
-            let handle = self.writable(file)?;
-            let len = handle.metadata().map_err(|error| failed(file, "stat", &error))?.len();
-            handle.set_len(len.max(to)).map_err(|error| failed(file, "extend", &error))
+            let handle = self.open_writable(file)?;
+            let len = handle.metadata().map_err(|error| to_disk_error(file, "stat", &error))?.len();
+            handle.set_len(len.max(to)).map_err(|error| to_disk_error(file, "extend", &error))
         };
         match op {
             DiskOp::MakeDir { dir } => std::fs::create_dir_all(self.upper(dir))
-                .map_err(|error| failed(dir, "create", &error)),
+                .map_err(|error| to_disk_error(dir, "create", &error)),
             DiskOp::Create { file } => {
                 self.make_parent(file)
                     .and_then(File::create)
-                    .map_err(|error| failed(file, "create", &error))?;
-                let mut state = self.state();
-                state.gone.insert(file.clone());
+                    .map_err(|error| to_disk_error(file, "create", &error))?;
+                let mut state = self.lock_state();
+                state.whiteouts.insert(file.clone());
                 state.open.remove(file);
                 Ok(())
             }
             DiskOp::Write { file, offset, data } => self
-                .writable(file)?
+                .open_writable(file)?
                 .write_all_at(data, *offset)
-                .map_err(|error| failed(file, "write", &error)),
+                .map_err(|error| to_disk_error(file, "write", &error)),
             DiskOp::Zero { file, offset, len } => {
                 grown(file, offset + len)?;
-                let handle = self.writable(file)?;
+                let handle = self.open_writable(file)?;
                 let zeros = vec![0; 1 << 20];
                 let mut at = *offset;
                 while at < offset + len {
-                    let piece = (offset + len - at).min(zeros.len() as u64);
+                    let chunk = (offset + len - at).min(zeros.len() as u64);
                     handle
-                        .write_all_at(&zeros[..piece as usize], at)
-                        .map_err(|error| failed(file, "write", &error))?;
-                    at += piece;
+                        .write_all_at(&zeros[..chunk as usize], at)
+                        .map_err(|error| to_disk_error(file, "write", &error))?;
+                    at += chunk;
                 }
                 Ok(())
             }
-            DiskOp::SetLen { file, len } => {
-                self.writable(file)?.set_len(*len).map_err(|error| failed(file, "truncate", &error))
-            }
+            DiskOp::SetLen { file, len } => self
+                .open_writable(file)?
+                .set_len(*len)
+                .map_err(|error| to_disk_error(file, "truncate", &error)),
             DiskOp::Reserve { file, len } => grown(file, *len),
             DiskOp::Rename { from, to } => {
                 if self.path(from).is_none() && self.path(to).is_some() {
                     return Ok(());
                 }
                 let mut moved = Vec::new();
-                self.lift(from, &mut moved)?;
+                self.copy_up(from, &mut moved)?;
                 self.make_parent(to)
                     .and_then(|path| std::fs::rename(self.upper(from), path))
-                    .map_err(|error| failed(from, "rename", &error))?;
-                let mut state = self.state();
-                state.gone.extend(moved);
+                    .map_err(|error| to_disk_error(from, "rename", &error))?;
+                let mut state = self.lock_state();
+                state.whiteouts.extend(moved);
                 // Close handles of files in a renamed directory, too.
                 state.open.retain(|name, _| !is_within(name, from) && !is_within(name, to));
                 Ok(())
@@ -269,19 +275,19 @@ impl LayeredReader {
                 let is_dir = path.is_dir();
                 match if is_dir { std::fs::remove_dir(path) } else { std::fs::remove_file(path) } {
                     Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                        return Err(failed(file, "remove", &error));
+                        return Err(to_disk_error(file, "remove", &error));
                     }
                     _ => {}
                 }
-                let mut state = self.state();
-                state.gone.insert(file.clone());
+                let mut state = self.lock_state();
+                state.whiteouts.insert(file.clone());
                 state.open.remove(file);
                 Ok(())
             }
             DiskOp::Sync { file } | DiskOp::SyncDir { dir: file } if self.syncs => {
                 File::open(self.upper(file))
                     .and_then(|handle| handle.sync_all())
-                    .map_err(|error| failed(file, "sync", &error))
+                    .map_err(|error| to_disk_error(file, "sync", &error))
             }
             DiskOp::Sync { .. } | DiskOp::SyncDir { .. } | DiskOp::Close { .. } => Ok(()),
         }
@@ -301,16 +307,16 @@ impl DiskRead for LayeredReader {
             let entries = match std::fs::read_dir(path) {
                 Ok(entries) => entries,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                Err(error) => return Err(failed(dir, "list", &error)),
+                Err(error) => return Err(to_disk_error(dir, "list", &error)),
             };
             for entry in entries {
-                let entry = entry.map_err(|error| failed(dir, "list", &error))?;
+                let entry = entry.map_err(|error| to_disk_error(dir, "list", &error))?;
                 let name = entry.file_name().to_string_lossy().into_owned();
                 let file = match dir.as_str() {
                     "" => FileName::new(&name),
                     dir => FileName::new(format!("{dir}/{name}")),
                 };
-                if !is_lower || !self.state().gone.contains(&file) {
+                if !is_lower || !self.lock_state().whiteouts.contains(&file) {
                     names.insert(name);
                 }
             }
@@ -320,41 +326,44 @@ impl DiskRead for LayeredReader {
 
     fn len(&self, file: &FileName) -> Result<Option<u64>, DiskError> {
         let Some(path) = self.path(file) else { return Ok(None) };
-        let metadata = std::fs::metadata(path).map_err(|error| failed(file, "stat", &error))?;
+        let metadata =
+            std::fs::metadata(path).map_err(|error| to_disk_error(file, "stat", &error))?;
         Ok(metadata.is_file().then_some(metadata.len()))
     }
 
     fn read_at(&self, file: &FileName, offset: u64, len: usize) -> Result<Bytes, DiskError> {
         let handle = self.handle(file)?;
-        let end = handle.metadata().map_err(|error| failed(file, "stat", &error))?.len();
-        let there = usize::try_from(end.saturating_sub(offset)).unwrap_or(usize::MAX);
-        let mut buffer = vec![0; len.min(there)];
-        handle.read_exact_at(&mut buffer, offset).map_err(|error| failed(file, "read", &error))?;
+        let end = handle.metadata().map_err(|error| to_disk_error(file, "stat", &error))?.len();
+        let available = usize::try_from(end.saturating_sub(offset)).unwrap_or(usize::MAX);
+        let mut buffer = vec![0; len.min(available)];
+        handle
+            .read_exact_at(&mut buffer, offset)
+            .map_err(|error| to_disk_error(file, "read", &error))?;
         Ok(Bytes::from(buffer))
     }
 }
 
 impl LayeredDisk {
     /// An overlay that reads `lower` and writes to `scratch`, which is temporary and never synced.
-    pub fn above(lower: Place, scratch: &Path) -> LayeredDisk {
-        LayeredDisk::new(Some(lower), Place::new(scratch), false)
+    pub fn overlay(lower: DataDirPaths, scratch: &Path) -> LayeredDisk {
+        LayeredDisk::new(Some(lower), DataDirPaths::new(scratch), false)
     }
 
     /// A disk that reads and writes one directory, durably.
-    pub fn plain(place: Place) -> LayeredDisk {
-        LayeredDisk::new(None, place, true)
+    pub fn plain(paths: DataDirPaths) -> LayeredDisk {
+        LayeredDisk::new(None, paths, true)
     }
 
-    fn new(lower: Option<Place>, upper: Place, syncs: bool) -> LayeredDisk {
+    fn new(lower: Option<DataDirPaths>, upper: DataDirPaths, syncs: bool) -> LayeredDisk {
         let (lower, upper) = (lower.map(Arc::new), Arc::new(upper));
         let files = LayeredReader { lower, upper, syncs, state: Arc::default() };
         LayeredDisk { files, done: VecDeque::new(), is_stopped: false }
     }
 
     /// The directory to show to users: the lower one, if there is one.
-    pub fn shown(&self) -> &Path {
-        let place = self.files.lower.as_ref().unwrap_or(&self.files.upper);
-        &place.data_dir
+    pub fn display_path(&self) -> &Path {
+        let paths = self.files.lower.as_ref().unwrap_or(&self.files.upper);
+        &paths.data_dir
     }
 
     pub fn reader(&self) -> LayeredReader {
@@ -393,25 +402,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_does_what_every_disk_does() {
+    fn satisfies_the_disk_contract() {
         let mut dirs = Vec::new();
         let mut dir = || {
             dirs.push(tempfile::tempdir().unwrap());
             dirs.last().unwrap().path().to_owned()
         };
-        norn_storage::contract::operations(|| LayeredDisk::plain(Place::new(&dir())));
-        norn_storage::contract::operations(|| LayeredDisk::above(Place::new(&dir()), &dir()));
+        norn_storage::contract::check_operations(|| LayeredDisk::plain(DataDirPaths::new(&dir())));
+        norn_storage::contract::check_operations(|| {
+            LayeredDisk::overlay(DataDirPaths::new(&dir()), &dir())
+        });
         let next = |disk: &mut LayeredDisk| disk.poll().unwrap();
-        norn_storage::contract::batches(|| LayeredDisk::plain(Place::new(&dir())), next);
+        norn_storage::contract::check_batches(
+            || LayeredDisk::plain(DataDirPaths::new(&dir())),
+            next,
+        );
     }
 
     #[test]
-    fn what_is_below_stays_as_it_was() {
+    fn lower_directory_is_never_modified() {
         let (below, above) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         for name in ["a", "b", "c"] {
             std::fs::write(below.path().join(name), name).unwrap();
         }
-        let mut disk = LayeredDisk::above(Place::new(below.path()), above.path());
+        let mut disk = LayeredDisk::overlay(DataDirPaths::new(below.path()), above.path());
         let name = |text: &str| FileName::new(text);
         let data = Bytes::from_static(b"xy");
         for op in [
@@ -434,13 +448,13 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_takes_the_place_of_another() {
+    fn directory_rename_replaces_a_lower_directory() {
         let (below, above) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         std::fs::create_dir(below.path().join("rev")).unwrap();
         for name in ["f", "g"] {
             std::fs::write(below.path().join("rev").join(name), "old").unwrap();
         }
-        let mut disk = LayeredDisk::above(Place::new(below.path()), above.path());
+        let mut disk = LayeredDisk::overlay(DataDirPaths::new(below.path()), above.path());
         let name = |text: &str| FileName::new(text);
         for op in [
             DiskOp::MakeDir { dir: name("rev.next") },
@@ -461,15 +475,15 @@ mod tests {
     }
 
     #[test]
-    fn the_log_may_be_elsewhere() {
-        let place = Place { data_dir: "/d".into(), wal_dir: Some("/w".into()) };
+    fn wal_dir_overrides_member_wal() {
+        let paths = DataDirPaths { data_dir: "/d".into(), wal_dir: Some("/w".into()) };
         for (name, path) in [
             ("member/wal", "/w"),
             ("member/wal/1.wal", "/w/1.wal"),
             ("member/walrus", "/d/member/walrus"),
             ("member/snap/db", "/d/member/snap/db"),
         ] {
-            assert_eq!(place.path(&FileName::new(name)), Path::new(path));
+            assert_eq!(paths.path(&FileName::new(name)), Path::new(path));
         }
     }
 }

@@ -21,18 +21,18 @@ use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
 use norn_storage::{FileName, placeholder};
 
-use crate::Place;
+use crate::DataDirPaths;
 
 /// Delay between attempts to take a lock, as in etcd. A successor process loses at most this much
 /// time.
-pub const RETRY: Duration = Duration::from_millis(50);
+pub const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 const MEMBER: &str = "member";
 /// The lock file shared by Norn's programs.
-const OWN: &str = "member/.lock";
+const LOCK_FILE: &str = "member/.lock";
 /// The file that etcd opens and locks first.
 const DATABASE: &str = "member/snap/db";
-const LOG: &str = "member/wal";
+const WAL_DIR: &str = "member/wal";
 
 /// Why a data directory cannot be locked.
 #[derive(Debug)]
@@ -73,11 +73,11 @@ impl From<LockError> for String {
 /// An exclusive lock on a data directory, released on drop.
 #[derive(Debug)]
 pub struct DirectoryLock {
-    place: Place,
+    paths: DataDirPaths,
     _own: Option<File>,
     /// The directory `member`, as it was when a server locked it.
     member: Option<File>,
-    etcds: Mutex<EtcdFiles>,
+    etcd_locks: Mutex<EtcdFiles>,
 }
 
 /// Locks on the files that an etcd would lock.
@@ -94,11 +94,11 @@ impl DirectoryLock {
     ///
     /// # Errors
     /// Another process holds the lock, or the directory is not writable.
-    pub fn of_server(place: Place) -> Result<DirectoryLock, LockError> {
-        let member = place.path(&FileName::new(MEMBER));
+    pub fn for_server(paths: DataDirPaths) -> Result<DirectoryLock, LockError> {
+        let member = paths.path(&FileName::new(MEMBER));
         make_dir(&member)?;
         let member = Some(File::open(&member).map_err(|error| LockError::Io(member, error))?);
-        let own = place.path(&FileName::new(OWN));
+        let own = paths.path(&FileName::new(LOCK_FILE));
         let file = OpenOptions::new()
             .create(true)
             .truncate(false)
@@ -107,8 +107,8 @@ impl DirectoryLock {
             .open(&own)
             .map_err(|error| LockError::Io(own.clone(), error))?;
         let own = Some(lock(file, &own)?);
-        let lock = DirectoryLock { place, _own: own, member, etcds: Mutex::default() };
-        lock.keep_up()?;
+        let lock = DirectoryLock { paths, _own: own, member, etcd_locks: Mutex::default() };
+        lock.refresh()?;
         Ok(lock)
     }
 
@@ -116,12 +116,12 @@ impl DirectoryLock {
     ///
     /// # Errors
     /// Another process still holds the lock after `timeout`.
-    pub fn of_tool(place: &Place, patience: Duration) -> Result<DirectoryLock, LockError> {
-        patiently(patience, || {
-            let own = lock_if_there(&place.path(&FileName::new(OWN)))?;
-            let database = lock_database(&place.path(&FileName::new(DATABASE)))?;
-            let etcds = Mutex::new(EtcdFiles { database, segment: None });
-            Ok(DirectoryLock { place: place.clone(), _own: own, member: None, etcds })
+    pub fn for_tool(paths: &DataDirPaths, timeout: Duration) -> Result<DirectoryLock, LockError> {
+        retry_until_timeout(timeout, || {
+            let own = lock_if_exists(&paths.path(&FileName::new(LOCK_FILE)))?;
+            let database = lock_database(&paths.path(&FileName::new(DATABASE)))?;
+            let etcd_locks = Mutex::new(EtcdFiles { database, segment: None });
+            Ok(DirectoryLock { paths: paths.clone(), _own: own, member: None, etcd_locks })
         })
     }
 
@@ -129,30 +129,30 @@ impl DirectoryLock {
     ///
     /// # Errors
     /// Another process is writing to the directory.
-    pub fn keep_up(&self) -> Result<(), LockError> {
-        let mut etcds = self.etcds.lock().expect("no holder of this lock panics");
-        let database = self.place.path(&FileName::new(DATABASE));
-        if etcds.database.is_none() {
-            etcds.database = lock_database(&database)?;
+    pub fn refresh(&self) -> Result<(), LockError> {
+        let mut etcd_locks = self.etcd_locks.lock().expect("no holder of this lock panics");
+        let database = self.paths.path(&FileName::new(DATABASE));
+        if etcd_locks.database.is_none() {
+            etcd_locks.database = lock_database(&database)?;
         }
-        let Some(newest) = newest_segment(&self.place.path(&FileName::new(LOG))) else {
+        let Some(newest) = newest_segment(&self.paths.path(&FileName::new(WAL_DIR))) else {
             return Ok(());
         };
         // If the newest segment is older than the locked one, the locked one was removed. Keep it
         // so that `presence` detects that.
-        if etcds.segment.as_ref().is_none_or(|(path, _)| *path < newest) {
+        if etcd_locks.segment.as_ref().is_none_or(|(path, _)| *path < newest) {
             let file = OpenOptions::new().write(true).open(&newest);
             let file = file.map_err(|error| LockError::Io(newest.clone(), error))?;
             lock_as_etcd(&file, &newest)?;
-            etcds.segment = Some((newest, file));
+            etcd_locks.segment = Some((newest, file));
         }
         Ok(())
     }
 
     /// A writable handle of the locked segment, if it was opened at `path`.
     pub fn segment_at(&self, path: &Path) -> Option<File> {
-        let etcds = self.etcds.lock().expect("no holder of this lock panics");
-        let (_, file) = etcds.segment.as_ref().filter(|(locked, _)| locked == path)?;
+        let etcd_locks = self.etcd_locks.lock().expect("no holder of this lock panics");
+        let (_, file) = etcd_locks.segment.as_ref().filter(|(locked, _)| locked == path)?;
         file.try_clone().ok()
     }
 
@@ -164,14 +164,15 @@ impl DirectoryLock {
             (_, Err(error)) => error.kind() == io::ErrorKind::NotFound,
             (Err(_), Ok(_)) => false,
         };
-        let member = self.place.path(&FileName::new(MEMBER));
+        let member = self.paths.path(&FileName::new(MEMBER));
         if self.member.as_ref().is_some_and(|dir| is_gone(dir, &member)) {
             return Presence::DirectoryGone;
         }
         // The thread that writes the log takes this lock, so it is not held during a `stat`.
-        let etcds = self.etcds.lock().expect("no holder of this lock panics");
-        let segment = etcds.segment.as_ref().map(|(path, file)| (path.clone(), file.try_clone()));
-        drop(etcds);
+        let etcd_locks = self.etcd_locks.lock().expect("no holder of this lock panics");
+        let segment =
+            etcd_locks.segment.as_ref().map(|(path, file)| (path.clone(), file.try_clone()));
+        drop(etcd_locks);
         match segment {
             Some((path, Ok(file))) if is_gone(&file, &path) => Presence::SegmentGone,
             _ => Presence::Intact,
@@ -199,29 +200,31 @@ fn lock_database(path: &Path) -> Result<Option<File>, LockError> {
     {
         return Ok(None);
     }
-    lock_if_there(path)
+    lock_if_exists(path)
 }
 
 /// Takes a shared lock that keeps etcd from writing to a database while it is being read.
 ///
 /// # Errors
 /// An etcd still holds the file after `timeout`.
-pub fn lock_for_reading(file: &File, path: &Path, patience: Duration) -> Result<(), LockError> {
-    patiently(patience, || match file.try_lock_shared() {
+pub fn lock_for_reading(file: &File, path: &Path, timeout: Duration) -> Result<(), LockError> {
+    retry_until_timeout(timeout, || match file.try_lock_shared() {
         Err(TryLockError::WouldBlock) => Err(LockError::Held(path.to_owned())),
         // On a file system without locks, no etcd can be running.
         _ => Ok(()),
     })
 }
 
-fn patiently<T>(
-    patience: Duration,
+fn retry_until_timeout<T>(
+    timeout: Duration,
     mut take: impl FnMut() -> Result<T, LockError>,
 ) -> Result<T, LockError> {
     let start = Instant::now();
     loop {
         match take() {
-            Err(LockError::Held(_)) if start.elapsed() < patience => std::thread::sleep(RETRY),
+            Err(LockError::Held(_)) if start.elapsed() < timeout => {
+                std::thread::sleep(RETRY_INTERVAL)
+            }
             taken => return taken,
         }
     }
@@ -233,7 +236,7 @@ fn make_dir(path: &Path) -> Result<(), LockError> {
 }
 
 /// Locks a file, or returns `None` if it does not exist.
-fn lock_if_there(path: &Path) -> Result<Option<File>, LockError> {
+fn lock_if_exists(path: &Path) -> Result<Option<File>, LockError> {
     if !path.is_file() {
         return Ok(None);
     }
@@ -252,7 +255,7 @@ fn lock(file: File, path: &Path) -> Result<File, LockError> {
 /// The directory that has the member's WAL, if `wal_dir` has none: the default one, or one that was
 /// moved into `wal_dir` instead of onto it.
 pub fn misplaced_wal(data_dir: &Path, wal_dir: &Path) -> Option<PathBuf> {
-    let candidates = [data_dir.join(LOG), wal_dir.join("wal")];
+    let candidates = [data_dir.join(WAL_DIR), wal_dir.join("wal")];
     let found = candidates.into_iter().find(|dir| newest_segment(dir).is_some());
     found.filter(|_| newest_segment(wal_dir).is_none())
 }
@@ -286,15 +289,15 @@ fn lock_as_etcd(file: &File, path: &Path) -> Result<(), LockError> {
 mod tests {
     use super::*;
 
-    fn member() -> (tempfile::TempDir, Place) {
+    fn temp_member_dir() -> (tempfile::TempDir, DataDirPaths) {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir_all(dir.path().join("member/snap")).unwrap();
         std::fs::create_dir_all(dir.path().join("member/wal")).unwrap();
-        let place = Place::new(dir.path());
-        (dir, place)
+        let paths = DataDirPaths::new(dir.path());
+        (dir, paths)
     }
 
-    fn holder(refused: Result<DirectoryLock, LockError>) -> String {
+    fn held_file_name(refused: Result<DirectoryLock, LockError>) -> String {
         match refused {
             Err(LockError::Held(path)) => path.file_name().unwrap().to_string_lossy().into_owned(),
             other => panic!("{other:?}"),
@@ -303,26 +306,26 @@ mod tests {
 
     #[test]
     fn servers_and_tools_exclude_each_other() {
-        let (_dir, place) = member();
-        let server = DirectoryLock::of_server(place.clone()).unwrap();
-        assert_eq!(holder(DirectoryLock::of_server(place.clone())), ".lock");
-        assert_eq!(holder(DirectoryLock::of_tool(&place, Duration::ZERO)), ".lock");
+        let (_dir, paths) = temp_member_dir();
+        let server = DirectoryLock::for_server(paths.clone()).unwrap();
+        assert_eq!(held_file_name(DirectoryLock::for_server(paths.clone())), ".lock");
+        assert_eq!(held_file_name(DirectoryLock::for_tool(&paths, Duration::ZERO)), ".lock");
         drop(server);
-        let tool = DirectoryLock::of_tool(&place, Duration::ZERO).unwrap();
-        assert_eq!(holder(DirectoryLock::of_server(place.clone())), ".lock");
+        let tool = DirectoryLock::for_tool(&paths, Duration::ZERO).unwrap();
+        assert_eq!(held_file_name(DirectoryLock::for_server(paths.clone())), ".lock");
         drop(tool);
-        assert!(DirectoryLock::of_server(place).is_ok());
+        assert!(DirectoryLock::for_server(paths).is_ok());
     }
 
     #[test]
-    fn a_running_etcd_is_noticed_by_its_database_and_by_its_log() {
-        let (dir, place) = member();
+    fn detects_etcd_locks_on_database_and_wal() {
+        let (dir, paths) = temp_member_dir();
         let database = dir.path().join("member/snap/db");
         std::fs::write(&database, "data").unwrap();
         let etcd = File::open(&database).unwrap();
         etcd.try_lock().unwrap();
-        assert_eq!(holder(DirectoryLock::of_server(place.clone())), "db");
-        assert_eq!(holder(DirectoryLock::of_tool(&place, Duration::ZERO)), "db");
+        assert_eq!(held_file_name(DirectoryLock::for_server(paths.clone())), "db");
+        assert_eq!(held_file_name(DirectoryLock::for_tool(&paths, Duration::ZERO)), "db");
         drop(etcd);
         for name in ["1.wal", "2.wal", "0.tmp"] {
             std::fs::write(dir.path().join("member/wal").join(name), "").unwrap();
@@ -330,25 +333,25 @@ mod tests {
         let path = dir.path().join("member/wal/2.wal");
         let etcd = OpenOptions::new().write(true).open(&path).unwrap();
         lock_as_etcd(&etcd, &path).unwrap();
-        assert_eq!(holder(DirectoryLock::of_server(place.clone())), "2.wal");
+        assert_eq!(held_file_name(DirectoryLock::for_server(paths.clone())), "2.wal");
         drop(etcd);
-        assert!(DirectoryLock::of_server(place).is_ok());
+        assert!(DirectoryLock::for_server(paths).is_ok());
         assert_eq!(std::fs::read(&database).unwrap(), b"data");
     }
 
     #[test]
     fn the_newest_segment_is_locked_and_its_removal_is_noticed() {
-        let (dir, place) = member();
+        let (dir, paths) = temp_member_dir();
         let log = |name: &str| dir.path().join("member/wal").join(name);
         let is_free = |name: &str| {
             let file = OpenOptions::new().write(true).open(log(name)).unwrap();
             lock_as_etcd(&file, &log(name)).is_ok()
         };
         std::fs::write(log("1.wal"), "").unwrap();
-        let server = DirectoryLock::of_server(place).unwrap();
+        let server = DirectoryLock::for_server(paths).unwrap();
         assert!(!is_free("1.wal"));
         std::fs::write(log("2.wal"), "").unwrap();
-        server.keep_up().unwrap();
+        server.refresh().unwrap();
         assert!(!is_free("2.wal"));
         assert!(is_free("1.wal"), "old segments can be removed");
         std::fs::remove_file(log("1.wal")).unwrap();

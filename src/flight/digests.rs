@@ -20,16 +20,16 @@ use crate::files::create_private;
 
 const SECRET_BYTES: usize = 32;
 /// Number of digest bytes kept: enough to tell values apart.
-const SHOWN_BYTES: usize = 6;
+const DIGEST_BYTES: usize = 6;
 
 #[derive(Debug)]
-pub(crate) struct Digests {
+pub(crate) struct Redactor {
     secret: Vec<u8>,
 }
 
-impl Digests {
+impl Redactor {
     /// Reads the secret from `file`, creating it if necessary.
-    pub(crate) fn open(file: &Path) -> io::Result<Digests> {
+    pub(crate) fn open(file: &Path) -> io::Result<Redactor> {
         if !file.exists() {
             let mut secret = [0; SECRET_BYTES];
             rustix::rand::getrandom(&mut secret, rustix::rand::GetRandomFlags::empty())?;
@@ -43,83 +43,84 @@ impl Digests {
                 _ => Err(error),
             })?;
         }
-        Ok(Digests { secret: fs::read(file)? })
+        Ok(Redactor { secret: fs::read(file)? })
     }
 
     /// Returns the digest of `text`. The empty string and the NUL byte that means "all keys" reveal
     /// nothing and are kept.
-    fn of(&self, text: &[u8]) -> Bytes {
+    fn digest(&self, text: &[u8]) -> Bytes {
         if matches!(text, [] | [0]) {
             return Bytes::copy_from_slice(text);
         }
         let digest = Sha256::new_with_prefix(&self.secret).chain_update(text).finalize();
-        let shown = digest[..SHOWN_BYTES].iter().map(|byte| format!("{byte:02x}"));
+        let shown = digest[..DIGEST_BYTES].iter().map(|byte| format!("{byte:02x}"));
         format!("#{}", shown.collect::<String>()).into()
     }
 
-    pub(crate) fn input(&self, input: &Input) -> Input {
+    pub(crate) fn redact_input(&self, input: &Input) -> Input {
         match input {
             Input::Call { token, method, body, by } => Input::Call {
                 token: *token,
                 method: *method,
-                body: self.request(*method, body.clone()).unwrap_or_default(),
-                by: self.credentials(by),
+                body: self.redact_request(*method, body.clone()).unwrap_or_default(),
+                by: self.redact_credentials(by),
             },
-            Input::Peer(message) => Input::Peer(self.message(message)),
-            Input::SnapshotReceived { message, file } => {
-                Input::SnapshotReceived { message: self.message(message), file: file.clone() }
-            }
+            Input::Peer(message) => Input::Peer(self.redact_message(message)),
+            Input::SnapshotReceived { message, file } => Input::SnapshotReceived {
+                message: self.redact_message(message),
+                file: file.clone(),
+            },
             Input::WatchOpen { stream, by } => {
-                Input::WatchOpen { stream: *stream, by: self.credentials(by) }
+                Input::WatchOpen { stream: *stream, by: self.redact_credentials(by) }
             }
             Input::WatchRequest { stream, body } => {
-                let body = self.watch(body.clone()).unwrap_or_default();
+                let body = self.redact_watch(body.clone()).unwrap_or_default();
                 Input::WatchRequest { stream: *stream, body }
             }
             other => other.clone(),
         }
     }
 
-    pub(crate) fn message(&self, message: &Message) -> Message {
-        let entry = |entry: &Entry| Entry { data: self.of(&entry.data), ..entry.clone() };
+    pub(crate) fn redact_message(&self, message: &Message) -> Message {
+        let entry = |entry: &Entry| Entry { data: self.digest(&entry.data), ..entry.clone() };
         let entries = message.entries.iter().map(entry).collect();
-        let context = self.of(&message.context);
+        let context = self.digest(&message.context);
         Message { entries, context, snapshot: None, ..message.clone() }
     }
 
-    fn credentials(&self, by: &Credentials) -> Credentials {
+    fn redact_credentials(&self, by: &Credentials) -> Credentials {
         match by {
             Credentials::None | Credentials::Server => by.clone(),
             Credentials::Token(text)
             | Credentials::Name(text)
             | Credentials::Signed { user: text, .. } => {
-                Credentials::Name(String::from_utf8_lossy(&self.of(text.as_bytes())).into())
+                Credentials::Name(String::from_utf8_lossy(&self.digest(text.as_bytes())).into())
             }
         }
     }
 
     /// Redacts a request. Returns `None` for other methods, for which only the call itself is
     /// recorded.
-    fn request(&self, method: Method, body: Bytes) -> Option<Bytes> {
+    fn redact_request(&self, method: Method, body: Bytes) -> Option<Bytes> {
         let hidden = match method {
             Method::Put => {
                 let mut r = pb::PutRequest::decode(body).ok()?;
-                self.put(&mut r);
+                self.redact_put(&mut r);
                 r.encode_to_vec()
             }
             Method::Range => {
                 let mut r = pb::RangeRequest::decode(body).ok()?;
-                self.range(&mut r.key, &mut r.range_end);
+                self.redact_range(&mut r.key, &mut r.range_end);
                 r.encode_to_vec()
             }
             Method::DeleteRange => {
                 let mut r = pb::DeleteRangeRequest::decode(body).ok()?;
-                self.range(&mut r.key, &mut r.range_end);
+                self.redact_range(&mut r.key, &mut r.range_end);
                 r.encode_to_vec()
             }
             Method::Txn => {
                 let mut r = pb::TxnRequest::decode(body).ok()?;
-                self.txn(&mut r);
+                self.redact_txn(&mut r);
                 r.encode_to_vec()
             }
             Method::LeaseRevoke | Method::Compact => return Some(body),
@@ -128,36 +129,38 @@ impl Digests {
         Some(hidden.into())
     }
 
-    fn put(&self, r: &mut pb::PutRequest) {
-        (r.key, r.value) = (self.of(&r.key), self.of(&r.value));
+    fn redact_put(&self, r: &mut pb::PutRequest) {
+        (r.key, r.value) = (self.digest(&r.key), self.digest(&r.value));
     }
 
-    fn range(&self, key: &mut Bytes, end: &mut Bytes) {
-        (*key, *end) = (self.of(key), self.of(end));
+    fn redact_range(&self, key: &mut Bytes, end: &mut Bytes) {
+        (*key, *end) = (self.digest(key), self.digest(end));
     }
 
-    fn txn(&self, r: &mut pb::TxnRequest) {
+    fn redact_txn(&self, r: &mut pb::TxnRequest) {
         for compare in &mut r.compare {
-            self.range(&mut compare.key, &mut compare.range_end);
+            self.redact_range(&mut compare.key, &mut compare.range_end);
             if let Some(TargetUnion::Value(value)) = &mut compare.target_union {
-                *value = self.of(value);
+                *value = self.digest(value);
             }
         }
         for op in r.success.iter_mut().chain(&mut r.failure) {
             match &mut op.request {
-                Some(Request::RequestPut(r)) => self.put(r),
-                Some(Request::RequestRange(r)) => self.range(&mut r.key, &mut r.range_end),
-                Some(Request::RequestDeleteRange(r)) => self.range(&mut r.key, &mut r.range_end),
-                Some(Request::RequestTxn(r)) => self.txn(r),
+                Some(Request::RequestPut(r)) => self.redact_put(r),
+                Some(Request::RequestRange(r)) => self.redact_range(&mut r.key, &mut r.range_end),
+                Some(Request::RequestDeleteRange(r)) => {
+                    self.redact_range(&mut r.key, &mut r.range_end)
+                }
+                Some(Request::RequestTxn(r)) => self.redact_txn(r),
                 None => {}
             }
         }
     }
 
-    fn watch(&self, body: Bytes) -> Option<Bytes> {
+    fn redact_watch(&self, body: Bytes) -> Option<Bytes> {
         let mut request = pb::WatchRequest::decode(body).ok()?;
         if let Some(RequestUnion::CreateRequest(r)) = &mut request.request_union {
-            self.range(&mut r.key, &mut r.range_end);
+            self.redact_range(&mut r.key, &mut r.range_end);
         }
         Some(request.encode_to_vec().into())
     }

@@ -7,7 +7,7 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use crate::frames;
-use crate::life::{UNFINISHED, file_name, life_dir, lives_in};
+use crate::reader::{UNFINISHED_IMAGE_FILE, file_name, part_dir, part_numbers};
 
 /// Size at which a new file is started. The last write may exceed it.
 const FILE_BYTES: u64 = 64 << 20;
@@ -30,7 +30,7 @@ pub struct Options {
 }
 
 #[derive(Debug)]
-pub(crate) struct Files {
+pub(crate) struct RecordingWriter {
     options: Options,
     part: u64,
     file: File,
@@ -42,17 +42,17 @@ pub(crate) fn create_private(path: &Path) -> io::Result<File> {
     OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)
 }
 
-impl Files {
-    pub(crate) fn begin(options: Options, part: u64) -> io::Result<Files> {
+impl RecordingWriter {
+    pub(crate) fn create(options: Options, part: u64) -> io::Result<RecordingWriter> {
         let file = create(&options, part, 1)?;
-        Ok(Files { options, part, file, number: 1, bytes: 0 })
+        Ok(RecordingWriter { options, part, file, number: 1, bytes: 0 })
     }
 
     pub(crate) fn write(&mut self, frames: &[u8]) -> io::Result<()> {
         if self.bytes >= FILE_BYTES {
             (self.number, self.bytes) = (self.number + 1, 0);
             self.file = create(&self.options, self.part, self.number)?;
-            self.make_room()?;
+            self.enforce_size_limit()?;
         }
         self.file.write_all(frames)?;
         self.bytes += frames.len() as u64;
@@ -62,21 +62,21 @@ impl Files {
     pub(crate) fn begin_part(&mut self, part: u64) -> io::Result<()> {
         (self.part, self.number, self.bytes) = (part, 1, 0);
         self.file = create(&self.options, part, 1)?;
-        self.make_room()
+        self.enforce_size_limit()
     }
 
     /// Removes the oldest parts if the total exceeds the limit. The first remaining part begins
     /// with a process start or an image.
-    fn make_room(&self) -> io::Result<()> {
+    fn enforce_size_limit(&self) -> io::Result<()> {
         let dir = &self.options.dir;
         let (mut parts, mut total) = (VecDeque::new(), 0);
-        for number in lives_in(dir)? {
-            let path = life_dir(dir, number);
-            let bytes = bytes_in(&path)?;
+        for number in part_numbers(dir)? {
+            let path = part_dir(dir, number);
+            let bytes = disk_usage(&path)?;
             total += bytes;
             parts.push_back((path, bytes));
         }
-        let is_whole = |(path, _): &(PathBuf, u64)| !path.join(UNFINISHED).exists();
+        let is_whole = |(path, _): &(PathBuf, u64)| !path.join(UNFINISHED_IMAGE_FILE).exists();
         while total > self.options.bytes_max {
             let Some(first_left) = (1..parts.len()).find(|at| is_whole(&parts[*at])) else { break };
             for (path, bytes) in parts.drain(..first_left) {
@@ -86,29 +86,29 @@ impl Files {
         }
         // Allow twice the limit, because it may take a while until the next part can begin.
         match total > 2 * self.options.bytes_max {
-            true => {
-                Err(io::Error::other("the recording does not fit within --flight-recorder-max-bytes"))
-            }
+            true => Err(io::Error::other(
+                "the recording does not fit within --flight-recorder-max-bytes",
+            )),
             false => Ok(()),
         }
     }
 }
 
 fn create(options: &Options, part: u64, number: u64) -> io::Result<File> {
-    let mut file = create_private(&life_dir(&options.dir, part).join(file_name(number)))?;
-    file.write_all(&frames::head(&options.build))?;
+    let mut file = create_private(&part_dir(&options.dir, part).join(file_name(number)))?;
+    file.write_all(&frames::encode_file_header(&options.build))?;
     Ok(file)
 }
 
 /// Approximately how much space removing a directory would free. A file with several hard links
 /// counts proportionally.
-fn bytes_in(dir: &Path) -> io::Result<u64> {
+fn disk_usage(dir: &Path) -> io::Result<u64> {
     let mut bytes = 0;
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         let metadata = entry.metadata()?;
         bytes += match metadata.is_dir() {
-            true => bytes_in(&entry.path())?,
+            true => disk_usage(&entry.path())?,
             false => metadata.blocks() * BLOCK_BYTES / metadata.nlink().max(1),
         };
     }

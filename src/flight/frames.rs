@@ -4,14 +4,14 @@
 use bytes::Bytes;
 
 use crate::VERSION;
-use norn_words::{Damage, Word};
+use norn_words::{Codec, DecodeError};
 
 const MAGIC: &[u8; 8] = b"NORNFLY\n";
 /// Size of a frame header: the length and the checksum.
-pub(crate) const HEAD_BYTES: usize = 8;
+pub(crate) const HEADER_BYTES: usize = 8;
 
 /// Encodes the file header.
-pub(crate) fn head(build: &str) -> Vec<u8> {
+pub(crate) fn encode_file_header(build: &str) -> Vec<u8> {
     let mut head = MAGIC.to_vec();
     head.extend_from_slice(&VERSION.to_le_bytes());
     build.to_owned().put(&mut head);
@@ -19,14 +19,14 @@ pub(crate) fn head(build: &str) -> Vec<u8> {
 }
 
 /// Consumes the file header. Returns the build that recorded the file.
-pub(crate) fn take_head(from: &mut Bytes) -> Result<String, Damage> {
+pub(crate) fn decode_file_header(from: &mut Bytes) -> Result<String, DecodeError> {
     if from.len() < MAGIC.len() + 4 || from.split_to(MAGIC.len())[..] != MAGIC[..] {
-        return Err(Damage("not a flight recorder file".into()));
+        return Err(DecodeError("not a flight recorder file".into()));
     }
     let version = from.split_to(4).iter().rev().fold(0, |sum, byte| sum << 8 | u32::from(*byte));
     let build = String::take(from)?;
     if version != VERSION {
-        return Err(Damage(format!(
+        return Err(DecodeError(format!(
             "recorded by {build}, in format {version}; this program reads format {VERSION}. Replay it with norn-sim of that build"
         )));
     }
@@ -35,7 +35,7 @@ pub(crate) fn take_head(from: &mut Bytes) -> Result<String, Damage> {
 
 /// Starts a frame. Returns the offset of its payload.
 pub(crate) fn begin(out: &mut Vec<u8>) -> usize {
-    out.extend_from_slice(&[0; HEAD_BYTES]);
+    out.extend_from_slice(&[0; HEADER_BYTES]);
     out.len()
 }
 
@@ -44,11 +44,11 @@ pub(crate) fn end(out: &mut [u8], from: usize) {
     let len = u32::try_from(out.len() - from).expect("a turn is smaller than 4 GB");
     let sum = crc32c::crc32c(&out[from..]);
     let head = u64::from(len) | u64::from(sum) << 32;
-    out[from - HEAD_BYTES..from].copy_from_slice(&head.to_le_bytes());
+    out[from - HEADER_BYTES..from].copy_from_slice(&head.to_le_bytes());
 }
 
 /// Appends an empty frame, which marks the recording as complete.
-pub(crate) fn finish(out: &mut Vec<u8>) {
+pub(crate) fn append_end_marker(out: &mut Vec<u8>) {
     let from = begin(out);
     end(out, from);
 }
@@ -57,10 +57,10 @@ pub(crate) fn finish(out: &mut Vec<u8>) {
 pub(crate) fn next(from: &mut Bytes) -> Option<Bytes> {
     let number = |at: usize| Some(u32::from_le_bytes(from.get(at..at + 4)?.try_into().ok()?));
     let (len, sum) = (number(0)? as usize, number(4)?);
-    let content = from.get(HEAD_BYTES..HEAD_BYTES.checked_add(len)?)?;
+    let content = from.get(HEADER_BYTES..HEADER_BYTES.checked_add(len)?)?;
     if crc32c::crc32c(content) != sum {
         return None;
     }
-    let _ = from.split_to(HEAD_BYTES);
+    let _ = from.split_to(HEADER_BYTES);
     Some(from.split_to(len))
 }

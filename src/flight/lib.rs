@@ -15,20 +15,22 @@
 //! A recording with digests instead of keys and values cannot be replayed, so it also records the
 //! member's outputs for display.
 
-mod base;
+mod capture;
 mod digests;
 mod files;
 mod frames;
-mod life;
+mod reader;
 mod recorder;
 mod turn;
 
-pub use base::{Directory, HEAD_BYTES};
+pub use capture::{MemberDirs, WAL_PREFIX_BYTES};
 pub use files::Options;
-pub use life::{Begin, Event, Life, Part, Turns, lives, members};
-pub use norn_words::Damage;
-pub use recorder::{Mirror, Recorder};
-pub use turn::{Course, Given, Standing, Witness};
+pub use norn_words::DecodeError;
+pub use reader::{
+    PartHeader, RecordedEvent, RecordedEvents, RecordedRun, RecordingPart, member_dirs, read_runs,
+};
+pub use recorder::{MirrorFn, Recorder};
+pub use turn::{NodeStatus, TurnInput, TurnObserver, TurnOutcome};
 
 /// The format version. A recording with another version needs the build that made it.
 pub const VERSION: u32 = 2;

@@ -13,31 +13,31 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use norn_node::{Config, Input, Moment, Node, Reader, Time};
-use norn_words::{Image, Word as _};
+use norn_node::{Config, Input, Node, Reader, Time, TurnEvent};
+use norn_words::{Codec as _, Image};
 
-use crate::base::{Directory, Later, make_private};
-use crate::digests::Digests;
-use crate::files::{Files, Options, create_private};
+use crate::capture::{DeferredCopies, MemberDirs, create_private_dir};
+use crate::digests::Redactor;
+use crate::files::{Options, RecordingWriter, create_private};
 use crate::frames;
-use crate::life::{Begin, IMAGE, UNFINISHED, life_dir, lives_in};
-use crate::turn::{Given, Witness};
+use crate::reader::{IMAGE_FILE, PartHeader, UNFINISHED_IMAGE_FILE, part_dir, part_numbers};
+use crate::turn::{TurnInput, TurnObserver};
 
 /// Delay between writes under continuous load, so that the thread is not woken for every turn. If
 /// the member is killed, up to this much of the recording is lost.
-const REST: Duration = Duration::from_millis(1);
+const WRITE_INTERVAL: Duration = Duration::from_millis(1);
 /// Maximum number of bytes queued for the disk: one second of a very busy member. Beyond it the
 /// recording stops and the member keeps running.
-const WAITING_BYTES_MAX: usize = 256 << 20;
+const QUEUED_BYTES_MAX: usize = 256 << 20;
 /// Number of parts that share the space of a recording. Each begins with an image of the node, so
 /// that the parts before it can be removed.
 const PARTS: u64 = 64;
 /// A new image is written once this many times the last image's size has been recorded.
-const IMAGE_WORTH: u64 = 4;
+const IMAGE_AMORTIZATION: u64 = 4;
 
 /// A task for the writer thread.
 #[derive(Debug)]
-enum Work {
+enum WriteTask {
     Frames(Vec<u8>),
     /// The frames that follow belong to this part.
     Part(u64),
@@ -45,107 +45,107 @@ enum Work {
 
 /// The queue between the node thread and the writer thread.
 #[derive(Debug, Default)]
-struct Desk {
-    work: Vec<Work>,
+struct WriteQueue {
+    work: Vec<WriteTask>,
     bytes: usize,
     /// Whether the writer thread is waiting to be woken.
     is_idle: bool,
     /// Whether the recorder is closed: nothing more will come.
-    is_over: bool,
+    is_closed: bool,
     /// Why the recording has stopped, if it has.
-    ended: Option<String>,
+    error: Option<String>,
 }
 
-impl Desk {
-    fn take(&mut self) -> Vec<Work> {
+impl WriteQueue {
+    fn take(&mut self) -> Vec<WriteTask> {
         (self.bytes, self.is_idle) = (0, false);
         std::mem::take(&mut self.work)
     }
 }
 
 #[derive(Debug, Default)]
-struct Shared {
-    desk: Mutex<Desk>,
-    bell: Condvar,
+struct SharedState {
+    queue: Mutex<WriteQueue>,
+    wakeup: Condvar,
     /// Length of the last image, in bytes.
     image_bytes: AtomicU64,
 }
 
-impl Shared {
-    fn desk(&self) -> MutexGuard<'_, Desk> {
-        self.desk.lock().expect("no holder of this lock panics")
+impl SharedState {
+    fn lock_queue(&self) -> MutexGuard<'_, WriteQueue> {
+        self.queue.lock().expect("no holder of this lock panics")
     }
 
-    fn end(&self, why: String) {
-        self.desk().ended.get_or_insert(why);
+    fn fail(&self, why: String) {
+        self.lock_queue().error.get_or_insert(why);
     }
 }
 
 /// Copies a simulated disk into a real directory, where the recorder can capture its files.
-pub type Mirror = fn(&Path) -> io::Result<()>;
+pub type MirrorFn = fn(&Path) -> io::Result<()>;
 
 #[derive(Debug)]
 pub struct Recorder {
     options: Options,
-    directory: Directory,
-    begin: Begin,
+    directory: MemberDirs,
+    header: PartHeader,
     part: u64,
     /// Bytes recorded in this part.
     part_bytes: u64,
     /// Number of databases that arrived in this part.
     received: usize,
-    witness: Witness,
-    digests: Option<Digests>,
+    observer: TurnObserver,
+    redactor: Option<Redactor>,
     /// This turn's frames, and the payload offset of the last one.
     frames: Vec<u8>,
     frame: usize,
-    shared: Arc<Shared>,
+    shared: Arc<SharedState>,
     writer: Option<JoinHandle<()>>,
-    imager: Option<JoinHandle<()>>,
+    image_writer: Option<JoinHandle<()>>,
     /// The disk and the recording of a simulated member. Threads are not deterministic, so their
     /// work is done within the turn.
-    simulated: Option<(Mirror, Files)>,
+    simulated: Option<(MirrorFn, RecordingWriter)>,
 }
 
 impl Recorder {
     /// Starts a recording and captures the member's current files. Call it before opening the node.
-    pub fn begin(
+    pub fn start(
         options: Options,
-        directory: Directory,
+        directory: MemberDirs,
         config: &Config,
         now: Time,
         zero_unix_us: u64,
     ) -> Result<Recorder, String> {
-        Recorder::begin_on(None, options, directory, config, now, zero_unix_us)
+        Recorder::start_with_mirror(None, options, directory, config, now, zero_unix_us)
     }
 
     /// Like [`Recorder::start`]. With a mirror, the member's disk is simulated.
-    pub fn begin_on(
-        mirror: Option<Mirror>,
+    pub fn start_with_mirror(
+        mirror: Option<MirrorFn>,
         options: Options,
-        mut directory: Directory,
+        mut directory: MemberDirs,
         config: &Config,
         now: Time,
         zero_unix_us: u64,
     ) -> Result<Recorder, String> {
-        let told = |error: io::Error| format!("{}: {error}", options.dir.display());
-        make_private(&options.dir).map_err(told)?;
-        let part = lives_in(&options.dir).map_err(told)?.last().map_or(1, |last| last + 1);
-        let dir = life_dir(&options.dir, part);
-        make_private(&dir).map_err(told)?;
-        let digests = match options.digests {
-            true => Some(Digests::open(&options.dir.with_file_name("secret")).map_err(told)?),
+        let with_path = |error: io::Error| format!("{}: {error}", options.dir.display());
+        create_private_dir(&options.dir).map_err(with_path)?;
+        let part = part_numbers(&options.dir).map_err(with_path)?.last().map_or(1, |last| last + 1);
+        let dir = part_dir(&options.dir, part);
+        create_private_dir(&dir).map_err(with_path)?;
+        let redactor = match options.digests {
+            true => Some(Redactor::open(&options.dir.with_file_name("secret")).map_err(with_path)?),
             false => None,
         };
         if let Some(mirror) = mirror {
-            directory = Directory { data_dir: options.dir.join("mirror"), wal_dir: None };
-            mirror(&directory.data_dir).map_err(told)?;
+            directory = MemberDirs { data_dir: options.dir.join("mirror"), wal_dir: None };
+            mirror(&directory.data_dir).map_err(with_path)?;
         }
-        if digests.is_none() {
-            directory.keep(&dir).map_err(told)?;
+        if redactor.is_none() {
+            directory.capture(&dir).map_err(with_path)?;
         }
         let has_digests = options.digests;
-        let begin = Begin {
+        let begin = PartHeader {
             goes_on: false,
             has_digests,
             now,
@@ -153,43 +153,50 @@ impl Recorder {
             config: config.clone(),
             sum: 0,
         };
-        let mut files = Files::begin(options.clone(), part).map_err(told)?;
+        let mut files = RecordingWriter::create(options.clone(), part).map_err(with_path)?;
         // Write the first frame synchronously, so that it exists however soon the process is
         // killed.
-        files.write(&first_frame(&begin)).map_err(told)?;
-        let shared = Arc::new(Shared::default());
-        let desk = Arc::clone(&shared);
+        files.write(&first_frame(&begin)).map_err(with_path)?;
+        let shared = Arc::new(SharedState::default());
+        let queue = Arc::clone(&shared);
         let (writer, simulated) = match mirror {
             Some(mirror) => (None, Some((mirror, files))),
             None => {
                 let thread = thread::Builder::new().name("flight-recorder".into());
-                (Some(thread.spawn(move || write_all(&mut files, &desk)).map_err(told)?), None)
+                (
+                    Some(thread.spawn(move || run_writer(&mut files, &queue)).map_err(with_path)?),
+                    None,
+                )
             }
         };
         Ok(Recorder {
             options,
             directory,
-            begin,
+            header: begin,
             part,
             part_bytes: 0,
             received: 0,
-            witness: if has_digests { Witness::of_all() } else { Witness::default() },
-            digests,
+            observer: if has_digests {
+                TurnObserver::with_outputs()
+            } else {
+                TurnObserver::default()
+            },
+            redactor,
             frames: Vec::new(),
             frame: 0,
             shared,
             writer,
-            imager: None,
+            image_writer: None,
             simulated,
         })
     }
 
     fn dir(&self) -> PathBuf {
-        life_dir(&self.options.dir, self.part)
+        part_dir(&self.options.dir, self.part)
     }
 
     /// The member's files as they are now.
-    fn directory(&self) -> io::Result<&Directory> {
+    fn directory(&self) -> io::Result<&MemberDirs> {
         if let Some((mirror, _)) = &self.simulated {
             mirror(&self.directory.data_dir)?;
         }
@@ -197,90 +204,90 @@ impl Recorder {
     }
 
     /// Records the inputs at the start of a turn.
-    pub fn arrives(&mut self, now: Time, at_us: u64, inputs: &[Input]) {
-        let hidden: Vec<Input>;
+    pub fn begin_turn(&mut self, now: Time, at_us: u64, inputs: &[Input]) {
+        let redacted: Vec<Input>;
         let mut inputs = inputs;
-        if let Some(digests) = &self.digests {
-            hidden = inputs.iter().map(|input| digests.input(input)).collect();
-            inputs = &hidden;
+        if let Some(redactor) = &self.redactor {
+            redacted = inputs.iter().map(|input| redactor.redact_input(input)).collect();
+            inputs = &redacted;
         }
         for input in inputs {
             if let Input::SnapshotReceived { file, .. } = input
-                && self.digests.is_none()
+                && self.redactor.is_none()
             {
                 let kept = self
                     .directory()
-                    .and_then(|files| files.keep_received(file, &self.dir(), self.received));
+                    .and_then(|files| files.capture_received(file, &self.dir(), self.received));
                 self.received += 1;
                 if let Err(error) = kept {
-                    self.shared.end(format!("{file}: {error}"));
+                    self.shared.fail(format!("{file}: {error}"));
                 }
             }
         }
-        self.witness.begin();
+        self.observer.begin_turn();
         self.frame = frames::begin(&mut self.frames);
-        Given::write(now, at_us, inputs, &mut self.frames);
+        TurnInput::encode_borrowed(now, at_us, inputs, &mut self.frames);
         frames::end(&mut self.frames, self.frame);
         self.frame = frames::begin(&mut self.frames);
     }
 
-    pub fn witness(&mut self, moment: Moment<'_>) {
-        self.witness.see(moment);
+    pub fn observe(&mut self, event: TurnEvent<'_>) {
+        self.observer.observe(event);
     }
 
     /// Records the end of a turn. After an error nothing more is recorded.
     ///
     /// # Errors
     /// There is no space left, or the disk fails.
-    pub fn turned<R: Reader>(&mut self, node: &Node<R>) -> Result<(), String> {
-        let course = self.witness.turned(node);
-        if let Some(digests) = &self.digests {
-            course.sent.iter_mut().for_each(|message| *message = digests.message(message));
+    pub fn end_turn<R: Reader>(&mut self, node: &Node<R>) -> Result<(), String> {
+        let outcome = self.observer.end_turn(node);
+        if let Some(redactor) = &self.redactor {
+            outcome.sent.iter_mut().for_each(|message| *message = redactor.redact_message(message));
         }
-        course.put(&mut self.frames);
+        outcome.put(&mut self.frames);
         frames::end(&mut self.frames, self.frame);
-        self.hand_on()?;
-        if self.is_long() && (self.digests.is_some() || node.can_be_imaged()) {
-            let told = |error: io::Error| format!("a new part: {error}");
-            self.begin_part(node).map_err(told)?;
+        self.enqueue_frames()?;
+        if self.is_part_full() && (self.redactor.is_some() || node.can_be_imaged()) {
+            let with_path = |error: io::Error| format!("a new part: {error}");
+            self.begin_part(node).map_err(with_path)?;
         }
         Ok(())
     }
 
     /// Stops the recorder after an error, without waiting for its threads.
-    pub fn give_up(mut self) {
-        (self.writer, self.imager) = (None, None);
-        self.shared.desk().work.clear();
+    pub fn abort(mut self) {
+        (self.writer, self.image_writer) = (None, None);
+        self.shared.lock_queue().work.clear();
     }
 
-    fn hand_on(&mut self) -> Result<(), String> {
+    fn enqueue_frames(&mut self) -> Result<(), String> {
         self.part_bytes += self.frames.len() as u64;
-        let mut desk = self.shared.desk();
-        if let Some(reason) = &desk.ended {
+        let mut queue = self.shared.lock_queue();
+        if let Some(reason) = &queue.error {
             return Err(reason.clone());
         }
-        desk.bytes += self.frames.len();
-        match desk.work.last_mut() {
-            Some(Work::Frames(frames)) => frames.append(&mut self.frames),
-            _ => desk.work.push(Work::Frames(std::mem::take(&mut self.frames))),
+        queue.bytes += self.frames.len();
+        match queue.work.last_mut() {
+            Some(WriteTask::Frames(frames)) => frames.append(&mut self.frames),
+            _ => queue.work.push(WriteTask::Frames(std::mem::take(&mut self.frames))),
         }
         if let Some((_, files)) = &mut self.simulated {
-            return write(files, desk.take()).map_err(|error| error.to_string());
+            return run_tasks(files, queue.take()).map_err(|error| error.to_string());
         }
-        if desk.bytes > WAITING_BYTES_MAX {
+        if queue.bytes > QUEUED_BYTES_MAX {
             return Err("its disk is too slow".into());
         }
-        if std::mem::take(&mut desk.is_idle) {
-            self.shared.bell.notify_one();
+        if std::mem::take(&mut queue.is_idle) {
+            self.shared.wakeup.notify_one();
         }
         Ok(())
     }
 
     /// Whether a new part is due: this one is large enough and its image has been written.
-    fn is_long(&self) -> bool {
-        let worth = IMAGE_WORTH * self.shared.image_bytes.load(Ordering::Relaxed);
+    fn is_part_full(&self) -> bool {
+        let worth = IMAGE_AMORTIZATION * self.shared.image_bytes.load(Ordering::Relaxed);
         self.part_bytes >= worth.max(self.options.bytes_max / PARTS)
-            && self.imager.as_ref().is_none_or(JoinHandle::is_finished)
+            && self.image_writer.as_ref().is_none_or(JoinHandle::is_finished)
     }
 
     /// Begins a new part, between two turns. It can be replayed without the parts before it.
@@ -289,30 +296,31 @@ impl Recorder {
         self.part_bytes = 0;
         self.received = 0;
         let dir = self.dir();
-        make_private(&dir)?;
-        if self.digests.is_none() {
-            self.keep_image(node, dir)?;
+        create_private_dir(&dir)?;
+        if self.redactor.is_none() {
+            self.capture_image(node, dir)?;
         }
-        let sum = self.witness.sum();
-        let begin = Begin { goes_on: true, now: node.now(), sum, ..self.begin.clone() };
-        let mut desk = self.shared.desk();
-        desk.work.push(Work::Part(self.part));
-        desk.work.push(Work::Frames(first_frame(&begin)));
+        let sum = self.observer.checksum();
+        let begin = PartHeader { goes_on: true, now: node.now(), sum, ..self.header.clone() };
+        let mut queue = self.shared.lock_queue();
+        queue.work.push(WriteTask::Part(self.part));
+        queue.work.push(WriteTask::Frames(first_frame(&begin)));
         Ok(())
     }
 
-    fn keep_image<R: Reader>(&mut self, node: &Node<R>, dir: PathBuf) -> io::Result<()> {
-        let unfinished = create_private(&dir.join(UNFINISHED))?;
-        let files = self.directory()?.keep_running(&dir)?;
+    fn capture_image<R: Reader>(&mut self, node: &Node<R>, dir: PathBuf) -> io::Result<()> {
+        let unfinished = create_private(&dir.join(UNFINISHED_IMAGE_FILE))?;
+        let files = self.directory()?.capture_running(&dir)?;
         let (image, shared) = (node.image(), Arc::clone(&self.shared));
         let write = move || match write_image(image, files, &dir, unfinished) {
             Ok(bytes) => shared.image_bytes.store(bytes, Ordering::Relaxed),
-            Err(error) => shared.end(format!("{}: {error}", dir.display())),
+            Err(error) => shared.fail(format!("{}: {error}", dir.display())),
         };
         if self.simulated.is_some() {
             write();
         } else {
-            self.imager = Some(thread::Builder::new().name("flight-image".into()).spawn(write)?);
+            self.image_writer =
+                Some(thread::Builder::new().name("flight-image".into()).spawn(write)?);
         }
         Ok(())
     }
@@ -322,20 +330,20 @@ impl Recorder {
 impl Drop for Recorder {
     fn drop(&mut self) {
         if !self.frames.is_empty() {
-            self.frames.truncate(self.frame - frames::HEAD_BYTES);
+            self.frames.truncate(self.frame - frames::HEADER_BYTES);
         }
-        frames::finish(&mut self.frames);
+        frames::append_end_marker(&mut self.frames);
         // An earlier error has already been reported to the caller.
-        let _ = self.hand_on();
-        self.shared.desk().is_over = true;
-        self.shared.bell.notify_one();
-        for thread in [self.writer.take(), self.imager.take()].into_iter().flatten() {
+        let _ = self.enqueue_frames();
+        self.shared.lock_queue().is_closed = true;
+        self.shared.wakeup.notify_one();
+        for thread in [self.writer.take(), self.image_writer.take()].into_iter().flatten() {
             let _ = thread.join();
         }
     }
 }
 
-fn first_frame(begin: &Begin) -> Vec<u8> {
+fn first_frame(begin: &PartHeader) -> Vec<u8> {
     let mut frames = Vec::new();
     let frame = frames::begin(&mut frames);
     begin.put(&mut frames);
@@ -343,42 +351,42 @@ fn first_frame(begin: &Begin) -> Vec<u8> {
     frames
 }
 
-fn write(files: &mut Files, work: Vec<Work>) -> io::Result<()> {
+fn run_tasks(files: &mut RecordingWriter, work: Vec<WriteTask>) -> io::Result<()> {
     work.into_iter().try_for_each(|work| match work {
-        Work::Frames(frames) => files.write(&frames),
-        Work::Part(number) => files.begin_part(number),
+        WriteTask::Frames(frames) => files.write(&frames),
+        WriteTask::Part(number) => files.begin_part(number),
     })
 }
 
-fn write_all(files: &mut Files, shared: &Shared) {
+fn run_writer(files: &mut RecordingWriter, shared: &SharedState) {
     loop {
-        let mut desk = shared.desk();
-        while desk.work.is_empty() && !desk.is_over {
-            desk.is_idle = true;
-            desk = shared.bell.wait(desk).expect("no holder of this lock panics");
+        let mut queue = shared.lock_queue();
+        while queue.work.is_empty() && !queue.is_closed {
+            queue.is_idle = true;
+            queue = shared.wakeup.wait(queue).expect("no holder of this lock panics");
         }
-        let (work, is_over) = (desk.take(), desk.is_over);
-        drop(desk);
-        if let Err(error) = write(files, work) {
-            return shared.end(error.to_string());
+        let (work, is_closed) = (queue.take(), queue.is_closed);
+        drop(queue);
+        if let Err(error) = run_tasks(files, work) {
+            return shared.fail(error.to_string());
         }
-        if is_over {
+        if is_closed {
             return;
         }
-        thread::sleep(REST);
+        thread::sleep(WRITE_INTERVAL);
     }
 }
 
 /// Writes the image of a part, which completes it: the parts before it are not needed any more.
-fn write_image(image: Image, files: Later, part: &Path, file: File) -> io::Result<u64> {
+fn write_image(image: Image, files: DeferredCopies, part: &Path, file: File) -> io::Result<u64> {
     files.copy()?;
     let mut out = BufWriter::new(file);
     let mut bytes = 0;
-    image.write(|piece| {
-        bytes += piece.len() as u64;
-        out.write_all(piece)
+    image.write(|chunk| {
+        bytes += chunk.len() as u64;
+        out.write_all(chunk)
     })?;
     out.flush()?;
-    fs::rename(part.join(UNFINISHED), part.join(IMAGE))?;
+    fs::rename(part.join(UNFINISHED_IMAGE_FILE), part.join(IMAGE_FILE))?;
     Ok(bytes)
 }

@@ -1,14 +1,14 @@
 //! One turn of a node: its time, its inputs, and their outcome.
 
-use norn_node::{Input, Moment, Node, Reader, Ready, Time, Token};
+use norn_node::{CallId, Input, Node, Reader, Ready, Time, TurnEvent};
 use norn_raft::Message;
 use norn_storage::{Completion, DiskOp};
 
-use norn_words::{Word, fields};
+use norn_words::{Codec, fields};
 
 /// Time and inputs of a turn.
 #[derive(Clone, Debug)]
-pub struct Given {
+pub struct TurnInput {
     /// Time by the node's clock.
     pub now: Time,
     /// Microseconds since that clock was at zero.
@@ -18,23 +18,23 @@ pub struct Given {
 
 /// What happened during a turn, and the resulting state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Course {
+pub struct TurnOutcome {
     /// Disk completions, each with the number of times that the node had polled the disk before it.
     pub done: Vec<(u32, Completion)>,
     /// Long ranges whose readers were gone when the turn began.
-    pub ranges_over: Vec<Token>,
+    pub ranges_over: Vec<CallId>,
     /// Checksum of all output so far.
     pub sum: u32,
-    pub standing: Standing,
+    pub standing: NodeStatus,
     /// Messages sent to other members, and completed calls with whether each succeeded. Only in
     /// recordings with digests.
     pub sent: Vec<Message>,
-    pub answered: Vec<(Token, bool)>,
+    pub answered: Vec<(CallId, bool)>,
 }
 
 /// State of a member after a turn.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Standing {
+pub struct NodeStatus {
     pub role: u8,
     pub term: u64,
     /// The leader's ID, or 0 if unknown.
@@ -45,14 +45,14 @@ pub struct Standing {
     pub has_failed: bool,
 }
 
-fields! { Given { now, at_us, inputs } }
-fields! { Course { done, ranges_over, sum, standing, sent, answered } }
-fields! { Standing { role, term, leader, commit, applied, revision, has_failed } }
+fields! { TurnInput { now, at_us, inputs } }
+fields! { TurnOutcome { done, ranges_over, sum, standing, sent, answered } }
+fields! { NodeStatus { role, term, leader, commit, applied, revision, has_failed } }
 
-impl Given {
+impl TurnInput {
     /// Encodes the same bytes as [`Word::put`], from borrowed inputs that the node is about to
     /// consume.
-    pub(crate) fn write(now: Time, at_us: u64, inputs: &[Input], out: &mut Vec<u8>) {
+    pub(crate) fn encode_borrowed(now: Time, at_us: u64, inputs: &[Input], out: &mut Vec<u8>) {
         now.put(out);
         at_us.put(out);
         inputs.len().put(out);
@@ -60,10 +60,10 @@ impl Given {
     }
 }
 
-impl Standing {
-    pub fn of<R: Reader>(node: &Node<R>) -> Standing {
+impl NodeStatus {
+    pub fn from_node<R: Reader>(node: &Node<R>) -> NodeStatus {
         let raft = node.raft();
-        Standing {
+        NodeStatus {
             role: raft.role() as u8,
             term: raft.term().0,
             leader: raft.leader().0,
@@ -77,64 +77,68 @@ impl Standing {
 
 /// Observes turns, both during recording and during replay.
 #[derive(Debug, Default)]
-pub struct Witness {
-    course: Course,
-    looked: u32,
+pub struct TurnObserver {
+    outcome: TurnOutcome,
+    polls: u32,
     /// Whether messages and call results are kept too.
-    keeps_all: bool,
+    keeps_outputs: bool,
 }
 
-impl Witness {
+impl TurnObserver {
     /// Creates an observer that continues from the checksum `sum`.
-    pub fn behind(sum: u32) -> Witness {
-        Witness { course: Course { sum, ..Course::default() }, ..Witness::default() }
+    pub fn resume_from(sum: u32) -> TurnObserver {
+        TurnObserver {
+            outcome: TurnOutcome { sum, ..TurnOutcome::default() },
+            ..TurnObserver::default()
+        }
     }
 
     /// Creates an observer that also keeps messages and call results.
-    pub(crate) fn of_all() -> Witness {
-        Witness { keeps_all: true, ..Witness::default() }
+    pub(crate) fn with_outputs() -> TurnObserver {
+        TurnObserver { keeps_outputs: true, ..TurnObserver::default() }
     }
 
-    pub fn sum(&self) -> u32 {
-        self.course.sum
+    pub fn checksum(&self) -> u32 {
+        self.outcome.sum
     }
 
-    pub fn see(&mut self, moment: Moment<'_>) {
-        match moment {
-            Moment::Done(completion) => self.course.done.push((self.looked, completion.clone())),
-            Moment::Looked => self.looked += 1,
-            Moment::Ready(ready) => {
-                self.course.sum = sum(self.course.sum, ready);
-                if self.keeps_all {
-                    self.course.sent.extend(ready.messages.iter().cloned());
-                    let answers = ready.replies.iter().map(|(token, said)| (*token, said.is_ok()));
-                    self.course.answered.extend(answers);
+    pub fn observe(&mut self, event: TurnEvent<'_>) {
+        match event {
+            TurnEvent::Done(completion) => self.outcome.done.push((self.polls, completion.clone())),
+            TurnEvent::Looked => self.polls += 1,
+            TurnEvent::Ready(ready) => {
+                self.outcome.sum = checksum_outputs(self.outcome.sum, ready);
+                if self.keeps_outputs {
+                    self.outcome.sent.extend(ready.messages.iter().cloned());
+                    let results =
+                        ready.replies.iter().map(|(token, result)| (*token, result.is_ok()));
+                    self.outcome.answered.extend(results);
                 }
             }
         }
     }
 
     /// Records the node's state after the turn and returns the outcome.
-    pub fn turned<R: Reader>(&mut self, node: &Node<R>) -> &mut Course {
-        self.looked = 0;
-        self.course.ranges_over.extend(node.ranges_over());
-        self.course.standing = Standing::of(node);
-        &mut self.course
+    pub fn end_turn<R: Reader>(&mut self, node: &Node<R>) -> &mut TurnOutcome {
+        self.polls = 0;
+        self.outcome.ranges_over.extend(node.finished_ranges());
+        self.outcome.standing = NodeStatus::from_node(node);
+        &mut self.outcome
     }
 
     /// Clears the outcome for the next turn.
-    pub fn begin(&mut self) {
-        self.course.done.clear();
-        self.course.ranges_over.clear();
-        self.course.sent.clear();
-        self.course.answered.clear();
+    pub fn begin_turn(&mut self) {
+        self.outcome.done.clear();
+        self.outcome.ranges_over.clear();
+        self.outcome.sent.clear();
+        self.outcome.answered.clear();
     }
 }
 
 /// Checksums every byte sent to the disk, to clients and to watchers, and the raft messages to
 /// other members. Log lines are excluded, because their wording may change without a change in
 /// behaviour.
-fn sum(mut sum: u32, ready: &Ready) -> u32 {
+fn checksum_outputs(mut sum: u32, ready: &Ready) -> u32 {
     let mut numbers = |numbers: &[u64]| {
         for number in numbers {
             sum = crc32c::crc32c_append(sum, &number.to_le_bytes());

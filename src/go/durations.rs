@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::quote;
 
 /// A duration as Go's `time.Duration.String` prints it: `1.5s`, `300ms`, `2m3s`, `1h0m0s`.
-pub fn duration(d: Duration) -> String {
+pub fn format_duration(d: Duration) -> String {
     let nanos = d.as_nanos();
     let decimal = |value: u128, unit: u128, name: &str| {
         let (whole, mut rest) = (value / unit, value % unit);
@@ -85,9 +85,9 @@ fn parse(text: &str) -> Result<i64, String> {
         let end = after.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(after.len());
         let unit = unit_ns(&after[..end], text)?;
         rest = &after[end..];
-        let piece = whole.checked_mul(unit).filter(|piece| *piece <= DURATION_MAX);
-        let piece = piece.map(|piece| piece + fraction_ns(fraction, unit));
-        let sum = piece.and_then(|piece| total.checked_add(piece));
+        let component = whole.checked_mul(unit).filter(|component| *component <= DURATION_MAX);
+        let component = component.map(|component| component + fraction_ns(fraction, unit));
+        let sum = component.and_then(|component| total.checked_add(component));
         total = sum.filter(|sum| *sum <= DURATION_MAX).ok_or_else(invalid)?;
     }
     let nanos = match is_negative {
@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations() {
+    fn parses_durations_like_go() {
         for (text, value) in [
             ("1h30m", Some(5_400_000_000_000)),
             ("1.5s", Some(1_500_000_000)),
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_both_ways() {
+    fn durations_round_trip() {
         for (text, nanos) in [
             ("3.477135ms", 3_477_135),
             ("1.5s", 1_500_000_000),
@@ -165,7 +165,7 @@ mod tests {
             ("12µs", 12_000),
             ("7ns", 7),
         ] {
-            assert_eq!(duration(Duration::from_nanos(nanos)), text);
+            assert_eq!(format_duration(Duration::from_nanos(nanos)), text);
             assert_eq!(parse_duration(text), Ok(Duration::from_nanos(nanos)));
         }
         assert_eq!(parse_duration("3"), Err("time: missing unit in duration \"3\"".into()));

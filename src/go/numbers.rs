@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_with_a_prefix() {
+    fn parses_base_prefixes_and_underscores() {
         for (text, value) in [
             ("0x10", Some(16)),
             ("0X1f", Some(31)),
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_of_one_base() {
+    fn fixed_radix_errors_match_go() {
         assert_eq!(
             parse_i64("zz", 16),
             Err("strconv.ParseInt: parsing \"zz\": invalid syntax".into())

@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quotes() {
+    fn quote_escapes_like_go() {
         let cases: &[(&[u8], &str)] = &[
             (b"ab\"c\\'", r#""ab\"c\\'""#),
             (b"\x00\x07\n\x1f\x7f", r#""\x00\a\n\x1f\x7f""#),
@@ -138,7 +138,7 @@ mod tests {
         assert_eq!(quote_byte(0x85), r"'\u0085'");
     }
     #[test]
-    fn quoting() {
+    fn quote_unquote_and_json_string_match_go() {
         assert_eq!(quote(b"a\"b\\\n\x01\xff\xc3\xa4"), "\"a\\\"b\\\\\\n\\x01\\xff\u{e4}\"");
         assert_eq!(
             unquote("\"a\\\"b\\\\\\n\\x01\\xff\"").as_deref(),

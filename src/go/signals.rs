@@ -19,8 +19,8 @@ const NAMES: [&str; 15] = [
 ];
 
 /// Returns the name of a signal, or `signal N` if it has none.
-pub fn signal(number: i32) -> String {
-    let place = usize::try_from(number).ok().and_then(|number| number.checked_sub(1));
-    let name = place.and_then(|place| NAMES.get(place));
+pub fn signal_name(number: i32) -> String {
+    let index = usize::try_from(number).ok().and_then(|number| number.checked_sub(1));
+    let name = index.and_then(|index| NAMES.get(index));
     name.map_or_else(|| format!("signal {number}"), |name| (*name).to_owned())
 }

@@ -1,7 +1,7 @@
 //! Sizes as the tables of etcd's tools show them.
 
 /// Formats a size such as `20 kB` or `2.1 GB`: powers of 1000, with one decimal below 10.
-pub fn size(bytes: u64) -> String {
+pub fn format_size(bytes: u64) -> String {
     const UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
     if bytes < 10 {
         return format!("{bytes} B");
@@ -20,7 +20,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes() {
+    fn formats_sizes_in_si_units() {
         for (bytes, text) in [
             (0, "0 B"),
             (20_480, "20 kB"),
@@ -28,7 +28,7 @@ mod tests {
             (999, "999 B"),
             (1000, "1.0 kB"),
         ] {
-            assert_eq!(size(bytes), text);
+            assert_eq!(format_size(bytes), text);
         }
     }
 }

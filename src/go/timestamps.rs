@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stamps() {
+    fn formats_rfc3339_with_microseconds() {
         assert_eq!(
             timestamp(Duration::from_micros(1_795_250_729_244_330)),
             "2026-11-21T08:45:29.244330Z"

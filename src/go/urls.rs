@@ -22,7 +22,7 @@ pub fn check(url: &str) -> Result<(), String> {
 }
 
 /// The URL with its scheme in lower case.
-pub fn normal(url: &str) -> String {
+pub fn normalize(url: &str) -> String {
     match url.split_once("://") {
         Some((scheme, rest)) => format!("{}://{rest}", scheme.to_ascii_lowercase()),
         None => url.to_owned(),
@@ -37,7 +37,7 @@ pub fn address(url: &str) -> &str {
 }
 
 /// Percent-decodes a path. Returns `None` if a `%` is not followed by two hexadecimal digits.
-pub fn unescaped(path: &str) -> Option<String> {
+pub fn percent_decode(path: &str) -> Option<String> {
     let mut out = Vec::with_capacity(path.len());
     let mut rest = path.as_bytes();
     while let Some((byte, after)) = rest.split_first() {
@@ -74,7 +74,7 @@ pub fn host(url: &str) -> &str {
 
 /// Parses `--initial-cluster` (`name=url,name=url`) into URLs by name. A name may repeat, but a URL
 /// may not.
-pub fn members(text: &str) -> Result<BTreeMap<String, Vec<String>>, String> {
+pub fn parse_initial_cluster(text: &str) -> Result<BTreeMap<String, Vec<String>>, String> {
     let mut cluster: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for pair in text.split(',').map(str::trim).filter(|pair| !pair.is_empty()) {
         let Some((name, url)) = pair.split_once('=') else {
@@ -92,20 +92,20 @@ pub fn members(text: &str) -> Result<BTreeMap<String, Vec<String>>, String> {
     Ok(cluster)
 }
 
-struct Parsed<'a> {
+struct ParsedUrl<'a> {
     scheme: String,
     address: &'a str,
     path: &'a str,
 }
 
-fn parse(url: &str) -> Result<Parsed<'_>, Cow<'static, str>> {
+fn parse(url: &str) -> Result<ParsedUrl<'_>, Cow<'static, str>> {
     if url.bytes().any(|byte| byte < b' ' || byte == 0x7f) {
         return Err("net/url: invalid control character in URL".into());
     }
     let url = url.split_once('#').map_or(url, |(url, _)| url);
     let (scheme, rest) = split_scheme(url)?;
     let rest = rest.split_once('?').map_or(rest, |(rest, _)| rest);
-    let nothing = Parsed { scheme: scheme.to_ascii_lowercase(), address: "", path: "" };
+    let nothing = ParsedUrl { scheme: scheme.to_ascii_lowercase(), address: "", path: "" };
     if !rest.starts_with('/') {
         let segment = rest.split_once('/').map_or(rest, |(segment, _)| segment);
         if scheme.is_empty() && segment.contains(':') {
@@ -115,7 +115,7 @@ fn parse(url: &str) -> Result<Parsed<'_>, Cow<'static, str>> {
     }
     let Some(rest) = rest.strip_prefix("//") else {
         check_escapes(rest)?;
-        return Ok(Parsed { path: rest, ..nothing });
+        return Ok(ParsedUrl { path: rest, ..nothing });
     };
     let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     let address = match authority.rsplit_once('@') {
@@ -135,7 +135,7 @@ fn parse(url: &str) -> Result<Parsed<'_>, Cow<'static, str>> {
         }
     };
     check_escapes(path)?;
-    Ok(Parsed { address, path, ..nothing })
+    Ok(ParsedUrl { address, path, ..nothing })
 }
 
 fn split_scheme(url: &str) -> Result<(&str, &str), Cow<'static, str>> {
@@ -208,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_passes() {
+    fn accepts_valid_urls() {
         for url in [
             "http://127.0.0.1:2379",
             "https://[::1]:2379",
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_and_why() {
+    fn rejects_invalid_urls_with_go_errors() {
         let scheme = "URL scheme must be http, https, unix, or unixs: ";
         let form = "URL address does not have the form \"host:port\": ";
         for (url, text) in [
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn parts() {
+    fn extracts_address_host_and_socket_path() {
         assert_eq!(address("http://u@[::1]:1?x"), "[::1]:1");
         assert_eq!(host("http://u@[::1]:1?x"), "::1");
         assert_eq!(host("http://:1"), "");

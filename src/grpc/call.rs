@@ -6,5 +6,5 @@ pub mod status;
 pub mod timeout;
 
 pub use compression::Compression;
-pub use message::Messages;
-pub use status::Refusal;
+pub use message::MessageDecoder;
+pub use status::ErrorStatus;

@@ -1,22 +1,22 @@
 //! The state machine of one HTTP/2 connection: decodes requests and encodes responses.
 
-mod answers;
 mod requests;
+mod responses;
 
 use std::collections::VecDeque;
 
 use crate::Time;
-use crate::frame::{self, Cutter, FrameHead};
+use crate::frame::{self, FrameDecoder, FrameHead};
 use crate::hpack::{Decoder, Encoder};
-use crate::keepalive::{Keepalive, Pulse, Rules};
+use crate::keepalive::{Keepalive, KeepaliveAction, KeepaliveConfig};
 use crate::output::Output;
-use crate::reason::{Fault, Reason};
+use crate::reason::{Http2Error, Reason};
 use crate::settings;
-use crate::stream::{State, Streams, Verdict};
-use crate::window::{self, Receiving, Sending};
+use crate::stream::{FrameAction, State, Streams};
+use crate::window::{self, RecvWindow, SendWindow};
 
-pub use self::answers::Field;
 pub use self::requests::Inbound;
+pub use self::responses::Field;
 
 /// DATA frames are only produced while the send buffer is below this size, so that a small response
 /// does not queue after much of a large one.
@@ -24,27 +24,27 @@ const OUTPUT_BYTES_MAX: usize = 64 << 10;
 /// Backpressure: input is not read while the send buffer exceeds this size. Only a client that
 /// sends without reading gets here. It would fill the memory with PING and SETTINGS
 /// acknowledgements.
-const UNREAD_BYTES_MAX: usize = 1 << 20;
+const BACKPRESSURE_BYTES: usize = 1 << 20;
 /// Flood protection: number of frames that a client may send within [`FLOOD_WINDOW`] without
 /// getting a response. Non-empty DATA frames do not count. A client sends two for each call that it
 /// cancels, and some have thousands of calls.
-const UNANSWERED_MAX: u32 = 100_000;
+const FLOOD_FRAMES_MAX: u32 = 100_000;
 /// Interval after which the frame count is reset. Otherwise an idle client that pings every few
 /// seconds would reach the limit within weeks.
-const UNANSWERED_WITHIN: Time = Time::from_secs(60);
+const FLOOD_WINDOW: Time = Time::from_secs(60);
 /// Limit on buffered response data. No client requests a thousand 1 MiB responses at a time, and
 /// one that never reads would fill the memory.
-const WAITING_BYTES_MAX: usize = 1 << 30;
+const BUFFERED_BYTES_MAX: usize = 1 << 30;
 /// Number of locally reset streams to remember. Frames in flight for them would otherwise be
 /// treated as errors.
-const ABANDONED_MAX: usize = 1_000;
+const RESET_STREAMS_MAX: usize = 1_000;
 /// Time for the client to acknowledge the PING after the first GOAWAY. grpc-go's server waits as
 /// long.
-const LEAVE_PATIENCE: Time = Time::from_secs(5);
+const GOAWAY_ACK_TIMEOUT: Time = Time::from_secs(5);
 /// Payload of the PING that follows the first GOAWAY.
-const LEAVE_PING: [u8; 8] = *b"leaving.";
+const SHUTDOWN_PING: [u8; 8] = *b"leaving.";
 /// Payload of a keepalive PING.
-const PULSE_PING: [u8; 8] = *b"\0\0\0\0\0\0\0\0";
+const KEEPALIVE_PING: [u8; 8] = *b"\0\0\0\0\0\0\0\0";
 /// GOAWAY debug data that makes grpc-go clients ping less often.
 const TOO_MANY_PINGS: &[u8] = b"too_many_pings";
 
@@ -60,12 +60,12 @@ pub struct Limits {
     /// Maximum size of a request's header list.
     pub header_bytes_max: u32,
     /// Keepalive intervals and the ping enforcement policy.
-    pub keepalive: Rules,
+    pub keepalive: KeepaliveConfig,
 }
 
 /// A stream event that a task may wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Change {
+pub enum StreamEvent {
     /// Data or the end of the request arrived after [`Connection::take`] had found none.
     Readable(u32),
     /// The stream has send capacity again after [`Connection::has_room`] had found none.
@@ -80,23 +80,23 @@ pub enum Change {
 #[derive(Debug)]
 pub struct Connection {
     limits: Limits,
-    cutter: Cutter,
+    frame_decoder: FrameDecoder,
     decoder: Decoder,
     /// Whether the client's SETTINGS frame has arrived. It must be the first frame.
-    is_greeted: bool,
+    has_client_settings: bool,
     /// A header block that is waiting for CONTINUATION frames.
-    block: Option<requests::Block>,
+    block: Option<requests::PartialHeaderBlock>,
     streams: Streams,
     /// The highest stream id that the client has used.
     last_stream: u32,
     /// Streams that we reset before the client had sent everything, oldest first.
-    abandoned: VecDeque<u32>,
+    reset_streams: VecDeque<u32>,
     /// New streams that `next_request` has not returned yet.
     requests: VecDeque<u32>,
-    receiving: Receiving,
+    recv_window: RecvWindow,
 
     encoder: Encoder,
-    sending: Sending,
+    send_window: SendWindow,
     /// Initial send window of new streams.
     client_window: u32,
     /// Streams with something to send, in round-robin order.
@@ -104,30 +104,30 @@ pub struct Connection {
     /// Streams whose data is blocked by the connection's send window.
     blocked: Vec<u32>,
     /// Streams whose handler waits for connection-level send capacity.
-    thirsty: Vec<u32>,
+    awaiting_capacity: Vec<u32>,
     /// Bytes of response data that are buffered in streams.
-    waiting_bytes: usize,
+    buffered_bytes: usize,
     output: Output,
 
-    changes: Vec<Change>,
+    events: Vec<StreamEvent>,
     keepalive: Keepalive,
     /// Frames received since the last response and since `unanswered_since`.
     unanswered: u32,
     unanswered_since: Time,
-    leaving: Leaving,
+    go_away_state: GoAwayState,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Leaving {
-    No,
+enum GoAwayState {
+    NotSent,
     /// The first GOAWAY was sent. The client has until this time to acknowledge it.
     Announced {
         until: Time,
     },
     /// The final GOAWAY was sent: new streams are ignored, open ones continue.
-    Last,
+    Draining,
     /// The connection has failed. No more input is read.
-    Over,
+    Failed,
 }
 
 impl Connection {
@@ -148,86 +148,91 @@ impl Connection {
         if limits.streams_max < u32::MAX {
             ours.push((settings::MAX_CONCURRENT_STREAMS, limits.streams_max));
         }
-        control(&mut output, frame::SETTINGS, 0, &settings::write(&ours));
+        write_control_frame(&mut output, frame::SETTINGS, 0, &settings::write(&ours));
         let more = limits.connection_window - window::INITIAL_BYTES;
-        window_update(&mut output, 0, more);
+        write_window_update(&mut output, 0, more);
         Connection {
             limits,
-            cutter: Cutter::default(),
+            frame_decoder: FrameDecoder::default(),
             decoder: Decoder::default(),
-            is_greeted: false,
+            has_client_settings: false,
             block: None,
             streams: Streams::default(),
             last_stream: 0,
-            abandoned: VecDeque::new(),
+            reset_streams: VecDeque::new(),
             requests: VecDeque::new(),
-            receiving: Receiving::new(limits.connection_window),
+            recv_window: RecvWindow::new(limits.connection_window),
             encoder: Encoder::default(),
-            sending: Sending::new(window::INITIAL_BYTES),
+            send_window: SendWindow::new(window::INITIAL_BYTES),
             client_window: window::INITIAL_BYTES,
             queue: VecDeque::new(),
             blocked: Vec::new(),
-            thirsty: Vec::new(),
-            waiting_bytes: 0,
+            awaiting_capacity: Vec::new(),
+            buffered_bytes: 0,
             output,
-            changes: Vec::new(),
+            events: Vec::new(),
             keepalive: Keepalive::new(limits.keepalive, now),
             unanswered: 0,
             unanswered_since: now,
-            leaving: Leaving::No,
+            go_away_state: GoAwayState::NotSent,
         }
     }
 
     /// Processes bytes from the client. They need not end at a frame boundary.
     pub fn receive(&mut self, mut bytes: &[u8], now: Time) {
-        self.keepalive.hear(now);
-        let mut cutter = std::mem::take(&mut self.cutter);
-        while self.leaving != Leaving::Over {
-            let done = match cutter.next(&mut bytes) {
+        self.keepalive.on_receive(now);
+        let mut frame_decoder = std::mem::take(&mut self.frame_decoder);
+        while self.go_away_state != GoAwayState::Failed {
+            let done = match frame_decoder.next(&mut bytes) {
                 Ok(None) => break,
-                Ok(Some((head, payload))) => self.frame(head, payload, now),
+                Ok(Some((head, payload))) => self.handle_frame(head, payload, now),
                 Err(fault) => Err(fault),
             };
             match done {
                 Ok(()) => {}
-                Err(Fault::Stream(stream, reason)) => self.reset(stream, reason),
-                Err(Fault::Connection(reason)) => self.fail(reason, b""),
+                Err(Http2Error::Stream(stream, reason)) => self.reset(stream, reason),
+                Err(Http2Error::Connection(reason)) => self.fail(reason, b""),
             }
         }
-        self.cutter = cutter;
+        self.frame_decoder = frame_decoder;
     }
 
-    fn frame(&mut self, head: FrameHead, payload: &[u8], now: Time) -> Result<(), Fault> {
-        let protocol_error = Err(Fault::Connection(Reason::ProtocolError));
-        if !self.is_greeted {
+    fn handle_frame(
+        &mut self,
+        head: FrameHead,
+        payload: &[u8],
+        now: Time,
+    ) -> Result<(), Http2Error> {
+        let protocol_error = Err(Http2Error::Connection(Reason::ProtocolError));
+        if !self.has_client_settings {
             // RFC, section 3.4.
-            if head.kind != frame::SETTINGS || head.has(frame::ACK) {
+            if head.kind != frame::SETTINGS || head.has_flag(frame::ACK) {
                 return protocol_error;
             }
-            self.is_greeted = true;
+            self.has_client_settings = true;
         }
         if self.block.is_some() && head.kind != frame::CONTINUATION {
             // RFC, section 6.10: the frames of a header block must be contiguous.
             return protocol_error;
         }
         if head.kind != frame::DATA || payload.is_empty() {
-            if now.saturating_sub(self.unanswered_since) > UNANSWERED_WITHIN {
+            if now.saturating_sub(self.unanswered_since) > FLOOD_WINDOW {
                 (self.unanswered, self.unanswered_since) = (0, now);
             }
             self.unanswered += 1;
-            if self.unanswered > UNANSWERED_MAX {
-                return Err(Fault::Connection(Reason::EnhanceYourCalm));
+            if self.unanswered > FLOOD_FRAMES_MAX {
+                return Err(Http2Error::Connection(Reason::EnhanceYourCalm));
             }
         }
         match head.kind {
-            frame::DATA => self.data(head, payload),
-            frame::HEADERS => self.headers(head, payload),
-            frame::CONTINUATION => self.continuation(head, payload),
-            frame::PRIORITY => self.priority(head, payload),
-            frame::RST_STREAM => self.withdrawn(head, payload),
-            frame::SETTINGS => self.settings(head, payload),
-            frame::PING => self.ping(head, payload, now),
-            frame::WINDOW_UPDATE => self.window_update(head, payload),
+            frame::DATA => self.handle_data(head, payload),
+            frame::HEADERS => self.handle_headers(head, payload),
+            frame::CONTINUATION => self.handle_continuation(head, payload),
+            frame::PRIORITY => self.handle_priority(head, payload),
+            frame::RST_STREAM => self.handle_rst_stream(head, payload),
+            frame::SETTINGS => self.handle_settings(head, payload),
+            frame::PING => self.handle_ping(head, payload, now),
+            frame::WINDOW_UPDATE => self.handle_window_update(head, payload),
             // The client closes the connection once it has all responses.
             frame::GOAWAY if head.stream == 0 => Ok(()),
             // Clients cannot push (RFC, section 8.4).
@@ -238,52 +243,52 @@ impl Connection {
     }
 
     /// Records that a frame is sent on a stream.
-    fn speak(&mut self) {
-        self.keepalive.speak();
+    fn on_send(&mut self) {
+        self.keepalive.on_send();
         self.unanswered = 0;
     }
 
-    fn state(&self, stream: u32) -> State {
+    fn stream_state(&self, stream: u32) -> State {
         match self.streams.get(&stream) {
             Some(open) if open.is_read => State::HalfClosed,
             Some(_) => State::Open,
             // Client-initiated streams have odd ids (RFC, section 5.1.1).
             None if stream > self.last_stream || stream.is_multiple_of(2) => State::Idle,
-            None if self.abandoned.contains(&stream) => State::Abandoned,
+            None if self.reset_streams.contains(&stream) => State::Abandoned,
             None => State::Closed,
         }
     }
 
     /// Whether the frame should be processed, given the state of its stream.
-    fn accepts(&self, head: FrameHead) -> Result<bool, Fault> {
-        match self.state(head.stream).judge(head.kind) {
-            Verdict::Accept => Ok(true),
-            Verdict::Ignore => Ok(false),
-            Verdict::EndStream(reason) => Err(Fault::Stream(head.stream, reason)),
-            Verdict::EndConnection(reason) => Err(Fault::Connection(reason)),
+    fn accepts(&self, head: FrameHead) -> Result<bool, Http2Error> {
+        match self.stream_state(head.stream).action_for(head.kind) {
+            FrameAction::Accept => Ok(true),
+            FrameAction::Ignore => Ok(false),
+            FrameAction::EndStream(reason) => Err(Http2Error::Stream(head.stream, reason)),
+            FrameAction::EndConnection(reason) => Err(Http2Error::Connection(reason)),
         }
     }
 
-    fn priority(&self, head: FrameHead, payload: &[u8]) -> Result<(), Fault> {
+    fn handle_priority(&self, head: FrameHead, payload: &[u8]) -> Result<(), Http2Error> {
         // RFC, section 6.3. Streams are served round-robin, regardless of priority.
         match payload {
-            _ if head.stream == 0 => Err(Fault::Connection(Reason::ProtocolError)),
-            [a, b, c, d, _] if requests::is_itself(head.stream, [*a, *b, *c, *d]) => {
-                Err(Fault::Stream(head.stream, Reason::ProtocolError))
+            _ if head.stream == 0 => Err(Http2Error::Connection(Reason::ProtocolError)),
+            [a, b, c, d, _] if requests::is_self_dependency(head.stream, [*a, *b, *c, *d]) => {
+                Err(Http2Error::Stream(head.stream, Reason::ProtocolError))
             }
             [_, _, _, _, _] => Ok(()),
-            _ => Err(Fault::Stream(head.stream, Reason::FrameSizeError)),
+            _ => Err(Http2Error::Stream(head.stream, Reason::FrameSizeError)),
         }
     }
 
-    fn settings(&mut self, head: FrameHead, payload: &[u8]) -> Result<(), Fault> {
+    fn handle_settings(&mut self, head: FrameHead, payload: &[u8]) -> Result<(), Http2Error> {
         if head.stream != 0 {
-            return Err(Fault::Connection(Reason::ProtocolError));
+            return Err(Http2Error::Connection(Reason::ProtocolError));
         }
-        if head.has(frame::ACK) {
+        if head.has_flag(frame::ACK) {
             return match payload {
                 [] => Ok(()),
-                _ => Err(Fault::Connection(Reason::FrameSizeError)),
+                _ => Err(Http2Error::Connection(Reason::FrameSizeError)),
             };
         }
         for (setting, value) in settings::read(payload)? {
@@ -293,19 +298,26 @@ impl Connection {
                 _ => {}
             }
         }
-        control(&mut self.output, frame::SETTINGS, frame::ACK, &[]);
+        write_control_frame(&mut self.output, frame::SETTINGS, frame::ACK, &[]);
         Ok(())
     }
 
-    fn ping(&mut self, head: FrameHead, payload: &[u8], now: Time) -> Result<(), Fault> {
+    fn handle_ping(
+        &mut self,
+        head: FrameHead,
+        payload: &[u8],
+        now: Time,
+    ) -> Result<(), Http2Error> {
         let content: [u8; 8] = match payload.try_into() {
-            _ if head.stream != 0 => return Err(Fault::Connection(Reason::ProtocolError)),
-            Err(_) => return Err(Fault::Connection(Reason::FrameSizeError)),
+            _ if head.stream != 0 => return Err(Http2Error::Connection(Reason::ProtocolError)),
+            Err(_) => return Err(Http2Error::Connection(Reason::FrameSizeError)),
             Ok(content) => content,
         };
-        if head.has(frame::ACK) {
-            if content == LEAVE_PING && matches!(self.leaving, Leaving::Announced { .. }) {
-                self.leave_at_last();
+        if head.has_flag(frame::ACK) {
+            if content == SHUTDOWN_PING
+                && matches!(self.go_away_state, GoAwayState::Announced { .. })
+            {
+                self.send_final_go_away();
             }
             return Ok(());
         }
@@ -313,69 +325,75 @@ impl Connection {
             self.fail(Reason::EnhanceYourCalm, TOO_MANY_PINGS);
             return Ok(());
         }
-        control(&mut self.output, frame::PING, frame::ACK, &content);
+        write_control_frame(&mut self.output, frame::PING, frame::ACK, &content);
         Ok(())
     }
 
     /// Starts a graceful shutdown (RFC, section 6.8). The first GOAWAY has the highest possible
     /// stream id, because requests may be in flight.
-    pub fn leave(&mut self, now: Time) {
-        if self.leaving == Leaving::No {
-            self.leaving = Leaving::Announced { until: now.saturating_add(LEAVE_PATIENCE) };
+    pub fn graceful_shutdown(&mut self, now: Time) {
+        if self.go_away_state == GoAwayState::NotSent {
+            self.go_away_state =
+                GoAwayState::Announced { until: now.saturating_add(GOAWAY_ACK_TIMEOUT) };
             self.go_away(window::BYTES_MAX, Reason::NoError, b"graceful_stop");
-            control(&mut self.output, frame::PING, 0, &LEAVE_PING);
+            write_control_frame(&mut self.output, frame::PING, 0, &SHUTDOWN_PING);
         }
     }
 
-    fn leave_at_last(&mut self) {
-        self.leaving = Leaving::Last;
+    fn send_final_go_away(&mut self) {
+        self.go_away_state = GoAwayState::Draining;
         self.go_away(self.last_stream, Reason::NoError, b"");
     }
 
     /// Fails the connection: sends GOAWAY and resets all streams.
-    fn fail(&mut self, reason: Reason, words: &[u8]) {
-        self.go_away(self.last_stream, reason, words);
-        self.leaving = Leaving::Over;
+    fn fail(&mut self, reason: Reason, debug_data: &[u8]) {
+        self.go_away(self.last_stream, reason, debug_data);
+        self.go_away_state = GoAwayState::Failed;
         for stream in self.open_streams().collect::<Vec<_>>() {
-            self.forget(stream);
-            self.changes.push(Change::Reset(stream));
+            self.remove_stream(stream);
+            self.events.push(StreamEvent::Reset(stream));
         }
     }
 
     /// Whether the client violated the protocol or a limit. The connection should then be closed at
     /// once, even if the client does not read the GOAWAY.
     pub fn has_failed(&self) -> bool {
-        self.leaving == Leaving::Over
+        self.go_away_state == GoAwayState::Failed
     }
 
-    fn go_away(&mut self, last: u32, reason: Reason, words: &[u8]) {
+    fn go_away(&mut self, last: u32, reason: Reason, debug_data: &[u8]) {
         let (last, reason) = (last.to_be_bytes(), (reason as u32).to_be_bytes());
-        control(&mut self.output, frame::GOAWAY, 0, &[&last[..], &reason, words].concat());
+        write_control_frame(
+            &mut self.output,
+            frame::GOAWAY,
+            0,
+            &[&last[..], &reason, debug_data].concat(),
+        );
     }
 
     /// Whether the connection is to be closed once all output is written.
-    pub fn is_over(&self) -> bool {
-        match self.leaving {
-            Leaving::No | Leaving::Announced { .. } => false,
-            Leaving::Last => self.streams.is_empty(),
-            Leaving::Over => true,
+    pub fn should_close(&self) -> bool {
+        match self.go_away_state {
+            GoAwayState::NotSent | GoAwayState::Announced { .. } => false,
+            GoAwayState::Draining => self.streams.is_empty(),
+            GoAwayState::Failed => true,
         }
     }
 
     /// Handles keepalive and shutdown timers. Returns the next deadline, or `None` if the keepalive
     /// timed out.
-    pub fn look(&mut self, now: Time) -> Option<Time> {
-        let next = match self.keepalive.look(now) {
-            Pulse::Lost => return None,
-            Pulse::Later(next) => next,
-            Pulse::Ping(next) => {
-                control(&mut self.output, frame::PING, 0, &PULSE_PING);
+    pub fn handle_timeout(&mut self, now: Time) -> Option<Time> {
+        let next = match self.keepalive.handle_timeout(now) {
+            KeepaliveAction::Lost => return None,
+            KeepaliveAction::Later(next) => next,
+            KeepaliveAction::Ping(next) => {
+                write_control_frame(&mut self.output, frame::PING, 0, &KEEPALIVE_PING);
                 next
             }
         };
-        match self.leaving {
-            Leaving::Announced { until } if until <= now => self.leave_at_last(),
-            Leaving::Announced { until } => return Some(next.min(until)),
+        match self.go_away_state {
+            GoAwayState::Announced { until } if until <= now => self.send_final_go_away(),
+            GoAwayState::Announced { until } => return Some(next.min(until)),
             _ => {}
         }
         Some(next)
@@ -383,7 +401,7 @@ impl Connection {
 
     /// Whether the caller should read more bytes from the client.
     pub fn wants_input(&self) -> bool {
-        self.leaving != Leaving::Over && self.output.len() < UNREAD_BYTES_MAX
+        self.go_away_state != GoAwayState::Failed && self.output.len() < BACKPRESSURE_BYTES
     }
 
     /// The send buffer. Report written bytes with [`wrote`](Self::wrote).
@@ -393,14 +411,14 @@ impl Connection {
 
     /// Drops `count` written bytes from the send buffer, and refills it from streams with pending
     /// data.
-    pub fn wrote(&mut self, count: usize) {
+    pub fn advance_output(&mut self, count: usize) {
         self.output.advance(count);
-        self.pump();
+        self.fill_output();
     }
 
     /// Drains the stream events since the last call.
-    pub fn changes(&mut self) -> std::vec::Drain<'_, Change> {
-        self.changes.drain(..)
+    pub fn drain_events(&mut self) -> std::vec::Drain<'_, StreamEvent> {
+        self.events.drain(..)
     }
 
     /// Ids of the open streams.
@@ -410,12 +428,12 @@ impl Connection {
 }
 
 /// Writes a control frame on stream 0.
-fn control(output: &mut Output, kind: u8, flags: u8, payload: &[u8]) {
+fn write_control_frame(output: &mut Output, kind: u8, flags: u8, payload: &[u8]) {
     FrameHead { len: payload.len(), kind, flags, stream: 0 }.write(&mut output.tail);
     output.tail.extend_from_slice(payload);
 }
 
-fn window_update(output: &mut Output, stream: u32, bytes: u32) {
+fn write_window_update(output: &mut Output, stream: u32, bytes: u32) {
     FrameHead { len: 4, kind: frame::WINDOW_UPDATE, flags: 0, stream }.write(&mut output.tail);
     output.tail.extend_from_slice(&bytes.to_be_bytes());
 }

@@ -1,6 +1,6 @@
 //! HTTP/2 frames: a nine-byte header and a payload (RFC, section 4.1).
 
-use crate::reason::{Fault, Reason};
+use crate::reason::{Http2Error, Reason};
 
 /// Frame type DATA (RFC, section 6.1).
 pub const DATA: u8 = 0;
@@ -42,7 +42,7 @@ pub const PAYLOAD_BYTES_MAX: usize = 16 << 10;
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// Buffer capacity kept for the next partial frame. Larger buffers are shrunk, because most
 /// connections are idle.
-const HELD_BYTES_KEPT: usize = 512;
+const IDLE_BUFFER_CAPACITY: usize = 512;
 
 /// The header of a frame.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -59,7 +59,7 @@ pub struct FrameHead {
 
 impl FrameHead {
     /// Whether `flag` is set.
-    pub fn has(self, flag: u8) -> bool {
+    pub fn has_flag(self, flag: u8) -> bool {
         self.flags & flag != 0
     }
 
@@ -73,7 +73,7 @@ impl FrameHead {
     }
 
     /// Encodes the frame header.
-    pub fn bytes(self) -> [u8; HEAD_BYTES] {
+    pub fn to_bytes(self) -> [u8; HEAD_BYTES] {
         let [_, a, b, c] = (self.len as u32).to_be_bytes();
         let [d, e, f, g] = self.stream.to_be_bytes();
         [a, b, c, self.kind, self.flags, d, e, f, g]
@@ -81,21 +81,21 @@ impl FrameHead {
 
     /// Appends the encoded header to `out`.
     pub fn write(self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&self.bytes());
+        out.extend_from_slice(&self.to_bytes());
     }
 }
 
 /// Splits the client's byte stream into frames, regardless of chunk boundaries.
 #[derive(Debug, Default)]
-pub struct Cutter {
+pub struct FrameDecoder {
     /// Number of connection preface bytes received.
     preface: usize,
     /// A partial frame, or the complete frame that was returned last.
-    held: Vec<u8>,
+    buffer: Vec<u8>,
     is_returned: bool,
 }
 
-impl Cutter {
+impl FrameDecoder {
     /// Decodes the next frame from the front of `bytes`. `None` means that `bytes` is consumed and
     /// more input is needed.
     ///
@@ -104,21 +104,21 @@ impl Cutter {
     pub fn next<'a, 'b: 'a>(
         &'a mut self,
         bytes: &mut &'b [u8],
-    ) -> Result<Option<(FrameHead, &'a [u8])>, Fault> {
+    ) -> Result<Option<(FrameHead, &'a [u8])>, Http2Error> {
         if self.preface < PREFACE.len() {
             let count = (PREFACE.len() - self.preface).min(bytes.len());
             let (front, rest) = bytes.split_at(count);
             if front != &PREFACE[self.preface..self.preface + count] {
-                return Err(Fault::Connection(Reason::ProtocolError));
+                return Err(Http2Error::Connection(Reason::ProtocolError));
             }
             self.preface += count;
             *bytes = rest;
         }
         if std::mem::take(&mut self.is_returned) {
-            self.held.clear();
-            self.held.shrink_to(HELD_BYTES_KEPT);
+            self.buffer.clear();
+            self.buffer.shrink_to(IDLE_BUFFER_CAPACITY);
         }
-        if self.held.is_empty()
+        if self.buffer.is_empty()
             && let Some((head, rest)) = bytes.split_first_chunk()
         {
             let head = FrameHead::read(head);
@@ -128,32 +128,32 @@ impl Cutter {
                 return Ok(Some((head, payload)));
             }
         }
-        self.hold(HEAD_BYTES, bytes);
-        let Some((head, _)) = self.held.split_first_chunk() else { return Ok(None) };
+        self.fill_buffer(HEAD_BYTES, bytes);
+        let Some((head, _)) = self.buffer.split_first_chunk() else { return Ok(None) };
         let head = FrameHead::read(head);
         check_len(head)?;
-        self.hold(HEAD_BYTES + head.len, bytes);
-        if self.held.len() < HEAD_BYTES + head.len {
+        self.fill_buffer(HEAD_BYTES + head.len, bytes);
+        if self.buffer.len() < HEAD_BYTES + head.len {
             return Ok(None);
         }
         self.is_returned = true;
-        Ok(Some((head, &self.held[HEAD_BYTES..])))
+        Ok(Some((head, &self.buffer[HEAD_BYTES..])))
     }
 
     /// Moves input into the buffer until it holds `wanted` bytes.
-    fn hold(&mut self, wanted: usize, bytes: &mut &[u8]) {
-        let count = wanted.saturating_sub(self.held.len()).min(bytes.len());
+    fn fill_buffer(&mut self, wanted: usize, bytes: &mut &[u8]) {
+        let count = wanted.saturating_sub(self.buffer.len()).min(bytes.len());
         let (front, rest) = bytes.split_at(count);
-        self.held.extend_from_slice(front);
+        self.buffer.extend_from_slice(front);
         *bytes = rest;
     }
 }
 
-fn check_len(head: FrameHead) -> Result<(), Fault> {
+fn check_len(head: FrameHead) -> Result<(), Http2Error> {
     // RFC, section 4.2.
     match head.len <= PAYLOAD_BYTES_MAX {
         true => Ok(()),
-        false => Err(Fault::Connection(Reason::FrameSizeError)),
+        false => Err(Http2Error::Connection(Reason::FrameSizeError)),
     }
 }
 
@@ -161,15 +161,15 @@ fn check_len(head: FrameHead) -> Result<(), Fault> {
 ///
 /// # Errors
 /// The padding is longer than the payload.
-pub fn without_padding(head: FrameHead, payload: &[u8]) -> Result<&[u8], Fault> {
-    if !head.has(PADDED) {
+pub fn without_padding(head: FrameHead, payload: &[u8]) -> Result<&[u8], Http2Error> {
+    if !head.has_flag(PADDED) {
         return Ok(payload);
     }
     let padded = payload.split_first().and_then(|(count, rest)| {
         let end = rest.len().checked_sub(usize::from(*count))?;
         Some(&rest[..end])
     });
-    padded.ok_or(Fault::Connection(Reason::ProtocolError))
+    padded.ok_or(Http2Error::Connection(Reason::ProtocolError))
 }
 
 #[cfg(test)]
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_are_the_same_whatever_the_pieces() {
+    fn decodes_frames_across_chunk_boundaries() {
         let frames = [
             (SETTINGS, 0, vec![]),
             (DATA, 1, vec![7; 300]),
@@ -197,12 +197,12 @@ mod tests {
             all.extend(frame(*kind, *stream, payload));
         }
         for size in 1..all.len() + 1 {
-            let (mut cutter, mut found) = (Cutter::default(), Vec::new());
-            for mut piece in all.chunks(size) {
-                while let Some((head, payload)) = cutter.next(&mut piece).unwrap() {
+            let (mut decoder, mut found) = (FrameDecoder::default(), Vec::new());
+            for mut chunk in all.chunks(size) {
+                while let Some((head, payload)) = decoder.next(&mut chunk).unwrap() {
                     found.push((head.kind, head.stream, payload.to_vec()));
                 }
-                assert!(piece.is_empty());
+                assert!(chunk.is_empty());
             }
             assert_eq!(found, frames, "in chunks of {size}");
         }
@@ -210,12 +210,13 @@ mod tests {
 
     #[test]
     fn other_protocols_and_frames_that_are_too_large_are_refused() {
-        let next = |mut bytes: &[u8]| Cutter::default().next(&mut bytes).map(|_| ()).unwrap_err();
-        assert_eq!(next(b"PRI * HTTP/1.1\r\n"), Fault::Connection(Reason::ProtocolError));
+        let next =
+            |mut bytes: &[u8]| FrameDecoder::default().next(&mut bytes).map(|_| ()).unwrap_err();
+        assert_eq!(next(b"PRI * HTTP/1.1\r\n"), Http2Error::Connection(Reason::ProtocolError));
         let large = [PREFACE, &frame(DATA, 1, &vec![0; PAYLOAD_BYTES_MAX + 1])].concat();
         assert_eq!(
             next(&large[..PREFACE.len() + HEAD_BYTES]),
-            Fault::Connection(Reason::FrameSizeError)
+            Http2Error::Connection(Reason::FrameSizeError)
         );
     }
 

@@ -5,7 +5,7 @@ use crate::hpack::field::Kind;
 
 /// The validated header fields of a request. Pseudo-headers come first.
 #[derive(Clone, Debug)]
-pub struct Head {
+pub struct RequestHead {
     fields: Vec<Field>,
     method: u8,
     path: u8,
@@ -13,22 +13,22 @@ pub struct Head {
     pub content_length: Option<u64>,
 }
 
-impl Head {
+impl RequestHead {
     /// Validates the fields of a request (RFC, section 8.3). `None` if they are malformed. Any
     /// `:authority` is accepted, because etcd clients send URLs, address lists and socket paths in
     /// it.
-    pub fn new(fields: Vec<Field>) -> Option<Head> {
+    pub fn new(fields: Vec<Field>) -> Option<RequestHead> {
         let (mut method, mut path, mut scheme, mut authority) = (None, None, None, None);
-        let (mut content_length, mut is_behind) = (None, false);
+        let (mut content_length, mut seen_regular) = (None, false);
         for (at, field) in fields.iter().enumerate() {
-            let place = match field.kind {
+            let slot = match field.kind {
                 Kind::Method => &mut method,
                 Kind::Path => &mut path,
                 Kind::Scheme => &mut scheme,
                 Kind::Authority => &mut authority,
                 Kind::Forbidden => return None,
                 Kind::ContentLength => {
-                    is_behind = true;
+                    seen_regular = true;
                     let length = std::str::from_utf8(field.value()).ok()?.parse().ok()?;
                     if content_length.replace(length).is_some_and(|other| other != length) {
                         return None;
@@ -36,17 +36,17 @@ impl Head {
                     continue;
                 }
                 Kind::Ordinary => {
-                    is_behind = true;
+                    seen_regular = true;
                     continue;
                 }
             };
             // A pseudo-header appears at most once, and before all regular fields.
-            if is_behind || place.replace(at as u8).is_some() {
+            if seen_regular || slot.replace(at as u8).is_some() {
                 return None;
             }
         }
         let (method, path, _) = (method?, path?, scheme?);
-        let head = Head { fields, method, path, content_length };
+        let head = RequestHead { fields, method, path, content_length };
         (!head.path().is_empty()).then_some(head)
     }
 
@@ -75,8 +75,8 @@ impl Head {
 mod tests {
     use super::*;
 
-    fn head(fields: &[(&str, &str)]) -> Option<Head> {
-        Head::new(
+    fn head(fields: &[(&str, &str)]) -> Option<RequestHead> {
+        RequestHead::new(
             fields
                 .iter()
                 .map(|(name, value)| Field::new(name.as_bytes(), value.as_bytes()))
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn heads_that_are_malformed() {
+    fn malformed_request_headers_are_rejected() {
         let good = [(":method", "POST"), (":path", "/a"), (":scheme", "http")];
         assert!(head(&good).is_some());
         assert!(

@@ -22,8 +22,8 @@ pub mod settings;
 pub mod stream;
 pub mod window;
 
-pub use connection::{Change, Connection, Inbound, Limits};
-pub use head::Head;
+pub use connection::{Connection, Inbound, Limits, StreamEvent};
+pub use head::RequestHead;
 pub use reason::Reason;
 
 /// Time since an epoch that the caller chooses.

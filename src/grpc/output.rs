@@ -9,7 +9,7 @@ use bytes::{Buf as _, Bytes};
 /// many bytes.
 const COPIED_MAX: usize = 4 << 10;
 /// Capacity that an idle connection keeps.
-const KEPT_BYTES: usize = 1 << 10;
+const IDLE_CAPACITY: usize = 1 << 10;
 
 /// A send buffer that coalesces small chunks and keeps large ones without copying.
 #[derive(Debug, Default)]
@@ -49,11 +49,11 @@ impl Output {
     }
 
     /// Fills `slices` for a vectored write and returns how many it filled.
-    pub fn pieces<'a>(&'a self, pieces: &mut [IoSlice<'a>]) -> usize {
+    pub fn io_slices<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {
         let rest = &self.tail[self.written..];
         let all = self.large.iter().map(|data| &data[..]).chain(std::iter::once(rest));
-        let all = all.filter(|piece| !piece.is_empty());
-        pieces.iter_mut().zip(all).map(|(place, piece)| *place = IoSlice::new(piece)).count()
+        let all = all.filter(|slice| !slice.is_empty());
+        slices.iter_mut().zip(all).map(|(slot, slice)| *slot = IoSlice::new(slice)).count()
     }
 
     /// Removes bytes that were written.
@@ -78,7 +78,7 @@ impl Output {
         if self.written == self.tail.len() {
             self.written = 0;
             self.tail.clear();
-            self.tail.shrink_to(KEPT_BYTES);
+            self.tail.shrink_to(IDLE_CAPACITY);
         }
     }
 }
@@ -89,16 +89,16 @@ mod tests {
 
     /// Writes up to `step` bytes, and returns them.
     fn write(output: &mut Output, step: usize) -> Vec<u8> {
-        let mut pieces = [IoSlice::new(&[]); 2];
-        let count = output.pieces(&mut pieces);
-        let all = pieces[..count].iter().flat_map(|piece| piece.iter().copied());
+        let mut slices = [IoSlice::new(&[]); 2];
+        let count = output.io_slices(&mut slices);
+        let all = slices[..count].iter().flat_map(|slice| slice.iter().copied());
         let written: Vec<u8> = all.take(step).collect();
         output.advance(written.len());
         written
     }
 
     #[test]
-    fn pieces_leave_in_their_order_whatever_is_written_at_a_time() {
+    fn partial_writes_preserve_order() {
         let lengths = [3, COPIED_MAX + 1, 5, 5, 2 * COPIED_MAX, COPIED_MAX + 9, 1];
         for step in [1, 7, COPIED_MAX, 100_000] {
             let (mut output, mut wanted, mut got) = (Output::default(), Vec::new(), Vec::new());

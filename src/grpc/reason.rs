@@ -36,7 +36,7 @@ pub enum Reason {
 
 /// A connection error or a stream error (RFC, section 5.4).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub enum Http2Error {
     /// Closes the connection with GOAWAY.
     Connection(Reason),
     /// Resets the stream with this id.

@@ -1,6 +1,6 @@
 //! The SETTINGS frame (RFC, section 6.5).
 
-use crate::reason::{Fault, Reason};
+use crate::reason::{Http2Error, Reason};
 use crate::window;
 
 /// Maximum size of the HPACK dynamic table, in bytes.
@@ -23,10 +23,10 @@ const FRAME_SIZES: std::ops::RangeInclusive<u32> = 1 << 14..=(1 << 24) - 1;
 ///
 /// # Errors
 /// The frame has the wrong size, or a value is out of range.
-pub fn read(payload: &[u8]) -> Result<impl Iterator<Item = (u16, u32)>, Fault> {
+pub fn read(payload: &[u8]) -> Result<impl Iterator<Item = (u16, u32)>, Http2Error> {
     let (settings, rest) = payload.as_chunks::<SETTING_BYTES>();
     if !rest.is_empty() {
-        return Err(Fault::Connection(Reason::FrameSizeError));
+        return Err(Http2Error::Connection(Reason::FrameSizeError));
     }
     let settings = settings
         .iter()
@@ -38,7 +38,7 @@ pub fn read(payload: &[u8]) -> Result<impl Iterator<Item = (u16, u32)>, Fault> {
             MAX_FRAME_SIZE if !FRAME_SIZES.contains(&value) => Reason::ProtocolError,
             _ => continue,
         };
-        return Err(Fault::Connection(reason));
+        return Err(Http2Error::Connection(reason));
     }
     Ok(settings)
 }

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::frame::{DATA, HEADERS, PRIORITY, RST_STREAM, WINDOW_UPDATE};
-use crate::head::Head;
+use crate::head::RequestHead;
 use crate::reason::Reason;
-use crate::window::{Receiving, Sending};
+use crate::window::{RecvWindow, SendWindow};
 
 /// State of a stream. The server never initiates streams, so half of the RFC's states do not occur.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,12 +23,13 @@ pub enum State {
     Closed,
     /// We reset the stream. Frames that the client sent before it saw the reset may still be in
     /// flight.
+    #[doc(alias = "LocallyReset")]
     Abandoned,
 }
 
 /// What to do with a received frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum FrameAction {
     /// Process the frame.
     Accept,
     /// Discard the frame.
@@ -41,20 +42,20 @@ pub enum Verdict {
 
 impl State {
     /// Decides how to treat a frame of type `kind` in this state (RFC, section 5.1).
-    pub fn judge(self, kind: u8) -> Verdict {
+    pub fn action_for(self, kind: u8) -> FrameAction {
         use State::{Abandoned, Closed, HalfClosed, Idle, Open};
         match (self, kind) {
-            (_, PRIORITY) => Verdict::Ignore,
-            (Idle | Open, HEADERS) => Verdict::Accept,
-            (Idle, _) => Verdict::EndConnection(Reason::ProtocolError),
-            (Open, _) => Verdict::Accept,
-            (HalfClosed, RST_STREAM | WINDOW_UPDATE) => Verdict::Accept,
-            (Abandoned, _) | (Closed, RST_STREAM | WINDOW_UPDATE) => Verdict::Ignore,
+            (_, PRIORITY) => FrameAction::Ignore,
+            (Idle | Open, HEADERS) => FrameAction::Accept,
+            (Idle, _) => FrameAction::EndConnection(Reason::ProtocolError),
+            (Open, _) => FrameAction::Accept,
+            (HalfClosed, RST_STREAM | WINDOW_UPDATE) => FrameAction::Accept,
+            (Abandoned, _) | (Closed, RST_STREAM | WINDOW_UPDATE) => FrameAction::Ignore,
             (HalfClosed, DATA | HEADERS) | (Closed, DATA) => {
-                Verdict::EndStream(Reason::StreamClosed)
+                FrameAction::EndStream(Reason::StreamClosed)
             }
-            (Closed, HEADERS) => Verdict::EndConnection(Reason::StreamClosed),
-            (HalfClosed | Closed, _) => Verdict::EndConnection(Reason::ProtocolError),
+            (Closed, HEADERS) => FrameAction::EndConnection(Reason::StreamClosed),
+            (HalfClosed | Closed, _) => FrameAction::EndConnection(Reason::ProtocolError),
         }
     }
 }
@@ -63,23 +64,23 @@ impl State {
 #[derive(Debug)]
 pub struct Stream {
     /// The request headers.
-    pub head: Arc<Head>,
+    pub head: Arc<RequestHead>,
     /// Whether the client has sent END_STREAM.
     pub is_read: bool,
     /// Request data that the handler has not read.
-    pub inbound: Unread,
+    pub inbound: RecvBuffer,
     /// Whether the handler is waiting for data.
     pub wants_data: bool,
     /// The stream's receive window.
-    pub receiving: Receiving,
+    pub receiving: RecvWindow,
     /// Bytes of `content-length` that have yet to arrive. `None` without that header.
     pub announced: Option<u64>,
     /// The stream's send window.
-    pub sending: Sending,
+    pub sending: SendWindow,
     /// Response data that waits for flow control.
     pub outbound: VecDeque<Bytes>,
     /// How the response ends after `outbound`.
-    pub ending: Ending,
+    pub ending: ResponseEnd,
     /// Whether the stream is in the connection's send queue.
     pub is_queued: bool,
     /// Whether the handler is waiting for send capacity on this stream.
@@ -88,17 +89,17 @@ pub struct Stream {
 
 /// Received request data that the handler has not read.
 #[derive(Debug, Default)]
-pub struct Unread {
-    pieces: VecDeque<Bytes>,
+pub struct RecvBuffer {
+    chunks: VecDeque<Bytes>,
     /// Coalesced small frames that follow `chunks`.
     tail: Vec<u8>,
     len: usize,
 }
 
 /// Size up to which frames are coalesced. Lease keep-alives arrive as thousands of 15-byte frames.
-const JOINED_MAX: usize = 4 << 10;
+const COALESCE_BYTES_MAX: usize = 4 << 10;
 
-impl Unread {
+impl RecvBuffer {
     /// Number of buffered bytes.
     pub fn len(&self) -> usize {
         self.len
@@ -112,18 +113,18 @@ impl Unread {
     /// Appends a copy of `data`.
     pub fn push(&mut self, data: &[u8]) {
         self.len += data.len();
-        if self.tail.len() + data.len() > JOINED_MAX && !self.tail.is_empty() {
-            self.pieces.push_back(std::mem::take(&mut self.tail).into());
+        if self.tail.len() + data.len() > COALESCE_BYTES_MAX && !self.tail.is_empty() {
+            self.chunks.push_back(std::mem::take(&mut self.tail).into());
         }
-        match data.len() > JOINED_MAX {
-            true => self.pieces.push_back(Bytes::copy_from_slice(data)),
+        match data.len() > COALESCE_BYTES_MAX {
+            true => self.chunks.push_back(Bytes::copy_from_slice(data)),
             false => self.tail.extend_from_slice(data),
         }
     }
 
     /// Removes and returns the oldest chunk, if any.
     pub fn pop(&mut self) -> Option<Bytes> {
-        let next = self.pieces.pop_front().unwrap_or_else(|| std::mem::take(&mut self.tail).into());
+        let next = self.chunks.pop_front().unwrap_or_else(|| std::mem::take(&mut self.tail).into());
         self.len -= next.len();
         (!next.is_empty()).then_some(next)
     }
@@ -131,7 +132,7 @@ impl Unread {
 
 /// How a response ends after its data.
 #[derive(Debug, Default)]
-pub enum Ending {
+pub enum ResponseEnd {
     /// The response is not finished.
     #[default]
     NotYet,
@@ -149,8 +150,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_states_of_the_rfc() {
-        use Verdict::{Accept, EndConnection, EndStream, Ignore};
+    fn stream_states_follow_the_rfc() {
+        use FrameAction::{Accept, EndConnection, EndStream, Ignore};
         let closed = EndStream(Reason::StreamClosed);
         let protocol = EndConnection(Reason::ProtocolError);
         for (state, data, headers, reset, window) in [
@@ -160,9 +161,10 @@ mod tests {
             (State::Closed, closed, EndConnection(Reason::StreamClosed), Ignore, Ignore),
             (State::Abandoned, Ignore, Ignore, Ignore, Ignore),
         ] {
-            let judged = [DATA, HEADERS, RST_STREAM, WINDOW_UPDATE].map(|kind| state.judge(kind));
+            let judged =
+                [DATA, HEADERS, RST_STREAM, WINDOW_UPDATE].map(|kind| state.action_for(kind));
             assert_eq!(judged, [data, headers, reset, window], "{state:?}");
-            assert_eq!(state.judge(PRIORITY), Ignore);
+            assert_eq!(state.action_for(PRIORITY), Ignore);
         }
     }
 }

@@ -9,65 +9,65 @@ pub const BYTES_MAX: u32 = (1 << 31) - 1;
 
 /// A receive window: how many bytes the client may still send.
 #[derive(Clone, Copy, Debug)]
-pub struct Receiving {
+pub struct RecvWindow {
     size: u32,
-    room: u32,
+    available: u32,
     /// Bytes that were consumed but not yet announced in a WINDOW_UPDATE.
-    taken: u32,
+    released: u32,
 }
 
-impl Receiving {
+impl RecvWindow {
     /// Creates a window of `size` bytes. Panics above [`BYTES_MAX`].
-    pub fn new(size: u32) -> Receiving {
+    pub fn new(size: u32) -> RecvWindow {
         assert!(size <= BYTES_MAX, "a window of {size} bytes");
-        Receiving { size, room: size, taken: 0 }
+        RecvWindow { size, available: size, released: 0 }
     }
 
     /// # Errors
     /// The client has exceeded the window.
     pub fn receive(&mut self, bytes: u32) -> Result<(), Reason> {
-        self.room = self.room.checked_sub(bytes).ok_or(Reason::FlowControlError)?;
+        self.available = self.available.checked_sub(bytes).ok_or(Reason::FlowControlError)?;
         Ok(())
     }
 
     /// Releases consumed bytes. Returns the increment for a WINDOW_UPDATE, but only once half of
     /// the window is released, because each update costs as much as a small response.
-    pub fn take(&mut self, bytes: u32) -> Option<u32> {
-        self.taken += bytes;
+    pub fn release(&mut self, bytes: u32) -> Option<u32> {
+        self.released += bytes;
         assert!(
-            self.room + self.taken <= self.size,
+            self.available + self.released <= self.size,
             "{} bytes released and {} available exceed the window of {}",
-            self.taken,
-            self.room,
+            self.released,
+            self.available,
             self.size
         );
-        if self.taken < self.size / 2 {
+        if self.released < self.size / 2 {
             return None;
         }
-        self.room += self.taken;
-        Some(std::mem::take(&mut self.taken))
+        self.available += self.released;
+        Some(std::mem::take(&mut self.released))
     }
 }
 
 /// A send window: how many bytes we may still send. It becomes negative if the client lowers its
 /// initial window size.
 #[derive(Clone, Copy, Debug)]
-pub struct Sending(i64);
+pub struct SendWindow(i64);
 
-impl Sending {
+impl SendWindow {
     /// Creates a window of `size` bytes.
-    pub fn new(size: u32) -> Sending {
-        Sending(i64::from(size))
+    pub fn new(size: u32) -> SendWindow {
+        SendWindow(i64::from(size))
     }
 
     /// Bytes that may be sent now.
-    pub fn room(self) -> usize {
+    pub fn available(self) -> usize {
         usize::try_from(self.0).unwrap_or(0)
     }
 
     /// Consumes `bytes` of the window. Panics if they are not available.
-    pub fn send(&mut self, bytes: usize) {
-        assert!(bytes <= self.room(), "{bytes} bytes exceed the send window of {}", self.0);
+    pub fn consume(&mut self, bytes: usize) {
+        assert!(bytes <= self.available(), "{bytes} bytes exceed the send window of {}", self.0);
         self.0 -= bytes as i64;
     }
 

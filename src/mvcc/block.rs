@@ -10,7 +10,7 @@
 
 use std::cmp::Ordering;
 
-use crate::branch::Live;
+use crate::branch::LiveCount;
 use crate::history::KeyHistory;
 
 /// Keys per block. Larger blocks save memory (fewer prefixes, fuller vectors) but slow down
@@ -134,12 +134,12 @@ impl Block {
         self.suffixes.truncate(self.start(middle));
         self.ends.truncate(middle);
         self.live_count -= upper.live_count;
-        self.tighten();
+        self.shrink_to_fit();
         upper
     }
 
     /// Appends all of `next`, whose keys are all greater.
-    pub(crate) fn absorb(&mut self, next: Block) {
+    pub(crate) fn append(&mut self, next: Block) {
         let mut key = Vec::new();
         for i in 0..next.len() {
             next.key_into(i, &mut key);
@@ -148,7 +148,7 @@ impl Block {
     }
 
     /// Extends the common prefix and frees unused capacity. For blocks that will not grow soon.
-    pub(crate) fn tighten(&mut self) {
+    pub(crate) fn shrink_to_fit(&mut self) {
         let common = match self.len() {
             0 => return,
             1 => self.suffix(0).len(),
@@ -212,7 +212,7 @@ impl Block {
     }
 }
 
-impl Live for Block {
+impl LiveCount for Block {
     fn live_count(&self) -> usize {
         self.live_count as usize
     }

@@ -13,10 +13,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use norn_words::{Damage, Word};
+use norn_words::{Codec, DecodeError};
 
 /// A child of a branch, whose live-key count the branch caches.
-pub(crate) trait Live {
+pub(crate) trait LiveCount {
     /// Number of keys that are live now.
     fn live_count(&self) -> usize;
 }
@@ -43,13 +43,13 @@ impl<T> Default for Branch<T> {
     }
 }
 
-impl<T: Live> Live for Branch<T> {
+impl<T: LiveCount> LiveCount for Branch<T> {
     fn live_count(&self) -> usize {
         self.live_before(self.len())
     }
 }
 
-impl<T: Clone + Live> Branch<T> {
+impl<T: Clone + LiveCount> Branch<T> {
     pub(crate) fn new(only: T) -> Branch<T> {
         let live_counts = vec![only.live_count() as u32];
         Branch { children: vec![Arc::new(only)], live_counts, fences: Fences::default() }
@@ -71,7 +71,7 @@ impl<T: Clone + Live> Branch<T> {
 
     /// Index of the child that contains `key`, or would contain it. 0 if there are no children.
     pub(crate) fn find(&self, key: &[u8]) -> usize {
-        self.fences.up_to(key)
+        self.fences.upper_bound(key)
     }
 
     /// Inserts a child at `i`, which must not be 0. All of its keys are at least `fence`.
@@ -151,7 +151,7 @@ impl Fences {
     }
 
     /// Number of fences that are not greater than `key`.
-    fn up_to(&self, key: &[u8]) -> usize {
+    fn upper_bound(&self, key: &[u8]) -> usize {
         let (mut low, mut high) = (0, self.ends.len());
         while low < high {
             let middle = usize::midpoint(low, high);
@@ -191,7 +191,7 @@ impl Fences {
 }
 
 #[cfg(test)]
-impl<T: Live> Branch<T> {
+impl<T: LiveCount> Branch<T> {
     /// Checks the invariants. `ends` gives the first and the last key of a child.
     pub(crate) fn check(&self, ends: impl Fn(&T) -> (Vec<u8>, Vec<u8>)) {
         assert_eq!(self.fences.ends.len() + 1, self.len());
@@ -208,7 +208,7 @@ impl<T: Live> Branch<T> {
 
 norn_words::fields! { Fences { bytes, ends } }
 
-impl<T: Word> Word for Branch<T> {
+impl<T: Codec> Codec for Branch<T> {
     fn put(&self, out: &mut Vec<u8>) {
         let Branch { children, live_counts, fences } = self;
         children.put(out);
@@ -216,8 +216,8 @@ impl<T: Word> Word for Branch<T> {
         fences.put(out);
     }
 
-    fn take(from: &mut Bytes) -> Result<Branch<T>, Damage> {
-        let (children, live_counts, fences) = Word::take(from)?;
+    fn take(from: &mut Bytes) -> Result<Branch<T>, DecodeError> {
+        let (children, live_counts, fences) = Codec::take(from)?;
         Ok(Branch { children, live_counts, fences })
     }
 }

@@ -12,6 +12,7 @@ pub enum Error<V> {
     /// The value could not be read.
     Values(V),
     /// The value was read but is not a `KeyValue`.
+    #[doc(alias = "Corrupt")]
     Damaged(crate::CodecError),
 }
 

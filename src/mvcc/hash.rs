@@ -11,11 +11,11 @@
 
 use std::ops::ControlFlow;
 
-use crate::history::Tombstones;
+use crate::history::TombstonePolicy;
 use crate::{Error, KeyIndex, KeyRange, KeyValue, Revision, Values};
 
 /// Every this many bytes of a record count as one more record against a step's budget.
-const LONG_BYTES: usize = 1 << 10;
+const BYTES_PER_RECORD_COST: usize = 1 << 10;
 
 /// A hash, with the two revisions it depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub struct KvHash {
 pub struct HashScan {
     main: i64,
     compacted: i64,
-    tombstones: Tombstones,
+    tombstones: TombstonePolicy,
     /// Whether a compaction at `main` would keep anything. Computed at the first step.
     keeps_any: Option<bool>,
     next: Revision,
@@ -41,7 +41,7 @@ pub struct HashScan {
 }
 
 impl HashScan {
-    pub(crate) fn new(main: i64, compacted: i64, tombstones: Tombstones) -> HashScan {
+    pub(crate) fn new(main: i64, compacted: i64, tombstones: TombstonePolicy) -> HashScan {
         HashScan {
             main,
             compacted,
@@ -78,7 +78,7 @@ impl HashScan {
                     return ControlFlow::Break(());
                 }
                 // A long record takes more time, so it counts as several.
-                seen = seen.saturating_add(1 + record.len() / LONG_BYTES);
+                seen = seen.saturating_add(1 + record.len() / BYTES_PER_RECORD_COST);
                 if revision.main <= self.compacted {
                     if revision.main == self.compacted && tombstone {
                         return ControlFlow::Continue(());
@@ -125,7 +125,7 @@ impl HashScan {
 }
 
 /// Whether a compaction at `main` would keep a record of that revision or an older one.
-pub(crate) fn keeps_any(index: &KeyIndex, main: i64, tombstones: Tombstones) -> bool {
+pub(crate) fn keeps_any(index: &KeyIndex, main: i64, tombstones: TombstonePolicy) -> bool {
     let mut any = false;
     index.visit_histories(&KeyRange::all(), |_, history| {
         any = history.kept(main, tombstones).is_some();

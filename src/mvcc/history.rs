@@ -20,7 +20,7 @@ use crate::Revision;
 /// A key's metadata at some revision. It suffices for `keys_only`, counts, filters, and sorting by
 /// anything but the value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct KeyAt {
+pub struct KeyMeta {
     /// The revision of the last put.
     pub modified: Revision,
     /// Main revision of the put that created the key.
@@ -32,10 +32,11 @@ pub struct KeyAt {
 /// Whether a tombstone at exactly the compacted revision counts as kept. Compaction keeps it, but
 /// HashKV omits it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Tombstones {
+pub enum TombstonePolicy {
     /// The tombstone counts as kept.
     Kept,
     /// The tombstone is omitted.
+    #[doc(alias = "Omitted")]
     Left,
 }
 
@@ -44,14 +45,14 @@ pub enum Tombstones {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyHistory {
     /// The live version. If the key is deleted, the tombstone, with version 0.
-    newest: KeyAt,
+    newest: KeyMeta,
     /// Older revisions, which most keys do not have. They are reference-counted, so copying a block
     /// during a long read does not copy them.
-    older: Option<Arc<Older>>,
+    older: Option<Arc<OlderRevisions>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Older {
+struct OlderRevisions {
     /// Finished generations, oldest first.
     finished: Vec<Generation>,
     /// Revisions of the current generation, ascending, without the newest.
@@ -69,21 +70,21 @@ pub(crate) struct Generation {
 }
 
 /// A view of a key's history as of some revision.
-pub(crate) struct Lives<'a> {
+pub(crate) struct Generations<'a> {
     /// Finished generations, oldest first.
     pub(crate) finished: &'a [Generation],
     /// Revisions of the current generation, ascending, without the newest.
     pub(crate) older: &'a [Revision],
     /// Version at that revision. `None`: the key was deleted.
-    pub(crate) now: Option<KeyAt>,
+    pub(crate) now: Option<KeyMeta>,
 }
 
 impl Generation {
-    fn at(&self, main: i64) -> Option<KeyAt> {
+    fn at(&self, main: i64) -> Option<KeyMeta> {
         let after = self.revisions.partition_point(|r| r.main <= main);
         let modified = *self.revisions[..after].last()?;
         let newer = (self.revisions.len() - after) as i64;
-        Some(KeyAt { modified, created: self.created, version: self.version - newer })
+        Some(KeyMeta { modified, created: self.created, version: self.version - newer })
     }
 
     fn tombstone(&self) -> Revision {
@@ -104,7 +105,7 @@ impl KeyHistory {
     /// record, because older revisions may have been compacted before the log is replayed.
     pub fn new(modified: Revision, created: i64, version: i64) -> KeyHistory {
         let version = version.max(1);
-        KeyHistory { newest: KeyAt { modified, created, version }, older: None }
+        KeyHistory { newest: KeyMeta { modified, created, version }, older: None }
     }
 
     /// Creates a history that starts with a tombstone, because the rest of its generation was
@@ -114,18 +115,24 @@ impl KeyHistory {
             Generation { created: revision.main, version: 1, revisions: vec![revision] };
         KeyHistory {
             newest: tombstone(revision),
-            older: Some(Arc::new(Older { finished: vec![generation], current: Vec::new() })),
+            older: Some(Arc::new(OlderRevisions {
+                finished: vec![generation],
+                current: Vec::new(),
+            })),
         }
     }
 
     /// Assembles a history from finished generations and the current one, which is empty if the key
     /// is deleted. `None`: they are inconsistent.
-    pub(crate) fn from_lives(
+    pub(crate) fn from_generations(
         finished: Vec<Generation>,
         mut current: Generation,
     ) -> Option<KeyHistory> {
         debug_assert!(
-            finished.iter().chain([&current]).all(|life| life.revisions.is_sorted_by(|a, b| a < b)),
+            finished
+                .iter()
+                .chain([&current])
+                .all(|generation| generation.revisions.is_sorted_by(|a, b| a < b)),
             "revisions do not ascend in {finished:?} or {current:?}"
         );
         if current.version < current.revisions.len() as i64 {
@@ -133,13 +140,16 @@ impl KeyHistory {
         }
         let newest = match current.revisions.pop() {
             Some(modified) => {
-                KeyAt { modified, created: current.created, version: current.version }
+                KeyMeta { modified, created: current.created, version: current.version }
             }
             None => tombstone(*finished.last()?.revisions.last()?),
         };
         let current = current.revisions;
         let has_past = !finished.is_empty() || !current.is_empty();
-        Some(KeyHistory { newest, older: has_past.then(|| Arc::new(Older { finished, current })) })
+        Some(KeyHistory {
+            newest,
+            older: has_past.then(|| Arc::new(OlderRevisions { finished, current })),
+        })
     }
 
     /// The finished generations, oldest first.
@@ -155,7 +165,7 @@ impl KeyHistory {
     }
 
     /// Whether there are older revisions that a compaction could remove.
-    pub(crate) fn has_past(&self) -> bool {
+    pub(crate) fn has_older_revisions(&self) -> bool {
         self.older.is_some()
     }
 
@@ -170,12 +180,12 @@ impl KeyHistory {
     }
 
     /// The live version now.
-    pub fn live(&self) -> Option<KeyAt> {
+    pub fn live(&self) -> Option<KeyMeta> {
         self.is_live().then_some(self.newest)
     }
 
     /// The live version as of main revision `main`.
-    pub fn at(&self, main: i64) -> Option<KeyAt> {
+    pub fn at(&self, main: i64) -> Option<KeyMeta> {
         if self.newest.modified.main <= main {
             return self.live();
         }
@@ -189,7 +199,7 @@ impl KeyHistory {
     }
 
     /// The version in the current generation as of `main`.
-    fn current_at(&self, main: i64) -> Option<KeyAt> {
+    fn current_at(&self, main: i64) -> Option<KeyMeta> {
         if self.newest.modified.main <= main {
             return self.live();
         }
@@ -197,21 +207,21 @@ impl KeyHistory {
         let after = current.partition_point(|r| r.main <= main);
         let modified = *current[..after].last()?;
         let newer = (current.len() - after) as i64 + 1;
-        let KeyAt { created, version, .. } = self.newest;
-        Some(KeyAt { modified, created, version: version - newer })
+        let KeyMeta { created, version, .. } = self.newest;
+        Some(KeyMeta { modified, created, version: version - newer })
     }
 
     /// The history as of main revision `main`, if nothing was compacted since. `None`: the key did
     /// not exist yet.
-    pub(crate) fn lives_at(&self, main: i64) -> Option<Lives<'_>> {
+    pub(crate) fn generations_at(&self, main: i64) -> Option<Generations<'_>> {
         let (finished, current): (&[Generation], &[Revision]) =
             self.older.as_ref().map_or((&[], &[]), |older| (&older.finished, &older.current));
         if self.newest.modified.main <= main {
-            return Some(Lives { finished, older: current, now: self.live() });
+            return Some(Generations { finished, older: current, now: self.live() });
         }
-        let next = finished.partition_point(|life| life.tombstone().main <= main);
+        let next = finished.partition_point(|generation| generation.tombstone().main <= main);
         let (revisions, now) = match finished.get(next) {
-            Some(life) => (&life.revisions[..], life.at(main)),
+            Some(generation) => (&generation.revisions[..], generation.at(main)),
             None => (current, self.current_at(main)),
         };
         let count = revisions.partition_point(|revision| revision.main <= main);
@@ -222,11 +232,11 @@ impl KeyHistory {
             "the version at {main} does not follow its older revisions"
         );
         let finished = &finished[..next];
-        (now.is_some() || !finished.is_empty()).then_some(Lives { finished, older, now })
+        (now.is_some() || !finished.is_empty()).then_some(Generations { finished, older, now })
     }
 
     /// Records a put. Panics unless `revision` is newer than all others.
-    pub fn put(&mut self, revision: Revision) -> KeyAt {
+    pub fn put(&mut self, revision: Revision) -> KeyMeta {
         assert!(revision > self.last(), "put {revision} after {}", self.last());
         if self.is_live() {
             let older = Arc::make_mut(self.older.get_or_insert_default());
@@ -246,9 +256,9 @@ impl KeyHistory {
 
     /// Adds a put from its log record. The create revision and version come from the record,
     /// because compaction may have dropped earlier puts of this generation.
-    pub fn restore(&mut self, at: KeyAt) {
+    pub fn restore(&mut self, at: KeyMeta) {
         self.put(at.modified);
-        self.newest = KeyAt { version: at.version.max(1), ..at };
+        self.newest = KeyMeta { version: at.version.max(1), ..at };
     }
 
     /// Adds a tombstone from its record in the log. A transaction may have deleted the key, put it
@@ -258,15 +268,16 @@ impl KeyHistory {
         if self.is_live() {
             return self.delete(revision);
         }
-        let life = Generation { created: revision.main, version: 1, revisions: vec![revision] };
-        Arc::make_mut(self.older.get_or_insert_default()).finished.push(life);
+        let generation =
+            Generation { created: revision.main, version: 1, revisions: vec![revision] };
+        Arc::make_mut(self.older.get_or_insert_default()).finished.push(generation);
         self.newest = tombstone(revision);
     }
 
     /// Ends the current generation with a tombstone. The key must be live.
     pub fn delete(&mut self, revision: Revision) {
         assert!(self.is_live() && revision > self.last(), "delete {revision} of {self:?}");
-        let KeyAt { modified, created, version } = self.newest;
+        let KeyMeta { modified, created, version } = self.newest;
         let older = Arc::make_mut(self.older.get_or_insert_default());
         let mut revisions = std::mem::take(&mut older.current);
         revisions.extend([modified, revision]);
@@ -310,12 +321,12 @@ impl KeyHistory {
 
     /// The revision at or below `main` that a compaction at `main` would keep. HashKV passes
     /// `Left`, which omits a tombstone that ends a generation.
-    pub fn kept(&self, main: i64, tombstones: Tombstones) -> Option<Revision> {
+    pub fn kept(&self, main: i64, tombstones: TombstonePolicy) -> Option<Revision> {
         match self.finished().iter().find(|g| g.tombstone().main >= main) {
             Some(generation) => {
                 let kept = generation.at(main)?.modified;
                 let is_end = kept == generation.tombstone();
-                (!is_end || tombstones == Tombstones::Kept).then_some(kept)
+                (!is_end || tombstones == TombstonePolicy::Kept).then_some(kept)
             }
             None => Some(self.current_at(main)?.modified),
         }
@@ -331,17 +342,17 @@ impl KeyHistory {
     }
 }
 
-fn tombstone(revision: Revision) -> KeyAt {
-    KeyAt { modified: revision, created: 0, version: 0 }
+fn tombstone(revision: Revision) -> KeyMeta {
+    KeyMeta { modified: revision, created: 0, version: 0 }
 }
 
-norn_words::fields! { KeyAt { modified, created, version } }
-norn_words::variants! { Tombstones:
+norn_words::fields! { KeyMeta { modified, created, version } }
+norn_words::variants! { TombstonePolicy:
     0 Kept;
     1 Left;
 }
 norn_words::fields! { KeyHistory { newest, older } }
-norn_words::fields! { Older { finished, current } }
+norn_words::fields! { OlderRevisions { finished, current } }
 norn_words::fields! { Generation { created, version, revisions } }
 
 #[cfg(test)]
@@ -386,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn compaction_keeps_what_the_example_says() {
+    fn compaction_matches_module_example() {
         let cases: [(i64, &[i64], &[i64]); 6] = [
             (5, &[4, 6, 8, 9, 11], &[2]),
             (6, &[6, 8, 9, 11], &[2, 4]),
@@ -409,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_deleted_and_put_twice_at_the_compacted_revision() {
+    fn compaction_handles_delete_and_puts_in_one_revision() {
         let mut key = KeyHistory::new(rev(2, 0), 2, 1);
         key.delete(rev(3, 0));
         key.put(rev(3, 1));
@@ -421,12 +432,12 @@ mod tests {
     }
 
     #[test]
-    fn hash_keeps_no_ending_tombstone() {
+    fn hash_omits_final_tombstone() {
         let key = example();
-        assert_eq!(key.kept(5, Tombstones::Left), Some(rev(4, 0)));
-        assert_eq!(key.kept(6, Tombstones::Left), None);
-        assert_eq!(key.kept(6, Tombstones::Kept), Some(rev(6, 0)));
-        assert_eq!(key.kept(9, Tombstones::Left), Some(rev(9, 1)));
-        assert_eq!(key.kept(12, Tombstones::Left), None);
+        assert_eq!(key.kept(5, TombstonePolicy::Left), Some(rev(4, 0)));
+        assert_eq!(key.kept(6, TombstonePolicy::Left), None);
+        assert_eq!(key.kept(6, TombstonePolicy::Kept), Some(rev(6, 0)));
+        assert_eq!(key.kept(9, TombstonePolicy::Left), Some(rev(9, 1)));
+        assert_eq!(key.kept(12, TombstonePolicy::Left), None);
     }
 }

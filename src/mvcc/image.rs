@@ -15,7 +15,7 @@
 use std::ops::ControlFlow;
 
 use crate::block::common_prefix;
-use crate::history::{Generation, KeyHistory, Lives};
+use crate::history::{Generation, Generations, KeyHistory};
 use crate::key_value::put_varint;
 use crate::{KeyIndex, KeyRange, Revision};
 
@@ -46,14 +46,16 @@ impl IndexEncoder {
                 has_more = true;
                 return ControlFlow::Break(());
             }
-            let Some(lives) = history.lives_at(self.main) else { return ControlFlow::Continue(()) };
+            let Some(generations) = history.generations_at(self.main) else {
+                return ControlFlow::Continue(());
+            };
             debug_assert!(last.as_deref() < Some(key), "key {key:?} is encoded after {last:?}");
             let last = last.get_or_insert_default();
             let shared = common_prefix(key, last);
             put_varint(out, shared as u64);
             put_varint(out, (key.len() - shared) as u64);
             out.extend_from_slice(&key[shared..]);
-            encode(&lives, out);
+            encode_history(&generations, out);
             last.truncate(shared);
             last.extend_from_slice(&key[shared..]);
             ControlFlow::Continue(())
@@ -82,16 +84,16 @@ impl KeyIndex {
             if !is_ascending {
                 return None;
             }
-            index.push(&key, decode(&mut bytes)?);
+            index.push(&key, decode_history(&mut bytes)?);
         }
         Some(index)
     }
 }
 
-fn encode(lives: &Lives<'_>, out: &mut Vec<u8>) {
-    if let Some(at) = lives.now
-        && lives.finished.is_empty()
-        && lives.older.is_empty()
+fn encode_history(generations: &Generations<'_>, out: &mut Vec<u8>) {
+    if let Some(at) = generations.now
+        && generations.finished.is_empty()
+        && generations.older.is_empty()
     {
         put_varint(out, 0);
         put_varint(out, at.modified.main.cast_unsigned());
@@ -100,15 +102,21 @@ fn encode(lives: &Lives<'_>, out: &mut Vec<u8>) {
         put_varint(out, at.version.cast_unsigned());
         return;
     }
-    put_varint(out, lives.finished.len() as u64 + 1);
-    for life in lives.finished {
-        encode_life(life.created, life.version, &life.revisions, None, out);
+    put_varint(out, generations.finished.len() as u64 + 1);
+    for generation in generations.finished {
+        encode_generation(generation.created, generation.version, &generation.revisions, None, out);
     }
-    let (created, version) = lives.now.map_or((0, 0), |at| (at.created, at.version));
-    encode_life(created, version, lives.older, lives.now.map(|at| at.modified), out);
+    let (created, version) = generations.now.map_or((0, 0), |at| (at.created, at.version));
+    encode_generation(
+        created,
+        version,
+        generations.older,
+        generations.now.map(|at| at.modified),
+        out,
+    );
 }
 
-fn encode_life(
+fn encode_generation(
     created: i64,
     version: i64,
     revisions: &[Revision],
@@ -126,45 +134,45 @@ fn encode_life(
     }
 }
 
-fn decode(from: &mut &[u8]) -> Option<KeyHistory> {
-    let lives = take(from)?;
-    if lives == 0 {
-        let modified = Revision::new(number(from)?, number(from)?);
-        let created = modified.main.checked_sub(number(from)?)?;
-        return Some(KeyHistory::new(modified, created, number(from)?));
+fn decode_history(from: &mut &[u8]) -> Option<KeyHistory> {
+    let generations = take_varint(from)?;
+    if generations == 0 {
+        let modified = Revision::new(take_i64(from)?, take_i64(from)?);
+        let created = modified.main.checked_sub(take_i64(from)?)?;
+        return Some(KeyHistory::new(modified, created, take_i64(from)?));
     }
     let mut finished = Vec::new();
-    for _ in 1..lives {
-        let life = decode_life(from)?;
-        if life.revisions.is_empty() {
+    for _ in 1..generations {
+        let generation = decode_generation(from)?;
+        if generation.revisions.is_empty() {
             return None;
         }
-        finished.push(life);
+        finished.push(generation);
     }
-    KeyHistory::from_lives(finished, decode_life(from)?)
+    KeyHistory::from_generations(finished, decode_generation(from)?)
 }
 
-fn decode_life(from: &mut &[u8]) -> Option<Generation> {
-    let (created, version) = (number(from)?, number(from)?);
-    let mut life = Generation { created, version, revisions: Vec::new() };
-    let (count, mut main) = (take(from)?, created);
+fn decode_generation(from: &mut &[u8]) -> Option<Generation> {
+    let (created, version) = (take_i64(from)?, take_i64(from)?);
+    let mut generation = Generation { created, version, revisions: Vec::new() };
+    let (count, mut main) = (take_varint(from)?, created);
     // Each revision takes at least two bytes. A larger count is corrupt and must not be allocated.
     if count > from.len() as u64 / 2 {
         return None;
     }
-    life.revisions.reserve_exact(count as usize);
+    generation.revisions.reserve_exact(count as usize);
     for _ in 0..count {
-        main = main.checked_add(number(from)?)?;
-        let revision = Revision::new(main, number(from)?);
-        if life.revisions.last().is_some_and(|last| *last >= revision) {
+        main = main.checked_add(take_i64(from)?)?;
+        let revision = Revision::new(main, take_i64(from)?);
+        if generation.revisions.last().is_some_and(|last| *last >= revision) {
             return None;
         }
-        life.revisions.push(revision);
+        generation.revisions.push(revision);
     }
-    Some(life)
+    Some(generation)
 }
 
-fn take(from: &mut &[u8]) -> Option<u64> {
+fn take_varint(from: &mut &[u8]) -> Option<u64> {
     let mut value = 0u64;
     for shift in (0..64).step_by(7) {
         let (byte, rest) = from.split_first()?;
@@ -178,12 +186,12 @@ fn take(from: &mut &[u8]) -> Option<u64> {
 }
 
 fn take_len(from: &mut &[u8]) -> Option<usize> {
-    usize::try_from(take(from)?).ok()
+    usize::try_from(take_varint(from)?).ok()
 }
 
 /// A varint that must fit into an `i64`.
-fn number(from: &mut &[u8]) -> Option<i64> {
-    i64::try_from(take(from)?).ok()
+fn take_i64(from: &mut &[u8]) -> Option<i64> {
+    i64::try_from(take_varint(from)?).ok()
 }
 
 norn_words::fields! { IndexEncoder { main, last } }
@@ -194,12 +202,12 @@ mod tests {
 
     use super::*;
 
-    fn encoded(index: &KeyIndex, piece: usize) -> Vec<u8> {
+    fn encoded(index: &KeyIndex, chunk_len: usize) -> Vec<u8> {
         let mut encoder = IndexEncoder::new(i64::MAX);
         let mut whole = Vec::new();
         loop {
             let mut out = Vec::new();
-            let more = encoder.step(index, piece, &mut out);
+            let more = encoder.step(index, chunk_len, &mut out);
             whole.extend_from_slice(&out);
             if !more {
                 return whole;
@@ -217,15 +225,15 @@ mod tests {
     }
 
     /// Builds an index with history from random operations.
-    fn index(ops: &[(u8, u16)]) -> KeyIndex {
+    fn build_index(ops: &[(u8, u16)]) -> KeyIndex {
         let mut index = KeyIndex::new();
         for (main, (kind, n)) in (2i64..).zip(ops) {
-            change(&mut index, main, *kind, *n);
+            apply_op(&mut index, main, *kind, *n);
         }
         index
     }
 
-    fn change(index: &mut KeyIndex, main: i64, kind: u8, n: u16) {
+    fn apply_op(index: &mut KeyIndex, main: i64, kind: u8, n: u16) {
         let key = if n == 0 { Vec::new() } else { format!("/k/{:03}", n % 400).into_bytes() };
         let revision = Revision::new(main, i64::from(n % 3));
         if kind < 7 {
@@ -242,12 +250,12 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(60))]
         #[test]
-        fn what_is_decoded_is_what_was_encoded(
+        fn image_round_trips(
             ops in proptest::collection::vec((0u8..10, 0u16..1000), 0..1200),
-            piece in 1usize..3000,
+            chunk_len in 1usize..3000,
         ) {
-            let index = index(&ops);
-            let bytes = encoded(&index, piece);
+            let index = build_index(&ops);
+            let bytes = encoded(&index, chunk_len);
             let again = KeyIndex::decode(&bytes).unwrap();
             prop_assert_eq!(content(&again), content(&index));
             prop_assert_eq!(again.live_count(), index.live_count());
@@ -257,12 +265,12 @@ mod tests {
         }
 
         #[test]
-        fn bytes_that_are_no_image_do_no_harm(
+        fn corrupt_image_does_not_panic(
             ops in proptest::collection::vec((0u8..10, 0u16..1000), 0..300),
             edits in proptest::collection::vec((any::<u16>(), any::<u8>()), 1..5),
             cut in any::<u16>(),
         ) {
-            let mut bytes = encoded(&index(&ops), 100);
+            let mut bytes = encoded(&build_index(&ops), 100);
             for (at, value) in edits {
                 let len = bytes.len().max(1);
                 if let Some(byte) = bytes.get_mut(at as usize % len) {
@@ -278,12 +286,12 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(200))]
         /// Keys are put and deleted between the steps, but nothing is compacted.
         #[test]
-        fn an_image_is_of_the_moment_it_was_begun(
+        fn image_ignores_concurrent_writes(
             before in proptest::collection::vec((0u8..10, 0u16..1000), 0..300),
             during in proptest::collection::vec((0u8..9, 0u16..1000), 0..300),
-            piece in 1usize..500,
+            chunk_len in 1usize..500,
         ) {
-            let mut index = index(&before);
+            let mut index = build_index(&before);
             let want = content(&index);
             let main = before.len() as i64 + 1;
             let mut encoder = IndexEncoder::new(main);
@@ -291,13 +299,13 @@ mod tests {
             let mut changes = (main + 1..).zip(&during);
             loop {
                 let mut out = Vec::new();
-                let more = encoder.step(&index, piece, &mut out);
+                let more = encoder.step(&index, chunk_len, &mut out);
                 bytes.extend_from_slice(&out);
                 if !more {
                     break;
                 }
                 for (main, (kind, n)) in changes.by_ref().take(7) {
-                    change(&mut index, main, *kind, *n);
+                    apply_op(&mut index, main, *kind, *n);
                 }
             }
             prop_assert_eq!(content(&KeyIndex::decode(&bytes).unwrap()), want);

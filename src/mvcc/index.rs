@@ -8,14 +8,14 @@
 use std::ops::ControlFlow;
 
 use crate::block::{Block, KEYS_MAX};
-use crate::branch::{Branch, Live as _};
-use crate::history::{KeyAt, KeyHistory};
+use crate::branch::{Branch, LiveCount as _};
+use crate::history::{KeyHistory, KeyMeta};
 use crate::{KeyRange, Revision};
 
 /// Blocks per group: the square root of 16 thousand, the blocks that a million keys need.
 const BLOCKS_MAX: usize = 128;
 /// A block with fewer keys than this is merged with its neighbour if both fit into one.
-const KEYS_FEW: usize = KEYS_MAX / 4;
+const MERGE_THRESHOLD: usize = KEYS_MAX / 4;
 
 /// An ordered map from keys to their histories. Clones are cheap, copy-on-write snapshots.
 #[derive(Clone, Debug, Default)]
@@ -27,7 +27,7 @@ pub struct KeyIndex {
 
 /// A key's position in the index, or its insertion point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Place {
+struct Position {
     group: usize,
     block: usize,
     slot: usize,
@@ -51,34 +51,34 @@ impl KeyIndex {
 
     /// The history of `key`, if any of its revisions is retained.
     pub fn history(&self, key: &[u8]) -> Option<&KeyHistory> {
-        let (place, found) = self.locate(key)?;
-        found.then(|| self.block(place).slot(place.slot))
+        let (position, found) = self.locate(key)?;
+        found.then(|| self.block(position).slot(position.slot))
     }
 
     /// The live version of `key` now.
-    pub fn live(&self, key: &[u8]) -> Option<KeyAt> {
+    pub fn live(&self, key: &[u8]) -> Option<KeyMeta> {
         self.history(key)?.live()
     }
 
     /// The version of `key` at main revision `main`.
-    pub fn at(&self, key: &[u8], main: i64) -> Option<KeyAt> {
+    pub fn at(&self, key: &[u8], main: i64) -> Option<KeyMeta> {
         self.history(key)?.at(main)
     }
 
     /// Records a put at `revision`, which must be newer than the key's other revisions.
-    pub fn put(&mut self, key: &[u8], revision: Revision) -> KeyAt {
+    pub fn put(&mut self, key: &[u8], revision: Revision) -> KeyMeta {
         let mut after = None;
-        self.change(
+        self.upsert(
             key,
             |history| after = Some(history.put(revision)),
             || KeyHistory::new(revision, revision.main, 1),
         );
-        after.unwrap_or(KeyAt { modified: revision, created: revision.main, version: 1 })
+        after.unwrap_or(KeyMeta { modified: revision, created: revision.main, version: 1 })
     }
 
     /// Deletes a key, which must be live.
     pub fn delete(&mut self, key: &[u8], revision: Revision) {
-        self.change(
+        self.upsert(
             key,
             |history| history.delete(revision),
             || panic!("delete {revision} of a key that is not in the index"),
@@ -94,11 +94,11 @@ impl KeyIndex {
         created: i64,
         version: i64,
     ) {
-        self.change(
+        self.upsert(
             key,
             |history| {
                 if !tombstone {
-                    history.restore(KeyAt { modified: revision, created, version });
+                    history.restore(KeyMeta { modified: revision, created, version });
                 } else {
                     history.restore_tombstone(revision);
                 }
@@ -116,12 +116,12 @@ impl KeyIndex {
     /// Adds a key that is greater than all others.
     pub(crate) fn push(&mut self, key: &[u8], history: KeyHistory) {
         let Some(blocks) = self.groups.iter().next_back() else {
-            return self.change(key, |_| unreachable!("the index is empty"), || history);
+            return self.upsert(key, |_| unreachable!("the index is empty"), || history);
         };
         let (group, block) = (self.groups.len() - 1, blocks.len() - 1);
         let slot = blocks.iter().next_back().map_or(0, Block::len);
         self.key_count += 1;
-        self.insert(Place { group, block, slot }, key, history);
+        self.insert(Position { group, block, slot }, key, history);
     }
 
     /// Visits the keys of `range` that exist at `main`, in order.
@@ -129,7 +129,7 @@ impl KeyIndex {
         &self,
         range: &KeyRange,
         main: i64,
-        mut each: impl FnMut(&[u8], KeyAt) -> ControlFlow<()>,
+        mut each: impl FnMut(&[u8], KeyMeta) -> ControlFlow<()>,
     ) {
         let mut key = Vec::new();
         self.walk(range, |block, slot| match block.slot(slot).at(main) {
@@ -144,13 +144,13 @@ impl KeyIndex {
     /// Like [`KeyIndex::visit`], but examines at most `keys_max` keys, live or not. `each` receives
     /// the key bytes only if `needs_key`. Returns the key to resume from, or `None` if the range is
     /// exhausted or `each` stopped.
-    pub(crate) fn visit_some(
+    pub(crate) fn visit_bounded(
         &self,
         range: &KeyRange,
         main: i64,
         keys_max: usize,
-        is_spelled: bool,
-        mut each: impl FnMut(&[u8], KeyAt) -> ControlFlow<()>,
+        needs_key: bool,
+        mut each: impl FnMut(&[u8], KeyMeta) -> ControlFlow<()>,
     ) -> Option<Vec<u8>> {
         let (mut key, mut seen, mut next) = (Vec::new(), 0, None);
         self.walk(range, |block, slot| {
@@ -160,7 +160,7 @@ impl KeyIndex {
             }
             seen += 1;
             let Some(at) = block.slot(slot).at(main) else { return ControlFlow::Continue(()) };
-            if is_spelled {
+            if needs_key {
                 block.key_into(slot, &mut key);
             }
             each(&key, at)
@@ -173,7 +173,7 @@ impl KeyIndex {
         &self,
         range: &KeyRange,
         main: i64,
-        mut each: impl FnMut(KeyAt) -> ControlFlow<()>,
+        mut each: impl FnMut(KeyMeta) -> ControlFlow<()>,
     ) {
         self.walk(range, |block, slot| match block.slot(slot).at(main) {
             Some(at) => each(at),
@@ -222,23 +222,24 @@ impl KeyIndex {
         records_max: usize,
         dead: &mut dyn FnMut(Revision),
     ) -> Option<Vec<u8>> {
-        let first = Place { group: 0, block: 0, slot: 0 };
-        let mut place = match from {
+        let first = Position { group: 0, block: 0, slot: 0 };
+        let mut position = match from {
             Some(key) => self.locate(key)?.0,
             None if self.groups.is_empty() => return None,
             None => first,
         };
         let mut seen = 0;
         while seen < records_max {
-            let found = self.normalize(place)?;
-            place = Place { slot: 0, ..found };
-            let block_len = self.block(place).len();
+            let found = self.normalize(position)?;
+            position = Position { slot: 0, ..found };
+            let block_len = self.block(position).len();
             let mut slot = found.slot;
             // Most blocks have nothing to compact, and must not trigger a copy-on-write.
-            let busy = (slot..block_len).any(|i| self.block(place).slot(i).has_past());
+            let busy =
+                (slot..block_len).any(|i| self.block(position).slot(i).has_older_revisions());
             if busy {
-                let before = self.block(place).live_count();
-                let block = self.block_mut(place);
+                let before = self.block(position).live_count();
+                let block = self.block_mut(position);
                 let mut removed = 0;
                 let mut died = 0;
                 let mut dead = |revision: Revision| {
@@ -256,34 +257,34 @@ impl KeyIndex {
                 assert_eq!(block.live_count(), before, "compaction removed a live key");
                 self.key_count -= removed;
                 seen += died;
-                place.slot = self.block(place).len();
+                position.slot = self.block(position).len();
                 if removed > 0 {
-                    place = self.tidy(place);
+                    position = self.rebalance(position);
                     self.assert_counts();
                 }
             } else {
-                place.slot = block_len;
+                position.slot = block_len;
             }
             seen += block_len - found.slot;
         }
-        let next = self.normalize(place)?;
+        let next = self.normalize(position)?;
         let mut key = Vec::new();
         self.block(next).key_into(next.slot, &mut key);
         debug_assert!(from <= Some(&key[..]), "a compaction goes from {from:?} back to {key:?}");
         Some(key)
     }
 
-    fn block(&self, place: Place) -> &Block {
-        let group = self.groups.get(place.group).expect("a place in the index");
-        group.get(place.block).expect("a place in the index")
+    fn block(&self, position: Position) -> &Block {
+        let group = self.groups.get(position.group).expect("a place in the index");
+        group.get(position.block).expect("a place in the index")
     }
 
-    fn block_mut(&mut self, place: Place) -> &mut Block {
-        self.groups.get_mut(place.group).get_mut(place.block)
+    fn block_mut(&mut self, position: Position) -> &mut Block {
+        self.groups.get_mut(position.group).get_mut(position.block)
     }
 
     /// The position of a key, and whether it is present. `None` only if the index is empty.
-    fn locate(&self, key: &[u8]) -> Option<(Place, bool)> {
+    fn locate(&self, key: &[u8]) -> Option<(Position, bool)> {
         let group = self.groups.find(key);
         let blocks = self.groups.get(group)?;
         let block = blocks.find(key);
@@ -291,29 +292,29 @@ impl KeyIndex {
             Ok(slot) => (slot, true),
             Err(slot) => (slot, false),
         };
-        Some((Place { group, block, slot }, found))
+        Some((Position { group, block, slot }, found))
     }
 
     /// Advances a position past the end of a block to the start of the next. `None` at the end of
     /// the index.
-    fn normalize(&self, mut place: Place) -> Option<Place> {
+    fn normalize(&self, mut position: Position) -> Option<Position> {
         loop {
-            let group = self.groups.get(place.group)?;
-            match group.get(place.block) {
-                None => place = Place { group: place.group + 1, block: 0, slot: 0 },
-                Some(block) if place.slot < block.len() => return Some(place),
-                Some(_) => place = Place { block: place.block + 1, slot: 0, ..place },
+            let group = self.groups.get(position.group)?;
+            match group.get(position.block) {
+                None => position = Position { group: position.group + 1, block: 0, slot: 0 },
+                Some(block) if position.slot < block.len() => return Some(position),
+                Some(_) => position = Position { block: position.block + 1, slot: 0, ..position },
             }
         }
     }
 
-    fn change(
+    fn upsert(
         &mut self,
         key: &[u8],
         update: impl FnOnce(&mut KeyHistory),
         create: impl FnOnce() -> KeyHistory,
     ) {
-        let Some((place, found)) = self.locate(key) else {
+        let Some((position, found)) = self.locate(key) else {
             let block = Block::new(key, create());
             self.live_count += block.live_count();
             self.key_count += 1;
@@ -322,53 +323,53 @@ impl KeyIndex {
         };
         if !found {
             self.key_count += 1;
-            self.insert(place, key, create());
+            self.insert(position, key, create());
             return;
         }
-        let group = self.groups.get_mut(place.group);
-        let block = group.get_mut(place.block);
+        let group = self.groups.get_mut(position.group);
+        let block = group.get_mut(position.block);
         let before = block.live_count();
-        block.update(place.slot, update);
+        block.update(position.slot, update);
         let after = block.live_count();
         if after != before {
-            group.recount(place.block);
-            self.groups.recount(place.group);
+            group.recount(position.block);
+            self.groups.recount(position.group);
             self.live_count = self.live_count + after - before;
             self.assert_counts();
         }
     }
 
-    fn insert(&mut self, place: Place, key: &[u8], history: KeyHistory) {
+    fn insert(&mut self, position: Position, key: &[u8], history: KeyHistory) {
         self.live_count += usize::from(history.is_live());
-        let group = self.groups.get_mut(place.group);
-        let block = group.get_mut(place.block);
-        let next = place.block + 1;
+        let group = self.groups.get_mut(position.group);
+        let block = group.get_mut(position.block);
+        let next = position.block + 1;
         if block.len() < KEYS_MAX {
-            block.insert(place.slot, key, history);
-        } else if place.slot == KEYS_MAX {
+            block.insert(position.slot, key, history);
+        } else if position.slot == KEYS_MAX {
             // Ascending inserts fill blocks completely instead of leaving them half full.
-            block.tighten();
+            block.shrink_to_fit();
             group.insert(next, key, Block::new(key, history));
         } else {
             let mut upper = block.split();
-            if place.slot <= block.len() {
-                block.insert(place.slot, key, history);
+            if position.slot <= block.len() {
+                block.insert(position.slot, key, history);
             } else {
-                let slot = place.slot - block.len();
+                let slot = position.slot - block.len();
                 upper.insert(slot, key, history);
             }
             let mut first = Vec::new();
             upper.key_into(0, &mut first);
             group.insert(next, &first, upper);
         }
-        group.recount(place.block);
+        group.recount(position.block);
         if group.len() > BLOCKS_MAX {
             let appended = next + 1 == group.len();
             let at = if appended { group.len() - 1 } else { group.len() / 2 };
             let (fence, upper) = group.split_off(at);
-            self.groups.insert(place.group + 1, &fence, upper);
+            self.groups.insert(position.group + 1, &fence, upper);
         }
-        self.groups.recount(place.group);
+        self.groups.recount(position.group);
         self.assert_counts();
         debug_assert!(
             self.history(key).is_some(),
@@ -391,50 +392,50 @@ impl KeyIndex {
 
     /// Rebalances after keys were removed from a block: drops it if it is empty, or merges it with
     /// the next if both are small. Returns the position after the last slot visited.
-    fn tidy(&mut self, place: Place) -> Place {
-        let group = self.groups.get_mut(place.group);
-        let len = group.get_mut(place.block).len();
+    fn rebalance(&mut self, position: Position) -> Position {
+        let group = self.groups.get_mut(position.group);
+        let len = group.get_mut(position.block).len();
         if len == 0 {
-            group.remove(place.block);
+            group.remove(position.block);
             if group.is_empty() {
-                self.groups.remove(place.group);
-                return Place { group: place.group, block: 0, slot: 0 };
+                self.groups.remove(position.group);
+                return Position { group: position.group, block: 0, slot: 0 };
             }
-            return Place { slot: 0, ..place };
+            return Position { slot: 0, ..position };
         }
-        let next = place.block + 1;
-        let fits = |next: &Block| len < KEYS_FEW && next.len() + len <= KEYS_MAX;
+        let next = position.block + 1;
+        let fits = |next: &Block| len < MERGE_THRESHOLD && next.len() + len <= KEYS_MAX;
         if group.get(next).is_some_and(fits) {
             let absorbed = group.remove(next);
-            group.get_mut(place.block).absorb(absorbed);
-            group.recount(place.block);
+            group.get_mut(position.block).append(absorbed);
+            group.recount(position.block);
         }
-        Place { slot: len, ..place }
+        Position { slot: len, ..position }
     }
 
     /// The positions of the first key in the range and of the first key after it.
-    fn bounds(&self, range: &KeyRange) -> Option<(Place, Place)> {
+    fn bounds(&self, range: &KeyRange) -> Option<(Position, Position)> {
         let (start, found) = self.locate(range.start())?;
         let end = match range {
-            KeyRange::Key(_) => Place { slot: start.slot + usize::from(found), ..start },
+            KeyRange::Key(_) => Position { slot: start.slot + usize::from(found), ..start },
             KeyRange::Between(key, end) if end <= key => start,
             KeyRange::Between(_, end) => self.locate(end)?.0,
-            KeyRange::From(_) => Place { group: self.groups.len(), block: 0, slot: 0 },
+            KeyRange::From(_) => Position { group: self.groups.len(), block: 0, slot: 0 },
         };
         debug_assert!(start <= end, "{range:?} goes from {start:?} back to {end:?}");
         Some((start, end))
     }
 
-    fn live_before(&self, place: Place) -> usize {
-        let groups = self.groups.live_before(place.group);
-        let Some(group) = self.groups.get(place.group) else {
+    fn live_before(&self, position: Position) -> usize {
+        let groups = self.groups.live_before(position.group);
+        let Some(group) = self.groups.get(position.group) else {
             return groups;
         };
-        let blocks = group.live_before(place.block);
-        let Some(block) = group.get(place.block) else {
+        let blocks = group.live_before(position.block);
+        let Some(block) = group.get(position.block) else {
             return groups + blocks;
         };
-        groups + blocks + (0..place.slot).filter(|i| block.slot(*i).is_live()).count()
+        groups + blocks + (0..position.slot).filter(|i| block.slot(*i).is_live()).count()
     }
 
     fn walk(&self, range: &KeyRange, mut each: impl FnMut(&Block, usize) -> ControlFlow<()>) {
@@ -471,16 +472,16 @@ mod tests {
 
     use super::*;
 
-    fn check(index: &KeyIndex, twin: &BTreeMap<Vec<u8>, KeyHistory>) {
-        assert_eq!(index.key_count(), twin.len());
-        let live = twin.values().filter(|h| h.is_live()).count();
+    fn check(index: &KeyIndex, model: &BTreeMap<Vec<u8>, KeyHistory>) {
+        assert_eq!(index.key_count(), model.len());
+        let live = model.values().filter(|h| h.is_live()).count();
         assert_eq!(index.live_count(), live);
         let mut seen = Vec::new();
         index.visit_histories(&KeyRange::all(), |key, history| {
             seen.push((key.to_vec(), history.clone()));
             ControlFlow::Continue(())
         });
-        let want: Vec<_> = twin.iter().map(|(k, h)| (k.clone(), h.clone())).collect();
+        let want: Vec<_> = model.iter().map(|(k, h)| (k.clone(), h.clone())).collect();
         assert_eq!(seen, want);
         let mut ends = Vec::new();
         for (i, group) in index.groups.iter().enumerate() {
@@ -509,7 +510,7 @@ mod tests {
         #[test]
         fn equals_a_btree_map(ops in prop::collection::vec((0u8..12, 0u32..700), 1..1500)) {
             let mut index = KeyIndex::new();
-            let mut twin: BTreeMap<Vec<u8>, KeyHistory> = BTreeMap::new();
+            let mut model: BTreeMap<Vec<u8>, KeyHistory> = BTreeMap::new();
             let mut main = 1;
             for (kind, n) in ops {
                 let key = format!("/{}/{n:03}", n % 3).into_bytes();
@@ -518,15 +519,15 @@ mod tests {
                         main += 1;
                         let revision = Revision::new(main, 0);
                         index.put(&key, revision);
-                        twin.entry(key)
+                        model.entry(key)
                             .and_modify(|h| { h.put(revision); })
                             .or_insert_with(|| KeyHistory::new(revision, main, 1));
                     }
                     8..=10 => {
-                        if twin.get(&key).is_some_and(|h| h.is_live()) {
+                        if model.get(&key).is_some_and(|h| h.is_live()) {
                             main += 1;
                             index.delete(&key, Revision::new(main, 0));
-                            twin.get_mut(&key).unwrap().delete(Revision::new(main, 0));
+                            model.get_mut(&key).unwrap().delete(Revision::new(main, 0));
                         }
                     }
                     _ => {
@@ -537,43 +538,43 @@ mod tests {
                             from = index.compact(at, from.as_deref(), 37, &mut |r| died.push(r));
                             if from.is_none() { break; }
                         }
-                        twin.retain(|_, h| !h.compact(at, &mut |r| want.push(r)));
+                        model.retain(|_, h| !h.compact(at, &mut |r| want.push(r)));
                         prop_assert_eq!(died, want);
                     }
                 }
                 let end = format!("/{}/{:03}", (n + 1) % 3, n / 2).into_bytes();
                 let range = KeyRange::Between(b"/0/1".to_vec().into(), end.clone().into());
-                let want = twin.iter()
+                let want = model.iter()
                     .filter(|(k, h)| k.as_slice() >= b"/0/1".as_slice() && **k < end && h.is_live()).count();
                 prop_assert_eq!(index.count_live(&range), want);
             }
-            check(&index, &twin);
+            check(&index, &model);
         }
     }
 
     #[test]
-    fn a_piece_of_a_compaction_is_small_although_the_keys_have_long_pasts() {
+    fn compaction_step_is_bounded_with_long_histories() {
         let mut index = KeyIndex::new();
         for main in 2..40_002i64 {
             index.put(&(main % 400).to_be_bytes(), Revision::new(main, 0));
         }
-        let (mut next, mut pieces, mut died) = (None, 0, 0);
+        let (mut next, mut steps, mut died) = (None, 0, 0);
         loop {
             let before = died;
             next = index.compact(40_002, next.as_deref(), 1000, &mut |_| died += 1);
             // Blocks are compacted whole, so a step may exceed the limit.
             assert!(died - before < 1000 + KEYS_MAX * 100);
-            pieces += 1;
+            steps += 1;
             if next.is_none() {
                 break;
             }
         }
         assert_eq!(died, 40_000 - 400);
-        assert!(pieces >= 3);
+        assert!(steps >= 3);
     }
 
     #[test]
-    fn many_keys_in_order_and_in_disorder() {
+    fn counts_after_sequential_and_scattered_inserts() {
         for stride in [1u64, 7919] {
             let mut index = KeyIndex::new();
             let count = 40_000u64;

@@ -54,7 +54,7 @@ impl KeyValue {
     /// Slices `key` and `value` out of the input without copying. Unknown fields are skipped.
     pub fn decode(bytes: &Bytes) -> Result<KeyValue, CodecError> {
         let mut kv = KeyValue::default();
-        visit(bytes, |field, value| match (field, value) {
+        visit_fields(bytes, |field, value| match (field, value) {
             (1, Field::Range(start, end)) => kv.key = bytes.slice(start..end),
             (2, Field::Int(n)) => kv.create_revision = n,
             (3, Field::Int(n)) => kv.mod_revision = n,
@@ -69,7 +69,7 @@ impl KeyValue {
     /// Decodes only the key, for scans that skip most records.
     pub fn decode_key(bytes: &Bytes) -> Result<Bytes, CodecError> {
         let mut key = Bytes::new();
-        visit(bytes, |field, value| {
+        visit_fields(bytes, |field, value| {
             if let (1, Field::Range(start, end)) = (field, value) {
                 key = bytes.slice(start..end);
             }
@@ -83,19 +83,19 @@ enum Field {
     Range(usize, usize),
 }
 
-fn visit(bytes: &[u8], mut each: impl FnMut(u64, Field)) -> Result<(), CodecError> {
+fn visit_fields(bytes: &[u8], mut each: impl FnMut(u64, Field)) -> Result<(), CodecError> {
     let mut at = 0;
     while at < bytes.len() {
-        let (tag, next) = varint(bytes, at)?;
+        let (tag, next) = read_varint(bytes, at)?;
         let field = tag >> 3;
         match tag & 7 {
             0 => {
-                let (value, next) = varint(bytes, next)?;
+                let (value, next) = read_varint(bytes, next)?;
                 each(field, Field::Int(value.cast_signed()));
                 at = next;
             }
             2 => {
-                let (len, next) = varint(bytes, next)?;
+                let (len, next) = read_varint(bytes, next)?;
                 let left = (bytes.len() - next) as u64;
                 if len > left {
                     return Err(CodecError { offset: at });
@@ -115,7 +115,7 @@ fn visit(bytes: &[u8], mut each: impl FnMut(u64, Field)) -> Result<(), CodecErro
     Ok(())
 }
 
-fn varint(bytes: &[u8], start: usize) -> Result<(u64, usize), CodecError> {
+fn read_varint(bytes: &[u8], start: usize) -> Result<(u64, usize), CodecError> {
     let mut value = 0u64;
     for (i, byte) in bytes[start..].iter().take(10).enumerate() {
         value |= u64::from(byte & 0x7f) << (7 * i);

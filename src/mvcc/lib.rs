@@ -22,9 +22,9 @@
 //! Source followed: etcd's observable behaviour (reference: revision model, compaction, HashKV,
 //! transactions).
 
-mod births;
 mod block;
 mod branch;
+mod count_deltas;
 mod error;
 mod hash;
 mod history;
@@ -43,7 +43,7 @@ mod watch;
 
 pub use error::Error;
 pub use hash::{HashScan, KvHash};
-pub use history::{KeyAt, KeyHistory, Tombstones};
+pub use history::{KeyHistory, KeyMeta, TombstonePolicy};
 pub use image::IndexEncoder;
 pub use index::KeyIndex;
 pub use key_range::KeyRange;

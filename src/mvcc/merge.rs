@@ -6,37 +6,37 @@ use std::collections::BinaryHeap;
 
 use bytes::Bytes;
 
-use crate::range::Found;
+use crate::range::MatchedKey;
 use crate::{RangeRequest, SortOrder, SortTarget};
 
 /// Drops the last `by` runs. Returns true when none is left.
-pub(crate) fn shorten<T>(runs: &mut Vec<T>, by: usize) -> bool {
+pub(crate) fn drop_runs<T>(runs: &mut Vec<T>, by: usize) -> bool {
     runs.truncate(runs.len().saturating_sub(by));
     runs.is_empty()
 }
 
 /// The sort order of a response. Ties keep index order, even when descending.
 #[derive(Clone, Copy)]
-pub(crate) struct Order {
+pub(crate) struct SortSpec {
     pub(crate) target: SortTarget,
     is_descending: bool,
 }
 
 /// A key's sort key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Rank {
+enum SortKey {
     Number(i64),
     Value(Bytes),
-    ValueDown(Reverse<Bytes>),
+    ValueDescending(Reverse<Bytes>),
 }
 
-impl Order {
-    pub(crate) fn of(request: &RangeRequest) -> Order {
+impl SortSpec {
+    pub(crate) fn from_request(request: &RangeRequest) -> SortSpec {
         let is_descending = request.sort_order == SortOrder::Descend;
-        Order { target: request.sort_target, is_descending }
+        SortSpec { target: request.sort_target, is_descending }
     }
 
-    fn number(self, item: &Found) -> i64 {
+    fn numeric_key(self, item: &MatchedKey) -> i64 {
         let number = match self.target {
             SortTarget::Version => item.at.version,
             SortTarget::Create => item.at.created,
@@ -47,21 +47,21 @@ impl Order {
         if self.is_descending { !number } else { number }
     }
 
-    fn rank(self, item: &Found) -> Rank {
+    fn sort_key(self, item: &MatchedKey) -> SortKey {
         match (self.target, self.is_descending) {
-            (SortTarget::Value, false) => Rank::Value(item.text.clone()),
-            (SortTarget::Value, true) => Rank::ValueDown(Reverse(item.text.clone())),
-            _ => Rank::Number(self.number(item)),
+            (SortTarget::Value, false) => SortKey::Value(item.bytes.clone()),
+            (SortTarget::Value, true) => SortKey::ValueDescending(Reverse(item.bytes.clone())),
+            _ => SortKey::Number(self.numeric_key(item)),
         }
     }
 
-    pub(crate) fn sort(self, run: &mut [Found]) {
+    pub(crate) fn sort(self, run: &mut [MatchedKey]) {
         match (self.target, self.is_descending) {
             (SortTarget::Key, true) => run.reverse(),
             (SortTarget::Key, false) => {}
-            (SortTarget::Value, false) => run.sort_by(|a, b| a.text.cmp(&b.text)),
-            (SortTarget::Value, true) => run.sort_by(|a, b| b.text.cmp(&a.text)),
-            _ => run.sort_by_key(|item| self.number(item)),
+            (SortTarget::Value, false) => run.sort_by(|a, b| a.bytes.cmp(&b.bytes)),
+            (SortTarget::Value, true) => run.sort_by(|a, b| b.bytes.cmp(&a.bytes)),
+            _ => run.sort_by_key(|item| self.numeric_key(item)),
         }
     }
 }
@@ -69,19 +69,19 @@ impl Order {
 /// A merge in progress, with a heap of each run's first key.
 #[derive(Clone, Debug)]
 pub(crate) struct Merge {
-    runs: Vec<std::vec::IntoIter<Found>>,
+    runs: Vec<std::vec::IntoIter<MatchedKey>>,
     /// First key of each run.
     heads: BinaryHeap<Reverse<Head>>,
-    merged: Vec<Vec<Found>>,
+    merged: Vec<Vec<MatchedKey>>,
     /// Number of keys that the limit still allows.
-    room: usize,
+    remaining: usize,
 }
 
 #[derive(Clone, Debug)]
 struct Head {
-    rank: Rank,
+    rank: SortKey,
     run: usize,
-    item: Found,
+    item: MatchedKey,
 }
 
 impl PartialEq for Head {
@@ -105,25 +105,30 @@ impl Ord for Head {
 }
 
 impl Merge {
-    pub(crate) fn new(order: Order, runs: Vec<Vec<Found>>, limit: usize) -> Merge {
+    pub(crate) fn new(order: SortSpec, runs: Vec<Vec<MatchedKey>>, limit: usize) -> Merge {
         assert_ne!(order.target, SortTarget::Key, "keys have no rank to be merged by");
         let runs = runs.into_iter().map(Vec::into_iter).collect();
-        let mut merge = Merge { runs, heads: BinaryHeap::new(), merged: Vec::new(), room: limit };
+        let mut merge =
+            Merge { runs, heads: BinaryHeap::new(), merged: Vec::new(), remaining: limit };
         (0..merge.runs.len()).for_each(|run| merge.refill(order, run));
         merge
     }
 
-    fn refill(&mut self, order: Order, run: usize) {
+    fn refill(&mut self, order: SortSpec, run: usize) {
         match self.runs[run].next() {
-            Some(item) => self.heads.push(Reverse(Head { rank: order.rank(&item), run, item })),
+            Some(item) => self.heads.push(Reverse(Head { rank: order.sort_key(&item), run, item })),
             // The run is empty: free its memory.
             None => self.runs[run] = Vec::new().into_iter(),
         }
     }
 
     /// Merges up to `keys_max` more keys. Returns all merged keys once there are enough.
-    pub(crate) fn step(&mut self, order: Order, keys_max: usize) -> Option<Vec<Vec<Found>>> {
-        let room = keys_max.min(self.room);
+    pub(crate) fn step(
+        &mut self,
+        order: SortSpec,
+        keys_max: usize,
+    ) -> Option<Vec<Vec<MatchedKey>>> {
+        let room = keys_max.min(self.remaining);
         let mut some = Vec::new();
         while some.len() < room
             && let Some(Reverse(first)) = self.heads.pop()
@@ -137,37 +142,38 @@ impl Merge {
             );
             some.push(first.item);
         }
-        self.room -= some.len();
+        self.remaining -= some.len();
         if !some.is_empty() {
             self.merged.push(some);
         }
-        let are_enough = self.room == 0 || self.heads.is_empty();
-        (are_enough && shorten(&mut self.runs, keys_max)).then(|| std::mem::take(&mut self.merged))
+        let are_enough = self.remaining == 0 || self.heads.is_empty();
+        (are_enough && drop_runs(&mut self.runs, keys_max))
+            .then(|| std::mem::take(&mut self.merged))
     }
 
     /// Frees up to `runs_max` runs of a merge that is no longer needed. Returns `true` when nothing
     /// is left.
-    pub(crate) fn let_go(&mut self, runs_max: usize) -> bool {
-        shorten(&mut self.runs, runs_max) && shorten(&mut self.merged, runs_max)
+    pub(crate) fn free_incrementally(&mut self, runs_max: usize) -> bool {
+        drop_runs(&mut self.runs, runs_max) && drop_runs(&mut self.merged, runs_max)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{KeyAt, KeyRange, Revision};
+    use crate::{KeyMeta, KeyRange, Revision};
 
-    fn found(main: i64) -> Found {
+    fn found(main: i64) -> MatchedKey {
         let modified = Revision { main, sub: 0 };
-        Found { at: KeyAt { created: main, modified, version: 1 }, text: Bytes::new() }
+        MatchedKey { at: KeyMeta { created: main, modified, version: 1 }, bytes: Bytes::new() }
     }
 
     #[test]
-    fn the_first_of_many_runs_are_found_and_no_step_drops_all_others() {
-        let order = Order::of(&RangeRequest {
+    fn limited_merge_frees_runs_incrementally() {
+        let order = SortSpec::from_request(&RangeRequest {
             sort_order: SortOrder::Descend,
             sort_target: SortTarget::Mod,
-            ..RangeRequest::all_of(KeyRange::Key(Bytes::new()))
+            ..RangeRequest::for_range(KeyRange::Key(Bytes::new()))
         });
         let runs = (0..100).map(|run| (0..5).rev().map(|i| found(100 * i + run)).collect());
         let mut merge = Merge::new(order, runs.collect(), 3);

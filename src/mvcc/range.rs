@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use crate::births::Births;
-use crate::history::KeyAt;
+use crate::count_deltas::KeyCountDeltas;
+use crate::history::KeyMeta;
 use crate::{Error, KeyIndex, KeyRange, KeyValue, Revision};
 
 /// The sort direction of a range request.
@@ -80,7 +80,7 @@ pub struct RangeRequest {
 
 impl RangeRequest {
     /// A request for all keys in `range` at the current revision.
-    pub fn all_of(range: KeyRange) -> RangeRequest {
+    pub fn for_range(range: KeyRange) -> RangeRequest {
         RangeRequest {
             range,
             revision: 0,
@@ -95,7 +95,7 @@ impl RangeRequest {
     }
 
     /// Whether the bounds allow this version of a key.
-    pub(crate) fn allows(&self, at: KeyAt) -> bool {
+    pub(crate) fn allows(&self, at: KeyMeta) -> bool {
         self.mod_revision.allows(at.modified.main) && self.create_revision.allows(at.created)
     }
 
@@ -121,7 +121,7 @@ pub struct RangeResult {
 /// The state that a read sees: an index, its newest revision, and a way to get values.
 pub(crate) struct View<'a, F> {
     pub(crate) index: &'a KeyIndex,
-    pub(crate) births: &'a Births,
+    pub(crate) count_deltas: &'a KeyCountDeltas,
     pub(crate) current: i64,
     pub(crate) compacted: i64,
     /// Appends the encoded `KeyValue`s of kept revisions.
@@ -130,11 +130,11 @@ pub(crate) struct View<'a, F> {
 
 /// A key that is part of the response.
 #[derive(Clone, Debug)]
-pub(crate) struct Found {
-    pub(crate) at: KeyAt,
+pub(crate) struct MatchedKey {
+    pub(crate) at: KeyMeta,
     /// The key bytes for `keys_only`, which reads no values; or the value, if the range is sorted
     /// by value.
-    pub(crate) text: Bytes,
+    pub(crate) bytes: Bytes,
 }
 
 impl<F, E> View<'_, F>
@@ -155,12 +155,12 @@ where
 
     /// Number of keys in the range at a main revision, if it is known without walking the index.
     pub(crate) fn count(&self, range: &KeyRange, main: i64) -> Option<usize> {
-        let growth = self.births.growth(range, main)?;
+        let growth = self.count_deltas.delta_since(range, main)?;
         let now = self.index.count_live(range) as i64;
         usize::try_from(now - growth).ok()
     }
 
-    pub(crate) fn fetch(&self, found: &[Found], out: &mut Vec<Bytes>) -> Result<(), Error<E>> {
+    pub(crate) fn fetch(&self, found: &[MatchedKey], out: &mut Vec<Bytes>) -> Result<(), Error<E>> {
         out.reserve(found.len());
         let before = out.len();
         let result = match found {
@@ -178,7 +178,7 @@ where
     pub(crate) fn encode(
         &self,
         request: &RangeRequest,
-        found: &[Found],
+        found: &[MatchedKey],
         out: &mut Vec<Bytes>,
     ) -> Result<(), Error<E>> {
         if !request.keys_only {
@@ -197,7 +197,7 @@ where
         }
         out.extend(found.iter().map(|item| {
             let kv = KeyValue {
-                key: item.text.clone(),
+                key: item.bytes.clone(),
                 create_revision: item.at.created,
                 mod_revision: item.at.modified.main,
                 version: item.at.version,

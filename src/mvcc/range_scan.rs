@@ -11,18 +11,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::merge::{Merge, Order, shorten};
-use crate::range::{Found, View};
+use crate::merge::{Merge, SortSpec, drop_runs};
+use crate::range::{MatchedKey, View};
 use crate::{
     Error, KeyIndex, KeyRange, KeyValue, RangeRequest, RangeResult, Revision, SortOrder,
     SortTarget, Store, Values,
 };
 
 /// Every this many bytes of a record count as one more record against a step's budget.
-const LONG_BYTES: usize = 1 << 10;
+const BYTES_PER_RECORD_COST: usize = 1 << 10;
 /// Initial and maximum number of values read at once. The first batch is small because value sizes
 /// are still unknown.
-const BATCH_FIRST: usize = 16;
+const BATCH_INITIAL: usize = 16;
 const BATCH_MAX: usize = 64;
 
 /// A range read in progress. Until it is done, no record visible at [`RangeScan::main`] may be
@@ -34,9 +34,9 @@ pub struct RangeScan {
     /// The newest revision when the scan began.
     revision: i64,
     limit: usize,
-    keys: Keys,
+    phase: ScanPhase,
     /// Number of keys returned so far.
-    given: usize,
+    returned: usize,
     more: bool,
     /// Number of keys in the range, if it was known without walking through all of them.
     counted: Option<usize>,
@@ -64,38 +64,38 @@ impl Budget {
 }
 
 #[derive(Clone, Debug)]
-enum Keys {
+enum ScanPhase {
     /// The response is in index order.
-    InOrder(Walk),
+    InOrder(IndexWalk),
     /// The walk, and the sorted runs that it has produced.
-    Sorting(Walk, Vec<Vec<Found>>),
+    Sorting(IndexWalk, Vec<Vec<MatchedKey>>),
     /// The merge, and the number of keys that the walk visited.
     Merging(Merge, usize),
     /// The sorted response. It is shared, because measuring the response size runs on a clone of
     /// the scan.
     Sorted {
-        runs: Arc<Vec<Vec<Found>>>,
+        runs: Arc<Vec<Vec<MatchedKey>>>,
         /// Position of the next key.
         run: usize,
         at: usize,
-        passed: usize,
+        visited: usize,
     },
 }
 
 /// A walk through the index.
 #[derive(Clone, Debug)]
-struct Walk {
+struct IndexWalk {
     /// The rest of the range. `None`: the walk is done.
-    left: Option<KeyRange>,
+    remaining: Option<KeyRange>,
     /// Number of visited keys that exist at the revision.
-    passed: usize,
-    passed_max: usize,
+    visited: usize,
+    visited_max: usize,
     /// Number of visited keys that match the filters.
     found: usize,
     found_max: usize,
 }
 
-impl Walk {
+impl IndexWalk {
     /// Examines up to `keys_max` more keys, and returns those that match.
     fn next(
         &mut self,
@@ -103,23 +103,23 @@ impl Walk {
         request: &RangeRequest,
         main: i64,
         keys_max: usize,
-    ) -> Vec<Found> {
-        assert!(keys_max > 0, "a walk makes no progress after {} keys", self.passed);
+    ) -> Vec<MatchedKey> {
+        assert!(keys_max > 0, "a walk makes no progress after {} keys", self.visited);
         let mut found = Vec::new();
-        let Some(range) = self.left.take() else { return found };
-        let next = index.visit_some(&range, main, keys_max, request.keys_only, |key, at| {
-            self.passed += 1;
+        let Some(range) = self.remaining.take() else { return found };
+        let next = index.visit_bounded(&range, main, keys_max, request.keys_only, |key, at| {
+            self.visited += 1;
             if self.found < self.found_max && request.allows(at) {
                 self.found += 1;
-                found.push(Found { at, text: Bytes::copy_from_slice(key) });
+                found.push(MatchedKey { at, bytes: Bytes::copy_from_slice(key) });
             }
-            if self.passed >= self.passed_max {
+            if self.visited >= self.visited_max {
                 ControlFlow::Break(())
             } else {
                 ControlFlow::Continue(())
             }
         });
-        self.left = next.map(|key| range.rest_from(key.into()));
+        self.remaining = next.map(|key| range.rest_from(key.into()));
         found
     }
 }
@@ -130,18 +130,22 @@ where
 {
     pub(crate) fn range(&self, request: &RangeRequest) -> Result<RangeResult, Error<E>> {
         if let (KeyRange::Key(key), false) = (&request.range, request.count_only) {
-            return self.one(key, request);
+            return self.read_single_key(key, request);
         }
         let mut scan = RangeScan::new(self, request)?;
         let mut kvs = Vec::new();
         let is_done = scan.read_view(self, usize::MAX, &mut kvs)?;
         assert!(is_done, "a read without a budget stops after {} keys", kvs.len());
-        assert_eq!(kvs.len(), scan.given, "records and keys of a response");
+        assert_eq!(kvs.len(), scan.returned, "records and keys of a response");
         let (more, count, revision) = (scan.more(), scan.count(), scan.revision());
         Ok(RangeResult { kvs, more, count, revision })
     }
 
-    fn one(&self, key: &Bytes, request: &RangeRequest) -> Result<RangeResult, Error<E>> {
+    fn read_single_key(
+        &self,
+        key: &Bytes,
+        request: &RangeRequest,
+    ) -> Result<RangeResult, Error<E>> {
         let main = self.read_revision(request.revision)?;
         let mut result = RangeResult { revision: self.current, ..RangeResult::default() };
         let Some(at) = self.index.at(key, main) else {
@@ -149,7 +153,7 @@ where
         };
         result.count = 1;
         if request.allows(at) {
-            let found = Found { at, text: key.clone() };
+            let found = MatchedKey { at, bytes: key.clone() };
             self.encode(request, &[found], &mut result.kvs)?;
         }
         Ok(result)
@@ -174,10 +178,10 @@ impl RangeScan {
         // order sorts only the keys within the limit.
         let (has_bounds, is_sorted) =
             (request.has_bounds(), !is_in_order && request.sort_order != SortOrder::None);
-        let mut walk = Walk {
-            left: Some(request.range.clone()),
-            passed: 0,
-            passed_max: usize::MAX,
+        let mut walk = IndexWalk {
+            remaining: Some(request.range.clone()),
+            visited: 0,
+            visited_max: usize::MAX,
             found: 0,
             found_max: if is_sorted || (has_bounds && !is_in_order) {
                 usize::MAX
@@ -192,24 +196,24 @@ impl RangeScan {
         let ends_early = request.count_only || (limit.is_some() && !is_sorted && !has_bounds);
         if ends_early && let Some(count) = view.count(&request.range, main) {
             counted = Some(count);
-            walk.passed_max = one_more;
-            walk.left = walk.left.filter(|_| !request.count_only);
+            walk.visited_max = one_more;
+            walk.remaining = walk.remaining.filter(|_| !request.count_only);
         }
         let keys = if is_in_order || request.count_only {
-            Keys::InOrder(walk)
+            ScanPhase::InOrder(walk)
         } else {
-            Keys::Sorting(walk, Vec::new())
+            ScanPhase::Sorting(walk, Vec::new())
         };
         Ok(RangeScan {
             request: request.clone(),
             main,
             revision: view.current,
             limit: limit.unwrap_or(usize::MAX),
-            keys,
-            given: 0,
+            phase: keys,
+            returned: 0,
             more: false,
             counted,
-            batch: BATCH_FIRST,
+            batch: BATCH_INITIAL,
         })
     }
 
@@ -231,11 +235,11 @@ impl RangeScan {
 
     /// Number of keys in the range, regardless of limit and filters.
     pub fn count(&self) -> i64 {
-        let passed = match &self.keys {
-            Keys::InOrder(walk) | Keys::Sorting(walk, _) => walk.passed,
-            Keys::Merging(_, passed) | Keys::Sorted { passed, .. } => *passed,
+        let visited = match &self.phase {
+            ScanPhase::InOrder(walk) | ScanPhase::Sorting(walk, _) => walk.visited,
+            ScanPhase::Merging(_, visited) | ScanPhase::Sorted { visited, .. } => *visited,
         };
-        self.counted.unwrap_or(passed) as i64
+        self.counted.unwrap_or(visited) as i64
     }
 
     /// Advances the sorting by about `records_max` keys. Returns `true` when it is complete.
@@ -245,7 +249,7 @@ impl RangeScan {
         values: &V,
         records_max: usize,
     ) -> Result<bool, Error<V::Error>> {
-        store.check_kept(self.main)?;
+        store.check_not_purged(self.main)?;
         let fetch = |revisions: &[Revision], out: &mut Vec<Bytes>| values.read_all(revisions, out);
         self.prepare_view(&store.view(fetch), &mut Budget(records_max))?;
         Ok(self.is_prepared())
@@ -258,9 +262,9 @@ impl RangeScan {
         store: &Store,
         values: &V,
         records_max: usize,
-        tell: &mut dyn FnMut(usize),
+        report_len: &mut dyn FnMut(usize),
     ) -> Result<bool, Error<V::Error>> {
-        store.check_kept(self.main)?;
+        store.check_not_purged(self.main)?;
         let fetch = |revisions: &[Revision], out: &mut Vec<Bytes>| values.read_all(revisions, out);
         let view = store.view(fetch);
         let mut budget = Budget(records_max);
@@ -270,11 +274,11 @@ impl RangeScan {
                 if request.keys_only {
                     let mut records = Vec::new();
                     view.encode(request, found, &mut records)?;
-                    records.iter().for_each(|record| tell(record.len()));
+                    records.iter().for_each(|record| report_len(record.len()));
                     return Ok(());
                 }
                 for item in found {
-                    tell(values.record_bytes(item.at.modified).map_err(Error::Values)?);
+                    report_len(values.record_bytes(item.at.modified).map_err(Error::Values)?);
                 }
                 Ok(())
             })?;
@@ -291,7 +295,7 @@ impl RangeScan {
         records_max: usize,
         out: &mut Vec<Bytes>,
     ) -> Result<bool, Error<V::Error>> {
-        store.check_kept(self.main)?;
+        store.check_not_purged(self.main)?;
         let fetch = |revisions: &[Revision], out: &mut Vec<Bytes>| values.read_all(revisions, out);
         self.read_view(&store.view(fetch), records_max, out)
     }
@@ -311,42 +315,45 @@ impl RangeScan {
             let keys_max = budget.keys(self.batch);
             let before = out.len();
             self.next(view.index, keys_max, |request, found| view.encode(request, found, out))?;
-            let long: usize = out[before..].iter().map(|record| record.len() / LONG_BYTES).sum();
-            self.learn(keys_max, long);
+            let long: usize =
+                out[before..].iter().map(|record| record.len() / BYTES_PER_RECORD_COST).sum();
+            self.adapt_batch_size(keys_max, long);
             budget.spend(keys_max.saturating_add(long));
         }
         Ok(self.is_done())
     }
 
     /// Adapts the batch size: smaller while values are large.
-    fn learn(&mut self, keys: usize, long: usize) {
+    fn adapt_batch_size(&mut self, keys: usize, long: usize) {
         let is_long = long > keys;
         self.batch = if is_long { self.batch.div_ceil(2) } else { BATCH_MAX.min(self.batch * 2) };
     }
 
     /// Frees about `runs_max` sorted runs. Returns `true` when the rest is cheap to drop. Dropping
     /// millions of keys at once would take as long as a hundred puts.
-    pub fn let_go(&mut self, runs_max: usize) -> bool {
-        match &mut self.keys {
-            Keys::InOrder(_) => true,
-            Keys::Sorting(_, runs) => shorten(runs, runs_max),
-            Keys::Merging(merge, _) => merge.let_go(runs_max),
+    pub fn free_incrementally(&mut self, runs_max: usize) -> bool {
+        match &mut self.phase {
+            ScanPhase::InOrder(_) => true,
+            ScanPhase::Sorting(_, runs) => drop_runs(runs, runs_max),
+            ScanPhase::Merging(merge, _) => merge.free_incrementally(runs_max),
             // If another copy of the scan shares the runs, that copy frees them.
-            Keys::Sorted { runs, .. } => {
-                Arc::get_mut(runs).is_none_or(|runs| shorten(runs, runs_max))
+            ScanPhase::Sorted { runs, .. } => {
+                Arc::get_mut(runs).is_none_or(|runs| drop_runs(runs, runs_max))
             }
         }
     }
 
     fn is_prepared(&self) -> bool {
-        matches!(self.keys, Keys::InOrder(_) | Keys::Sorted { .. })
+        matches!(self.phase, ScanPhase::InOrder(_) | ScanPhase::Sorted { .. })
     }
 
     fn is_done(&self) -> bool {
-        match &self.keys {
-            Keys::InOrder(walk) => walk.left.is_none(),
-            Keys::Sorted { runs, run, .. } => *run >= runs.len() || self.given >= self.limit,
-            Keys::Sorting(..) | Keys::Merging(..) => false,
+        match &self.phase {
+            ScanPhase::InOrder(walk) => walk.remaining.is_none(),
+            ScanPhase::Sorted { runs, run, .. } => {
+                *run >= runs.len() || self.returned >= self.limit
+            }
+            ScanPhase::Sorting(..) | ScanPhase::Merging(..) => false,
         }
     }
 
@@ -355,17 +362,17 @@ impl RangeScan {
         &mut self,
         index: &KeyIndex,
         keys_max: usize,
-        take: impl FnOnce(&RangeRequest, &[Found]) -> T,
+        take: impl FnOnce(&RangeRequest, &[MatchedKey]) -> T,
     ) -> T {
-        let room = self.limit - self.given;
+        let room = self.limit - self.returned;
         let walked;
-        let found = match &mut self.keys {
-            Keys::InOrder(walk) => {
+        let found = match &mut self.phase {
+            ScanPhase::InOrder(walk) => {
                 walked = walk.next(index, &self.request, self.main, keys_max);
                 self.more |= walked.len() > room;
                 &walked[..room.min(walked.len())]
             }
-            Keys::Sorted { runs, run, at, .. } => {
+            ScanPhase::Sorted { runs, run, at, .. } => {
                 // Free each run once it is consumed: freeing all at once would stall.
                 if *at == 0
                     && let Some(read) = run.checked_sub(1)
@@ -385,10 +392,15 @@ impl RangeScan {
                 }
                 found
             }
-            Keys::Sorting(..) | Keys::Merging(..) => unreachable!("they are prepared"),
+            ScanPhase::Sorting(..) | ScanPhase::Merging(..) => unreachable!("they are prepared"),
         };
-        self.given += found.len();
-        assert!(self.given <= self.limit, "{} keys for a limit of {}", self.given, self.limit);
+        self.returned += found.len();
+        assert!(
+            self.returned <= self.limit,
+            "{} keys for a limit of {}",
+            self.returned,
+            self.limit
+        );
         take(&self.request, found)
     }
 
@@ -400,10 +412,10 @@ impl RangeScan {
     where
         F: Fn(&[Revision], &mut Vec<Bytes>) -> Result<(), E>,
     {
-        let order = Order::of(&self.request);
+        let order = SortSpec::from_request(&self.request);
         while !self.is_prepared() && !budget.is_spent() {
-            match &mut self.keys {
-                Keys::Sorting(walk, runs) => {
+            match &mut self.phase {
+                ScanPhase::Sorting(walk, runs) => {
                     // If values are read, they take most of the time, so `batch` limits the number
                     // of keys.
                     let is_read = order.target == SortTarget::Value;
@@ -411,10 +423,10 @@ impl RangeScan {
                     let mut run = walk.next(view.index, &self.request, self.main, keys_max);
                     // The walk's last run may be short. The rest of the budget then goes to the
                     // next phase.
-                    budget.spend(if walk.left.is_some() { keys_max } else { run.len() });
+                    budget.spend(if walk.remaining.is_some() { keys_max } else { run.len() });
                     let mut long = 0;
                     if is_read {
-                        long = read_values(view, &mut run)? / LONG_BYTES;
+                        long = read_values(view, &mut run)? / BYTES_PER_RECORD_COST;
                         budget.spend(long);
                     }
                     order.sort(&mut run);
@@ -422,51 +434,57 @@ impl RangeScan {
                     run.truncate(self.limit);
                     run.shrink_to_fit();
                     runs.push(run);
-                    if walk.left.is_none() {
-                        let (passed, found) = (walk.passed, walk.found);
+                    if walk.remaining.is_none() {
+                        let (visited, found) = (walk.visited, walk.found);
                         self.more = found > self.limit;
-                        self.keys = join(order, std::mem::take(runs), passed, self.limit);
+                        self.phase =
+                            phase_after_sorting(order, std::mem::take(runs), visited, self.limit);
                     }
-                    self.learn(keys_max, long);
+                    self.adapt_batch_size(keys_max, long);
                 }
-                Keys::Merging(merge, passed) => {
+                ScanPhase::Merging(merge, visited) => {
                     let keys_max = budget.keys(BATCH_MAX);
                     if let Some(runs) = merge.step(order, keys_max) {
-                        self.keys = sorted(runs, *passed);
+                        self.phase = sorted_phase(runs, *visited);
                     }
                     budget.spend(keys_max);
                 }
-                Keys::InOrder(_) | Keys::Sorted { .. } => {}
+                ScanPhase::InOrder(_) | ScanPhase::Sorted { .. } => {}
             }
         }
         Ok(())
     }
 }
 
-fn sorted(mut runs: Vec<Vec<Found>>, passed: usize) -> Keys {
+fn sorted_phase(mut runs: Vec<Vec<MatchedKey>>, visited: usize) -> ScanPhase {
     runs.retain(|run| !run.is_empty());
-    Keys::Sorted { runs: Arc::new(runs), run: 0, at: 0, passed }
+    ScanPhase::Sorted { runs: Arc::new(runs), run: 0, at: 0, visited }
 }
 
 /// The phase after sorting: a merge, unless the order of the runs is already known.
-fn join(order: Order, mut runs: Vec<Vec<Found>>, passed: usize, limit: usize) -> Keys {
+fn phase_after_sorting(
+    order: SortSpec,
+    mut runs: Vec<Vec<MatchedKey>>,
+    visited: usize,
+    limit: usize,
+) -> ScanPhase {
     if order.target == SortTarget::Key {
         runs.reverse();
     } else if runs.len() > 1 {
-        return Keys::Merging(Merge::new(order, runs, limit), passed);
+        return ScanPhase::Merging(Merge::new(order, runs, limit), visited);
     }
-    sorted(runs, passed)
+    sorted_phase(runs, visited)
 }
 
 /// Loads each key's value for sorting. Returns the total length of the records.
-fn read_values<F, E>(view: &View<'_, F>, run: &mut [Found]) -> Result<usize, Error<E>>
+fn read_values<F, E>(view: &View<'_, F>, run: &mut [MatchedKey]) -> Result<usize, Error<E>>
 where
     F: Fn(&[Revision], &mut Vec<Bytes>) -> Result<(), E>,
 {
     let mut records = Vec::new();
     view.fetch(run, &mut records)?;
     for (item, record) in run.iter_mut().zip(&records) {
-        item.text = KeyValue::decode(record).map_err(Error::Damaged)?.value;
+        item.bytes = KeyValue::decode(record).map_err(Error::Damaged)?.value;
     }
     Ok(records.iter().map(Bytes::len).sum())
 }

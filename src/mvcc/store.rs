@@ -6,9 +6,9 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use crate::births::Births;
+use crate::count_deltas::KeyCountDeltas;
 use crate::hash::{HashScan, KvHash, keeps_any};
-use crate::history::{KeyAt, Tombstones};
+use crate::history::{KeyMeta, TombstonePolicy};
 use crate::range::View;
 use crate::{
     Error, KeyIndex, KeyRange, KeyValue, RangeRequest, RangeResult, RangeScan, Revision, Values,
@@ -22,12 +22,12 @@ pub const COMPACTION_HASHES_MAX: usize = 10;
 #[derive(Clone, Debug)]
 pub struct Store {
     index: KeyIndex,
-    births: Births,
+    count_deltas: KeyCountDeltas,
     current: i64,
     /// Compacted revision. -1 until the first compaction.
     compacted: i64,
     /// See [`Store::purged`].
-    forgotten: i64,
+    purged: i64,
     /// Accepted compactions that are still removing revisions in the background, oldest first.
     compactions: VecDeque<Compaction>,
     hashes: VecDeque<KvHash>,
@@ -81,10 +81,10 @@ impl Store {
     pub fn new() -> Store {
         Store {
             index: KeyIndex::new(),
-            births: Births::after(1),
+            count_deltas: KeyCountDeltas::starting_after(1),
             current: 1,
             compacted: -1,
-            forgotten: -1,
+            purged: -1,
             compactions: VecDeque::new(),
             hashes: VecDeque::new(),
         }
@@ -95,14 +95,15 @@ impl Store {
     /// resumes.
     pub fn restore(index: KeyIndex, last: i64, finished: i64, scheduled: i64) -> Store {
         let current = last.max(finished).max(scheduled).max(1);
-        let births = Births::after(current);
-        let mut store = Store { index, births, current, compacted: finished, ..Store::new() };
+        let births = KeyCountDeltas::starting_after(current);
+        let mut store =
+            Store { index, count_deltas: births, current, compacted: finished, ..Store::new() };
         // Rerun even a finished compaction: the log may still hold compacted revisions that garbage
         // collection had not removed yet.
         let again = scheduled.max(finished);
         if again >= 0 {
             store.compacted = again;
-            store.forgotten = again;
+            store.purged = again;
             store.compactions.push_back(Compaction { main: again, hash: None, next_key: None });
         }
         store
@@ -121,12 +122,12 @@ impl Store {
     /// The revision below which records are gone or being removed. It is lower than
     /// [`Store::compacted`] until the last compaction starts removing, so that scans in progress
     /// can finish.
-    pub fn forgotten(&self) -> i64 {
-        self.forgotten
+    pub fn purged(&self) -> i64 {
+        self.purged
     }
 
-    pub(crate) fn check_kept<E>(&self, main: i64) -> Result<(), Error<E>> {
-        if main < self.forgotten { Err(Error::Compacted) } else { Ok(()) }
+    pub(crate) fn check_not_purged<E>(&self, main: i64) -> Result<(), Error<E>> {
+        if main < self.purged { Err(Error::Compacted) } else { Ok(()) }
     }
 
     /// The key index.
@@ -180,7 +181,7 @@ impl Store {
         }
         let before = self.compactions.back().map(|compaction| compaction.main);
         assert!(before < Some(main), "compaction {main} is queued after {before:?}");
-        let hash = HashScan::new(main, self.compacted, Tombstones::Kept);
+        let hash = HashScan::new(main, self.compacted, TombstonePolicy::Kept);
         self.compactions.push_back(Compaction { main, hash: Some(hash), next_key: None });
         self.compacted = main;
         Ok(())
@@ -227,7 +228,7 @@ impl Store {
             "compaction {main} runs, and {} is readable",
             self.compacted
         );
-        self.forgotten = self.forgotten.max(main);
+        self.purged = self.purged.max(main);
         let from = compaction.next_key.take();
         let next = self.index.compact(main, from.as_deref(), records_max, dead);
         if next.is_some() {
@@ -256,10 +257,10 @@ impl Store {
     /// Whether identical data can have two different hashes at `main` with the same compacted
     /// revision. As in etcd, this happens if `main` deleted the last key: a compaction there keeps
     /// the tombstone while a scan keeps nothing, so they omit different compacted records.
-    pub fn has_two_hashes(&self, main: i64, compacted: i64) -> bool {
+    pub fn is_hash_ambiguous(&self, main: i64, compacted: i64) -> bool {
         (1..main).contains(&compacted)
-            && !keeps_any(&self.index, main, Tombstones::Left)
-            && keeps_any(&self.index, main, Tombstones::Kept)
+            && !keeps_any(&self.index, main, TombstonePolicy::Left)
+            && keeps_any(&self.index, main, TombstonePolicy::Kept)
     }
 
     /// Prepares HashKV at `revision` (0: the current one). Returns either a cached hash or a scan
@@ -277,12 +278,12 @@ impl Store {
             return Err(Error::Future);
         }
         let main = if revision == 0 { self.current } else { revision };
-        Ok(Err(HashScan::new(main, self.compacted, Tombstones::Left)))
+        Ok(Err(HashScan::new(main, self.compacted, TombstonePolicy::Left)))
     }
 
     pub(crate) fn view<F>(&self, fetch: F) -> View<'_, F> {
-        let Store { index, births, current, compacted, .. } = self;
-        View { index, births, current: *current, compacted: *compacted, fetch }
+        let Store { index, count_deltas: births, current, compacted, .. } = self;
+        View { index, count_deltas: births, current: *current, compacted: *compacted, fetch }
     }
 }
 
@@ -310,11 +311,11 @@ impl WriteTxn<'_> {
     }
 
     /// Puts a key and returns its new metadata.
-    pub fn put(&mut self, key: Bytes, value: Bytes, lease: i64) -> KeyAt {
+    pub fn put(&mut self, key: Bytes, value: Bytes, lease: i64) -> KeyMeta {
         let revision = self.next_revision();
         let at = self.store.index.put(&key, revision);
         if at.version == 1 {
-            self.store.births.note(revision.main, &key, true);
+            self.store.count_deltas.record(revision.main, &key, true);
         }
         let record = KeyValue {
             key: key.clone(),
@@ -377,7 +378,7 @@ impl WriteTxn<'_> {
         };
         let view = View {
             index: &self.store.index,
-            births: &self.store.births,
+            count_deltas: &self.store.count_deltas,
             current: self.revision(),
             compacted: self.store.compacted,
             fetch,
@@ -418,7 +419,7 @@ impl WriteTxn<'_> {
     fn delete_live(&mut self, key: Bytes) {
         let revision = self.next_revision();
         self.store.index.delete(&key, revision);
-        self.store.births.note(revision.main, &key, false);
+        self.store.count_deltas.record(revision.main, &key, false);
         let record = KeyValue { key: key.clone(), ..KeyValue::default() }.encode();
         self.changes.push(Change {
             revision,
@@ -431,5 +432,5 @@ impl WriteTxn<'_> {
     }
 }
 
-norn_words::fields! { Store { index, births, current, compacted, forgotten, compactions, hashes } }
+norn_words::fields! { Store { index, count_deltas, current, compacted, purged, compactions, hashes } }
 norn_words::fields! { Compaction { main, hash, next_key } }

@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use crate::history::KeyAt;
+use crate::history::KeyMeta;
 use crate::{
     Change, Error, KeyRange, KeyValue, RangeRequest, RangeResult, Store, Values, WriteTxn,
 };
@@ -254,7 +254,7 @@ impl DeleteRequest {
     ) -> Result<DeleteResult, Error<V::Error>> {
         let mut prev_kvs = Vec::new();
         if self.prev_kv {
-            prev_kvs = txn.range(values, &RangeRequest::all_of(self.range.clone()))?.kvs;
+            prev_kvs = txn.range(values, &RangeRequest::for_range(self.range.clone()))?.kvs;
         }
         let deleted = txn.delete_range(&self.range) as i64;
         Ok(DeleteResult { revision: txn.revision(), deleted, prev_kvs })
@@ -299,8 +299,8 @@ impl TxnRequest {
         values: &V,
     ) -> Result<(bool, Vec<&RangeRequest>), ApplyError<V::Error>> {
         assert!(self.is_read_only(), "a transaction with writes goes through the log");
-        let succeeded = holds(store, values, &self.compare)?;
-        let path = Path { succeeded, nested: Vec::new() };
+        let succeeded = all_compares_hold(store, values, &self.compare)?;
+        let path = BranchPath { succeeded, nested: Vec::new() };
         self.check_state(&path, store, &|_| true)?;
         let ranges = self.ops(&path).iter().filter_map(|op| match op {
             Op::Range(range) => Some(range),
@@ -318,7 +318,7 @@ impl TxnRequest {
         lease_exists: &dyn Fn(i64) -> bool,
         with_ranges: bool,
     ) -> Result<(TxnResult, Vec<Change>), ApplyError<V::Error>> {
-        let path = Path::choose(self, store, values)?;
+        let path = BranchPath::choose(self, store, values)?;
         self.check_state(&path, store, lease_exists)?;
         let mut txn = store.write();
         let responses = self.run(&path, &mut txn, values, with_ranges)?;
@@ -327,13 +327,13 @@ impl TxnRequest {
         Ok((result, txn.finish()))
     }
 
-    fn ops(&self, path: &Path) -> &[Op] {
+    fn ops(&self, path: &BranchPath) -> &[Op] {
         if path.succeeded { &self.success } else { &self.failure }
     }
 
     fn check_state<E>(
         &self,
-        path: &Path,
+        path: &BranchPath,
         store: &Store,
         lease_exists: &dyn Fn(i64) -> bool,
     ) -> Result<(), ApplyError<E>> {
@@ -359,7 +359,7 @@ impl TxnRequest {
 
     fn run<V: Values>(
         &self,
-        path: &Path,
+        path: &BranchPath,
         txn: &mut WriteTxn<'_>,
         values: &V,
         with_ranges: bool,
@@ -391,42 +391,42 @@ impl TxnRequest {
 
 /// Branch that each transaction of the tree takes. Nested ones are in the order of the chosen
 /// branch.
-struct Path {
+struct BranchPath {
     succeeded: bool,
-    nested: Vec<Path>,
+    nested: Vec<BranchPath>,
 }
 
-impl Path {
+impl BranchPath {
     fn choose<V: Values>(
         txn: &TxnRequest,
         store: &Store,
         values: &V,
-    ) -> Result<Path, ApplyError<V::Error>> {
-        let succeeded = holds(store, values, &txn.compare)?;
+    ) -> Result<BranchPath, ApplyError<V::Error>> {
+        let succeeded = all_compares_hold(store, values, &txn.compare)?;
         let mut nested = Vec::new();
         for op in if succeeded { &txn.success } else { &txn.failure } {
             if let Op::Txn(inner) = op {
-                nested.push(Path::choose(inner, store, values)?);
+                nested.push(BranchPath::choose(inner, store, values)?);
             }
         }
-        Ok(Path { succeeded, nested })
+        Ok(BranchPath { succeeded, nested })
     }
 }
 
-fn holds<V: Values>(
+fn all_compares_hold<V: Values>(
     store: &Store,
     values: &V,
     compares: &[Compare],
 ) -> Result<bool, ApplyError<V::Error>> {
     for compare in compares {
-        if !holds_one(store, values, compare)? {
+        if !compare_holds(store, values, compare)? {
             return Ok(false);
         }
     }
     Ok(true)
 }
 
-fn holds_one<V: Values>(
+fn compare_holds<V: Values>(
     store: &Store,
     values: &V,
     compare: &Compare,
@@ -459,8 +459,8 @@ fn holds_one<V: Values>(
 }
 
 /// Compares one key. `stored` holds value and lease; a key that does not exist counts as all zeros.
-fn compare_with(compare: &Compare, at: Option<KeyAt>, stored: &KeyValue) -> bool {
-    let number = |of: fn(KeyAt) -> i64| at.map_or(0, of);
+fn compare_with(compare: &Compare, at: Option<KeyMeta>, stored: &KeyValue) -> bool {
+    let number = |of: fn(KeyMeta) -> i64| at.map_or(0, of);
     let order = match &compare.target {
         CompareTarget::Version(want) => number(|at| at.version).cmp(want),
         CompareTarget::Create(want) => number(|at| at.created).cmp(want),
@@ -513,12 +513,12 @@ fn check_ops(txn: &TxnRequest, ops_max: usize) -> Result<(), CheckError> {
 
 /// Keys put and ranges deleted by a list of operations, nested ones included.
 #[derive(Default)]
-struct Touched {
+struct WriteSet {
     puts: BTreeSet<Bytes>,
     deletes: Vec<KeyRange>,
 }
 
-impl Touched {
+impl WriteSet {
     fn deletes(&self, key: &[u8]) -> bool {
         self.deletes.iter().any(|range| match range {
             // etcd's interval for "this key and all after it" is inverted and intersects nothing.
@@ -528,8 +528,8 @@ impl Touched {
     }
 }
 
-fn check_overlap(ops: &[Op]) -> Result<Touched, CheckError> {
-    let mut all = Touched::default();
+fn check_overlap(ops: &[Op]) -> Result<WriteSet, CheckError> {
+    let mut all = WriteSet::default();
     for op in ops {
         if let Op::Delete(delete) = op {
             all.deletes.push(delete.range.clone());
@@ -613,7 +613,7 @@ mod tests {
     }
 
     #[test]
-    fn overlaps() {
+    fn overlapping_writes_are_rejected() {
         let cases: [(&str, Vec<Op>, bool); 11] = [
             ("two puts", vec![put("a"), put("b")], true),
             ("same put twice", vec![put("a"), put("a")], false),

@@ -25,7 +25,7 @@ impl Event {
     /// The event for a change that was just applied.
     pub fn from_change(change: &Change) -> Event {
         let kv = if change.tombstone {
-            deleted(&change.key, change.revision)
+            encode_deleted_kv(&change.key, change.revision)
         } else {
             change.record.clone()
         };
@@ -45,13 +45,13 @@ impl Event {
         record: &Bytes,
     ) -> Result<Event, CodecError> {
         let stored = KeyValue::decode(record)?;
-        let kv = if tombstone { deleted(&stored.key, revision) } else { record.clone() };
+        let kv = if tombstone { encode_deleted_kv(&stored.key, revision) } else { record.clone() };
         let is_create = !tombstone && stored.create_revision == stored.mod_revision;
         Ok(Event { revision, tombstone, is_create, key: stored.key, kv })
     }
 }
 
-fn deleted(key: &Bytes, revision: Revision) -> Bytes {
+fn encode_deleted_kv(key: &Bytes, revision: Revision) -> Bytes {
     KeyValue { key: key.clone(), mod_revision: revision.main, ..KeyValue::default() }.encode()
 }
 

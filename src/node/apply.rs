@@ -8,9 +8,9 @@ use norn_storage::revlog::Table;
 use crate::auth::{Access, Caller};
 use crate::backend::BackendError;
 use crate::calls::Proposals;
-use crate::calls::quota::charge;
+use crate::calls::quota::check_quota;
 use crate::cost::{put_cost, txn_cost};
-use crate::counters::Work;
+use crate::counters::OpCounts;
 use crate::state::State;
 use crate::turn::Turn;
 use crate::watch::watchers::Watchers;
@@ -39,15 +39,15 @@ pub(crate) fn put<R: Reader>(
 ) -> Result<Bytes, Error> {
     let request = convert::put_request(r);
     state.check_put(caller, &request)?;
-    let fits = charge(turn, state, proposals, put_cost(r));
+    let fits = check_quota(turn, state, proposals, put_cost(r));
     let lessor = &state.lessor;
     request.check_state::<BackendError>(&state.store, &|id| lessor.contains(id))?;
     let mut txn = state.store.write();
     let result = request.apply(&mut txn, &state.backend)?;
     let changes = txn.finish();
     assert_eq!(changes.len(), 1, "changes by one put");
-    turn.counters.add(&Work::put(&request));
-    changed(state, watchers, &changes)?;
+    turn.counters.add(&OpCounts::put(&request));
+    record_changes(state, watchers, &changes)?;
     fits?;
     Ok(convert::put_reply(&state.header_at(result.revision), &result))
 }
@@ -60,7 +60,7 @@ pub(crate) fn delete<R: Reader>(
     request: &DeleteRequest,
 ) -> Result<Bytes, Error> {
     state.check_delete(caller, request)?;
-    turn.counters.add(&Work::delete(request));
+    turn.counters.add(&OpCounts::delete(request));
     let mut txn = state.store.write();
     let result = request.apply(&mut txn, &state.backend)?;
     let changes = txn.finish();
@@ -69,7 +69,7 @@ pub(crate) fn delete<R: Reader>(
         result.deleted,
         "number of changes vs. the deleted count in the response"
     );
-    changed(state, watchers, &changes)?;
+    record_changes(state, watchers, &changes)?;
     Ok(convert::delete_reply(&state.header_at(result.revision), &result))
 }
 
@@ -84,11 +84,11 @@ pub(crate) fn txn<R: Reader>(
 ) -> Result<Bytes, Error> {
     let request = convert::txn_request(r)?;
     state.check_txn(caller, &request)?;
-    let fits = charge(turn, state, proposals, txn_cost(r));
+    let fits = check_quota(turn, state, proposals, txn_cost(r));
     let State { store, backend, lessor, .. } = state;
     let (result, changes) = request.apply(store, backend, &|id| lessor.contains(id), is_local)?;
-    turn.counters.add(&Work::txn(&request, &result));
-    changed(state, watchers, &changes)?;
+    turn.counters.add(&OpCounts::txn(&request, &result));
+    record_changes(state, watchers, &changes)?;
     fits?;
     Ok(convert::txn_reply(&state.header_at(result.revision), &result))
 }
@@ -103,7 +103,7 @@ pub(crate) fn compaction<R: Reader>(state: &mut State<R>, revision: i64) -> Resu
 }
 
 /// Updates the revision log, the leases and the watchers after a transaction.
-pub(crate) fn changed<R: Reader>(
+pub(crate) fn record_changes<R: Reader>(
     state: &mut State<R>,
     watchers: &mut Watchers,
     changes: &[Change],

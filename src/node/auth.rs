@@ -5,16 +5,16 @@
 //! user and the auth revision at that time. Permissions are checked when the entry is applied.
 
 mod apply;
-mod granted;
+mod permissions;
 mod request;
 mod store;
 mod tokens;
 
 use std::sync::Arc;
 
-pub(crate) use apply::line;
+pub(crate) use apply::log_line;
 pub use request::{AuthCall, AuthRequest};
-pub(crate) use store::{Auth, FIRST_REVISION};
+pub(crate) use store::{AuthStore, FIRST_REVISION};
 pub(crate) use tokens::log_index;
 
 /// Name of the superuser and of its role.
@@ -28,6 +28,7 @@ pub enum Credentials {
     /// A simple token, as returned by `Authenticate`.
     Token(Arc<str>),
     /// The user and auth revision of a JWT whose signature was verified.
+    #[doc(alias = "Jwt")]
     Signed { user: Arc<str>, revision: u64 },
     /// Common name of the client's certificate, which was verified.
     Name(Arc<str>),

@@ -10,7 +10,7 @@ use norn_storage::revlog::{
     AppendId, Batch, RevLogError, RevisionLog, RevisionRecord, Table, TableRecord,
 };
 
-use norn_words::{Damage, Image, Word};
+use norn_words::{Codec, DecodeError, Image};
 
 use crate::Reader;
 
@@ -162,15 +162,15 @@ impl<R: Reader> Values for Backend<R> {
 impl<R: Reader> Backend<R> {
     pub(crate) fn image(&self, image: &mut Image) {
         let Backend { log, reader: _, revisions, tables, bytes } = self;
-        log.image(image);
-        image.now(revisions);
-        image.now(tables);
-        image.now(bytes);
+        log.save_state(image);
+        image.push(revisions);
+        image.push(tables);
+        image.push(bytes);
     }
 
-    pub(crate) fn resume(reader: R, from: &mut Bytes) -> Result<Backend<R>, Damage> {
+    pub(crate) fn resume(reader: R, from: &mut Bytes) -> Result<Backend<R>, DecodeError> {
         let log = RevisionLog::resume(reader.clone(), from)?;
-        let (revisions, tables, bytes) = Word::take(from)?;
+        let (revisions, tables, bytes) = Codec::take(from)?;
         Ok(Backend { log, reader, revisions, tables, bytes })
     }
 }

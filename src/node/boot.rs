@@ -5,9 +5,9 @@
 //!   reads only  ->  decides, or refuses -> write
 //! ```
 
-mod entries;
+mod dir_entries;
+mod force_new_cluster;
 mod identity;
-mod lone_member;
 mod plan;
 mod refusal;
 mod store;
@@ -17,35 +17,35 @@ mod takeover;
 use norn_raft::{Config as RaftConfig, Index, NodeId, Snapshot, Term, codec};
 use norn_storage::identity::Identity as StoreIdentity;
 use norn_storage::snap_file::{self, SnapName};
-use norn_storage::wal::{Wal, WalOptions, WalPosition, WalSnapshot, WalState};
+use norn_storage::wal::{Wal, WalHardState, WalOptions, WalPosition, WalSnapshot};
 use norn_storage::{Disk, DiskError, REMEDY};
 
-use self::identity::{Identity, OpenWal, begin, restart};
-use self::plan::{Fit, Plan, Source, State as Found, States};
-use self::store::{Files, Store};
+use self::identity::{Identity, OpenWal, create_identity, restart};
+use self::plan::{BootPlan, CandidateState as Found, CandidateStates, StateSource, WalFit};
+use self::store::{BootFiles, Store};
 use self::survey::{LogOnDisk, Survey};
 use crate::backend::Backend;
+use crate::background::BackgroundTasks;
+use crate::background::index_images::IndexImages;
 use crate::boot_error::BootError;
 use crate::calls::Calls;
 use crate::config::Config;
-use crate::contact::Contact;
 use crate::input::NodeEvent;
 use crate::leases::calls::Leases;
+use crate::liveness::PeerLiveness;
 use crate::log::Log;
-use crate::log::writes::DiskWork;
+use crate::log::writes::WriteQueues;
 use crate::members::Members;
-use crate::members::recorded::{Note, Recorded};
+use crate::members::recorded::{Note, RecordedMembership};
 use crate::membership::Membership;
-use crate::outbox::Mail;
-use crate::reads::Reads;
+use crate::outbox::Outbox;
+use crate::reads::ReadQueue;
 use crate::reads::long::LongRanges;
 use crate::snapshot::Snapshots;
-use crate::snapshot::import::{Summary, run};
-use crate::stall::Stall;
+use crate::snapshot::import::{DatabaseSummary, execute_ops};
+use crate::stall::StallDetector;
 use crate::state::State;
 use crate::turn::Turn;
-use crate::upkeep::Upkeep;
-use crate::upkeep::images::Images;
 use crate::{Node, Reader, Time};
 
 impl Config {
@@ -53,7 +53,7 @@ impl Config {
         WalOptions { segment_bytes: self.wal_segment_bytes, spare_pieces: self.wal_spare_pieces }
     }
 
-    fn raft(&self, id: u64, applied: Index) -> RaftConfig {
+    fn raft_config(&self, id: u64, applied: Index) -> RaftConfig {
         let mut raft = RaftConfig::new(NodeId(id), self.seed ^ id);
         raft.election_ticks = self.election_ticks;
         raft.heartbeat_ticks = 1;
@@ -83,7 +83,7 @@ pub enum RepairSource {
 /// A data directory that was read and found fit to start from. Nothing has been written to it.
 pub struct Inspection<R> {
     reader: R,
-    plan: Plan,
+    plan: BootPlan,
     survey: Survey<R>,
     members: Members,
     missing_state: Option<String>,
@@ -100,14 +100,16 @@ impl<R: Reader> Inspection<R> {
             .map_err(|refusal| refusal::explain(refusal, config))?;
         let members = match (&survey.store, &survey.log) {
             (Some((_, restored)), _)
-                if matches!(plan, Plan::Resume { source: Source::Store, .. }) =>
+                if matches!(plan, BootPlan::Resume { source: StateSource::Store, .. }) =>
             {
                 restored.members.clone()
             }
-            (_, Some(log)) => takeover::recorded(&reader, config, log, u64::MAX)?.known_members(),
+            (_, Some(log)) => {
+                takeover::read_recorded_membership(&reader, config, log, u64::MAX)?.known_members()
+            }
             (_, None) => Members::default(),
         };
-        let log = survey.log.as_ref().filter(|_| plan == Plan::Fetch);
+        let log = survey.log.as_ref().filter(|_| plan == BootPlan::Fetch);
         let missing_state = log
             .map(|log| refusal::missing_state(&survey.findings.states, log.start().index, config));
         Ok(Inspection { reader, plan, survey, members, missing_state })
@@ -118,7 +120,7 @@ impl<R: Reader> Inspection<R> {
     pub fn can_rebuild_from_wal(reader: &R, config: &Config) -> bool {
         let log = LogOnDisk::read(reader, config, u64::MAX);
         let state = log.map_err(BootError::from).and_then(|log| log.empty_state(reader, config));
-        matches!(state, Ok(Found::Intact { fit: Fit::Continues(_), .. }))
+        matches!(state, Ok(Found::Intact { fit: WalFit::Continues(_), .. }))
     }
 
     /// Ids of the member and of its cluster. `None`: this is its first start.
@@ -142,12 +144,12 @@ impl<R: Reader> Inspection<R> {
     pub fn repair_source(&self) -> Option<RepairSource> {
         let base = self.survey.log.as_ref()?.start();
         match self.plan {
-            Plan::Resume { source: Source::Fetched, .. } | Plan::SkipToFetched => {
+            BootPlan::Resume { source: StateSource::Fetched, .. } | BootPlan::SkipToFetched => {
                 Some(RepairSource::Peer)
             }
-            Plan::Resume { source: Source::Empty, .. } => Some(RepairSource::Wal),
-            Plan::Resume { start, .. } => (start != base).then_some(RepairSource::Wal),
-            Plan::Bootstrap | Plan::Fetch => None,
+            BootPlan::Resume { source: StateSource::Empty, .. } => Some(RepairSource::Wal),
+            BootPlan::Resume { start, .. } => (start != base).then_some(RepairSource::Wal),
+            BootPlan::Bootstrap | BootPlan::Fetch => None,
         }
     }
 
@@ -165,14 +167,14 @@ impl<R: Reader> Inspection<R> {
             return Err(BootError(format!("{reason}; {REMEDY}")));
         }
         let Inspection { reader, plan, survey, .. } = self;
-        let mut files = Files { disk, reader: &reader, config: &config, notes: Vec::new() };
+        let mut files = BootFiles { disk, reader: &reader, config: &config, notes: Vec::new() };
         let (store, identity) = match plan {
-            Plan::Bootstrap => bootstrap(&mut files)?,
+            BootPlan::Bootstrap => bootstrap(&mut files)?,
             _ => resume(&mut files, &plan, survey)?,
         };
         let notes = files.notes;
         let owner = StoreIdentity::new(identity.id, identity.cluster_id, identity.wal.mark());
-        let mut work = DiskWork::new(identity.saved, Index(store.0.applied_index()), owner);
+        let mut work = WriteQueues::new(identity.saved, Index(store.0.applied_index()), owner);
         let mut ops = Vec::new();
         work.update_identity(
             &config.rev_dir,
@@ -188,7 +190,7 @@ impl<R: Reader> Inspection<R> {
 }
 
 fn bootstrap<D: Disk, R: Reader>(
-    files: &mut Files<D, R>,
+    files: &mut BootFiles<D, R>,
 ) -> Result<(Store<R>, Identity), BootError> {
     files.prepare(false)?;
     let db = files.config.etcd_database_file();
@@ -196,13 +198,13 @@ fn bootstrap<D: Disk, R: Reader>(
     let store = files.open_or_create()?;
     let is_there = files.disk.len(&db)?.is_some();
     let database = if is_there { Found::Damaged("it is empty".to_owned()) } else { Found::Absent };
-    files.finish(&States { database, ..States::default() }, &store.0, 0)?;
-    Ok((store, begin(files.disk, files.config)?))
+    files.finish(&CandidateStates { database, ..CandidateStates::default() }, &store.0, 0)?;
+    Ok((store, create_identity(files.disk, files.config)?))
 }
 
 fn resume<D: Disk, R: Reader>(
-    files: &mut Files<D, R>,
-    plan: &Plan,
+    files: &mut BootFiles<D, R>,
+    plan: &BootPlan,
     survey: Survey<R>,
 ) -> Result<(Store<R>, Identity), BootError> {
     let (reader, config) = (files.reader, files.config);
@@ -210,24 +212,27 @@ fn resume<D: Disk, R: Reader>(
     let mut log = log.expect("only a bootstrap has no WAL");
     let (states, base) = (&findings.states, log.start().index);
     let source = match *plan {
-        Plan::Resume { source, start } if start != log.start() => {
+        BootPlan::Resume { source, start } if start != log.start() => {
             log = LogOnDisk::read(reader, config, start.index)?;
             source
         }
-        Plan::Resume { source, .. } => source,
-        _ => Source::Fetched,
+        BootPlan::Resume { source, .. } => source,
+        _ => StateSource::Fetched,
     };
     // This can still refuse a database, so it comes before the first write.
     let (database, recorded) = match (source, &states.database) {
-        (Source::Database, Found::Intact { index, .. }) => {
-            (Some(config.etcd_database_file()), takeover::recorded(reader, config, &log, *index)?)
-        }
-        (Source::Received, _) => (
-            Some(config.received_database_file(base)),
-            takeover::recorded(reader, config, &log, base)?,
+        (StateSource::Database, Found::Intact { index, .. }) => (
+            Some(config.etcd_database_file()),
+            takeover::read_recorded_membership(reader, config, &log, *index)?,
         ),
-        (Source::Fetched, _) => (Some(config.fetched_database_file()), Recorded::default()),
-        _ => (None, Recorded::default()),
+        (StateSource::Received, _) => (
+            Some(config.received_database_file(base)),
+            takeover::read_recorded_membership(reader, config, &log, base)?,
+        ),
+        (StateSource::Fetched, _) => {
+            (Some(config.fetched_database_file()), RecordedMembership::default())
+        }
+        _ => (None, RecordedMembership::default()),
     };
     if let Some(file) = &database {
         crate::snapshot::import::check_members(reader, file, &recorded)?;
@@ -236,11 +241,13 @@ fn resume<D: Disk, R: Reader>(
     let received = files.disk.len(&config.received_database_file(base))?;
     files.prepare(received.is_some() || states.store == Found::Unfinished)?;
     let mut wal = open_wal(files, log)?;
-    if let Some(fetched) = fetched.filter(|_| *plan == Plan::SkipToFetched) {
+    if let Some(fetched) = fetched.filter(|_| *plan == BootPlan::SkipToFetched) {
         skip_to(files, &mut wal, &fetched)?;
     }
     let store = match (store, database) {
-        (Some((store, restored)), _) if source == Source::Store => (files.open(store)?, restored),
+        (Some((store, restored)), _) if source == StateSource::Store => {
+            (files.open(store)?, restored)
+        }
         (old, database) => {
             drop(old);
             files.set_aside(&states.store, source)?;
@@ -252,12 +259,12 @@ fn resume<D: Disk, R: Reader>(
     };
     let applied = store.0.applied_index();
     let text = match source {
-        Source::Empty => Some("rebuilding the revision log from the write-ahead log"),
-        Source::Fetched => Some("rebuilt the revision log from a peer's snapshot"),
-        Source::Store if applied < base => Some(
+        StateSource::Empty => Some("rebuilding the revision log from the write-ahead log"),
+        StateSource::Fetched => Some("rebuilt the revision log from a peer's snapshot"),
+        StateSource::Store if applied < base => Some(
             "the revision log is older than the last checkpoint; replaying the write-ahead log",
         ),
-        Source::Store | Source::Database | Source::Received => None,
+        StateSource::Store | StateSource::Database | StateSource::Received => None,
     };
     files.notes.extend(text.map(|text| (text, vec![("applied-index", applied.to_string())])));
     files.finish(states, &store.0, base)?;
@@ -266,7 +273,7 @@ fn resume<D: Disk, R: Reader>(
 }
 
 fn open_wal<D: Disk, R: Reader>(
-    files: &mut Files<D, R>,
+    files: &mut BootFiles<D, R>,
     log: LogOnDisk,
 ) -> Result<OpenWal, BootError> {
     let (owner, start) = (log.owner, log.start());
@@ -287,14 +294,14 @@ fn open_wal<D: Disk, R: Reader>(
 /// every entry that this member has acknowledged is either in it or can never be committed. Term
 /// and vote are kept, unless the state has a later term, in which this member has not voted.
 fn skip_to<D: Disk, R: Reader>(
-    files: &mut Files<D, R>,
+    files: &mut BootFiles<D, R>,
     open: &mut OpenWal,
-    fetched: &Summary,
+    fetched: &DatabaseSummary,
 ) -> Result<(), BootError> {
-    let Summary { index, term, ref members, ref cluster_version, .. } = *fetched;
+    let DatabaseSummary { index, term, ref members, ref cluster_version, .. } = *fetched;
     let saved = open.replay.state.unwrap_or_default();
     let vote = if term > saved.term { 0 } else { saved.vote };
-    let state = WalState { term: saved.term.max(term), vote, commit: index };
+    let state = WalHardState { term: saved.term.max(term), vote, commit: index };
     let snapshot = Snapshot {
         data: members.v2_store_json(cluster_version.as_deref()).into(),
         index: Index(index),
@@ -307,7 +314,7 @@ fn skip_to<D: Disk, R: Reader>(
     open.wal.skip_to(&WalSnapshot { index, term, conf_state }, state, &mut ops);
     (open.start, open.replay.state) = (WalPosition { index, term }, Some(state));
     open.replay.entries.clear();
-    run(files.disk, &ops)
+    execute_ops(files.disk, &ops)
 }
 
 impl<R: Reader> Node<R> {
@@ -327,7 +334,7 @@ impl<R: Reader> Node<R> {
         config: Config,
         (log, restored): Store<R>,
         reader: R,
-        (identity, work): (Identity, DiskWork),
+        (identity, work): (Identity, WriteQueues),
         notes: Vec<Note>,
         now: Time,
     ) -> Node<R> {
@@ -338,23 +345,23 @@ impl<R: Reader> Node<R> {
         let Identity { id, cluster_id, raft, wal, saved: _ } = identity;
         let mut node = Node {
             log: Log { raft, wal, work },
-            stall: Stall::default(),
-            contact: Contact::new(now, config.tick_ms),
+            stall: StallDetector::default(),
+            liveness: PeerLiveness::new(now, config.tick_ms),
             calls: Calls::default(),
             leases: Leases::new(now),
-            reads: Reads::default(),
+            reads: ReadQueue::default(),
             long_ranges: LongRanges::default(),
             watchers: config.watchers(),
             membership: Membership::new(&config, now),
-            mail: Mail::default(),
+            outbox: Outbox::default(),
             snapshots: Snapshots::new(),
-            upkeep: Upkeep::new(&config, now, &log, Images::new(scanned_bytes, image)),
+            tasks: BackgroundTasks::new(&config, now, &log, IndexImages::new(scanned_bytes, image)),
             state: State::new(NodeId(id), cluster_id, Backend::new(log, reader), restored),
             turn: Turn::new(config, id, now),
-            is_out: false,
+            has_pending_ready: false,
         };
-        let Node { turn, log, state, contact, .. } = &mut node;
-        turn.tell(NodeEvent::MembersChanged);
+        let Node { turn, log, state, liveness: contact, .. } = &mut node;
+        turn.emit(NodeEvent::MembersChanged);
         for (text, fields) in notes {
             turn.warn(text, fields);
         }

@@ -12,25 +12,25 @@ pub(crate) mod status;
 mod transfers;
 pub(crate) mod watches;
 
-use crate::names::Token;
+use crate::ids::CallId;
 
 pub(crate) use early::EarlyCalls;
-pub(crate) use forwarded::Forwarded;
-pub(crate) use hashes::Hashes;
+pub(crate) use forwarded::ForwardedProposals;
+pub(crate) use hashes::HashQueue;
 pub(crate) use proposals::{PROPOSAL_BYTES, Proposal, Proposals};
-pub(crate) use transfers::Transfers;
+pub(crate) use transfers::LeaderTransfers;
 
 /// A call that ended since the last turn, and whether its caller still waits for a response.
-pub(crate) type Ended = (Token, bool);
+pub(crate) type EndedCall = (CallId, bool);
 
 /// Pending calls.
 #[derive(Default)]
 pub(crate) struct Calls {
     pub(crate) proposals: Proposals,
-    pub(crate) forwarded: Forwarded,
-    pub(crate) hashes: Hashes,
+    pub(crate) forwarded: ForwardedProposals,
+    pub(crate) hashes: HashQueue,
     pub(crate) early: EarlyCalls,
     /// Calls that were cancelled or timed out since the last turn.
-    pub(crate) ended: Vec<Ended>,
-    pub(crate) transfers: Transfers,
+    pub(crate) ended: Vec<EndedCall>,
+    pub(crate) transfers: LeaderTransfers,
 }

@@ -1,7 +1,7 @@
 //! Commands: the payload of normal log entries. The format is etcd's `InternalRaftRequest`, but
 //! only the header and one request are built, never the whole forty-field message.
 
-pub(crate) mod old_request;
+pub(crate) mod v2_request;
 
 use bytes::{Buf, Bytes};
 use norn_proto::{etcdserverpb as pb, membershippb};
@@ -9,7 +9,7 @@ use prost::Message;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
 use crate::auth::{AuthCall, AuthRequest, Caller};
-use crate::command::old_request::OldRequest;
+use crate::command::v2_request::V2Request;
 
 /// Header of a command: the requesting user, and the request id by which a member finds the call
 /// that waits for this entry.
@@ -89,7 +89,7 @@ pub const OPS: [&str; 16] = [
 
 impl Command {
     /// Index of the command in [`OPS`].
-    pub(crate) fn op(&self) -> usize {
+    pub(crate) fn op_index(&self) -> usize {
         match self {
             Command::Range(_) => 0,
             Command::Put(_) => 1,
@@ -236,9 +236,9 @@ fn put_field(field: u32, len: usize, out: &mut Vec<u8>) {
 }
 
 /// The member id, name and client URLs that an entry publishes. `None` for other entries.
-pub(crate) fn published(data: &Bytes) -> Option<(u64, String, Vec<String>)> {
-    match OldRequest::read(data) {
-        Some(OldRequest::Attributes { member, attributes }) => {
+pub(crate) fn published_attributes(data: &Bytes) -> Option<(u64, String, Vec<String>)> {
+    match V2Request::read(data) {
+        Some(V2Request::Attributes { member, attributes }) => {
             Some((member, attributes.name, attributes.client_urls.unwrap_or_default()))
         }
         Some(_) => None,
@@ -257,7 +257,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn equals_the_generated_message() {
+    fn encoding_matches_the_generated_message() {
         let put = pb::PutRequest {
             key: Bytes::from_static(b"k"),
             value: Bytes::from_static(b"v"),
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_is_no_request() {
+    fn invalid_command_is_rejected() {
         assert_eq!(Command::decode(Bytes::new()), Err(CommandError::Empty));
         let cut = Bytes::from_static(&[0x22, 0x7f, 0x0a]);
         assert!(matches!(Command::decode(cut), Err(CommandError::Malformed(_))));

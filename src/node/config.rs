@@ -25,6 +25,7 @@ pub struct Config {
     pub start: Start,
     /// Whether an initial member ignores another initial member's messages until that one has
     /// confirmed that this member is new ([`crate::Input::Vouched`]).
+    #[doc(alias = "bootstrap_check")]
     pub asks_founders: bool,
     /// Whether a restart removes all other members, after permanent quorum loss.
     pub force_new_cluster: bool,
@@ -223,12 +224,12 @@ impl Config {
     }
 
     pub fn quota(&self) -> Option<u64> {
-        u64::try_from(quota_in_force(self.quota_bytes)).ok()
+        u64::try_from(effective_quota(self.quota_bytes)).ok()
     }
 }
 
 /// The effective quota in bytes for a value of `--quota-backend-bytes`. Negative means no limit.
-pub fn quota_in_force(quota_bytes: i64) -> i64 {
+pub fn effective_quota(quota_bytes: i64) -> i64 {
     match quota_bytes {
         0 => 2 << 30,
         bytes => bytes,

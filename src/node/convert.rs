@@ -8,7 +8,7 @@ use pb::request_op::Request as OpRequest;
 use prost::Message;
 
 use crate::Error;
-use crate::wire::{Header, MessageHead, Writer, field_bytes};
+use crate::wire::{Header, LengthPrefixFn, Writer, field_bytes};
 
 pub(crate) fn range_request(r: &pb::RangeRequest) -> Result<mvcc::RangeRequest, Error> {
     if r.key.is_empty() {
@@ -179,44 +179,49 @@ impl<V: std::fmt::Display> From<mvcc::ApplyError<V>> for Error {
 }
 
 /// The header of a response inside a transaction, which has only a revision.
-pub(crate) fn bare(revision: i64) -> Header {
+pub(crate) fn revision_only_header(revision: i64) -> Header {
     Header { revision, ..Header::default() }
 }
 
 pub(crate) fn range_reply(header: &Header, result: &mvcc::RangeResult) -> Bytes {
-    range_reply_of(header, &result.kvs, result.more, result.count)
+    range_reply_from_kvs(header, &result.kvs, result.more, result.count)
 }
 
-pub(crate) fn range_reply_of(header: &Header, kvs: &[Bytes], more: bool, count: i64) -> Bytes {
+pub(crate) fn range_reply_from_kvs(
+    header: &Header,
+    kvs: &[Bytes],
+    more: bool,
+    count: i64,
+) -> Bytes {
     let bytes: usize = kvs.iter().map(|kv| kv.len() + 8).sum();
     let mut w = Writer::with_capacity(bytes + 64);
     w.header(header);
     kvs.iter().for_each(|kv| w.message(2, kv));
-    range_end(&mut w, more, count);
+    write_range_suffix(&mut w, more, count);
     w.finish()
 }
 
 /// Writes the fields that follow the keys of a `RangeResponse`.
-pub(crate) fn range_end(w: &mut Writer, more: bool, count: i64) {
+pub(crate) fn write_range_suffix(w: &mut Writer, more: bool, count: i64) {
     w.bool(3, more);
     w.int(4, count);
 }
 
-fn put_range(w: &mut Writer, header: &Header, result: &mvcc::RangeResult) {
+fn write_range_response(w: &mut Writer, header: &Header, result: &mvcc::RangeResult) {
     w.header(header);
     for kv in &result.kvs {
         w.message(2, kv);
     }
-    range_end(w, result.more, result.count);
+    write_range_suffix(w, result.more, result.count);
 }
 
 /// A chunk of a RangeStream, except the last: only keys and values, one message deeper than in a
 /// `RangeResponse`.
-pub(crate) fn range_chunk(kvs: &[Bytes], head: Option<MessageHead>) -> Bytes {
+pub(crate) fn range_chunk(kvs: &[Bytes], head: Option<LengthPrefixFn>) -> Bytes {
     let bytes = kvs.iter().map(|kv| field_bytes(kv.len() as u64)).sum();
-    let mut w = Writer::behind(head, field_bytes(bytes) as usize);
+    let mut w = Writer::with_prefix(head, field_bytes(bytes) as usize);
     let before = w.len();
-    w.begins(1, bytes);
+    w.begin_message(1, bytes);
     for kv in kvs {
         w.message(2, kv);
     }
@@ -227,10 +232,10 @@ pub(crate) fn range_chunk(kvs: &[Bytes], head: Option<MessageHead>) -> Bytes {
 pub(crate) fn range_last_chunk(
     header: &Header,
     result: &mvcc::RangeResult,
-    head: Option<MessageHead>,
+    head: Option<LengthPrefixFn>,
 ) -> Bytes {
     let inner = range_reply(header, result);
-    let mut w = Writer::behind(head, field_bytes(inner.len() as u64) as usize);
+    let mut w = Writer::with_prefix(head, field_bytes(inner.len() as u64) as usize);
     w.message(1, &inner);
     w.finish()
 }
@@ -238,11 +243,11 @@ pub(crate) fn range_last_chunk(
 pub(crate) fn put_reply(header: &Header, result: &mvcc::PutResult) -> Bytes {
     let prev = result.prev_kv.as_ref().map_or(0, Bytes::len);
     let mut w = Writer::with_capacity(prev + 64);
-    put_put(&mut w, header, result);
+    write_put_response(&mut w, header, result);
     w.finish()
 }
 
-fn put_put(w: &mut Writer, header: &Header, result: &mvcc::PutResult) {
+fn write_put_response(w: &mut Writer, header: &Header, result: &mvcc::PutResult) {
     w.header(header);
     if let Some(prev) = &result.prev_kv {
         w.message(2, prev);
@@ -251,11 +256,11 @@ fn put_put(w: &mut Writer, header: &Header, result: &mvcc::PutResult) {
 
 pub(crate) fn delete_reply(header: &Header, result: &mvcc::DeleteResult) -> Bytes {
     let mut w = Writer::with_capacity(64);
-    put_delete(&mut w, header, result);
+    write_delete_response(&mut w, header, result);
     w.finish()
 }
 
-fn put_delete(w: &mut Writer, header: &Header, result: &mvcc::DeleteResult) {
+fn write_delete_response(w: &mut Writer, header: &Header, result: &mvcc::DeleteResult) {
     w.header(header);
     w.int(2, result.deleted);
     for kv in &result.prev_kvs {
@@ -265,12 +270,12 @@ fn put_delete(w: &mut Writer, header: &Header, result: &mvcc::DeleteResult) {
 
 pub(crate) fn txn_reply(header: &Header, result: &mvcc::TxnResult) -> Bytes {
     let mut w = Writer::with_capacity(64 + 64 * result.responses.len());
-    put_txn(&mut w, header, result);
+    write_txn_response(&mut w, header, result);
     w.finish()
 }
 
 /// Encodes the fields of a `TxnResponse` that precede its responses.
-pub(crate) fn txn_begins(header: &Header, succeeded: bool) -> Bytes {
+pub(crate) fn txn_prefix(header: &Header, succeeded: bool) -> Bytes {
     let mut w = Writer::default();
     w.header(header);
     w.bool(2, succeeded);
@@ -278,20 +283,28 @@ pub(crate) fn txn_begins(header: &Header, succeeded: bool) -> Bytes {
 }
 
 /// Writes the tags and lengths that precede a `RangeResponse` of this size inside a `TxnResponse`.
-pub(crate) fn txn_range_begins(w: &mut Writer, bytes: u64) {
-    w.begins(3, field_bytes(bytes));
-    w.begins(1, bytes);
+pub(crate) fn write_txn_range_prefix(w: &mut Writer, bytes: u64) {
+    w.begin_message(3, field_bytes(bytes));
+    w.begin_message(1, bytes);
 }
 
-fn put_txn(w: &mut Writer, header: &Header, result: &mvcc::TxnResult) {
+fn write_txn_response(w: &mut Writer, header: &Header, result: &mvcc::TxnResult) {
     w.header(header);
     w.bool(2, result.succeeded);
     for response in &result.responses {
         w.nested(3, |w| match response {
-            mvcc::OpResult::Range(r) => w.nested(1, |w| put_range(w, &bare(r.revision), r)),
-            mvcc::OpResult::Put(r) => w.nested(2, |w| put_put(w, &bare(r.revision), r)),
-            mvcc::OpResult::Delete(r) => w.nested(3, |w| put_delete(w, &bare(r.revision), r)),
-            mvcc::OpResult::Txn(r) => w.nested(4, |w| put_txn(w, &bare(0), r)),
+            mvcc::OpResult::Range(r) => {
+                w.nested(1, |w| write_range_response(w, &revision_only_header(r.revision), r))
+            }
+            mvcc::OpResult::Put(r) => {
+                w.nested(2, |w| write_put_response(w, &revision_only_header(r.revision), r))
+            }
+            mvcc::OpResult::Delete(r) => {
+                w.nested(3, |w| write_delete_response(w, &revision_only_header(r.revision), r))
+            }
+            mvcc::OpResult::Txn(r) => {
+                w.nested(4, |w| write_txn_response(w, &revision_only_header(0), r))
+            }
         });
     }
 }

@@ -51,7 +51,7 @@ impl Counters {
     }
 
     /// Counts the work of one request.
-    pub(crate) fn add(&mut self, work: &Work) {
+    pub(crate) fn add(&mut self, work: &OpCounts) {
         self.ranges += work.ranges;
         self.puts += work.puts;
         self.put_bytes += work.put_bytes;
@@ -62,38 +62,38 @@ impl Counters {
 
 /// The key operations of one request. As in etcd, reading the previous value counts as a range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Work {
+pub(crate) struct OpCounts {
     ranges: u64,
     puts: u64,
     put_bytes: u64,
     deletes: u64,
 }
 
-impl Work {
-    pub(crate) fn range() -> Work {
-        Work { ranges: 1, ..Work::default() }
+impl OpCounts {
+    pub(crate) fn range() -> OpCounts {
+        OpCounts { ranges: 1, ..OpCounts::default() }
     }
 
-    pub(crate) fn put(put: &PutRequest) -> Work {
-        let mut work = Work::default();
+    pub(crate) fn put(put: &PutRequest) -> OpCounts {
+        let mut work = OpCounts::default();
         work.add_put(put);
         work
     }
 
-    pub(crate) fn delete(delete: &DeleteRequest) -> Work {
-        let mut work = Work::default();
+    pub(crate) fn delete(delete: &DeleteRequest) -> OpCounts {
+        let mut work = OpCounts::default();
         work.add_delete(delete);
         work
     }
 
     /// Deletions of single keys, one by one.
-    pub(crate) fn deletes(count: usize) -> Work {
-        Work { deletes: count as u64, ..Work::default() }
+    pub(crate) fn deletes(count: usize) -> OpCounts {
+        OpCounts { deletes: count as u64, ..OpCounts::default() }
     }
 
     /// Operations of a transaction, in the branches that were taken.
-    pub(crate) fn txn(txn: &TxnRequest, result: &TxnResult) -> Work {
-        let mut work = Work::default();
+    pub(crate) fn txn(txn: &TxnRequest, result: &TxnResult) -> OpCounts {
+        let mut work = OpCounts::default();
         work.add_txn(txn, result);
         work
     }
@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lease_falls_into_the_first_bound_that_holds_it() {
+    fn lease_ttl_is_counted_in_the_smallest_bucket() {
         let mut counters = Counters::default();
         for ttl in [1, 2, 3, 1 << 23, i64::MAX] {
             counters.lease_granted(ttl);
@@ -141,13 +141,13 @@ mod tests {
     }
 
     #[test]
-    fn one_operation_is_no_transaction() {
+    fn single_operation_is_not_counted_as_txn() {
         let mut counters = Counters::default();
-        counters.add(&Work::range());
-        counters.add(&Work::put(&PutRequest::default()));
+        counters.add(&OpCounts::range());
+        counters.add(&OpCounts::put(&PutRequest::default()));
         assert_eq!((counters.ranges, counters.puts, counters.txns), (1, 1, 0));
         let put = PutRequest { prev_kv: true, ..PutRequest::default() };
-        counters.add(&Work::put(&put));
+        counters.add(&OpCounts::put(&put));
         assert_eq!((counters.ranges, counters.puts, counters.txns), (2, 2, 1));
     }
 }

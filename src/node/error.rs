@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_are_unique() {
+    fn error_messages_are_unique() {
         let mut texts: Vec<String> = Error::FIXED.iter().map(ToString::to_string).collect();
         texts.sort();
         texts.dedup();

@@ -5,19 +5,19 @@ use bytes::Bytes;
 use norn_raft::Message;
 use norn_storage::{Completion, Disk};
 
+use crate::ids::{CallId, StreamId};
 use crate::input::{Input, NodeEvent, Ready};
-use crate::names::{StreamId, Token};
-use crate::{Error, Node, RangePieces, Reader, Time};
+use crate::{ChunkedRange, Error, Node, Reader, Time};
 
 /// Receives a node's output other than disk writes. No method may block.
 pub trait Ports {
     /// Sends messages to other members. Messages to one member should stay in order. They may get
     /// lost.
     fn send(&mut self, messages: Vec<Message>);
-    fn reply(&mut self, token: Token, result: Result<Bytes, Error>);
+    fn reply(&mut self, token: CallId, result: Result<Bytes, Error>);
     /// Delivers a range response that must be read in chunks. Only called after
     /// [`Host::with_long_ranges`].
-    fn range(&mut self, _token: Token, _pieces: RangePieces) {}
+    fn range(&mut self, _token: CallId, _chunks: ChunkedRange) {}
     /// The next response of a watch stream.
     fn watch(&mut self, stream: StreamId, response: Bytes);
     fn event(&mut self, event: NodeEvent);
@@ -25,17 +25,19 @@ pub trait Ports {
     /// that submitted it.
     fn disk_done(&mut self) {}
     /// Called with the events of a turn that are needed to replay or compare it.
-    fn witness(&mut self, _moment: Moment<'_>) {}
+    #[doc(alias = "observe")]
+    fn witness(&mut self, _event: TurnEvent<'_>) {}
 }
 
 /// An event within a turn. Together with the time and the inputs, these determine the turn and its
 /// results.
 #[derive(Debug)]
-pub enum Moment<'a> {
+pub enum TurnEvent<'a> {
     /// The disk has completed a batch.
     Done(&'a Completion),
     /// The disk was polled and has no more completions. It works concurrently with the node, and is
     /// polled more than once per turn.
+    #[doc(alias = "DiskPolled")]
     Looked,
     /// The node has produced a Ready.
     Ready(&'a Ready),
@@ -54,7 +56,7 @@ impl<D: Disk, R: Reader> Host<D, R> {
 
     /// Sets the function that calls [`Node::install`]. It may do so on another thread.
     #[must_use]
-    pub fn installed_by(mut self, install: fn(&mut Node<R>, &mut D)) -> Host<D, R> {
+    pub fn with_installer(mut self, install: fn(&mut Node<R>, &mut D)) -> Host<D, R> {
         self.install = install;
         self
     }
@@ -62,7 +64,7 @@ impl<D: Disk, R: Reader> Host<D, R> {
     /// Passes responses to long ranges to [`Ports::range`], to be read in chunks.
     #[must_use]
     pub fn with_long_ranges(mut self) -> Host<D, R> {
-        self.node.hand_out_long_ranges();
+        self.node.enable_chunked_ranges();
         self
     }
 
@@ -109,12 +111,12 @@ pub fn turn<D: Disk, R: Reader>(
     loop {
         while let Some(completion) = disk.poll() {
             ports.disk_done();
-            ports.witness(Moment::Done(&completion));
+            ports.witness(TurnEvent::Done(&completion));
             node.step(now, Input::Disk(completion));
         }
-        ports.witness(Moment::Looked);
+        ports.witness(TurnEvent::Looked);
         if let Some((ready, ticket)) = node.ready() {
-            ports.witness(Moment::Ready(&ready));
+            ports.witness(TurnEvent::Ready(&ready));
             // The disk first: the sooner a sync starts, the sooner it ends.
             for batch in ready.disk {
                 disk.submit(batch);
@@ -125,8 +127,8 @@ pub fn turn<D: Disk, R: Reader>(
             for (token, result) in ready.replies {
                 ports.reply(token, result);
             }
-            for (token, pieces) in ready.ranges {
-                ports.range(token, pieces);
+            for (token, chunks) in ready.ranges {
+                ports.range(token, chunks);
             }
             for (stream, response) in ready.watch {
                 ports.watch(stream, response);

@@ -3,22 +3,22 @@
 
 use norn_storage::DiskBatch;
 use norn_storage::revlog::{RevisionLog, Table};
-use norn_words::{Bytes, Damage, Image, Word};
+use norn_words::{Bytes, Codec, DecodeError, Image};
 
-use crate::auth::Auth;
+use crate::auth::AuthStore;
 use crate::backend::Backend;
+use crate::background::BackgroundTasks;
 use crate::calls::Calls;
-use crate::contact::Contact;
 use crate::counters::Counters;
 use crate::input::Ready;
 use crate::leases::calls::Leases;
+use crate::liveness::PeerLiveness;
 use crate::log::Log;
 use crate::membership::Membership;
-use crate::reads::long::{LongRanges, Readers};
+use crate::reads::long::{LongRanges, ReaderGuards};
 use crate::snapshot::Snapshots;
 use crate::state::State;
 use crate::turn::Turn;
-use crate::upkeep::Upkeep;
 use crate::{Node, Reader};
 
 impl<R: Reader> Node<R> {
@@ -29,7 +29,7 @@ impl<R: Reader> Node<R> {
             && self.calls.hashes.is_idle()
             && !self.watchers.has_backlog()
             && !self.log.work.waits_for_change()
-            && self.upkeep.compaction.callers().len() == 0
+            && self.tasks.compaction.callers().len() == 0
             && self.calls.ended.is_empty()
             && !self.turn.is_failed
     }
@@ -39,12 +39,12 @@ impl<R: Reader> Node<R> {
     /// # Panics
     /// Unless [`Node::can_be_imaged`].
     pub fn image(&self) -> Image {
-        assert!(self.can_be_imaged() && !self.is_out, "the node cannot be imaged now");
+        assert!(self.can_be_imaged() && !self.has_pending_ready, "the node cannot be imaged now");
         let Node {
             turn,
             log,
             state,
-            contact,
+            liveness: contact,
             stall,
             calls,
             leases,
@@ -52,137 +52,146 @@ impl<R: Reader> Node<R> {
             long_ranges,
             watchers,
             membership,
-            mail,
+            outbox: mail,
             snapshots,
-            upkeep,
-            is_out: _,
+            tasks: upkeep,
+            has_pending_ready: _,
         } = self;
-        let Turn { config, now, asked_at, ids, asker, counters, .. } = turn;
+        let Turn {
+            config, now, last_request_at: asked_at, ids, credentials: asker, counters, ..
+        } = turn;
         let Log { raft, wal, work } = log;
         let State { id, cluster_id, backend, store, lessor, members, .. } = state;
         let State { auth, alarms, applied, applied_term, cluster_version, .. } = state;
-        let Contact { next_tick, last_tick, ticks_advanced, doubt, .. } = contact;
-        let Contact { last_leader, leader_elected_at, peers, vouchers, .. } = contact;
+        let PeerLiveness { next_tick, last_tick, ticks_advanced, stall_barrier: doubt, .. } =
+            contact;
+        let PeerLiveness {
+            last_leader,
+            leader_elected_at,
+            peers,
+            bootstrap_confirmations: vouchers,
+            ..
+        } = contact;
         let Calls { proposals, forwarded, early, transfers, hashes: _, ended: _ } = calls;
         let Leases { next_scan, waits } = leases;
         let Membership { changes, publish, is_serving, next_version_check, next_downgrade_check } =
             membership;
         let Snapshots { exports, received, replacement: _ } = snapshots;
-        let Upkeep { checkpoints, collector, log_memory, reclaim, full_disk, .. } = upkeep;
-        let Upkeep { compaction, images, compactor, .. } = upkeep;
+        let BackgroundTasks { checkpoints, collector, log_memory, reclaim, full_disk, .. } = upkeep;
+        let BackgroundTasks { compaction, images, compactor, .. } = upkeep;
         let mut image = Image::default();
-        image.now(config);
-        image.now(&(*id, *cluster_id, *now));
-        image.now(&(*next_tick, *last_tick, *doubt));
-        image.later(raft.clone());
-        image.now(wal);
-        image.now(work);
-        image.now(checkpoints);
-        image.now(collector);
-        image.now(log_memory);
-        image.now(reclaim);
-        image.now(full_disk);
-        image.now(compaction);
-        image.now(asked_at);
-        image.now(received);
-        image.now(vouchers);
-        image.now(stall);
+        image.push(config);
+        image.push(&(*id, *cluster_id, *now));
+        image.push(&(*next_tick, *last_tick, *doubt));
+        image.push_deferred(raft.clone());
+        image.push(wal);
+        image.push(work);
+        image.push(checkpoints);
+        image.push(collector);
+        image.push(log_memory);
+        image.push(reclaim);
+        image.push(full_disk);
+        image.push(compaction);
+        image.push(asked_at);
+        image.push(received);
+        image.push(vouchers);
+        image.push(stall);
         backend.image(&mut image);
-        image.later(store.clone());
-        image.now(lessor);
-        image.now(members);
-        image.now(auth.tokens());
-        image.now(asker);
-        image.now(early);
-        image.now(alarms);
-        image.now(&(*applied, *applied_term));
-        image.now(cluster_version);
-        image.now(ids);
-        image.now(proposals);
-        image.now(forwarded);
-        image.now(changes);
-        image.now(reads);
-        image.now(&long_ranges.readers());
-        image.now(transfers);
-        image.now(waits);
-        image.now(peers);
+        image.push_deferred(store.clone());
+        image.push(lessor);
+        image.push(members);
+        image.push(auth.tokens());
+        image.push(asker);
+        image.push(early);
+        image.push(alarms);
+        image.push(&(*applied, *applied_term));
+        image.push(cluster_version);
+        image.push(ids);
+        image.push(proposals);
+        image.push(forwarded);
+        image.push(changes);
+        image.push(reads);
+        image.push(&long_ranges.readers());
+        image.push(transfers);
+        image.push(waits);
+        image.push(peers);
         watchers.image(&mut image);
-        image.now(compactor);
-        image.now(mail);
-        image.now(exports);
-        image.now(images);
-        image.now(publish);
-        image.now(&(*is_serving, *ticks_advanced));
-        image.now(&(*next_scan, *next_version_check, *next_downgrade_check));
-        image.now(&(*last_leader, *leader_elected_at, counters.keys_compacted));
+        image.push(compactor);
+        image.push(mail);
+        image.push(exports);
+        image.push(images);
+        image.push(publish);
+        image.push(&(*is_serving, *ticks_advanced));
+        image.push(&(*next_scan, *next_version_check, *next_downgrade_check));
+        image.push(&(*last_leader, *leader_elected_at, counters.keys_compacted));
         image
     }
 
     /// Disk batches in flight. The disk that belongs to an image must still execute them.
-    pub fn writes_under_way(&self) -> impl Iterator<Item = &DiskBatch> {
-        self.log.work.under_way()
+    pub fn writes_in_flight(&self) -> impl Iterator<Item = &DiskBatch> {
+        self.log.work.in_flight()
     }
 
     /// Restores a node from an image, given the files as they were at that time.
     ///
     /// # Errors
     /// The bytes are not an image, or come from another build.
-    pub fn resume(reader: R, mut from: Bytes) -> Result<(Node<R>, Readers), Damage> {
+    pub fn resume(reader: R, mut from: Bytes) -> Result<(Node<R>, ReaderGuards), DecodeError> {
         let from = &mut from;
-        let config: crate::Config = Word::take(from)?;
-        let (id, cluster_id, now) = Word::take(from)?;
-        let (next_tick, last_tick, doubt) = Word::take(from)?;
-        let raft = Word::take(from)?;
-        let wal = Word::take(from)?;
-        let work = Word::take(from)?;
-        let checkpoints = Word::take(from)?;
-        let collector = Word::take(from)?;
-        let log_memory = Word::take(from)?;
-        let reclaim = Word::take(from)?;
-        let full_disk = Word::take(from)?;
-        let compaction = Word::take(from)?;
-        let asked_at = Word::take(from)?;
-        let received = Word::take(from)?;
-        let vouchers = Word::take(from)?;
-        let stall = Word::take(from)?;
+        let config: crate::Config = Codec::take(from)?;
+        let (id, cluster_id, now) = Codec::take(from)?;
+        let (next_tick, last_tick, doubt) = Codec::take(from)?;
+        let raft = Codec::take(from)?;
+        let wal = Codec::take(from)?;
+        let work = Codec::take(from)?;
+        let checkpoints = Codec::take(from)?;
+        let collector = Codec::take(from)?;
+        let log_memory = Codec::take(from)?;
+        let reclaim = Codec::take(from)?;
+        let full_disk = Codec::take(from)?;
+        let compaction = Codec::take(from)?;
+        let asked_at = Codec::take(from)?;
+        let received = Codec::take(from)?;
+        let vouchers = Codec::take(from)?;
+        let stall = Codec::take(from)?;
         let backend = Backend::resume(reader, from)?;
-        let store = Word::take(from)?;
-        let lessor = Word::take(from)?;
-        let members = Word::take(from)?;
-        let auth = users(&backend.log, from)?;
-        let asker = Word::take(from)?;
-        let early = Word::take(from)?;
-        let alarms = Word::take(from)?;
-        let (applied, applied_term) = Word::take(from)?;
-        let cluster_version = Word::take(from)?;
-        let ids = Word::take(from)?;
-        let proposals = Word::take(from)?;
-        let forwarded = Word::take(from)?;
-        let changes = Word::take(from)?;
-        let reads = Word::take(from)?;
-        let (long_ranges, readers) = LongRanges::resume(Word::take(from)?);
-        let transfers = Word::take(from)?;
-        let waits = Word::take(from)?;
-        let peers = Word::take(from)?;
+        let store = Codec::take(from)?;
+        let lessor = Codec::take(from)?;
+        let members = Codec::take(from)?;
+        let auth = restore_auth(&backend.log, from)?;
+        let asker = Codec::take(from)?;
+        let early = Codec::take(from)?;
+        let alarms = Codec::take(from)?;
+        let (applied, applied_term) = Codec::take(from)?;
+        let cluster_version = Codec::take(from)?;
+        let ids = Codec::take(from)?;
+        let proposals = Codec::take(from)?;
+        let forwarded = Codec::take(from)?;
+        let changes = Codec::take(from)?;
+        let reads = Codec::take(from)?;
+        let (long_ranges, readers) = LongRanges::resume(Codec::take(from)?);
+        let transfers = Codec::take(from)?;
+        let waits = Codec::take(from)?;
+        let peers = Codec::take(from)?;
         let watchers = config.watchers().resume(from)?;
-        let compactor = Word::take(from)?;
-        let mail = Word::take(from)?;
-        let exports = Word::take(from)?;
-        let images = Word::take(from)?;
-        let publish = Word::take(from)?;
-        let (is_serving, ticks_advanced) = Word::take(from)?;
-        let (next_scan, next_version_check, next_downgrade_check) = Word::take(from)?;
-        let (last_leader, leader_elected_at, keys_compacted) = Word::take(from)?;
+        let compactor = Codec::take(from)?;
+        let mail = Codec::take(from)?;
+        let exports = Codec::take(from)?;
+        let images = Codec::take(from)?;
+        let publish = Codec::take(from)?;
+        let (is_serving, ticks_advanced) = Codec::take(from)?;
+        let (next_scan, next_version_check, next_downgrade_check) = Codec::take(from)?;
+        let (last_leader, leader_elected_at, keys_compacted) = Codec::take(from)?;
         if !from.is_empty() {
-            return Err(Damage(format!("{} trailing bytes after the image", from.len())));
+            return Err(DecodeError(format!("{} trailing bytes after the image", from.len())));
         }
         let node = Node {
             turn: Turn {
                 config,
                 now,
-                asked_at,
+                last_request_at: asked_at,
                 ids,
-                asker,
+                credentials: asker,
                 out: Ready::default(),
                 is_failed: false,
                 has_lost_entries: false,
@@ -203,15 +212,15 @@ impl<R: Reader> Node<R> {
                 applied_term,
                 cluster_version,
             },
-            contact: Contact {
+            liveness: PeerLiveness {
                 next_tick,
                 last_tick,
                 ticks_advanced,
-                doubt,
+                stall_barrier: doubt,
                 last_leader,
                 leader_elected_at,
                 peers,
-                vouchers,
+                bootstrap_confirmations: vouchers,
             },
             stall,
             calls: Calls { proposals, forwarded, early, transfers, ..Calls::default() },
@@ -226,9 +235,9 @@ impl<R: Reader> Node<R> {
                 next_version_check,
                 next_downgrade_check,
             },
-            mail,
+            outbox: mail,
             snapshots: Snapshots { exports, received, replacement: None },
-            upkeep: Upkeep {
+            tasks: BackgroundTasks {
                 checkpoints,
                 collector,
                 log_memory,
@@ -238,21 +247,24 @@ impl<R: Reader> Node<R> {
                 images,
                 compactor,
             },
-            is_out: false,
+            has_pending_ready: false,
         };
         Ok((node, readers))
     }
 }
 
 /// Reads users and roles from the tables, and their tokens from the image.
-fn users<R: Reader>(log: &RevisionLog<R>, from: &mut Bytes) -> Result<Auth, Damage> {
+fn restore_auth<R: Reader>(
+    log: &RevisionLog<R>,
+    from: &mut Bytes,
+) -> Result<AuthStore, DecodeError> {
     let values = |table| log.table(table).iter().map(|(_, value)| value);
-    let mut auth = Auth::read(
+    let mut auth = AuthStore::read(
         |key| log.table(Table::Auth).get(key),
         values(Table::AuthUsers),
         values(Table::AuthRoles),
     )
-    .map_err(Damage)?;
-    auth.resume_tokens(Word::take(from)?);
+    .map_err(DecodeError)?;
+    auth.resume_tokens(Codec::take(from)?);
     Ok(auth)
 }

@@ -5,8 +5,8 @@ use norn_raft::{LogLine, Message, NodeId};
 use norn_storage::{Completion, DiskBatch, FileName};
 
 use crate::auth::{AuthCall, Credentials};
-use crate::names::{StreamId, Token};
-use crate::range_pieces::RangePieces;
+use crate::chunked_range::ChunkedRange;
+use crate::ids::{CallId, StreamId};
 use crate::{Error, Time};
 
 /// The unary methods that a node serves. Requests and responses are encoded messages.
@@ -55,26 +55,30 @@ pub enum Input {
     /// Starts a turn. Possibly nothing has happened except that time has passed.
     Wake,
     Call {
-        token: Token,
+        token: CallId,
         method: Method,
         body: Bytes,
         by: Credentials,
     },
     /// The call was cancelled and needs no reply.
+    #[doc(alias = "Cancel")]
     Forget {
-        token: Token,
+        token: CallId,
     },
     /// The call's deadline has passed. It gets an error that reflects what is known about its
     /// request, unless a reply was already sent, which takes precedence.
+    #[doc(alias = "DeadlineExceeded")]
     Overdue {
-        token: Token,
+        token: CallId,
     },
     Peer(Message),
     /// The initial member `by` has confirmed that this member is new.
+    #[doc(alias = "BootstrapConfirmed")]
     Vouched {
         by: u64,
     },
     /// An initial member reports that this member has run before, although its log is new.
+    #[doc(alias = "AlreadyBootstrapped")]
     Disowned {
         reason: String,
     },
@@ -140,10 +144,10 @@ pub struct Ready {
     /// Disk batches. They are submitted first: the sooner a sync starts, the sooner it ends.
     pub disk: Vec<DiskBatch>,
     pub messages: Vec<Message>,
-    pub replies: Vec<(Token, Result<Bytes, Error>)>,
+    pub replies: Vec<(CallId, Result<Bytes, Error>)>,
     /// Range responses that are read in chunks. Empty unless [`crate::Node::hand_out_long_ranges`]
     /// was called.
-    pub ranges: Vec<(Token, RangePieces)>,
+    pub ranges: Vec<(CallId, ChunkedRange)>,
     /// Encoded `WatchResponse`s, in order per stream.
     pub watch: Vec<(StreamId, Bytes)>,
     pub events: Vec<NodeEvent>,

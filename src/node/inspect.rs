@@ -7,9 +7,9 @@ use norn_mvcc::{KeyRange, KvHash, Store};
 use norn_raft::{NodeId, RawNode};
 
 use crate::calls::state_hash;
-use crate::contact::wants_vouchers;
 use crate::counters::Counters;
 use crate::lessor::Lessor;
+use crate::liveness::needs_bootstrap_check;
 use crate::members::Members;
 use crate::membership::publish::members_in_log;
 use crate::watch::watchers::Watchers;
@@ -76,13 +76,13 @@ impl<R: Reader> Node<R> {
 
     /// Whether the other initial members must confirm that this member is new, because its log has
     /// only the bootstrap entries.
-    pub fn wants_vouchers(&self) -> bool {
-        wants_vouchers(&self.turn, &self.log.raft)
+    pub fn needs_bootstrap_check(&self) -> bool {
+        needs_bootstrap_check(&self.turn, &self.log.raft)
     }
 
     /// Whether a client request arrived recently.
-    pub fn is_asked(&self) -> bool {
-        self.turn.is_asked()
+    pub fn has_recent_requests(&self) -> bool {
+        self.turn.has_recent_requests()
     }
 
     pub fn members(&self) -> &Members {
@@ -144,7 +144,7 @@ impl<R: Reader> Node<R> {
     /// Checksums of the stored leases, alarms, users, roles and members, with the applied index at
     /// which they were taken. Members that have applied the same entries have the same checksums.
     pub fn table_hashes(&self) -> (u64, Vec<(&'static str, u32)>) {
-        (self.state.backend.log.applied_index(), state_hash::of_tables(&self.state.backend))
+        (self.state.backend.log.applied_index(), state_hash::table_checksums(&self.state.backend))
     }
 
     /// Users with the names of their roles.
@@ -189,7 +189,7 @@ impl<R: Reader> Node<R> {
     }
 
     /// Number of revisions in the index, and of those that the disk has to keep. They differ only during a compaction.
-    pub fn revisions(&self) -> (u64, u64) {
+    pub fn revision_counts(&self) -> (u64, u64) {
         let mut known = 0;
         self.state.store.index().visit_histories(&KeyRange::all(), |_, history| {
             known += history.revisions().count() as u64;
@@ -199,12 +199,12 @@ impl<R: Reader> Node<R> {
     }
 
     /// Number of running and queued exports.
-    pub fn exports(&self) -> usize {
+    pub fn export_count(&self) -> usize {
         self.snapshots.exports.len()
     }
 
     /// Whether a snapshot from a leader is waiting to be installed.
-    pub fn is_taking_snapshot(&self) -> bool {
+    pub fn is_installing_snapshot(&self) -> bool {
         !self.snapshots.received.waiting.is_empty()
     }
 
@@ -214,12 +214,12 @@ impl<R: Reader> Node<R> {
 
     /// When the live connection to this member was established.
     pub fn active_since(&self, id: u64) -> Option<Time> {
-        self.contact.peers.get(&NodeId(id))?.active_since
+        self.liveness.peers.get(&NodeId(id))?.active_since
     }
 
     /// Major and minor version that this member runs. `None`: not known.
     pub fn version_of(&self, id: u64) -> Option<(u64, u64)> {
-        self.contact.peers.get(&NodeId(id))?.version
+        self.liveness.peers.get(&NodeId(id))?.version
     }
 
     /// Whether a leader is known.

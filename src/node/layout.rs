@@ -5,9 +5,9 @@ use norn_storage::FileName;
 use crate::config::Config;
 
 /// Prefix of the name that an etcd database gets when it was taken over.
-pub(crate) const TAKEN_OVER: &str = "old-etcd-db-at-entry-";
+pub(crate) const TAKEN_OVER_DB_PREFIX: &str = "old-etcd-db-at-entry-";
 /// Prefix of the name that a database gets when the store is newer.
-pub(crate) const UNUSED: &str = "unused-db-at-entry-";
+pub(crate) const UNUSED_DB_PREFIX: &str = "unused-db-at-entry-";
 
 impl Config {
     /// The file in which etcd keeps its database. Norn keeps a placeholder there.

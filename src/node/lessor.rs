@@ -18,7 +18,7 @@ pub(crate) const TTL_MAX: i64 = 9_000_000_000;
 /// Maximum number of leases revoked per scan, as in etcd. It bounds bursts of revocations.
 pub(crate) const EXPIRED_MAX: usize = 500;
 /// Number of leases from which a new leader spreads out simultaneous expiries.
-const SPREAD_FROM: usize = 1000;
+const SPREAD_THRESHOLD: usize = 1000;
 /// Expiries per second after a change of leader: three quarters of what the scans can revoke in a
 /// second.
 const SPREAD_PER_SECOND: usize = 750;
@@ -44,7 +44,7 @@ struct Lease {
 }
 
 impl Lease {
-    fn left_ms(&self) -> u64 {
+    fn remaining_ms(&self) -> u64 {
         let seconds = if self.remaining_ttl > 0 { self.remaining_ttl } else { self.ttl };
         seconds.unsigned_abs().saturating_mul(1000)
     }
@@ -127,7 +127,7 @@ impl Lessor {
         let ttl = ttl.max(self.ttl_min);
         self.restore(id, ttl, 0);
         if self.is_primary {
-            self.start_clock(id, now);
+            self.start_timer(id, now);
         }
         ttl
     }
@@ -196,19 +196,23 @@ impl Lessor {
         if let Some(old) = self.keys.remove(key)
             && let Some(lease) = self.leases.get_mut(&old)
         {
-            assert!(lease.keys.remove(key), "{} is not attached to lease {old}", key.escape_ascii());
+            assert!(
+                lease.keys.remove(key),
+                "{} is not attached to lease {old}",
+                key.escape_ascii()
+            );
         }
     }
 
     /// Starts all timers, because this member is now the leader. Each lease is extended by
     /// `extend_ms`.
     pub fn promote(&mut self, now: Time, extend_ms: u64) {
-        self.stop_clocks();
+        self.stop_timers();
         self.is_primary = true;
         let mut order: Vec<(u64, i64)> =
-            self.leases.iter().map(|(id, lease)| (lease.left_ms(), *id)).collect();
+            self.leases.iter().map(|(id, lease)| (lease.remaining_ms(), *id)).collect();
         order.sort_unstable();
-        let spread = order.len() >= SPREAD_FROM;
+        let spread = order.len() >= SPREAD_THRESHOLD;
         let (mut second, mut in_second) = (0, 0);
         for (left_ms, id) in order {
             let mut left_ms = left_ms;
@@ -232,10 +236,10 @@ impl Lessor {
 
     pub fn demote(&mut self) {
         self.is_primary = false;
-        self.stop_clocks();
+        self.stop_timers();
     }
 
-    fn stop_clocks(&mut self) {
+    fn stop_timers(&mut self) {
         self.due.clear();
         self.checkpoints_due.clear();
         for lease in self.leases.values_mut() {
@@ -256,7 +260,7 @@ impl Lessor {
         let checkpointed = lease.remaining_ttl > 0;
         lease.remaining_ttl = 0;
         let ttl = lease.ttl;
-        self.start_clock(id, now);
+        self.start_timer(id, now);
         Ok((ttl, checkpointed))
     }
 
@@ -285,7 +289,7 @@ impl Lessor {
     }
 
     /// Whether a lease has expired. Only the leader knows.
-    pub fn has_run_out(&self, id: i64, now: Time) -> bool {
+    pub fn is_expired(&self, id: i64, now: Time) -> bool {
         let expires = self.leases.get(&id).and_then(|lease| lease.expires);
         expires.is_some_and(|expires| expires <= now)
     }
@@ -293,7 +297,11 @@ impl Lessor {
     /// Leases whose revocation must be proposed, at most `EXPIRED_MAX`. They stay here until it is applied. Each is due again `retry_ms` later, in case its
     /// revocation gets lost.
     pub fn take_expired(&mut self, now: Time, retry_ms: u64) -> Vec<i64> {
-        assert!(self.is_primary || self.due.is_empty(), "{} timers run on a follower", self.due.len());
+        assert!(
+            self.is_primary || self.due.is_empty(),
+            "{} timers run on a follower",
+            self.due.len()
+        );
         let due = self.due.iter().take_while(|(time, _)| *time <= now);
         let expired: Vec<i64> = due.take(EXPIRED_MAX).map(|(_, id)| *id).collect();
         for id in &expired {
@@ -338,10 +346,10 @@ impl Lessor {
         Some(stored)
     }
 
-    fn start_clock(&mut self, id: i64, now: Time) {
+    fn start_timer(&mut self, id: i64, now: Time) {
         assert!(self.is_primary, "lease {id} gets a timer on a member that does not lead");
         let Some(lease) = self.leases.get(&id) else { return };
-        let expires = now + lease.left_ms();
+        let expires = now + lease.remaining_ms();
         assert!(expires > now, "lease {id} expires before it can be renewed: {lease:?}");
         self.set_expiry(id, expires, now);
     }
@@ -393,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn renewal_restarts_the_clock() {
+    fn renewal_restarts_the_timer() {
         let mut lessor = Lessor::new(2);
         let start = Time::from_ms(0);
         lessor.promote(start, 0);
@@ -408,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_follow_their_last_put() {
+    fn key_is_attached_to_the_lease_of_its_last_put() {
         let mut lessor = Lessor::new(2);
         let now = Time::from_ms(0);
         lessor.grant(1, 10, now);
@@ -427,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_spreads_what_would_expire_together() {
+    fn new_leader_spreads_simultaneous_expiries() {
         let mut lessor = Lessor::new(2);
         let now = Time::from_ms(0);
         for id in 1..=2000 {

@@ -2,17 +2,17 @@
 
 pub(crate) mod writes;
 
-use norn_raft::{Breach, Index, Message, MessageKind, RawNode, StepError};
+use norn_raft::{Index, Message, MessageKind, RawNode, SafetyViolation, StepError};
 use norn_storage::wal::{Wal, WalSnapshot};
 
-use crate::log::writes::DiskWork;
+use crate::log::writes::WriteQueues;
 use crate::turn::Turn;
 
 /// The raft log and everything that makes it durable.
 pub(crate) struct Log {
     pub(crate) raft: RawNode,
     pub(crate) wal: Wal,
-    pub(crate) work: DiskWork,
+    pub(crate) work: WriteQueues,
 }
 
 impl Log {
@@ -33,17 +33,17 @@ impl Log {
     /// origin.
     pub(crate) fn step_peer(&mut self, turn: &mut Turn, message: Message) {
         use MessageKind::{Prop, ReadIndex, TransferLeader};
-        let is_passed_on = matches!(message.kind, Prop | ReadIndex | TransferLeader);
-        let is_own = message.from == self.raft.id() && !is_passed_on;
+        let is_forwarded = matches!(message.kind, Prop | ReadIndex | TransferLeader);
+        let is_own = message.from == self.raft.id() && !is_forwarded;
         if is_own || message.from.is_local_thread() {
             return;
         }
         // Other errors mean a message from outside the membership, or a proposal without a leader.
         // Both are dropped.
-        if let Err(StepError::Broken(breach)) = self.raft.step(message) {
-            turn.has_lost_entries |= matches!(breach, Breach::Lost { .. });
+        if let Err(StepError::Broken(violation)) = self.raft.step(message) {
+            turn.has_lost_entries |= matches!(violation, SafetyViolation::Lost { .. });
             turn.fail(&format!(
-                "{breach}: a member has voted after losing its data, or data was copied from another time. What was \
+                "{violation}: a member has voted after losing its data, or data was copied from another time. What was \
                  acknowledged may be missing on one side: keep a copy of this data directory, compare it with what the cluster \
                  has, then remove this member ({}) from the cluster and add it again with an empty directory (nornctl member replace)",
                 self.raft.id()
@@ -52,7 +52,7 @@ impl Log {
     }
 
     /// Releases the WAL segments before a checkpoint that the WAL has recorded.
-    pub(crate) fn recorded(&mut self, turn: &mut Turn, checkpoint: &WalSnapshot) {
+    pub(crate) fn on_checkpoint_recorded(&mut self, turn: &mut Turn, checkpoint: &WalSnapshot) {
         let committed = self.raft.committed().0;
         assert!(checkpoint.index <= committed, "{checkpoint:?}, and {committed} is committed");
         turn.info("saved snapshot to disk", vec![("snapshot-index", checkpoint.index.to_string())]);
@@ -66,7 +66,7 @@ impl Log {
     }
 
     /// Whether committed but unapplied entries have reached their limit.
-    pub(crate) fn is_swamped(&self, turn: &Turn, applied: Index) -> bool {
+    pub(crate) fn is_apply_backlog_full(&self, turn: &Turn, applied: Index) -> bool {
         let waiting = self.raft.storage().payload_bytes(applied, self.raft.committed());
         waiting >= turn.config.limits.unapplied_bytes
     }

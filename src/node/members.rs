@@ -3,8 +3,8 @@
 //! Members are described by the same JSON in two places: the context of `ConfChange` entries, and
 //! the tables of the revision log. Ids of removed members are never reused.
 
-pub(crate) mod old_store;
 pub(crate) mod recorded;
+pub(crate) mod v2_store;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -76,7 +76,7 @@ impl Member {
         if let Some(seconds) = added_unix_seconds {
             hash.update(seconds.to_string());
         }
-        let id = first_eight(&hash.finalize());
+        let id = id_from_digest(&hash.finalize());
         Member { id, peer_urls, name: name.to_owned(), ..Member::default() }
     }
 
@@ -111,7 +111,7 @@ fn go_json<T: Serialize>(value: &T) -> String {
     json.replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026")
 }
 
-fn first_eight(digest: &[u8]) -> u64 {
+fn id_from_digest(digest: &[u8]) -> u64 {
     u64::from_be_bytes(digest[..8].try_into().expect("a digest is longer than eight bytes"))
 }
 
@@ -122,7 +122,7 @@ pub fn cluster_id(members: impl IntoIterator<Item = u64>) -> u64 {
     for id in ids {
         hash.update(id.to_be_bytes());
     }
-    first_eight(&hash.finalize())
+    id_from_digest(&hash.finalize())
 }
 
 /// The current members, and the ids of all removed ones.
@@ -243,7 +243,10 @@ impl Members {
                 member.is_learner = false;
             }
             ConfChangeKind::AddNode | ConfChangeKind::AddLearnerNode => {
-                assert!(!self.removed.contains(&id), "member {id:x} is added again after its removal");
+                assert!(
+                    !self.removed.contains(&id),
+                    "member {id:x} is added again after its removal"
+                );
                 self.members.insert(id, change.member.clone());
             }
             ConfChangeKind::RemoveNode => {
@@ -380,14 +383,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_are_etcds() {
+    fn member_and_cluster_ids_match_etcd() {
         let member = Member::new("m", vec!["http://localhost:2380".into()], "etcd-cluster", None);
         assert_eq!(member.id, 0x8e9e_05c5_2164_694d);
         assert_eq!(cluster_id([member.id]), 0xcdf8_1819_4e3a_8c32);
     }
 
     #[test]
-    fn json_is_etcds() {
+    fn member_json_matches_etcd() {
         let mut member =
             Member::new("", vec!["http://b:1".into(), "http://a:1".into()], "t", Some(5));
         member.id = 7;
@@ -404,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn refused_changes() {
+    fn invalid_conf_changes_are_rejected() {
         let a = Member::new("a", vec!["http://a:1".into()], "t", None);
         let mut b = Member::new("b", vec!["http://b:1".into()], "t", None);
         b.is_learner = true;
@@ -428,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn strict_checks() {
+    fn strict_reconfig_check_protects_quorum() {
         let named =
             |name: &str, port: u16| Member::new(name, vec![format!("http://h:{port}")], "t", None);
         let one = Members::new([named("a", 1)], BTreeSet::new());

@@ -8,13 +8,13 @@ pub(crate) mod version;
 
 use crate::Time;
 use crate::config::Config;
-use crate::membership::changes::Changes;
-use crate::membership::publish::Publish;
+use crate::membership::changes::PendingChanges;
+use crate::membership::publish::PublishState;
 
 /// Membership state: pending changes, attribute publishing and version checks.
 pub(crate) struct Membership {
-    pub(crate) changes: Changes,
-    pub(crate) publish: Publish,
+    pub(crate) changes: PendingChanges,
+    pub(crate) publish: PublishState,
     /// Whether clients are served.
     pub(crate) is_serving: bool,
     pub(crate) next_version_check: Time,
@@ -24,8 +24,8 @@ pub(crate) struct Membership {
 impl Membership {
     pub(crate) fn new(config: &Config, now: Time) -> Membership {
         Membership {
-            changes: Changes::default(),
-            publish: Publish::Wanted,
+            changes: PendingChanges::default(),
+            publish: PublishState::Wanted,
             is_serving: false,
             next_version_check: now,
             next_downgrade_check: now + config.downgrade_check_ms.unwrap_or(0),

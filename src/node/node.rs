@@ -3,33 +3,33 @@
 //! Only this module knows all subsystems. Each owns its fields, borrows what it needs from the
 //! others, and adds its output to the [`Turn`].
 
-mod applying;
+mod apply_entries;
 mod between_turns;
-mod calling;
-mod ending;
-mod installing;
+mod cancellation;
+mod dispatch_calls;
+mod install_snapshot;
 
 pub use between_turns::ShortRange;
 
 use norn_raft::{Index, Message, MessageKind, NodeId, Ready as RaftReady, Role};
 use norn_storage::Completion;
 
+use crate::background::BackgroundTasks;
 use crate::calls::{Calls, watches};
-use crate::contact::{Contact, wants_vouchers};
 use crate::input::{Input, NodeEvent, Ready};
 use crate::leases::calls::Leases;
+use crate::liveness::{PeerLiveness, needs_bootstrap_check};
 use crate::log::Log;
-use crate::log::writes::{BulkPart, Done};
+use crate::log::writes::{BulkPart, WriteOutcome};
 use crate::members::Member;
 use crate::membership::Membership;
-use crate::outbox::Mail;
-use crate::reads::Reads;
+use crate::outbox::Outbox;
+use crate::reads::ReadQueue;
 use crate::reads::long::LongRanges;
 use crate::snapshot::{Snapshots, export};
-use crate::stall::Stall;
+use crate::stall::StallDetector;
 use crate::state::State;
 use crate::turn::Turn;
-use crate::upkeep::Upkeep;
 use crate::watch::watchers::Watchers;
 use crate::{Error, Reader, Time};
 
@@ -38,19 +38,19 @@ pub struct Node<R> {
     pub(crate) turn: Turn,
     pub(crate) log: Log,
     pub(crate) state: State<R>,
-    pub(crate) contact: Contact,
-    pub(crate) stall: Stall,
+    pub(crate) liveness: PeerLiveness,
+    pub(crate) stall: StallDetector,
     pub(crate) calls: Calls,
     pub(crate) leases: Leases,
-    pub(crate) reads: Reads,
+    pub(crate) reads: ReadQueue,
     pub(crate) long_ranges: LongRanges,
     pub(crate) watchers: Watchers,
     pub(crate) membership: Membership,
-    pub(crate) mail: Mail,
+    pub(crate) outbox: Outbox,
     pub(crate) snapshots: Snapshots<R>,
-    pub(crate) upkeep: Upkeep,
+    pub(crate) tasks: BackgroundTasks,
     /// Whether the host holds a Ready that it has not finished processing.
-    pub(crate) is_out: bool,
+    pub(crate) has_pending_ready: bool,
 }
 
 /// Proof that a [`Ready`] was taken. The host returns it after processing the Ready.
@@ -61,33 +61,33 @@ pub struct Ticket(());
 impl<R: Reader> Node<R> {
     /// Handles one input. Time must not go backwards.
     pub fn step(&mut self, now: Time, input: Input) {
-        assert!(!self.is_out, "an input while a Ready is pending: advance first");
+        assert!(!self.has_pending_ready, "an input while a Ready is pending: advance first");
         if self.turn.is_failed {
             return;
         }
-        self.turn.arrived(now, &input);
-        let Node { turn, log, state, contact, watchers, .. } = self;
+        self.turn.record_input(now, &input);
+        let Node { turn, log, state, liveness: contact, watchers, .. } = self;
         match input {
             Input::Wake => {
-                self.mail.turn_begins();
-                self.long_ranges.look();
+                self.outbox.begin_turn();
+                self.long_ranges.poll_finished();
             }
-            Input::Call { token, method, body, by } => self.call(token, method, body, by),
-            Input::Forget { token } => self.forget(token),
+            Input::Call { token, method, body, by } => self.handle_call(token, method, body, by),
+            Input::Forget { token } => self.cancel_call(token),
             Input::Overdue { token } => self.calls.ended.push((token, true)),
-            Input::Peer(message) => self.peer_message(message),
-            Input::Vouched { by } => drop(contact.vouchers.insert(NodeId(by))),
+            Input::Peer(message) => self.handle_peer_message(message),
+            Input::Vouched { by } => drop(contact.bootstrap_confirmations.insert(NodeId(by))),
             Input::Disowned { reason } => {
-                if wants_vouchers(turn, &log.raft) {
+                if needs_bootstrap_check(turn, &log.raft) {
                     turn.fail(&reason);
                 }
             }
             Input::Unreachable { id } => {
-                self.mail.forget(NodeId(id));
+                self.outbox.drop_queue(NodeId(id));
                 log.raft.report_unreachable(NodeId(id));
             }
             Input::PeerActive { id, active } => {
-                contact.peer_active(turn.now, NodeId(id), active);
+                contact.set_peer_active(turn.now, NodeId(id), active);
                 if active {
                     contact.advance_ticks(turn, &mut log.raft, 2);
                 }
@@ -96,26 +96,26 @@ impl<R: Reader> Node<R> {
                 contact.peers.entry(NodeId(id)).or_default().version = version;
             }
             Input::SnapshotSent { to, ok } => {
-                self.upkeep.log_memory.snapshot_sent(turn.now, ok, state.backend.log.size_in_use());
+                self.tasks.log_memory.snapshot_sent(turn.now, ok, state.backend.log.size_in_use());
                 log.raft.report_snapshot(NodeId(to), ok);
             }
             Input::SnapshotReceived { message, file } => {
-                self.snapshots.received.take(turn, log, &state.members, message, file);
+                self.snapshots.received.receive(turn, log, &state.members, message, file);
             }
-            Input::ExportDone { file } => export::remove(&mut log.work, &file),
-            Input::Disk(completion) => self.disk_done(completion),
+            Input::ExportDone { file } => export::remove_export_file(&mut log.work, &file),
+            Input::Disk(completion) => self.handle_disk_completion(completion),
             Input::WatchOpen { stream, by } => {
                 let jitter = (turn.config.seed ^ stream.0.wrapping_mul(0x9e37_79b9)) % 1000;
                 watchers.open(stream, by, turn.now, jitter);
             }
             Input::WatchRequest { stream, body } => {
-                watches::request(turn, &mut log.work, state, watchers, stream, &body);
+                watches::handle_watch_request(turn, &mut log.work, state, watchers, stream, &body);
             }
             Input::WatchClose { stream } => watchers.close(stream),
             Input::WatchDrained { stream, count } => watchers.drained(stream, count),
             Input::ReadFailed { reason } => turn.fail(&reason),
             Input::TransferLeadership => {
-                contact.hand_over(turn, &mut log.raft, &state.members);
+                contact.transfer_leadership(turn, &mut log.raft, &state.members);
             }
         }
     }
@@ -123,15 +123,15 @@ impl<R: Reader> Node<R> {
     /// Processes the inputs since the last call and returns the work for the host. If there is
     /// none, the host waits for input until [`Node::deadline`].
     pub fn ready(&mut self) -> Option<(Ready, Ticket)> {
-        assert!(!self.is_out, "a second Ready while one is pending: advance first");
+        assert!(!self.has_pending_ready, "a second Ready while one is pending: advance first");
         if !self.turn.is_failed {
             self.take_turn();
         }
-        self.turn.out.watch.extend(self.watchers.take_out());
+        self.turn.out.watch.extend(self.watchers.take_responses());
         if self.turn.out.is_empty() {
             return None;
         }
-        self.is_out = true;
+        self.has_pending_ready = true;
         let mut ready = std::mem::take(&mut self.turn.out);
         assert!(ready.disk.len() <= 2, "{} batches for two queues", ready.disk.len());
         ready.deadline = self.deadline();
@@ -141,28 +141,28 @@ impl<R: Reader> Node<R> {
     /// Reports that the host has processed a Ready.
     pub fn advance(&mut self, ticket: Ticket) {
         let Ticket(()) = ticket;
-        assert!(self.is_out, "advance without a Ready");
-        self.is_out = false;
+        assert!(self.has_pending_ready, "advance without a Ready");
+        self.has_pending_ready = false;
     }
 
     /// The order of a turn: calls, proposals, raft and its log, reads, messages, background tasks.
     fn take_turn(&mut self) {
         self.tick();
-        self.take_early();
-        self.end_calls();
-        self.campaign_alone();
+        self.retry_early_calls();
+        self.finish_ended_calls();
+        self.campaign_if_sole_voter();
         self.propose();
-        self.apply_held();
+        self.apply_committed();
         loop {
-            self.ask_read_index();
-            let mut is_quiet = true;
+            self.request_read_index();
+            let mut is_idle_pass = true;
             while self.log.raft.has_ready() {
-                is_quiet = false;
+                is_idle_pass = false;
                 let ready = self.log.raft.ready();
-                self.obey_raft(ready);
+                self.handle_ready(ready);
             }
-            is_quiet &= !self.log.write(&mut self.turn, &mut self.upkeep.checkpoints.to_record);
-            if is_quiet || self.turn.is_failed {
+            is_idle_pass &= !self.log.write(&mut self.turn, &mut self.tasks.checkpoints.to_record);
+            if is_idle_pass || self.turn.is_failed {
                 break;
             }
         }
@@ -174,19 +174,19 @@ impl<R: Reader> Node<R> {
         if self.turn.is_failed {
             return;
         }
-        self.mail.post_what_is_due(&mut self.turn, &self.log.raft, &self.state.members);
-        self.background();
+        self.outbox.flush_due(&mut self.turn, &self.log.raft, &self.state.members);
+        self.run_background_tasks();
         self.state.commit(&self.turn, &mut self.log.work);
         for part in self.log.work.flush_bulk(&mut self.turn) {
-            self.part_done(part);
+            self.complete_bulk_part(part);
         }
-        self.assert_order();
-        self.assert_agreement();
+        self.assert_index_order();
+        self.assert_state_consistent();
     }
 
     /// Runs the per-tick work, if a tick is due.
     fn tick(&mut self) {
-        let Node { turn, log, state, contact, calls, membership, .. } = self;
+        let Node { turn, log, state, liveness: contact, calls, membership, .. } = self;
         let proposals = &mut calls.proposals;
         if !contact.tick(turn, &mut log.raft, &state.members) {
             return;
@@ -200,14 +200,14 @@ impl<R: Reader> Node<R> {
         state.auth.tick(turn.now);
         membership.check_versions(turn, &log.raft, state, contact, proposals);
         membership.check_downgrade(turn, &log.raft, state, contact, proposals);
-        self.upkeep.compactor.propose(turn, &log.raft, state, proposals);
+        self.tasks.compactor.propose(turn, &log.raft, state, proposals);
         self.watchers.tick(turn.now, &state.header());
         calls.transfers.expire(turn);
-        log.write_rest(turn);
+        log.flush_deferred(turn);
     }
 
     /// Campaigns immediately if this member is the only voter.
-    fn campaign_alone(&mut self) {
+    fn campaign_if_sole_voter(&mut self) {
         let Node { log: Log { raft, .. }, state, .. } = self;
         let is_idle = raft.role() == Role::Follower && raft.leader().is_none();
         if is_idle && raft.committed() == state.applied {
@@ -222,19 +222,19 @@ impl<R: Reader> Node<R> {
     /// Submits queued proposals to raft. They stay queued without a leader or during a leadership
     /// transfer.
     fn propose(&mut self) {
-        let Node { turn, log, state, contact, calls, membership, .. } = self;
+        let Node { turn, log, state, liveness: contact, calls, membership, .. } = self;
         membership.publish(turn, &log.raft, state, &mut calls.proposals);
         if !calls.forwarded.is_empty()
-            && !log.is_swamped(turn, state.applied)
-            && contact.takes_proposals(&log.raft)
+            && !log.is_apply_backlog_full(turn, state.applied)
+            && contact.can_propose(&log.raft)
         {
             for message in calls.forwarded.take(turn) {
                 log.step_peer(turn, message);
             }
         }
-        if contact.takes_proposals(&log.raft) {
-            calls.proposals.hand_over(turn, &mut log.raft);
-            membership.changes.hand_over(turn, &mut log.raft);
+        if contact.can_propose(&log.raft) {
+            calls.proposals.flush(turn, &mut log.raft);
+            membership.changes.flush(turn, &mut log.raft);
         }
     }
 
@@ -242,26 +242,26 @@ impl<R: Reader> Node<R> {
     ///
     /// After a stall, it requests one even without a read, because its proposals wait until the
     /// leader has responded.
-    fn ask_read_index(&mut self) {
-        let Node { turn, log, contact, calls, membership, .. } = self;
-        let holds = calls.proposals.held() > 0
+    fn request_read_index(&mut self) {
+        let Node { turn, log, liveness: contact, calls, membership, .. } = self;
+        let has_queued = calls.proposals.queued_count() > 0
             || !membership.changes.held.is_empty()
             || !calls.forwarded.is_empty();
-        let must_hear_leader = contact.doubt.is_some() && log.has_leader() && holds;
-        self.reads.ask(turn, &mut log.raft, must_hear_leader);
+        let must_confirm_leader = contact.stall_barrier.is_some() && log.has_leader() && has_queued;
+        self.reads.request_read_index(turn, &mut log.raft, must_confirm_leader);
     }
 
-    fn obey_raft(&mut self, mut ready: RaftReady) {
+    fn handle_ready(&mut self, mut ready: RaftReady) {
         for line in self.log.raft.drain_log_without_stale_acks() {
-            self.turn.tell(NodeEvent::Raft(line));
+            self.turn.emit(NodeEvent::Raft(line));
         }
         if let Some(soft) = ready.soft_state {
-            self.leader_changed(soft.leader, soft.role);
+            self.on_leader_changed(soft.leader, soft.role);
         }
         for state in ready.read_states {
             let id = state.context.first_chunk().map_or(0, |id| u64::from_be_bytes(*id));
-            self.contact.confirmed(id);
-            self.reads.confirmed(&state.context, state.index);
+            self.liveness.on_read_index_confirmed(id);
+            self.reads.confirm_round(&state.context, state.index);
         }
         // A candidate's vote for itself must be durable before it requests other votes. Otherwise
         // it could win a term, forget that in a crash, and lead the same term again with different
@@ -270,148 +270,155 @@ impl<R: Reader> Node<R> {
         let mut votes: Vec<Message> = ready.messages.extract_if(.., is_vote).collect();
         votes.retain(|message| !self.state.members.is_removed(message.to.0));
         for mut message in ready.messages {
-            let Node { turn, log, state, mail, .. } = self;
+            let Node { turn, log, state, outbox: mail, .. } = self;
             match message.kind {
                 MessageKind::StorageAppend => {
                     message.responses.append(&mut votes);
-                    mail.grows(&message);
+                    mail.record_append(&message);
                     log.work.appends.push_back(message);
                 }
                 MessageKind::StorageApply => {
                     log.work.applies.push_back(message);
-                    self.apply_held();
+                    self.apply_committed();
                 }
                 MessageKind::Snap => {
                     let to = message.to;
-                    if self.snapshots.exports.send(message) {
-                        self.upkeep.log_memory.sending += 1;
+                    if self.snapshots.exports.enqueue_for_member(message) {
+                        self.tasks.log_memory.sending += 1;
                     } else {
                         log.raft.report_snapshot(to, false);
                     }
                 }
                 _ if state.members.is_removed(message.to.0) => {}
-                _ => mail.post(turn, &log.raft, message),
+                _ => mail.send(turn, &log.raft, message),
             }
         }
         debug_assert!(votes.is_empty(), "a candidate's term is new, so it must be written");
     }
 
-    fn leader_changed(&mut self, leader: NodeId, role: Role) {
+    fn on_leader_changed(&mut self, leader: NodeId, role: Role) {
         let Node { turn, state, calls, .. } = self;
         if role != Role::Leader {
-            self.mail.leader_lost();
-            self.leases.leader_lost(turn, state, &mut calls.proposals);
+            self.outbox.on_leadership_lost();
+            self.leases.on_leadership_lost(turn, state, &mut calls.proposals);
         }
-        if !self.contact.leader_changed(turn, leader, role) {
+        if !self.liveness.update_leader(turn, leader, role) {
             return;
         }
         if !leader.is_none() {
-            for token in self.reads.leader_changed() {
+            for token in self.reads.abort_round() {
                 turn.reply(token, Err(Error::LeaderChanged));
             }
         }
         calls.transfers.leader_changed(turn, leader);
     }
 
-    fn peer_message(&mut self, message: Message) {
-        let Node { turn, log, state, contact, .. } = self;
+    fn handle_peer_message(&mut self, message: Message) {
+        let Node { turn, log, state, liveness: contact, .. } = self;
         if state.members.is_removed(message.from.0) {
             return;
         }
-        if !contact.vouchers.contains(&message.from) && wants_vouchers(turn, &log.raft) {
+        if !contact.bootstrap_confirmations.contains(&message.from)
+            && needs_bootstrap_check(turn, &log.raft)
+        {
             return;
         }
         // The peer may reach this member in ways that do not count as a connection.
         if let Some(peer) = contact.peers.get_mut(&message.from) {
             peer.is_lost = false;
         }
-        let is_swamped = log.is_swamped(turn, state.applied);
-        if message.kind == MessageKind::App && !message.entries.is_empty() && is_swamped {
+        let is_backlog_full = log.is_apply_backlog_full(turn, state.applied);
+        if message.kind == MessageKind::App && !message.entries.is_empty() && is_backlog_full {
             // Drops the message as if it were lost: the leader pauses and probes again.
             return;
         }
         // A proposal must not be dropped, because no member retransmits it.
-        let must_wait = is_swamped || !contact.takes_proposals(&log.raft);
+        let must_wait = is_backlog_full || !contact.can_propose(&log.raft);
         if message.kind == MessageKind::Prop && must_wait {
-            return self.calls.forwarded.wait(turn.now, message);
+            return self.calls.forwarded.enqueue(turn.now, message);
         }
         log.step_peer(turn, message);
     }
 
     /// Handles the completion of a disk batch.
-    fn disk_done(&mut self, completion: Completion) {
-        let Node { turn, log, state, contact, calls, snapshots, upkeep, .. } = self;
-        match log.done(turn, completion) {
+    fn handle_disk_completion(&mut self, completion: Completion) {
+        let Node { turn, log, state, liveness: contact, calls, snapshots, tasks: upkeep, .. } =
+            self;
+        match log.handle_completion(turn, completion) {
             None => {}
-            Some(Done::Log { recorded, appends }) => {
+            Some(WriteOutcome::Log { recorded, appends }) => {
                 if let Some(checkpoint) = recorded {
-                    log.recorded(turn, &checkpoint);
+                    log.on_checkpoint_recorded(turn, &checkpoint);
                     let reader = state.backend.reader();
                     snapshots.received.purge(turn, &mut log.work, reader, checkpoint.index);
                 }
-                snapshots.received.appended(turn, log, appends);
+                snapshots.received.complete_appends(turn, log, appends);
             }
-            Some(Done::Bulk(parts)) => parts.into_iter().for_each(|part| self.part_done(part)),
-            Some(Done::DiskFull) => {
+            Some(WriteOutcome::Bulk(parts)) => {
+                parts.into_iter().for_each(|part| self.complete_bulk_part(part))
+            }
+            Some(WriteOutcome::DiskFull) => {
                 let proposals = &mut calls.proposals;
-                upkeep.full_disk.met(turn, &mut log.raft, state, contact, proposals);
+                upkeep.full_disk.on_disk_full(turn, &mut log.raft, state, contact, proposals);
             }
-            Some(Done::NoRoomForTwo) => snapshots.found_no_room(turn, &mut log.work),
+            Some(WriteOutcome::NoSpaceForReplacement) => {
+                snapshots.on_no_space_for_replacement(turn, &mut log.work)
+            }
         }
     }
 
-    fn part_done(&mut self, part: BulkPart) {
-        let Node { log, state: State { backend, .. }, snapshots, upkeep, .. } = self;
+    fn complete_bulk_part(&mut self, part: BulkPart) {
+        let Node { log, state: State { backend, .. }, snapshots, tasks: upkeep, .. } = self;
         match part {
-            BulkPart::Appended(id) => backend.log.written(id),
+            BulkPart::Appended(id) => backend.log.mark_written(id),
             BulkPart::Checkpoint { ticket, snapshot } => {
-                backend.log.checkpointed(ticket, true);
-                upkeep.checkpoints.written(snapshot);
+                backend.log.complete_checkpoint(ticket, true);
+                upkeep.checkpoints.on_durable(snapshot);
             }
             BulkPart::Prepared => {
                 assert!(log.work.is_preparing_spare, "a spare segment that is not wanted is ready");
                 log.work.is_preparing_spare = false;
-                log.wal.prepared(true);
+                log.wal.complete_prepare(true);
             }
             BulkPart::Collected(ticket) => {
-                backend.log.collected(ticket, true);
-                upkeep.collector.written();
+                backend.log.complete_gc_step(ticket, true);
+                upkeep.collector.on_step_written();
             }
-            BulkPart::Removed(file) => snapshots.received.removed(&file),
-            BulkPart::ExportStep => snapshots.exports.written(),
-            BulkPart::ImageStep => upkeep.images.written(),
-            BulkPart::Replacement => snapshots.replacement_written(&mut log.work),
+            BulkPart::Removed(file) => snapshots.received.on_removed(&file),
+            BulkPart::ExportStep => snapshots.exports.on_step_written(),
+            BulkPart::ImageStep => upkeep.images.on_step_written(),
+            BulkPart::Replacement => snapshots.on_replacement_written(&mut log.work),
             BulkPart::Other => {}
         }
     }
 
     /// Runs one bounded step of each background task, stopping if one fails.
-    fn background(&mut self) {
+    fn run_background_tasks(&mut self) {
         self.state.commit(&self.turn, &mut self.log.work);
-        let pieces: [fn(&mut Self); 7] = [
-            Self::catch_up,
+        let steps: [fn(&mut Self); 7] = [
+            Self::catch_up_watchers,
             |node| node.calls.hashes.step(&mut node.turn, &node.state),
             Self::compact,
-            |node| node.upkeep.images.verify(&mut node.turn, &node.state.backend),
+            |node| node.tasks.images.verify(&mut node.turn, &node.state.backend),
             |Node { turn, log, state, snapshots, .. }| {
                 snapshots.exports.step(turn, &mut log.work, state);
             },
             |Node { turn, log, state, snapshots, .. }| {
                 snapshots.step_replacement(turn, &mut log.work, state.backend.reader());
             },
-            |Node { turn, log, state, contact, snapshots, upkeep, .. }| {
+            |Node { turn, log, state, liveness: contact, snapshots, tasks: upkeep, .. }| {
                 upkeep.step(turn, log, state, contact, &snapshots.exports, &mut snapshots.received);
             },
         ];
-        for piece in pieces {
+        for step in steps {
             if !self.turn.is_failed {
-                piece(self);
+                step(self);
             }
         }
     }
 
     /// Sends history to lagging watchers.
-    fn catch_up(&mut self) {
+    fn catch_up_watchers(&mut self) {
         let Node { turn, log: Log { work, .. }, state, watchers, .. } = self;
         if watchers.catching_up_count() == 0 && !watchers.has_backlog() {
             work.catch_up_more = false;
@@ -426,23 +433,26 @@ impl<R: Reader> Node<R> {
     }
 
     fn compaction_due(&self) -> Option<Time> {
-        let Node { turn, state, calls, long_ranges, snapshots, upkeep, .. } = self;
+        let Node { turn, state, calls, long_ranges, snapshots, tasks: upkeep, .. } = self;
         upkeep.compaction_due(turn, state, &snapshots.exports, &calls.hashes, long_ranges)
     }
 
     /// Removes compacted revisions.
     fn compact(&mut self) {
         if self.compaction_due().is_some_and(|due| due <= self.turn.now) {
-            let Node { turn, log, state, upkeep, .. } = self;
+            let Node { turn, log, state, tasks: upkeep, .. } = self;
             upkeep.compaction.step(turn, &mut log.work, state);
         }
     }
 
     /// Time when the node must be stepped again, even without other input.
     pub fn deadline(&self) -> Time {
-        let Node { turn, log: log @ Log { raft, work, .. }, state, snapshots, upkeep, .. } = self;
-        let has_more =
-            work.catch_up_more || upkeep.images.can_verify() || upkeep.log_memory.forgets_more(log);
+        let Node {
+            turn, log: log @ Log { raft, work, .. }, state, snapshots, tasks: upkeep, ..
+        } = self;
+        let has_more = work.catch_up_more
+            || upkeep.images.can_verify()
+            || upkeep.log_memory.has_more_to_trim(log);
         if has_more && !turn.is_failed {
             return turn.now;
         }
@@ -454,23 +464,23 @@ impl<R: Reader> Node<R> {
             upkeep.images.due(turn, work),
             upkeep.checkpoints.saving_due(turn, work),
             upkeep.collector_due(turn, work, state, &snapshots.exports),
-            self.mail.due(turn, raft),
+            self.outbox.due(turn, raft),
         ];
-        due.into_iter().flatten().fold(self.contact.next_tick, Time::min)
+        due.into_iter().flatten().fold(self.liveness.next_tick, Time::min)
     }
 
     /// Asserts the order of the log's indexes, from compacted to committed. Release builds check it
     /// too: a server that continued after a violation could acknowledge writes that are lost.
-    fn assert_order(&self) {
-        let forgotten = self.log.raft.storage().first_index().prev();
+    fn assert_index_order(&self) {
+        let compacted_index = self.log.raft.storage().first_index().prev();
         let (applied, committed) = (self.state.applied, self.log.raft.committed());
         let (known, last) = (self.log.raft.applied(), self.log.raft.last_index());
         let durable = Index(self.log.work.durable_commit());
-        let checkpoint = self.upkeep.checkpoints.index();
+        let checkpoint = self.tasks.checkpoints.index();
         let is_behind = self.log.work.install.is_some();
         assert!(
-            forgotten <= applied || is_behind,
-            "forgot entry {forgotten}, and applied only {applied}"
+            compacted_index <= applied || is_behind,
+            "forgot entry {compacted_index}, and applied only {applied}"
         );
         assert!(checkpoint <= applied, "checkpoint of {checkpoint}, and applied only {applied}");
         assert!(applied <= committed, "applied entry {applied} of {committed} committed ones");
@@ -480,7 +490,7 @@ impl<R: Reader> Node<R> {
     }
 
     /// Asserts that the state is consistent between turns, when other threads read it.
-    fn assert_agreement(&self) {
+    fn assert_state_consistent(&self) {
         let State { applied, backend, store, lessor, members, .. } = &self.state;
         let (saved, last) = (backend.log.applied_index(), backend.log.last_main());
         assert!(saved == applied.0, "the revision log has entry {saved}, and {applied} is applied");

@@ -22,20 +22,20 @@ use crate::members::Members;
 use crate::turn::Turn;
 
 /// Maximum delay of messages to a learner. Its election timeout is a hundred times as long.
-const WAIT_MS: u64 = 5;
+const LEARNER_BATCH_DELAY_MS: u64 = 5;
 /// Payload bytes at which a batch to a learner is sent without further delay.
-const COMPANY_BYTES: u64 = 64 << 10;
+const LEARNER_BATCH_BYTES: u64 = 64 << 10;
 /// Pause between two sends to a learner that is catching up, while clients are active.
-const PAUSE_MS: u64 = 2;
+const CATCH_UP_PAUSE_MS: u64 = 2;
 /// Minimum bytes per send to a learner in addition to the log's growth: 8 MB/s. It gets twice the
 /// growth if that is more.
-const MORE_BYTES_MIN: u64 = 16 << 10;
+const CATCH_UP_BYTES_MIN: u64 = 16 << 10;
 /// Maximum payload bytes per send to a learner. No log grows by 250 MB/s for long.
 const LEARNER_BYTES_MAX: u64 = 1 << 20;
 
 /// The messages queued for one member.
 #[derive(Debug, Default)]
-struct Queue {
+struct PeerQueue {
     messages: VecDeque<Message>,
     /// Payload bytes of `messages`.
     bytes: u64,
@@ -47,18 +47,18 @@ struct Queue {
     /// Payload bytes sent in this turn.
     sent_in_turn: u64,
     /// `Outbox::log_bytes` at the last send, or when the queue was last empty.
-    grown_before: u64,
+    log_bytes_at_send: u64,
     /// Payload bytes sent to a learner beyond its budget, because messages are sent whole.
-    ahead: u64,
+    overshoot: u64,
 }
 
-impl Queue {
+impl PeerQueue {
     /// Adds an append message, and drops queued ones that start at or after it: raft has rewound
     /// and continues from this message. It does so on every rejection by a member that lacks
     /// entries, and such a member may reject a long run of appends.
     fn add(&mut self, message: Message, now: Time) {
-        while let Some(said) = self.messages.back().filter(|last| last.index >= message.index) {
-            self.bytes -= payload_bytes(said);
+        while let Some(queued) = self.messages.back().filter(|last| last.index >= message.index) {
+            self.bytes -= payload_bytes(queued);
             self.messages.pop_back();
         }
         self.bytes += payload_bytes(&message);
@@ -67,7 +67,7 @@ impl Queue {
     }
 
     /// Piggybacks a newer commit index on a queued message, if possible. Returns whether it did.
-    fn told(&mut self, message: &Message) -> bool {
+    fn merge_commit(&mut self, message: &Message) -> bool {
         let Some(last) = self.messages.back_mut().filter(|_| message.entries.is_empty()) else {
             return false;
         };
@@ -87,8 +87,9 @@ impl Queue {
         if !is_learner {
             return Some(since);
         }
-        let due = if self.bytes >= COMPANY_BYTES { since } else { since + WAIT_MS };
-        let pause_ms = if turn.is_asked() { PAUSE_MS } else { 0 };
+        let due =
+            if self.bytes >= LEARNER_BATCH_BYTES { since } else { since + LEARNER_BATCH_DELAY_MS };
+        let pause_ms = if turn.has_recent_requests() { CATCH_UP_PAUSE_MS } else { 0 };
         Some(due.max(self.sent_at + pause_ms))
     }
 
@@ -104,7 +105,11 @@ impl Queue {
         }
         out.extend(self.heartbeat.take());
         self.bytes -= sent;
-        assert!(self.bytes == 0 || !self.messages.is_empty(), "{} bytes without a message", self.bytes);
+        assert!(
+            self.bytes == 0 || !self.messages.is_empty(),
+            "{} bytes without a message",
+            self.bytes
+        );
         self.sent_in_turn += sent;
         self.sent_at = now;
         self.since = (!self.messages.is_empty()).then_some(now);
@@ -114,45 +119,45 @@ impl Queue {
 
 /// The per-member send queues.
 #[derive(Debug, Default)]
-pub(crate) struct Mail {
-    queues: BTreeMap<NodeId, Queue>,
+pub(crate) struct Outbox {
+    queues: BTreeMap<NodeId, PeerQueue>,
     /// Payload bytes of all entries that this member has appended since startup.
-    grown: u64,
+    log_bytes: u64,
 }
 
-impl Mail {
+impl Outbox {
     /// Counts the entries of an append to the log.
-    pub(crate) fn grows(&mut self, append: &Message) {
-        self.grown += payload_bytes(append);
+    pub(crate) fn record_append(&mut self, append: &Message) {
+        self.log_bytes += payload_bytes(append);
     }
 
     /// Resets each member's per-turn send budget.
-    pub(crate) fn turn_begins(&mut self) {
+    pub(crate) fn begin_turn(&mut self) {
         for queue in self.queues.values_mut() {
             queue.sent_in_turn = 0;
         }
     }
 
     /// Drops the messages queued for a member, which raft now treats as lost.
-    pub(crate) fn forget(&mut self, member: NodeId) {
+    pub(crate) fn drop_queue(&mut self, member: NodeId) {
         self.queues.remove(&member);
     }
 
     /// Sends everything queued for a member.
-    pub(crate) fn hurry(&mut self, member: NodeId, now: Time, out: &mut Vec<Message>) {
+    pub(crate) fn flush(&mut self, member: NodeId, now: Time, out: &mut Vec<Message>) {
         if let Some(mut queue) = self.queues.remove(&member) {
             queue.send(u64::MAX, now, out);
         }
     }
 
     /// Payload bytes of the longest queue.
-    pub(crate) fn bytes(&self) -> u64 {
+    pub(crate) fn max_queued_bytes(&self) -> u64 {
         self.queues.values().map(|queue| queue.bytes).max().unwrap_or(0)
     }
 
     /// Sends a message to another member, or queues it until it is due.
-    pub(crate) fn post(&mut self, turn: &mut Turn, raft: &RawNode, message: Message) {
-        let is_learner = learns(raft, message.to);
+    pub(crate) fn send(&mut self, turn: &mut Turn, raft: &RawNode, message: Message) {
+        let is_learner = is_learner_member(raft, message.to);
         let waits = match message.kind {
             MessageKind::App => true,
             MessageKind::Heartbeat => is_learner,
@@ -163,7 +168,7 @@ impl Mail {
         }
         let queue = self.queues.entry(message.to).or_default();
         if queue.since.is_none() {
-            (queue.grown_before, queue.ahead) = (self.grown, 0);
+            (queue.log_bytes_at_send, queue.overshoot) = (self.log_bytes, 0);
         }
         if message.kind == MessageKind::Heartbeat {
             queue.since.get_or_insert(turn.now);
@@ -171,7 +176,7 @@ impl Mail {
         } else if queue.bytes >= turn.config.inflight_bytes() {
             // Drops the message. Raft's in-flight limit should prevent this, but raft resets its
             // count when it goes back to probing.
-        } else if !is_learner || !queue.told(&message) {
+        } else if !is_learner || !queue.merge_commit(&message) {
             queue.add(message, turn.now);
         }
     }
@@ -180,45 +185,45 @@ impl Mail {
     pub(crate) fn due(&self, turn: &Turn, raft: &RawNode) -> Option<Time> {
         // A node that has failed sends nothing more.
         let queues = self.queues.iter().filter(|_| !turn.is_failed);
-        queues.filter_map(|(id, queue)| queue.due(turn, learns(raft, *id))).min()
+        queues.filter_map(|(id, queue)| queue.due(turn, is_learner_member(raft, *id))).min()
     }
 
     /// Sends the messages that are due, within this turn's budget.
-    pub(crate) fn post_what_is_due(&mut self, turn: &mut Turn, raft: &RawNode, members: &Members) {
+    pub(crate) fn flush_due(&mut self, turn: &mut Turn, raft: &RawNode, members: &Members) {
         if self.queues.values().all(|queue| queue.since.is_none()) {
             return;
         }
         self.queues.retain(|member, _| !members.is_removed(member.0));
         let turn_bytes = turn.config.limits.turn_bytes;
         for (member, queue) in &mut self.queues {
-            let is_learner = learns(raft, *member);
+            let is_learner = is_learner_member(raft, *member);
             let is_due = queue.due(turn, is_learner).is_some_and(|due| due <= turn.now);
             if !is_due || queue.sent_in_turn >= turn_bytes {
                 continue;
             }
-            if !is_learner || !turn.is_asked() {
+            if !is_learner || !turn.has_recent_requests() {
                 let bytes = turn_bytes - queue.sent_in_turn;
                 queue.send(bytes, turn.now, &mut turn.out.messages);
                 continue;
             }
-            let (grown, before) = (self.grown, queue.grown_before);
+            let (grown, before) = (self.log_bytes, queue.log_bytes_at_send);
             assert!(before <= grown, "the log grew by {before} bytes, and then by {grown}");
             let growth = grown - before;
-            let allowed = (growth + MORE_BYTES_MIN.max(growth)).min(LEARNER_BYTES_MAX);
-            let bytes = allowed.saturating_sub(queue.ahead);
+            let allowed = (growth + CATCH_UP_BYTES_MIN.max(growth)).min(LEARNER_BYTES_MAX);
+            let bytes = allowed.saturating_sub(queue.overshoot);
             let sent = queue.send(bytes, turn.now, &mut turn.out.messages);
-            queue.ahead = (queue.ahead + sent).saturating_sub(allowed);
-            queue.grown_before = self.grown;
+            queue.overshoot = (queue.overshoot + sent).saturating_sub(allowed);
+            queue.log_bytes_at_send = self.log_bytes;
         }
     }
 
     /// Drops all queued messages after losing leadership.
-    pub(crate) fn leader_lost(&mut self) {
+    pub(crate) fn on_leadership_lost(&mut self) {
         self.queues.clear();
     }
 }
 
-fn learns(raft: &RawNode, member: NodeId) -> bool {
+fn is_learner_member(raft: &RawNode, member: NodeId) -> bool {
     raft.membership().learners.contains(&member)
 }
 
@@ -226,10 +231,10 @@ pub(crate) fn payload_bytes(message: &Message) -> u64 {
     message.entries.iter().map(|entry| entry.data.len() as u64).sum()
 }
 
-norn_words::fields! { Queue {
-    messages, bytes, heartbeat, since, sent_at, sent_in_turn, grown_before, ahead,
+norn_words::fields! { PeerQueue {
+    messages, bytes, heartbeat, since, sent_at, sent_in_turn, log_bytes_at_send, overshoot,
 } }
-norn_words::fields! { Mail { queues, grown } }
+norn_words::fields! { Outbox { queues, log_bytes } }
 
 #[cfg(test)]
 mod tests {
@@ -238,12 +243,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn appends_that_begin_anew_replace_those_that_wait() {
+    fn rewound_appends_replace_queued_ones() {
         let append = |index| {
             let entries = vec![Entry { data: vec![0; 10].into(), ..Entry::default() }];
             Message { index: Index(index), entries, ..Message::new(MessageKind::App, NodeId(2)) }
         };
-        let mut queue = Queue::default();
+        let mut queue = PeerQueue::default();
         let mut add = |indexes: &[u64]| {
             indexes.iter().for_each(|index| queue.add(append(*index), Time::default()));
             (queue.messages.iter().map(|m| m.index.0).collect::<Vec<_>>(), queue.bytes)

@@ -12,9 +12,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use norn_raft::{Index, RawNode};
 
-use crate::answer::ReadKind;
 use crate::auth::Credentials;
-use crate::names::Token;
+use crate::dispatch::ReadKind;
+use crate::ids::CallId;
 use crate::turn::Turn;
 use crate::{Error, Time};
 
@@ -27,47 +27,47 @@ const APPLY_WAIT_MS: u64 = 1_000;
 
 /// A pending read. `kind` is what it does when released.
 #[derive(Clone, Debug)]
-pub(crate) struct Read {
-    pub(crate) token: Token,
+pub(crate) struct PendingRead {
+    pub(crate) token: CallId,
     pub(crate) started: Time,
-    pub(crate) by: Credentials,
+    pub(crate) credentials: Credentials,
     pub(crate) kind: ReadKind,
 }
 
-impl Read {
+impl PendingRead {
     /// A read for the current caller.
-    pub(crate) fn new(turn: &Turn, token: Token, kind: ReadKind) -> Read {
-        Read { token, started: turn.now, by: turn.asker.clone(), kind }
+    pub(crate) fn new(turn: &Turn, token: CallId, kind: ReadKind) -> PendingRead {
+        PendingRead { token, started: turn.now, credentials: turn.credentials.clone(), kind }
     }
 }
 
 #[derive(Debug)]
-struct Round {
+struct ReadIndexRound {
     /// Contexts of all requests sent for this round. A response to any of them confirms it.
     contexts: Vec<Bytes>,
     started: Time,
-    ask_again_at: Time,
-    reads: Vec<Read>,
+    retry_at: Time,
+    reads: Vec<PendingRead>,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Reads {
-    waiting: Vec<Read>,
-    round: Option<Round>,
+pub(crate) struct ReadQueue {
+    waiting: Vec<PendingRead>,
+    round: Option<ReadIndexRound>,
     /// Reads that are confirmed, by the index that must be applied first.
-    confirmed: BTreeMap<Index, Vec<Read>>,
+    confirmed: BTreeMap<Index, Vec<PendingRead>>,
     /// Reads on the leader that need no round, by the committed index that must be applied first.
-    behind: BTreeMap<Index, Vec<Read>>,
+    awaiting_apply: BTreeMap<Index, Vec<PendingRead>>,
 }
 
-impl Reads {
+impl ReadQueue {
     pub(crate) fn len(&self) -> usize {
-        let indexed = self.confirmed.values().chain(self.behind.values());
-        let asked = self.round.as_ref().map_or(0, |round| round.reads.len());
-        self.waiting.len() + asked + indexed.map(Vec::len).sum::<usize>()
+        let indexed = self.confirmed.values().chain(self.awaiting_apply.values());
+        let in_round = self.round.as_ref().map_or(0, |round| round.reads.len());
+        self.waiting.len() + in_round + indexed.map(Vec::len).sum::<usize>()
     }
 
-    pub(crate) fn add(&mut self, read: Read) {
+    pub(crate) fn add(&mut self, read: PendingRead) {
         self.waiting.push(read);
     }
 
@@ -76,7 +76,7 @@ impl Reads {
     /// [`Reads::asked`].
     pub(crate) fn wants_round(&self, now: Time, is_needed: bool) -> bool {
         match &self.round {
-            Some(round) => now >= round.ask_again_at,
+            Some(round) => now >= round.retry_at,
             None => !self.waiting.is_empty() || is_needed,
         }
     }
@@ -86,19 +86,19 @@ impl Reads {
         self.round.as_ref().is_some_and(|round| now.since(round.started) >= RETRY_MS)
     }
 
-    pub(crate) fn asked(&mut self, context: Bytes, now: Time) {
-        let ask_again_at = now + RETRY_MS;
+    pub(crate) fn register_request(&mut self, context: Bytes, now: Time) {
+        let retry_at = now + RETRY_MS;
         match &mut self.round {
             Some(round) => {
                 assert!(!round.contexts.contains(&context), "{context:?} is asked for twice");
                 round.contexts.push(context);
-                round.ask_again_at = ask_again_at;
+                round.retry_at = retry_at;
             }
             None => {
-                self.round = Some(Round {
+                self.round = Some(ReadIndexRound {
                     contexts: vec![context],
                     started: now,
-                    ask_again_at,
+                    retry_at,
                     reads: std::mem::take(&mut self.waiting),
                 });
             }
@@ -107,13 +107,13 @@ impl Reads {
 
     /// Makes the current round due for an immediate retry: an entry of the new term was committed,
     /// so the leader can now respond.
-    pub(crate) fn ask_again(&mut self) {
+    pub(crate) fn retry_now(&mut self) {
         if let Some(round) = &mut self.round {
-            round.ask_again_at = Time::default();
+            round.retry_at = Time::default();
         }
     }
 
-    pub(crate) fn confirmed(&mut self, context: &Bytes, index: Index) {
+    pub(crate) fn confirm_round(&mut self, context: &Bytes, index: Index) {
         if self.round.as_ref().is_some_and(|round| round.contexts.contains(context)) {
             let round = self.round.take().expect("checked above");
             self.confirmed.entry(index).or_default().extend(round.reads);
@@ -121,14 +121,14 @@ impl Reads {
     }
 
     /// Adds a read that needs no confirmation, only that `index` is applied.
-    pub(crate) fn wait_applied(&mut self, index: Index, read: Read) {
-        self.behind.entry(index).or_default().push(read);
+    pub(crate) fn wait_applied(&mut self, index: Index, read: PendingRead) {
+        self.awaiting_apply.entry(index).or_default().push(read);
     }
 
     /// Removes and returns the reads whose index is applied.
-    pub(crate) fn take_released(&mut self, applied: Index) -> Vec<Read> {
+    pub(crate) fn take_released(&mut self, applied: Index) -> Vec<PendingRead> {
         let mut released = Vec::new();
-        for reads in [&mut self.confirmed, &mut self.behind] {
+        for reads in [&mut self.confirmed, &mut self.awaiting_apply] {
             while let Some(entry) = reads.first_entry() {
                 if *entry.key() > applied {
                     break;
@@ -140,46 +140,51 @@ impl Reads {
     }
 
     /// Removes and returns the reads on the leader that waited too long for their index.
-    pub(crate) fn take_behind(&mut self, now: Time) -> Vec<Token> {
-        let is_late = |read: &mut Read| now.since(read.started) >= APPLY_WAIT_MS;
-        let late = self.behind.values_mut().flat_map(|reads| reads.extract_if(.., is_late));
+    pub(crate) fn take_apply_timeouts(&mut self, now: Time) -> Vec<CallId> {
+        let is_late = |read: &mut PendingRead| now.since(read.started) >= APPLY_WAIT_MS;
+        let late = self.awaiting_apply.values_mut().flat_map(|reads| reads.extract_if(.., is_late));
         let late = late.map(|read| read.token).collect();
-        self.behind.retain(|_, reads| !reads.is_empty());
+        self.awaiting_apply.retain(|_, reads| !reads.is_empty());
         late
     }
 
     /// Abandons the current round, whose result can no longer be trusted. Returns its calls.
-    pub(crate) fn leader_changed(&mut self) -> Vec<Token> {
+    pub(crate) fn abort_round(&mut self) -> Vec<CallId> {
         let round = self.round.take();
         round.into_iter().flat_map(|round| round.reads).map(|read| read.token).collect()
     }
 
     /// Abandons the current round if it has timed out. Returns its calls.
-    pub(crate) fn take_expired(&mut self, now: Time, timeout_ms: u64) -> Vec<Token> {
+    pub(crate) fn take_expired(&mut self, now: Time, timeout_ms: u64) -> Vec<CallId> {
         if self.round.as_ref().is_none_or(|round| now.since(round.started) < timeout_ms) {
             return Vec::new();
         }
-        self.leader_changed()
+        self.abort_round()
     }
 
-    pub(crate) fn forget(&mut self, token: Token) {
+    pub(crate) fn cancel(&mut self, token: CallId) {
         let round = self.round.iter_mut().map(|round| &mut round.reads);
         let waiting = std::iter::once(&mut self.waiting);
-        let indexed = self.confirmed.values_mut().chain(self.behind.values_mut());
+        let indexed = self.confirmed.values_mut().chain(self.awaiting_apply.values_mut());
         for reads in round.chain(waiting).chain(indexed) {
             reads.retain(|read| read.token != token);
         }
     }
 
     /// Time when the oldest unconfirmed read began.
-    pub(crate) fn oldest(&self) -> Option<Time> {
+    pub(crate) fn oldest_start_time(&self) -> Option<Time> {
         let round = self.round.iter().flat_map(|round| &round.reads);
         round.chain(&self.waiting).map(|read| read.started).min()
     }
 
     /// Requests a read index from the leader if a round is due. `is_needed` forces one even without
     /// a read.
-    pub(crate) fn ask(&mut self, turn: &mut Turn, raft: &mut RawNode, is_needed: bool) {
+    pub(crate) fn request_read_index(
+        &mut self,
+        turn: &mut Turn,
+        raft: &mut RawNode,
+        is_needed: bool,
+    ) {
         if !self.wants_round(turn.now, is_needed) {
             return;
         }
@@ -190,7 +195,7 @@ impl Reads {
             );
         }
         let context = Bytes::copy_from_slice(&turn.ids.next().to_be_bytes());
-        self.asked(context.clone(), turn.now);
+        self.register_request(context.clone(), turn.now);
         raft.read_index(context);
     }
 
@@ -200,15 +205,15 @@ impl Reads {
             turn.counters.read_indexes_failed += 1;
             turn.reply(token, Err(Error::Timeout));
         }
-        for token in self.take_behind(turn.now) {
+        for token in self.take_apply_timeouts(turn.now) {
             turn.reply(token, Err(Error::TimeoutWaitAppliedIndex));
         }
-        if self.oldest().is_some_and(|started| turn.now.since(started) > 1_000) {
+        if self.oldest_start_time().is_some_and(|started| turn.now.since(started) > 1_000) {
             turn.counters.read_indexes_slow += 1;
         }
     }
 }
 
-norn_words::fields! { Read { token, started, by, kind } }
-norn_words::fields! { Round { contexts, started, ask_again_at, reads } }
-norn_words::fields! { Reads { waiting, round, confirmed, behind } }
+norn_words::fields! { PendingRead { token, started, credentials, kind } }
+norn_words::fields! { ReadIndexRound { contexts, started, retry_at, reads } }
+norn_words::fields! { ReadQueue { waiting, round, confirmed, awaiting_apply } }

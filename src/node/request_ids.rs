@@ -16,8 +16,8 @@ pub(crate) struct RequestIds {
 
 impl RequestIds {
     pub(crate) fn new(member: u64, unix_ms: u64, seed: u64) -> RequestIds {
-        let anywhere = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16;
-        RequestIds { prefix: member << 48, suffix: (unix_ms << 8).wrapping_add(anywhere) }
+        let offset = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16;
+        RequestIds { prefix: member << 48, suffix: (unix_ms << 8).wrapping_add(offset) }
     }
 
     pub(crate) fn next(&mut self) -> u64 {

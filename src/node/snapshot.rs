@@ -7,20 +7,20 @@ pub(crate) mod received;
 pub(crate) mod replace;
 
 use crate::snapshot::export::Exports;
-use crate::snapshot::received::Received;
+use crate::snapshot::received::ReceivedDatabases;
 use crate::snapshot::replace::Replacement;
 
 /// Outgoing and incoming snapshots.
 pub(crate) struct Snapshots<R> {
     pub(crate) exports: Exports,
-    pub(crate) received: Received,
+    pub(crate) received: ReceivedDatabases,
     /// The next state, being built from a received database.
     pub(crate) replacement: Option<Replacement<R>>,
 }
 
 impl<R> Snapshots<R> {
     pub(crate) fn new() -> Snapshots<R> {
-        let (exports, received) = (Exports::default(), Received::default());
+        let (exports, received) = (Exports::default(), ReceivedDatabases::default());
         Snapshots { exports, received, replacement: None }
     }
 }

@@ -9,7 +9,7 @@
 use norn_raft::{Index, RawNode};
 use norn_storage::BatchId;
 
-use crate::contact::Contact;
+use crate::liveness::PeerLiveness;
 use crate::log::Log;
 use crate::turn::Turn;
 
@@ -23,7 +23,7 @@ const REJECT_AFTER_TIMEOUTS: u32 = 3;
 const LOG_EVERY_TIMEOUTS: u32 = 10;
 
 #[derive(Debug, Default)]
-pub(crate) struct Stall {
+pub(crate) struct StallDetector {
     /// The WAL write that was in flight at the last tick, and for how many ticks it has been.
     write: Option<BatchId>,
     write_ticks: u32,
@@ -33,13 +33,13 @@ pub(crate) struct Stall {
     apply_ticks: u32,
 }
 
-impl Stall {
+impl StallDetector {
     /// Counts a tick, logs a stall, and transfers the leadership if it lasts.
     pub(crate) fn tick(
         &mut self,
         turn: &mut Turn,
         log: &mut Log,
-        contact: &Contact,
+        contact: &PeerLiveness,
         applied: Index,
     ) {
         let timeout = turn.config.election_ticks.max(1);
@@ -50,7 +50,7 @@ impl Stall {
         let is_waiting = applied == self.applied
             && applied < log.raft.committed()
             && log.work.install.is_none()
-            && log.work.under_way().next().is_some();
+            && log.work.in_flight().next().is_some();
         self.apply_ticks = if is_waiting { self.apply_ticks.saturating_add(1) } else { 0 };
         (self.write, self.applied) = (write, applied);
 
@@ -92,7 +92,7 @@ impl Stall {
 }
 
 /// Transfers the leadership to the connected voter that has acknowledged most.
-fn transfer_leadership(turn: &mut Turn, raft: &mut RawNode, contact: &Contact) {
+fn transfer_leadership(turn: &mut Turn, raft: &mut RawNode, contact: &PeerLiveness) {
     if !raft.is_leader() {
         return;
     }
@@ -109,4 +109,4 @@ fn transfer_leadership(turn: &mut Turn, raft: &mut RawNode, contact: &Contact) {
     raft.transfer_leader(target);
 }
 
-norn_words::fields! { Stall { write, write_ticks, applied, apply_ticks } }
+norn_words::fields! { StallDetector { write, write_ticks, applied, apply_ticks } }

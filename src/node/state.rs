@@ -1,9 +1,9 @@
 //! The replicated state: the result of applying committed entries, identical on every member.
 
+mod authorization;
 pub(crate) mod buckets;
 mod downgrade;
 pub(crate) mod index_image;
-mod permit;
 pub(crate) mod restored;
 
 use bytes::Bytes;
@@ -12,12 +12,12 @@ use norn_raft::{ConfState, Index, NodeId, Snapshot, Term};
 
 use crate::Reader;
 use crate::alarms::Alarms;
-use crate::auth::Auth;
+use crate::auth::AuthStore;
 use crate::backend::Backend;
 use crate::lessor::Lessor;
-use crate::log::writes::DiskWork;
+use crate::log::writes::WriteQueues;
 use crate::members::Members;
-use crate::state::restored::Restored;
+use crate::state::restored::RestoredState;
 use crate::turn::Turn;
 use crate::wire::Header;
 
@@ -29,7 +29,7 @@ pub(crate) struct State<R> {
     pub(crate) store: Store,
     pub(crate) lessor: Lessor,
     pub(crate) members: Members,
-    pub(crate) auth: Auth,
+    pub(crate) auth: AuthStore,
     pub(crate) alarms: Alarms,
     pub(crate) applied: Index,
     pub(crate) applied_term: Term,
@@ -43,7 +43,7 @@ impl<R: Reader> State<R> {
         id: NodeId,
         cluster_id: u64,
         backend: Backend<R>,
-        restored: Restored,
+        restored: RestoredState,
     ) -> State<R> {
         State {
             id,
@@ -75,8 +75,8 @@ impl<R: Reader> State<R> {
     }
 
     /// The keys at the present revision, for reading.
-    pub(crate) fn view(&self) -> View<'_, R> {
-        View { header: self.header(), store: &self.store, values: &self.backend }
+    pub(crate) fn view(&self) -> ReadView<'_, R> {
+        ReadView { header: self.header(), store: &self.store, values: &self.backend }
     }
 
     /// Bytes on disk, and how many of them are in use.
@@ -89,7 +89,7 @@ impl<R: Reader> State<R> {
     }
 
     /// Stores the last request's changes to the auth tables.
-    pub(crate) fn store_users(&mut self) {
+    pub(crate) fn store_auth_changes(&mut self) {
         for (table, key, value) in self.auth.take_rows() {
             match value {
                 Some(value) => self.backend.set(table, key, value),
@@ -99,7 +99,7 @@ impl<R: Reader> State<R> {
     }
 
     /// Appends everything applied so far to the revision log as one batch.
-    pub(crate) fn commit(&mut self, turn: &Turn, work: &mut DiskWork) {
+    pub(crate) fn commit(&mut self, turn: &Turn, work: &mut WriteQueues) {
         if !std::mem::take(&mut work.has_applied) || turn.is_failed {
             return;
         }
@@ -117,14 +117,14 @@ impl<R: Reader> State<R> {
 
 /// A consistent, read-only view of the keys and their history. It needs nothing else of the node,
 /// so any number of threads may read it between two turns.
-pub(crate) struct View<'a, R> {
+pub(crate) struct ReadView<'a, R> {
     /// Header of replies that show the present revision.
     pub(crate) header: Header,
     pub(crate) store: &'a Store,
     pub(crate) values: &'a Backend<R>,
 }
 
-impl<R> View<'_, R> {
+impl<R> ReadView<'_, R> {
     /// Header of replies that show this revision.
     pub(crate) fn header_at(&self, revision: i64) -> Header {
         Header { revision, ..self.header }
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn threads_can_share_a_view() {
-        fn is_shared<T: Send + Sync>() {}
-        is_shared::<View<'_, MemDisk>>();
+        fn assert_send_sync<T: Send + Sync>() {}
+        assert_send_sync::<ReadView<'_, MemDisk>>();
     }
 }

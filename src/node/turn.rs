@@ -7,24 +7,24 @@ use norn_raft::MessageKind;
 use crate::auth::Credentials;
 use crate::config::Config;
 use crate::counters::Counters;
+use crate::ids::CallId;
 use crate::input::{Input, NodeEvent, Ready, Severity};
-use crate::names::Token;
 use crate::request_ids::RequestIds;
 use crate::{Error, Time};
 
 /// Time without requests after which clients count as idle. The time since the last step would not
 /// do: clients that all wait for responses send nothing, and no request can arrive within a turn.
-const ASKED_MS: u64 = 100;
+const CLIENT_IDLE_MS: u64 = 100;
 
 /// The current turn. Every subsystem reads the configuration and time from it, and adds its output.
 pub(crate) struct Turn {
     pub(crate) config: Config,
     pub(crate) now: Time,
     /// Time of the last input for which a client waits.
-    pub(crate) asked_at: Time,
+    pub(crate) last_request_at: Time,
     pub(crate) ids: RequestIds,
     /// Credentials of the current call.
-    pub(crate) asker: Credentials,
+    pub(crate) credentials: Credentials,
     pub(crate) out: Ready,
     pub(crate) is_failed: bool,
     /// Whether the node has failed because its log lacks entries that it had acknowledged.
@@ -36,9 +36,9 @@ impl Turn {
     pub(crate) fn new(config: Config, member: u64, now: Time) -> Turn {
         Turn {
             now,
-            asked_at: Time::default(),
+            last_request_at: Time::default(),
             ids: RequestIds::new(member, config.unix_ms_at_zero + now.ms, config.seed),
-            asker: Credentials::None,
+            credentials: Credentials::None,
             out: Ready::default(),
             is_failed: false,
             has_lost_entries: false,
@@ -48,53 +48,53 @@ impl Turn {
     }
 
     /// Records the time of an input, and whether it is client activity.
-    pub(crate) fn arrived(&mut self, now: Time, input: &Input) {
+    pub(crate) fn record_input(&mut self, now: Time, input: &Input) {
         self.now = self.now.max(now);
-        if asks(input) {
-            self.asked_at = self.now;
+        if is_client_activity(input) {
+            self.last_request_at = self.now;
         }
     }
 
     /// Whether a client request arrived recently.
-    pub(crate) fn is_asked(&self) -> bool {
-        self.asked_at + ASKED_MS >= self.now
+    pub(crate) fn has_recent_requests(&self) -> bool {
+        self.last_request_at + CLIENT_IDLE_MS >= self.now
     }
 
-    pub(crate) fn reply(&mut self, token: Token, result: Result<Bytes, Error>) {
+    pub(crate) fn reply(&mut self, token: CallId, result: Result<Bytes, Error>) {
         self.out.replies.push((token, result));
     }
 
     /// Fails a call. A storage error also stops the node, because its next response could be wrong.
-    pub(crate) fn refuse(&mut self, token: Token, error: Error) {
+    pub(crate) fn fail_call(&mut self, token: CallId, error: Error) {
         if let Error::Storage(reason) = &error {
             self.fail(reason);
         }
         self.reply(token, Err(error));
     }
 
-    pub(crate) fn tell(&mut self, event: NodeEvent) {
+    pub(crate) fn emit(&mut self, event: NodeEvent) {
         self.out.events.push(event);
     }
 
     pub(crate) fn info(&mut self, text: &'static str, fields: Vec<(&'static str, String)>) {
-        self.tell(NodeEvent::Log { level: Severity::Info, text, fields });
+        self.emit(NodeEvent::Log { level: Severity::Info, text, fields });
     }
 
     pub(crate) fn warn(&mut self, text: &'static str, fields: Vec<(&'static str, String)>) {
-        self.tell(NodeEvent::Log { level: Severity::Warn, text, fields });
+        self.emit(NodeEvent::Log { level: Severity::Warn, text, fields });
     }
 
     /// Stops the node permanently. Acknowledged writes are safe, and no more will be acknowledged.
     pub(crate) fn fail(&mut self, reason: &str) {
         if !self.is_failed {
             self.is_failed = true;
-            self.tell(NodeEvent::Failed { reason: reason.to_owned() });
+            self.emit(NodeEvent::Failed { reason: reason.to_owned() });
         }
     }
 }
 
 /// Whether a client, of this member or of its leader, waits for the result of this input.
-fn asks(input: &Input) -> bool {
+fn is_client_activity(input: &Input) -> bool {
     match input {
         Input::Call { .. } => true,
         Input::Peer(message) => message.kind == MessageKind::App && !message.entries.is_empty(),

@@ -20,10 +20,10 @@ pub(crate) fn field_bytes(message: u64) -> u64 {
 
 /// Bytes reserved for a header, which has at most 43, and the few numbers that follow it in most
 /// responses.
-const HEADER_ROOM: usize = 64;
+const HEADER_CAPACITY: usize = 64;
 
 /// Builds the transport's prefix for a message of this length.
-pub(crate) type MessageHead = fn(usize) -> [u8; 5];
+pub(crate) type LengthPrefixFn = fn(usize) -> [u8; 5];
 
 /// An encoded message under construction.
 #[derive(Debug, Default)]
@@ -37,7 +37,7 @@ impl Writer {
     }
 
     /// Starts a message of exactly this many bytes, after its prefix if it has one.
-    pub(crate) fn behind(head: Option<MessageHead>, bytes: usize) -> Writer {
+    pub(crate) fn with_prefix(head: Option<LengthPrefixFn>, bytes: usize) -> Writer {
         let Some(head) = head.map(|head| head(bytes)) else { return Writer::with_capacity(bytes) };
         let mut writer = Writer::with_capacity(head.len() + bytes);
         writer.raw(&head);
@@ -87,7 +87,7 @@ impl Writer {
     }
 
     /// Writes the tag and length of a message that the caller writes next.
-    pub fn begins(&mut self, field: u32, bytes: u64) {
+    pub fn begin_message(&mut self, field: u32, bytes: u64) {
         self.tag(field, 2);
         self.varint(bytes);
     }
@@ -115,7 +115,7 @@ impl Writer {
     }
 
     pub fn header(&mut self, header: &Header) {
-        self.out.reserve(HEADER_ROOM);
+        self.out.reserve(HEADER_CAPACITY);
         let before = self.len();
         self.nested(1, |w| {
             w.uint(1, header.cluster_id);
@@ -124,7 +124,7 @@ impl Writer {
             w.uint(4, header.raft_term);
         });
         let bytes = self.len() - before;
-        debug_assert!(bytes <= HEADER_ROOM, "a header of {bytes} bytes");
+        debug_assert!(bytes <= HEADER_CAPACITY, "a header of {bytes} bytes");
     }
 
     fn tag(&mut self, field: u32, kind: u8) {
@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn equals_prost() {
+    fn writer_output_matches_prost() {
         for n in [0, 1, 200, 40_000] {
             let header = pb::ResponseHeader {
                 cluster_id: u64::MAX,

@@ -103,13 +103,13 @@ fn u64_len(value: u64) -> usize {
 }
 
 /// Encoded size of a field of `len` bytes that is always written.
-fn block_len(len: usize) -> usize {
+fn length_delimited_len(len: usize) -> usize {
     1 + varint_len(len as u64) + len
 }
 
 /// Encoded size of a field that is written only if not empty.
 fn bytes_len(bytes: &Bytes) -> usize {
-    if bytes.is_empty() { 0 } else { block_len(bytes.len()) }
+    if bytes.is_empty() { 0 } else { length_delimited_len(bytes.len()) }
 }
 
 /// Encoded size of an entry. Size limits count this.
@@ -157,14 +157,14 @@ pub fn encode_conf_state_into(state: &ConfState, out: &mut Vec<u8>) {
 }
 
 fn metadata_len(snapshot: &Snapshot) -> usize {
-    block_len(conf_state_len(&snapshot.conf_state))
+    length_delimited_len(conf_state_len(&snapshot.conf_state))
         + u64_len(snapshot.index.0)
         + u64_len(snapshot.term.0)
 }
 
 /// Encoded size of a snapshot, in bytes.
 pub fn snapshot_len(snapshot: &Snapshot) -> usize {
-    bytes_len(&snapshot.data) + block_len(metadata_len(snapshot))
+    bytes_len(&snapshot.data) + length_delimited_len(metadata_len(snapshot))
 }
 
 /// Appends the encoded `raftpb.Snapshot` to `out`.
@@ -192,10 +192,17 @@ pub fn message_len(message: &Message) -> usize {
         message.vote.0,
     ];
     scalars.into_iter().map(u64_len).sum::<usize>()
-        + message.entries.iter().map(|entry| block_len(entry_len(entry))).sum::<usize>()
-        + message.snapshot.as_ref().map_or(0, |snapshot| block_len(snapshot_len(snapshot)))
+        + message.entries.iter().map(|entry| length_delimited_len(entry_len(entry))).sum::<usize>()
+        + message
+            .snapshot
+            .as_ref()
+            .map_or(0, |snapshot| length_delimited_len(snapshot_len(snapshot)))
         + bytes_len(&message.context)
-        + message.responses.iter().map(|response| block_len(message_len(response))).sum::<usize>()
+        + message
+            .responses
+            .iter()
+            .map(|response| length_delimited_len(message_len(response)))
+            .sum::<usize>()
 }
 
 /// Appends the encoded `raftpb.Message` to `out`.
@@ -244,7 +251,8 @@ fn single_len(change: &ConfChangeSingle) -> usize {
 
 /// Encoded size of a V2 configuration change, in bytes.
 pub fn conf_change_v2_len(change: &ConfChangeV2) -> usize {
-    let changes: usize = change.changes.iter().map(|single| block_len(single_len(single))).sum();
+    let changes: usize =
+        change.changes.iter().map(|single| length_delimited_len(single_len(single))).sum();
     2 + changes + bytes_len(&change.context)
 }
 
@@ -591,7 +599,7 @@ pub fn decode_conf_change_v2(bytes: Bytes) -> Result<ConfChangeV2, CodecError> {
 
 /// The message in its wire format, followed by its responses, which here may exceed
 /// [`RESPONSES_MAX`].
-impl norn_words::Word for Message {
+impl norn_words::Codec for Message {
     fn put(&self, out: &mut Vec<u8>) {
         let bare: Message;
         let mut message = self;
@@ -604,9 +612,9 @@ impl norn_words::Word for Message {
         self.responses.put(out);
     }
 
-    fn take(from: &mut Bytes) -> Result<Message, norn_words::Damage> {
-        let message = decode_message(norn_words::Word::take(from)?)
-            .map_err(|error| norn_words::Damage(format!("invalid message: {error:?}")))?;
-        Ok(Message { responses: norn_words::Word::take(from)?, ..message })
+    fn take(from: &mut Bytes) -> Result<Message, norn_words::DecodeError> {
+        let message = decode_message(norn_words::Codec::take(from)?)
+            .map_err(|error| norn_words::DecodeError(format!("invalid message: {error:?}")))?;
+        Ok(Message { responses: norn_words::Codec::take(from)?, ..message })
     }
 }

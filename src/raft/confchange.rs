@@ -109,14 +109,14 @@ impl Changer<'_> {
             return Err(ChangeError::NotJoint);
         }
         for id in std::mem::take(&mut draft.membership.learners_next) {
-            insert(&mut draft.membership.learners, id);
+            sorted_insert(&mut draft.membership.learners, id);
             if let Some(progress) = draft.progress_mut(id) {
                 progress.is_learner = true;
             }
         }
         for id in std::mem::take(&mut draft.membership.voters.outgoing) {
             if !draft.membership.voters.contains(id) && !draft.membership.learners.contains(&id) {
-                draft.forget_progress(id);
+                draft.remove_progress(id);
             }
         }
         draft.membership.auto_leave = false;
@@ -203,33 +203,33 @@ impl Draft<'_> {
 
     fn make_voter(&mut self, id: NodeId) {
         self.progress_or_new(id).is_learner = false;
-        take(&mut self.membership.learners, id);
-        take(&mut self.membership.learners_next, id);
-        insert(&mut self.membership.voters.incoming, id);
+        sorted_remove(&mut self.membership.learners, id);
+        sorted_remove(&mut self.membership.learners_next, id);
+        sorted_insert(&mut self.membership.voters.incoming, id);
     }
 
     fn make_learner(&mut self, id: NodeId) {
         if self.membership.learners.contains(&id) {
             return;
         }
-        take(&mut self.membership.voters.incoming, id);
+        sorted_remove(&mut self.membership.voters.incoming, id);
         if self.membership.voters.outgoing.contains(&id) {
             // The member is still a voter of the outgoing half, and no member may be both. It
             // becomes a learner when the joint configuration is left.
             self.progress_or_new(id);
-            insert(&mut self.membership.learners_next, id);
+            sorted_insert(&mut self.membership.learners_next, id);
         } else {
             self.progress_or_new(id).is_learner = true;
-            insert(&mut self.membership.learners, id);
+            sorted_insert(&mut self.membership.learners, id);
         }
     }
 
     fn remove(&mut self, id: NodeId) {
-        take(&mut self.membership.voters.incoming, id);
-        take(&mut self.membership.learners, id);
-        take(&mut self.membership.learners_next, id);
+        sorted_remove(&mut self.membership.voters.incoming, id);
+        sorted_remove(&mut self.membership.learners, id);
+        sorted_remove(&mut self.membership.learners_next, id);
         if !self.membership.voters.outgoing.contains(&id) {
-            self.forget_progress(id);
+            self.remove_progress(id);
         }
     }
 
@@ -251,7 +251,7 @@ impl Draft<'_> {
         &mut self.progress[at].1
     }
 
-    fn forget_progress(&mut self, id: NodeId) {
+    fn remove_progress(&mut self, id: NodeId) {
         self.progress.retain(|(member, _)| *member != id);
     }
 
@@ -289,13 +289,13 @@ impl Draft<'_> {
     }
 }
 
-fn insert(ids: &mut Vec<NodeId>, id: NodeId) {
+fn sorted_insert(ids: &mut Vec<NodeId>, id: NodeId) {
     if let Err(at) = ids.binary_search(&id) {
         ids.insert(at, id);
     }
 }
 
-fn take(ids: &mut Vec<NodeId>, id: NodeId) {
+fn sorted_remove(ids: &mut Vec<NodeId>, id: NodeId) {
     if let Ok(at) = ids.binary_search(&id) {
         ids.remove(at);
     }

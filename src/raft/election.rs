@@ -32,12 +32,12 @@ impl Raft {
 
     /// Whether this node may become leader. It may not while a snapshot is pending.
     fn is_promotable(&self) -> bool {
-        self.has_vote() && !self.log.has_unstable_snapshot()
+        self.is_voter() && !self.log.has_unstable_snapshot()
     }
 
     /// Whether this node is a voter of the membership that it has applied.
-    pub(crate) fn has_vote(&self) -> bool {
-        self.asks_for_vote(self.id)
+    pub(crate) fn is_voter(&self) -> bool {
+        self.is_known_voter(self.id)
     }
 
     pub(crate) fn on_hup(&mut self) {
@@ -123,7 +123,7 @@ impl Raft {
         // Learners vote, too: a candidate may know of a learner's promotion, and need its vote,
         // before the learner knows.
         if can_vote && self.log.is_up_to_date(message.index, message.log_term) {
-            self.note_vote(message, format_args!("cast {} for", message.kind.name()), None);
+            self.log_vote(message, format_args!("cast {} for", message.kind.name()), None);
             // Respond with the request's term, which the candidate compares. For a pre-vote it is
             // ahead of ours.
             self.send(Message { term: message.term, ..Message::new(response, message.from) });
@@ -135,12 +135,12 @@ impl Raft {
                 self.vote = from;
             }
         } else {
-            self.note_vote(message, format_args!("rejected {} from", message.kind.name()), None);
+            self.log_vote(message, format_args!("rejected {} from", message.kind.name()), None);
             let term = self.term;
-            let (commit, log_term) = self.last_word();
+            let (commit, log_term) = self.commit_hint();
             let refusal = Message::new(response, message.from);
             self.send(Message { term, commit, log_term, reject: true, ..refusal });
-            self.step_aside_for(message);
+            self.defer_campaign_for(message);
         }
     }
 
@@ -152,8 +152,8 @@ impl Raft {
     /// While both campaign, we would already have voted for ourselves in each of its terms. It
     /// would never get a term ahead, because no randomized timeout is twice as long as another. So
     /// this sets twice the minimum timeout. etcd does not do this.
-    fn step_aside_for(&mut self, candidate: &Message) {
-        if !self.asks_for_vote(candidate.from)
+    fn defer_campaign_for(&mut self, candidate: &Message) {
+        if !self.is_known_voter(candidate.from)
             && self.log.is_up_to_date(candidate.index, candidate.log_term)
         {
             self.election_elapsed = 0;
@@ -163,7 +163,7 @@ impl Raft {
 
     /// Whether `member` is a voter in the membership that this node has applied. Only such voters
     /// learn our term when we campaign.
-    pub(crate) fn asks_for_vote(&self, member: NodeId) -> bool {
+    pub(crate) fn is_known_voter(&self, member: NodeId) -> bool {
         self.tracker.progress(member).is_some_and(|progress| !progress.is_learner)
     }
 
@@ -174,8 +174,8 @@ impl Raft {
     /// longer log, it must reject, because its entries may be committed in the old configuration,
     /// yet it cannot lead either. The hint lets the other voter apply the removal and win alone.
     /// The same holds for a voter demoted to learner. etcd neither sends nor reads this.
-    fn last_word(&self) -> (Index, Term) {
-        if self.has_vote() {
+    fn commit_hint(&self) -> (Index, Term) {
+        if self.is_voter() {
             return (Index::ZERO, Term(0));
         }
         let committed = self.log.committed();
@@ -183,7 +183,7 @@ impl Raft {
     }
 
     /// Logs a decision about a vote. All such lines have the same form.
-    pub(crate) fn note_vote(
+    pub(crate) fn log_vote(
         &mut self,
         message: &Message,
         decision: fmt::Arguments<'_>,
@@ -259,7 +259,7 @@ impl Raft {
             );
             self.become_follower(self.term, NodeId::NONE);
         }
-        self.tracker.forget_activity(self.id);
+        self.tracker.reset_activity(self.id);
     }
 
     pub(crate) fn on_forget_leader(&mut self) {

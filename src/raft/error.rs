@@ -62,27 +62,28 @@ pub enum StepError {
     /// A forwarded proposal was dropped.
     Dropped(DropReason),
     /// This node must stop: acknowledged entries were lost, here or on a majority of the members.
-    Broken(Breach),
+    #[doc(alias = "SafetyViolation")]
+    Broken(SafetyViolation),
 }
 
 /// Evidence that acknowledged entries were lost. It cannot occur while this member and a majority
 /// keep what they have acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Breach {
+pub enum SafetyViolation {
     /// The entry at `index` is committed here, but the leader's log has another entry there.
     Conflict { leader: NodeId, index: Index, own_term: Term, leader_term: Term },
     /// This member acknowledged entries up to `acknowledged`, but its log ends at `last`.
     Lost { leader: NodeId, acknowledged: Index, last: Index },
 }
 
-impl fmt::Display for Breach {
+impl fmt::Display for SafetyViolation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Breach::Conflict { leader, index, own_term, leader_term } => write!(
+            SafetyViolation::Conflict { leader, index, own_term, leader_term } => write!(
                 f,
                 "entry {index} is committed here with term {own_term}, and with term {leader_term} at the leader {leader}"
             ),
-            Breach::Lost { leader, acknowledged, last } => write!(
+            SafetyViolation::Lost { leader, acknowledged, last } => write!(
                 f,
                 "this member has told the leader {leader} that it has entry {acknowledged}, but its log ends at {last}"
             ),

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_are_given_back_by_acks_and_by_reset() {
+    fn acks_and_reset_free_inflight_bytes() {
         let mut window = Inflights::new(3, 10);
         window.add(Index(1), 4);
         window.add(Index(2), 7);

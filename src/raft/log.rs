@@ -145,7 +145,7 @@ impl Log {
         }
         let last_new = prev.plus(entries.len());
         let last = self.last_index();
-        let news = if prev == last {
+        let first_new = if prev == last {
             // The common case: nothing to compare.
             0
         } else {
@@ -154,7 +154,7 @@ impl Log {
                 .position(|entry| !self.matches(entry.index, entry.term))
                 .unwrap_or(entries.len())
         };
-        if let Some(conflict) = entries.get(news) {
+        if let Some(conflict) = entries.get(first_new) {
             if conflict.index <= last {
                 note!(
                     sink,
@@ -171,7 +171,7 @@ impl Log {
                 conflict.index,
                 self.committed
             );
-            entries.drain(..news);
+            entries.drain(..first_new);
             self.append(sink, entries);
         }
         self.commit_to(leader_commit.min(last_new));
@@ -262,19 +262,19 @@ impl Log {
     /// Whether a membership change is committed and not yet applied.
     pub(crate) fn has_unapplied_conf_change(&self) -> bool {
         // Scan in batches, so that a node far behind does not copy its whole backlog.
-        const PIECE_BYTES: u64 = 1 << 20;
+        const BATCH_BYTES: u64 = 1 << 20;
         let mut low = self.applied.next();
         while low <= self.committed {
-            let Ok(piece) = self.slice(low, self.committed.next(), PIECE_BYTES) else {
+            let Ok(batch) = self.slice(low, self.committed.next(), BATCH_BYTES) else {
                 // These entries are compacted, though not applied: a snapshot is pending.
                 // Campaigning must wait.
                 return true;
             };
-            assert!(!piece.is_empty(), "no entry at {low}, and {} is committed", self.committed);
-            if piece.iter().any(|entry| entry.kind != EntryKind::Normal) {
+            assert!(!batch.is_empty(), "no entry at {low}, and {} is committed", self.committed);
+            if batch.iter().any(|entry| entry.kind != EntryKind::Normal) {
                 return true;
             }
-            low = low.plus(piece.len());
+            low = low.plus(batch.len());
         }
         false
     }

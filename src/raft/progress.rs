@@ -348,7 +348,7 @@ impl Tracker {
         self.membership.voters.vote(active) == VoteResult::Won
     }
 
-    pub(crate) fn forget_activity(&mut self, own_id: NodeId) {
+    pub(crate) fn reset_activity(&mut self, own_id: NodeId) {
         for (id, progress) in self.iter_mut() {
             progress.recent_active = id == own_id;
         }

@@ -34,7 +34,7 @@ impl Raft {
         let trusts_clock = self.config.read_only == ReadOnly::LeaseBased;
         let has_lease = trusts_clock && self.leader_transferee.is_none();
         if is_alone || has_lease {
-            self.answer_read(from, entries, committed);
+            self.respond_to_read(from, entries, committed);
             return;
         }
         if self.reads.waiting().0 >= self.config.reads_max {
@@ -58,7 +58,7 @@ impl Raft {
     /// which changes the quorum.
     pub(crate) fn release_reads(&mut self) {
         for read in self.reads.release(&self.tracker.membership.voters) {
-            self.answer_read(read.from, read.entries, read.index);
+            self.respond_to_read(read.from, read.entries, read.index);
         }
     }
 
@@ -72,7 +72,7 @@ impl Raft {
         }
     }
 
-    fn answer_read(&mut self, from: NodeId, entries: Vec<Entry>, index: Index) {
+    fn respond_to_read(&mut self, from: NodeId, entries: Vec<Entry>, index: Index) {
         if from.is_none() || from == self.id {
             let context = entries.into_iter().next().unwrap_or_default().data;
             self.read_states.push(ReadState { index, context });

@@ -41,7 +41,7 @@ impl Ready {
 
 /// Sync mode: work that `advance` has to do for the Ready that is out.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Outstanding {
+pub(crate) struct OutstandingReady {
     /// The node's own votes and append acknowledgements. They hold only once the Ready is durable.
     pub(crate) self_messages: Vec<Message>,
     pub(crate) append_response: Option<Message>,
@@ -60,7 +60,7 @@ pub(crate) struct AppliedBatch {
 
 impl AppliedBatch {
     /// The batch of these entries. `None` if there are none.
-    pub(crate) fn of(entries: &[Entry]) -> Option<AppliedBatch> {
+    pub(crate) fn from_entries(entries: &[Entry]) -> Option<AppliedBatch> {
         let last = entries.last()?.index;
         let encoded_bytes = entries.iter().map(|e| crate::codec::entry_len(e) as u64).sum();
         let payload_bytes = payload_bytes(entries);

@@ -31,7 +31,7 @@ mod tests {
     use super::Rng;
 
     #[test]
-    fn same_seed_same_numbers_and_the_whole_range_is_hit() {
+    fn rng_is_deterministic_and_covers_range() {
         let (mut a, mut b) = (Rng::new(7), Rng::new(7));
         let mut seen = [0u32; 10];
         for _ in 0..1000 {

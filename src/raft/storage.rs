@@ -13,7 +13,7 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use crate::blocks::Blocks;
+use crate::block_deque::BlockDeque;
 use crate::codec;
 use crate::types::{ConfState, Entry, HardState, Index, Snapshot, Term};
 
@@ -28,9 +28,9 @@ pub struct MemStorage {
     base_term: Term,
     /// Value of `ends` just before the first entry.
     base_end: u64,
-    entries: Blocks<Entry>,
+    entries: BlockDeque<Entry>,
     /// For each entry, the payload bytes of the log up to its end, compacted entries included.
-    ends: Blocks<u64>,
+    ends: BlockDeque<u64>,
     /// Snapshot made for sending. A follower that is too far behind gets it instead of `snapshot`,
     /// if it is newer.
     offered: Option<Snapshot>,
@@ -240,7 +240,7 @@ impl MemStorage {
     }
 
     /// The lowest index after which there are at most `bytes` of payload up to `to`.
-    pub fn index_keeping(&self, to: Index, bytes: u64) -> Index {
+    pub fn compaction_index_for_bytes(&self, to: Index, bytes: u64) -> Index {
         let end = self.base_end + self.payload_bytes(self.base_index, to);
         if self.base_end + bytes >= end {
             return self.base_index;
@@ -344,7 +344,7 @@ mod tests {
     /// Compares with sums over the entries themselves, through appends that replace, compactions
     /// and a snapshot.
     #[test]
-    fn payload_bytes_are_those_of_the_entries() {
+    fn payload_bytes_match_naive_sum() {
         let sizes = [3, 0, 10, 7, 0, 0, 25, 1, 4, 2];
         let all = |from: u64| (from..=10).map(|i| entry(i, sizes[i as usize - 1])).collect();
         let mut storage = MemStorage::new();
@@ -370,7 +370,7 @@ mod tests {
                 }
                 for bytes in 0..60 {
                     let first = (compacted..=to).find(|after| naive(*after, to) <= bytes);
-                    let found = storage.index_keeping(Index(to), bytes);
+                    let found = storage.compaction_index_for_bytes(Index(to), bytes);
                     assert_eq!(Some(found.0), first, "{bytes} to {to} behind {compacted}");
                 }
             }

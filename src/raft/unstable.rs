@@ -5,7 +5,7 @@
 //!                 | handed to storage | not handed out yet
 //! ```
 
-use crate::blocks::Blocks;
+use crate::block_deque::BlockDeque;
 use crate::sink::{LogSink, note};
 use crate::types::{Entry, Index, Snapshot, Term};
 
@@ -16,7 +16,7 @@ use crate::types::{Entry, Index, Snapshot, Term};
 pub(crate) struct Unstable {
     snapshot: Option<Snapshot>,
     snapshot_in_progress: bool,
-    entries: Blocks<Entry>,
+    entries: BlockDeque<Entry>,
     offset: Index,
     offset_in_progress: Index,
 }
@@ -26,7 +26,7 @@ impl Unstable {
         Unstable {
             snapshot: None,
             snapshot_in_progress: false,
-            entries: Blocks::default(),
+            entries: BlockDeque::default(),
             offset,
             offset_in_progress: offset,
         }

@@ -9,11 +9,13 @@ pub use crate::api::http::{
     peer_api as peer_http, profiles, websocket,
 };
 pub use crate::config::{default_host, file as config_file, flags};
-pub use crate::connections::{client_world, compression, grpc_methods, http2_stream, tls, traffic};
+pub use crate::connections::{
+    client_runtime, compression, grpc_methods, http2_stream, tls, traffic,
+};
 pub use crate::formats::json::{
     self, message as json_message, tokens as json_tokens, values as json_values,
 };
-pub use crate::formats::{prometheus, signed_tokens};
+pub use crate::formats::{jwt, prometheus};
 pub use crate::machine::disk::{
     self, self as file_disk, cpu_yield as rest, received_snapshot as received,
 };
@@ -29,25 +31,25 @@ pub mod grpc {
     pub use crate::connections::compression;
     pub use crate::connections::grpc_methods::{Labels, route_labels};
     pub use crate::connections::reply::Status;
-    pub use crate::members::core::Answer;
+    pub use crate::members::core::UnaryResponder;
 }
 pub mod http2 {
     pub use crate::api::http2::*;
-    pub use crate::connections::http2_stream::{Inbound, send, withdrawn};
+    pub use crate::connections::http2_stream::{RequestBody, cancelled, send};
 }
 pub mod listen {
     pub use crate::api::listen::*;
-    pub use crate::connections::traffic::Serves;
+    pub use crate::connections::traffic::ListenerKind;
 }
 pub mod peer {
     pub use crate::connections::dialer::{self, Dialer};
-    pub use crate::connections::links::{self, Links};
+    pub use crate::connections::links::{self, LinkFaults};
     pub use crate::members::peer::*;
 }
 pub mod reply {
-    pub use crate::connections::http2_stream::{refuse, send_elsewhere};
+    pub use crate::connections::http2_stream::{refuse_stream_after_goaway, send_status};
     pub use crate::connections::reply::*;
-    pub use crate::members::core::Answer;
+    pub use crate::members::core::UnaryResponder;
 }
 pub mod asker {
     pub use crate::api::auth::{
@@ -56,7 +58,7 @@ pub mod asker {
 }
 pub mod calls {
     pub use crate::members::core::pending_calls::{
-        GRACE, PendingCalls as Calls, Waiter as Caller, given_up_at,
+        DEADLINE_GRACE, PendingCalls as Calls, Waiter as Caller, client_deadline,
     };
 }
 pub mod client {
@@ -73,7 +75,7 @@ pub mod client {
             url: &str,
             path: &str,
             body: Bytes,
-        ) -> Result<(u16, Bytes), Failure> {
+        ) -> Result<(u16, Bytes), DialError> {
             self.answer(url, request("GET", url, path), body).await
         }
 
@@ -83,7 +85,7 @@ pub mod client {
             path: &str,
             content_type: &str,
             body: Bytes,
-        ) -> Result<(u16, Bytes), Failure> {
+        ) -> Result<(u16, Bytes), DialError> {
             let asked = request("POST", url, path).header(CONTENT_TYPE, content_type);
             self.answer(url, asked, body).await
         }
@@ -93,7 +95,7 @@ pub mod client {
             url: &str,
             path: &str,
             token: Option<&str>,
-        ) -> Result<(u16, Bytes), Failure> {
+        ) -> Result<(u16, Bytes), DialError> {
             let asked = request("POST", url, path);
             let asked = match token {
                 Some(token) => asked.header(AUTHORIZATION, token),
@@ -107,18 +109,20 @@ pub mod client {
             url: &str,
             asked: Builder,
             body: Bytes,
-        ) -> Result<(u16, Bytes), Failure> {
+        ) -> Result<(u16, Bytes), DialError> {
             let (status, body, _) = self.exchange(url, asked.body(body.into())?).await?;
             Ok((status, body))
         }
     }
 }
 pub mod collected {
-    pub use crate::machine::runtime::write_buffer::{Flush, Pipe, WriteBuffer as Collected};
+    pub use crate::machine::runtime::write_buffer::{
+        CorkableStream, Flusher, WriteBuffer as Collected,
+    };
 }
 pub mod descriptors {
-    pub use crate::api::listen::seats::{Seat, Seats};
-    pub use crate::machine::open_files::claim;
+    pub use crate::api::listen::limiter::{ConnectionLimiter, Permit};
+    pub use crate::machine::open_files::raise_limit;
 }
 pub mod go_text {
     pub use norn_go::{quote as quoted, quote_byte as quoted_byte};
@@ -132,7 +136,7 @@ pub mod go_values {
     pub use norn_go::{parse_duration_ns, parse_int, parse_uint};
 }
 
-impl crate::api::grpc::framing::Frames {
+impl crate::api::grpc::framing::MessageReader {
     #[deprecated(note = "use `norn_grpc::call::Messages`")]
     pub fn push(&mut self, data: bytes::Bytes) {
         self.0.push(data);

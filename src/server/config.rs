@@ -23,11 +23,11 @@ use norn_node::AutoCompaction;
 
 use self::discovery::Discovery;
 use self::flag_defaults::NO_EFFECT;
-use self::flags::Values;
+use self::flags::FlagValues;
 use self::gates::Gates;
-use self::tracing_flags::Tracing;
+use self::tracing_flags::TracingConfig;
 use crate::connections::tls;
-use crate::formats::signed_tokens::SignedTokens;
+use crate::formats::jwt::JwtProvider;
 use crate::log::Level;
 use norn_go::urls::{self as url, host};
 
@@ -84,7 +84,8 @@ pub struct ServerConfig {
     /// TTL of a simple token after its last use. 0 disables simple tokens.
     pub auth_token_ttl_ms: u64,
     /// Keys for JWTs. With `None`, simple tokens are used, which members store.
-    pub signed_tokens: Option<Arc<SignedTokens>>,
+    #[doc(alias = "jwt")]
+    pub signed_tokens: Option<Arc<JwtProvider>>,
     pub bcrypt_cost: u32,
     /// Time between two checks whether a downgrade is complete. `None`: never.
     pub downgrade_check_ms: Option<u64>,
@@ -113,13 +114,13 @@ pub struct ServerConfig {
     pub reuse_port: bool,
     pub reuse_address: bool,
     /// Export of request spans. `None`: off.
-    pub tracing: Option<Tracing>,
+    pub tracing: Option<TracingConfig>,
     /// Whether clients are served before there is a leader.
     pub serves_without_leader: bool,
     /// Recording of everything that the node receives. `None`: off.
     pub flight_recorder: Option<norn_flight::Options>,
     /// The flags that this configuration was made from.
-    pub flags: Values,
+    pub flags: FlagValues,
     /// Warnings to log at startup.
     pub warnings: Vec<String>,
 }
@@ -129,19 +130,22 @@ const ELECTION_MS_MAX: u64 = 50_000;
 const KEEPALIVE_MIN: Duration = Duration::from_secs(300);
 const HOUR_MS: u64 = 3_600_000;
 /// Largest quota that was tested. `docs/sizing.md` has figures of a store of this size.
-const QUOTA_TRIED_MAX: i64 = 28 << 30;
+const QUOTA_TESTED_MAX: i64 = 28 << 30;
 const REQUEST_SUGGESTED_MAX: u64 = 10 << 20;
 
 impl ServerConfig {
     /// # Errors
     /// The message that is logged after `failed to verify flags`.
-    pub fn new(values: &Values) -> Result<ServerConfig, String> {
-        Self::at(values, None)
+    pub fn new(values: &FlagValues) -> Result<ServerConfig, String> {
+        Self::with_default_host(values, None)
     }
 
     /// Like [`new`](Self::new), on a machine with the external address `machine`. A member that
     /// listens on all addresses and has no advertise URL advertises that one.
-    pub fn at(values: &Values, machine: Option<IpAddr>) -> Result<ServerConfig, String> {
+    pub fn with_default_host(
+        values: &FlagValues,
+        machine: Option<IpAddr>,
+    ) -> Result<ServerConfig, String> {
         if let Some(error) = logging_error(values) {
             return Err(error);
         }
@@ -157,16 +161,16 @@ impl ServerConfig {
                 check_bindable(url)?;
             }
         }
-        let client_tls = tls::Options::of_clients(values)?;
+        let client_tls = tls::Options::from_client_flags(values)?;
         if !client_tls.has_certificate() {
             let mut urls = listen_client_urls.iter().chain(&listen_client_http_urls);
-            if let Some(url) = urls.find(|url| tls::is_meant(url)) {
+            if let Some(url) = urls.find(|url| tls::is_tls_url(url)) {
                 return Err(format!(
                     "TLS key/cert (--cert-file, --key-file) must be provided for client url {url} \
                      with HTTPS scheme"
                 ));
             }
-            if listen_metrics_urls.iter().any(|url| tls::is_meant(url)) {
+            if listen_metrics_urls.iter().any(|url| tls::is_tls_url(url)) {
                 return Err("client TLS key/cert (--cert-file, --key-file) must be provided for \
                      metrics secure url"
                     .into());
@@ -175,7 +179,7 @@ impl ServerConfig {
         let mut advertise_peer_urls = values.urls("initial-advertise-peer-urls");
         let mut is_detected = false;
         if let (Some(machine), false) = (machine, values.is_set("initial-advertise-peer-urls"))
-            && let Some(port) = port_everywhere(&listen_peer_urls)
+            && let Some(port) = wildcard_port(&listen_peer_urls)
         {
             advertise_peer_urls = vec![format!("http://{}", SocketAddr::new(machine, port))];
             is_detected = true;
@@ -250,7 +254,7 @@ impl ServerConfig {
         };
         let gates = Gates::read(values.text("feature-gates"))?;
         let mut config = ServerConfig {
-            initial_cluster: url::members(&initial_cluster_text)?,
+            initial_cluster: url::parse_initial_cluster(&initial_cluster_text)?,
             initial_cluster_text,
             discovery,
             name,
@@ -312,7 +316,7 @@ impl ServerConfig {
                 Some("jwt") => 300_000,
                 Some(_) => return Err("auth: invalid auth options".into()),
             },
-            signed_tokens: SignedTokens::read(values.text("auth-token"))?.map(Arc::new),
+            signed_tokens: JwtProvider::read(values.text("auth-token"))?.map(Arc::new),
             bcrypt_cost: u32::try_from(values.uint("bcrypt-cost"))
                 .ok()
                 .filter(|cost| (4..=31).contains(cost))
@@ -329,10 +333,10 @@ impl ServerConfig {
             cors: values.list("cors"),
             host_whitelist: values.list("host-whitelist"),
             client_tls,
-            peer_tls: tls::Options::of_members(values)?,
+            peer_tls: tls::Options::from_peer_flags(values)?,
             reuse_port: values.bool("socket-reuse-port"),
             reuse_address: values.bool("socket-reuse-address"),
-            tracing: Tracing::read(values)?,
+            tracing: TracingConfig::read(values)?,
             serves_without_leader: values.bool("serve-without-leader"),
             flight_recorder: flight_recorder(values),
             flags: values.clone(),
@@ -342,7 +346,7 @@ impl ServerConfig {
         Ok(config)
     }
 
-    fn add_warnings(&mut self, values: &Values) {
+    fn add_warnings(&mut self, values: &FlagValues) {
         let mut warn = |text: &str| self.warnings.push(text.to_owned());
         if self.name == "default" {
             warn(
@@ -368,7 +372,7 @@ impl ServerConfig {
                  production.",
             );
         }
-        if self.quota_bytes > QUOTA_TRIED_MAX {
+        if self.quota_bytes > QUOTA_TESTED_MAX {
             warn("the quota is larger than any store that was tried (28 GiB)");
         }
         if self.request_bytes_max as u64 > REQUEST_SUGGESTED_MAX {
@@ -392,19 +396,19 @@ impl ServerConfig {
 
 /// Time between two checks of a downgrade, as etcd reads the flag. 0 is never; a negative value is
 /// as often as possible.
-fn downgrade_check_ms(values: &Values) -> Option<u64> {
+fn downgrade_check_ms(values: &FlagValues) -> Option<u64> {
     let name = "downgrade-check-time";
     (!values.is_zero_duration(name)).then(|| values.duration_ms(name))
 }
 
 /// A flag's duration, or the default if it is exactly 0. One nanosecond is not 0: it becomes 0 ms,
 /// and means at once.
-fn ms_or_default(values: &Values, name: &str, default: u64) -> u64 {
+fn ms_or_default(values: &FlagValues, name: &str, default: u64) -> u64 {
     if values.is_zero_duration(name) { default } else { values.duration_ms(name) }
 }
 
 /// Options of the flight recorder: the folder and the size of the recording.
-fn flight_recorder(values: &Values) -> Option<norn_flight::Options> {
+fn flight_recorder(values: &FlagValues) -> Option<norn_flight::Options> {
     let dir = Some(values.text("flight-recorder")).filter(|dir| !dir.is_empty())?;
     Some(norn_flight::Options {
         dir: PathBuf::from(dir),
@@ -418,7 +422,7 @@ fn or_default(value: u64, default: u64) -> u64 {
     if value == 0 { default } else { value }
 }
 
-fn logging_error(values: &Values) -> Option<String> {
+fn logging_error(values: &FlagValues) -> Option<String> {
     match values.text("logger") {
         "zap" => None,
         "capnslog" => Some("--logger=capnslog is removed in v3.5".into()),
@@ -432,7 +436,7 @@ fn logging_error(values: &Values) -> Option<String> {
 
 /// Checks the heartbeat interval and the election timeout. Returns the first in milliseconds, and
 /// the second in heartbeats.
-fn check_times(values: &Values) -> Result<(u64, u32), String> {
+fn check_times(values: &FlagValues) -> Result<(u64, u32), String> {
     let heartbeat = values.uint("heartbeat-interval");
     let election = values.uint("election-timeout");
     if heartbeat == 0 {
@@ -455,7 +459,7 @@ fn check_times(values: &Values) -> Result<(u64, u32), String> {
     Ok((heartbeat, (election / heartbeat) as u32))
 }
 
-fn auto_compaction(values: &Values) -> Result<AutoCompaction, String> {
+fn auto_compaction(values: &FlagValues) -> Result<AutoCompaction, String> {
     let text = values.text("auto-compaction-retention");
     let is_periodic = values.text("auto-compaction-mode") == "periodic";
     let number: Option<u64> = text.parse().ok();
@@ -480,7 +484,7 @@ fn auto_compaction(values: &Values) -> Result<AutoCompaction, String> {
 }
 
 /// The port of the first URL, if that URL stands for all addresses of this machine.
-fn port_everywhere(urls: &[String]) -> Option<u16> {
+fn wildcard_port(urls: &[String]) -> Option<u16> {
     let first = urls.first().filter(|url| host(url) == "0.0.0.0")?;
     url::address(first).rsplit_once(':')?.1.parse().ok()
 }
@@ -506,7 +510,7 @@ mod tests {
     }
 
     #[test]
-    fn defaults() {
+    fn defaults_match_etcd() {
         let config = config(&["--name=m1"]).unwrap();
         assert_eq!(config.initial_cluster_text, "m1=http://localhost:2380");
         assert_eq!((config.tick_ms, config.election_ticks), (100, 10));
@@ -514,7 +518,7 @@ mod tests {
     }
 
     #[test]
-    fn the_interval_of_pings() {
+    fn keepalive_min_time_defaults_when_not_positive() {
         let min = |text: &str| {
             config(&[&format!("--grpc-keepalive-min-time={text}")]).unwrap().keepalive_min
         };
@@ -524,23 +528,23 @@ mod tests {
     }
 
     #[test]
-    fn who_listens_everywhere_advertises_the_machine() {
+    fn wildcard_listener_advertises_the_default_host() {
         let at = |list: &[&str]| {
             let args: Vec<String> = list.iter().map(|a| (*a).to_owned()).collect();
             let values = flags::parse(&args, []).unwrap();
-            ServerConfig::at(&values, Some([10, 1, 2, 3].into())).unwrap()
+            ServerConfig::with_default_host(&values, Some([10, 1, 2, 3].into())).unwrap()
         };
         let config = at(&["--name=m1", "--listen-peer-urls=http://0.0.0.0:2380"]);
         assert_eq!(config.advertise_peer_urls, ["http://10.1.2.3:2380"]);
         assert_eq!(config.initial_cluster_text, "m1=http://10.1.2.3:2380");
-        let told = "--initial-advertise-peer-urls=http://me:2380";
-        let config = at(&["--name=m1", "--listen-peer-urls=http://0.0.0.0:2380", told]);
+        let explicit = "--initial-advertise-peer-urls=http://me:2380";
+        let config = at(&["--name=m1", "--listen-peer-urls=http://0.0.0.0:2380", explicit]);
         assert_eq!(config.advertise_peer_urls, ["http://me:2380"]);
         assert_eq!(at(&["--name=m1"]).advertise_peer_urls, ["http://localhost:2380"]);
     }
 
     #[test]
-    fn texts() {
+    fn invalid_flags_have_etcd_error_messages() {
         let text = |list: &[&str]| config(list).map(drop).unwrap_err();
         assert_eq!(
             text(&["--election-timeout=400"]),
@@ -570,7 +574,7 @@ mod tests {
     }
 
     #[test]
-    fn retention() {
+    fn parses_auto_compaction_retention() {
         let mode = |list: &[&str]| config(list).unwrap().auto_compaction;
         let retention_ms = 2 * HOUR_MS;
         assert_eq!(

@@ -1,6 +1,6 @@
 //! Building blocks of client and peer connections: TLS, HTTP/2 streams and gRPC messages.
 
-pub mod client_world;
+pub mod client_runtime;
 pub mod compression;
 pub mod dialer;
 pub(crate) mod grpc_client;
@@ -10,9 +10,9 @@ pub mod grpc_timeout;
 pub mod http2_driver;
 pub mod http2_link;
 pub mod http2_stream;
-pub mod letters;
 pub mod links;
 pub mod mailbox;
+pub mod messages;
 pub mod metadata;
 pub mod reply;
 pub mod threads;

@@ -32,11 +32,11 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crate::config::ServerConfig;
-use crate::config::flags::{self, Refusal};
-use crate::connections::links::Links;
+use crate::config::flags::{self, FlagsError};
+use crate::connections::links::LinkFaults;
 use crate::log::Log;
 use crate::machine::runtime::sync::{Notify, mpsc};
-use crate::members::owner::{News, Order, Owner, Pause};
+use crate::members::owner::{EmbedderLink, FaultCommand, PauseRequest, ServerEvent};
 use crate::serve;
 
 /// A server on a thread of its own. When it is dropped, it stops as with [`Server::stop`].
@@ -47,10 +47,10 @@ use crate::serve;
 #[derive(Debug)]
 pub struct Server {
     thread: Option<JoinHandle<()>>,
-    news: Receiver<News>,
+    events: Receiver<ServerEvent>,
     stop: Arc<Notify>,
-    orders: mpsc::UnboundedSender<Order>,
-    links: Arc<Links>,
+    commands: mpsc::UnboundedSender<FaultCommand>,
+    links: Arc<LinkFaults>,
     /// Ends a pause. `Some` while the server is paused.
     resume: Option<Sender<()>>,
 }
@@ -62,9 +62,9 @@ impl Server {
     /// The message that `nornd` prints for a wrong flag.
     pub fn start(flags: impl IntoIterator<Item = String>) -> Result<Server, String> {
         let flags: Vec<String> = flags.into_iter().collect();
-        let values = flags::parse(&flags, []).map_err(|refusal| match refusal {
-            Refusal::Usage(text) | Refusal::Verify(text) | Refusal::Conflict(text) => text,
-            Refusal::Help => flags::usage(),
+        let values = flags::parse(&flags, []).map_err(|error| match error {
+            FlagsError::Usage(text) | FlagsError::Verify(text) | FlagsError::Conflict(text) => text,
+            FlagsError::Help => flags::usage(),
         })?;
         let text = |name| values.text(name);
         let rotation = values.bool("enable-log-rotation").then(|| text("log-rotation-config-json"));
@@ -74,32 +74,32 @@ impl Server {
     }
 
     pub fn start_with(config: ServerConfig, log: Log) -> Server {
-        let (sender, news) = channel();
+        let (sender, events) = channel();
         let stop = Arc::new(Notify::new());
-        let (orders, ordered) = mpsc::unbounded_channel();
-        let links = Arc::new(Links::default());
-        let owner = Owner {
-            news: sender,
+        let (commands, command_receiver) = mpsc::unbounded_channel();
+        let links = Arc::new(LinkFaults::default());
+        let owner = EmbedderLink {
+            events: sender,
             stop: Arc::clone(&stop),
-            orders: Cell::new(Some(ordered)),
+            commands: Cell::new(Some(command_receiver)),
             links: Arc::clone(&links),
         };
         let name = format!("norn {}", config.name);
-        let run = move || serve::run_for(config, log, owner);
+        let run = move || serve::run_embedded(config, log, owner);
         let thread = std::thread::Builder::new().name(name).spawn(run);
         let thread = Some(thread.expect("failed to spawn the server thread"));
-        Server { thread, news, stop, orders, links, resume: None }
+        Server { thread, events, stop, commands, links, resume: None }
     }
 
     /// Waits until clients are served, and returns the addresses.
     ///
     /// # Errors
     /// The reason why the server cannot start, or that it is not ready within `timeout`.
-    pub fn wait_ready(&mut self, limit: Duration) -> Result<Vec<String>, String> {
-        match self.news.recv_timeout(limit) {
-            Ok(News::Serving(addresses)) => Ok(addresses),
-            Ok(News::Failed(why)) => Err(why),
-            Err(RecvTimeoutError::Timeout) => Err(format!("not ready after {limit:?}")),
+    pub fn wait_ready(&mut self, timeout: Duration) -> Result<Vec<String>, String> {
+        match self.events.recv_timeout(timeout) {
+            Ok(ServerEvent::Serving(addresses)) => Ok(addresses),
+            Ok(ServerEvent::Failed(why)) => Err(why),
+            Err(RecvTimeoutError::Timeout) => Err(format!("not ready after {timeout:?}")),
             Err(RecvTimeoutError::Disconnected) => Err("the server has ended".to_owned()),
         }
     }
@@ -110,10 +110,10 @@ impl Server {
     /// # Errors
     /// The reason, if the server had failed before.
     pub fn stop(mut self) -> Result<(), String> {
-        self.end();
-        let failure = self.news.try_iter().find_map(|news| match news {
-            News::Failed(why) => Some(why),
-            News::Serving(_) => None,
+        self.shut_down();
+        let failure = self.events.try_iter().find_map(|events| match events {
+            ServerEvent::Failed(why) => Some(why),
+            ServerEvent::Serving(_) => None,
         });
         failure.map_or(Ok(()), Err)
     }
@@ -122,7 +122,7 @@ impl Server {
     /// no response.
     pub fn kill(mut self) {
         self.resume();
-        let _ = self.orders.send(Order::Kill);
+        let _ = self.commands.send(FaultCommand::Kill);
         self.join();
     }
 
@@ -132,7 +132,7 @@ impl Server {
             return;
         }
         let ((has_begun, begins), (resume, over)) = (channel(), channel());
-        let _ = self.orders.send(Order::Pause(Pause { has_begun, over }));
+        let _ = self.commands.send(FaultCommand::Pause(PauseRequest { has_begun, resume: over }));
         // An error means that the server has ended.
         if begins.recv().is_ok() {
             self.resume = Some(resume);
@@ -150,7 +150,7 @@ impl Server {
         self.links.cut(peer_urls);
     }
 
-    fn end(&mut self) {
+    fn shut_down(&mut self) {
         self.resume();
         self.stop.notify_one();
         self.join();
@@ -166,7 +166,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        self.end();
+        self.shut_down();
     }
 }
 
@@ -201,7 +201,7 @@ mod tests {
             || drop(task::spawn_local(async { panic!("on purpose") })),
             || {
                 let thread = || async { panic!("on purpose") };
-                load::start_thread("test", load::Load::new(), thread).unwrap();
+                load::start_thread("test", load::ThreadLoad::new(), thread).unwrap();
             },
         ];
         let (dir, other_dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
@@ -209,7 +209,7 @@ mod tests {
         for panic in panics {
             // Each start also shows that the previous server has released the data directory.
             let (mut server, _) = start(dir.path());
-            assert!(server.orders.send(Order::Run(panic)).is_ok());
+            assert!(server.commands.send(FaultCommand::Run(panic)).is_ok());
             let error = server.wait_ready(TIMEOUT).unwrap_err();
             assert!(error.contains("panicked: on purpose"), "{error}");
             server.join();

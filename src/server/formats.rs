@@ -1,5 +1,5 @@
 //! Text formats: JSON, Prometheus metrics and JWTs.
 
 pub mod json;
+pub mod jwt;
 pub mod prometheus;
-pub mod signed_tokens;

@@ -2,7 +2,7 @@
 
 mod file;
 mod lines;
-pub(crate) mod repeats;
+pub(crate) mod throttle;
 
 use std::fmt;
 use std::path::Path;
@@ -15,7 +15,7 @@ use tracing_subscriber::Registry;
 use tracing_subscriber::layer::SubscriberExt as _;
 
 use self::file::{LogFile, Rotation};
-use self::lines::{LogLines, Output, TARGET, quoted};
+use self::lines::{LogLayer, Output, TARGET, quoted};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
@@ -189,12 +189,12 @@ impl Log {
                 }
             });
         }
-        let lines = LogLines::new(threshold.tracing_level(), is_console, opened);
+        let lines = LogLayer::new(threshold.tracing_level(), is_console, opened);
         Ok(Log { threshold, lines: Dispatch::new(Registry::default().with(lines)) })
     }
 
     /// Whether lines of this level are written.
-    pub fn is_on(&self, level: Level) -> bool {
+    pub fn is_enabled(&self, level: Level) -> bool {
         level >= self.threshold
     }
 
@@ -217,10 +217,10 @@ impl Log {
         text: &str,
         fields: &[(&str, Value<'_>)],
     ) {
-        if !self.is_on(level) {
+        if !self.is_enabled(level) {
             return;
         }
-        let (name, fields) = (level.name(), Fields(fields));
+        let (name, fields) = (level.name(), JsonFields(fields));
         // The macro makes one `event!` for each level, because `tracing` fixes the level of an
         // `event!` at compile time.
         macro_rules! emit {
@@ -240,15 +240,15 @@ impl Log {
 /// Whether systemd's journal reads our stderr. `JOURNAL_STREAM` names its device and inode. The
 /// variable alone proves nothing: child processes inherit it, and may have another stderr.
 fn is_read_by_journal() -> bool {
-    let said = std::env::var("JOURNAL_STREAM").unwrap_or_default();
+    let stream_id = std::env::var("JOURNAL_STREAM").unwrap_or_default();
     let stat = rustix::fs::fstat(std::io::stderr());
-    stat.is_ok_and(|stat| said == format!("{}:{}", stat.st_dev, stat.st_ino))
+    stat.is_ok_and(|stat| stream_id == format!("{}:{}", stat.st_dev, stat.st_ino))
 }
 
 /// Fields as JSON without braces. Each has a comma before it.
-struct Fields<'a>(&'a [(&'a str, Value<'a>)]);
+struct JsonFields<'a>(&'a [(&'a str, Value<'a>)]);
 
-impl fmt::Display for Fields<'_> {
+impl fmt::Display for JsonFields<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (name, value) in self.0 {
             write!(f, ",{}:", quoted(name))?;

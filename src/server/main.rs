@@ -1,15 +1,15 @@
 //! `nornd`: etcd's command line on Norn's engine.
 
 use norn_go as go;
-use norn_server::config::file::{self as config_file, Problem};
-use norn_server::config::flags::{self, FlagError, Refusal};
-use norn_server::config::removed_flags::removed;
+use norn_server::config::file::{self as config_file, ConfigFileError};
+use norn_server::config::flags::{self, FlagError, FlagsError};
+use norn_server::config::removed_flags::removed_flag_advice;
 use norn_server::config::{ServerConfig, default_host};
 use norn_server::log::{Level, Log, LogError, Value};
 use norn_server::machine::open_files;
 use norn_server::panic_hook;
 use norn_server::proxies::{grpc_proxy, tcp_gateway};
-use norn_server::serve::{self, End};
+use norn_server::serve::{self, ProcessExit};
 
 /// Requests make many small allocations of mixed sizes on one thread. glibc's allocator takes an
 /// eighth of the server's time for them, and this one a third of that.
@@ -19,19 +19,19 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 fn main() {
     // In this order, so that a closed pipe is recognized before it counts as a panic.
     panic_hook::install();
-    go::end_when_unread();
-    small_pages();
-    let started = go::arguments().and_then(|args| Ok((args, go::variables("ETCD_")?)));
+    go::exit_on_broken_pipe();
+    disable_huge_pages();
+    let started = go::arguments().and_then(|args| Ok((args, go::env_vars_with_prefix("ETCD_")?)));
     let end = match started {
         Ok((args, variables)) => run(&args, variables),
         Err(error) => {
             eprintln!("{error}");
-            End::Code(2)
+            ProcessExit::Code(2)
         }
     };
     match end {
-        End::Code(code) => std::process::exit(code),
-        End::Signal(signal) => {
+        ProcessExit::Code(code) => std::process::exit(code),
+        ProcessExit::Signal(signal) => {
             // This call returns only if the signal cannot end the process.
             let _ = signal_hook::low_level::emulate_default_handler(signal);
             std::process::exit(0);
@@ -42,30 +42,30 @@ fn main() {
 /// Disables transparent huge pages. The first touch of one costs as much as that of 512 small
 /// pages. On a virtual machine with overcommitted memory it took five milliseconds, in which no
 /// client was served. Huge pages had no measurable benefit.
-fn small_pages() {
+fn disable_huge_pages() {
     // Old kernels do not know this call. Then huge pages stay on.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
 }
 
-fn run(all: &[String], variables: Vec<(String, String)>) -> End {
-    if let Some((_, [command, words @ ..])) = all.split_first() {
+fn run(all: &[String], variables: Vec<(String, String)>) -> ProcessExit {
+    if let Some((_, [command, rest @ ..])) = all.split_first() {
         match command.as_str() {
-            "gateway" => return End::Code(tcp_gateway::run(words)),
-            "grpc-proxy" => return End::Code(grpc_proxy::run(words)),
+            "gateway" => return ProcessExit::Code(tcp_gateway::run(rest)),
+            "grpc-proxy" => return ProcessExit::Code(grpc_proxy::run(rest)),
             _ => {}
         }
     }
     let values = match flags::parse_args(&all[1..], variables) {
         Ok(values) => values,
-        Err(FlagError::Invalid(Refusal::Usage(text))) => return usage_error(&text, None),
-        Err(FlagError::Invalid(Refusal::Help)) => {
+        Err(FlagError::Invalid(FlagsError::Usage(text))) => return usage_error(&text, None),
+        Err(FlagError::Invalid(FlagsError::Help)) => {
             print!("{}", flags::usage());
-            return End::Code(0);
+            return ProcessExit::Code(0);
         }
-        Err(FlagError::Invalid(refusal)) => return refused(&refusal, all),
+        Err(FlagError::Invalid(flags_error)) => return log_flags_error(&flags_error, all),
         Err(ref error @ FlagError::Unknown { ref name }) => {
             let suggestion = || flags::nearest(name).map(|flag| format!("Did you mean --{flag}?"));
-            return usage_error(&error.to_string(), removed(name).or_else(suggestion));
+            return usage_error(&error.to_string(), removed_flag_advice(name).or_else(suggestion));
         }
         Err(error) => return usage_error(&error.to_string(), None),
     };
@@ -75,16 +75,18 @@ fn run(all: &[String], variables: Vec<(String, String)>) -> End {
         println!("Go Version: none (Norn {}, Rust)", env!("CARGO_PKG_VERSION"));
         println!("Go OS/Arch: {}/{}", std::env::consts::OS, norn_server::go_arch());
         println!("Norn Commit: {}", norn_server::COMMIT);
-        return End::Code(0);
+        return ProcessExit::Code(0);
     }
     let (values, file) = match values.text("config-file") {
         "" => (values, None),
         path => match config_file::load(path, &values) {
-            Ok(said) => (said, Some(path.to_owned())),
-            Err(Problem::Verify(error)) => return refused(&Refusal::Verify(error), all),
-            Err(Problem::Line(text)) => {
+            Ok(loaded) => (loaded, Some(path.to_owned())),
+            Err(ConfigFileError::Verify(error)) => {
+                return log_flags_error(&FlagsError::Verify(error), all);
+            }
+            Err(ConfigFileError::Line(text)) => {
                 eprintln!("{text}");
-                return End::Code(1);
+                return ProcessExit::Code(1);
             }
         },
     };
@@ -95,7 +97,11 @@ fn run(all: &[String], variables: Vec<(String, String)>) -> End {
         Ok(log) => log,
         Err(error) => {
             eprintln!("{error}");
-            return End::Code(if matches!(error, LogError::UnknownLevel(_)) { 2 } else { 1 });
+            return ProcessExit::Code(if matches!(error, LogError::UnknownLevel(_)) {
+                2
+            } else {
+                1
+            });
         }
     };
     panic_hook::log_to(&log);
@@ -104,7 +110,7 @@ fn run(all: &[String], variables: Vec<(String, String)>) -> End {
         log.line(level, None, text, &[(field, value.into())]);
     }
     let host = default_host::detect();
-    let config = ServerConfig::at(&values, host);
+    let config = ServerConfig::with_default_host(&values, host);
     if let (Some(path), Ok(_)) = (&file, &config) {
         let text = "loaded server configuration, other configuration command line flags and environment \
                     variables will be ignored if provided";
@@ -115,53 +121,53 @@ fn run(all: &[String], variables: Vec<(String, String)>) -> End {
         Ok(config) => config,
         Err(error) => {
             log.warn("failed to verify flags", &[("error", (&error).into())]);
-            return End::Code(1);
+            return ProcessExit::Code(1);
         }
     };
     for warning in &config.warnings {
         log.warn(warning, &[]);
     }
     if let Some(tracing) = &mut config.tracing {
-        let wrong = match go::variables("OTEL_") {
-            Ok(variables) => tracing.take_variables(variables),
+        let warnings = match go::env_vars_with_prefix("OTEL_") {
+            Ok(variables) => tracing.apply_env(variables),
             Err(error) => vec![error],
         };
-        for error in &wrong {
+        for error in &warnings {
             log.warn(
                 "a variable for the OpenTelemetry collector is ignored",
                 &[("error", error.into())],
             );
         }
     }
-    config.connections_max = open_files::claim();
+    config.connections_max = open_files::raise_limit();
     serve::run(config, log)
 }
 
 /// Logs a flag error that etcd reports through its log. The flags cannot be trusted, so the logger
 /// uses its defaults.
-fn refused(refusal: &Refusal, all: &[String]) -> End {
-    let Ok(log) = Log::new("info", "json", "default") else { return End::Code(1) };
-    match refusal {
-        Refusal::Conflict(variable) => {
+fn log_flags_error(flags_error: &FlagsError, all: &[String]) -> ProcessExit {
+    let Ok(log) = Log::new("info", "json", "default") else { return ProcessExit::Code(1) };
+    match flags_error {
+        FlagsError::Conflict(variable) => {
             let text = "conflicting environment variable is shadowed by corresponding command-line \
                         flag (either unset environment variable or disable flag))";
             let fields: [(&str, Value<'_>); 1] = [("environment-variable", variable.into())];
             log.line(Level::Fatal, None, text, &fields);
         }
-        Refusal::Verify(error) | Refusal::Usage(error) => {
+        FlagsError::Verify(error) | FlagsError::Usage(error) => {
             log.info("Running: ", &[("args", all.into())]);
             log.warn("failed to verify flags", &[("error", error.into())]);
         }
-        Refusal::Help => {}
+        FlagsError::Help => {}
     }
-    End::Code(1)
+    ProcessExit::Code(1)
 }
 
-fn usage_error(message: &str, hint: Option<String>) -> End {
+fn usage_error(message: &str, hint: Option<String>) -> ProcessExit {
     eprintln!("{message}");
     if let Some(hint) = hint {
         eprintln!("{hint}");
     }
     eprintln!("All flags are listed by --help.");
-    End::Code(2)
+    ProcessExit::Code(2)
 }

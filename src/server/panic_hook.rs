@@ -61,14 +61,14 @@ mod tests {
     use crate::machine::runtime::{self, task};
 
     /// Set in the child process to select where it panics.
-    const PLACE: &str = "NORN_TEST_PANIC_IN";
+    const PANIC_SITE_VAR: &str = "NORN_TEST_PANIC_IN";
     const TEST: &str = "panic_hook::tests::a_panic_anywhere_exits_the_process";
 
     /// Runs like each mode of `nornd`: a main future that never ends by itself.
-    fn serve_and_panic(place: &str) -> ! {
+    fn serve_and_panic(site: &str) -> ! {
         install();
         let result = runtime::block_on(async {
-            match place {
+            match site {
                 "task" => drop(task::spawn_local(async { panic!("on purpose") })),
                 "thread" => drop(std::thread::spawn(|| panic!("on purpose"))),
                 _ => {
@@ -87,19 +87,20 @@ mod tests {
 
     #[test]
     fn a_panic_anywhere_exits_the_process() {
-        if let Ok(place) = std::env::var(PLACE) {
-            serve_and_panic(&place);
+        if let Ok(site) = std::env::var(PANIC_SITE_VAR) {
+            serve_and_panic(&site);
         }
-        for place in ["task", "thread", "thread while main is blocked"] {
+        for site in ["task", "thread", "thread while main is blocked"] {
             let mut child = Command::new("timeout");
             child.arg("60").arg(std::env::current_exe().unwrap());
-            let output = child.args(["--exact", TEST, "--nocapture"]).env(PLACE, place).output();
+            let output =
+                child.args(["--exact", TEST, "--nocapture"]).env(PANIC_SITE_VAR, site).output();
             let output = output.unwrap();
             let stderr = String::from_utf8_lossy(&output.stderr);
-            assert_eq!(output.status.code(), Some(EXIT_STATUS), "{place}: {stderr}");
+            assert_eq!(output.status.code(), Some(EXIT_STATUS), "{site}: {stderr}");
             let parts = ["\"level\":\"fatal\"", "exiting after a panic", "on purpose"];
             let is_logged = |line: &str| parts.iter().all(|part| line.contains(part));
-            assert!(stderr.lines().any(is_logged), "{place}: {stderr}");
+            assert!(stderr.lines().any(is_logged), "{site}: {stderr}");
         }
     }
 }

@@ -9,37 +9,37 @@ use norn_go::urls::host;
 use norn_node::{Config, Host, Input, SERVER_VERSION, Time};
 use norn_storage::{DiskError, placeholder};
 
-use crate::api::listen::seats::Seats;
-use crate::api::listen::{self, Entrance};
+use crate::api::listen::limiter::ConnectionLimiter;
+use crate::api::listen::{self, ListenerContext};
 use crate::config::ServerConfig;
 use crate::config::discovery::Discovery;
-use crate::config::start_line::{self, Shown};
+use crate::config::start_line::{self, FieldValue};
 use crate::connections::dialer::Dialer;
-use crate::connections::threads::Threads;
+use crate::connections::threads::IoThreadPool;
 use crate::connections::tls;
-use crate::connections::traffic::Serves;
+use crate::connections::traffic::ListenerKind;
 use crate::log::{Level, Log, Value};
 use crate::machine::disk::DiskMetrics;
-use crate::machine::open_files::Shares;
-use crate::machine::runtime::signal::Ends;
+use crate::machine::open_files::FdBudget;
+use crate::machine::runtime::signal::ShutdownSignals;
 use crate::machine::runtime::sync::{Notify, watch};
 use crate::machine::runtime::time::Instant;
 use crate::machine::runtime::{self, task, time};
-use crate::members::cluster::{corruption_alarms, corruption_check, discovery, founding};
+use crate::members::cluster::{bootstrap, corruption_alarms, corruption_check, discovery};
 use crate::members::core::{Core, Phase};
 use crate::members::data_dir;
 use crate::members::flight;
-use crate::members::owner::Owner;
+use crate::members::owner::EmbedderLink;
 use crate::members::peer::Transport;
 use crate::members::repair::startup::Startup;
 use crate::members::repair::{presence, scrub};
-use crate::telemetry::spans::Telemetry;
+use crate::telemetry::spans::RequestTracer;
 
 /// How long shutdown waits for another member to take over leadership.
-const HAND_OVER: Duration = Duration::from_millis(1_000);
+const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// How long shutdown waits for calls in flight, in addition to two election timeouts. This is
 /// etcd's request timeout.
-const REQUEST: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time for connections to write their last responses.
 const LINGER: Duration = Duration::from_millis(200);
 
@@ -49,56 +49,63 @@ const REPAIR_RESTARTS_MAX: u64 = 3;
 
 /// Added to etcd's advice to remove the data directory, which is not enough on its own: with its
 /// original flags, the member would come back as the one that was removed.
-const REJOIN: &str = "to join again it must be added (nornctl member add), and started with an empty data-dir and --initial-cluster-state=existing";
+const REJOIN_HINT: &str = "to join again it must be added (nornctl member add), and started with an empty data-dir and --initial-cluster-state=existing";
 
 /// How the process exits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
+pub enum ProcessExit {
     Code(i32),
     /// Terminate with this signal, as if the server had not caught it.
     Signal(i32),
 }
 
 /// How one run of the server ends, from opening the data directory to closing it.
-enum Exit {
-    End(End),
+enum RunOutcome {
+    Exit(ProcessExit),
     /// The store is damaged, and the next start repairs it.
     Restart,
 }
 
 /// State that survives an in-process restart.
 #[derive(Default)]
-struct Process {
+struct ProcessState {
     disk_metrics: Arc<DiskMetrics>,
     has_restarted: bool,
     /// Kept so that a signal that arrives between two runs is not lost.
-    ends: Option<Ends>,
+    signals: Option<ShutdownSignals>,
 }
 
 /// The error returned when the caller has to restart the server.
-const START_AGAIN: &str = "the store is damaged; start the member again, and it repairs itself";
+const RESTART_REQUIRED: &str =
+    "the store is damaged; start the member again, and it repairs itself";
 
 /// Runs the server on the current thread until it ends. It restarts to repair a damaged store.
-pub fn run(mut config: ServerConfig, log: Log) -> End {
-    let (log, mut process) = (Rc::new(log), Process::default());
+pub fn run(mut config: ServerConfig, log: Log) -> ProcessExit {
+    let (log, mut process) = (Rc::new(log), ProcessState::default());
     loop {
         // Each run has its own runtime. Dropping it drops all tasks, listeners and files.
-        let ran =
-            runtime::block_on(start(Rc::new(config.clone()), Rc::clone(&log), None, &mut process));
+        let ran = runtime::block_on(run_once(
+            Rc::new(config.clone()),
+            Rc::clone(&log),
+            None,
+            &mut process,
+        ));
         match ran.map_err(|error| error.to_string()).flatten() {
-            Ok(Exit::End(end)) => return end,
-            Ok(Exit::Restart) if process.disk_metrics.repair.restarts() <= REPAIR_RESTARTS_MAX => {
+            Ok(RunOutcome::Exit(end)) => return end,
+            Ok(RunOutcome::Restart)
+                if process.disk_metrics.repair.record_restart() <= REPAIR_RESTARTS_MAX =>
+            {
                 log.warn("restarting to repair the store", &[]);
                 // The cluster may have gained members since the flag took effect.
                 (process.has_restarted, config.force_new_cluster) = (true, false);
             }
-            Ok(Exit::Restart) => {
+            Ok(RunOutcome::Restart) => {
                 let error = format!(
                     "the store is damaged again after {REPAIR_RESTARTS_MAX} repairs in a row: replace the disk of {}",
                     config.data_dir.display()
                 );
                 log.line(Level::Fatal, None, "server stopped", &[("error", (&error).into())]);
-                return End::Code(1);
+                return ProcessExit::Code(1);
             }
             Err(error) => return fatal(&log, &error),
         }
@@ -106,50 +113,50 @@ pub fn run(mut config: ServerConfig, log: Log) -> End {
 }
 
 /// Runs an embedded server until its program stops it.
-pub(crate) fn run_for(config: ServerConfig, log: Log, owner: Owner) {
-    let (log, mut process) = (Rc::new(log), Process::default());
+pub(crate) fn run_embedded(config: ServerConfig, log: Log, owner: EmbedderLink) {
+    let (log, mut process) = (Rc::new(log), ProcessState::default());
     let served = runtime::block_on(async {
         runtime::select! {
-            served = start(Rc::new(config), Rc::clone(&log), Some(&owner), &mut process) => served,
-            () = owner.killed() => Ok(Exit::End(End::Code(0))),
+            served = run_once(Rc::new(config), Rc::clone(&log), Some(&owner), &mut process) => served,
+            () = owner.run_until_killed() => Ok(RunOutcome::Exit(ProcessExit::Code(0))),
         }
     });
     match served.map_err(|error| error.to_string()).flatten() {
-        Ok(Exit::End(_)) => {}
-        Ok(Exit::Restart) => owner.failed(START_AGAIN),
+        Ok(RunOutcome::Exit(_)) => {}
+        Ok(RunOutcome::Restart) => owner.report_failure(RESTART_REQUIRED),
         Err(error) => {
             fatal(&log, &error);
-            owner.failed(&error);
+            owner.report_failure(&error);
         }
     }
 }
 
 /// Runs the server as a task until it stops. If the store is damaged, it exits with status 1 and
 /// the next start repairs it.
-pub async fn serve(config: Rc<ServerConfig>, log: Rc<Log>) -> End {
-    match start(config, Rc::clone(&log), None, &mut Process::default()).await {
-        Ok(Exit::End(end)) => end,
-        Ok(Exit::Restart) => {
-            log.line(Level::Fatal, None, "server stopped", &[("error", START_AGAIN.into())]);
-            End::Code(1)
+pub async fn serve(config: Rc<ServerConfig>, log: Rc<Log>) -> ProcessExit {
+    match run_once(config, Rc::clone(&log), None, &mut ProcessState::default()).await {
+        Ok(RunOutcome::Exit(end)) => end,
+        Ok(RunOutcome::Restart) => {
+            log.line(Level::Fatal, None, "server stopped", &[("error", RESTART_REQUIRED.into())]);
+            ProcessExit::Code(1)
         }
         Err(error) => fatal(&log, &error),
     }
 }
 
-fn fatal(log: &Log, error: &str) -> End {
+fn fatal(log: &Log, error: &str) -> ProcessExit {
     let fields = [("error", error.into()), ("stacktrace", "".into())];
     log.line(Level::Fatal, None, "discovery failed", &fields);
-    End::Code(1)
+    ProcessExit::Code(1)
 }
 
-async fn open_all(
+async fn open_listeners(
     urls: &[String],
-    serves: Serves,
+    kind: ListenerKind,
     options: &tls::Options,
     shares: bool,
-) -> Result<Vec<Entrance>, String> {
-    let mut entrances = Vec::new();
+) -> Result<Vec<ListenerContext>, String> {
+    let mut listeners = Vec::new();
     for url in urls {
         // An `http` and an `https` URL may share a port. The TLS listener then accepts plaintext
         // too.
@@ -162,26 +169,26 @@ async fn open_all(
         if is_shared && url.starts_with("http:") {
             continue;
         }
-        let entrance = Entrance::open_sharing(url, serves, options, shares).await?;
-        entrances.push(Entrance { takes_plain_text: is_shared, ..entrance });
+        let listener = ListenerContext::open_with_reuse(url, kind, options, shares).await?;
+        listeners.push(ListenerContext { takes_plain_text: is_shared, ..listener });
     }
-    Ok(entrances)
+    Ok(listeners)
 }
 
 /// Starts the server and runs it until it stops. Unless it is embedded, it handles signals and
 /// notifies systemd when it is ready.
-async fn start(
+async fn run_once(
     config: Rc<ServerConfig>,
     log: Rc<Log>,
-    owner: Option<&Owner>,
-    process: &mut Process,
-) -> Result<Exit, String> {
+    owner: Option<&EmbedderLink>,
+    process: &mut ProcessState,
+) -> Result<RunOutcome, String> {
     let started = Instant::now();
     // The default action of a signal terminates a starting process, unless it is PID 1 of a
     // container or has already installed handlers.
-    let ends = &mut process.ends;
-    if owner.is_none() && ends.is_none() && std::process::id() == 1 {
-        *ends = Some(Ends::catch().map_err(|error| error.to_string())?);
+    let signals = &mut process.signals;
+    if owner.is_none() && signals.is_none() && std::process::id() == 1 {
+        *signals = Some(ShutdownSignals::catch().map_err(|error| error.to_string())?);
     }
     log.info(
         "configuring peer listeners",
@@ -195,32 +202,44 @@ async fn start(
     }
     let fixtures = config.data_dir.join("fixtures");
     let (peer_urls, client_urls) = (&config.listen_peer_urls, &config.listen_client_urls);
-    let peer_tls =
-        tls::with_own_certificate(&config.peer_tls, &fixtures.join("peer"), peer_urls, &log)?;
+    let peer_tls = tls::with_self_signed_certificate(
+        &config.peer_tls,
+        &fixtures.join("peer"),
+        peer_urls,
+        &log,
+    )?;
     peer_tls.warn_of_plain_text(&log, "peer-url", peer_urls);
-    let mut dialer = Dialer::new(&peer_tls)?.from_address(member_local_address(&config, &log));
+    let mut dialer =
+        Dialer::new(&peer_tls)?.with_local_address(member_local_address(&config, &log));
     if let Some(owner) = owner {
-        dialer = dialer.over(Arc::clone(&owner.links));
+        dialer = dialer.with_links(Arc::clone(&owner.links));
     }
     let shares = config.reuse_port;
-    let peer_entrances = open_all(peer_urls, Serves::Peers, &peer_tls, shares).await?;
+    let peer_listeners = open_listeners(peer_urls, ListenerKind::Peers, &peer_tls, shares).await?;
     log.info(
         "configuring client listeners",
         &[("listen-client-urls", config.listen_client_urls.as_slice().into())],
     );
     let http_urls = &config.listen_client_http_urls;
     let all_urls = [client_urls.as_slice(), http_urls].concat();
-    let client_tls =
-        tls::with_own_certificate(&config.client_tls, &fixtures.join("client"), &all_urls, &log)?;
+    let client_tls = tls::with_self_signed_certificate(
+        &config.client_tls,
+        &fixtures.join("client"),
+        &all_urls,
+        &log,
+    )?;
     client_tls.warn_of_plain_text(&log, "client-url", &all_urls);
     let (client_serves, traffic) = match http_urls.is_empty() {
-        true => (Serves::GrpcAndHttp, "grpc+http"),
-        false => (Serves::GrpcOnly, "grpc"),
+        true => (ListenerKind::GrpcAndHttp, "grpc+http"),
+        false => (ListenerKind::GrpcOnly, "grpc"),
     };
-    let mut client_entrances = open_all(client_urls, client_serves, &client_tls, shares).await?;
-    client_entrances.extend(open_all(http_urls, Serves::HttpOnly, &client_tls, shares).await?);
-    let metrics_entrances =
-        open_all(&config.listen_metrics_urls, Serves::Metrics, &client_tls, shares).await?;
+    let mut client_listeners =
+        open_listeners(client_urls, client_serves, &client_tls, shares).await?;
+    client_listeners
+        .extend(open_listeners(http_urls, ListenerKind::HttpOnly, &client_tls, shares).await?);
+    let metrics_listeners =
+        open_listeners(&config.listen_metrics_urls, ListenerKind::Metrics, &client_tls, shares)
+            .await?;
 
     let wake = Arc::new(Notify::new());
     let disk_metrics = Arc::clone(&process.disk_metrics);
@@ -228,14 +247,14 @@ async fn start(
     let opening = data_dir::open(&config, &log, &disk_metrics, move || waker.notify_one());
     let mut disk = runtime::select! {
         disk = opening => disk?,
-        () = is_given_up(owner, ends) => return Ok(Exit::End(End::Code(0))),
+        () = startup_cancelled(owner, signals) => return Ok(RunOutcome::Exit(ProcessExit::Code(0))),
     };
     let inspected_config = node_config(&config, started);
     let startup =
         Startup { config: &config, node_config: &inspected_config, dialer: &dialer, log: &log };
     let inspection = runtime::select! {
         inspection = startup.inspect(&mut disk, &wake) => inspection?,
-        () = is_given_up(owner, ends) => return Ok(Exit::End(End::Code(0))),
+        () = startup_cancelled(owner, signals) => return Ok(RunOutcome::Exit(ProcessExit::Code(0))),
     };
     let (is_initialized, repair) = (inspection.ids().is_some(), inspection.repair_source());
     if is_initialized {
@@ -251,26 +270,26 @@ async fn start(
     }
     let config = match (is_initialized, &config.discovery) {
         (_, Discovery::Flags) => Rc::clone(&config),
-        (false, _) => Rc::new(discovery::complete(&config, &log).await?),
+        (false, _) => Rc::new(discovery::resolve_initial_cluster(&config, &log).await?),
         (true, _) => {
             log.warn("discovery is ignored: the cluster has already been initialized", &[]);
             Rc::clone(&config)
         }
     };
-    let (start, remotes) = founding::find_place(&config, &dialer, is_initialized).await?;
+    let (start, remotes) = bootstrap::choose_start(&config, &dialer, is_initialized).await?;
     log_start(&config, &log, is_initialized);
     let node_config = Config { start, ..inspected_config.clone() };
     let now = Time::from_ms(1);
-    let recorder = flight::begin(&config, &node_config, now, started, &log)?;
+    let recorder = flight::start_recorder(&config, &node_config, now, started, &log)?;
     let opened = inspection.open(&mut disk, node_config, now);
-    let node = opened.map_err(|error| startup.located(&error.0))?;
+    let node = opened.map_err(|error| startup.with_directories(&error.0))?;
     match placeholder::create(&mut disk, &node.config().etcd_database_file()) {
         // A full disk must not prevent a start. The WAL is locked all the same.
         Ok(()) | Err(DiskError::NoSpace { .. }) => {}
-        Err(error) => return Err(startup.located(&error.to_string())),
+        Err(error) => return Err(startup.with_directories(&error.to_string())),
     }
     if let Some(source) = repair {
-        disk_metrics.repair.rebuilt_store(source);
+        disk_metrics.repair.record_rebuild(source);
     }
     let text = if is_initialized { "restarting local member" } else { "starting local member" };
     log.info(
@@ -293,48 +312,49 @@ async fn start(
         &config,
     );
     if let Some(recorder) = recorder {
-        core.record(recorder);
+        core.start_recording(recorder);
     }
     let server = Rc::downgrade(&core);
-    core.share_connections(Threads::new(config.connection_threads, server));
+    core.enable_io_threads(IoThreadPool::new(config.connection_threads, server));
     if let Some(options) = &config.tracing {
-        core.follow_requests(Telemetry::start(options, &log)?);
+        core.enable_tracing(RequestTracer::start(options, &log)?);
         let fields = [("collector", (&options.collector).into())];
         log.info("distributed tracing setup enabled", &fields);
     }
     task::spawn_local(Rc::clone(&core).run());
     task::spawn_local(Rc::clone(&transport).keep_alive());
-    task::spawn_local(transport.watch_versions(Rc::clone(&core)));
-    founding::ask_for_vouchers(&core, &config);
+    task::spawn_local(transport.poll_versions(Rc::clone(&core)));
+    bootstrap::spawn_bootstrap_checks(&core, &config);
     if is_initialized && config.gates.is_on("InitialCorruptCheck") {
         corruption_alarms::check_before_serving(&core).await?;
     }
-    task::spawn_local(corruption_check::watch(Rc::clone(&core)));
-    task::spawn_local(presence::watch(Rc::clone(&core)));
+    task::spawn_local(corruption_check::run(Rc::clone(&core)));
+    task::spawn_local(presence::monitor(Rc::clone(&core)));
     // Verify a repair immediately, because the disk may have more damage.
     let is_suspect = repair.is_some() || process.has_restarted;
-    let first_scrub = if is_suspect { Duration::ZERO } else { scrub::FIRST_AFTER };
+    let first_scrub = if is_suspect { Duration::ZERO } else { scrub::FIRST_SCRUB_DELAY };
     task::spawn_local(scrub::run_periodically(Rc::clone(&core), first_scrub));
     if !config.corrupt_check_time.is_zero() {
-        let every = config.corrupt_check_time;
-        task::spawn_local(corruption_alarms::watch_newest(Rc::clone(&core), every));
+        let interval = config.corrupt_check_time;
+        task::spawn_local(corruption_alarms::run_periodic_check(Rc::clone(&core), interval));
     }
     if config.gates.is_on("CompactHashCheck") {
-        let every = config.compact_hash_check_time;
-        task::spawn_local(corruption_alarms::watch_compactions(Rc::clone(&core), every));
+        let interval = config.compact_hash_check_time;
+        task::spawn_local(corruption_alarms::run_compact_hash_check(Rc::clone(&core), interval));
     }
 
     let (stop, stopped) = watch::channel(false);
-    let accept = |entrances: Vec<Entrance>, connections_max: usize| {
-        let seats = Seats::new(connections_max);
-        for entrance in entrances {
-            let (core, config, seats) = (Rc::clone(&core), Rc::clone(&config), Rc::clone(&seats));
-            task::spawn_local(listen::accept(core, entrance, config, seats, stopped.clone()));
+    let accept = |listeners: Vec<ListenerContext>, connections_max: usize| {
+        let limiter = ConnectionLimiter::new(connections_max);
+        for listener in listeners {
+            let (core, config, limiter) =
+                (Rc::clone(&core), Rc::clone(&config), Rc::clone(&limiter));
+            task::spawn_local(listen::accept(core, listener, config, limiter, stopped.clone()));
         }
     };
-    let shares = Shares::beside(config.connections_max);
-    accept(peer_entrances, shares.members);
-    accept(metrics_entrances, shares.metrics);
+    let shares = FdBudget::for_clients(config.connections_max);
+    accept(peer_listeners, shares.members);
+    accept(metrics_listeners, shares.metrics);
     log.info(
         "now serving peer/client/metrics",
         &[
@@ -352,26 +372,27 @@ async fn start(
         reached = phase.wait_for(|phase| *phase != Phase::Starting) => {
             reached.map(|phase| phase.clone())
         }
-        () = has_all_it_can_have(&core), if config.serves_without_leader => {
+        () = wait_until_committed_applied(&core), if config.serves_without_leader => {
             let text = "serving clients without a leader: local data can be read and saved, but writes are not possible";
             log.warn(text, &[]);
             Ok(core.phase().borrow().clone())
         }
-        () = is_given_up(owner, ends) => {
+        () = startup_cancelled(owner, signals) => {
             core.close();
-            return Ok(Exit::End(End::Code(0)));
+            return Ok(RunOutcome::Exit(ProcessExit::Code(0)));
         }
     };
-    if let Some(exit) = reached.ok().and_then(|phase| ended(&core, &phase, owner)) {
-        return Ok(close_ended(&core, exit));
+    if let Some(exit) = reached.ok().and_then(|phase| outcome_for_phase(&core, &phase, owner)) {
+        return Ok(close_after_failure(&core, exit));
     }
     // Install the signal handlers before logging "serving client traffic": operators may stop the
     // server as soon as they see that line.
-    if owner.is_none() && ends.is_none() {
-        *ends = Some(Ends::catch().map_err(|error| error.to_string())?);
+    if owner.is_none() && signals.is_none() {
+        *signals = Some(ShutdownSignals::catch().map_err(|error| error.to_string())?);
     }
-    let addresses: Vec<(String, &str)> = client_entrances.iter().filter_map(serving).collect();
-    accept(client_entrances, shares.clients);
+    let addresses: Vec<(String, &str)> =
+        client_listeners.iter().filter_map(listener_announcement).collect();
+    accept(client_listeners, shares.clients);
     for _ in &addresses {
         log.info("ready to serve client requests", &[]);
     }
@@ -383,7 +404,9 @@ async fn start(
         log.info(text, &[("traffic", traffic.into()), ("address", address.into())]);
     }
     match owner {
-        Some(owner) => owner.serving(addresses.into_iter().map(|(address, _)| address).collect()),
+        Some(owner) => {
+            owner.report_serving(addresses.into_iter().map(|(address, _)| address).collect())
+        }
         None => {
             log.info("notifying init daemon", &[]);
             match notify_systemd() {
@@ -397,9 +420,9 @@ async fn start(
         }
     }
 
-    let asked_to_end = async {
-        match (ends, owner) {
-            (Some(ends), _) => Some(ends.next().await),
+    let shutdown_requested = async {
+        match (signals, owner) {
+            (Some(signals), _) => Some(signals.next().await),
             (None, Some(owner)) => {
                 owner.stopped().await;
                 None
@@ -408,45 +431,45 @@ async fn start(
         }
     };
     let signal = runtime::select! {
-        signal = asked_to_end => signal,
+        signal = shutdown_requested => signal,
         phase = phase.wait_for(|phase| matches!(phase, Phase::Removed | Phase::Failed(_))) => {
-            let end = phase.ok().and_then(|phase| ended(&core, &phase, owner));
+            let end = phase.ok().and_then(|phase| outcome_for_phase(&core, &phase, owner));
             // Redirect clients to the other members. A request that a removed member forwarded to
             // the leader may have been applied, but this member will never find out.
             stop.send_replace(true);
-            core.give_up_calls();
+            core.fail_pending_calls();
             time::sleep(LINGER).await;
-            return Ok(close_ended(&core, end.unwrap_or(Exit::End(End::Code(1)))));
+            return Ok(close_after_failure(&core, end.unwrap_or(RunOutcome::Exit(ProcessExit::Code(1)))));
         }
         () = core.repairs.restart.notified() => {
-            leave(&core, &stop, &config, &log).await;
-            core.leave_markers(true).map_err(|error| error.to_string())?;
-            return Ok(Exit::Restart);
+            shut_down(&core, &stop, &config, &log).await;
+            core.write_restart_markers(true).map_err(|error| error.to_string())?;
+            return Ok(RunOutcome::Restart);
         }
     };
     if let Some((_, name)) = signal {
         log.info("received signal; shutting down", &[("signal", name.into())]);
     }
-    leave(&core, &stop, &config, &log).await;
-    Ok(Exit::End(match signal {
-        Some((number, _)) if std::process::id() != 1 => End::Signal(number),
-        _ => End::Code(0),
+    shut_down(&core, &stop, &config, &log).await;
+    Ok(RunOutcome::Exit(match signal {
+        Some((number, _)) if std::process::id() != 1 => ProcessExit::Signal(number),
+        _ => ProcessExit::Code(0),
     }))
 }
 
 /// Completes when startup is cancelled by the embedding program or by a signal.
-async fn is_given_up(owner: Option<&Owner>, ends: &mut Option<Ends>) {
-    match (owner, ends) {
+async fn startup_cancelled(owner: Option<&EmbedderLink>, signals: &mut Option<ShutdownSignals>) {
+    match (owner, signals) {
         (Some(owner), _) => owner.stopped().await,
-        (None, Some(ends)) => drop(ends.next().await),
+        (None, Some(signals)) => drop(signals.next().await),
         (None, None) => std::future::pending().await,
     }
 }
 
 /// Closes a server that has failed or was removed, and writes the markers for the next start.
-fn close_ended(core: &Core, exit: Exit) -> Exit {
+fn close_after_failure(core: &Core, exit: RunOutcome) -> RunOutcome {
     core.close();
-    let Err(error) = core.leave_markers(false) else { return exit };
+    let Err(error) = core.write_restart_markers(false) else { return exit };
     let error = error.to_string();
     core.log.line(
         Level::Fatal,
@@ -454,11 +477,11 @@ fn close_ended(core: &Core, exit: Exit) -> Exit {
         "failed to record the failure",
         &[("error", (&error).into())],
     );
-    Exit::End(End::Code(1))
+    RunOutcome::Exit(ProcessExit::Code(1))
 }
 
 /// Completes when this member has applied all entries that it knows to be committed.
-async fn has_all_it_can_have(core: &Core) {
+async fn wait_until_committed_applied(core: &Core) {
     while core.with_node(|node| node.applied() < node.raft().committed().0) {
         task::yield_now().await;
     }
@@ -484,7 +507,11 @@ fn member_local_address(config: &ServerConfig, log: &Log) -> Option<IpAddr> {
 }
 
 /// Logs a terminal phase and returns its outcome, or `None` if the server keeps running.
-fn ended(core: &Core, phase: &Phase, owner: Option<&Owner>) -> Option<Exit> {
+fn outcome_for_phase(
+    core: &Core,
+    phase: &Phase,
+    owner: Option<&EmbedderLink>,
+) -> Option<RunOutcome> {
     let log = &core.log;
     let damage = core.with_node(|node| node.store_damage()).map(|damage| damage.to_string());
     match phase {
@@ -492,41 +519,41 @@ fn ended(core: &Core, phase: &Phase, owner: Option<&Owner>) -> Option<Exit> {
             let text = "the member has been permanently removed from the cluster";
             log.error("server error", &[("error", text.into())]);
             log.warn("data-dir used by this member must be removed", &[]);
-            log.warn(REJOIN, &[]);
+            log.warn(REJOIN_HINT, &[]);
             if let Some(owner) = owner {
-                owner.failed(text);
+                owner.report_failure(text);
             }
-            Some(Exit::End(End::Code(0)))
+            Some(RunOutcome::Exit(ProcessExit::Code(0)))
         }
         Phase::Failed(_) if damage.is_some() => {
-            core.disk_metrics.repair.found_damage();
+            core.disk_metrics.repair.record_damage();
             log.error(
                 "a read has found a damaged file",
                 &[("error", (&damage.unwrap_or_default()).into())],
             );
-            Some(Exit::Restart)
+            Some(RunOutcome::Restart)
         }
         Phase::Failed(reason) => {
             log.line(Level::Fatal, None, "server stopped", &[("error", reason.into())]);
             if let Some(owner) = owner {
-                owner.failed(reason);
+                owner.report_failure(reason);
             }
-            Some(Exit::End(End::Code(1)))
+            Some(RunOutcome::Exit(ProcessExit::Code(1)))
         }
         Phase::Starting | Phase::Serving => None,
     }
 }
 
 /// A client listener's address, and the log message that announces it.
-fn serving(entrance: &Entrance) -> Option<(String, &'static str)> {
-    let text = match entrance.tls {
+fn listener_announcement(listener: &ListenerContext) -> Option<(String, &'static str)> {
+    let text = match listener.tls {
         Some(_) => "serving client traffic securely",
         None => "serving client traffic insecurely; this is strongly discouraged!",
     };
-    Some((entrance.listener.address()?, text))
+    Some((listener.listener.address()?, text))
 }
 
-async fn leave(core: &Rc<Core>, stop: &watch::Sender<bool>, config: &ServerConfig, log: &Log) {
+async fn shut_down(core: &Rc<Core>, stop: &watch::Sender<bool>, config: &ServerConfig, log: &Log) {
     let fields = [
         ("name", Value::from(&config.name)),
         ("data-dir", Value::Text(&config.data_dir.to_string_lossy())),
@@ -546,12 +573,12 @@ async fn leave(core: &Rc<Core>, stop: &watch::Sender<bool>, config: &ServerConfi
         log.info("skipped leadership transfer for single voting member cluster", &fields);
     } else {
         core.input(Input::TransferLeadership);
-        let handed_over = async {
+        let transferred = async {
             while core.with_node(|node| node.is_leader() || !node.has_leader()) {
                 time::sleep(Duration::from_millis(5)).await;
             }
         };
-        match time::timeout(HAND_OVER, handed_over).await {
+        match time::timeout(LEADER_TRANSFER_TIMEOUT, transferred).await {
             Ok(()) => log.info("leadership transfer finished", &[]),
             Err(_) => log.warn(
                 "leadership transfer failed",
@@ -559,19 +586,19 @@ async fn leave(core: &Rc<Core>, stop: &watch::Sender<bool>, config: &ServerConfi
             ),
         }
     }
-    let calls_end = async {
-        while core.is_answering() {
+    let drained = async {
+        while core.has_calls_in_flight() {
             time::sleep(Duration::from_millis(5)).await;
         }
     };
-    let patience =
-        REQUEST + Duration::from_millis(2 * config.tick_ms * u64::from(config.election_ticks));
-    if time::timeout(patience, calls_end).await.is_err() {
+    let timeout = DRAIN_TIMEOUT
+        + Duration::from_millis(2 * config.tick_ms * u64::from(config.election_ticks));
+    if time::timeout(timeout, drained).await.is_err() {
         log.warn("some calls did not finish in time and were aborted", &[]);
     }
     time::sleep(LINGER).await;
     if let Some(telemetry) = core.telemetry() {
-        let _ = time::timeout(HAND_OVER, telemetry.close()).await;
+        let _ = time::timeout(LEADER_TRANSFER_TIMEOUT, telemetry.close()).await;
     }
     core.close();
     log.info("closed etcd server", &fields);
@@ -597,10 +624,10 @@ fn log_start(config: &ServerConfig, log: &Log, is_initialized: bool) {
     let more = start_line::fields(config);
     let more = more.iter().map(|(name, value)| {
         let value = match value {
-            Shown::Text(text) => Value::Text(text),
-            Shown::Number(number) => Value::Number(*number),
-            Shown::Bool(flag) => Value::Bool(*flag),
-            Shown::List(list) => Value::List(list),
+            FieldValue::Text(text) => Value::Text(text),
+            FieldValue::Number(number) => Value::Number(*number),
+            FieldValue::Bool(flag) => Value::Bool(*flag),
+            FieldValue::List(list) => Value::List(list),
         };
         (*name, value)
     });
@@ -620,7 +647,7 @@ fn log_start(config: &ServerConfig, log: &Log, is_initialized: bool) {
         ("listen-client-urls", config.listen_client_urls.as_slice().into()),
         ("initial-cluster", (&config.initial_cluster_text).into()),
         ("initial-cluster-token", (&config.token).into()),
-        ("quota-backend-bytes", Value::Number(norn_node::quota_in_force(config.quota_bytes))),
+        ("quota-backend-bytes", Value::Number(norn_node::effective_quota(config.quota_bytes))),
         ("pre-vote", config.pre_vote.into()),
     ];
     let fields: Vec<(&str, Value<'_>)> = fields.into_iter().chain(more).collect();
@@ -631,7 +658,7 @@ fn log_start(config: &ServerConfig, log: &Log, is_initialized: bool) {
 fn node_config(config: &ServerConfig, started: Instant) -> Config {
     let zero = time::unix().saturating_sub(started.elapsed());
     let first_url = config.advertise_peer_urls.first().map_or("", |url| url.as_str());
-    runtime::shape(Config {
+    runtime::adjust_config(Config {
         asks_founders: true,
         force_new_cluster: config.force_new_cluster,
         peer_urls: config.advertise_peer_urls.clone(),

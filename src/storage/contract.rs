@@ -32,7 +32,7 @@ fn remove(file: &str) -> DiskOp {
 }
 
 /// The fixture for each case: a directory with a file, an empty directory, and a file.
-fn furnished<D: Disk>(open: &mut impl FnMut() -> D) -> D {
+fn fixture<D: Disk>(open: &mut impl FnMut() -> D) -> D {
     let mut disk = open();
     for op in [
         make_dir("d/full"),
@@ -48,7 +48,7 @@ fn furnished<D: Disk>(open: &mut impl FnMut() -> D) -> D {
 }
 
 /// Paths of everything below `d`, with the length of each file.
-fn shown(disk: &impl Disk) -> Vec<String> {
+fn listing(disk: &impl Disk) -> Vec<String> {
     let mut found = Vec::new();
     for dir in ["d", "d/full", "d/empty", "d/new"] {
         for entry in disk.list(&name(dir)).expect("a directory is listed") {
@@ -60,22 +60,22 @@ fn shown(disk: &impl Disk) -> Vec<String> {
     found
 }
 
-const FURNITURE: [&str; 4] = ["d/empty", "d/file 4", "d/full", "d/full/f 6"];
+const FIXTURE_LISTING: [&str; 4] = ["d/empty", "d/file 4", "d/full", "d/full/f 6"];
 
 /// Tests operations that are executed synchronously, outside a batch.
 ///
 /// # Panics
 /// If the disk violates the contract.
-pub fn operations<D: Disk>(mut open: impl FnMut() -> D) {
+pub fn check_operations<D: Disk>(mut open: impl FnMut() -> D) {
     let after = |ops: &[DiskOp], open: &mut dyn FnMut() -> D| {
-        let mut disk = furnished(&mut || open());
+        let mut disk = fixture(&mut || open());
         for op in ops {
             disk.execute(op).unwrap_or_else(|error| panic!("{op:?}: {error}"));
         }
         disk
     };
     let disk = after(&[], &mut open);
-    assert_eq!(shown(&disk), FURNITURE);
+    assert_eq!(listing(&disk), FIXTURE_LISTING);
     assert_eq!(disk.list(&name("nowhere")), Ok(vec![]), "an absent directory has no entries");
     assert_eq!(disk.len(&name("nowhere")), Ok(None));
     let file = name("nowhere");
@@ -94,7 +94,11 @@ pub fn operations<D: Disk>(mut open: impl FnMut() -> D) {
         DiskOp::Sync { file: name("d/file") },
         DiskOp::SyncDir { dir: name("d") },
     ] {
-        assert_eq!(shown(&after(std::slice::from_ref(&op), &mut open)), FURNITURE, "{op:?}");
+        assert_eq!(
+            listing(&after(std::slice::from_ref(&op), &mut open)),
+            FIXTURE_LISTING,
+            "{op:?}"
+        );
     }
 
     // Contents.
@@ -130,13 +134,13 @@ pub fn operations<D: Disk>(mut open: impl FnMut() -> D) {
         ),
     ] {
         let disk = after(&ops, &mut open);
-        assert_eq!(shown(&disk), left, "{ops:?}");
+        assert_eq!(listing(&disk), left, "{ops:?}");
     }
-    refusals(&mut open);
+    check_invalid_operations(&mut open);
 }
 
 /// Tests operations that must fail and change nothing.
-fn refusals<D: Disk>(open: &mut impl FnMut() -> D) {
+fn check_invalid_operations<D: Disk>(open: &mut impl FnMut() -> D) {
     for op in [
         create("d/nowhere/f"),
         create("d/full"),
@@ -151,13 +155,13 @@ fn refusals<D: Disk>(open: &mut impl FnMut() -> D) {
         rename("d/file", "d/empty"),
         remove("d/full"),
     ] {
-        let mut disk = furnished(open);
+        let mut disk = fixture(open);
         let refused = disk.execute(&op);
         assert!(refused.is_err(), "{op:?} succeeded");
         // A disk may latch after an error, and then cannot be read until it is reopened.
         if let Ok(names) = disk.list(&name("d")) {
             assert_eq!(names, ["empty", "file", "full"], "{op:?}");
-            assert_eq!(shown(&disk), FURNITURE, "{op:?}");
+            assert_eq!(listing(&disk), FIXTURE_LISTING, "{op:?}");
         }
     }
 }
@@ -166,13 +170,13 @@ fn refusals<D: Disk>(open: &mut impl FnMut() -> D) {
 ///
 /// # Panics
 /// If the disk violates the contract.
-pub fn batches<D: Disk>(mut open: impl FnMut() -> D, next: impl Fn(&mut D) -> Completion) {
+pub fn check_batches<D: Disk>(mut open: impl FnMut() -> D, next: impl Fn(&mut D) -> Completion) {
     let batch =
         |id: u64, ops: Vec<DiskOp>| DiskBatch { id: BatchId(id), queue: DiskQueue::Log, ops };
     let done = |id: u64, ran: usize| Completion { id: BatchId(id), ran, result: Ok(()) };
 
     // Batches run one after the other, and each is complete when it is reported.
-    let mut disk = furnished(&mut open);
+    let mut disk = fixture(&mut open);
     disk.submit(batch(1, vec![write("d/file", 0, "T"), DiskOp::Sync { file: name("d/file") }]));
     disk.submit(batch(2, vec![rename("d/file", "d/new"), write("d/new", 1, "E")]));
     disk.submit(batch(3, vec![]));
@@ -182,7 +186,7 @@ pub fn batches<D: Disk>(mut open: impl FnMut() -> D, next: impl Fn(&mut D) -> Co
     assert_eq!(disk.read_at(&name("d/new"), 0, 9).expect("a file"), "TExt");
 
     // A failure reports how far the batch got. Later operations and batches do not run.
-    let mut disk = furnished(&mut open);
+    let mut disk = fixture(&mut open);
     disk.submit(batch(1, vec![write("d/file", 0, "T"), write("d/nothing", 0, "x"), create("d/a")]));
     disk.submit(batch(2, vec![create("d/b")]));
     let first = next(&mut disk);

@@ -279,12 +279,12 @@ norn_words::variants! { DiskError:
     4 Latched;
 }
 
-impl norn_words::Word for FileName {
+impl norn_words::Codec for FileName {
     fn put(&self, out: &mut Vec<u8>) {
         self.0.put(out);
     }
 
-    fn take(from: &mut Bytes) -> Result<FileName, norn_words::Damage> {
-        norn_words::Word::take(from).map(FileName)
+    fn take(from: &mut Bytes) -> Result<FileName, norn_words::DecodeError> {
+        norn_words::Codec::take(from).map(FileName)
     }
 }

@@ -33,17 +33,17 @@ pub mod mem_disk;
 pub mod placeholder;
 pub mod quarantine;
 pub mod revlog;
+mod rewrite_unsynced;
 pub mod salvage;
 pub mod scrub;
 pub mod snap_file;
 pub mod wal;
 mod wire;
-mod write_again;
 
 pub use disk::{
     BatchId, Completion, Disk, DiskBatch, DiskError, DiskOp, DiskQueue, DiskRead, FileName,
 };
-pub use mem_disk::{MemDisk, Stray};
+pub use mem_disk::{MemDisk, MisdirectedWrite};
 
 /// Advice for the operator when a member cannot access its files.
 pub const ACCESS_REMEDY: &str = "Check that the disk is mounted and works, and that the user of this process owns the whole data \

@@ -17,7 +17,7 @@ To go back to etcd: nornutl export
 ";
 
 /// Whether `file` is the placeholder.
-pub fn is_at(disk: &impl DiskRead, file: &FileName) -> Result<bool, DiskError> {
+pub fn is_placeholder(disk: &impl DiskRead, file: &FileName) -> Result<bool, DiskError> {
     Ok(disk.len(file)? == Some(TEXT.len() as u64) && disk.read_at(file, 0, TEXT.len())? == TEXT)
 }
 

@@ -33,7 +33,7 @@ pub fn reserve(
     let mut bytes = 0;
     for (newer, (_, name)) in entries.iter().rev().enumerate() {
         let mut removals = Vec::new();
-        bytes += removal(disk, &dir.join(name), &mut removals)?;
+        bytes += emit_removal(disk, &dir.join(name), &mut removals)?;
         if bytes > BYTES_MAX || newer + 1 >= ENTRIES_MAX {
             ops.append(&mut removals);
         }
@@ -59,7 +59,7 @@ pub fn move_into(
 
 /// Returns the name for a copy of a WAL segment. Emits the renaming of an earlier copy of the same
 /// segment, and the removal of the oldest copies beyond the limit.
-pub fn reserve_beside(
+pub fn reserve_wal_copy(
     disk: &impl DiskRead,
     segment: &FileName,
     ops: &mut Vec<DiskOp>,
@@ -120,12 +120,19 @@ fn copy_bytes(
 }
 
 /// Emits the removal of a file, or of a directory with its content. Returns their bytes.
-fn removal(disk: &impl DiskRead, file: &FileName, ops: &mut Vec<DiskOp>) -> Result<u64, DiskError> {
+fn emit_removal(
+    disk: &impl DiskRead,
+    file: &FileName,
+    ops: &mut Vec<DiskOp>,
+) -> Result<u64, DiskError> {
     let bytes = match disk.len(file)? {
         Some(bytes) => bytes,
         None => {
             let names = disk.list(file)?;
-            names.iter().map(|name| removal(disk, &file.join(name), ops)).sum::<Result<_, _>>()?
+            names
+                .iter()
+                .map(|name| emit_removal(disk, &file.join(name), ops))
+                .sum::<Result<_, _>>()?
         }
     };
     ops.push(DiskOp::Remove { file: file.clone() });
@@ -156,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_entry_stays_until_the_next_one_comes() {
+    fn oversized_entry_is_kept_until_the_next() {
         let (mut disk, dir, rev) = (MemDisk::new(), FileName::new("m/q"), FileName::new("m/rev"));
         for (len, kept) in [(1, 1), (BYTES_MAX + 1, 2), (1, 1)] {
             create(&mut disk, &rev.join("segment"), len);
@@ -172,7 +179,7 @@ mod tests {
         for len in 1..=7 {
             create(&mut disk, &segment, len);
             let mut ops = Vec::new();
-            let to = reserve_beside(&disk, &segment, &mut ops).unwrap();
+            let to = reserve_wal_copy(&disk, &segment, &mut ops).unwrap();
             ops.iter().for_each(|op| disk.execute(op).unwrap());
             copy(&mut disk, &segment, 0, &to).unwrap();
         }

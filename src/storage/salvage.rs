@@ -27,12 +27,12 @@ pub struct Damage {
 
 impl Damage {
     /// Damage that affects a whole file.
-    pub fn of_file(file: &FileName, what: impl fmt::Display) -> Damage {
+    pub fn whole_file(file: &FileName, what: impl fmt::Display) -> Damage {
         Damage { file: file.clone(), offset: None, what: what.to_string() }
     }
 
     pub(crate) fn at(file: &FileName, offset: usize, what: impl fmt::Display) -> Damage {
-        Damage { offset: Some(offset as u64), ..Damage::of_file(file, what) }
+        Damage { offset: Some(offset as u64), ..Damage::whole_file(file, what) }
     }
 }
 
@@ -49,7 +49,7 @@ pub(crate) fn read_file(
         Ok(None) => Err("missing".to_owned()),
         Err(error) => Err(error.to_string()),
     };
-    let len = len.map_err(|what| damage.push(Damage::of_file(file, what))).ok()?;
+    let len = len.map_err(|what| damage.push(Damage::whole_file(file, what))).ok()?;
     let mut bytes = vec![0; len];
     let read = |at: usize, into: &mut [u8]| {
         let read = disk.read_at(file, at as u64, into.len());
@@ -74,5 +74,5 @@ pub(crate) fn read_file(
 
 /// The names in a directory. A failure is added to `damage`.
 pub(crate) fn list(disk: &impl DiskRead, dir: &FileName, damage: &mut Vec<Damage>) -> Vec<String> {
-    disk.list(dir).map_err(|error| damage.push(Damage::of_file(dir, error))).unwrap_or_default()
+    disk.list(dir).map_err(|error| damage.push(Damage::whole_file(dir, error))).unwrap_or_default()
 }

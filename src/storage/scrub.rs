@@ -88,25 +88,27 @@ impl From<RevLogError> for ScrubError {
 
 impl ScrubTarget {
     /// The segments of a WAL, as far as they hold the records up to `synced`.
-    pub fn of_wal(wal: &Wal, synced: WalMark) -> impl Iterator<Item = ScrubTarget> {
+    pub fn for_wal(wal: &Wal, synced: WalMark) -> impl Iterator<Item = ScrubTarget> {
         wal.synced_segments(synced)
             .map(|(file, until)| ScrubTarget { file, check: Check::Wal(until) })
     }
 
     /// The files of a revision log that are not being replaced. Holding the target of the active
     /// segment makes the next append copy its slots, so callers should not keep more than they use.
-    pub fn of_revision_log<R: DiskRead>(log: &RevisionLog<R>) -> impl Iterator<Item = ScrubTarget> {
+    pub fn for_revision_log<R: DiskRead>(
+        log: &RevisionLog<R>,
+    ) -> impl Iterator<Item = ScrubTarget> {
         let checks = log.file_checks().into_iter();
         checks.map(|(file, check)| ScrubTarget { file, check: Check::RevisionLog(check) })
     }
 
     /// A Raft snapshot file.
-    pub fn of_snap_file(file: FileName) -> ScrubTarget {
+    pub fn for_snap_file(file: FileName) -> ScrubTarget {
         ScrubTarget { file, check: Check::Snap }
     }
 
     /// The identity file of the revision log in `dir`.
-    pub fn of_identity(dir: &FileName) -> ScrubTarget {
+    pub fn for_identity(dir: &FileName) -> ScrubTarget {
         ScrubTarget { file: dir.join(identity::FILE), check: Check::Identity }
     }
 

@@ -99,7 +99,7 @@ pub fn encode(snapshot: &[u8]) -> Bytes {
 pub fn decode(file: &FileName, body: &Bytes) -> Result<Bytes, SnapError> {
     let corrupt = |what| SnapError::Corrupt { file: file.clone(), what };
     let (mut crc, mut data) = (0, Bytes::new());
-    let mut fields = Fields::of(body.clone());
+    let mut fields = Fields::new(body.clone());
     while let Some(field) = fields.next().map_err(|_| corrupt("not a snapshot file"))? {
         match field {
             Field::Varint(1, value) => {
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flipped_bit_and_every_cut_is_noticed() {
+    fn detects_every_bit_flip_and_truncation() {
         let body = encode(b"some snapshot");
         let file = FileName::new("f");
         assert_eq!(decode(&file, &body).as_deref(), Ok(&b"some snapshot"[..]));
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_being_written_does_not_push_out_the_recorded_one() {
+    fn purge_ignores_snapshots_in_flight() {
         let disk = disk_with(&[(1, 5), (2, 9), (2, 10)]);
         let mut ops = Vec::new();
         purge_up_to(&disk, &dir(), 9, 1, &|_| false, &mut ops).unwrap();
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn purge_keeps_the_newest_of_each_kind_and_what_is_wanted() {
+    fn purge_keeps_newest_and_wanted_files() {
         let mut disk = disk_with(&[(1, 5), (2, 9), (2, 10)]);
         let wanted = "0000000000000004.snap.db";
         for name in [wanted, "0000000000000005.snap.db", "0000000000000009.snap.db"] {

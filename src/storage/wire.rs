@@ -22,7 +22,7 @@ pub(crate) struct Fields {
 }
 
 impl Fields {
-    pub(crate) fn of(message: Bytes) -> Fields {
+    pub(crate) fn new(message: Bytes) -> Fields {
         Fields { rest: message }
     }
 
@@ -99,13 +99,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn varints_know_their_length() {
+    fn varint_len_matches_encoding() {
         for shift in 0..64 {
             for value in [(1u64 << shift) - 1, 1 << shift, (1 << shift) | 1, u64::MAX] {
                 let mut out = Vec::new();
                 put_varint(&mut out, value);
                 assert_eq!(out.len(), varint_len(value), "{value:#x}");
-                let mut fields = Fields::of(Bytes::from(out));
+                let mut fields = Fields::new(Bytes::from(out));
                 assert_eq!(fields.varint(), Ok(value));
                 assert!(fields.rest.is_empty());
             }
@@ -119,7 +119,7 @@ mod tests {
             &[0xff; 11],
             &[0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 2],
         ] {
-            assert_eq!(Fields::of(Bytes::copy_from_slice(bytes)).varint(), Err(Malformed));
+            assert_eq!(Fields::new(Bytes::copy_from_slice(bytes)).varint(), Err(Malformed));
         }
     }
 }

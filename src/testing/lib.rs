@@ -33,14 +33,14 @@ use self::port::Port;
 pub type Error = Box<dyn std::error::Error + Send + Sync>;
 
 /// A tmpfs directory, used if it exists so that tests do not wait for a disk.
-const MEMORY: &str = "/dev/shm";
+const TMPFS_DIR: &str = "/dev/shm";
 /// Startup timeout, generous enough for a busy machine.
-const START_LIMIT: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout of [`Cluster::wait_for`], long enough for many elections.
-const WAIT_LIMIT: Duration = Duration::from_secs(60);
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Timeout of a status request, which normally takes a millisecond.
-const STATUS_LIMIT: Duration = Duration::from_secs(2);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Short timers, because the members share a machine and tests wait for elections.
 const HEARTBEAT_MS: u32 = 50;
 const ELECTION_MS: u32 = 500;
@@ -50,7 +50,7 @@ const ELECTION_MS: u32 = 500;
 pub struct Cluster {
     members: Vec<Member>,
     /// Partitioned pairs of members, the lower index first.
-    cut: BTreeSet<(usize, usize)>,
+    partitions: BTreeSet<(usize, usize)>,
     dir: TempDir,
 }
 
@@ -69,7 +69,7 @@ impl Cluster {
     /// # Errors
     /// The system is out of ports, memory or threads.
     pub fn start(count: usize) -> Result<Cluster, Error> {
-        let memory = Path::new(MEMORY);
+        let memory = Path::new(TMPFS_DIR);
         let dir = match memory
             .is_dir()
             .then(|| tempfile::Builder::new().prefix("norn-").tempdir_in(memory))
@@ -78,11 +78,11 @@ impl Cluster {
             _ => tempfile::Builder::new().prefix("norn-").tempdir()?,
         };
         let member = || {
-            let (client_port, peer_port) = (Port::take()?, Port::take()?);
+            let (client_port, peer_port) = (Port::reserve()?, Port::reserve()?);
             Ok::<_, Error>(Member { server: None, is_paused: false, client_port, peer_port })
         };
         let members = (0..count).map(|_| member()).collect::<Result<_, _>>()?;
-        let mut cluster = Cluster { members, cut: BTreeSet::new(), dir };
+        let mut cluster = Cluster { members, partitions: BTreeSet::new(), dir };
         for member in 0..count {
             cluster.launch(member)?;
         }
@@ -115,7 +115,7 @@ impl Cluster {
     pub fn restart(&mut self, member: usize) -> Result<(), Error> {
         self.kill(member);
         self.launch(member)?;
-        self.cut_links();
+        self.apply_partitions();
         self.members[member].wait_ready()
     }
 
@@ -138,35 +138,35 @@ impl Cluster {
     }
 
     /// Partitions two members from each other. Clients still reach both.
-    pub fn cut(&mut self, one: usize, other: usize) {
-        self.cut.insert((one.min(other), one.max(other)));
-        self.cut_links();
+    pub fn partition(&mut self, one: usize, other: usize) {
+        self.partitions.insert((one.min(other), one.max(other)));
+        self.apply_partitions();
     }
 
     /// Partitions a member from all others.
     pub fn isolate(&mut self, member: usize) {
         let others = (0..self.members.len()).filter(|other| *other != member);
-        self.cut.extend(others.map(|other| (member.min(other), member.max(other))));
-        self.cut_links();
+        self.partitions.extend(others.map(|other| (member.min(other), member.max(other))));
+        self.apply_partitions();
     }
 
     /// Removes all partitions.
     pub fn heal(&mut self) {
-        self.cut.clear();
-        self.cut_links();
+        self.partitions.clear();
+        self.apply_partitions();
     }
 
     /// Returns the leader's index. If several members claim to lead, it picks the highest term.
     /// Killed and paused members are skipped.
     pub async fn leader(&self) -> Option<usize> {
         let mut leader = None;
-        for (place, member) in self.members.iter().enumerate() {
+        for (index, member) in self.members.iter().enumerate() {
             let Some(status) = member.status().await else { continue };
             if status.leader == status.member_id {
-                leader = leader.max(Some((status.raft_term, place)));
+                leader = leader.max(Some((status.raft_term, index)));
             }
         }
-        leader.map(|(_, place)| place)
+        leader.map(|(_, index)| index)
     }
 
     /// Transfers leadership to another member.
@@ -189,23 +189,23 @@ impl Cluster {
     pub async fn wait_for<T>(
         &mut self,
         what: &str,
-        mut look: impl AsyncFnMut(&mut Cluster) -> Option<T>,
+        mut check: impl AsyncFnMut(&mut Cluster) -> Option<T>,
     ) -> T {
         let began = Instant::now();
         loop {
-            if let Some(found) = look(self).await {
+            if let Some(found) = check(self).await {
                 return found;
             }
-            if began.elapsed() >= WAIT_LIMIT {
+            if began.elapsed() >= WAIT_TIMEOUT {
                 let ends: Vec<String> =
-                    (0..self.members.len()).map(|member| self.end_of_log(member)).collect();
-                panic!("timed out after {WAIT_LIMIT:?} waiting for {what}\n{}", ends.join("\n"));
+                    (0..self.members.len()).map(|member| self.log_tail(member)).collect();
+                panic!("timed out after {WAIT_TIMEOUT:?} waiting for {what}\n{}", ends.join("\n"));
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    fn end_of_log(&self, member: usize) -> String {
+    fn log_tail(&self, member: usize) -> String {
         let log = self.log(member);
         let lines: Vec<&str> = log.lines().collect();
         format!(
@@ -217,7 +217,7 @@ impl Cluster {
     fn launch(&mut self, member: usize) -> Result<(), Error> {
         let all = self.members.iter().enumerate();
         let all: Vec<String> =
-            all.map(|(place, member)| format!("n{place}={}", member.peer_port.url())).collect();
+            all.map(|(index, member)| format!("n{index}={}", member.peer_port.url())).collect();
         let Member { client_port, peer_port, .. } = &self.members[member];
         let dir = self.dir.path().display();
         let server = Server::start([
@@ -237,12 +237,13 @@ impl Cluster {
     }
 
     /// Applies the current partitions to every running server.
-    fn cut_links(&self) {
-        for (place, member) in self.members.iter().enumerate() {
+    fn apply_partitions(&self) {
+        for (index, member) in self.members.iter().enumerate() {
             let Some(server) = &member.server else { continue };
             let others = self.members.iter().enumerate();
-            let unreachable = others
-                .filter(|(other, _)| self.cut.contains(&(place.min(*other), place.max(*other))));
+            let unreachable = others.filter(|(other, _)| {
+                self.partitions.contains(&(index.min(*other), index.max(*other)))
+            });
             server
                 .cut_off(&unreachable.map(|(_, other)| other.peer_port.url()).collect::<Vec<_>>());
         }
@@ -252,14 +253,14 @@ impl Cluster {
 impl Member {
     fn wait_ready(&mut self) -> Result<(), Error> {
         if let Some(server) = &mut self.server {
-            server.wait_ready(START_LIMIT)?;
+            server.wait_ready(START_TIMEOUT)?;
         }
         Ok(())
     }
 
     /// A client of this member alone.
     fn client(&self) -> Result<Client, Error> {
-        Ok(Options::new(self.client_port.url()).limit(Some(STATUS_LIMIT)).client()?)
+        Ok(Options::new(self.client_port.url()).timeout(Some(STATUS_TIMEOUT)).client()?)
     }
 
     /// The member's status, or `None` if it is not running or does not respond.

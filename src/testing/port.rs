@@ -22,7 +22,7 @@ pub struct Port {
 impl Port {
     /// # Errors
     /// The system has no port left.
-    pub fn take() -> io::Result<Port> {
+    pub fn reserve() -> io::Result<Port> {
         // Servers that are started meanwhile must not inherit the socket.
         let flags = SocketFlags::CLOEXEC;
         let taken = socket_with(AddressFamily::INET, SocketType::STREAM, flags, None)?;

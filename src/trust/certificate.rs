@@ -24,33 +24,33 @@ pub struct Certificate {
     pub(crate) subject: Vec<u8>,
     pub(crate) issuer: Vec<u8>,
     /// NotBefore and NotAfter, as Unix time in seconds.
-    pub(crate) valid: (i64, i64),
+    pub(crate) validity: (i64, i64),
     pub(crate) key: Key,
     /// The basic constraints extension, if present. Only version 3 has extensions.
-    pub(crate) authority: Option<Authority>,
+    pub(crate) basic_constraints: Option<BasicConstraints>,
     pub(crate) is_version_3: bool,
     /// Whether the key usage includes keyCertSign. `None` if key usage is unrestricted.
     pub(crate) signs_certificates: Option<bool>,
     /// The extended key usage. `None` if it is unrestricted.
-    pub(crate) purposes: Option<Purposes>,
+    pub(crate) purposes: Option<ExtendedUsages>,
     pub(crate) constraints: Option<Constraints>,
     /// Whether the certificate has a critical extension that we do not handle.
-    pub(crate) has_unknown_conditions: bool,
-    pub(crate) signed: Vec<u8>,
-    pub(crate) signed_by: Vec<u8>,
+    pub(crate) has_unhandled_critical_extension: bool,
+    pub(crate) tbs_certificate: Vec<u8>,
+    pub(crate) signature_algorithm: Vec<u8>,
     pub(crate) signature: Vec<u8>,
 }
 
 /// The basic constraints extension.
 #[derive(Clone, Copy, Debug)]
-pub struct Authority {
-    pub is_one: bool,
+pub struct BasicConstraints {
+    pub is_ca: bool,
     /// Maximum number of intermediate CAs between this one and a leaf. `None` means no limit.
-    pub length: Option<u32>,
+    pub max_path_len: Option<u32>,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Purposes {
+pub struct ExtendedUsages {
     pub is_server: bool,
     pub is_client: bool,
 }
@@ -64,13 +64,14 @@ impl Certificate {
 
     /// # Errors
     /// The certificate is malformed. The message is Go's.
-    pub fn read(der: &[u8]) -> Result<Certificate, String> {
-        let (rest, parsed) = X509Certificate::from_der(der)
-            .map_err(|error| format!("x509: malformed certificate: {}", reason(&error)))?;
+    pub fn from_der(der: &[u8]) -> Result<Certificate, String> {
+        let (rest, parsed) = X509Certificate::from_der(der).map_err(|error| {
+            format!("x509: malformed certificate: {}", describe_parse_error(&error))
+        })?;
         if !rest.is_empty() {
             return Err("x509: trailing data".to_owned());
         }
-        let (signed, signed_by) = signed(der).ok_or("x509: malformed certificate")?;
+        let (signed, signed_by) = split_signed_parts(der).ok_or("x509: malformed certificate")?;
         let fields = &parsed.tbs_certificate;
         if fields.version.0 > X509Version::V3.0 {
             return Err("x509: invalid version".to_owned());
@@ -93,16 +94,19 @@ impl Certificate {
             has_alternative_names: false,
             subject: fields.subject.as_raw().to_vec(),
             issuer: fields.issuer.as_raw().to_vec(),
-            valid: (fields.validity.not_before.timestamp(), fields.validity.not_after.timestamp()),
+            validity: (
+                fields.validity.not_before.timestamp(),
+                fields.validity.not_after.timestamp(),
+            ),
             key: Key::read(&fields.subject_pki)?,
-            authority: None,
+            basic_constraints: None,
             is_version_3: fields.version == X509Version::V3,
             signs_certificates: None,
             purposes: None,
             constraints: None,
-            has_unknown_conditions: false,
-            signed: signed.to_vec(),
-            signed_by: signed_by.to_vec(),
+            has_unhandled_critical_extension: false,
+            tbs_certificate: signed.to_vec(),
+            signature_algorithm: signed_by.to_vec(),
             signature: parsed.signature_value.data.to_vec(),
         };
         if certificate.is_version_3 {
@@ -114,14 +118,15 @@ impl Certificate {
                     return Err(format!("x509: {text} \"{oid}\""));
                 }
                 let is_understood = certificate.read_extension(extension)?;
-                certificate.has_unknown_conditions |= extension.critical && !is_understood;
+                certificate.has_unhandled_critical_extension |=
+                    extension.critical && !is_understood;
             }
         }
         Ok(certificate)
     }
 
     /// The serial number in hexadecimal digits.
-    pub fn serial_text(&self) -> String {
+    pub fn serial_hex(&self) -> String {
         // A leading zero byte only marks the number as positive.
         let digits = match &self.serial[..] {
             [0, rest @ ..] if !rest.is_empty() => rest,
@@ -141,22 +146,25 @@ impl Certificate {
                 let is_empty = dns_names.is_empty() && ip_addresses.is_empty();
                 return Ok(!(is_empty && emails.is_empty() && uris.is_empty()));
             }
-            ParsedExtension::BasicConstraints(said) => {
-                let length = said.path_len_constraint;
-                self.authority = Some(Authority { is_one: said.ca, length });
+            ParsedExtension::BasicConstraints(parsed_value) => {
+                let length = parsed_value.path_len_constraint;
+                self.basic_constraints =
+                    Some(BasicConstraints { is_ca: parsed_value.ca, max_path_len: length });
             }
             // A key usage without any bit set restricts nothing.
             ParsedExtension::KeyUsage(usage) if usage.flags != 0 => {
                 self.signs_certificates = Some(usage.key_cert_sign());
             }
-            ParsedExtension::ExtendedKeyUsage(usage) if !usage.any && says_something(usage) => {
-                self.purposes =
-                    Some(Purposes { is_server: usage.server_auth, is_client: usage.client_auth });
+            ParsedExtension::ExtendedKeyUsage(usage) if !usage.any && lists_any_usage(usage) => {
+                self.purposes = Some(ExtendedUsages {
+                    is_server: usage.server_auth,
+                    is_client: usage.client_auth,
+                });
             }
-            ParsedExtension::NameConstraints(said) => {
-                let (constraints, is_whole) = Constraints::read(said)?;
+            ParsedExtension::NameConstraints(parsed_value) => {
+                let (constraints, is_fully_handled) = Constraints::read(parsed_value)?;
                 self.constraints = Some(constraints);
-                return Ok(is_whole);
+                return Ok(is_fully_handled);
             }
             ParsedExtension::SubjectKeyIdentifier(_) if extension.critical => {
                 return Err("x509: subject key identifier incorrectly marked critical".to_owned());
@@ -166,7 +174,9 @@ impl Certificate {
             }
             // Go validates policies along the chain. We do not, so a certificate that requires an
             // explicit policy is not trusted.
-            ParsedExtension::PolicyConstraints(said) if said.require_explicit_policy.is_some() => {
+            ParsedExtension::PolicyConstraints(parsed_value)
+                if parsed_value.require_explicit_policy.is_some() =>
+            {
                 return Ok(false);
             }
             // These extensions do not affect verification.
@@ -180,7 +190,7 @@ impl Certificate {
             | ParsedExtension::PolicyMappings(_)
             | ParsedExtension::PolicyConstraints(_)
             | ParsedExtension::InhibitAnyPolicy(_) => {}
-            ParsedExtension::ParseError { error } if is_read(extension) => {
+            ParsedExtension::ParseError { error } if is_parsed_by_go(extension) => {
                 return Err(format!("x509: invalid extension {}: {error}", extension.oid));
             }
             _ => return Ok(false),
@@ -208,16 +218,16 @@ impl Certificate {
     }
 }
 
-fn says_something(usage: &ExtendedKeyUsage<'_>) -> bool {
+fn lists_any_usage(usage: &ExtendedKeyUsage<'_>) -> bool {
     let ExtendedKeyUsage { server_auth, client_auth, code_signing, .. } = usage;
     let ExtendedKeyUsage { email_protection, time_stamping, ocsp_signing, other, .. } = usage;
     let known =
         [server_auth, client_auth, code_signing, email_protection, time_stamping, ocsp_signing];
-    known.into_iter().any(|is_said| *is_said) || !other.is_empty()
+    known.into_iter().any(|is_set| *is_set) || !other.is_empty()
 }
 
 /// Whether Go parses this extension. Errors in other extensions are ignored.
-fn is_read(extension: &X509Extension<'_>) -> bool {
+fn is_parsed_by_go(extension: &X509Extension<'_>) -> bool {
     let oid = extension.oid.to_id_string();
     let known = [14, 15, 17, 19, 30, 31, 32, 33, 35, 36, 37, 54];
     let last = oid.strip_prefix("2.5.29.").and_then(|last| last.parse().ok());
@@ -225,7 +235,7 @@ fn is_read(extension: &X509Extension<'_>) -> bool {
 }
 
 /// Returns the raw TBSCertificate and the raw signature algorithm identifier.
-fn signed(der: &[u8]) -> Option<(&[u8], &[u8])> {
+fn split_signed_parts(der: &[u8]) -> Option<(&[u8], &[u8])> {
     let (_, whole) = Any::from_der(der).ok()?;
     let (rest, _) = Any::from_der(whole.data).ok()?;
     let (_, algorithm) = Any::from_der(rest).ok()?;
@@ -238,7 +248,7 @@ fn common_name(name: &X509Name<'_>) -> Result<Option<String>, String> {
     let mut common_name = None;
     for part in name.iter_attributes() {
         let value = part.attr_value();
-        let text = text(value.tag(), value.data)
+        let text = decode_asn1_string(value.tag(), value.data)
             .ok_or("x509: invalid RDNSequence: invalid attribute value")?;
         if part.attr_type().to_id_string() == "2.5.4.3" {
             common_name = Some(text);
@@ -247,7 +257,7 @@ fn common_name(name: &X509Name<'_>) -> Result<Option<String>, String> {
     Ok(common_name)
 }
 
-fn text(tag: Tag, bytes: &[u8]) -> Option<String> {
+fn decode_asn1_string(tag: Tag, bytes: &[u8]) -> Option<String> {
     let ascii = |is_allowed: fn(&u8) -> bool| {
         bytes.iter().all(is_allowed).then(|| String::from_utf8_lossy(bytes).into_owned())
     };
@@ -275,7 +285,7 @@ fn ip_address(bytes: &[u8]) -> Option<IpAddr> {
     <[u8; 16]>::try_from(bytes).ok().map(IpAddr::from)
 }
 
-fn reason(error: &x509_parser::nom::Err<x509_parser::error::X509Error>) -> String {
+fn describe_parse_error(error: &x509_parser::nom::Err<x509_parser::error::X509Error>) -> String {
     match error {
         x509_parser::nom::Err::Incomplete(_) => "it is truncated".to_owned(),
         x509_parser::nom::Err::Error(error) | x509_parser::nom::Err::Failure(error) => {
@@ -290,7 +300,7 @@ mod tests {
 
     use super::*;
 
-    fn made(name: DnValue, alternatives: &[&str]) -> Vec<u8> {
+    fn self_signed(name: DnValue, alternatives: &[&str]) -> Vec<u8> {
         let names: Vec<String> = alternatives.iter().map(|name| (*name).to_owned()).collect();
         let mut params = CertificateParams::new(names).unwrap();
         params.distinguished_name.push(DnType::OrganizationName, "etcd");
@@ -300,26 +310,26 @@ mod tests {
     }
 
     #[test]
-    fn names() {
-        let made_one = made(DnValue::from("root"), &["a.example", "127.0.0.1", "::1"]);
-        let names = Certificate::read(&made_one).unwrap();
+    fn parses_common_name_and_sans() {
+        let made_one = self_signed(DnValue::from("root"), &["a.example", "127.0.0.1", "::1"]);
+        let names = Certificate::from_der(&made_one).unwrap();
         assert_eq!(names.common_name.as_deref(), Some("root"));
         assert_eq!(names.dns_names, ["a.example"]);
         let addresses: Vec<String> = names.ip_addresses.iter().map(ToString::to_string).collect();
         assert_eq!(addresses, ["127.0.0.1", "::1"]);
-        let wide = made(DnValue::BmpString("Jörð".try_into().unwrap()), &[]);
-        assert_eq!(Certificate::read(&wide).unwrap().common_name.as_deref(), Some("Jörð"));
+        let wide = self_signed(DnValue::BmpString("Jörð".try_into().unwrap()), &[]);
+        assert_eq!(Certificate::from_der(&wide).unwrap().common_name.as_deref(), Some("Jörð"));
     }
 
     #[test]
-    fn what_is_cut_off_or_spoilt_is_no_certificate_and_no_panic() {
-        let whole = made(DnValue::from("root"), &["a.example", "127.0.0.1"]);
+    fn truncated_or_corrupt_certificate_does_not_panic() {
+        let whole = self_signed(DnValue::from("root"), &["a.example", "127.0.0.1"]);
         for end in 0..whole.len() {
-            assert!(Certificate::read(&whole[..end]).is_err(), "{end}");
-            let mut spoilt = whole.clone();
+            assert!(Certificate::from_der(&whole[..end]).is_err(), "{end}");
+            let mut corrupted = whole.clone();
             for byte in [0, 0x7f, 0x82, 0xff] {
-                spoilt[end] = byte;
-                let _ = Certificate::read(&spoilt);
+                corrupted[end] = byte;
+                let _ = Certificate::from_der(&corrupted);
             }
         }
     }

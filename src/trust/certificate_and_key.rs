@@ -9,12 +9,12 @@ use crate::{Certificate, pem, private_key, read};
 
 /// Paths of a certificate and its key. The certificate file may also contain intermediates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Pair {
+pub struct KeyPairPaths {
     pub cert: String,
     pub key: String,
 }
 
-impl Pair {
+impl KeyPairPaths {
     pub fn is_empty(&self) -> bool {
         self.cert.is_empty() && self.key.is_empty()
     }
@@ -25,22 +25,18 @@ impl Pair {
     /// A file is unreadable or invalid, or the key does not match the certificate. The message is
     /// Go's, followed by the path.
     pub fn read(&self) -> Result<Arc<SingleCertAndKey>, String> {
-        self.understand(&read(&self.cert)?, &read(&self.key)?)
+        self.parse(&read(&self.cert)?, &read(&self.key)?)
     }
 
-    fn understand(
-        &self,
-        cert_file: &[u8],
-        key_file: &[u8],
-    ) -> Result<Arc<SingleCertAndKey>, String> {
-        let Pair { cert, key } = self;
+    fn parse(&self, cert_file: &[u8], key_file: &[u8]) -> Result<Arc<SingleCertAndKey>, String> {
+        let KeyPairPaths { cert, key } = self;
         let chain = certificates(cert_file).map_err(|error| format!("{error} ({cert})"))?;
-        let own = Certificate::read(&chain[0]).map_err(|error| format!("{error} ({cert})"))?;
+        let leaf = Certificate::from_der(&chain[0]).map_err(|error| format!("{error} ({cert})"))?;
         let signing = private_key(key_file).map_err(|error| format!("{error} ({key})"))?;
         let public = signing.public_key();
         let public = public.as_ref().map_or(&[][..], |public| public.as_ref());
-        if !own.key.is(public) {
-            let text = match own.key.is_like(public) {
+        if !leaf.key.matches(public) {
+            let text = match leaf.key.has_same_algorithm(public) {
                 true => "private key does not match public key",
                 false => "private key type does not match public key type",
             };
@@ -53,20 +49,20 @@ impl Pair {
 /// A key pair whose files may be replaced at any time. They are read for every handshake but parsed
 /// only when they change, because parsing an RSA key takes as long as the rest of the handshake.
 #[derive(Debug)]
-pub struct Renewed {
-    pair: Pair,
-    last: Mutex<Option<Last>>,
+pub struct ReloadingKeyPair {
+    pair: KeyPairPaths,
+    last: Mutex<Option<CachedKeyPair>>,
 }
 
 #[derive(Debug)]
-struct Last {
+struct CachedKeyPair {
     files: [Vec<u8>; 2],
-    understood: Arc<SingleCertAndKey>,
+    parsed: Arc<SingleCertAndKey>,
 }
 
-impl Renewed {
-    pub fn new(pair: &Pair) -> Renewed {
-        Renewed { pair: pair.clone(), last: Mutex::new(None) }
+impl ReloadingKeyPair {
+    pub fn new(pair: &KeyPairPaths) -> ReloadingKeyPair {
+        ReloadingKeyPair { pair: pair.clone(), last: Mutex::new(None) }
     }
 
     /// Like [`Pair::read`], but parses the files only when they have changed.
@@ -78,11 +74,11 @@ impl Renewed {
         // The value is replaced as a whole, so it is valid even after a panic of another thread.
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(last) = last.as_ref().filter(|last| last.files == files) {
-            return Ok(Arc::clone(&last.understood));
+            return Ok(Arc::clone(&last.parsed));
         }
-        let understood = self.pair.understand(&files[0], &files[1])?;
-        *last = Some(Last { files, understood: Arc::clone(&understood) });
-        Ok(understood)
+        let parsed = self.pair.parse(&files[0], &files[1])?;
+        *last = Some(CachedKeyPair { files, parsed: Arc::clone(&parsed) });
+        Ok(parsed)
     }
 
     /// Reads the current leaf certificate. Also returns the path of its file.
@@ -91,7 +87,7 @@ impl Renewed {
     /// The file cannot be read, or has no valid certificate.
     pub fn certificate(&self) -> Result<(Certificate, &str), String> {
         let chain = certificates(&read(&self.pair.cert)?)?;
-        Ok((Certificate::read(&chain[0])?, &self.pair.cert))
+        Ok((Certificate::from_der(&chain[0])?, &self.pair.cert))
     }
 }
 
@@ -121,7 +117,7 @@ fn private_key(file: &[u8]) -> Result<Arc<dyn rustls::sign::SigningKey>, String>
     let blocks = pem::blocks(file);
     let is_key = |label: &str| label == "PRIVATE KEY" || label.ends_with(" PRIVATE KEY");
     if let Some(block) = blocks.iter().find(|block| is_key(&block.label)) {
-        return private_key::key(block);
+        return private_key::parse_private_key(block);
     }
     Err(match &blocks[..] {
         [] => "tls: failed to find any PEM data in key input".to_owned(),

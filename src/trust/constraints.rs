@@ -14,13 +14,13 @@ pub struct AlternativeNames<'a> {
 
 #[derive(Clone, Debug)]
 pub struct Constraints {
-    permitted: Names,
-    excluded: Names,
+    permitted: Subtrees,
+    excluded: Subtrees,
 }
 
 /// Constraints by name type. An empty list does not restrict that type.
 #[derive(Clone, Debug, Default)]
-struct Names {
+struct Subtrees {
     domains: Vec<String>,
     networks: Vec<(IpAddr, IpAddr)>,
     /// Mailboxes: a single one, or all of a host or domain.
@@ -34,24 +34,24 @@ impl Constraints {
     ///
     /// # Errors
     /// A constraint is malformed. The message is Go's.
-    pub fn read(said: &NameConstraints<'_>) -> Result<(Constraints, bool), String> {
-        let mut is_whole = true;
+    pub fn read(extension: &NameConstraints<'_>) -> Result<(Constraints, bool), String> {
+        let mut is_fully_handled = true;
         let mut names = |list: &Option<Vec<GeneralSubtree<'_>>>| {
-            let mut names = Names::default();
+            let mut names = Subtrees::default();
             for tree in list.iter().flatten() {
                 match &tree.base {
                     GeneralName::DNSName(name) => names.domains.push((*name).to_owned()),
                     GeneralName::RFC822Name(name) => names.mailboxes.push((*name).to_owned()),
                     GeneralName::URI(name) => names.hosts.push((*name).to_owned()),
-                    GeneralName::IPAddress(bytes) => names.networks.push(network(bytes)?),
-                    _ => is_whole = false,
+                    GeneralName::IPAddress(bytes) => names.networks.push(parse_network(bytes)?),
+                    _ => is_fully_handled = false,
                 }
             }
             Ok::<_, String>(names)
         };
-        let permitted = names(&said.permitted_subtrees)?;
-        let excluded = names(&said.excluded_subtrees)?;
-        Ok((Constraints { permitted, excluded }, is_whole))
+        let permitted = names(&extension.permitted_subtrees)?;
+        let excluded = names(&extension.excluded_subtrees)?;
+        Ok((Constraints { permitted, excluded }, is_fully_handled))
     }
 
     /// # Errors
@@ -60,7 +60,7 @@ impl Constraints {
         let Constraints { permitted, excluded } = self;
         for name in names.dns_names {
             let (yes, no) = (&permitted.domains, &excluded.domains);
-            judge("DNS name", name, yes, no, |domain| is_within(name, domain))?;
+            check_name("DNS name", name, yes, no, |domain| is_in_domain(name, domain))?;
             // A wildcard may cover an excluded name.
             if let Some(rest) = name.strip_prefix("*.")
                 && no.iter().any(|domain| domain.split_once('.').is_some_and(|(_, d)| d == rest))
@@ -70,14 +70,16 @@ impl Constraints {
         }
         for address in names.ip_addresses {
             let (yes, no) = (&permitted.networks, &excluded.networks);
-            judge("IP address", &address.to_string(), yes, no, |net| is_in(*address, *net))?;
+            check_name("IP address", &address.to_string(), yes, no, |net| {
+                is_in_network(*address, *net)
+            })?;
         }
         for mailbox in names.emails {
             let (yes, no) = (&permitted.mailboxes, &excluded.mailboxes);
             let (_, host) = mailbox.rsplit_once('@').unwrap_or_default();
-            judge("email address", mailbox, yes, no, |wanted| match wanted.contains('@') {
+            check_name("email address", mailbox, yes, no, |wanted| match wanted.contains('@') {
                 true => wanted.eq_ignore_ascii_case(mailbox),
-                false => is_within(host, wanted),
+                false => is_in_domain(host, wanted),
             })?;
         }
         for uri in names.uris {
@@ -89,23 +91,23 @@ impl Constraints {
             if host.is_empty() || host.starts_with('[') || host.parse::<IpAddr>().is_ok() {
                 return Err(format!("URI {uri:?} has no host name to be matched"));
             }
-            judge("URI", uri, yes, no, |domain| is_within(host, domain))?;
+            check_name("URI", uri, yes, no, |domain| is_in_domain(host, domain))?;
         }
         Ok(())
     }
 }
 
-fn judge<T>(
+fn check_name<T>(
     kind: &str,
     name: &str,
     permitted: &[T],
     excluded: &[T],
-    is_like: impl Fn(&T) -> bool,
+    is_match: impl Fn(&T) -> bool,
 ) -> Result<(), String> {
-    if !permitted.is_empty() && !permitted.iter().any(&is_like) {
+    if !permitted.is_empty() && !permitted.iter().any(&is_match) {
         return Err(format!("{kind} {name:?} is not permitted by any constraint"));
     }
-    match excluded.iter().any(&is_like) {
+    match excluded.iter().any(&is_match) {
         true => Err(format!("{kind} {name:?} is excluded by a constraint")),
         false => Ok(()),
     }
@@ -113,7 +115,7 @@ fn judge<T>(
 
 /// Whether a name is the domain or one of its subdomains. With a leading dot, only subdomains
 /// match.
-fn is_within(name: &str, domain: &str) -> bool {
+fn is_in_domain(name: &str, domain: &str) -> bool {
     let (name, domain) = (name.to_ascii_lowercase(), domain.to_ascii_lowercase());
     match name.strip_suffix(&domain) {
         Some(before) => {
@@ -126,7 +128,7 @@ fn is_within(name: &str, domain: &str) -> bool {
     }
 }
 
-fn network(bytes: &[u8]) -> Result<(IpAddr, IpAddr), String> {
+fn parse_network(bytes: &[u8]) -> Result<(IpAddr, IpAddr), String> {
     let (address, mask) = bytes.split_at(bytes.len() / 2);
     let part = |bytes: &[u8]| {
         let four = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
@@ -137,7 +139,7 @@ fn network(bytes: &[u8]) -> Result<(IpAddr, IpAddr), String> {
         .ok_or_else(|| format!("x509: IP constraint contained value of length {}", bytes.len()))
 }
 
-fn is_in(address: IpAddr, (network, mask): (IpAddr, IpAddr)) -> bool {
+fn is_in_network(address: IpAddr, (network, mask): (IpAddr, IpAddr)) -> bool {
     match (address, network, mask) {
         (IpAddr::V4(address), IpAddr::V4(network), IpAddr::V4(mask)) => {
             address & mask == network & mask
@@ -154,18 +156,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn domains_and_networks() {
+    fn matches_domains_and_networks() {
         for (name, domain) in
             [("a.example", "example"), ("A.example", "a.Example"), ("a.b", ".b"), ("x", "")]
         {
-            assert!(is_within(name, domain), "{name} {domain}");
+            assert!(is_in_domain(name, domain), "{name} {domain}");
         }
         for (name, domain) in [("aexample", "example"), ("b", ".b"), ("example", "a.example")] {
-            assert!(!is_within(name, domain), "{name} {domain}");
+            assert!(!is_in_domain(name, domain), "{name} {domain}");
         }
-        let ten = network(&[10, 0, 0, 0, 255, 0, 0, 0]).unwrap();
-        let is_ten = |address: &str| is_in(address.parse().unwrap(), ten);
+        let ten = parse_network(&[10, 0, 0, 0, 255, 0, 0, 0]).unwrap();
+        let is_ten = |address: &str| is_in_network(address.parse().unwrap(), ten);
         assert!(is_ten("10.1.2.3") && !is_ten("11.1.2.3") && !is_ten("::1"));
-        assert!(network(&[10, 0, 0]).is_err());
+        assert!(parse_network(&[10, 0, 0]).is_err());
     }
 }

@@ -16,8 +16,8 @@ impl Certificate {
                 return Ok(());
             }
             if self.ip_addresses.is_empty() {
-                return Err(match self.goes_by_old_name(host) {
-                    true => OLD_NAME.to_owned(),
+                return Err(match self.matches_legacy_common_name(host) {
+                    true => LEGACY_COMMON_NAME_ERROR.to_owned(),
                     false => format!(
                         "x509: cannot validate certificate for {address} because it doesn't \
                          contain any IP SANs"
@@ -25,33 +25,34 @@ impl Certificate {
                 });
             }
             let own: Vec<String> = self.ip_addresses.iter().map(ToString::to_string).collect();
-            return Err(listed("IP SANs", &own, &address.to_string()));
+            return Err(host_mismatch_error("IP SANs", &own, &address.to_string()));
         }
-        if self.dns_names.iter().any(|pattern| is_like(host, pattern)) {
+        if self.dns_names.iter().any(|pattern| matches_pattern(host, pattern)) {
             return Ok(());
         }
-        if self.goes_by_old_name(host) {
-            return Err(OLD_NAME.to_owned());
+        if self.matches_legacy_common_name(host) {
+            return Err(LEGACY_COMMON_NAME_ERROR.to_owned());
         }
         if self.dns_names.is_empty() {
             return Err(format!(
                 "x509: certificate is not valid for any names, but wanted to match {host}"
             ));
         }
-        Err(listed("names", &self.dns_names, host))
+        Err(host_mismatch_error("names", &self.dns_names, host))
     }
 
-    fn goes_by_old_name(&self, host: &str) -> bool {
+    fn matches_legacy_common_name(&self, host: &str) -> bool {
         !self.has_alternative_names
-            && self.common_name.as_deref().is_some_and(|name| is_like(host, name))
+            && self.common_name.as_deref().is_some_and(|name| matches_pattern(host, name))
     }
 }
 
-const OLD_NAME: &str = "x509: certificate relies on legacy Common Name field, use SANs instead";
+const LEGACY_COMMON_NAME_ERROR: &str =
+    "x509: certificate relies on legacy Common Name field, use SANs instead";
 /// From this many names on, an error counts them instead of listing them.
 const LISTED_MAX: usize = 100;
 
-fn listed(what: &str, own: &[String], host: &str) -> String {
+fn host_mismatch_error(what: &str, own: &[String], host: &str) -> String {
     match own.len() {
         count @ LISTED_MAX.. => {
             format!("x509: certificate is valid for {count} {what}, but none matched {host}")
@@ -61,7 +62,7 @@ fn listed(what: &str, own: &[String], host: &str) -> String {
 }
 
 /// Whether a host matches a pattern. A wildcard matches exactly the leftmost label.
-fn is_like(host: &str, pattern: &str) -> bool {
+fn matches_pattern(host: &str, pattern: &str) -> bool {
     let host = host.strip_suffix('.').unwrap_or(host);
     if host.is_empty() || pattern == "*" {
         return false;
@@ -79,13 +80,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns() {
+    fn wildcard_matches_one_label() {
         for (host, pattern) in [
             ("a.example", "A.example"),
             ("a.example.", "a.example"),
             ("a.b.example", "*.b.example"),
         ] {
-            assert!(is_like(host, pattern), "{host} {pattern}");
+            assert!(matches_pattern(host, pattern), "{host} {pattern}");
         }
         for (host, pattern) in [
             ("b.example", "a.example"),
@@ -95,7 +96,7 @@ mod tests {
             ("localhost", "*"),
             ("", ""),
         ] {
-            assert!(!is_like(host, pattern), "{host} {pattern}");
+            assert!(!matches_pattern(host, pattern), "{host} {pattern}");
         }
     }
 }

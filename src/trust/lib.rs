@@ -5,26 +5,26 @@
 //! familiar messages. `rustls` implements the protocol. Its own verifier, `webpki`, targets the
 //! public web and rejects many certificates from private CAs.
 
-mod authorities;
 mod certificate;
 mod certificate_and_key;
 mod constraints;
-mod error_texts;
+mod error_messages;
 mod host_check;
-mod judge;
 mod pem;
 mod private_key;
 mod revocation_list;
 mod signature;
 mod small_rsa;
+mod trust_store;
+mod verifier;
 
-pub use authorities::{Authorities, Purpose, Refusal};
 pub use certificate::Certificate;
-pub use certificate_and_key::{Pair, Renewed};
-pub use judge::{Judge, Rule};
+pub use certificate_and_key::{KeyPairPaths, ReloadingKeyPair};
 pub use pem::{Block, blocks};
-pub use revocation_list::Revoked;
+pub use revocation_list::RevocationList;
 pub use small_rsa::{SmallRsa, SmallRsaPublic};
+pub use trust_store::{Purpose, TrustStore, VerifyError};
+pub use verifier::{CertPolicy, CertVerifier};
 
 /// The crypto provider for `rustls`. Unlike `ring`, it supports P-521.
 pub fn provider() -> rustls::crypto::CryptoProvider {
@@ -44,5 +44,6 @@ pub fn public_key(certificate: &[u8]) -> Option<Vec<u8>> {
 /// # Errors
 /// The file cannot be read. The message is Go's and includes the path.
 pub fn read(path: &str) -> Result<Vec<u8>, String> {
-    std::fs::read(path).map_err(|error| format!("open {path}: {}", error_texts::in_go(&error)))
+    std::fs::read(path)
+        .map_err(|error| format!("open {path}: {}", error_messages::go_io_error(&error)))
 }

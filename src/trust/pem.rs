@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn blocks_between_text() {
+    fn pem_blocks_are_found_between_text() {
         let file =
             b"Bag \xff Attributes\r\n-----BEGIN A-----\r\nAQ\r\n\r\nID\r\n-----END A-----\r\n\
             -----BEGIN CUT-----\nAQID\n-----BEGIN RSA PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\n\
@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_block() {
+    fn malformed_pem_blocks_are_skipped() {
         for text in [
             "",
             "nonsense",

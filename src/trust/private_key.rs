@@ -14,7 +14,7 @@ use crate::small_rsa::SmallRsa;
 ///
 /// # Errors
 /// The key is encrypted or of an unsupported type. The message is Go's, followed by the reason.
-pub fn key(block: &Block) -> Result<Arc<dyn SigningKey>, String> {
+pub fn parse_private_key(block: &Block) -> Result<Arc<dyn SigningKey>, String> {
     let bytes = block.bytes.as_slice();
     if block.is_encrypted || block.label == "ENCRYPTED PRIVATE KEY" {
         let remedy =
@@ -28,18 +28,20 @@ pub fn key(block: &Block) -> Result<Arc<dyn SigningKey>, String> {
     ];
     let read = wrapped.iter().find_map(|key| any_supported_type(key).ok());
     // `rustls` accepts some key types that no etcd client supports.
-    if let Some(key) = read.filter(|key| is_known(key.algorithm())) {
+    if let Some(key) = read.filter(|key| is_supported(key.algorithm())) {
         return Ok(key);
     }
     match SmallRsa::read(bytes) {
         Some(key) => Ok(Arc::new(key)),
-        None => Err("tls: failed to parse private key: it is neither an RSA key of 1,024 to 8,192 bits, \
+        None => Err(
+            "tls: failed to parse private key: it is neither an RSA key of 1,024 to 8,192 bits, \
                      nor an ECDSA key on P-256, P-384 or P-521, nor an Ed25519 key"
-            .into()),
+                .into(),
+        ),
     }
 }
 
-fn is_known(algorithm: SignatureAlgorithm) -> bool {
+fn is_supported(algorithm: SignatureAlgorithm) -> bool {
     use SignatureAlgorithm as Known;
     matches!(algorithm, Known::RSA | Known::ECDSA | Known::ED25519)
 }

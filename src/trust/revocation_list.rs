@@ -10,15 +10,15 @@ use crate::{Certificate, read};
 
 /// Serial numbers of revoked certificates.
 #[derive(Debug)]
-pub struct Revoked(BTreeSet<Vec<u8>>);
+pub struct RevocationList(BTreeSet<Vec<u8>>);
 
-impl Revoked {
+impl RevocationList {
     /// Reads a DER-encoded CRL. As in etcd, its signature is not verified, because the operator
     /// supplies the file.
     ///
     /// # Errors
     /// The file cannot be read, or is not a DER-encoded version 2 CRL.
-    pub fn read(path: &str) -> Result<Revoked, String> {
+    pub fn read(path: &str) -> Result<RevocationList, String> {
         let file = read(path)?;
         let (_, list) = CertificateRevocationList::from_der(&file)
             .map_err(|error| format!("x509: malformed crl: {error} ({path}, which must be DER)"))?;
@@ -26,7 +26,7 @@ impl Revoked {
             return Err(format!("x509: unsupported crl version ({path})"));
         }
         let serials = list.iter_revoked_certificates().map(|one| one.raw_serial().to_vec());
-        Ok(Revoked(serials.collect()))
+        Ok(RevocationList(serials.collect()))
     }
 
     pub fn contains(&self, certificate: &Certificate) -> bool {

@@ -10,7 +10,7 @@ use x509_parser::x509::SubjectPublicKeyInfo;
 use crate::{provider, small_rsa};
 
 /// Smallest RSA key in bits for `aws-lc-rs`. Smaller ones are left to [`small_rsa`].
-const SMALL_RSA_ENDS: usize = 2_048;
+const AWS_LC_RSA_BITS_MIN: usize = 2_048;
 pub const RSA_BITS_MAX: usize = 8_192;
 
 /// A public key from a certificate.
@@ -28,7 +28,7 @@ impl Key {
     /// # Errors
     /// The key is malformed. The message is Go's.
     pub fn read(info: &SubjectPublicKeyInfo<'_>) -> Result<Key, String> {
-        let algorithm = kind(info.raw).ok_or("x509: malformed spki")?;
+        let algorithm = spki_algorithm(info.raw).ok_or("x509: malformed spki")?;
         let rsa_bits = match info.parsed() {
             Ok(PublicKey::RSA(_)) if algorithm != alg_id::RSA_ENCRYPTION.as_ref() => {
                 return Err("x509: RSA key missing NULL parameters".to_owned());
@@ -46,17 +46,17 @@ impl Key {
     }
 
     /// Whether `info` is this key.
-    pub fn is(&self, info: &[u8]) -> bool {
+    pub fn matches(&self, info: &[u8]) -> bool {
         self.info == info
     }
 
     /// Whether `info` is a key for the same algorithm.
-    pub fn is_like(&self, info: &[u8]) -> bool {
-        kind(info) == Some(&self.algorithm)
+    pub fn has_same_algorithm(&self, info: &[u8]) -> bool {
+        spki_algorithm(info) == Some(&self.algorithm)
     }
 
     fn is_small_rsa(&self) -> bool {
-        self.rsa_bits.is_some_and(|bits| bits < SMALL_RSA_ENDS)
+        self.rsa_bits.is_some_and(|bits| bits < AWS_LC_RSA_BITS_MIN)
     }
 
     /// Verifies a certificate's signature. `algorithm_id` is the signature algorithm named in the
@@ -64,24 +64,30 @@ impl Key {
     ///
     /// # Errors
     /// The signature is invalid, or its algorithm is insecure or unknown. The message is Go's.
-    pub fn has_signed(&self, by: &[u8], message: &[u8], signature: &[u8]) -> Result<(), String> {
+    pub fn verify_signature(
+        &self,
+        algorithm_id: &[u8],
+        message: &[u8],
+        signature: &[u8],
+    ) -> Result<(), String> {
         let wrong = || match self.rsa_bits {
             Some(_) => "crypto/rsa: verification error".to_owned(),
             None => "x509: signature verification failure".to_owned(),
         };
-        if let Some((_, name)) = INSECURE.iter().find(|(oid, _)| by.starts_with(oid)) {
+        if let Some((_, name)) = INSECURE.iter().find(|(oid, _)| algorithm_id.starts_with(oid)) {
             return Err(format!("x509: cannot verify signature: insecure algorithm {name}"));
         }
         if self.is_small_rsa()
-            && let Some((_, scheme)) = RSA.iter().find(|(id, _)| id.as_ref() == by)
+            && let Some((_, scheme)) = RSA.iter().find(|(id, _)| id.as_ref() == algorithm_id)
         {
-            return match small_rsa::has_signed(&self.bits, *scheme, message, signature) {
+            return match small_rsa::is_valid_signature(&self.bits, *scheme, message, signature) {
                 true => Ok(()),
                 false => Err(wrong()),
             };
         }
         let algorithms = provider().signature_verification_algorithms.all;
-        let mut known = algorithms.iter().filter(|known| *known.signature_alg_id() == *by);
+        let mut known =
+            algorithms.iter().filter(|known| *known.signature_alg_id() == *algorithm_id);
         match known.find(|known| *known.public_key_alg_id() == *self.algorithm) {
             Some(known) => {
                 known.verify_signature(&self.bits, message, signature).map_err(|_| wrong())
@@ -95,29 +101,29 @@ impl Key {
     /// # Errors
     /// The signature was made with another key, or with an algorithm that this version of TLS does
     /// not have.
-    pub fn has_shaken(
+    pub fn verify_handshake_signature(
         &self,
-        is_13: bool,
+        is_tls13: bool,
         message: &[u8],
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let is_old = matches!(
+        let is_pkcs1 = matches!(
             signed.scheme,
             SignatureScheme::RSA_PKCS1_SHA256
                 | SignatureScheme::RSA_PKCS1_SHA384
                 | SignatureScheme::RSA_PKCS1_SHA512
         );
-        if is_13 && is_old {
+        if is_tls13 && is_pkcs1 {
             return Err(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme.into());
         }
         let is_valid = if self.is_small_rsa() {
-            small_rsa::has_signed(&self.bits, signed.scheme, message, signed.signature())
+            small_rsa::is_valid_signature(&self.bits, signed.scheme, message, signed.signature())
         } else {
             let schemes = provider().signature_verification_algorithms.mapping;
             let known = schemes.iter().find(|(scheme, _)| *scheme == signed.scheme);
             let known = known.map_or(&[][..], |(_, algorithms)| algorithms);
             // TLS 1.3 allows only one curve for each hash. That one is the first.
-            let known = if is_13 { &known[..known.len().min(1)] } else { known };
+            let known = if is_tls13 { &known[..known.len().min(1)] } else { known };
             known.iter().any(|known| {
                 *known.public_key_alg_id() == *self.algorithm
                     && known.verify_signature(&self.bits, message, signed.signature()).is_ok()
@@ -131,7 +137,7 @@ impl Key {
 }
 
 /// Extracts the algorithm identifier from a `SubjectPublicKeyInfo`.
-fn kind(info: &[u8]) -> Option<&[u8]> {
+fn spki_algorithm(info: &[u8]) -> Option<&[u8]> {
     let (_, info) = Any::from_der(info).ok()?;
     let (_, algorithm) = Any::from_der(info.data).ok()?;
     Some(algorithm.data)

@@ -48,14 +48,14 @@ impl SmallRsa {
 
     /// Signs a message. `None` if the key is too small for the scheme.
     pub fn sign(&self, scheme: SignatureScheme, message: &[u8]) -> Option<Vec<u8>> {
-        Signing { key: Arc::clone(&self.key), scheme }.sign(message).ok()
+        SmallRsaSigner { key: Arc::clone(&self.key), scheme }.sign(message).ok()
     }
 }
 
 impl SigningKey for SmallRsa {
     fn choose_scheme(&self, offered: &[SignatureScheme]) -> Option<Box<dyn Signer>> {
         let scheme = SCHEMES.into_iter().find(|scheme| offered.contains(scheme))?;
-        Some(Box::new(Signing { key: Arc::clone(&self.key), scheme }))
+        Some(Box::new(SmallRsaSigner { key: Arc::clone(&self.key), scheme }))
     }
 
     fn public_key(&self) -> Option<SubjectPublicKeyInfoDer<'_>> {
@@ -68,12 +68,12 @@ impl SigningKey for SmallRsa {
 }
 
 #[derive(Debug)]
-struct Signing {
+struct SmallRsaSigner {
     key: Arc<PrivateKey>,
     scheme: SignatureScheme,
 }
 
-impl Signer for Signing {
+impl Signer for SmallRsaSigner {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, Error> {
         let signed = match self.scheme {
             SignatureScheme::RSA_PSS_SHA256 => self.key.pss_sign::<Sha256>(message),
@@ -104,17 +104,33 @@ impl SmallRsaPublic {
         (PublicKey::MIN_SIZE..LARGE_BITS).contains(&bits).then_some(SmallRsaPublic(key))
     }
 
-    pub fn has_signed(&self, scheme: SignatureScheme, message: &[u8], signature: &[u8]) -> bool {
-        is_signed(&self.0, scheme, message, signature)
+    pub fn is_valid_signature(
+        &self,
+        scheme: SignatureScheme,
+        message: &[u8],
+        signature: &[u8],
+    ) -> bool {
+        verify_with_scheme(&self.0, scheme, message, signature)
     }
 }
 
 /// Whether the signature is valid for this PKCS#1 public key.
-pub fn has_signed(key: &[u8], scheme: SignatureScheme, message: &[u8], signature: &[u8]) -> bool {
-    PublicKey::from_pkcs1_der(key).is_ok_and(|key| is_signed(&key, scheme, message, signature))
+pub fn is_valid_signature(
+    key: &[u8],
+    scheme: SignatureScheme,
+    message: &[u8],
+    signature: &[u8],
+) -> bool {
+    PublicKey::from_pkcs1_der(key)
+        .is_ok_and(|key| verify_with_scheme(&key, scheme, message, signature))
 }
 
-fn is_signed(key: &PublicKey, scheme: SignatureScheme, message: &[u8], signature: &[u8]) -> bool {
+fn verify_with_scheme(
+    key: &PublicKey,
+    scheme: SignatureScheme,
+    message: &[u8],
+    signature: &[u8],
+) -> bool {
     match scheme {
         SignatureScheme::RSA_PSS_SHA256 => key.pss_verify::<Sha256>(message, signature),
         SignatureScheme::RSA_PSS_SHA384 => key.pss_verify::<Sha384>(message, signature),

@@ -3,14 +3,14 @@
 use std::path::Path;
 use std::time::Duration;
 
-use norn_command::exit::{Exit, Outcome, bad_args, failed};
-use norn_command::flags::Line;
+use norn_command::exit::{CommandError, CommandResult, bad_args, failed};
+use norn_command::flags::CommandLine;
 
-pub fn error(message: impl std::fmt::Display) -> Exit {
-    Exit::new(norn_command::exit::ERROR, message)
+pub fn command_error(message: impl std::fmt::Display) -> CommandError {
+    CommandError::new(norn_command::exit::ERROR, message)
 }
 
-pub fn one_argument<'a>(line: &'a Line, command: &str) -> Outcome<&'a Path> {
+pub fn one_argument<'a>(line: &'a CommandLine, command: &str) -> CommandResult<&'a Path> {
     match &line.args[..] {
         [path] => Ok(Path::new(path)),
         _ => bad_args(format!("{command} requires exactly one argument")),
@@ -18,15 +18,18 @@ pub fn one_argument<'a>(line: &'a Line, command: &str) -> Outcome<&'a Path> {
 }
 
 /// How long to wait for a locked data directory. `--timeout=0` means no limit.
-pub fn patience(line: &Line) -> Duration {
-    match line.time("timeout") {
+pub fn lock_timeout(line: &CommandLine) -> Duration {
+    match line.duration("timeout") {
         Duration::ZERO => Duration::MAX,
         time => time,
     }
 }
 
 /// The values of required flags. A missing one is an error.
-pub fn required<'a, const N: usize>(line: &'a Line, names: [&str; N]) -> Outcome<[&'a str; N]> {
+pub fn required<'a, const N: usize>(
+    line: &'a CommandLine,
+    names: [&str; N],
+) -> CommandResult<[&'a str; N]> {
     let missing: Vec<String> = names
         .iter()
         .filter(|name| line.text(name).is_empty())

@@ -3,36 +3,36 @@
 use std::path::{Path, PathBuf};
 
 use norn_command::completion;
-use norn_command::exit::{Outcome, bad_args, failed};
-use norn_command::flags::{Grammar, Line};
+use norn_command::exit::{CommandResult, bad_args, failed};
+use norn_command::flags::{CliSpec, CommandLine};
 use norn_command::{API_VERSION, VERSION};
 use norn_go as go;
 
-use crate::arguments::{error, one_argument, patience, required};
-use crate::database::{Database, reason};
-use crate::layered_disk::Place;
+use crate::arguments::{command_error, lock_timeout, one_argument, required};
+use crate::database::{Database, go_error_message};
+use crate::layered_disk::DataDirPaths;
 use crate::layered_disk::lock::DirectoryLock;
 use crate::migrate::{self, Migration};
-use crate::offline_member::{ETCD_DATABASE, Entries};
-use crate::output::{self, Form};
-use crate::restore::{self, Restore};
-use crate::salvage::{AuthLoss, SalvageError, Salvaged};
-use crate::source::Source;
-use crate::{defrag, export, found, hash_kv, log, ownership, placeholder, restored_id, status};
+use crate::offline_member::{ETCD_DATABASE, EntryScope};
+use crate::output::{self, OutputFormat};
+use crate::restore::{self, RestoreOptions};
+use crate::salvage::{AuthLossPolicy, SalvageError, SalvagedData};
+use crate::source::SourceDatabase;
+use crate::{bootstrap, defrag, export, hash_kv, log, ownership, placeholder, restored_id, status};
 
 pub struct Context {
-    pub grammar: Grammar,
-    pub line: Line,
+    pub grammar: CliSpec,
+    pub line: CommandLine,
 }
 
 /// # Errors
 /// Message and exit code for the user.
-pub fn run(context: &Context) -> Outcome {
-    let form = Form::read(context.line.text("write-out"))?;
+pub fn run(context: &Context) -> CommandResult {
+    let form = OutputFormat::parse(context.line.text("write-out"))?;
     match context.line.path.as_slice() {
         ["snapshot", "status"] => snapshot_status(&context.line, form),
         ["snapshot", "restore"] => snapshot_restore(&context.line),
-        ["hashkv"] => hash(&context.line, form),
+        ["hashkv"] => hashkv(&context.line, form),
         ["defrag"] => defragment(&context.line),
         ["migrate"] => migrate(&context.line),
         ["export"] => export(&context.line),
@@ -48,59 +48,59 @@ pub fn run(context: &Context) -> Outcome {
     }
 }
 
-fn open(line: &Line, path: &Path) -> Outcome<Source> {
-    Source::open(path, Entries::Committed, patience(line)).map_err(error)
+fn open_source(line: &CommandLine, path: &Path) -> CommandResult<SourceDatabase> {
+    SourceDatabase::open(path, EntryScope::Committed, lock_timeout(line)).map_err(command_error)
 }
 
 /// The data directory that a flag names.
-fn data_dir(path: &str) -> Outcome<Place> {
-    Ok(Place::new(&placeholder::resolve(Path::new(path)).map_err(error)?))
+fn data_dir(path: &str) -> CommandResult<DataDirPaths> {
+    Ok(DataDirPaths::new(&placeholder::resolve(Path::new(path)).map_err(command_error)?))
 }
 
 /// Opens the data for a restore. With `--skip-hash-check` the operator accepts unverified data, so
 /// a damaged data directory is salvaged.
-fn open_to_restore(line: &Line, path: &Path) -> Outcome<Source> {
-    let place = Place::new(&placeholder::resolve(path).map_err(error)?);
+fn open_to_restore(line: &CommandLine, path: &Path) -> CommandResult<SourceDatabase> {
+    let place = DataDirPaths::new(&placeholder::resolve(path).map_err(command_error)?);
     if !line.bool("skip-hash-check") || !place.data_dir.is_dir() {
-        return open(line, path);
+        return open_source(line, path);
     }
-    let _lock = DirectoryLock::of_tool(&place, patience(line)).map_err(error)?;
-    let reason = match Source::of_locked(&place, Entries::Committed) {
+    let _lock = DirectoryLock::for_tool(&place, lock_timeout(line)).map_err(command_error)?;
+    let reason = match SourceDatabase::from_locked_dir(&place, EntryScope::Committed) {
         Ok(source) => return Ok(source),
         Err(reason) => reason,
     };
-    let salvaged = match Salvaged::read(&place, AuthLoss::Refuse) {
-        Err(SalvageError::NothingReadable { .. }) => return Err(error(reason)),
-        other => other.map_err(error)?,
+    let salvaged = match SalvagedData::read(&place, AuthLossPolicy::Refuse) {
+        Err(SalvageError::NothingReadable { .. }) => return Err(command_error(reason)),
+        other => other.map_err(command_error)?,
     };
     print!("{} is damaged, and is salvaged.\n{}", place.data_dir.display(), salvaged.report);
-    salvaged.to_source().map_err(error)
+    salvaged.to_source().map_err(command_error)
 }
 
 /// Checks that a path exists. The message matches etcdutl's.
-fn check_there(path: &Path) -> Result<(), String> {
+fn check_exists(path: &Path) -> Result<(), String> {
     std::fs::metadata(path)
         .map(drop)
-        .map_err(|error| format!("stat {}: {}", path.display(), reason(&error)))
+        .map_err(|error| format!("stat {}: {}", path.display(), go_error_message(&error)))
 }
 
-fn defragment(line: &Line) -> Outcome {
+fn defragment(line: &CommandLine) -> CommandResult {
     let [dir] = required(line, ["data-dir"])?;
     let place = data_dir(dir)?;
     log::line("info", "defragmenting", &[("dir", dir)]);
     // In an etcd data directory, only the database can be shrunk.
     let database = place.data_dir.join(ETCD_DATABASE);
-    let there = if place.data_dir.exists() { Ok(()) } else { check_there(&database) };
-    there
-        .and_then(|()| defrag::defragment(place, patience(line)))
-        .map_err(|reason| error(format!("Failed to defragment etcd data[{dir}] ({reason})")))?;
+    let exists = if place.data_dir.exists() { Ok(()) } else { check_exists(&database) };
+    exists.and_then(|()| defrag::defragment(place, lock_timeout(line))).map_err(|reason| {
+        command_error(format!("Failed to defragment etcd data[{dir}] ({reason})"))
+    })?;
     log::line("info", "finished defragmenting directory", &[("dir", dir)]);
     Ok(())
 }
 
-fn migrate(line: &Line) -> Outcome {
+fn migrate(line: &CommandLine) -> CommandResult {
     let [dir, target] = required(line, ["data-dir", "target-version"])?;
-    let target = migrate::parse(target).or_else(bad_args)?;
+    let target = migrate::parse_version(target).or_else(bad_args)?;
     if target < migrate::OLDEST {
         let version = |(major, minor): migrate::Version| format!("{major}.{minor}");
         return bad_args(format!(
@@ -110,19 +110,20 @@ fn migrate(line: &Line) -> Outcome {
         ));
     }
     let place = data_dir(dir)?;
-    Migration { place, target, force: line.bool("force"), patience: patience(line) }
+    Migration { place, target, force: line.bool("force"), patience: lock_timeout(line) }
         .run()
-        .map_err(error)
+        .map_err(command_error)
 }
 
-fn export(line: &Line) -> Outcome {
+fn export(line: &CommandLine) -> CommandResult {
     let [from, to] = required(line, ["data-dir", "to"])?;
-    let to = Place {
+    let to = DataDirPaths {
         data_dir: to.into(),
         wal_dir: Some(line.text("wal-dir")).filter(|dir| !dir.is_empty()).map(PathBuf::from),
     };
-    let exported = export::export(data_dir(from)?, &to, patience(line)).map_err(error)?;
-    ownership::report(&to);
+    let exported =
+        export::export(data_dir(from)?, &to, lock_timeout(line)).map_err(command_error)?;
+    ownership::log_ownership(&to);
     println!(
         "{} is member {:x} at revision {}, for etcd {} or newer",
         to.data_dir.display(),
@@ -133,31 +134,31 @@ fn export(line: &Line) -> Outcome {
     Ok(())
 }
 
-fn snapshot_status(line: &Line, form: Form) -> Outcome {
+fn snapshot_status(line: &CommandLine, form: OutputFormat) -> CommandResult {
     let path = one_argument(line, "snapshot status")?;
-    check_there(path).map_err(error)?;
-    let source = open(line, path)?;
-    let database = Database::open_verified(&source.path).map_err(error)?;
-    print!("{}", output::status(form, &status::status(&database).map_err(error)?));
+    check_exists(path).map_err(command_error)?;
+    let source = open_source(line, path)?;
+    let database = Database::open_verified(&source.path).map_err(command_error)?;
+    print!("{}", output::format_status(form, &status::status(&database).map_err(command_error)?));
     Ok(())
 }
 
-fn hash(line: &Line, form: Form) -> Outcome {
+fn hashkv(line: &CommandLine, form: OutputFormat) -> CommandResult {
     let [path] = &line.args[..] else {
         return failed(format!("accepts 1 arg(s), received {}", line.args.len()));
     };
-    let source = open(line, Path::new(path))?;
-    let database = Database::open(&source.path).map_err(error)?;
+    let source = open_source(line, Path::new(path))?;
+    let database = Database::open(&source.path).map_err(command_error)?;
     // Only a warning: `etcdutl hashkv` writes to the file, so comparing the two tools would fail.
     if let Err(reason) = database.check_integrity(&source.path) {
         log::line("warn", &reason, &[]);
     }
-    let hash = hash_kv::hash_kv(&database, line.int("rev")).map_err(error)?;
-    print!("{}", output::hash_kv(form, &hash));
+    let hash = hash_kv::hash_kv(&database, line.int("rev")).map_err(command_error)?;
+    print!("{}", output::format_hash_kv(form, &hash));
     Ok(())
 }
 
-fn snapshot_restore(line: &Line) -> Outcome {
+fn snapshot_restore(line: &CommandLine) -> CommandResult {
     let from = one_argument(line, "snapshot restore")?;
     let bump_revision = u64::try_from(line.int("bump-revision"))
         .or_else(|_| bad_args("--bump-revision must not be below 0"))?;
@@ -166,19 +167,20 @@ fn snapshot_restore(line: &Line) -> Outcome {
         return bad_args("--mark-compacted required if --revision-bump > 0");
     }
     let name = line.text("name");
-    let cluster = go::urls::members(line.text("initial-cluster")).map_err(error)?;
+    let cluster =
+        go::urls::parse_initial_cluster(line.text("initial-cluster")).map_err(command_error)?;
     let data_dir = match line.text("data-dir") {
         "" => PathBuf::from(format!("{name}.etcd")),
         dir => PathBuf::from(dir),
     };
     let wal_dir = Some(line.text("wal-dir")).filter(|dir| !dir.is_empty()).map(PathBuf::from);
-    let place = Place { data_dir, wal_dir };
+    let place = DataDirPaths { data_dir, wal_dir };
     let urls: Vec<String> = line.list("initial-advertise-peer-urls");
-    check_own_urls(name, &urls, cluster.get(name)).map_err(error)?;
-    found::check_free(&place).map_err(error)?;
+    check_own_urls(name, &urls, cluster.get(name)).map_err(command_error)?;
+    bootstrap::check_empty(&place).map_err(command_error)?;
     let source = open_to_restore(line, from)?;
     let skips = source.is_fresh || line.bool("skip-hash-check");
-    let database = restore::open(&source.path, skips).map_err(error)?;
+    let database = restore::open_snapshot(&source.path, skips).map_err(command_error)?;
     let shown = |path: &Path| path.display().to_string();
     let wal_dir = place.wal_dir.clone().unwrap_or_else(|| place.data_dir.join("member/wal"));
     let fields = [
@@ -189,14 +191,14 @@ fn snapshot_restore(line: &Line) -> Outcome {
     ];
     let fields: Vec<(&str, &str)> = fields.iter().map(|(name, value)| (*name, &**value)).collect();
     log::line("info", "restoring snapshot", &fields);
-    let wanted = Restore {
+    let wanted = RestoreOptions {
         name,
         cluster: &cluster,
         token: line.text("initial-cluster-token"),
         bump_revision,
         mark_compacted,
     };
-    let restored = wanted.run(&database, &place).map_err(error)?;
+    let restored = wanted.run(&database, &place).map_err(command_error)?;
     for member in &restored.members {
         let (id, cluster) = (format!("{:x}", member.id), format!("{:x}", restored.cluster_id));
         let urls = member.peer_urls.join(",");
@@ -208,12 +210,12 @@ fn snapshot_restore(line: &Line) -> Outcome {
         ];
         log::line("info", "added member", &fields);
     }
-    if restored.cluster_id != restored_id::of_etcd(&restored.members) {
+    if restored.cluster_id != restored_id::etcd_cluster_id(&restored.members) {
         let text = "the cluster ID is derived from the snapshot, so that members with old data are refused; restore all \
                     members with nornutl, from the same file and with the same options";
         log::line("info", text, &[("cluster-id", &format!("{:x}", restored.cluster_id))]);
     }
-    ownership::report(&place);
+    ownership::log_ownership(&place);
     log::line("info", "restored snapshot", &fields);
     Ok(())
 }

@@ -24,26 +24,26 @@ const READ_BYTES: usize = 1 << 20;
 const PAGE_BYTES: u32 = 4096;
 
 /// A database file, excluding its trailing checksum.
-pub struct Pages {
+pub struct DatabaseFile {
     file: File,
     length: u64,
 }
 
-impl PageSource for Pages {
+impl PageSource for DatabaseFile {
     fn length(&self) -> Result<u64, BoltError> {
         Ok(self.length)
     }
 
     fn read_at(&self, offset: u64, len: usize) -> Result<Bytes, BoltError> {
-        let there = usize::try_from(self.length.saturating_sub(offset)).unwrap_or(usize::MAX);
-        let mut buffer = vec![0; len.min(there)];
+        let available = usize::try_from(self.length.saturating_sub(offset)).unwrap_or(usize::MAX);
+        let mut buffer = vec![0; len.min(available)];
         self.file.read_exact_at(&mut buffer, offset).map_err(|e| BoltError::Sink(e.to_string()))?;
         Ok(Bytes::from(buffer))
     }
 }
 
 /// Formats an I/O error like Go, for the kinds whose wording is known.
-pub fn reason(error: &std::io::Error) -> String {
+pub fn go_error_message(error: &std::io::Error) -> String {
     match error.kind() {
         std::io::ErrorKind::NotFound => "no such file or directory".to_owned(),
         std::io::ErrorKind::PermissionDenied => "permission denied".to_owned(),
@@ -52,7 +52,7 @@ pub fn reason(error: &std::io::Error) -> String {
 }
 
 pub struct Database {
-    pub reader: BoltReader<Pages>,
+    pub reader: BoltReader<DatabaseFile>,
     /// The trailing checksum, if there is one.
     checksum: Option<[u8; CHECKSUM_BYTES as usize]>,
     /// Size of the database without the checksum.
@@ -64,7 +64,7 @@ impl Database {
     /// The file cannot be opened or is not a database. The message matches Go's where known.
     pub fn open(path: &Path) -> Result<Database, String> {
         let file = File::open(path).map_err(|error| {
-            let reason = reason(&error);
+            let reason = go_error_message(&error);
             format!("open {}: {reason}", path.display())
         })?;
         let io = |error: std::io::Error| format!("read {}: {error}", path.display());
@@ -76,7 +76,7 @@ impl Database {
             file.read_exact_at(&mut bytes, length).map_err(io)?;
             checksum = Some(bytes);
         }
-        let reader = BoltReader::open(Pages { file, length })
+        let reader = BoltReader::open(DatabaseFile { file, length })
             .map_err(|error| format!("{}: {error}", path.display()))?;
         Ok(Database { reader, checksum, bytes: length })
     }
@@ -224,27 +224,27 @@ pub(crate) fn append_checksum(path: &Path) -> Result<(), String> {
 
 /// Changes to a bucket in a copy.
 #[derive(Default)]
-pub struct Edit {
+pub struct BucketEdit {
     /// Whether the original content of the bucket is dropped.
     pub clears: bool,
     pub deletes: BTreeSet<Bytes>,
     pub puts: BTreeMap<Bytes, Bytes>,
 }
 
-impl Edit {
-    pub fn put(mut self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Edit {
+impl BucketEdit {
+    pub fn put(mut self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> BucketEdit {
         self.puts.insert(key.into(), value.into());
         self
     }
 }
 
-pub(crate) struct Sink {
+pub(crate) struct FileSink {
     file: File,
     at: u64,
     buffer: Vec<u8>,
 }
 
-impl Sink {
+impl FileSink {
     fn flush(&mut self) -> Result<(), BoltError> {
         let written = self.file.write_all_at(&self.buffer, self.at);
         self.at += self.buffer.len() as u64;
@@ -253,7 +253,7 @@ impl Sink {
     }
 }
 
-impl PageSink for Sink {
+impl PageSink for FileSink {
     fn write_at(&mut self, offset: u64, bytes: &[u8]) -> Result<(), BoltError> {
         if offset != self.at + self.buffer.len() as u64 || self.buffer.len() >= WRITE_BYTES {
             self.flush()?;
@@ -269,14 +269,14 @@ impl PageSink for Sink {
 /// # Errors
 /// The disk is full, or the database is damaged.
 pub fn copy(
-    from: &BoltReader<Pages>,
+    from: &BoltReader<DatabaseFile>,
     to: &Path,
-    mut edits: BTreeMap<&str, Edit>,
+    mut edits: BTreeMap<&str, BucketEdit>,
 ) -> Result<(), String> {
     write_file(to, from.page_bytes().clamp(1024, 1 << 16), from.txid().max(1), |writer| {
         for (name, bucket) in from.buckets()? {
             let edit = std::str::from_utf8(&name).ok().and_then(|name| edits.remove(name));
-            let Edit { clears, deletes, mut puts } = edit.unwrap_or_default();
+            let BucketEdit { clears, deletes, mut puts } = edit.unwrap_or_default();
             writer.bucket(&name)?;
             let mut failed = None;
             if !clears {
@@ -323,7 +323,7 @@ pub fn copy(
 /// Writes a new database with the buckets that `fill` adds.
 pub(crate) fn create(
     to: &Path,
-    fill: impl FnOnce(&mut BoltWriter<Sink>) -> Result<(), BoltError>,
+    fill: impl FnOnce(&mut BoltWriter<FileSink>) -> Result<(), BoltError>,
 ) -> Result<(), String> {
     write_file(to, PAGE_BYTES, 1, fill)
 }
@@ -332,7 +332,7 @@ fn write_file(
     to: &Path,
     page_bytes: u32,
     txid: u64,
-    fill: impl FnOnce(&mut BoltWriter<Sink>) -> Result<(), BoltError>,
+    fill: impl FnOnce(&mut BoltWriter<FileSink>) -> Result<(), BoltError>,
 ) -> Result<(), String> {
     let file = OpenOptions::new()
         .write(true)
@@ -341,7 +341,8 @@ fn write_file(
         .mode(0o600)
         .open(to)
         .map_err(|error| format!("{}: {error}", to.display()))?;
-    let mut writer = BoltWriter::new(Sink { file, at: 0, buffer: Vec::new() }, page_bytes, txid);
+    let mut writer =
+        BoltWriter::new(FileSink { file, at: 0, buffer: Vec::new() }, page_bytes, txid);
     let text = |error: BoltError| format!("{}: {error}", to.display());
     fill(&mut writer).map_err(text)?;
     let (mut sink, length) = writer.finish().map_err(text)?;
@@ -370,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_has_the_changes_and_everything_else() {
+    fn copy_applies_edits_and_keeps_other_keys() {
         let dir = tempfile::tempdir().unwrap();
         let (first, second) = (dir.path().join("a"), dir.path().join("b"));
         let mut writer = BoltWriter::new(Vec::new(), 4096, 7);
@@ -382,15 +383,15 @@ mod tests {
         }
         std::fs::write(&first, writer.finish().unwrap().0).unwrap();
         let edits = BTreeMap::from([
-            ("members", Edit { clears: true, ..Edit::default() }.put("x", "y")),
+            ("members", BucketEdit { clears: true, ..BucketEdit::default() }.put("x", "y")),
             (
                 "meta",
-                Edit { deletes: BTreeSet::from(["a".into()]), ..Edit::default() }
+                BucketEdit { deletes: BTreeSet::from(["a".into()]), ..BucketEdit::default() }
                     .put("b", "new")
                     .put("c", "other")
                     .put("f", "last"),
             ),
-            ("more", Edit::default().put("k", "v")),
+            ("more", BucketEdit::default().put("k", "v")),
         ]);
         copy(&Database::open(&first).unwrap().reader, &second, edits).unwrap();
         let pairs = |pairs: &[(&'static str, &'static str)]| -> Vec<(Bytes, Bytes)> {

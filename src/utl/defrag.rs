@@ -7,7 +7,7 @@ use norn_node::Method;
 use norn_storage::FileName;
 
 use crate::database::{self, Database};
-use crate::layered_disk::Place;
+use crate::layered_disk::DataDirPaths;
 use crate::layered_disk::lock::DirectoryLock;
 use crate::offline_member::{self, OfflineMember, with_salvage_hint};
 use crate::ownership::Owner;
@@ -17,9 +17,9 @@ use crate::{log, replace};
 ///
 /// # Errors
 /// The directory is in use or damaged, or the disk is full. The data stays as it was.
-pub fn defragment(place: Place, patience: std::time::Duration) -> Result<(), String> {
-    let _lock = DirectoryLock::of_tool(&place, patience)?;
-    if !offline_member::is_of_etcd(&place) {
+pub fn defragment(place: DataDirPaths, timeout: std::time::Duration) -> Result<(), String> {
+    let _lock = DirectoryLock::for_tool(&place, timeout)?;
+    if !offline_member::is_etcd_dir(&place) {
         return defragment_norn(&place);
     }
     let db = place.path(&FileName::new(offline_member::ETCD_DATABASE));
@@ -32,13 +32,13 @@ pub fn defragment(place: Place, patience: std::time::Duration) -> Result<(), Str
 }
 
 /// Runs the member's own garbage collection, which removes only compacted revisions.
-fn defragment_norn(place: &Place) -> Result<(), String> {
+fn defragment_norn(place: &DataDirPaths) -> Result<(), String> {
     let member = place.path(&FileName::new("member"));
     let owner = Owner::for_files_at(&member).filter(|_| member.is_dir());
-    let done = OfflineMember::change(place.clone())
-        .and_then(|mut member| member.ask(Method::Defragment, Bytes::new()))
+    let done = OfflineMember::open_writable(place.clone())
+        .and_then(|mut member| member.call(Method::Defragment, Bytes::new()))
         .map_err(|reason| with_salvage_hint(&reason, place));
     // A failed run may have created files, too.
-    let given = owner.map_or(Ok(()), |owner| owner.give(&member));
+    let given = owner.map_or(Ok(()), |owner| owner.chown_recursive(&member));
     done.and(given)
 }

@@ -1,23 +1,28 @@
 //! The commands and flags of `nornutl`, as data. The names are etcdutl's.
 
-use norn_command::flags::Kind::{Bool, Int, Text, Time};
-use norn_command::flags::{Flag, Grammar, Spec, flag, short};
+use norn_command::flags::FlagKind::{Bool, Int, Text, Time};
+use norn_command::flags::{CliSpec, CommandSpec, Flag, flag, with_short};
 
-pub fn grammar(program: &str) -> Grammar {
-    Grammar {
+pub fn cli_spec(program: &str) -> CliSpec {
+    CliSpec {
         program: program.to_owned(),
         commands: COMMANDS,
         globals: GLOBALS,
         env_prefix: "ETCDUTL_",
-        groups: &[COMMAND],
+        groups: &[COMMAND_GROUP],
     }
 }
 
-const COMMAND: &str = "Available Commands:";
+const COMMAND_GROUP: &str = "Available Commands:";
 
 pub static GLOBALS: &[Flag] = &[
-    flag("timeout", Time, "10s", "how long to wait for the lock on the data (0s waits indefinitely)"),
-    short(
+    flag(
+        "timeout",
+        Time,
+        "10s",
+        "how long to wait for the lock on the data (0s waits indefinitely)",
+    ),
+    with_short(
         'w',
         flag("write-out", Text, "simple", "output format (fields, json, simple, table)"),
     ),
@@ -28,19 +33,14 @@ const fn command(
     usage: &'static str,
     about: &'static str,
     flags: &'static [Flag],
-) -> Spec {
-    Spec { name, usage, about, group: COMMAND, flags, subs: &[] }
+) -> CommandSpec {
+    CommandSpec { name, usage, about, group: COMMAND_GROUP, flags, subs: &[] }
 }
 
 const DATA_DIR: Flag = flag("data-dir", Text, "", "the data directory");
 
-pub static COMMANDS: &[Spec] = &[
-    command(
-        "completion",
-        "bash|fish|powershell|zsh",
-        "Prints a shell completion script",
-        &[],
-    ),
+pub static COMMANDS: &[CommandSpec] = &[
+    command("completion", "bash|fish|powershell|zsh", "Prints a shell completion script", &[]),
     command("defrag", "", "Reclaims unused space in a data directory", &[DATA_DIR]),
     command(
         "export",
@@ -65,7 +65,12 @@ pub static COMMANDS: &[Spec] = &[
         &[
             DATA_DIR,
             flag("target-version", Text, "", "target version as X.Y (3.5 or later)"),
-            flag("force", Bool, "false", "migrate even if the log has entries that the target version cannot read"),
+            flag(
+                "force",
+                Bool,
+                "false",
+                "migrate even if the log has entries that the target version cannot read",
+            ),
         ],
     ),
     command(
@@ -117,11 +122,11 @@ pub static COMMANDS: &[Spec] = &[
             ),
         ],
     ),
-    Spec {
+    CommandSpec {
         name: "snapshot",
         usage: "",
         about: "Inspects and restores snapshots",
-        group: COMMAND,
+        group: COMMAND_GROUP,
         flags: &[],
         subs: &[
             command(
@@ -171,7 +176,12 @@ pub static COMMANDS: &[Spec] = &[
                     ),
                 ],
             ),
-            command("status", "<file or data directory>", "Prints a snapshot's hash, revision, key count and size", &[]),
+            command(
+                "status",
+                "<file or data directory>",
+                "Prints a snapshot's hash, revision, key count and size",
+                &[],
+            ),
         ],
     },
     command("version", "", "Prints the version", &[]),

@@ -4,12 +4,12 @@
 //! is exported by opening the member without clients, peers or a real clock.
 
 pub mod arguments;
+pub mod bootstrap;
 pub mod commands;
 pub mod database;
 pub mod defrag;
 pub mod export;
 pub mod flag_defaults;
-pub mod found;
 pub mod hash_kv;
 pub mod log;
 pub mod migrate;
@@ -34,7 +34,7 @@ pub use norn_files as layered_disk;
 pub mod lock {
     use std::time::Duration;
 
-    use norn_files::Place;
+    use norn_files::DataDirPaths;
     use norn_files::lock::DirectoryLock;
 
     #[derive(Debug)]
@@ -45,8 +45,8 @@ pub mod lock {
     impl Lock {
         /// # Errors
         /// The same as for [`DirectoryLock::of_tool`].
-        pub fn take(place: &Place, patience: Duration) -> Result<Lock, String> {
-            Ok(Lock { _directory: DirectoryLock::of_tool(place, patience)? })
+        pub fn take(place: &DataDirPaths, timeout: Duration) -> Result<Lock, String> {
+            Ok(Lock { _directory: DirectoryLock::for_tool(place, timeout)? })
         }
     }
 }

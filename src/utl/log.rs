@@ -10,7 +10,7 @@ pub fn line(level: &str, text: &str, fields: &[(&str, &str)]) {
     let time = format!("{}Z", time.split('.').next().unwrap_or_default());
     let fields: Vec<String> = fields
         .iter()
-        .map(|(name, value)| format!("\"{name}\": {}", norn_command::log::string(value)))
+        .map(|(name, value)| format!("\"{name}\": {}", norn_command::log::json_string(value)))
         .collect();
     let fields =
         if fields.is_empty() { String::new() } else { format!("\t{{{}}}", fields.join(", ")) };

@@ -1,28 +1,28 @@
 //! `nornutl`: etcdutl's commands, flags, output and exit codes, for data of Norn and of etcd.
 
 use norn_command::completion;
-use norn_command::exit::Outcome;
-use norn_command::flags::Parsed;
+use norn_command::exit::CommandResult;
+use norn_command::flags::ParseOutcome;
 use norn_utl::commands::{Context, run};
-use norn_utl::flag_defaults::grammar;
+use norn_utl::flag_defaults::cli_spec;
 
 fn main() {
     norn_command::program::run("nornutl", "etcdutl", start);
 }
 
-fn start(program: &str, words: &[String]) -> Outcome {
-    let grammar = grammar(program);
+fn start(program: &str, words: &[String]) -> CommandResult {
+    let grammar = cli_spec(program);
     if let [first, rest @ ..] = words
-        && first == completion::ASK
+        && first == completion::COMPLETE_COMMAND
     {
         print!("{}", completion::candidates(&grammar, rest));
         return Ok(());
     }
     match grammar.parse(words, &[])? {
-        Parsed::Help(text) => {
+        ParseOutcome::Help(text) => {
             print!("{text}");
             Ok(())
         }
-        Parsed::Run(line) => run(&Context { grammar, line }),
+        ParseOutcome::Run(line) => run(&Context { grammar, line }),
     }
 }

@@ -13,9 +13,9 @@ use norn_storage::FileName;
 use norn_storage::wal::{Wal, WalPosition};
 use prost::Message as _;
 
-use crate::database::{self, Database, Edit};
+use crate::database::{self, BucketEdit, Database};
 use crate::layered_disk::lock::DirectoryLock;
-use crate::layered_disk::{LayeredDisk, Place};
+use crate::layered_disk::{DataDirPaths, LayeredDisk};
 use crate::offline_member::{self, ETCD_DATABASE};
 use crate::{log, replace};
 
@@ -26,11 +26,11 @@ pub type Version = (u64, u64);
 pub const OLDEST: Version = (3, 5);
 pub const NEWEST: Version = (3, 7);
 /// The first version that writes its version into the database.
-const WRITES_VERSION: Version = (3, 6);
+const FIRST_WITH_STORAGE_VERSION: Version = (3, 6);
 
 /// # Errors
 /// `text` is not a version. The message is etcdutl's.
-pub fn parse(text: &str) -> Result<Version, String> {
+pub fn parse_version(text: &str) -> Result<Version, String> {
     let parts: Option<Vec<u64>> = text.split('.').map(|part| part.parse().ok()).collect();
     match parts.as_deref() {
         Some([major, minor]) => Ok((*major, *minor)),
@@ -42,10 +42,11 @@ pub fn parse(text: &str) -> Result<Version, String> {
 }
 
 pub struct Migration {
-    pub place: Place,
+    pub place: DataDirPaths,
     pub target: Version,
     /// Whether the log may have entries that the target version cannot read.
     pub force: bool,
+    #[doc(alias = "lock_timeout")]
     pub patience: std::time::Duration,
 }
 
@@ -53,10 +54,10 @@ impl Migration {
     /// # Errors
     /// The data cannot be changed to the target version. The message is etcdutl's.
     pub fn run(&self) -> Result<(), String> {
-        let _lock = DirectoryLock::of_tool(&self.place, self.patience)?;
+        let _lock = DirectoryLock::for_tool(&self.place, self.patience)?;
         let (major, minor) = self.target;
         let shown = format!("{major}.{minor}");
-        if !offline_member::is_of_etcd(&self.place) {
+        if !offline_member::is_etcd_dir(&self.place) {
             if self.target == NEWEST {
                 log::line("info", "storage version up-to-date", &[("storage-version", &shown)]);
                 return Ok(());
@@ -68,7 +69,7 @@ impl Migration {
         }
         let path = self.place.path(&FileName::new(ETCD_DATABASE));
         let database = Database::open(&path)?;
-        let mut now = stored(&database)?;
+        let mut now = storage_version(&database)?;
         if now == self.target {
             log::line("info", "storage version up-to-date", &[("storage-version", &shown)]);
             return Ok(());
@@ -86,14 +87,14 @@ impl Migration {
                     "normal migrate failed, trying with force",
                     &[("error", &reason)],
                 );
-                self.write(&path, self.target)?;
+                self.write_version(&path, self.target)?;
                 log::line("info", "forcefully set storage version", &[("storage-version", &shown)]);
                 return Ok(());
             }
             allowed => allowed?,
         }
         // The steps differ only in the version, so only the last one is written.
-        self.write(&path, self.target)?;
+        self.write_version(&path, self.target)?;
         while now != self.target {
             now.1 = if self.target > now { now.1 + 1 } else { now.1 - 1 };
             let new = format!("{}.{}.0", now.0, now.1);
@@ -117,7 +118,7 @@ impl Migration {
             if entry.kind == EntryKind::Normal
                 && let Ok(request) = pb::InternalRaftRequest::decode(entry.data)
             {
-                needed = needed.max(needs(&request));
+                needed = needed.max(min_version_for(&request));
             }
         }
         if needed <= self.target {
@@ -131,9 +132,9 @@ impl Migration {
         ))
     }
 
-    fn write(&self, path: &std::path::Path, version: Version) -> Result<(), String> {
-        let mut meta = Edit::default();
-        if version >= WRITES_VERSION {
+    fn write_version(&self, path: &std::path::Path, version: Version) -> Result<(), String> {
+        let mut meta = BucketEdit::default();
+        if version >= FIRST_WITH_STORAGE_VERSION {
             meta = meta.put("storageVersion", format!("{}.{}.0", version.0, version.1));
         } else {
             meta.deletes.insert("storageVersion".into());
@@ -148,13 +149,13 @@ impl Migration {
 }
 
 /// Returns a database's storage version. If none is stored, it is inferred from the contents.
-fn stored(database: &Database) -> Result<Version, String> {
+fn storage_version(database: &Database) -> Result<Version, String> {
     let text = |error: norn_storage::bbolt::BoltError| error.to_string();
     if let Some(version) = database.value("meta", b"storageVersion").map_err(text)? {
         let version = String::from_utf8_lossy(&version).into_owned();
         return version
             .rsplit_once('.')
-            .and_then(|(minor, _)| parse(minor).ok())
+            .and_then(|(minor, _)| parse_version(minor).ok())
             .ok_or_else(|| format!("the database has an unreadable storage version: {version}"));
     }
     if database.value("meta", b"term").map_err(text)?.is_some() {
@@ -164,11 +165,13 @@ fn stored(database: &Database) -> Result<Version, String> {
 }
 
 /// The first version that can read this entry.
-fn needs(request: &pb::InternalRaftRequest) -> Version {
+fn min_version_for(request: &pb::InternalRaftRequest) -> Version {
     match &request.downgrade_version_test {
-        Some(test) => {
-            test.ver.rsplit_once('.').and_then(|(minor, _)| parse(minor).ok()).unwrap_or(OLDEST)
-        }
+        Some(test) => test
+            .ver
+            .rsplit_once('.')
+            .and_then(|(minor, _)| parse_version(minor).ok())
+            .unwrap_or(OLDEST),
         None => OLDEST,
     }
 }

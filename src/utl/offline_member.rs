@@ -5,28 +5,28 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use norn_node::{
-    Config, Credentials, Error, Host, Input, Method, Node, NodeEvent, Ports, StreamId, Time, Token,
+    CallId, Config, Credentials, Error, Host, Input, Method, Node, NodeEvent, Ports, StreamId, Time,
 };
 use norn_raft::Message;
-use norn_storage::wal::{Save, Wal, WalOptions, WalPosition, WalState};
+use norn_storage::wal::{Save, Wal, WalHardState, WalOptions, WalPosition};
 use norn_storage::{Disk as _, FileName};
 
-use crate::layered_disk::{LayeredDisk, LayeredReader, Place};
+use crate::layered_disk::{DataDirPaths, LayeredDisk, LayeredReader};
 use crate::placeholder::is_placeholder;
 
 /// If the node's next deadline is further away than this, it is considered idle.
-const PAUSE_MS_MAX: u64 = 60_000;
+const IDLE_THRESHOLD_MS: u64 = 60_000;
 
 pub struct OfflineMember {
     host: Host<LayeredDisk, LayeredReader>,
-    answers: Answers,
+    outputs: CollectedOutputs,
     now: Time,
-    place: Place,
+    place: DataDirPaths,
 }
 
 /// Which log entries to apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Entries {
+pub enum EntryScope {
     /// Entries that this member knows to be committed.
     Committed,
     /// All entries of this member. Without a quorum, it is unknown which of the last ones were
@@ -35,15 +35,15 @@ pub enum Entries {
 }
 
 #[derive(Default)]
-struct Answers {
+struct CollectedOutputs {
     replies: BTreeMap<u64, Result<Bytes, Error>>,
     failed: Option<String>,
 }
 
-impl Ports for Answers {
+impl Ports for CollectedOutputs {
     fn send(&mut self, _: Vec<Message>) {}
 
-    fn reply(&mut self, token: Token, result: Result<Bytes, Error>) {
+    fn reply(&mut self, token: CallId, result: Result<Bytes, Error>) {
         self.replies.insert(token.0, result);
     }
 
@@ -61,40 +61,40 @@ impl OfflineMember {
     ///
     /// # Errors
     /// The member could not start there: there is no log, or the data is damaged.
-    pub fn look_at(
-        place: Place,
-        entries: Entries,
+    pub fn open_read_only(
+        place: DataDirPaths,
+        entries: EntryScope,
         scratch: &Path,
     ) -> Result<OfflineMember, String> {
-        let disk = LayeredDisk::above(place, scratch);
-        OfflineMember::open(disk, entries, Place::new(scratch))
+        let disk = LayeredDisk::overlay(place, scratch);
+        OfflineMember::open(disk, entries, DataDirPaths::new(scratch))
     }
 
     /// Opens the member in `place` to change it.
     ///
     /// # Errors
     /// The member could not start there: there is no log, or the data is damaged.
-    pub fn change(place: Place) -> Result<OfflineMember, String> {
-        OfflineMember::open(LayeredDisk::plain(place.clone()), Entries::Committed, place)
+    pub fn open_writable(place: DataDirPaths) -> Result<OfflineMember, String> {
+        OfflineMember::open(LayeredDisk::plain(place.clone()), EntryScope::Committed, place)
     }
 
     fn open(
         mut disk: LayeredDisk,
-        entries: Entries,
-        place: Place,
+        entries: EntryScope,
+        place: DataDirPaths,
     ) -> Result<OfflineMember, String> {
         let config = Config::offline();
-        let shown = disk.shown().to_owned();
+        let shown = disk.display_path().to_owned();
         let named = |error: String| format!("{}: {error}", shown.display());
         let has_log =
             Wal::exists(&disk, &config.wal_dir).map_err(|error| named(error.to_string()))?;
         if !has_log {
             return Err(format!(
                 "{}: not a member's data directory: it has no member/wal (a log in another directory can be symlinked there)",
-                disk.shown().display()
+                disk.display_path().display()
             ));
         }
-        if entries == Entries::All {
+        if entries == EntryScope::All {
             commit_all(&mut disk, &config.wal_dir).map_err(named)?;
         }
         let reader = disk.reader();
@@ -102,11 +102,11 @@ impl OfflineMember {
             .map_err(|error| named(error.to_string()))?;
         let mut member = OfflineMember {
             host: Host::new(node, disk),
-            answers: Answers::default(),
+            outputs: CollectedOutputs::default(),
             now: Time::default(),
             place,
         };
-        member.settle().map_err(named)?;
+        member.run_until_idle().map_err(named)?;
         Ok(member)
     }
 
@@ -115,13 +115,13 @@ impl OfflineMember {
     }
 
     /// Runs turns until the next deadline is far away.
-    fn settle(&mut self) -> Result<(), String> {
+    fn run_until_idle(&mut self) -> Result<(), String> {
         loop {
-            let next = self.host.turn(self.now, [], &mut self.answers);
-            if let Some(reason) = self.answers.failed.take() {
+            let next = self.host.turn(self.now, [], &mut self.outputs);
+            if let Some(reason) = self.outputs.failed.take() {
                 return Err(reason);
             }
-            if next.since(self.now) > PAUSE_MS_MAX {
+            if next.since(self.now) > IDLE_THRESHOLD_MS {
                 return Ok(());
             }
             self.now = next.max(self.now + 1);
@@ -130,19 +130,19 @@ impl OfflineMember {
 
     /// # Errors
     /// The member refuses the call, or has stopped.
-    pub fn ask(&mut self, method: Method, body: Bytes) -> Result<Bytes, String> {
-        let token = Token(1);
+    pub fn call(&mut self, method: Method, body: Bytes) -> Result<Bytes, String> {
+        let token = CallId(1);
         let call = Input::Call { token, method, body, by: Credentials::Server };
-        self.host.turn(self.now, [call], &mut self.answers);
+        self.host.turn(self.now, [call], &mut self.outputs);
         loop {
-            if let Some(result) = self.answers.replies.remove(&token.0) {
+            if let Some(result) = self.outputs.replies.remove(&token.0) {
                 return result.map_err(|error| error.to_string());
             }
-            if let Some(reason) = self.answers.failed.take() {
+            if let Some(reason) = self.outputs.failed.take() {
                 return Err(reason);
             }
-            let next = self.host.turn(self.now, [], &mut self.answers);
-            if next.since(self.now) > PAUSE_MS_MAX && self.answers.replies.is_empty() {
+            let next = self.host.turn(self.now, [], &mut self.outputs);
+            if next.since(self.now) > IDLE_THRESHOLD_MS && self.outputs.replies.is_empty() {
                 return Err("this requires other members".to_owned());
             }
             self.now = next.max(self.now + 1).min(self.now + 1_000);
@@ -154,7 +154,7 @@ impl OfflineMember {
     /// # Errors
     /// The disk is full, or the data is damaged.
     pub fn export(&mut self) -> Result<PathBuf, String> {
-        let name = self.ask(Method::Export, Bytes::new())?;
+        let name = self.call(Method::Export, Bytes::new())?;
         Ok(self.place.path(&FileName::new(String::from_utf8_lossy(&name))))
     }
 }
@@ -170,7 +170,7 @@ fn commit_all(disk: &mut LayeredDisk, dir: &FileName) -> Result<(), String> {
     let Some(state) = replay.state else { return Ok(()) };
     let commit = replay.entries.last().map_or(start.index, |entry| entry.index);
     let mut ops = Vec::new();
-    let state = Some(WalState { commit: commit.max(state.commit), ..state });
+    let state = Some(WalHardState { commit: commit.max(state.commit), ..state });
     wal.append(&Save { state, sync: true, ..Save::default() }, &mut ops);
     ops.iter().try_for_each(|op| disk.execute(op)).map_err(|error| error.to_string())
 }
@@ -180,7 +180,7 @@ fn commit_all(disk: &mut LayeredDisk, dir: &FileName) -> Result<(), String> {
 pub const ETCD_DATABASE: &str = "member/snap/db";
 
 /// Whether the directory was last used by etcd.
-pub fn is_of_etcd(place: &Place) -> bool {
+pub fn is_etcd_dir(place: &DataDirPaths) -> bool {
     let database = place.path(&FileName::new(ETCD_DATABASE));
     database.is_file()
         && !is_placeholder(&database)
@@ -188,7 +188,7 @@ pub fn is_of_etcd(place: &Place) -> bool {
 }
 
 /// Appends the remedy to an error from reading the member in `place`.
-pub(crate) fn with_salvage_hint(reason: &str, place: &Place) -> String {
+pub(crate) fn with_salvage_hint(reason: &str, place: &DataDirPaths) -> String {
     if !place.path(&FileName::new("member")).is_dir() {
         return reason.to_owned();
     }

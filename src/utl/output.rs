@@ -1,33 +1,33 @@
 //! Formats command results in the four output formats.
 
-use norn_command::exit::{self, Exit, Outcome};
-use norn_command::table::boxed;
+use norn_command::exit::{self, CommandError, CommandResult};
+use norn_command::table;
 use norn_go as go;
 use norn_mvcc::KvHash;
 
-use crate::status::Status;
+use crate::status::SnapshotStatus;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Form {
+pub enum OutputFormat {
     Simple,
     Json,
     Fields,
     Table,
 }
 
-impl Form {
+impl OutputFormat {
     /// # Errors
     /// The format is unknown.
-    pub fn read(text: &str) -> Outcome<Form> {
+    pub fn parse(text: &str) -> CommandResult<OutputFormat> {
         match text {
-            "simple" => Ok(Form::Simple),
-            "json" => Ok(Form::Json),
-            "fields" => Ok(Form::Fields),
-            "table" => Ok(Form::Table),
+            "simple" => Ok(OutputFormat::Simple),
+            "json" => Ok(OutputFormat::Json),
+            "fields" => Ok(OutputFormat::Fields),
+            "table" => Ok(OutputFormat::Table),
             "protobuf" => {
-                Err(Exit::new(exit::BAD_FEATURE, "protobuf not supported as output format"))
+                Err(CommandError::new(exit::BAD_FEATURE, "protobuf not supported as output format"))
             }
-            _ => Err(Exit::new(exit::BAD_FEATURE, "unsupported output format")),
+            _ => Err(CommandError::new(exit::BAD_FEATURE, "unsupported output format")),
         }
     }
 }
@@ -36,91 +36,94 @@ impl Form {
 struct Column {
     json: &'static str,
     field: &'static str,
-    head: &'static str,
-    value: Value,
+    header: &'static str,
+    value: ColumnValue,
 }
 
-enum Value {
+enum ColumnValue {
     Number(i64),
     Text(String),
     /// A number with a separate human-readable form.
-    Shown(i64, String),
+    Formatted(i64, String),
 }
 
 impl Column {
-    fn plain(&self) -> String {
+    fn to_json(&self) -> String {
         match &self.value {
-            Value::Number(n) | Value::Shown(n, _) => n.to_string(),
-            Value::Text(text) => go::json_string(text),
+            ColumnValue::Number(n) | ColumnValue::Formatted(n, _) => n.to_string(),
+            ColumnValue::Text(text) => go::json_string(text),
         }
     }
 
-    fn bare(&self) -> String {
+    fn to_raw(&self) -> String {
         match &self.value {
-            Value::Number(n) | Value::Shown(n, _) => n.to_string(),
-            Value::Text(text) => text.clone(),
+            ColumnValue::Number(n) | ColumnValue::Formatted(n, _) => n.to_string(),
+            ColumnValue::Text(text) => text.clone(),
         }
     }
 
-    fn shown(&self) -> String {
+    fn to_display(&self) -> String {
         match &self.value {
-            Value::Number(n) => n.to_string(),
-            Value::Text(text) | Value::Shown(_, text) => text.clone(),
+            ColumnValue::Number(n) => n.to_string(),
+            ColumnValue::Text(text) | ColumnValue::Formatted(_, text) => text.clone(),
         }
     }
 }
 
-fn render(form: Form, columns: &[Column]) -> String {
+fn render(form: OutputFormat, columns: &[Column]) -> String {
     let each = |show: &dyn Fn(&Column) -> String, separator: &str| {
         columns.iter().map(show).collect::<Vec<_>>().join(separator)
     };
     match form {
-        Form::Simple => each(&Column::shown, ", ") + "\n",
-        Form::Json => format!("{{{}}}\n", each(&|c| format!("\"{}\":{}", c.json, c.plain()), ",")),
+        OutputFormat::Simple => each(&Column::to_display, ", ") + "\n",
+        OutputFormat::Json => {
+            format!("{{{}}}\n", each(&|c| format!("\"{}\":{}", c.json, c.to_json()), ","))
+        }
         // Strings are not quoted in this format.
-        Form::Fields => each(&|c| format!("\"{}\" : {}", c.field, c.bare()), "\n") + "\n",
-        Form::Table => {
-            let head: Vec<&str> = columns.iter().map(|column| column.head).collect();
-            boxed(&head, &[columns.iter().map(Column::shown).collect()])
+        OutputFormat::Fields => each(&|c| format!("\"{}\" : {}", c.field, c.to_raw()), "\n") + "\n",
+        OutputFormat::Table => {
+            let header: Vec<&str> = columns.iter().map(|column| column.header).collect();
+            table::render(&header, &[columns.iter().map(Column::to_display).collect()])
         }
     }
 }
 
-pub fn status(form: Form, status: &Status) -> String {
+pub fn format_status(form: OutputFormat, status: &SnapshotStatus) -> String {
     let number = |n: u64| i64::try_from(n).unwrap_or(i64::MAX);
-    let hash = Value::Shown(i64::from(status.hash), format!("{:x}", status.hash));
-    let bytes = Value::Shown(number(status.bytes), go::size(status.bytes));
+    let hash = ColumnValue::Formatted(i64::from(status.hash), format!("{:x}", status.hash));
+    let bytes = ColumnValue::Formatted(number(status.bytes), go::format_size(status.bytes));
     render(
         form,
         &[
-            Column { json: "hash", field: "Hash", head: "HASH", value: hash },
+            Column { json: "hash", field: "Hash", header: "HASH", value: hash },
             Column {
                 json: "revision",
                 field: "Revision",
-                head: "REVISION",
-                value: Value::Number(status.revision),
+                header: "REVISION",
+                value: ColumnValue::Number(status.revision),
             },
             Column {
                 json: "totalKey",
                 field: "Keys",
-                head: "TOTAL KEYS",
-                value: Value::Number(number(status.keys as u64)),
+                header: "TOTAL KEYS",
+                value: ColumnValue::Number(number(status.keys as u64)),
             },
-            Column { json: "totalSize", field: "Size", head: "TOTAL SIZE", value: bytes },
+            Column { json: "totalSize", field: "Size", header: "TOTAL SIZE", value: bytes },
             Column {
                 json: "version",
                 field: "Version",
-                head: "VERSION",
-                value: Value::Text(status.version.clone()),
+                header: "VERSION",
+                value: ColumnValue::Text(status.version.clone()),
             },
         ],
     )
 }
 
-pub fn hash_kv(form: Form, hash: &KvHash) -> String {
-    let column = |json, field, head, n| Column { json, field, head, value: Value::Number(n) };
+pub fn format_hash_kv(format: OutputFormat, hash: &KvHash) -> String {
+    let column =
+        |json, field, header, n| Column { json, field, header, value: ColumnValue::Number(n) };
     render(
-        form,
+        format,
         &[
             column("hash", "Hash", "HASH", i64::from(hash.hash)),
             column("hashRevision", "Hash revision", "HASH REVISION", hash.hash_revision),

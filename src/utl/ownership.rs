@@ -4,7 +4,7 @@
 use std::os::unix::fs::{MetadataExt as _, lchown};
 use std::path::Path;
 
-use crate::layered_disk::Place;
+use crate::layered_disk::DataDirPaths;
 use crate::log;
 
 const ROOT: u32 = 0;
@@ -28,23 +28,23 @@ impl Owner {
     /// Recursively chowns everything that root owns at `path`. Links are skipped, because they
     /// could lead outside the member. A directory is chowned last, so that its new owner cannot
     /// change it in the meantime.
-    pub(crate) fn give(self, path: &Path) -> Result<(), String> {
+    pub(crate) fn chown_recursive(self, path: &Path) -> Result<(), String> {
         let failed = |error: std::io::Error| format!("chown {}: {error}", path.display());
         let metadata = path.symlink_metadata().map_err(failed)?;
         if metadata.is_dir() {
             for entry in std::fs::read_dir(path).map_err(failed)? {
-                self.give(&entry.map_err(failed)?.path())?;
+                self.chown_recursive(&entry.map_err(failed)?.path())?;
             }
         }
         let is_plain = metadata.is_dir() || (metadata.is_file() && metadata.nlink() == 1);
         if is_plain && metadata.uid() == ROOT {
-            self.give_one(path)?;
+            self.chown(path)?;
         }
         Ok(())
     }
 
     /// Chowns `path` only, not its contents.
-    pub(crate) fn give_one(self, path: &Path) -> Result<(), String> {
+    pub(crate) fn chown(self, path: &Path) -> Result<(), String> {
         match lchown(path, Some(self.uid), Some(self.gid)) {
             // Root may lack the capability. `report` then prints the command.
             Err(error) if error.kind() != std::io::ErrorKind::PermissionDenied => {
@@ -56,7 +56,7 @@ impl Owner {
 }
 
 /// If this process is root, logs who owns the member that it has written, or how to change that.
-pub(crate) fn report(place: &Place) {
+pub(crate) fn log_ownership(place: &DataDirPaths) {
     if !rustix::process::geteuid().is_root() {
         return;
     }

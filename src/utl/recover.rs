@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use norn_node::{Member, quorum};
 
 use crate::database::Database;
-use crate::layered_disk::Place;
+use crate::layered_disk::DataDirPaths;
 use crate::layered_disk::lock::DirectoryLock;
-use crate::offline_member::{Entries, OfflineMember};
-use crate::replace::{name_to_keep, rename_new};
+use crate::offline_member::{EntryScope, OfflineMember};
+use crate::replace::{rename_no_replace, unused_backup_path};
 use crate::{placeholder, restore, source};
 
 /// The revision bump when writes may be lost. It exceeds what a cluster writes before the loss is
@@ -20,10 +20,10 @@ pub const BUMP_AFTER_LOSS: u64 = 1_000_000_000;
 
 /// A surviving data directory or snapshot of the old cluster.
 #[derive(Clone, Debug)]
-pub struct Remains {
+pub struct Candidate {
     pub path: PathBuf,
     /// The member that owns the data directory, or `None` for a snapshot.
-    pub member: Option<Identity>,
+    pub member: Option<MemberIdentity>,
     /// Term and index of the last entry.
     pub term: u64,
     pub index: u64,
@@ -33,33 +33,33 @@ pub struct Remains {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Identity {
+pub struct MemberIdentity {
     pub id: u64,
     pub cluster_id: u64,
 }
 
-impl Remains {
+impl Candidate {
     /// # Errors
     /// The data is damaged, or a member is running with it.
-    pub fn look_at(path: &Path, patience: std::time::Duration) -> Result<Remains, String> {
+    pub fn inspect(path: &Path, timeout: std::time::Duration) -> Result<Candidate, String> {
         let path = &placeholder::resolve(path)?;
         if !path.is_dir() {
-            return Remains::of_snapshot(path);
+            return Candidate::from_snapshot(path);
         }
-        let _lock = DirectoryLock::of_tool(&Place::new(path), patience)?;
-        Remains::of_locked(path)
+        let _lock = DirectoryLock::for_tool(&DataDirPaths::new(path), timeout)?;
+        Candidate::from_locked_dir(path)
     }
 
     /// Reads a data directory that the caller has locked.
-    pub(crate) fn of_locked(path: &Path) -> Result<Remains, String> {
-        let place = Place::new(path);
-        let scratch = source::scratch()?;
-        let member = OfflineMember::look_at(place, Entries::All, scratch.path())?;
+    pub(crate) fn from_locked_dir(path: &Path) -> Result<Candidate, String> {
+        let place = DataDirPaths::new(path);
+        let scratch = source::scratch_dir()?;
+        let member = OfflineMember::open_read_only(place, EntryScope::All, scratch.path())?;
         let node = member.node();
         let status = node.raft().status();
-        Ok(Remains {
+        Ok(Candidate {
             path: path.to_owned(),
-            member: Some(Identity { id: node.id(), cluster_id: node.cluster_id() }),
+            member: Some(MemberIdentity { id: node.id(), cluster_id: node.cluster_id() }),
             term: node.raft().term_at(status.last_index).map_or(node.applied_term(), |term| term.0),
             index: status.last_index.0,
             revision: node.store().current(),
@@ -67,10 +67,10 @@ impl Remains {
         })
     }
 
-    pub(crate) fn of_snapshot(path: &Path) -> Result<Remains, String> {
+    pub(crate) fn from_snapshot(path: &Path) -> Result<Candidate, String> {
         let database = Database::open_verified(path)?;
         let named = |reason: String| format!("{}: {reason}", path.display());
-        Ok(Remains {
+        Ok(Candidate {
             path: path.to_owned(),
             member: None,
             term: database.meta_number(b"term").map_err(named)?,
@@ -80,7 +80,7 @@ impl Remains {
         })
     }
 
-    fn name_of(&self, id: u64) -> String {
+    fn member_name(&self, id: u64) -> String {
         let known = self.members.iter().find(|member| member.id == id);
         known
             .filter(|member| !member.name.is_empty())
@@ -89,13 +89,13 @@ impl Remains {
 
     /// The member's display name, or "a snapshot".
     pub fn owner(&self) -> String {
-        self.member.map_or_else(|| "a snapshot".to_owned(), |own| self.name_of(own.id))
+        self.member.map_or_else(|| "a snapshot".to_owned(), |own| self.member_name(own.id))
     }
 }
 
 /// Whether acknowledged writes may be lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Loss {
+pub enum DataLoss {
     /// No write is lost: every quorum includes a surviving member, and the newest log has
     /// everything that any of them acknowledged.
     Nothing,
@@ -110,7 +110,7 @@ pub enum Loss {
 ///
 /// # Errors
 /// There are no candidates, or they are from different clusters.
-pub fn choose(all: &[Remains]) -> Result<(&Remains, Loss), String> {
+pub fn choose(all: &[Candidate]) -> Result<(&Candidate, DataLoss), String> {
     let clusters: BTreeSet<u64> =
         all.iter().filter_map(|one| Some(one.member?.cluster_id)).collect();
     if clusters.len() > 1 {
@@ -127,17 +127,21 @@ pub fn choose(all: &[Remains]) -> Result<(&Remains, Loss), String> {
         .max_by_key(|one| (one.term, one.index, one.member.is_some()))
         .ok_or_else(|| "nothing to recover from".to_owned())?;
     if best.member.is_none() {
-        return Ok((best, Loss::SinceSnapshot));
+        return Ok((best, DataLoss::SinceSnapshot));
     }
     let left: BTreeSet<u64> = all.iter().filter_map(|one| Some(one.member?.id)).collect();
     let voters: Vec<&Member> = best.members.iter().filter(|member| !member.is_learner).collect();
     let mut gone: Vec<String> = voters
         .iter()
         .filter(|voter| !left.contains(&voter.id))
-        .map(|voter| best.name_of(voter.id))
+        .map(|voter| best.member_name(voter.id))
         .collect();
     gone.sort();
-    let loss = if gone.len() < quorum(voters.len()) { Loss::Nothing } else { Loss::Possible(gone) };
+    let loss = if gone.len() < quorum(voters.len()) {
+        DataLoss::Nothing
+    } else {
+        DataLoss::Possible(gone)
+    };
     Ok((best, loss))
 }
 
@@ -145,9 +149,9 @@ pub fn choose(all: &[Remains]) -> Result<(&Remains, Loss), String> {
 ///
 /// # Errors
 /// The directories cannot be renamed. The old member is never removed: the error says where it is.
-pub fn replace(data_dir: &Path, new: &Path) -> Result<PathBuf, String> {
+pub fn replace_member(data_dir: &Path, new: &Path) -> Result<PathBuf, String> {
     let member = data_dir.join("member");
-    let kept = name_to_keep(&member, "recovery")?;
+    let kept = unused_backup_path(&member, "recovery")?;
     let new_member = new.join("member");
     let cwd = rustix::fs::CWD;
     // Exchange the two atomically, so that a member always exists. A server that found none would
@@ -159,10 +163,10 @@ pub fn replace(data_dir: &Path, new: &Path) -> Result<PathBuf, String> {
         &member,
         rustix::fs::RenameFlags::EXCHANGE,
     ) {
-        Ok(()) => rename_new(&new_member, &kept)?,
+        Ok(()) => rename_no_replace(&new_member, &kept)?,
         Err(rustix::io::Errno::INVAL | rustix::io::Errno::NOSYS) => {
-            rename_new(&member, &kept)?;
-            rename_new(&new_member, &member)?;
+            rename_no_replace(&member, &kept)?;
+            rename_no_replace(&new_member, &member)?;
         }
         Err(error) => return Err(format!("{}: {error}", member.display())),
     }
@@ -174,15 +178,15 @@ pub fn replace(data_dir: &Path, new: &Path) -> Result<PathBuf, String> {
 mod tests {
     use super::*;
 
-    fn remains(id: Option<u64>, term: u64, index: u64) -> Remains {
+    fn candidate(id: Option<u64>, term: u64, index: u64) -> Candidate {
         let member = |id: u64| Member {
             id,
             name: format!("m{id}"),
             ..Member::new("", vec![format!("http://m{id}:2380")], "", None)
         };
-        Remains {
+        Candidate {
             path: format!("/{id:?}").into(),
-            member: id.map(|id| Identity { id, cluster_id: 7 }),
+            member: id.map(|id| MemberIdentity { id, cluster_id: 7 }),
             term,
             index,
             revision: 1,
@@ -191,33 +195,33 @@ mod tests {
     }
 
     #[test]
-    fn the_log_that_an_election_would_prefer_is_chosen() {
-        let (short, long) = (remains(Some(1), 3, 10), remains(Some(2), 2, 20));
-        let all = [short.clone(), long.clone(), remains(None, 3, 9)];
+    fn chooses_the_most_up_to_date_log() {
+        let (short, long) = (candidate(Some(1), 3, 10), candidate(Some(2), 2, 20));
+        let all = [short.clone(), long.clone(), candidate(None, 3, 9)];
         let (best, loss) = choose(&all).unwrap();
-        assert_eq!((best.path.clone(), loss), (short.path, Loss::Nothing));
+        assert_eq!((best.path.clone(), loss), (short.path, DataLoss::Nothing));
         let gone = ["m1", "m3"].map(str::to_owned).to_vec();
-        assert_eq!(choose(&[long]).unwrap().1, Loss::Possible(gone));
+        assert_eq!(choose(&[long]).unwrap().1, DataLoss::Possible(gone));
     }
 
     #[test]
-    fn a_snapshot_is_for_when_nothing_newer_is_left() {
-        let all = [remains(None, 3, 30), remains(Some(1), 3, 30)];
+    fn snapshot_is_chosen_only_if_newest() {
+        let all = [candidate(None, 3, 30), candidate(Some(1), 3, 30)];
         assert!(choose(&all).unwrap().0.member.is_some());
-        let all = [remains(None, 3, 31), remains(Some(1), 3, 30)];
-        assert_eq!(choose(&all).unwrap().1, Loss::SinceSnapshot);
+        let all = [candidate(None, 3, 31), candidate(Some(1), 3, 30)];
+        assert_eq!(choose(&all).unwrap().1, DataLoss::SinceSnapshot);
         assert!(choose(&[]).is_err());
     }
 
     #[test]
-    fn the_old_member_is_kept() {
+    fn replace_keeps_the_old_member() {
         let dir = tempfile::tempdir().unwrap();
         let new = dir.path().join("new");
         for (at, text) in [(dir.path(), "old"), (&new, "new")] {
             std::fs::create_dir_all(at.join("member")).unwrap();
             std::fs::write(at.join("member/text"), text).unwrap();
         }
-        let kept = replace(dir.path(), &new).unwrap();
+        let kept = replace_member(dir.path(), &new).unwrap();
         let read = |dir: &Path| std::fs::read_to_string(dir.join("text")).unwrap();
         assert_eq!(read(&kept), "old");
         assert_eq!(read(&dir.path().join("member")), "new");

@@ -6,42 +6,43 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use norn_command::exit::{Outcome, bad_args, failed};
-use norn_command::flags::Line;
-use norn_command::table::boxed;
+use norn_command::exit::{CommandResult, bad_args, failed};
+use norn_command::flags::CommandLine;
+use norn_command::table::render;
 use norn_go as go;
 use norn_node::Member;
 
-use crate::arguments::{error, patience};
+use crate::arguments::{command_error, lock_timeout};
 use crate::database::Database;
-use crate::layered_disk::Place;
+use crate::layered_disk::DataDirPaths;
 use crate::ownership::{self, Owner};
-use crate::recover::{self, BUMP_AFTER_LOSS, Loss, Remains};
-use crate::recovery_input::{self, Input};
-use crate::restore::Restore;
-use crate::{found, replace};
+use crate::recover::{self, BUMP_AFTER_LOSS, Candidate, DataLoss};
+use crate::recovery_input::{self, RecoveryInput};
+use crate::restore::RestoreOptions;
+use crate::{bootstrap, replace};
 
 /// # Errors
 /// The reason why the cluster cannot be recovered. In this case nothing has changed.
-pub fn run(line: &Line) -> Outcome {
+pub fn run(line: &CommandLine) -> CommandResult {
     if line.args.is_empty() {
         return bad_args("recover needs what is left: data directories and snapshots");
     }
-    let mut all: Vec<Input> = Vec::new();
+    let mut all: Vec<RecoveryInput> = Vec::new();
     for path in &line.args {
-        match Input::open(Path::new(path), patience(line)) {
+        match RecoveryInput::open(Path::new(path), lock_timeout(line)) {
             Ok(input) => all.push(input),
             Err(reason) => println!("not usable: {reason}"),
         }
     }
-    let (best, loss, source) = recovery_input::choose(&mut all, patience(line)).map_err(error)?;
-    print!("{}", table(&all));
-    let plan = Plan::new(line, &all[best], &loss)?;
-    print!("{}", plan.text(&loss));
-    if !line.bool("yes") && !is_agreed().map_err(error)? {
+    let (best, loss, source) =
+        recovery_input::choose(&mut all, lock_timeout(line)).map_err(command_error)?;
+    print!("{}", candidates_table(&all));
+    let plan = RecoveryPlan::new(line, &all[best], &loss)?;
+    print!("{}", plan.describe(&loss));
+    if !line.bool("yes") && !confirm().map_err(command_error)? {
         return failed("nothing was changed");
     }
-    let kept = plan.carry_out(&source.path).map_err(error)?;
+    let kept = plan.execute(&source.path).map_err(command_error)?;
     if let Some(kept) = kept {
         println!("The old state is in {}.", kept.display());
     }
@@ -49,11 +50,11 @@ pub fn run(line: &Line) -> Outcome {
     Ok(())
 }
 
-fn table(all: &[Input]) -> String {
+fn candidates_table(all: &[RecoveryInput]) -> String {
     let rows: Vec<Vec<String>> = all
         .iter()
         .map(|input| {
-            let one = &input.remains;
+            let one = &input.candidate;
             let names: Vec<&str> = one.members.iter().map(|member| &*member.name).collect();
             vec![
                 one.path.display().to_string(),
@@ -65,22 +66,22 @@ fn table(all: &[Input]) -> String {
             ]
         })
         .collect();
-    boxed(&["WHAT IS LEFT", "OF", "TERM", "LAST ENTRY", "REVISION", "MEMBERS"], &rows)
+    render(&["WHAT IS LEFT", "OF", "TERM", "LAST ENTRY", "REVISION", "MEMBERS"], &rows)
 }
 
-fn is_agreed() -> Result<bool, String> {
+fn confirm() -> Result<bool, String> {
     print!("Type yes to do this: ");
-    let mut answer = String::new();
+    let mut response = String::new();
     std::io::stdout()
         .flush()
-        .and_then(|()| std::io::stdin().read_line(&mut answer))
+        .and_then(|()| std::io::stdin().read_line(&mut response))
         .map_err(|error| error.to_string())?;
-    Ok(answer.trim() == "yes")
+    Ok(response.trim() == "yes")
 }
 
 /// The recovery plan that the user has to confirm.
-struct Plan<'a> {
-    best: &'a Remains,
+struct RecoveryPlan<'a> {
+    best: &'a Candidate,
     /// The report of the salvage, if `best` is damaged.
     salvage_report: Option<String>,
     name: String,
@@ -88,12 +89,16 @@ struct Plan<'a> {
     token: String,
     bump_revision: u64,
     /// The target directory. If `None`, the new member replaces the old one.
-    to: Option<Place>,
+    to: Option<DataDirPaths>,
 }
 
-impl Plan<'_> {
-    fn new<'a>(line: &Line, input: &'a Input, loss: &Loss) -> Outcome<Plan<'a>> {
-        let best = &input.remains;
+impl RecoveryPlan<'_> {
+    fn new<'a>(
+        line: &CommandLine,
+        input: &'a RecoveryInput,
+        loss: &DataLoss,
+    ) -> CommandResult<RecoveryPlan<'a>> {
+        let best = &input.candidate;
         let given = |flag: &str| Some(line.text(flag).to_owned()).filter(|text| !text.is_empty());
         let own = input.own_member();
         let name = given("name")
@@ -107,21 +112,21 @@ impl Plan<'_> {
             ),
         };
         for url in &urls {
-            go::urls::check(url).map_err(error)?;
+            go::urls::check(url).map_err(command_error)?;
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let bump_revision = match line.int("bump-revision") {
-            -1 if *loss == Loss::Nothing => 0,
+            -1 if *loss == DataLoss::Nothing => 0,
             -1 => BUMP_AFTER_LOSS,
             bump => {
                 u64::try_from(bump).or_else(|_| bad_args("--bump-revision must not be below -1"))?
             }
         };
         let wal_dir = given("wal-dir").map(PathBuf::from);
-        let to =
-            given("data-dir").map(|dir| Place { data_dir: dir.into(), wal_dir: wal_dir.clone() });
+        let to = given("data-dir")
+            .map(|dir| DataDirPaths { data_dir: dir.into(), wal_dir: wal_dir.clone() });
         match &to {
-            Some(place) => found::check_free(place).map_err(error)?,
+            Some(place) => bootstrap::check_empty(place).map_err(command_error)?,
             None if best.member.is_none() && input.salvaged.is_some() => {
                 return bad_args(format!(
                     "{} has no usable WAL: --data-dir must say where the new member goes",
@@ -139,10 +144,11 @@ impl Plan<'_> {
                 );
             }
             None => {
-                replace::name_to_keep(&best.path.join("member"), "recovery").map_err(error)?;
+                replace::unused_backup_path(&best.path.join("member"), "recovery")
+                    .map_err(command_error)?;
             }
         }
-        Ok(Plan {
+        Ok(RecoveryPlan {
             best,
             salvage_report: input.salvaged.as_ref().map(|salvaged| salvaged.report.to_string()),
             name,
@@ -156,7 +162,7 @@ impl Plan<'_> {
         })
     }
 
-    fn text(&self, loss: &Loss) -> String {
+    fn describe(&self, loss: &DataLoss) -> String {
         let path = self.best.path.display();
         let mut text = format!("\n{path} loses least. ");
         if let Some(report) = &self.salvage_report {
@@ -164,17 +170,17 @@ impl Plan<'_> {
         }
         text += &match loss {
             // The report says what is lost.
-            Loss::SinceSnapshot if self.salvage_report.is_some() => String::new(),
-            Loss::Nothing => {
+            DataLoss::SinceSnapshot if self.salvage_report.is_some() => String::new(),
+            DataLoss::Nothing => {
                 "No acknowledged write is lost, if what is named here is as its member left it.\n"
                     .to_owned()
             }
-            Loss::Possible(gone) => format!(
+            DataLoss::Possible(gone) => format!(
                 "Writes may be lost: {} could acknowledge them without the others. \
                  Name their directories, too, if anything of them is left.\n",
                 gone.join(" and ")
             ),
-            Loss::SinceSnapshot => {
+            DataLoss::SinceSnapshot => {
                 format!("Everything after revision {} is lost.\n", self.best.revision)
             }
         };
@@ -203,10 +209,10 @@ impl Plan<'_> {
     }
 
     /// Executes the plan. Returns where the old member was moved, if it was.
-    fn carry_out(&self, database: &Path) -> Result<Option<PathBuf>, String> {
+    fn execute(&self, database: &Path) -> Result<Option<PathBuf>, String> {
         let database = Database::open(database)?;
         let cluster = BTreeMap::from([(self.name.clone(), self.urls.clone())]);
-        let restore = Restore {
+        let restore = RestoreOptions {
             name: &self.name,
             cluster: &cluster,
             token: &self.token,
@@ -215,19 +221,19 @@ impl Plan<'_> {
         };
         if let Some(place) = &self.to {
             restore.run(&database, place)?;
-            ownership::report(place);
+            ownership::log_ownership(place);
             return Ok(None);
         }
         let data_dir = &self.best.path;
         let building = tempfile::Builder::new().prefix("recovered.").tempdir_in(data_dir);
         let building = building.map_err(|error| format!("{}: {error}", data_dir.display()))?;
-        restore.run(&database, &Place::new(building.path()))?;
+        restore.run(&database, &DataDirPaths::new(building.path()))?;
         if let Some(owner) = Owner::for_files_at(&data_dir.join("member")) {
-            owner.give(building.path())?;
+            owner.chown_recursive(building.path())?;
         }
         // The old member passes through this directory, so it must no longer be removed on an error.
-        let kept = recover::replace(data_dir, &building.keep())?;
-        ownership::report(&Place::new(data_dir));
+        let kept = recover::replace_member(data_dir, &building.keep())?;
+        ownership::log_ownership(&DataDirPaths::new(data_dir));
         Ok(Some(kept))
     }
 
@@ -235,19 +241,19 @@ impl Plan<'_> {
         let dir = self.to.as_ref().map_or(&self.best.path, |place| &place.data_dir);
         let mut text = format!("Start {} with --data-dir={}.\n", self.name, dir.display());
         let mut others: Vec<&Member> =
-            self.best.members.iter().filter(|one| !self.is_it(one)).collect();
+            self.best.members.iter().filter(|one| !self.is_recovered_member(one)).collect();
         others.sort_by(|a, b| a.name.cmp(&b.name));
         if !others.is_empty() {
             text += "Then add the other members, one after the other. Start each with an empty data directory and these flags \
                      before you add the next:\n";
         }
-        let mut cluster = entries(&self.name, &self.urls);
+        let mut cluster = initial_cluster_entries(&self.name, &self.urls);
         for member in others {
             // A member that has never run has not published its name.
             let id = format!("{:x}", member.id);
             let name = if member.name.is_empty() { &id } else { &member.name };
             let urls = member.peer_urls.join(",");
-            cluster.extend(entries(name, &member.peer_urls));
+            cluster.extend(initial_cluster_entries(name, &member.peer_urls));
             text += &format!(
                 "\n  nornctl member add {name} --peer-urls={urls}\n  nornd --name={name} --initial-advertise-peer-urls={urls} \
                  --initial-cluster-state=existing \\\n    --initial-cluster={} ...\n",
@@ -258,7 +264,7 @@ impl Plan<'_> {
     }
 
     /// Whether this member of the old cluster is the one that the new cluster starts with.
-    fn is_it(&self, member: &Member) -> bool {
+    fn is_recovered_member(&self, member: &Member) -> bool {
         match self.best.member {
             Some(own) => member.id == own.id,
             None => member.name == self.name || member.peer_urls == self.urls,
@@ -267,6 +273,6 @@ impl Plan<'_> {
 }
 
 /// The entries of a member for `--initial-cluster`.
-fn entries(name: &str, urls: &[String]) -> Vec<String> {
+fn initial_cluster_entries(name: &str, urls: &[String]) -> Vec<String> {
     urls.iter().map(|url| format!("{name}={url}")).collect()
 }

@@ -27,7 +27,7 @@ pub(crate) fn temporary_beside(path: &Path) -> Result<TempPath, String> {
 }
 
 /// Renames a file or directory, unless `to` exists, and syncs the directory.
-pub(crate) fn rename_new(from: &Path, to: &Path) -> Result<(), String> {
+pub(crate) fn rename_no_replace(from: &Path, to: &Path) -> Result<(), String> {
     let renamed = match renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE) {
         // Some file systems do not have the flag.
         Err(Errno::INVAL | Errno::NOSYS) if to.symlink_metadata().is_ok() => Err(Errno::EXIST),
@@ -39,7 +39,7 @@ pub(crate) fn rename_new(from: &Path, to: &Path) -> Result<(), String> {
 }
 
 /// The first unused name `PATH.before-COMMAND-N`.
-pub(crate) fn name_to_keep(path: &Path, command: &str) -> Result<PathBuf, String> {
+pub(crate) fn unused_backup_path(path: &Path, command: &str) -> Result<PathBuf, String> {
     let name = |n: u32| {
         let mut name = path.as_os_str().to_owned();
         name.push(format!(".before-{command}-{n}"));
@@ -68,7 +68,7 @@ pub(crate) fn replace_file(
     let new = temporary_beside(path)?;
     write(&new)?;
     if let Some(owner) = Owner::for_files_at(path) {
-        owner.give(&new)?;
+        owner.chown_recursive(&new)?;
     }
     // If the last copy cannot be removed, the next step reports it.
     let _ = std::fs::remove_file(&kept);

@@ -8,17 +8,17 @@ use norn_mvcc::Revision;
 use norn_node::{Member, Members};
 use norn_storage::bbolt::BoltError;
 
-use crate::database::{Database, Edit};
-use crate::found::{self, Beginning, Position};
-use crate::layered_disk::Place;
+use crate::bootstrap::{self, InitialLog, LogPosition};
+use crate::database::{BucketEdit, Database};
+use crate::layered_disk::DataDirPaths;
 use crate::{log, restored_id};
 
 /// The highest revision that a new cluster may start with. Members accept revisions up to twice
 /// this from each other, which leaves headroom for all future writes.
-const LATEST_MAX: i64 = Revision::MAIN_MAX / 2;
+const INITIAL_REVISION_MAX: i64 = Revision::MAIN_MAX / 2;
 
 /// Options of the new cluster.
-pub struct Restore<'a> {
+pub struct RestoreOptions<'a> {
     pub name: &'a str,
     /// Peer URLs by member name.
     pub cluster: &'a BTreeMap<String, Vec<String>>,
@@ -29,19 +29,19 @@ pub struct Restore<'a> {
     pub mark_compacted: bool,
 }
 
-pub struct Restored {
+pub struct RestoredMember {
     pub id: u64,
     pub cluster_id: u64,
     pub members: Vec<Member>,
 }
 
-impl Restore<'_> {
+impl RestoreOptions<'_> {
     /// Writes the member's data directory.
     ///
     /// # Errors
     /// The options or the snapshot are invalid, or the disk failed. The files that were written are
     /// removed.
-    pub fn run(&self, from: &Database, to: &Place) -> Result<Restored, String> {
+    pub fn run(&self, from: &Database, to: &DataDirPaths) -> Result<RestoredMember, String> {
         let member = |(name, urls): (&String, &Vec<String>)| {
             Member::new(name, urls.clone(), self.token, None)
         };
@@ -50,44 +50,45 @@ impl Restore<'_> {
         let damage = |error: BoltError| error.to_string();
         let version = from.value("cluster", b"clusterVersion").map_err(damage)?;
         let version = version.map(|version| String::from_utf8_lossy(&version).into_owned());
-        let mut beginning = Beginning::of_new_cluster(self.name, &members, version.as_deref())?;
-        beginning.cluster_id = restored_id::choose(from, &members, self.bump_revision)?;
+        let mut initial_log = InitialLog::for_new_cluster(self.name, &members, version.as_deref())?;
+        initial_log.cluster_id =
+            restored_id::choose_cluster_id(from, &members, self.bump_revision)?;
         let all = Members::new(members.clone(), BTreeSet::new());
-        let mut edits = membership_edits(&all, beginning.applied);
+        let mut edits = membership_edits(&all, initial_log.applied);
         let mut meta = edits.remove("meta").unwrap_or_default();
         if self.mark_compacted {
             let bump = i64::try_from(self.bump_revision).map_err(|error| error.to_string())?;
             let last = last_revision(from)?;
-            let latest = last.checked_add(bump).filter(|latest| *latest <= LATEST_MAX);
+            let latest = last.checked_add(bump).filter(|latest| *latest <= INITIAL_REVISION_MAX);
             let latest = latest.ok_or_else(|| {
-                let room = LATEST_MAX.saturating_sub(last).max(0);
+                let room = INITIAL_REVISION_MAX.saturating_sub(last).max(0);
                 format!("--bump-revision must be at most {room} for this snapshot")
             })?;
             let (key, len) = Revision::new(latest, 0).to_bytes(false);
             let key = key[..len].to_vec();
             if bump > 0 {
-                edits.insert("key", Edit::default().put(key.clone(), Vec::new()));
+                edits.insert("key", BucketEdit::default().put(key.clone(), Vec::new()));
             }
             meta = meta.put("scheduledCompactRev", key);
         }
         edits.insert("meta", meta);
-        found::write(to, &beginning, from, edits)?;
-        Ok(Restored { id: beginning.id, cluster_id: beginning.cluster_id, members })
+        bootstrap::write_member(to, &initial_log, from, edits)?;
+        Ok(RestoredMember { id: initial_log.id, cluster_id: initial_log.cluster_id, members })
     }
 }
 
 /// The edits that give a database these members, as of the entry `applied`.
 pub(crate) fn membership_edits(
     members: &Members,
-    applied: Position,
-) -> BTreeMap<&'static str, Edit> {
-    let cleared = || Edit { clears: true, ..Edit::default() };
+    applied: LogPosition,
+) -> BTreeMap<&'static str, BucketEdit> {
+    let cleared = || BucketEdit { clears: true, ..BucketEdit::default() };
     let present = members
         .iter()
         .fold(cleared(), |edit, member| edit.put(format!("{:x}", member.id), member.to_json()));
     let removed =
         members.removed().fold(cleared(), |edit, id| edit.put(format!("{id:x}"), "removed"));
-    let meta = Edit::default()
+    let meta = BucketEdit::default()
         .put("consistent_index", applied.index.to_be_bytes().to_vec())
         .put("term", applied.term.to_be_bytes().to_vec())
         .put("confState", conf_state_json(members));
@@ -126,7 +127,7 @@ pub fn last_revision(database: &Database) -> Result<i64, String> {
 ///
 /// # Errors
 /// The file is not a database, or its checksum is missing or wrong. The message is etcdutl's.
-pub fn open(path: &Path, skips_hash_check: bool) -> Result<Database, String> {
+pub fn open_snapshot(path: &Path, skips_hash_check: bool) -> Result<Database, String> {
     let database = Database::open(path)?;
     if !skips_hash_check {
         database.verify(path)?;

@@ -14,13 +14,13 @@ use sha2::{Digest as _, Sha256};
 use crate::database::Database;
 
 /// The id that etcd gives a cluster of these initial members.
-pub(crate) fn of_etcd(members: &[Member]) -> u64 {
+pub(crate) fn etcd_cluster_id(members: &[Member]) -> u64 {
     cluster_id(members.iter().map(|member| member.id))
 }
 
 /// The id of a cluster of `members` that is restored from `snapshot`. Members that are restored
 /// separately, with the same options, get the same one.
-pub(crate) fn choose(
+pub(crate) fn choose_cluster_id(
     snapshot: &Database,
     members: &[Member],
     bump_revision: u64,
@@ -32,17 +32,17 @@ pub(crate) fn choose(
     let may_repeat_id = old_count > 1 && members.iter().all(is_known);
     // A salvaged snapshot may have lost its members.
     if !may_repeat_id && old_count > 0 {
-        return Ok(of_etcd(members));
+        return Ok(etcd_cluster_id(members));
     }
     let mut hash = Sha256::new();
-    hash.update(of_etcd(members).to_be_bytes());
+    hash.update(etcd_cluster_id(members).to_be_bytes());
     hash.update(bump_revision.to_be_bytes());
-    add_contents(snapshot, &mut hash).map_err(|error| error.to_string())?;
+    hash_contents(snapshot, &mut hash).map_err(|error| error.to_string())?;
     Ok(u64::from_be_bytes(*hash.finalize().first_chunk().expect("a digest has 32 bytes")))
 }
 
 /// Hashes buckets, keys and values, so that the page layout does not matter.
-fn add_contents(snapshot: &Database, hash: &mut Sha256) -> Result<(), BoltError> {
+fn hash_contents(snapshot: &Database, hash: &mut Sha256) -> Result<(), BoltError> {
     let mut add = |bytes: &[u8]| {
         hash.update((bytes.len() as u64).to_be_bytes());
         hash.update(bytes);

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use crate::layered_disk::Place;
+use crate::layered_disk::DataDirPaths;
 use crate::layered_disk::lock::{DirectoryLock, lock_for_reading};
-use crate::offline_member::{Entries, OfflineMember, with_salvage_hint};
+use crate::offline_member::{EntryScope, OfflineMember, with_salvage_hint};
 use crate::placeholder;
 
 /// A database file. If it was exported from a data directory, it is in a temporary directory.
-pub struct Source {
+pub struct SourceDatabase {
     pub path: PathBuf,
     /// Whether the database was just exported, in which case it needs no checksum.
     pub is_fresh: bool,
@@ -22,38 +22,47 @@ pub struct Source {
     _file: Option<File>,
 }
 
-impl Source {
+impl SourceDatabase {
     /// Opens the data at `path`. A data directory is not modified: its content is exported to a
     /// temporary database.
     ///
     /// # Errors
     /// The data is damaged, a member is running with it, or the disk is full.
-    pub fn open(path: &Path, entries: Entries, patience: Duration) -> Result<Source, String> {
+    pub fn open(
+        path: &Path,
+        entries: EntryScope,
+        timeout: Duration,
+    ) -> Result<SourceDatabase, String> {
         let path = &placeholder::resolve(path)?;
         if !path.is_dir() {
             // A file that cannot be opened is reported later, when it is read.
             let file = File::open(path).ok();
             if let Some(file) = &file {
-                lock_for_reading(file, path, patience)?;
+                lock_for_reading(file, path, timeout)?;
             }
             let path = path.to_owned();
-            return Ok(Source { path, is_fresh: false, _scratch: None, _file: file });
+            return Ok(SourceDatabase { path, is_fresh: false, _scratch: None, _file: file });
         }
-        let place = Place::new(path);
-        let _lock = DirectoryLock::of_tool(&place, patience)?;
-        Source::of_locked(&place, entries).map_err(|reason| with_salvage_hint(&reason, &place))
+        let place = DataDirPaths::new(path);
+        let _lock = DirectoryLock::for_tool(&place, timeout)?;
+        SourceDatabase::from_locked_dir(&place, entries)
+            .map_err(|reason| with_salvage_hint(&reason, &place))
     }
 
     /// Reads a data directory that the caller has locked.
-    pub(crate) fn of_locked(place: &Place, entries: Entries) -> Result<Source, String> {
-        let scratch = scratch()?;
-        let path = OfflineMember::look_at(place.clone(), entries, scratch.path())?.export()?;
-        Ok(Source::temporary(path, scratch))
+    pub(crate) fn from_locked_dir(
+        place: &DataDirPaths,
+        entries: EntryScope,
+    ) -> Result<SourceDatabase, String> {
+        let scratch = scratch_dir()?;
+        let path =
+            OfflineMember::open_read_only(place.clone(), entries, scratch.path())?.export()?;
+        Ok(SourceDatabase::temporary(path, scratch))
     }
 
     /// A database that was just written into `scratch`.
-    pub(crate) fn temporary(path: PathBuf, scratch: TempDir) -> Source {
-        Source { path, is_fresh: true, _scratch: Some(scratch), _file: None }
+    pub(crate) fn temporary(path: PathBuf, scratch: TempDir) -> SourceDatabase {
+        SourceDatabase { path, is_fresh: true, _scratch: Some(scratch), _file: None }
     }
 }
 
@@ -61,7 +70,7 @@ impl Source {
 ///
 /// # Errors
 /// The directory cannot be created.
-pub fn scratch() -> Result<TempDir, String> {
+pub fn scratch_dir() -> Result<TempDir, String> {
     tempfile::Builder::new().prefix("nornutl-").tempdir().map_err(|error| {
         format!("{}: {error}; TMPDIR can name another directory", std::env::temp_dir().display())
     })

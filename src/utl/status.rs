@@ -10,7 +10,7 @@ use norn_storage::bbolt::BoltError;
 use crate::database::Database;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Status {
+pub struct SnapshotStatus {
     /// CRC-32C of the names and the contents of all buckets.
     pub hash: u32,
     pub revision: i64,
@@ -24,13 +24,14 @@ pub struct Status {
 ///
 /// # Errors
 /// The database is damaged. The message is etcdutl's.
-pub fn status(database: &Database) -> Result<Status, String> {
+pub fn status(database: &Database) -> Result<SnapshotStatus, String> {
     read(database)
         .map_err(|error| format!("snapshot file integrity check failed. 1 errors found.\n{error}"))
 }
 
-fn read(database: &Database) -> Result<Status, BoltError> {
-    let mut status = Status { bytes: database.reader.used_bytes(), ..Status::default() };
+fn read(database: &Database) -> Result<SnapshotStatus, BoltError> {
+    let mut status =
+        SnapshotStatus { bytes: database.reader.used_bytes(), ..SnapshotStatus::default() };
     let mut keys = BTreeSet::new();
     for (name, bucket) in database.reader.buckets()? {
         status.hash = crc32c::crc32c_append(status.hash, &name);

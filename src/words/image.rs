@@ -1,50 +1,50 @@
 //! Images: a complete state that is captured quickly and written later. Small parts are encoded
 //! immediately, and large parts are kept as references to their current state.
 
-use crate::Word;
+use crate::Codec;
 
-type Later = Box<dyn FnOnce(&mut Vec<u8>) + Send>;
+type DeferredEncoder = Box<dyn FnOnce(&mut Vec<u8>) + Send>;
 
-enum Piece {
-    Now(Vec<u8>),
-    Later(Later),
+enum Segment {
+    Encoded(Vec<u8>),
+    Deferred(DeferredEncoder),
 }
 
 /// A captured state: a sequence of segments whose encodings are concatenated.
 #[derive(Default)]
 pub struct Image {
-    pieces: Vec<Piece>,
+    segments: Vec<Segment>,
 }
 
 impl Image {
     /// Encodes a value immediately.
-    pub fn now(&mut self, word: &impl Word) {
-        if !matches!(self.pieces.last(), Some(Piece::Now(_))) {
-            self.pieces.push(Piece::Now(Vec::new()));
+    pub fn push(&mut self, value: &impl Codec) {
+        if !matches!(self.segments.last(), Some(Segment::Encoded(_))) {
+            self.segments.push(Segment::Encoded(Vec::new()));
         }
-        if let Some(Piece::Now(bytes)) = self.pieces.last_mut() {
-            word.put(bytes);
+        if let Some(Segment::Encoded(bytes)) = self.segments.last_mut() {
+            value.put(bytes);
         }
     }
 
     /// Adds a value that is encoded during [`Image::write`], on the thread that calls it.
-    pub fn later(&mut self, word: impl Word + Send + 'static) {
-        self.pieces.push(Piece::Later(Box::new(move |out| word.put(out))));
+    pub fn push_deferred(&mut self, value: impl Codec + Send + 'static) {
+        self.segments.push(Segment::Deferred(Box::new(move |out| value.put(out))));
     }
 
     /// Passes the encoded bytes to `sink`, one segment at a time.
     ///
     /// # Errors
     /// `sink` failed.
-    pub fn write<E>(self, mut take: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
+    pub fn write<E>(self, mut sink: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
         let mut buffer = Vec::new();
-        for piece in self.pieces {
-            match piece {
-                Piece::Now(bytes) => take(&bytes)?,
-                Piece::Later(put) => {
+        for segment in self.segments {
+            match segment {
+                Segment::Encoded(bytes) => sink(&bytes)?,
+                Segment::Deferred(put) => {
                     buffer.clear();
                     put(&mut buffer);
-                    take(&buffer)?;
+                    sink(&buffer)?;
                 }
             }
         }

@@ -19,81 +19,87 @@ pub use primitives::{mix64, put_varint, splitmix64};
 /// The bytes are not a valid encoding. A string or list may not be longer than the remaining input,
 /// so a corrupt length allocates no memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Damage(pub String);
+pub struct DecodeError(pub String);
 
-impl std::fmt::Display for Damage {
+impl std::fmt::Display for DecodeError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&self.0)
     }
 }
 
-impl std::error::Error for Damage {}
+impl std::error::Error for DecodeError {}
 
 /// A value that can be encoded and decoded.
-pub trait Word: Sized {
+pub trait Codec: Sized {
     /// Appends the encoding of this value to `out`.
     fn put(&self, out: &mut Vec<u8>);
     /// Decodes a value from the front of `from`.
     ///
     /// # Errors
     /// The bytes are not a valid encoding of this type.
-    fn take(from: &mut Bytes) -> Result<Self, Damage>;
+    fn take(from: &mut Bytes) -> Result<Self, DecodeError>;
 }
 
-impl Word for Bytes {
+impl Codec for Bytes {
     fn put(&self, out: &mut Vec<u8>) {
         self.len().put(out);
         out.extend_from_slice(self);
     }
 
-    fn take(from: &mut Bytes) -> Result<Bytes, Damage> {
+    fn take(from: &mut Bytes) -> Result<Bytes, DecodeError> {
         let len = usize::take(from)?;
         if len > from.len() {
-            return Err(Damage(format!("length is {len} bytes, but only {} are left", from.len())));
+            return Err(DecodeError(format!(
+                "length is {len} bytes, but only {} are left",
+                from.len()
+            )));
         }
         Ok(from.split_to(len))
     }
 }
 
-impl Word for String {
+impl Codec for String {
     fn put(&self, out: &mut Vec<u8>) {
         self.len().put(out);
         out.extend_from_slice(self.as_bytes());
     }
 
-    fn take(from: &mut Bytes) -> Result<String, Damage> {
-        String::from_utf8(Bytes::take(from)?.into()).map_err(|error| Damage(error.to_string()))
+    fn take(from: &mut Bytes) -> Result<String, DecodeError> {
+        String::from_utf8(Bytes::take(from)?.into()).map_err(|error| DecodeError(error.to_string()))
     }
 }
 
-impl Word for Arc<str> {
+impl Codec for Arc<str> {
     fn put(&self, out: &mut Vec<u8>) {
         self.len().put(out);
         out.extend_from_slice(self.as_bytes());
     }
 
-    fn take(from: &mut Bytes) -> Result<Arc<str>, Damage> {
+    fn take(from: &mut Bytes) -> Result<Arc<str>, DecodeError> {
         String::take(from).map(Arc::from)
     }
 }
 
-impl<T: Word> Word for Vec<T> {
+impl<T: Codec> Codec for Vec<T> {
     fn put(&self, out: &mut Vec<u8>) {
         self.len().put(out);
         self.iter().for_each(|item| item.put(out));
     }
 
-    fn take(from: &mut Bytes) -> Result<Vec<T>, Damage> {
+    fn take(from: &mut Bytes) -> Result<Vec<T>, DecodeError> {
         let len = usize::take(from)?;
         // Each element takes at least one byte.
         if len > from.len() {
-            return Err(Damage(format!("length is {len} elements, but only {} bytes are left", from.len())));
+            return Err(DecodeError(format!(
+                "length is {len} elements, but only {} bytes are left",
+                from.len()
+            )));
         }
         (0..len).map(|_| T::take(from)).collect()
     }
 }
 
-impl<T: Word> Word for Option<T> {
+impl<T: Codec> Codec for Option<T> {
     fn put(&self, out: &mut Vec<u8>) {
         self.is_some().put(out);
         if let Some(value) = self {
@@ -101,12 +107,12 @@ impl<T: Word> Word for Option<T> {
         }
     }
 
-    fn take(from: &mut Bytes) -> Result<Option<T>, Damage> {
+    fn take(from: &mut Bytes) -> Result<Option<T>, DecodeError> {
         Ok(if bool::take(from)? { Some(T::take(from)?) } else { None })
     }
 }
 
-impl<T: Word, E: Word> Word for Result<T, E> {
+impl<T: Codec, E: Codec> Codec for Result<T, E> {
     fn put(&self, out: &mut Vec<u8>) {
         self.is_ok().put(out);
         match self {
@@ -115,76 +121,76 @@ impl<T: Word, E: Word> Word for Result<T, E> {
         }
     }
 
-    fn take(from: &mut Bytes) -> Result<Self, Damage> {
+    fn take(from: &mut Bytes) -> Result<Self, DecodeError> {
         Ok(if bool::take(from)? { Ok(T::take(from)?) } else { Err(E::take(from)?) })
     }
 }
 
-impl Word for () {
+impl Codec for () {
     fn put(&self, _: &mut Vec<u8>) {}
 
-    fn take(_: &mut Bytes) -> Result<(), Damage> {
+    fn take(_: &mut Bytes) -> Result<(), DecodeError> {
         Ok(())
     }
 }
 
 /// For the few static strings that describe a failed action. A decoded string is leaked, which is
 /// acceptable because a recording has only a handful.
-impl Word for &'static str {
+impl Codec for &'static str {
     fn put(&self, out: &mut Vec<u8>) {
         (*self).to_owned().put(out);
     }
 
-    fn take(from: &mut Bytes) -> Result<Self, Damage> {
+    fn take(from: &mut Bytes) -> Result<Self, DecodeError> {
         String::take(from).map(|text| &*text.leak())
     }
 }
 
-impl Word for Box<[u8]> {
+impl Codec for Box<[u8]> {
     fn put(&self, out: &mut Vec<u8>) {
         self.len().put(out);
         out.extend_from_slice(self);
     }
 
-    fn take(from: &mut Bytes) -> Result<Box<[u8]>, Damage> {
+    fn take(from: &mut Bytes) -> Result<Box<[u8]>, DecodeError> {
         Bytes::take(from).map(|bytes| bytes[..].into())
     }
 }
 
-impl<A: Word, B: Word> Word for (A, B) {
+impl<A: Codec, B: Codec> Codec for (A, B) {
     fn put(&self, out: &mut Vec<u8>) {
         self.0.put(out);
         self.1.put(out);
     }
 
-    fn take(from: &mut Bytes) -> Result<(A, B), Damage> {
+    fn take(from: &mut Bytes) -> Result<(A, B), DecodeError> {
         Ok((A::take(from)?, B::take(from)?))
     }
 }
 
-impl<T: Word> Word for VecDeque<T> {
+impl<T: Codec> Codec for VecDeque<T> {
     fn put(&self, out: &mut Vec<u8>) {
         self.len().put(out);
         self.iter().for_each(|item| item.put(out));
     }
 
-    fn take(from: &mut Bytes) -> Result<VecDeque<T>, Damage> {
+    fn take(from: &mut Bytes) -> Result<VecDeque<T>, DecodeError> {
         Vec::take(from).map(VecDeque::from)
     }
 }
 
-impl<T: Word + Ord> Word for BTreeSet<T> {
+impl<T: Codec + Ord> Codec for BTreeSet<T> {
     fn put(&self, out: &mut Vec<u8>) {
         self.len().put(out);
         self.iter().for_each(|item| item.put(out));
     }
 
-    fn take(from: &mut Bytes) -> Result<BTreeSet<T>, Damage> {
+    fn take(from: &mut Bytes) -> Result<BTreeSet<T>, DecodeError> {
         Ok(Vec::take(from)?.into_iter().collect())
     }
 }
 
-impl<K: Word + Ord, V: Word> Word for BTreeMap<K, V> {
+impl<K: Codec + Ord, V: Codec> Codec for BTreeMap<K, V> {
     fn put(&self, out: &mut Vec<u8>) {
         self.len().put(out);
         for (key, value) in self {
@@ -193,39 +199,39 @@ impl<K: Word + Ord, V: Word> Word for BTreeMap<K, V> {
         }
     }
 
-    fn take(from: &mut Bytes) -> Result<BTreeMap<K, V>, Damage> {
+    fn take(from: &mut Bytes) -> Result<BTreeMap<K, V>, DecodeError> {
         Ok(Vec::<(K, V)>::take(from)?.into_iter().collect())
     }
 }
 
-impl<T: Word> Word for Box<T> {
+impl<T: Codec> Codec for Box<T> {
     fn put(&self, out: &mut Vec<u8>) {
         (**self).put(out);
     }
 
-    fn take(from: &mut Bytes) -> Result<Box<T>, Damage> {
+    fn take(from: &mut Bytes) -> Result<Box<T>, DecodeError> {
         T::take(from).map(Box::new)
     }
 }
 
-impl<T: Word> Word for Arc<T> {
+impl<T: Codec> Codec for Arc<T> {
     fn put(&self, out: &mut Vec<u8>) {
         (**self).put(out);
     }
 
-    fn take(from: &mut Bytes) -> Result<Arc<T>, Damage> {
+    fn take(from: &mut Bytes) -> Result<Arc<T>, DecodeError> {
         T::take(from).map(Arc::new)
     }
 }
 
-impl<A: Word, B: Word, C: Word> Word for (A, B, C) {
+impl<A: Codec, B: Codec, C: Codec> Codec for (A, B, C) {
     fn put(&self, out: &mut Vec<u8>) {
         self.0.put(out);
         self.1.put(out);
         self.2.put(out);
     }
 
-    fn take(from: &mut Bytes) -> Result<(A, B, C), Damage> {
+    fn take(from: &mut Bytes) -> Result<(A, B, C), DecodeError> {
         Ok((A::take(from)?, B::take(from)?, C::take(from)?))
     }
 }
@@ -248,18 +254,18 @@ macro_rules! fields {
         $type:ident $({ $($field:ident),* $(,)? })? $(($($place:tt $value:ident),*))?
         $(else { $($left:ident = $new:expr),* $(,)? })?
     ) => {
-        impl $crate::Word for $type {
+        impl $crate::Codec for $type {
             fn put(&self, out: &mut Vec<u8>) {
                 let $type {
                     $($($field,)*)? $($($place: $value,)*)? $($($left: _,)*)?
                 } = self;
-                $($($crate::Word::put($field, out);)*)?
-                $($($crate::Word::put($value, out);)*)?
+                $($($crate::Codec::put($field, out);)*)?
+                $($($crate::Codec::put($value, out);)*)?
             }
 
-            fn take(from: &mut $crate::Bytes) -> Result<$type, $crate::Damage> {
-                $($(let $field = $crate::Word::take(from)?;)*)?
-                $($(let $value = $crate::Word::take(from)?;)*)?
+            fn take(from: &mut $crate::Bytes) -> Result<$type, $crate::DecodeError> {
+                $($(let $field = $crate::Codec::take(from)?;)*)?
+                $($(let $value = $crate::Codec::take(from)?;)*)?
                 Ok($type { $($($field,)*)? $($($place: $value,)*)? $($($left: $new,)*)? })
             }
         }
@@ -273,26 +279,26 @@ macro_rules! variants {
         $type:ident:
         $($number:literal $name:ident $({ $($field:ident),* })? $(($($place:tt $value:ident),*))?;)*
     ) => {
-        impl $crate::Word for $type {
+        impl $crate::Codec for $type {
             fn put(&self, out: &mut Vec<u8>) {
                 match self {
                     $($type::$name { $($($field),*)? $($($place: $value),*)? } => {
                         out.push($number);
-                        $($($crate::Word::put($field, out);)*)?
-                        $($($crate::Word::put($value, out);)*)?
+                        $($($crate::Codec::put($field, out);)*)?
+                        $($($crate::Codec::put($value, out);)*)?
                     })*
                 }
             }
 
-            fn take(from: &mut $crate::Bytes) -> Result<$type, $crate::Damage> {
-                match <u8 as $crate::Word>::take(from)? {
+            fn take(from: &mut $crate::Bytes) -> Result<$type, $crate::DecodeError> {
+                match <u8 as $crate::Codec>::take(from)? {
                     $($number => {
-                        $($(let $field = $crate::Word::take(from)?;)*)?
-                        $($(let $value = $crate::Word::take(from)?;)*)?
+                        $($(let $field = $crate::Codec::take(from)?;)*)?
+                        $($(let $value = $crate::Codec::take(from)?;)*)?
                         Ok($type::$name { $($($field),*)? $($($place: $value),*)? })
                     })*
                     other => {
-                        Err($crate::Damage(format!("{} number {other} is unknown", stringify!($type))))
+                        Err($crate::DecodeError(format!("{} number {other} is unknown", stringify!($type))))
                     }
                 }
             }

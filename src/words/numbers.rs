@@ -2,109 +2,111 @@
 
 use bytes::Buf as _;
 
-use crate::{Bytes, Damage, Word};
+use crate::{Bytes, Codec, DecodeError};
 
 /// Tag bytes that are followed by a 2-, 4- or 8-byte little-endian integer. Smaller values are
 /// encoded as a single byte.
-const TWO: u8 = 251;
-const FOUR: u8 = 252;
-const EIGHT: u8 = 253;
+const TAG_U16: u8 = 251;
+const TAG_U32: u8 = 252;
+const TAG_U64: u8 = 253;
 
-impl Word for u64 {
+impl Codec for u64 {
     fn put(&self, out: &mut Vec<u8>) {
-        if *self < TWO.into() {
+        if *self < TAG_U16.into() {
             out.push(*self as u8);
         } else if let Ok(number) = u16::try_from(*self) {
-            out.push(TWO);
+            out.push(TAG_U16);
             out.extend_from_slice(&number.to_le_bytes());
         } else if let Ok(number) = u32::try_from(*self) {
-            out.push(FOUR);
+            out.push(TAG_U32);
             out.extend_from_slice(&number.to_le_bytes());
         } else {
-            out.push(EIGHT);
+            out.push(TAG_U64);
             out.extend_from_slice(&self.to_le_bytes());
         }
     }
 
-    fn take(from: &mut Bytes) -> Result<u64, Damage> {
+    fn take(from: &mut Bytes) -> Result<u64, DecodeError> {
         let number = match u8::take(from)? {
-            TWO => from.try_get_u16_le().map(u64::from),
-            FOUR => from.try_get_u32_le().map(u64::from),
-            EIGHT => from.try_get_u64_le(),
-            small => return if small < TWO { Ok(small.into()) } else { Err(no_number(small)) },
+            TAG_U16 => from.try_get_u16_le().map(u64::from),
+            TAG_U32 => from.try_get_u32_le().map(u64::from),
+            TAG_U64 => from.try_get_u64_le(),
+            small => {
+                return if small < TAG_U16 { Ok(small.into()) } else { Err(invalid_integer(small)) };
+            }
         };
-        number.map_err(no_number)
+        number.map_err(invalid_integer)
     }
 }
 
 /// Zigzag encoding, which keeps values near zero short: 0, -1, 1, -2.
-impl Word for i64 {
+impl Codec for i64 {
     fn put(&self, out: &mut Vec<u8>) {
         (((self << 1) ^ (self >> 63)) as u64).put(out);
     }
 
-    fn take(from: &mut Bytes) -> Result<i64, Damage> {
-        let turn = u64::take(from)?;
-        Ok((turn >> 1) as i64 ^ -((turn & 1) as i64))
+    fn take(from: &mut Bytes) -> Result<i64, DecodeError> {
+        let zigzag = u64::take(from)?;
+        Ok((zigzag >> 1) as i64 ^ -((zigzag & 1) as i64))
     }
 }
 
-impl Word for usize {
+impl Codec for usize {
     fn put(&self, out: &mut Vec<u8>) {
         (*self as u64).put(out);
     }
 
-    fn take(from: &mut Bytes) -> Result<usize, Damage> {
-        usize::try_from(u64::take(from)?).map_err(no_number)
+    fn take(from: &mut Bytes) -> Result<usize, DecodeError> {
+        usize::try_from(u64::take(from)?).map_err(invalid_integer)
     }
 }
 
-impl Word for u32 {
+impl Codec for u32 {
     fn put(&self, out: &mut Vec<u8>) {
         u64::from(*self).put(out);
     }
 
-    fn take(from: &mut Bytes) -> Result<u32, Damage> {
-        u32::try_from(u64::take(from)?).map_err(no_number)
+    fn take(from: &mut Bytes) -> Result<u32, DecodeError> {
+        u32::try_from(u64::take(from)?).map_err(invalid_integer)
     }
 }
 
-impl Word for i32 {
+impl Codec for i32 {
     fn put(&self, out: &mut Vec<u8>) {
         i64::from(*self).put(out);
     }
 
-    fn take(from: &mut Bytes) -> Result<i32, Damage> {
-        i32::try_from(i64::take(from)?).map_err(no_number)
+    fn take(from: &mut Bytes) -> Result<i32, DecodeError> {
+        i32::try_from(i64::take(from)?).map_err(invalid_integer)
     }
 }
 
-impl Word for u8 {
+impl Codec for u8 {
     fn put(&self, out: &mut Vec<u8>) {
         out.push(*self);
     }
 
-    fn take(from: &mut Bytes) -> Result<u8, Damage> {
-        from.try_get_u8().map_err(no_number)
+    fn take(from: &mut Bytes) -> Result<u8, DecodeError> {
+        from.try_get_u8().map_err(invalid_integer)
     }
 }
 
-impl Word for bool {
+impl Codec for bool {
     fn put(&self, out: &mut Vec<u8>) {
         out.push((*self).into());
     }
 
-    fn take(from: &mut Bytes) -> Result<bool, Damage> {
+    fn take(from: &mut Bytes) -> Result<bool, DecodeError> {
         match u8::take(from)? {
             0 => Ok(false),
             1 => Ok(true),
-            other => Err(no_number(other)),
+            other => Err(invalid_integer(other)),
         }
     }
 }
 
-fn no_number(why: impl std::fmt::Display) -> Damage {
-    Damage(format!("invalid integer: {why}"))
+fn invalid_integer(why: impl std::fmt::Display) -> DecodeError {
+    DecodeError(format!("invalid integer: {why}"))
 }
 
 #[cfg(test)]
@@ -113,30 +115,30 @@ mod tests {
 
     /// The bytes are those of bincode 2, so that older recordings stay readable.
     #[test]
-    fn numbers_have_the_bytes_that_older_recordings_have() {
-        check(250u64, &[250]);
-        check(251u64, &[TWO, 251, 0]);
-        check(0xffffu64, &[TWO, 0xff, 0xff]);
-        check(0x1_0000u32, &[FOUR, 0, 0, 1, 0]);
-        check(1usize << 32, &[EIGHT, 0, 0, 0, 0, 1, 0, 0, 0]);
-        check(-1i32, &[1]);
-        check(i32::MIN, &[FOUR, 0xff, 0xff, 0xff, 0xff]);
-        check(i64::MAX, &[EIGHT, 0xfe, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff]);
-        check(255u8, &[255]);
-        check(true, &[1]);
+    fn integer_encoding_matches_bincode() {
+        assert_encoding(250u64, &[250]);
+        assert_encoding(251u64, &[TAG_U16, 251, 0]);
+        assert_encoding(0xffffu64, &[TAG_U16, 0xff, 0xff]);
+        assert_encoding(0x1_0000u32, &[TAG_U32, 0, 0, 1, 0]);
+        assert_encoding(1usize << 32, &[TAG_U64, 0, 0, 0, 0, 1, 0, 0, 0]);
+        assert_encoding(-1i32, &[1]);
+        assert_encoding(i32::MIN, &[TAG_U32, 0xff, 0xff, 0xff, 0xff]);
+        assert_encoding(i64::MAX, &[TAG_U64, 0xfe, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff]);
+        assert_encoding(255u8, &[255]);
+        assert_encoding(true, &[1]);
     }
 
     #[test]
-    fn damaged_numbers_are_refused() {
-        for bytes in [&[][..], &[TWO, 1], &[FOUR, 1, 2, 3], &[EIGHT], &[254], &[255]] {
+    fn invalid_integers_are_rejected() {
+        for bytes in [&[][..], &[TAG_U16, 1], &[TAG_U32, 1, 2, 3], &[TAG_U64], &[254], &[255]] {
             u64::take(&mut Bytes::from_static(bytes)).expect_err("invalid integer");
         }
         bool::take(&mut Bytes::from_static(&[2])).expect_err("invalid bool");
-        u32::take(&mut Bytes::from_static(&[EIGHT, 0, 0, 0, 0, 1, 0, 0, 0]))
+        u32::take(&mut Bytes::from_static(&[TAG_U64, 0, 0, 0, 0, 1, 0, 0, 0]))
             .expect_err("too large");
     }
 
-    fn check<T: Word + PartialEq + std::fmt::Debug>(number: T, bytes: &'static [u8]) {
+    fn assert_encoding<T: Codec + PartialEq + std::fmt::Debug>(number: T, bytes: &'static [u8]) {
         let mut out = Vec::new();
         number.put(&mut out);
         assert_eq!(out, bytes, "{number:?}");

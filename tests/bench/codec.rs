@@ -9,7 +9,7 @@ use norn_mvcc::KeyValue;
 use norn_node::{Command, CommandHeader, Header, Writer};
 use norn_proto::etcdserverpb as pb;
 use norn_raft::{Entry, Index, Message, MessageKind, NodeId, Term, codec};
-use norn_server::members::peer::codec::{Decoder, Encoder, Pieces, StreamKind};
+use norn_server::members::peer::codec::{ChunkedBuffer, Decoder, Encoder, StreamKind};
 use norn_storage::revlog::{Batch, RevLogOptions, RevisionLog, RevisionRecord};
 use norn_storage::{FileName, MemDisk};
 use prost::Message as _;
@@ -63,7 +63,7 @@ fn command_header() -> CommandHeader {
     CommandHeader { id: 1 << 60, username: String::new(), auth_revision: 0 }
 }
 
-fn requests(c: &mut Criterion) {
+fn bench_request_decode(c: &mut Criterion) {
     let mut group = c.benchmark_group("codec/request_decode");
     let put = Bytes::from(put_request().encode_to_vec());
     group.bench_function("put", |b| {
@@ -78,7 +78,7 @@ fn requests(c: &mut Criterion) {
 
 /// Encodes replies as the node does: directly, without a message struct, and with stored key-values
 /// copied as they are.
-fn replies(c: &mut Criterion) {
+fn bench_reply_encode(c: &mut Criterion) {
     let header =
         Header { cluster_id: 1 << 62, member_id: 1 << 61, revision: 1 << 40, raft_term: 9 };
     let mut group = c.benchmark_group("codec/reply_encode");
@@ -108,7 +108,7 @@ fn replies(c: &mut Criterion) {
 
 /// Encodes the records of a put: a command in an entry of the log, and a key-value in the revision
 /// log.
-fn logged(c: &mut Criterion) {
+fn bench_log_records(c: &mut Criterion) {
     let mut group = c.benchmark_group("codec/log");
     let (command, head) = (Command::Put(put_request()), command_header());
     group.bench_function("command_encode", |b| b.iter(|| black_box(&command).encode(&head)));
@@ -132,7 +132,7 @@ fn logged(c: &mut Criterion) {
 }
 
 /// Encodes batches of the revision log. Segments are cut as usual, and dropped at once.
-fn revlog(c: &mut Criterion) {
+fn bench_revlog_batches(c: &mut Criterion) {
     let mut group = c.benchmark_group("codec/revlog_batch_encode");
     let value = key_value().encode();
     for count in [1, 100] {
@@ -157,7 +157,7 @@ fn revlog(c: &mut Criterion) {
                 let append = log.append(&batch, &mut ops);
                 black_box(&ops);
                 ops.clear();
-                log.written(append);
+                log.mark_written(append);
             });
         });
     }
@@ -168,7 +168,7 @@ fn entry(index: u64, data: Bytes) -> Entry {
     Entry { term: Term(3), index: Index(index), data, ..Entry::default() }
 }
 
-fn append(after: u64, count: u64, data: &Bytes) -> Message {
+fn append_message(after: u64, count: u64, data: &Bytes) -> Message {
     Message {
         kind: MessageKind::App,
         from: NodeId(1),
@@ -184,19 +184,19 @@ fn append(after: u64, count: u64, data: &Bytes) -> Message {
 
 /// Encodes a message as one turn sends it.
 fn encoded(encoder: &mut Encoder, message: &Message) -> Vec<Bytes> {
-    let mut pieces = Pieces::default();
+    let mut pieces = ChunkedBuffer::default();
     encoder.encode(message, &mut pieces);
-    pieces.into_whole()
+    pieces.into_chunks()
 }
 
-fn peers(c: &mut Criterion) {
+fn bench_peer_stream(c: &mut Criterion) {
     let mut group = c.benchmark_group("codec/peer_stream");
     let data = Command::Put(put_request()).encode(&command_header());
     for count in [1, ENTRIES] {
         // The first append on a stream states its position. Later ones that continue it are
         // shorter, and the usual case.
         let mut encoder = Encoder::new(StreamKind::MsgApp);
-        let mut message = append(7, count, &data);
+        let mut message = append_message(7, count, &data);
         let first = encoded(&mut encoder, &message).concat();
         message.index.0 += count;
         let out = encoded(&mut encoder, &message).concat();
@@ -220,16 +220,16 @@ fn peers(c: &mut Criterion) {
             });
         });
     }
-    let answer = Message {
+    let response = Message {
         kind: MessageKind::AppResp,
         entries: Vec::new(),
-        ..append(1 << 30, 0, &Bytes::new())
+        ..append_message(1 << 30, 0, &Bytes::new())
     };
     group.throughput(Throughput::Elements(1));
     let mut encoder = Encoder::new(StreamKind::Message);
-    let out = encoded(&mut encoder, &answer).concat();
+    let out = encoded(&mut encoder, &response).concat();
     group.bench_function("answer_encode", |b| {
-        b.iter(|| encoded(&mut encoder, black_box(&answer)));
+        b.iter(|| encoded(&mut encoder, black_box(&response)));
     });
     let mut decoder = Decoder::new(StreamKind::Message, 1, 2);
     group.bench_function("answer_decode", |b| {
@@ -244,6 +244,6 @@ fn peers(c: &mut Criterion) {
 criterion_group! {
     name = benches;
     config = Criterion::default().measurement_time(Duration::from_secs(3));
-    targets = requests, replies, logged, revlog, peers
+    targets = bench_request_decode, bench_reply_encode, bench_log_records, bench_revlog_batches, bench_peer_stream
 }
 criterion_main!(benches);

@@ -20,46 +20,46 @@ use crate::records::{Records, key, store, value};
 mod records;
 
 /// Number of keys that are drawn before the measurement: too many for the CPU cache.
-const DRAWN: u64 = 100_000;
+const SAMPLE_KEYS: u64 = 100_000;
 const SIZES: [(u64, &str); 2] = [(10_000, "10k"), (1_000_000, "1M")];
 /// Records in a step of a compaction. The server does a step of this size between two requests.
 const COMPACT_RECORDS: usize = 1000;
 /// Measurement time for writes. It is short, because everything that is put stays in memory.
-const CHANGES_TIME: Duration = Duration::from_secs(1);
+const WRITE_MEASUREMENT_TIME: Duration = Duration::from_secs(1);
 
 /// Draws keys that exist.
-fn drawn(keys: u64) -> Vec<Bytes> {
+fn sample_keys(keys: u64) -> Vec<Bytes> {
     let mut rng = Rng::new(keys);
-    (0..DRAWN).map(|_| key(rng.below(keys))).collect()
+    (0..SAMPLE_KEYS).map(|_| key(rng.below(keys))).collect()
 }
 
 /// The next element, wrapping around.
-fn next<'a, T>(drawn: &'a [T], at: &mut usize) -> &'a T {
+fn next_cyclic<'a, T>(drawn: &'a [T], at: &mut usize) -> &'a T {
     *at = (*at + 1) % drawn.len();
     &drawn[*at]
 }
 
 /// Measures reads before writes. The blocks of a cloned index are shared, and the first write to
 /// each would copy it, so writes go to the original. Its history grows, but only briefly.
-fn stores(c: &mut Criterion) {
+fn bench_store(c: &mut Criterion) {
     for (keys, size) in SIZES {
         let (mut store, records) = store(keys, 1);
         let mut group = c.benchmark_group(format!("mvcc/{size}"));
-        ranges(&mut group, &store, &records, keys);
-        let drawn = drawn(keys);
+        bench_ranges(&mut group, &store, &records, keys);
+        let drawn = sample_keys(keys);
         let mut at = 0;
-        group.warm_up_time(CHANGES_TIME).measurement_time(CHANGES_TIME);
+        group.warm_up_time(WRITE_MEASUREMENT_TIME).measurement_time(WRITE_MEASUREMENT_TIME);
         group.bench_function("put", |b| {
             b.iter(|| {
                 let mut txn = store.write();
-                txn.put(next(&drawn, &mut at).clone(), value(), 0);
+                txn.put(next_cyclic(&drawn, &mut at).clone(), value(), 0);
                 txn.finish()
             });
         });
         let txns: Vec<TxnRequest> = drawn.iter().map(compare_and_put).collect();
         group.bench_function("txn_compare_put", |b| {
             b.iter(|| {
-                let done = next(&txns, &mut at).apply(&mut store, &records, &|_| true, true);
+                let done = next_cyclic(&txns, &mut at).apply(&mut store, &records, &|_| true, true);
                 done.expect("nothing to refuse")
             });
         });
@@ -67,22 +67,28 @@ fn stores(c: &mut Criterion) {
     }
 }
 
-fn ranges(group: &mut BenchmarkGroup<'_, WallTime>, store: &Store, records: &Records, keys: u64) {
-    let drawn = drawn(keys);
+fn bench_ranges(
+    group: &mut BenchmarkGroup<'_, WallTime>,
+    store: &Store,
+    records: &Records,
+    keys: u64,
+) {
+    let drawn = sample_keys(keys);
     let mut at = 0;
     group.bench_function("range_one", |b| {
         b.iter(|| {
-            let request = RangeRequest::all_of(KeyRange::Key(next(&drawn, &mut at).clone()));
+            let request =
+                RangeRequest::for_range(KeyRange::Key(next_cyclic(&drawn, &mut at).clone()));
             black_box(store.range(records, &request))
         });
     });
     // These start keys have at least a thousand keys after them.
     let mut rng = Rng::new(1);
-    let starts: Vec<Bytes> = (0..DRAWN).map(|_| key(rng.below(keys - 1000))).collect();
+    let starts: Vec<Bytes> = (0..SAMPLE_KEYS).map(|_| key(rng.below(keys - 1000))).collect();
     group.bench_function("range_limit_1000", |b| {
         b.iter(|| {
-            let range = KeyRange::From(next(&starts, &mut at).clone());
-            let request = RangeRequest { limit: 1000, ..RangeRequest::all_of(range) };
+            let range = KeyRange::From(next_cyclic(&starts, &mut at).clone());
+            let request = RangeRequest { limit: 1000, ..RangeRequest::for_range(range) };
             let result = store.range(records, &request).expect("a revision that is kept");
             assert_eq!(result.kvs.len(), 1000);
             result
@@ -101,10 +107,10 @@ fn compare_and_put(key: &Bytes) -> TxnRequest {
     TxnRequest { compare: vec![compare], success: vec![Op::Put(put)], failure: Vec::new() }
 }
 
-fn compact(c: &mut Criterion) {
+fn bench_compaction(c: &mut Criterion) {
     const KEYS: u64 = 10_000;
     let mut group = c.benchmark_group("mvcc/10k");
-    group.sample_size(10).measurement_time(CHANGES_TIME);
+    group.sample_size(10).measurement_time(WRITE_MEASUREMENT_TIME);
     group.throughput(Throughput::Elements(KEYS));
     group.bench_function("compact_10k_overwritten", |b| {
         b.iter_batched_ref(
@@ -126,32 +132,32 @@ fn compact(c: &mut Criterion) {
     group.finish();
 }
 
-fn index(c: &mut Criterion) {
+fn bench_index(c: &mut Criterion) {
     for (keys, size) in SIZES {
         let mut index = KeyIndex::new();
         for n in 0..keys {
             index.put(&key(n), Revision::new(2 + n as i64, 0));
         }
-        let drawn = drawn(keys);
+        let drawn = sample_keys(keys);
         let mut at = 0;
         let mut group = c.benchmark_group(format!("index/{size}"));
         group.bench_function("get", |b| {
-            b.iter(|| black_box(index.live(next::<Bytes>(&drawn, &mut at))));
+            b.iter(|| black_box(index.live(next_cyclic::<Bytes>(&drawn, &mut at))));
         });
         let mut rng = Rng::new(2);
-        let ranges: Vec<KeyRange> = (0..DRAWN)
+        let ranges: Vec<KeyRange> = (0..SAMPLE_KEYS)
             .map(|_| (rng.below(keys), rng.below(keys)))
             .map(|(a, b)| KeyRange::Between(key(a.min(b)), key(a.max(b))))
             .collect();
         group.bench_function("count", |b| {
-            b.iter(|| black_box(index.count_live(next(&ranges, &mut at))));
+            b.iter(|| black_box(index.count_live(next_cyclic(&ranges, &mut at))));
         });
-        group.warm_up_time(CHANGES_TIME).measurement_time(CHANGES_TIME);
+        group.warm_up_time(WRITE_MEASUREMENT_TIME).measurement_time(WRITE_MEASUREMENT_TIME);
         let mut main = 2 + keys as i64;
         group.bench_function("put", |b| {
             b.iter(|| {
                 main += 1;
-                index.put(next::<Bytes>(&drawn, &mut at), Revision::new(main, 0))
+                index.put(next_cyclic::<Bytes>(&drawn, &mut at), Revision::new(main, 0))
             });
         });
         group.finish();
@@ -161,6 +167,6 @@ fn index(c: &mut Criterion) {
 criterion_group! {
     name = benches;
     config = Criterion::default().measurement_time(Duration::from_secs(3));
-    targets = stores, compact, index
+    targets = bench_store, bench_compaction, bench_index
 }
 criterion_main!(benches);

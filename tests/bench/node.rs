@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use norn_node::{
-    Config, Credentials, Error, Host, Input, Member, Method, Node, NodeEvent, Ports, Start,
-    StreamId, Time, Token,
+    CallId, Config, Credentials, Error, Host, Input, Member, Method, Node, NodeEvent, Ports, Start,
+    StreamId, Time,
 };
 use norn_proto::etcdserverpb as pb;
 use norn_raft::Message;
@@ -35,7 +35,7 @@ struct Sink {
 impl Ports for Sink {
     fn send(&mut self, _: Vec<Message>) {}
 
-    fn reply(&mut self, _: Token, result: Result<Bytes, Error>) {
+    fn reply(&mut self, _: CallId, result: Result<Bytes, Error>) {
         result.expect("an accepted request");
         self.replies += 1;
     }
@@ -47,16 +47,16 @@ impl Ports for Sink {
     }
 }
 
-struct Single {
+struct SingleNode {
     host: Host<MemDisk, MemDisk>,
     sink: Sink,
     now: Time,
     token: u64,
 }
 
-impl Single {
+impl SingleNode {
     /// A single-member cluster with a leader and `KEYS` keys.
-    fn new() -> Single {
+    fn new() -> SingleNode {
         let url = "http://n1:2380";
         let member = Member::new("n1", vec![url.into()], "t", None);
         let mut config = Config::new("n1", url);
@@ -67,23 +67,23 @@ impl Single {
         let now = Time::from_ms(1);
         let node = Node::open(&mut disk, reader, config, now).expect("an empty disk");
         let mut single =
-            Single { host: Host::new(node, disk), sink: Sink::default(), now, token: 0 };
+            SingleNode { host: Host::new(node, disk), sink: Sink::default(), now, token: 0 };
         while !single.host.node().lessor().is_primary() {
             single.now = single.now + 10;
             single.host.turn(single.now, [Input::Wake], &mut single.sink);
         }
         for n in 0..KEYS {
-            single.calls(Method::Put, [put(n)]);
+            single.run_calls(Method::Put, [put(n)]);
         }
         single
     }
 
     /// Runs one turn with these requests. All complete within it, because this disk has no latency.
-    fn calls(&mut self, method: Method, bodies: impl IntoIterator<Item = Bytes>) {
+    fn run_calls(&mut self, method: Method, bodies: impl IntoIterator<Item = Bytes>) {
         let token = &mut self.token;
         let inputs = bodies.into_iter().map(|body| {
             *token += 1;
-            Input::Call { token: Token(*token), method, body, by: Credentials::None }
+            Input::Call { token: CallId(*token), method, body, by: Credentials::None }
         });
         self.host.turn(self.now, inputs, &mut self.sink);
         assert_eq!(self.sink.replies, self.token);
@@ -100,8 +100,8 @@ fn range(n: u64, end: u64) -> Bytes {
     request.encode_to_vec().into()
 }
 
-fn turns(c: &mut Criterion) {
-    let mut single = Single::new();
+fn bench_turns(c: &mut Criterion) {
+    let mut single = SingleNode::new();
     let mut rng = Rng::new(7);
     let drawn: Vec<u64> = (0..KEYS).map(|_| rng.below(KEYS)).collect();
     let puts: Vec<Bytes> = drawn.iter().map(|n| put(*n)).collect();
@@ -124,7 +124,7 @@ fn turns(c: &mut Criterion) {
                     at = (at + 1) % bodies.len();
                     bodies[at].clone()
                 });
-                single.calls(method, requests);
+                single.run_calls(method, requests);
             });
         });
     }
@@ -137,6 +137,6 @@ criterion_group! {
     config = Criterion::default()
         .warm_up_time(Duration::from_secs(1))
         .measurement_time(Duration::from_secs(2));
-    targets = turns
+    targets = bench_turns
 }
 criterion_main!(benches);

@@ -44,7 +44,7 @@ fn persist(node: &mut RawNode) -> Ready {
     ready
 }
 
-fn settle(node: &mut RawNode) {
+fn drain_ready(node: &mut RawNode) {
     while node.has_ready() {
         black_box(persist(node));
     }
@@ -58,11 +58,11 @@ fn response(from: u64, to: &RawNode, kind: MessageKind, index: Index) -> Message
 fn leader(voters: u64) -> RawNode {
     let mut node = member(1, voters);
     node.campaign();
-    settle(&mut node);
+    drain_ready(&mut node);
     if voters > 1 {
         let vote = response(2, &node, MessageKind::VoteResp, Index::ZERO);
         node.step(vote).expect("a member's vote");
-        settle(&mut node);
+        drain_ready(&mut node);
         acknowledge(&mut node, voters);
     }
     assert!(node.is_leader());
@@ -77,10 +77,10 @@ fn acknowledge(node: &mut RawNode, voters: u64) {
         let ack = response(from, node, MessageKind::AppResp, last);
         node.step(ack).expect("a member's acknowledgement");
     }
-    settle(node);
+    drain_ready(node);
 }
 
-fn leaders(c: &mut Criterion) {
+fn bench_leader(c: &mut Criterion) {
     let payload = Bytes::from(vec![7; PAYLOAD_BYTES]);
     let mut group = c.benchmark_group("raft/propose_to_commit");
     for voters in [1, 3] {
@@ -91,7 +91,7 @@ fn leaders(c: &mut Criterion) {
                 b.iter(|| {
                     let batch = vec![payload.clone(); count as usize];
                     node.propose_batch(batch).expect("a leader takes proposals");
-                    settle(&mut node);
+                    drain_ready(&mut node);
                     acknowledge(&mut node, voters);
                 });
             });
@@ -101,7 +101,7 @@ fn leaders(c: &mut Criterion) {
     group.finish();
 }
 
-fn follower(c: &mut Criterion) {
+fn bench_follower(c: &mut Criterion) {
     let mut group = c.benchmark_group("raft/follower_append");
     for count in [1, 100] {
         let mut node = member(2, 3);
@@ -126,7 +126,7 @@ fn follower(c: &mut Criterion) {
                 };
                 node.step(append).expect("the leader's message");
                 assert_eq!(node.last_index().0, last.0 + count);
-                settle(&mut node);
+                drain_ready(&mut node);
             });
         });
     }
@@ -136,6 +136,6 @@ fn follower(c: &mut Criterion) {
 criterion_group! {
     name = benches;
     config = Criterion::default().measurement_time(Duration::from_secs(3));
-    targets = leaders, follower
+    targets = bench_leader, bench_follower
 }
 criterion_main!(benches);

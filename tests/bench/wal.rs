@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use norn_storage::wal::{Save, Wal, WalEntry, WalOptions, WalState};
+use norn_storage::wal::{Save, Wal, WalEntry, WalHardState, WalOptions};
 use norn_storage::{Disk, DiskOp, FileName, MemDisk};
 
 const ENTRY_BYTES: usize = 300;
@@ -39,7 +39,7 @@ impl Log {
         for (entry, index) in self.entries.iter_mut().zip(commit + 1..) {
             entry.index = index;
         }
-        let state = WalState { term: 1, vote: 1, commit };
+        let state = WalHardState { term: 1, vote: 1, commit };
         let save = Save { entries: &self.entries, state: Some(state), snapshot: None, sync: true };
         self.wal.append(&save, &mut self.ops);
         if self.wal.segment_count() > SEGMENTS_MAX {
@@ -48,14 +48,14 @@ impl Log {
         }
     }
 
-    fn run(&mut self) {
+    fn execute_ops(&mut self) {
         for op in self.ops.drain(..) {
             self.disk.execute(&op).expect("a disk without faults");
         }
     }
 }
 
-fn append(c: &mut Criterion) {
+fn bench_append(c: &mut Criterion) {
     let mut group = c.benchmark_group("wal");
     for count in [1, 10, 100] {
         group.throughput(Throughput::Elements(count));
@@ -71,7 +71,7 @@ fn append(c: &mut Criterion) {
         group.bench_function(format!("append_and_sync/entries_{count}"), |b| {
             b.iter(|| {
                 log.append();
-                log.run();
+                log.execute_ops();
             });
         });
     }
@@ -81,6 +81,6 @@ fn append(c: &mut Criterion) {
 criterion_group! {
     name = benches;
     config = Criterion::default().measurement_time(Duration::from_secs(3));
-    targets = append
+    targets = bench_append
 }
 criterion_main!(benches);

@@ -34,7 +34,7 @@ fn watchers(request: impl Fn(u64) -> pb::WatchCreateRequest) -> Watchers {
         watchers.open(StreamId(n), Credentials::None, Time::from_ms(0), 0);
         watchers.create(StreamId(n), &request(n), None, &header(1));
     }
-    watchers.take_out();
+    watchers.take_responses();
     watchers
 }
 
@@ -64,7 +64,7 @@ fn events(keys: &[Bytes], main: i64) -> Vec<Event> {
     keys.iter().enumerate().map(event).collect()
 }
 
-fn fan_out(c: &mut Criterion) {
+fn bench_fan_out(c: &mut Criterion) {
     let keys: Vec<Bytes> = (0..WATCHERS).map(key).collect();
     let one = |_| watch_key(keys[500].clone());
     let each = |n: u64| watch_key(keys[n as usize].clone());
@@ -94,9 +94,9 @@ fn fan_out(c: &mut Criterion) {
                     (events(changed, main), header(main))
                 },
                 |(events, header)| {
-                    let told = watchers.notify(events, &header, &store, &records);
-                    told.expect("values that are there");
-                    let out = watchers.take_out();
+                    let notified = watchers.notify(events, &header, &store, &records);
+                    notified.expect("values that are there");
+                    let out = watchers.take_responses();
                     assert_eq!(out.len() as u64, responses);
                     out
                 },
@@ -108,7 +108,7 @@ fn fan_out(c: &mut Criterion) {
 }
 
 /// Measures a single watcher that starts a thousand revisions ago.
-fn catch_up(c: &mut Criterion) {
+fn bench_catch_up(c: &mut Criterion) {
     let (store, records) = store(1000, 1);
     let header = header(store.current());
     let mut watchers = watchers(|n| watch_key(key(n)));
@@ -127,7 +127,7 @@ fn catch_up(c: &mut Criterion) {
             while watchers.catch_up(&header, &store, &records).expect("values that are there") {}
             assert_eq!(watchers.catching_up_count(), 0);
             watchers.cancel(StreamId(0), everything.watch_id, &header);
-            black_box(watchers.take_out())
+            black_box(watchers.take_responses())
         });
     });
     group.finish();
@@ -136,6 +136,6 @@ fn catch_up(c: &mut Criterion) {
 criterion_group! {
     name = benches;
     config = Criterion::default().measurement_time(Duration::from_secs(3));
-    targets = fan_out, catch_up
+    targets = bench_fan_out, bench_catch_up
 }
 criterion_main!(benches);

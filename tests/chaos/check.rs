@@ -6,10 +6,10 @@ use norn_tests::Cluster;
 use norn_tests::pb::WatchCreateRequest;
 use norn_tests::req::{get, watch_prefix};
 
-use crate::clients::Log;
+use crate::clients::ClientLog;
 
 #[derive(Debug, Default)]
-pub struct History {
+pub struct HistorySummary {
     pub revisions: usize,
     pub hash: u32,
 }
@@ -18,7 +18,11 @@ pub struct History {
 type Events = BTreeMap<i64, (String, u64)>;
 
 /// `first` is a revision that is not compacted, and not after any client's first write.
-pub async fn check(cluster: &Cluster, logs: &[Log], first: i64) -> (History, Vec<String>) {
+pub async fn check(
+    cluster: &Cluster,
+    logs: &[ClientLog],
+    first: i64,
+) -> (HistorySummary, Vec<String>) {
     let mut problems: Vec<String> = logs.iter().flat_map(|l| l.problems.clone()).collect();
     let mut histories = Vec::new();
     let mut hashes = Vec::new();
@@ -28,17 +32,17 @@ pub async fn check(cluster: &Cluster, logs: &[Log], first: i64) -> (History, Vec
     let mut last = 0;
     for (client, server) in clients.iter().zip(&cluster.servers) {
         match client.range(get("c0/0")).await {
-            Ok(answer) => last = last.max(answer.header.map_or(0, |h| h.revision)),
+            Ok(response) => last = last.max(response.header.map_or(0, |h| h.revision)),
             Err(status) => {
                 problems.push(format!("{}: the last read: {status:?}", server.setup.name));
             }
         }
     }
     if !problems.is_empty() {
-        return (History::default(), problems);
+        return (HistorySummary::default(), problems);
     }
     for client in &clients {
-        histories.push(history(client, first, last).await);
+        histories.push(read_history(client, first, last).await);
         let hash = client.hash_kv(last).await;
         hashes.push(hash.map(|h| (h.hash, h.compact_revision, h.hash_revision)));
     }
@@ -54,13 +58,13 @@ pub async fn check(cluster: &Cluster, logs: &[Log], first: i64) -> (History, Vec
         problems.push(format!("hashes differ at revision {last}: {shown:?}"));
     }
     for (events, server) in histories.iter().zip(&cluster.servers) {
-        compare(events, logs, &server.setup.name, &mut problems);
+        compare_with_client_logs(events, logs, &server.setup.name, &mut problems);
     }
-    (History { revisions: histories[0].len(), hash }, problems)
+    (HistorySummary { revisions: histories[0].len(), hash }, problems)
 }
 
 /// Reads all events from revision `first` up to `last`.
-async fn history(client: &norn_tests::Client, first: i64, last: i64) -> Events {
+async fn read_history(client: &norn_tests::Client, first: i64, last: i64) -> Events {
     let create = WatchCreateRequest { start_revision: first, ..watch_prefix("c") };
     let mut watch = client.watch(create).await;
     let mut events = Events::new();
@@ -75,7 +79,12 @@ async fn history(client: &norn_tests::Client, first: i64, last: i64) -> Events {
     events
 }
 
-fn compare(events: &Events, logs: &[Log], member: &str, problems: &mut Vec<String>) {
+fn compare_with_client_logs(
+    events: &Events,
+    logs: &[ClientLog],
+    member: &str,
+    problems: &mut Vec<String>,
+) {
     let mut by_write: BTreeMap<(&str, u64), i64> = BTreeMap::new();
     for (revision, (key, value)) in events {
         if let Some(before) = by_write.insert((key, *value), *revision) {

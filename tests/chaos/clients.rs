@@ -12,9 +12,9 @@ use tokio::time::timeout;
 
 const KEYS_PER_CLIENT: u64 = 4;
 /// Timeout of a call. Without a response by then, its outcome is unknown.
-const CALL_LIMIT: Duration = Duration::from_secs(2);
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Percentage of the calls that are reads.
-const READS: u64 = 10;
+const READ_PERCENT: u64 = 10;
 
 /// A write. Its value is the key's counter.
 #[derive(Debug, Clone, Copy)]
@@ -25,14 +25,14 @@ pub struct Write {
 }
 
 #[derive(Debug, Default)]
-pub struct Log {
+pub struct ClientLog {
     pub writes: BTreeMap<String, Vec<Write>>,
     pub reads: usize,
     /// Invariant violations that the client noticed during the run.
     pub problems: Vec<String>,
 }
 
-impl Log {
+impl ClientLog {
     pub fn acknowledged(&self) -> usize {
         self.writes.values().flatten().filter(|w| w.revision.is_some()).count()
     }
@@ -43,16 +43,21 @@ impl Log {
 }
 
 /// Runs one client until `stop` is set, with `pause` between requests.
-pub async fn run(number: usize, urls: Vec<String>, pause: Duration, stop: Arc<AtomicBool>) -> Log {
+pub async fn run(
+    number: usize,
+    urls: Vec<String>,
+    pause: Duration,
+    stop: Arc<AtomicBool>,
+) -> ClientLog {
     // One connection to each member, as a real client has.
-    let clients: Vec<Client> = urls.iter().map(|u| Client::with_limit(u, CALL_LIMIT)).collect();
+    let clients: Vec<Client> = urls.iter().map(|u| Client::with_timeout(u, CALL_TIMEOUT)).collect();
     let mut rng = Rng::new(number as u64);
-    let mut log = Log::default();
+    let mut log = ClientLog::default();
     let mut at = number % clients.len();
     let mut last_revision = 0;
     while !stop.load(Ordering::Relaxed) {
         let key = format!("c{number}/{}", rng.below(KEYS_PER_CLIENT));
-        let failed = if rng.chance(READS) {
+        let failed = if rng.chance(READ_PERCENT) {
             read(&clients[at], &key, &mut last_revision, &mut log).await
         } else {
             write(&clients[at], &key, &mut last_revision, &mut log).await
@@ -69,12 +74,12 @@ pub async fn run(number: usize, urls: Vec<String>, pause: Duration, stop: Arc<At
 }
 
 /// Makes a write. Returns true if the call failed.
-async fn write(client: &Client, key: &str, last_revision: &mut i64, log: &mut Log) -> bool {
+async fn write(client: &Client, key: &str, last_revision: &mut i64, log: &mut ClientLog) -> bool {
     let writes = log.writes.entry(key.to_owned()).or_default();
     let value = writes.len() as u64 + 1;
-    let answer = timeout(CALL_LIMIT, client.put(put(key, &value.to_string()))).await;
-    let revision = match answer {
-        Ok(Ok(answer)) => Some(answer.header.map_or(0, |h| h.revision)),
+    let response = timeout(CALL_TIMEOUT, client.put(put(key, &value.to_string()))).await;
+    let revision = match response {
+        Ok(Ok(response)) => Some(response.header.map_or(0, |h| h.revision)),
         _ => None,
     };
     writes.push(Write { value, revision });
@@ -86,17 +91,17 @@ async fn write(client: &Client, key: &str, last_revision: &mut i64, log: &mut Lo
     false
 }
 
-async fn read(client: &Client, key: &str, last_revision: &mut i64, log: &mut Log) -> bool {
-    let Ok(Ok(answer)) = timeout(CALL_LIMIT, client.range(get(key))).await else { return true };
+async fn read(client: &Client, key: &str, last_revision: &mut i64, log: &mut ClientLog) -> bool {
+    let Ok(Ok(response)) = timeout(CALL_TIMEOUT, client.range(get(key))).await else { return true };
     log.reads += 1;
-    let revision = answer.header.map_or(0, |h: pb::ResponseHeader| h.revision);
+    let revision = response.header.map_or(0, |h: pb::ResponseHeader| h.revision);
     if revision < *last_revision {
         log.problems.push(format!("get {key}: revision {revision} after {last_revision}"));
     }
     *last_revision = revision;
     let writes = log.writes.get(key).map_or(&[][..], Vec::as_slice);
     let acknowledged = writes.iter().rev().find(|w| w.revision.is_some());
-    let (value, mod_revision) = answer.kvs.first().map_or((0, 0), |kv| {
+    let (value, mod_revision) = response.kvs.first().map_or((0, 0), |kv| {
         let value = std::str::from_utf8(&kv.value).ok().and_then(|v| v.parse().ok());
         (value.unwrap_or(u64::MAX), kv.mod_revision)
     });

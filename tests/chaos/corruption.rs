@@ -13,7 +13,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use norn_tests::command::{run as run_command, try_finish};
-use norn_tests::files::{self, Sparse};
+use norn_tests::files::{self, SparseFile};
 use norn_tests::req::{get, put};
 use norn_tests::rng::Rng;
 use norn_tests::{Client, Cluster, Server};
@@ -27,7 +27,7 @@ pub const PAUSE: Duration = Duration::from_millis(10);
 const SECTOR: u64 = 512;
 /// Share of the offsets that are in the used part of a file, in per cent. The rest of a WAL segment
 /// is zeros, and is nearly all of it.
-const IN_USED_PART: u64 = 90;
+const USED_PART_PERCENT: u64 = 90;
 /// Timeout of each step of a round.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(50);
@@ -35,7 +35,7 @@ const POLL: Duration = Duration::from_millis(50);
 const MARKER: &str = "a live value";
 /// The first rounds damage [`MARKER`] in these files of one running member. Chance alone might use
 /// only one source of repair: the WAL serves only until it has been repaired itself.
-const OPENING: [&str; 3] = ["seg", "wal", "seg"];
+const FIRST_TARGETS: [&str; 3] = ["seg", "wal", "seg"];
 
 const FROM_WAL: &str = "store rebuilt from the WAL";
 const FROM_PEER: &str = "store rebuilt from a peer";
@@ -68,16 +68,16 @@ pub async fn preload(cluster: &Cluster, rounds: u64, megabytes: u64) -> i64 {
 /// Runs the rounds, and prints a tally. Stops at the first problem.
 pub async fn run(cluster: &mut Cluster, mut rng: Rng, rounds: u64) -> Result<(), String> {
     let mut tally = BTreeMap::<_, usize>::new();
-    let opening = OPENING.map(Some).into_iter();
+    let opening = FIRST_TARGETS.map(Some).into_iter();
     let mut result = Ok(());
-    for (number, aim) in opening.chain((0..rounds).map(|_| None)).enumerate() {
+    for (number, target) in opening.chain((0..rounds).map(|_| None)).enumerate() {
         // Its own generator keeps a round's choices independent of the files of earlier rounds.
         let mut rng = Rng::new(rng.next_u64());
-        let member = if aim.is_some() { 0 } else { rng.below(3) as usize };
-        let is_stopped = aim.is_none() && rng.chance(50);
+        let member = if target.is_some() { 0 } else { rng.below(3) as usize };
+        let is_stopped = target.is_none() && rng.chance(50);
         let mut round =
             Round { cluster, rng, member, is_stopped, kind: String::new(), log: vec![] };
-        let outcome = round.run(number, aim).await;
+        let outcome = round.run(number, target).await;
         let state = if is_stopped { "stopped" } else { "running" };
         match outcome {
             Ok(outcome) => *tally.entry((round.kind, state, outcome)).or_default() += 1,
@@ -113,9 +113,9 @@ impl Round<'_> {
     }
 
     /// Returns the outcome.
-    async fn run(&mut self, number: usize, aim: Option<&str>) -> Result<String, String> {
+    async fn run(&mut self, number: usize, target: Option<&str>) -> Result<String, String> {
         let (is_read_first, is_restarted) = (self.rng.chance(30), self.rng.chance(50));
-        if aim.is_none() {
+        if target.is_none() {
             self.compact(number as i64).await?;
         }
         if self.is_stopped {
@@ -124,7 +124,7 @@ impl Round<'_> {
         let mut old_lines = self.server().lines().len();
         // A running member may remove the chosen file first.
         let damage = loop {
-            match self.damage(aim) {
+            match self.damage(target) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 other => break other.map_err(|error| error.to_string())?,
             }
@@ -166,7 +166,7 @@ impl Round<'_> {
             self.server().kill();
             self.server().try_start().map_err(|end| format!("a start after the scrub: {end:?}"))?;
         }
-        let hashes = until("HashKV", async || self.hashes().await).await?;
+        let hashes = retry("HashKV", async || self.hashes().await).await?;
         if hashes.iter().any(|hash| *hash != hashes[0]) {
             return Err(format!("hashes differ: {hashes:?}"));
         }
@@ -178,7 +178,7 @@ impl Round<'_> {
     /// Leaves dead records and, through a defragmentation, sealed segments with `.live` files.
     async fn compact(&mut self, revision: i64) -> Result<(), String> {
         let client = self.server().client();
-        until("a compaction", async || match client.compact(revision).await {
+        retry("a compaction", async || match client.compact(revision).await {
             Err(status) if status.code() != tonic::Code::OutOfRange => Err(status.to_string()),
             _ => Ok(()),
         })
@@ -190,20 +190,24 @@ impl Round<'_> {
     }
 
     /// Damages a file, and describes the damage.
-    fn damage(&mut self, aim: Option<&str>) -> io::Result<String> {
+    fn damage(&mut self, target: Option<&str>) -> io::Result<String> {
         let dir = self.server().data_dir().join("member");
-        let (file, content) = self.choose(&dir, aim)?;
+        let (file, content) = self.choose_file(&dir, target)?;
         self.kind = files::kind(&file).to_owned();
         let rng = &mut self.rng;
-        let (is_in_used_part, shape) = (rng.chance(IN_USED_PART), rng.below(4));
-        let end = if is_in_used_part && content.used() > 0 { content.used() } else { content.len };
-        let marker = aim.and_then(|_| content.find(MARKER));
+        let (is_in_used_part, shape) = (rng.chance(USED_PART_PERCENT), rng.below(4));
+        let end = if is_in_used_part && content.used_len() > 0 {
+            content.used_len()
+        } else {
+            content.len
+        };
+        let marker = target.and_then(|_| content.find(MARKER));
         let at = marker.unwrap_or_else(|| rng.below(end.max(1)));
         let sector = at / SECTOR * SECTOR..(at / SECTOR * SECTOR + SECTOR).min(content.len);
         let handle = OpenOptions::new().read(true).write(true).open(dir.join(&file))?;
         let (what, at, bytes) = match shape {
-            0 if aim.is_none() => ("zeroed sector", sector.start, sector.map(|_| 0).collect()),
-            1 if aim.is_none() => {
+            0 if target.is_none() => ("zeroed sector", sector.start, sector.map(|_| 0).collect()),
+            1 if target.is_none() => {
                 ("random sector", sector.start, sector.map(|_| rng.next_u64() as u8).collect())
             }
             _ => {
@@ -214,21 +218,25 @@ impl Round<'_> {
         };
         handle.write_all_at(&bytes, at)?;
         handle.sync_data()?;
-        Ok(format!("{what} at {at} of {} ({} bytes used)", file.display(), content.used()))
+        Ok(format!("{what} at {at} of {} ({} bytes used)", file.display(), content.used_len()))
     }
 
     /// Chooses a kind first, so that the many small `.snap` files do not get most rounds.
-    fn choose(&mut self, dir: &Path, aim: Option<&str>) -> io::Result<(PathBuf, Sparse)> {
+    fn choose_file(
+        &mut self,
+        dir: &Path,
+        target: Option<&str>,
+    ) -> io::Result<(PathBuf, SparseFile)> {
         let mut by_kind = BTreeMap::<String, Vec<PathBuf>>::new();
-        for (file, (_, len, _)) in files::stamps(dir) {
+        for (file, (_, len, _)) in files::file_stamps(dir) {
             // Nothing reads the copies of earlier damage.
             if len > 0 && !file.starts_with("quarantine") && files::kind(&file) != "broken" {
                 by_kind.entry(files::kind(&file).to_owned()).or_default().push(file);
             }
         }
-        if let Some(kind) = aim {
+        if let Some(kind) = target {
             for file in &by_kind[kind] {
-                let content = Sparse::read(&dir.join(file))?;
+                let content = SparseFile::read(&dir.join(file))?;
                 if content.find(MARKER).is_some() {
                     return Ok((file.clone(), content));
                 }
@@ -240,7 +248,7 @@ impl Round<'_> {
         let kinds: Vec<&str> = by_kind.keys().map(String::as_str).chain(logs).collect();
         let kind = *self.rng.pick(&kinds);
         let file = self.rng.pick(&by_kind[kind]).clone();
-        Sparse::read(&dir.join(&file)).map(|content| (file, content))
+        SparseFile::read(&dir.join(&file)).map(|content| (file, content))
     }
 
     /// Starts the member, or replaces it if that is allowed and needed.
@@ -302,7 +310,7 @@ impl Round<'_> {
 }
 
 /// Retries a request while the cluster elects a leader. On timeout, returns the last error.
-async fn until<T>(what: &str, request: impl AsyncFn() -> Result<T, String>) -> Result<T, String> {
+async fn retry<T>(what: &str, request: impl AsyncFn() -> Result<T, String>) -> Result<T, String> {
     let start = Instant::now();
     loop {
         match request().await {

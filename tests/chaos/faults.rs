@@ -8,10 +8,10 @@ use norn_tests::rng::Rng;
 use rustix::process::Signal;
 
 /// Duration of a leader's pause.
-const STOP: Duration = Duration::from_secs(5);
-const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
+const LEADER_PAUSE: Duration = Duration::from_secs(5);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub struct Faults {
+pub struct FaultInjector {
     rng: Rng,
     wipe: bool,
     kills: usize,
@@ -19,14 +19,14 @@ pub struct Faults {
     wipes: usize,
 }
 
-impl Faults {
+impl FaultInjector {
     pub fn new(rng: Rng, wipe: bool) -> Self {
         Self { rng, wipe, kills: 0, stops: 0, wipes: 0 }
     }
 
     /// Waits a while, injects one fault, and waits until the cluster has recovered. At most one
     /// member is missing at a time.
-    pub async fn next(&mut self, cluster: &mut Cluster) {
+    pub async fn inject_next(&mut self, cluster: &mut Cluster) {
         pause(self.rng.between(500, 2500)).await;
         match self.rng.below(10) {
             0..2 => self.stop_leader(cluster).await,
@@ -53,7 +53,7 @@ impl Faults {
         let leader = cluster.leader().await;
         println!("  stop {}, the leader", cluster.servers[leader].setup.name);
         cluster.servers[leader].signal(Signal::STOP);
-        pause(STOP.as_millis() as i64).await;
+        pause(LEADER_PAUSE.as_millis() as i64).await;
         cluster.servers[leader].signal(Signal::CONT);
         self.stops += 1;
     }
@@ -70,7 +70,7 @@ impl Faults {
         let client = cluster.servers[leader].client();
         // A member that is down can be removed at once. The addition is refused until the members
         // have been connected for five seconds.
-        until_async("the member to be removed", RECOVERY_LIMIT, async || {
+        until_async("the member to be removed", RECOVERY_TIMEOUT, async || {
             match client.member_remove(old).await {
                 Ok(_) => Some(()),
                 Err(status) => (status.code() == tonic::Code::NotFound).then_some(()),
@@ -79,7 +79,7 @@ impl Faults {
         .await;
         cluster.servers[victim].wipe();
         let url = cluster.servers[victim].peer_port.url();
-        until_async("the member to be added", RECOVERY_LIMIT, async || {
+        until_async("the member to be added", RECOVERY_TIMEOUT, async || {
             match client.member_add(&url, false).await {
                 Ok(_) => Some(()),
                 Err(status) => status.message().contains("Peer URLs already exists").then_some(()),

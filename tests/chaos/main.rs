@@ -29,9 +29,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use norn_tests::program::{self, Words};
+use norn_tests::program::{self, Args};
 use norn_tests::rng::Rng;
-use norn_tests::{Cluster, Setup};
+use norn_tests::{Cluster, ServerSetup};
 
 struct Options {
     server: PathBuf,
@@ -51,7 +51,7 @@ const USAGE: &str = "usage: norn-chaos [--server PATH] [--seconds N [--wipe] | -
 const MEMBERS: usize = 3;
 
 fn main() -> ExitCode {
-    let options = program::options(USAGE, read);
+    let options = program::parse_options(USAGE, parse_options);
     let length = match options.rounds {
         0 => format!("{} s", options.seconds),
         rounds => format!("{rounds} rounds of corruption"),
@@ -63,11 +63,11 @@ fn main() -> ExitCode {
         options.clients,
         if options.wipe { ", wiping" } else { "" }
     );
-    program::end(&program::runtime().block_on(run(&options)))
+    program::report_problems(&program::runtime().block_on(run(&options)))
 }
 
 async fn run(options: &Options) -> Vec<String> {
-    let mut setup = Setup::of(&options.server);
+    let mut setup = ServerSetup::with_binary(&options.server);
     if options.rounds > 0 {
         setup.flags.extend(corruption::FLAGS.map(str::to_owned));
     }
@@ -91,9 +91,9 @@ async fn run(options: &Options) -> Vec<String> {
         let problem = corruption::run(&mut cluster, rng, options.rounds).await.err();
         (format!("{} rounds", options.rounds), Vec::from_iter(problem))
     } else {
-        let mut faults = faults::Faults::new(rng, options.wipe);
+        let mut faults = faults::FaultInjector::new(rng, options.wipe);
         while start.elapsed() < Duration::from_secs(options.seconds) {
-            faults.next(&mut cluster).await;
+            faults.inject_next(&mut cluster).await;
         }
         (faults.summary(), Vec::new())
     };
@@ -108,11 +108,11 @@ async fn run(options: &Options) -> Vec<String> {
     // checked.
     let is_judged = |line: &String| options.rounds > 0 && line.contains("\"level\":\"fatal\"");
     problems.extend(cluster.problems().into_iter().filter(|line| !is_judged(line)));
-    let mut found = check::History::default();
+    let mut found = check::HistorySummary::default();
     if problems.is_empty() {
         (found, problems) = check::check(&cluster, &logs, first).await;
     }
-    let count = |f: fn(&clients::Log) -> usize| logs.iter().map(f).sum::<usize>();
+    let count = |f: fn(&clients::ClientLog) -> usize| logs.iter().map(f).sum::<usize>();
     let acknowledged = count(|l| l.acknowledged());
     if !problems.is_empty() {
         for server in &cluster.servers {
@@ -137,15 +137,15 @@ async fn run(options: &Options) -> Vec<String> {
     problems
 }
 
-fn read(words: &mut Words) -> Result<Options, String> {
+fn parse_options(args: &mut Args) -> Result<Options, String> {
     Ok(Options {
-        flags: words.all("--flag")?,
-        seconds: words.number("--seconds", 30)?,
-        rounds: words.number("--rounds", 0)?,
-        megabytes: words.number("--megabytes", 0)?,
-        seed: words.number("--seed", 1)?,
-        clients: words.number("--clients", 16)?,
-        wipe: words.has("--wipe"),
-        server: words.server()?,
+        flags: args.values("--flag")?,
+        seconds: args.number("--seconds", 30)?,
+        rounds: args.number("--rounds", 0)?,
+        megabytes: args.number("--megabytes", 0)?,
+        seed: args.number("--seed", 1)?,
+        clients: args.number("--clients", 16)?,
+        wipe: args.flag("--wipe"),
+        server: args.server()?,
     })
 }

@@ -21,24 +21,24 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 /// Timeout of a call. Writes wait this long for a store without a leader.
-const CALL_LIMIT: Duration = Duration::from_secs(20);
+const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub const MERGE_PATCH: &str = "application/merge-patch+json";
 const JSON: &str = "application/json";
 
 /// The apiserver's address, and the administrator's certificate.
-pub struct Access {
+pub struct ApiserverAccess {
     address: String,
     tls: TlsConnector,
 }
 
-pub struct Answer {
+pub struct ApiResponse {
     pub status: u16,
     pub body: Value,
 }
 
-impl Answer {
-    pub fn is_good(&self) -> bool {
+impl ApiResponse {
+    pub fn is_success(&self) -> bool {
         (200..300).contains(&self.status)
     }
 
@@ -47,9 +47,12 @@ impl Answer {
     }
 }
 
-impl Access {
+impl ApiserverAccess {
     /// Reads a kubeconfig written by kubeadm, such as `super-admin.conf`.
-    pub fn read(kubeconfig: &Path, address: String) -> Result<Arc<Access>, String> {
+    pub fn from_kubeconfig(
+        kubeconfig: &Path,
+        address: String,
+    ) -> Result<Arc<ApiserverAccess>, String> {
         let text = std::fs::read_to_string(kubeconfig).map_err(|e| e.to_string())?;
         let file = |key: &str| -> Result<Vec<u8>, String> {
             let line = text.lines().find_map(|line| line.trim().strip_prefix(key));
@@ -68,7 +71,7 @@ impl Access {
                 key.map_err(|e| e.to_string())?,
             )
             .map_err(|e| e.to_string())?;
-        Ok(Arc::new(Access { address, tls: TlsConnector::from(Arc::new(config)) }))
+        Ok(Arc::new(ApiserverAccess { address, tls: TlsConnector::from(Arc::new(config)) }))
     }
 
     async fn connect(&self) -> Result<SendRequest<Full<Bytes>>, String> {
@@ -84,33 +87,33 @@ impl Access {
 }
 
 /// A connection to the apiserver. It reconnects when it breaks.
-pub struct Api {
-    access: Arc<Access>,
+pub struct ApiClient {
+    access: Arc<ApiserverAccess>,
     sender: Option<SendRequest<Full<Bytes>>>,
 }
 
-impl Api {
-    pub fn new(access: &Arc<Access>) -> Api {
-        Api { access: Arc::clone(access), sender: None }
+impl ApiClient {
+    pub fn new(access: &Arc<ApiserverAccess>) -> ApiClient {
+        ApiClient { access: Arc::clone(access), sender: None }
     }
 
-    pub async fn get(&mut self, path: &str) -> Result<Answer, String> {
+    pub async fn get(&mut self, path: &str) -> Result<ApiResponse, String> {
         self.call(Method::GET, path, JSON, &Value::Null).await
     }
 
-    pub async fn post(&mut self, path: &str, body: &Value) -> Result<Answer, String> {
+    pub async fn post(&mut self, path: &str, body: &Value) -> Result<ApiResponse, String> {
         self.call(Method::POST, path, JSON, body).await
     }
 
-    pub async fn put(&mut self, path: &str, body: &Value) -> Result<Answer, String> {
+    pub async fn put(&mut self, path: &str, body: &Value) -> Result<ApiResponse, String> {
         self.call(Method::PUT, path, JSON, body).await
     }
 
-    pub async fn patch(&mut self, path: &str, body: &Value) -> Result<Answer, String> {
+    pub async fn patch(&mut self, path: &str, body: &Value) -> Result<ApiResponse, String> {
         self.call(Method::PATCH, path, MERGE_PATCH, body).await
     }
 
-    pub async fn delete(&mut self, path: &str, body: &Value) -> Result<Answer, String> {
+    pub async fn delete(&mut self, path: &str, body: &Value) -> Result<ApiResponse, String> {
         self.call(Method::DELETE, path, JSON, body).await
     }
 
@@ -121,7 +124,7 @@ impl Api {
         path: &str,
         kind: &str,
         body: &Value,
-    ) -> Result<Answer, String> {
+    ) -> Result<ApiResponse, String> {
         let whole = async {
             let response = self.send(method, path, kind, body).await?;
             let status = response.status().as_u16();
@@ -129,11 +132,11 @@ impl Api {
             // Some paths, such as /readyz, respond in plain text.
             let body = serde_json::from_slice(&body)
                 .unwrap_or_else(|_| Value::from(String::from_utf8_lossy(&body).into_owned()));
-            Ok(Answer { status, body })
+            Ok(ApiResponse { status, body })
         };
-        let answer = timeout(CALL_LIMIT, whole)
+        let answer = timeout(CALL_TIMEOUT, whole)
             .await
-            .unwrap_or_else(|_| Err(format!("no response within {CALL_LIMIT:?}")));
+            .unwrap_or_else(|_| Err(format!("no response within {CALL_TIMEOUT:?}")));
         if answer.is_err() {
             self.sender = None;
         }
@@ -169,14 +172,14 @@ pub struct Watch {
     body: Incoming,
     text: Vec<u8>,
     /// Keeps the connection open.
-    _api: Api,
+    _api: ApiClient,
 }
 
 impl Watch {
     /// Opens a watch. If the apiserver rejects it, the error has the status and the message.
-    pub async fn open(access: &Arc<Access>, path: &str) -> Result<Watch, String> {
-        let mut api = Api::new(access);
-        let opened = timeout(CALL_LIMIT, api.send(Method::GET, path, JSON, &Value::Null)).await;
+    pub async fn open(access: &Arc<ApiserverAccess>, path: &str) -> Result<Watch, String> {
+        let mut api = ApiClient::new(access);
+        let opened = timeout(CALL_TIMEOUT, api.send(Method::GET, path, JSON, &Value::Null)).await;
         let response = opened.map_err(|e| e.to_string())??;
         let status = response.status();
         let mut body = response.into_body();

@@ -11,20 +11,20 @@ use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-use crate::api::{Access, Api, Watch};
+use crate::api::{ApiClient, ApiserverAccess, Watch};
 
 const WRITERS: usize = 4;
-const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 /// Pause of a writer between two writes.
-const PACE: Duration = Duration::from_millis(20);
+const WRITE_INTERVAL: Duration = Duration::from_millis(20);
 /// Pause after a failure, so that a dead apiserver is not called a thousand times a second.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(100);
 /// Time allowed for the store to respond again, and for the watch to report the last write.
-const SETTLE_LIMIT: Duration = Duration::from_secs(60);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Log of one writer. Each write puts the next number into the writer's object.
 #[derive(Default)]
-struct Written {
+struct WriterLog {
     /// Highest number that the apiserver has confirmed.
     acknowledged: u64,
     confirmed: u64,
@@ -37,29 +37,29 @@ struct Written {
 }
 
 pub struct Checker {
-    access: Arc<Access>,
+    access: Arc<ApiserverAccess>,
     label: String,
     stop: Arc<AtomicBool>,
-    writers: Vec<JoinHandle<Written>>,
-    watcher: JoinHandle<Seen>,
+    writers: Vec<JoinHandle<WriterLog>>,
+    watcher: JoinHandle<WatchLog>,
     /// Sum of the last numbers that the watch has reported for each writer.
-    told: Arc<AtomicU64>,
+    reported: Arc<AtomicU64>,
     expected: Arc<AtomicU64>,
 }
 
 #[derive(Default)]
-struct Seen {
+struct WatchLog {
     numbers: [Vec<u64>; WRITERS],
     lists: u64,
     problems: Vec<String>,
 }
 
-impl Seen {
+impl WatchLog {
     /// Records an object. A list may repeat a known number, but an event may not.
-    fn learn(&mut self, object: &Value, is_from_list: bool) {
+    fn record(&mut self, object: &Value, is_from_list: bool) {
         let name = object["metadata"]["name"].as_str().unwrap_or_default();
         let writer = name.rsplit_once('-').and_then(|(_, writer)| writer.parse::<usize>().ok());
-        let (Some(writer), Some((number, _))) = (writer, state(object)) else { return };
+        let (Some(writer), Some((number, _))) = (writer, parse_counter(object)) else { return };
         let numbers = &mut self.numbers[writer];
         if !is_from_list || numbers.last().is_none_or(|last| *last < number) {
             numbers.push(number);
@@ -77,53 +77,64 @@ pub struct Summary {
     pub problems: Vec<String>,
 }
 
-fn object(label: &str, writer: usize) -> String {
+fn object_name(label: &str, writer: usize) -> String {
     format!("{label}-{writer}")
 }
 
 /// Starts a checker. Each needs its own `label`, because the objects are not deleted.
-pub async fn start(access: &Arc<Access>, label: String) -> Result<Checker, String> {
-    let mut api = Api::new(access);
+pub async fn start(access: &Arc<ApiserverAccess>, label: String) -> Result<Checker, String> {
+    let mut api = ApiClient::new(access);
     for writer in 0..WRITERS {
-        let new = json!({"metadata": {"name": object(&label, writer), "labels": {"checker": label}}, "data": {"n": "0"}});
-        let answer = api.post(MAPS, &new).await?;
-        if !answer.is_good() {
-            return Err(answer.message().to_owned());
+        let new = json!({"metadata": {"name": object_name(&label, writer), "labels": {"checker": label}}, "data": {"n": "0"}});
+        let response = api.post(CONFIG_MAPS, &new).await?;
+        if !response.is_success() {
+            return Err(response.message().to_owned());
         }
     }
     let stop = Arc::new(AtomicBool::new(false));
-    let (told, expected) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(u64::MAX)));
+    let (reported, expected) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(u64::MAX)));
     let writers = (0..WRITERS)
         .map(|writer| {
-            tokio::spawn(write(Api::new(access), label.clone(), writer, Arc::clone(&stop)))
+            tokio::spawn(run_writer(
+                ApiClient::new(access),
+                label.clone(),
+                writer,
+                Arc::clone(&stop),
+            ))
         })
         .collect();
-    let watcher = tokio::spawn(watch(
+    let watcher = tokio::spawn(run_watcher(
         Arc::clone(access),
         label.clone(),
-        Arc::clone(&told),
+        Arc::clone(&reported),
         Arc::clone(&expected),
     ));
-    Ok(Checker { access: Arc::clone(access), label, stop, writers, watcher, told, expected })
+    Ok(Checker { access: Arc::clone(access), label, stop, writers, watcher, reported, expected })
 }
 
 /// The number in an object, and the object's revision.
-fn state(object: &Value) -> Option<(u64, String)> {
+fn parse_counter(object: &Value) -> Option<(u64, String)> {
     let revision = object["metadata"]["resourceVersion"].as_str()?.to_owned();
     Some((object["data"]["n"].as_str()?.parse().ok()?, revision))
 }
 
-async fn write(mut api: Api, label: String, writer: usize, stop: Arc<AtomicBool>) -> Written {
-    let path = format!("{MAPS}/{}", object(&label, writer));
-    let mut written = Written::default();
+async fn run_writer(
+    mut api: ApiClient,
+    label: String,
+    writer: usize,
+    stop: Arc<AtomicBool>,
+) -> WriterLog {
+    let path = format!("{CONFIG_MAPS}/{}", object_name(&label, writer));
+    let mut written = WriterLog::default();
     let mut revision = String::new();
     let mut next = 1;
     let mut since = Instant::now();
     while !stop.load(Ordering::Relaxed) {
         if revision.is_empty() {
             // After a failure, the writer first reads the current number and revision.
-            let found = api.get(&path).await.ok().filter(|answer| answer.is_good());
-            let Some((number, now)) = found.and_then(|answer| state(&answer.body)) else {
+            let found = api.get(&path).await.ok().filter(|response| response.is_success());
+            let Some((number, now)) = found.and_then(|response| parse_counter(&response.body))
+            else {
                 sleep(PAUSE_AFTER_FAILURE).await;
                 continue;
             };
@@ -137,20 +148,21 @@ async fn write(mut api: Api, label: String, writer: usize, stop: Arc<AtomicBool>
             revision = now;
         }
         let change = json!({
-            "metadata": {"name": object(&label, writer), "labels": {"checker": label}, "resourceVersion": revision},
+            "metadata": {"name": object_name(&label, writer), "labels": {"checker": label}, "resourceVersion": revision},
             "data": {"n": next.to_string()},
         });
         match api.put(&path, &change).await {
-            Ok(answer) if answer.is_good() => {
+            Ok(response) if response.is_success() => {
                 written.acknowledged = next;
                 written.confirmed += 1;
-                revision = state(&answer.body).map_or(String::new(), |(_, revision)| revision);
+                revision =
+                    parse_counter(&response.body).map_or(String::new(), |(_, revision)| revision);
                 written.longest_wait = written.longest_wait.max(since.elapsed());
-                sleep(PACE).await;
+                sleep(WRITE_INTERVAL).await;
                 since = Instant::now();
             }
             other => {
-                let failure = other.map_or_else(|e| e, |answer| answer.message().to_owned());
+                let failure = other.map_or_else(|e| e, |response| response.message().to_owned());
                 written.failure.get_or_insert(failure);
                 written.unknown.insert(next);
                 revision.clear();
@@ -165,20 +177,20 @@ async fn write(mut api: Api, label: String, writer: usize, stop: Arc<AtomicBool>
 
 /// Lists and watches as Kubernetes clients do. After a disconnect, the watch resumes from the last
 /// revision. It relists only if the apiserver demands it.
-async fn watch(
-    access: Arc<Access>,
+async fn run_watcher(
+    access: Arc<ApiserverAccess>,
     label: String,
-    told: Arc<AtomicU64>,
+    reported: Arc<AtomicU64>,
     expected: Arc<AtomicU64>,
-) -> Seen {
-    let mut seen = Seen::default();
-    let mut api = Api::new(&access);
-    let selected = format!("{MAPS}?labelSelector=checker%3D{label}");
+) -> WatchLog {
+    let mut seen = WatchLog::default();
+    let mut api = ApiClient::new(&access);
+    let selected = format!("{CONFIG_MAPS}?labelSelector=checker%3D{label}");
     let mut revision = String::new();
-    let is_done = || told.load(Ordering::Relaxed) >= expected.load(Ordering::Relaxed);
+    let is_done = || reported.load(Ordering::Relaxed) >= expected.load(Ordering::Relaxed);
     while !is_done() {
         if revision.is_empty() {
-            let list = api.get(&selected).await.ok().filter(|answer| answer.is_good());
+            let list = api.get(&selected).await.ok().filter(|response| response.is_success());
             let Some(list) = list else {
                 sleep(PAUSE_AFTER_FAILURE).await;
                 continue;
@@ -186,7 +198,7 @@ async fn watch(
             seen.lists += 1;
             revision = list.body["metadata"]["resourceVersion"].as_str().unwrap_or("0").to_owned();
             for object in list.body["items"].as_array().into_iter().flatten() {
-                seen.learn(object, true);
+                seen.record(object, true);
             }
         }
         let path =
@@ -212,10 +224,10 @@ async fn watch(
             }
             revision = now.to_owned();
             if event["type"] != "BOOKMARK" {
-                seen.learn(object, false);
+                seen.record(object, false);
             }
             let last = seen.numbers.iter().map(|all| all.last().copied().unwrap_or(0)).sum();
-            told.store(last, Ordering::Relaxed);
+            reported.store(last, Ordering::Relaxed);
         }
     }
     seen
@@ -228,23 +240,23 @@ impl Checker {
         for writer in self.writers {
             all.push(writer.await.map_err(|e| e.to_string())?);
         }
-        let mut api = Api::new(&self.access);
+        let mut api = ApiClient::new(&self.access);
         let mut stored = Vec::new();
         for writer in 0..WRITERS {
-            let path = format!("{MAPS}/{}", object(&self.label, writer));
-            let answer =
-                crate::wait_for("a response from the apiserver", SETTLE_LIMIT, async || {
-                    let answer = api.get(&path).await?;
-                    state(&answer.body).ok_or_else(|| answer.message().to_owned())
+            let path = format!("{CONFIG_MAPS}/{}", object_name(&self.label, writer));
+            let response =
+                crate::wait_for("a response from the apiserver", SETTLE_TIMEOUT, async || {
+                    let response = api.get(&path).await?;
+                    parse_counter(&response.body).ok_or_else(|| response.message().to_owned())
                 });
-            stored.push(answer.await?.0);
+            stored.push(response.await?.0);
         }
         self.expected.store(stored.iter().sum(), Ordering::Relaxed);
         let failure = all.iter().find_map(|written| written.failure.clone());
         let mut problems = Vec::new();
-        let Ok(seen) = timeout(SETTLE_LIMIT, self.watcher).await else {
-            let told = self.told.load(Ordering::Relaxed);
-            return Err(format!("the watch is stuck: it has reported {told} of {stored:?}"));
+        let Ok(seen) = timeout(SETTLE_TIMEOUT, self.watcher).await else {
+            let reported = self.reported.load(Ordering::Relaxed);
+            return Err(format!("the watch is stuck: it has reported {reported} of {stored:?}"));
         };
         let seen = seen.map_err(|e| e.to_string())?;
         problems.extend(seen.problems);
@@ -266,9 +278,9 @@ impl Checker {
             }
             // After a second list, the watch may have missed numbers, and only the newest one is
             // required.
-            let told: BTreeSet<u64> = numbers.iter().copied().collect();
+            let reported: BTreeSet<u64> = numbers.iter().copied().collect();
             let missing = (numbers.first().copied().unwrap_or(1)..=written.acknowledged)
-                .find(|number| !told.contains(number) && !written.unknown.contains(number));
+                .find(|number| !reported.contains(number) && !written.unknown.contains(number));
             if let (Some(number), 1) = (missing, seen.lists) {
                 problems.push(format!("writer {writer}: the watch never reported {number}"));
             }

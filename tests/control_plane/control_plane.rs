@@ -7,16 +7,16 @@ use std::time::Duration;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::api::{Access, Api};
+use crate::api::{ApiClient, ApiserverAccess};
 use crate::kubeadm::Kubeadm;
 use crate::programs::Program;
-use crate::store::{self, Store};
+use crate::store::{self, StoreCluster};
 use crate::{Options, machines, wait_for};
 
 /// Time allowed for the apiserver to pass /readyz, with a store that starts at the same time.
-const READY_LIMIT: Duration = Duration::from_secs(90);
+const READY_TIMEOUT: Duration = Duration::from_secs(90);
 /// Time allowed for controllers, scheduler and nodes to bring objects to their desired state.
-pub const SETTLE_LIMIT: Duration = Duration::from_secs(60);
+pub const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Secrets are encrypted before they reach the store.
 const ENCRYPTION: &str = "apiVersion: apiserver.config.k8s.io/v1
@@ -36,9 +36,9 @@ pub const COMPACTION_SECONDS: u64 = 15;
 pub const QUOTA_BYTES: u64 = 128 << 20;
 
 pub struct ControlPlane {
-    pub store: Store,
-    pub access: Arc<Access>,
-    pub api: Api,
+    pub store: StoreCluster,
+    pub access: Arc<ApiserverAccess>,
+    pub api: ApiClient,
     apiserver: Program,
     controllers: [Program; 2],
     pub dir: TempDir,
@@ -46,33 +46,34 @@ pub struct ControlPlane {
 
 impl ControlPlane {
     pub fn prepare(options: Options) -> ControlPlane {
-        machines::lay_out();
+        machines::create_network();
         let dir = tempfile::Builder::new().prefix("norn-test-").tempdir().expect("a folder");
         let logs = dir.path().join("logs");
         std::fs::create_dir(&logs).expect("a folder");
         let kubeadm = Kubeadm::prepare(&options.kubernetes, dir.path());
         let flags = [format!("--quota-backend-bytes={QUOTA_BYTES}")];
-        let store = Store::new(options.store, &kubeadm, dir.path(), &logs, &flags);
+        let store = StoreCluster::new(options.store, &kubeadm, dir.path(), &logs, &flags);
         let program = |name: &str| {
             let binary = options.kubernetes.join(name);
-            Program::new(name, 1, &binary, kubeadm.control_plane(name), &logs)
+            Program::new(name, 1, &binary, kubeadm.component_args(name), &logs)
         };
         let mut apiserver = program("kube-apiserver");
         let encryption = dir.path().join("encryption.yaml");
         std::fs::write(&encryption, ENCRYPTION).expect("a file");
-        apiserver.set("encryption-provider-config", &encryption.display().to_string());
-        apiserver.set("event-ttl", &format!("{EVENT_SECONDS}s"));
-        apiserver.set("etcd-compaction-interval", &format!("{COMPACTION_SECONDS}s"));
+        apiserver.set_flag("encryption-provider-config", &encryption.display().to_string());
+        apiserver.set_flag("event-ttl", &format!("{EVENT_SECONDS}s"));
+        apiserver.set_flag("etcd-compaction-interval", &format!("{COMPACTION_SECONDS}s"));
         let mut controllers = [program("kube-controller-manager"), program("kube-scheduler")];
         for controller in &mut controllers {
             // The default of 20 calls per second would slow the tests down.
-            controller.set("kube-api-qps", "300");
-            controller.set("kube-api-burst", "600");
+            controller.set_flag("kube-api-qps", "300");
+            controller.set_flag("kube-api-burst", "600");
         }
         let address = format!("{}:6443", machines::address(1));
-        let access = Access::read(&kubeadm.kubeconfig("super-admin.conf"), address);
+        let access =
+            ApiserverAccess::from_kubeconfig(&kubeadm.kubeconfig("super-admin.conf"), address);
         let access = access.unwrap_or_else(|e| panic!("kubeadm's files: {e}"));
-        ControlPlane { store, api: Api::new(&access), access, apiserver, controllers, dir }
+        ControlPlane { store, api: ApiClient::new(&access), access, apiserver, controllers, dir }
     }
 
     /// The first member and the apiserver start together, as kubelet starts static pods.
@@ -87,17 +88,17 @@ impl ControlPlane {
     }
 
     async fn wait_ready(&mut self) -> Result<(), String> {
-        wait_for("the apiserver", READY_LIMIT, async || {
-            self.apiserver.revive();
-            let answer = self.api.get("/readyz").await?;
-            if answer.is_good() { Ok(()) } else { Err(answer.body.to_string()) }
+        wait_for("the apiserver", READY_TIMEOUT, async || {
+            self.apiserver.restart_if_exited();
+            let response = self.api.get("/readyz").await?;
+            if response.is_success() { Ok(()) } else { Err(response.body.to_string()) }
         })
         .await
     }
 
     /// Restarts the apiserver with the addresses of all members. Its caches are lost.
     pub async fn restart_apiserver(&mut self) -> Result<(), String> {
-        self.apiserver.set("etcd-servers", &store::endpoints());
+        self.apiserver.set_flag("etcd-servers", &store::endpoints());
         self.apiserver.kill();
         self.apiserver.start();
         self.wait_ready().await
@@ -110,21 +111,21 @@ impl ControlPlane {
         pointer: &str,
         value: &Value,
     ) -> Result<(), String> {
-        wait_for(&format!("{value} in {pointer} of {path}"), SETTLE_LIMIT, async || {
-            self.revive();
-            let answer = self.api.get(path).await?;
-            let found = answer.body.pointer(pointer).unwrap_or(&Value::Null);
-            if found == value { Ok(()) } else { Err(format!("{found} {}", answer.message())) }
+        wait_for(&format!("{value} in {pointer} of {path}"), SETTLE_TIMEOUT, async || {
+            self.restart_exited();
+            let response = self.api.get(path).await?;
+            let found = response.body.pointer(pointer).unwrap_or(&Value::Null);
+            if found == value { Ok(()) } else { Err(format!("{found} {}", response.message())) }
         })
         .await
     }
 
     /// Restarts the apiserver and the controllers if they have exited. Controllers exit when they
     /// lose their lease.
-    pub fn revive(&mut self) {
-        self.apiserver.revive();
+    pub fn restart_exited(&mut self) {
+        self.apiserver.restart_if_exited();
         for controller in &mut self.controllers {
-            controller.revive();
+            controller.restart_if_exited();
         }
     }
 
@@ -133,7 +134,7 @@ impl ControlPlane {
     }
 
     /// Last lines of all logs.
-    pub fn tails(&self) -> String {
+    pub fn log_tails(&self) -> String {
         let programs = self.store.members.iter().chain([&self.apiserver]).chain(&self.controllers);
         let tails: Vec<String> =
             programs.map(|program| format!("--- {}\n{}", program.name, program.tail())).collect();

@@ -8,35 +8,35 @@ use tokio::time::sleep;
 
 use crate::Report;
 use crate::control_plane::ControlPlane;
-use crate::features::{good, scale};
+use crate::features::{require_success, scale};
 
-const QUIET: Duration = Duration::from_secs(60);
+const IDLE_DURATION: Duration = Duration::from_secs(60);
 /// Kinds with fewer requests are not shown.
 const SHOWN_MIN: f64 = 10.0;
 const DEPLOYMENT: &str = "counted";
 
-pub async fn all(cluster: &mut ControlPlane, report: &mut Report, pods: usize) {
-    counted(cluster, report, "nothing happens", async |_| {
-        sleep(QUIET).await;
+pub async fn run_all(cluster: &mut ControlPlane, report: &mut Report, pods: usize) {
+    count_requests_during(cluster, report, "nothing happens", async |_| {
+        sleep(IDLE_DURATION).await;
         Ok(())
     })
     .await;
     let up = async |cluster: &mut ControlPlane| scale(cluster, DEPLOYMENT, pods).await;
-    counted(cluster, report, &format!("{pods} pods start"), up).await;
+    count_requests_during(cluster, report, &format!("{pods} pods start"), up).await;
     let down = async |cluster: &mut ControlPlane| scale(cluster, DEPLOYMENT, 1).await;
-    counted(cluster, report, &format!("{} pods end", pods - 1), down).await;
+    count_requests_during(cluster, report, &format!("{} pods end", pods - 1), down).await;
 }
 
-async fn counted(
+async fn count_requests_during(
     cluster: &mut ControlPlane,
     report: &mut Report,
     name: &str,
-    does: impl AsyncFnOnce(&mut ControlPlane) -> Result<(), String>,
+    action: impl AsyncFnOnce(&mut ControlPlane) -> Result<(), String>,
 ) {
     let requests = report.step(cluster, name, async |cluster| {
-        let (start, before) = (Instant::now(), requests(cluster).await?);
-        does(cluster).await?;
-        let after = requests(cluster).await?;
+        let (start, before) = (Instant::now(), request_counts(cluster).await?);
+        action(cluster).await?;
+        let after = request_counts(cluster).await?;
         Ok((start.elapsed(), before, after))
     });
     let Some((took, before, after)) = requests.await else { return };
@@ -49,8 +49,8 @@ async fn counted(
 }
 
 /// Requests so far, by operation and resource.
-async fn requests(cluster: &mut ControlPlane) -> Result<BTreeMap<String, f64>, String> {
-    let metrics = good(cluster.api.get("/metrics").await)?;
+async fn request_counts(cluster: &mut ControlPlane) -> Result<BTreeMap<String, f64>, String> {
+    let metrics = require_success(cluster.api.get("/metrics").await)?;
     let lines = metrics.body.as_str().unwrap_or_default().lines();
     let counts = lines.filter_map(|line| line.strip_prefix("etcd_requests_total{"));
     Ok(counts

@@ -8,53 +8,60 @@ use tokio::task::block_in_place;
 use tokio::time::sleep;
 
 use crate::checker::{self, Summary};
-use crate::control_plane::{ControlPlane, QUOTA_BYTES, SETTLE_LIMIT};
-use crate::features::{create_deployment, good, scale};
+use crate::control_plane::{ControlPlane, QUOTA_BYTES, SETTLE_TIMEOUT};
+use crate::features::{create_deployment, require_success, scale};
 use crate::machines::COUNT;
 use crate::{Report, wait_for};
 
 /// How long a member is down: several election timeouts.
-const AWAY: Duration = Duration::from_secs(6);
+const DOWNTIME: Duration = Duration::from_secs(6);
 /// Bytes of each write that fills the quota.
 const LARGE_BYTES: u64 = 900 << 10;
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 
-pub async fn all(cluster: &mut ControlPlane, report: &mut Report) {
-    beside(cluster, report, "the leader is killed", async |cluster| {
+pub async fn run_all(cluster: &mut ControlPlane, report: &mut Report) {
+    fault_under_load(cluster, report, "the leader is killed", async |cluster| {
         let leader = cluster.store.leader();
         cluster.store.members[leader - 1].kill();
-        sleep(AWAY).await;
+        sleep(DOWNTIME).await;
         cluster.store.members[leader - 1].start();
     })
     .await;
-    beside(cluster, report, "a follower is paused", async |cluster| {
+    fault_under_load(cluster, report, "a follower is paused", async |cluster| {
         let follower = cluster.store.leader() % COUNT + 1;
         pause(cluster, follower).await;
     })
     .await;
-    beside(cluster, report, "the leader is paused", async |cluster| {
+    fault_under_load(cluster, report, "the leader is paused", async |cluster| {
         let leader = cluster.store.leader();
         pause(cluster, leader).await;
     })
     .await;
-    beside(cluster, report, "a member loses its disk, and is replaced", async |cluster| {
-        let lost = cluster.store.leader() % COUNT + 1;
-        cluster.store.replace(lost);
-    })
+    fault_under_load(
+        cluster,
+        report,
+        "a member loses its disk, and is replaced",
+        async |cluster| {
+            let lost = cluster.store.leader() % COUNT + 1;
+            cluster.store.replace(lost);
+        },
+    )
     .await;
-    report.step(cluster, "the quota fills, and is cleared as documented", quota).await;
-    report.step(cluster, "a backup is restored", restore).await;
+    report
+        .step(cluster, "the quota fills, and is cleared as documented", fill_and_clear_quota)
+        .await;
+    report.step(cluster, "a backup is restored", restore_backup).await;
 }
 
 async fn pause(cluster: &ControlPlane, machine: usize) {
     let member = &cluster.store.members[machine - 1];
     member.signal(Signal::STOP);
-    sleep(AWAY).await;
+    sleep(DOWNTIME).await;
     member.signal(Signal::CONT);
 }
 
 /// Injects a fault while clients write and watch. Afterwards the controllers must still work.
-async fn beside(
+async fn fault_under_load(
     cluster: &mut ControlPlane,
     report: &mut Report,
     name: &'static str,
@@ -71,7 +78,7 @@ async fn beside(
     });
     if let Some(summary) = summary.await {
         let Summary { writes, failed, longest_wait, failure, problems } = summary;
-        let failure = failure.map_or_else(String::new, |words| format!(" ({words})"));
+        let failure = failure.map_or_else(String::new, |message| format!(" ({message})"));
         println!(
             "       {writes} writes, {failed} failed{failure}, longest wait {longest_wait:.1?}"
         );
@@ -82,7 +89,7 @@ async fn beside(
 /// Writes large secrets until the store rejects one, then frees the space with the steps of
 /// docs/configuration.md. Each secret has its own name: the apiserver compacts in the meantime, and
 /// would free the old values of a single name.
-async fn quota(cluster: &mut ControlPlane) -> Result<(), String> {
+async fn fill_and_clear_quota(cluster: &mut ControlPlane) -> Result<(), String> {
     let name = |n: u64| format!("large-{n}");
     let mut written = 0;
     let refused = loop {
@@ -90,9 +97,9 @@ async fn quota(cluster: &mut ControlPlane) -> Result<(), String> {
             "metadata": {"name": name(written)},
             "data": {"d": random_base64(written)},
         });
-        let answer = cluster.api.post(SECRETS, &secret).await?;
-        if !answer.is_good() {
-            break answer.message().to_owned();
+        let response = cluster.api.post(SECRETS, &secret).await?;
+        if !response.is_success() {
+            break response.message().to_owned();
         }
         written += 1;
         if written > 3 * QUOTA_BYTES / LARGE_BYTES {
@@ -103,10 +110,10 @@ async fn quota(cluster: &mut ControlPlane) -> Result<(), String> {
         return Err(format!("the full store returned: {refused}"));
     }
     let first = format!("{SECRETS}/{}", name(0));
-    good(cluster.api.get(&first).await).map_err(|e| format!("reads go on: {e}"))?;
+    require_success(cluster.api.get(&first).await).map_err(|e| format!("reads go on: {e}"))?;
     for n in 0..written {
         let path = format!("{SECRETS}/{}", name(n));
-        good(cluster.api.delete(&path, &json!({})).await)
+        require_success(cluster.api.delete(&path, &json!({})).await)
             .map_err(|e| format!("deletions go on: {e}"))?;
     }
     block_in_place(|| {
@@ -128,7 +135,7 @@ fn random_base64(seed: u64) -> String {
 }
 
 /// Everything that was written after the backup is gone afterwards, also from the apiserver's caches.
-async fn restore(cluster: &mut ControlPlane) -> Result<(), String> {
+async fn restore_backup(cluster: &mut ControlPlane) -> Result<(), String> {
     create_deployment(cluster, "kept", 6).await?;
     let backup = cluster.path("backup.db");
     drop(std::fs::remove_file(&backup));
@@ -137,18 +144,19 @@ async fn restore(cluster: &mut ControlPlane) -> Result<(), String> {
     block_in_place(|| cluster.store.ctl_at(&first, &save.each_ref().map(String::as_str))).ok();
     create_deployment(cluster, "later", 4).await?;
     let kept = "/apis/apps/v1/namespaces/default/deployments/kept";
-    good(cluster.api.delete(kept, &json!({})).await)?;
-    let old = good(cluster.api.get("/api/v1/namespaces/default/pods").await)?;
+    require_success(cluster.api.delete(kept, &json!({})).await)?;
+    let old = require_success(cluster.api.get("/api/v1/namespaces/default/pods").await)?;
     let old = old.body["metadata"]["resourceVersion"].as_str().unwrap_or("0").to_owned();
     block_in_place(|| cluster.store.restore(&backup));
 
     crate::features::wait_deployment(cluster, "kept", 6).await?;
     for (what, path) in [("a list of the cache", "?resourceVersion=0"), ("a list of the store", "")]
     {
-        wait_for(what, SETTLE_LIMIT, async || {
-            cluster.revive();
-            let list =
-                good(cluster.api.get(&format!("/api/v1/namespaces/default/pods{path}")).await)?;
+        wait_for(what, SETTLE_TIMEOUT, async || {
+            cluster.restart_exited();
+            let list = require_success(
+                cluster.api.get(&format!("/api/v1/namespaces/default/pods{path}")).await,
+            )?;
             let pods = list.body["items"].as_array().cloned().unwrap_or_default();
             let of = |app: &str| {
                 pods.iter().filter(|pod| pod["metadata"]["labels"]["app"] == app).count()

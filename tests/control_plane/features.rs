@@ -6,21 +6,21 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::task::block_in_place;
 
-use crate::api::{Answer, Watch};
-use crate::control_plane::{COMPACTION_SECONDS, ControlPlane, EVENT_SECONDS, SETTLE_LIMIT};
+use crate::api::{ApiResponse, Watch};
+use crate::control_plane::{COMPACTION_SECONDS, ControlPlane, EVENT_SECONDS, SETTLE_TIMEOUT};
 use crate::{Report, nodes as fake_nodes, wait_for};
 
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
 const PODS: &str = "/api/v1/namespaces/default/pods";
 /// Number of objects in the list that is read in pages.
-const MANY: usize = 1200;
+const LIST_OBJECTS: usize = 1200;
 const PAGE: usize = 500;
 
-pub async fn nodes(cluster: &mut ControlPlane, count: usize) -> Result<(), String> {
+pub async fn start_nodes(cluster: &mut ControlPlane, count: usize) -> Result<(), String> {
     fake_nodes::start(&cluster.access, count).await?;
-    wait_for("ready nodes", SETTLE_LIMIT * 3, async || {
-        cluster.revive();
-        let list = good(cluster.api.get("/api/v1/nodes").await)?;
+    wait_for("ready nodes", SETTLE_TIMEOUT * 3, async || {
+        cluster.restart_exited();
+        let list = require_success(cluster.api.get("/api/v1/nodes").await)?;
         let nodes = list.body["items"].as_array().cloned().unwrap_or_default();
         // The controller manager removes this taint when it has seen the node's lease.
         let ready = nodes.iter().filter(|node| node["spec"]["taints"].is_null()).count();
@@ -30,7 +30,7 @@ pub async fn nodes(cluster: &mut ControlPlane, count: usize) -> Result<(), Strin
 }
 
 /// Adds two machines, as `kubeadm join` does it. Afterwards, the apiserver knows all members.
-pub async fn join(cluster: &mut ControlPlane) -> Result<(), String> {
+pub async fn join_members(cluster: &mut ControlPlane) -> Result<(), String> {
     block_in_place(|| {
         cluster.store.join(2);
         cluster.store.join(3);
@@ -38,33 +38,43 @@ pub async fn join(cluster: &mut ControlPlane) -> Result<(), String> {
     cluster.restart_apiserver().await
 }
 
-pub async fn all(cluster: &mut ControlPlane, report: &mut Report) {
+pub async fn run_all(cluster: &mut ControlPlane, report: &mut Report) {
     let event = report.step(cluster, "an event is written", write_event).await;
     report
-        .step(cluster, "a deployment grows, and its watch reports each pod once", deployment)
+        .step(cluster, "a deployment grows, and its watch reports each pod once", check_deployment)
         .await;
-    report.step(cluster, "a job completes", job).await;
-    report.step(cluster, "custom resources up to the size limit", custom_resources).await;
-    report.step(cluster, "a namespace is deleted with all that is in it", namespace).await;
-    let token = report.step(cluster, "a list in pages shows one revision", pages).await;
-    report.step(cluster, "secrets are encrypted in the store", secret).await;
-    report.step(cluster, "consistent lists come from the watch cache", cache).await;
+    report.step(cluster, "a job completes", check_job).await;
+    report.step(cluster, "custom resources up to the size limit", check_custom_resources).await;
+    report
+        .step(cluster, "a namespace is deleted with all that is in it", check_namespace_deletion)
+        .await;
+    let token =
+        report.step(cluster, "a list in pages shows one revision", check_paginated_list).await;
+    report.step(cluster, "secrets are encrypted in the store", check_secret_encryption).await;
+    report
+        .step(
+            cluster,
+            "consistent lists come from the watch cache",
+            check_consistent_list_from_cache,
+        )
+        .await;
     if event.is_some() {
-        report.step(cluster, "the event expires", event_expires).await;
+        report.step(cluster, "the event expires", check_event_expires).await;
     }
     if let Some(token) = token {
-        let expires = async |cluster: &mut ControlPlane| token_expires(cluster, &token).await;
+        let expires =
+            async |cluster: &mut ControlPlane| check_continue_token_expires(cluster, &token).await;
         report.step(cluster, "a page of compacted revisions is refused", expires).await;
     }
 }
 
 /// The response if the call succeeded. Otherwise, the error is the apiserver's message.
-pub fn good(answer: Result<Answer, String>) -> Result<Answer, String> {
-    let answer = answer?;
-    if answer.is_good() {
-        Ok(answer)
+pub fn require_success(response: Result<ApiResponse, String>) -> Result<ApiResponse, String> {
+    let response = response?;
+    if response.is_success() {
+        Ok(response)
     } else {
-        Err(format!("{} {}", answer.status, answer.message()))
+        Err(format!("{} {}", response.status, response.message()))
     }
 }
 
@@ -84,7 +94,7 @@ pub async fn create_deployment(
             },
         },
     });
-    good(cluster.api.post(DEPLOYMENTS, &deployment).await)?;
+    require_success(cluster.api.post(DEPLOYMENTS, &deployment).await)?;
     wait_deployment(cluster, name, replicas).await
 }
 
@@ -101,9 +111,13 @@ pub async fn wait_deployment(
 pub async fn scale(cluster: &mut ControlPlane, name: &str, replicas: usize) -> Result<(), String> {
     let path = format!("{DEPLOYMENTS}/{name}");
     let change = json!({"spec": {"replicas": replicas}});
-    let status = wait_for("a write", SETTLE_LIMIT, async || {
-        let answer = cluster.api.patch(&path, &change).await?;
-        if answer.status == 404 { Ok(404) } else { good(Ok(answer)).map(|answer| answer.status) }
+    let status = wait_for("a write", SETTLE_TIMEOUT, async || {
+        let response = cluster.api.patch(&path, &change).await?;
+        if response.status == 404 {
+            Ok(404)
+        } else {
+            require_success(Ok(response)).map(|response| response.status)
+        }
     })
     .await?;
     if status == 404 {
@@ -112,17 +126,17 @@ pub async fn scale(cluster: &mut ControlPlane, name: &str, replicas: usize) -> R
     wait_deployment(cluster, name, replicas).await
 }
 
-async fn deployment(cluster: &mut ControlPlane) -> Result<(), String> {
+async fn check_deployment(cluster: &mut ControlPlane) -> Result<(), String> {
     let (before, after) = (5, 12);
     create_deployment(cluster, "web", before).await?;
-    let list = good(cluster.api.get(PODS).await)?;
+    let list = require_success(cluster.api.get(PODS).await)?;
     let revision = list.body["metadata"]["resourceVersion"].as_str().unwrap_or("0").to_owned();
     let path = format!("{PODS}?labelSelector=app%3Dweb&watch=1&resourceVersion={revision}");
     let mut watch = Watch::open(&cluster.access, &path).await?;
     scale(cluster, "web", after).await?;
     let mut added: BTreeMap<String, usize> = BTreeMap::new();
     let mut running = BTreeSet::new();
-    let told = async {
+    let watched = async {
         while running.len() < after - before {
             let event = watch.next().await.ok_or("the watch has ended")?;
             let name = event["object"]["metadata"]["name"].as_str().unwrap_or_default().to_owned();
@@ -135,23 +149,23 @@ async fn deployment(cluster: &mut ControlPlane) -> Result<(), String> {
         }
         Ok::<(), String>(())
     };
-    tokio::time::timeout(SETTLE_LIMIT, told).await.map_err(|_| "the watch is stuck")??;
+    tokio::time::timeout(SETTLE_TIMEOUT, watched).await.map_err(|_| "the watch is stuck")??;
     if added.len() != after - before || added.values().any(|times| *times != 1) {
         return Err(format!("the watch reported new pods: {added:?}"));
     }
     Ok(())
 }
 
-async fn job(cluster: &mut ControlPlane) -> Result<(), String> {
+async fn check_job(cluster: &mut ControlPlane) -> Result<(), String> {
     let jobs = "/apis/batch/v1/namespaces/default/jobs";
     let pod =
         json!({"spec": {"restartPolicy": "Never", "containers": [{"name": "c", "image": "x"}]}});
     let job = json!({"metadata": {"name": "once"}, "spec": {"template": pod}});
-    good(cluster.api.post(jobs, &job).await)?;
+    require_success(cluster.api.post(jobs, &job).await)?;
     cluster.wait_field(&format!("{jobs}/once"), "/status/succeeded", &json!(1)).await
 }
 
-async fn custom_resources(cluster: &mut ControlPlane) -> Result<(), String> {
+async fn check_custom_resources(cluster: &mut ControlPlane) -> Result<(), String> {
     let schema = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
     let definition = json!({
         "metadata": {"name": "things.norn.test"},
@@ -162,33 +176,36 @@ async fn custom_resources(cluster: &mut ControlPlane) -> Result<(), String> {
             "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}],
         },
     });
-    good(
+    require_success(
         cluster
             .api
             .post("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", &definition)
             .await,
     )?;
     let things = "/apis/norn.test/v1/namespaces/default/things";
-    wait_for("the new resource", SETTLE_LIMIT, async || good(cluster.api.get(things).await))
-        .await?;
+    wait_for("the new resource", SETTLE_TIMEOUT, async || {
+        require_success(cluster.api.get(things).await)
+    })
+    .await?;
     // The store accepts requests of up to 1.5 MiB.
     for (kib, fits) in [(10, true), (1400, true), (1600, false)] {
         let name = format!("t{kib}");
         let thing = json!({
             "apiVersion": "norn.test/v1", "kind": "Thing", "metadata": {"name": name}, "data": "x".repeat(kib << 10),
         });
-        let answer = wait_for("an answer", SETTLE_LIMIT, async || {
-            let answer = cluster.api.post(things, &thing).await?;
+        let response = wait_for("an answer", SETTLE_TIMEOUT, async || {
+            let response = cluster.api.post(things, &thing).await?;
             // The apiserver may not know a new resource yet.
-            if answer.status == 404 { Err(answer.message().to_owned()) } else { Ok(answer) }
+            if response.status == 404 { Err(response.message().to_owned()) } else { Ok(response) }
         })
         .await?;
-        if answer.is_good() != fits || (!fits && !answer.message().contains("request is too large"))
+        if response.is_success() != fits
+            || (!fits && !response.message().contains("request is too large"))
         {
-            return Err(format!("{kib} KiB: {} {}", answer.status, answer.message()));
+            return Err(format!("{kib} KiB: {} {}", response.status, response.message()));
         }
         if fits {
-            let stored = good(cluster.api.get(&format!("{things}/{name}")).await)?;
+            let stored = require_success(cluster.api.get(&format!("{things}/{name}")).await)?;
             if stored.body["data"] != thing["data"] {
                 return Err(format!("{kib} KiB came back changed"));
             }
@@ -197,16 +214,18 @@ async fn custom_resources(cluster: &mut ControlPlane) -> Result<(), String> {
     Ok(())
 }
 
-async fn namespace(cluster: &mut ControlPlane) -> Result<(), String> {
-    good(cluster.api.post("/api/v1/namespaces", &json!({"metadata": {"name": "gone"}})).await)?;
+async fn check_namespace_deletion(cluster: &mut ControlPlane) -> Result<(), String> {
+    require_success(
+        cluster.api.post("/api/v1/namespaces", &json!({"metadata": {"name": "gone"}})).await,
+    )?;
     for n in 0..20 {
         let map = json!({"metadata": {"name": format!("m{n}")}, "data": {"n": n.to_string()}});
-        good(cluster.api.post("/api/v1/namespaces/gone/configmaps", &map).await)?;
+        require_success(cluster.api.post("/api/v1/namespaces/gone/configmaps", &map).await)?;
     }
-    good(cluster.api.delete("/api/v1/namespaces/gone", &Value::Null).await)?;
-    wait_for("the end of the namespace", SETTLE_LIMIT, async || {
-        let answer = cluster.api.get("/api/v1/namespaces/gone").await?;
-        if answer.status == 404 { Ok(()) } else { Err(answer.body["status"].to_string()) }
+    require_success(cluster.api.delete("/api/v1/namespaces/gone", &Value::Null).await)?;
+    wait_for("the end of the namespace", SETTLE_TIMEOUT, async || {
+        let response = cluster.api.get("/api/v1/namespaces/gone").await?;
+        if response.status == 404 { Ok(()) } else { Err(response.body["status"].to_string()) }
     })
     .await?;
     let left =
@@ -216,17 +235,19 @@ async fn namespace(cluster: &mut ControlPlane) -> Result<(), String> {
 
 /// Lists many objects in pages. Returns the `continue` token of the second page, which compactions
 /// invalidate.
-async fn pages(cluster: &mut ControlPlane) -> Result<String, String> {
-    good(cluster.api.post("/api/v1/namespaces", &json!({"metadata": {"name": "many"}})).await)?;
+async fn check_paginated_list(cluster: &mut ControlPlane) -> Result<String, String> {
+    require_success(
+        cluster.api.post("/api/v1/namespaces", &json!({"metadata": {"name": "many"}})).await,
+    )?;
     let maps = "/api/v1/namespaces/many/configmaps";
-    for n in 0..MANY {
+    for n in 0..LIST_OBJECTS {
         let map = json!({"metadata": {"name": format!("m{n:05}")}, "data": {"n": n.to_string()}});
-        good(cluster.api.post(maps, &map).await)?;
+        require_success(cluster.api.post(maps, &map).await)?;
     }
-    let (mut names, mut revisions, mut marks) = (Vec::new(), BTreeSet::new(), Vec::new());
+    let (mut names, mut revisions, mut tokens) = (Vec::new(), BTreeSet::new(), Vec::new());
     let mut path = format!("{maps}?limit={PAGE}");
     loop {
-        let page = good(cluster.api.get(&path).await)?;
+        let page = require_success(cluster.api.get(&path).await)?;
         let meta = &page.body["metadata"];
         revisions.insert(meta["resourceVersion"].to_string());
         for item in page.body["items"].as_array().into_iter().flatten() {
@@ -234,34 +255,41 @@ async fn pages(cluster: &mut ControlPlane) -> Result<String, String> {
         }
         // An object that is created during the list must not appear in it.
         let new = json!({"metadata": {"name": format!("m{:05}-new", names.len())}});
-        good(cluster.api.post(maps, &new).await)?;
-        let Some(mark) = meta["continue"].as_str().filter(|mark| !mark.is_empty()) else { break };
-        marks.push(mark.to_owned());
-        path = format!("{maps}?limit={PAGE}&continue={mark}");
+        require_success(cluster.api.post(maps, &new).await)?;
+        let Some(next_token) =
+            meta["continue"].as_str().filter(|next_token| !next_token.is_empty())
+        else {
+            break;
+        };
+        tokens.push(next_token.to_owned());
+        path = format!("{maps}?limit={PAGE}&continue={next_token}");
     }
-    let whole: Vec<String> = (0..MANY).map(|n| format!("m{n:05}")).collect();
+    let whole: Vec<String> = (0..LIST_OBJECTS).map(|n| format!("m{n:05}")).collect();
     let ours: Vec<String> = names.into_iter().filter(|name| name != "kube-root-ca.crt").collect();
     if ours != whole || revisions.len() != 1 {
         return Err(format!("{} objects in pages of {} revisions", ours.len(), revisions.len()));
     }
-    marks.into_iter().next().ok_or_else(|| "there was one page only".to_owned())
+    tokens.into_iter().next().ok_or_else(|| "there was one page only".to_owned())
 }
 
-async fn token_expires(cluster: &mut ControlPlane, token: &str) -> Result<(), String> {
+async fn check_continue_token_expires(
+    cluster: &mut ControlPlane,
+    token: &str,
+) -> Result<(), String> {
     let path = format!("/api/v1/namespaces/many/configmaps?limit={PAGE}&continue={token}");
     let limit = Duration::from_secs(COMPACTION_SECONDS * 4);
     wait_for("a refusal", limit, async || {
-        let answer = cluster.api.get(&path).await?;
-        if answer.status == 410 { Ok(()) } else { Err(answer.status.to_string()) }
+        let response = cluster.api.get(&path).await?;
+        if response.status == 410 { Ok(()) } else { Err(response.status.to_string()) }
     })
     .await
 }
 
-async fn secret(cluster: &mut ControlPlane) -> Result<(), String> {
+async fn check_secret_encryption(cluster: &mut ControlPlane) -> Result<(), String> {
     let secrets = "/api/v1/namespaces/default/secrets";
     let secret = json!({"metadata": {"name": "password"}, "data": {"word": "aHVudGVyMg=="}});
-    good(cluster.api.post(secrets, &secret).await)?;
-    let found = good(cluster.api.get(&format!("{secrets}/password")).await)?;
+    require_success(cluster.api.post(secrets, &secret).await)?;
+    let found = require_success(cluster.api.get(&format!("{secrets}/password")).await)?;
     if found.body["data"] != secret["data"] {
         return Err(format!("read back: {}", found.body["data"]));
     }
@@ -274,9 +302,9 @@ async fn secret(cluster: &mut ControlPlane) -> Result<(), String> {
     }
 }
 
-async fn cache(cluster: &mut ControlPlane) -> Result<(), String> {
-    good(cluster.api.get("/api/v1/namespaces/many/configmaps").await)?;
-    let metrics = good(cluster.api.get("/metrics").await)?;
+async fn check_consistent_list_from_cache(cluster: &mut ControlPlane) -> Result<(), String> {
+    require_success(cluster.api.get("/api/v1/namespaces/many/configmaps").await)?;
+    let metrics = require_success(cluster.api.get("/metrics").await)?;
     let text = metrics.body.as_str().unwrap_or_default();
     let of_maps = |line: &&str| {
         line.starts_with("apiserver_watch_cache_consistent_read_total")
@@ -297,15 +325,15 @@ async fn write_event(cluster: &mut ControlPlane) -> Result<(), String> {
         "metadata": {"name": "short"}, "reason": "Tested", "message": "it ends by itself",
         "involvedObject": {"kind": "Pod", "name": "p", "namespace": "default"},
     });
-    good(cluster.api.post(EVENTS, &event).await)?;
-    good(cluster.api.get(&format!("{EVENTS}/short")).await).map(drop)
+    require_success(cluster.api.post(EVENTS, &event).await)?;
+    require_success(cluster.api.get(&format!("{EVENTS}/short")).await).map(drop)
 }
 
-async fn event_expires(cluster: &mut ControlPlane) -> Result<(), String> {
+async fn check_event_expires(cluster: &mut ControlPlane) -> Result<(), String> {
     // Events share leases, which may live a little longer than the event.
     wait_for("the end of an event", Duration::from_secs(EVENT_SECONDS * 2), async || {
-        let answer = cluster.api.get(&format!("{EVENTS}/short")).await?;
-        if answer.status == 404 { Ok(()) } else { Err(answer.status.to_string()) }
+        let response = cluster.api.get(&format!("{EVENTS}/short")).await?;
+        if response.status == 404 { Ok(()) } else { Err(response.status.to_string()) }
     })
     .await
 }

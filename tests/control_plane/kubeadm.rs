@@ -8,7 +8,7 @@ use norn_tests::command::run;
 
 use crate::machines::{self, address};
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Kubeadm {
     program: PathBuf,
@@ -39,17 +39,17 @@ impl Kubeadm {
     }
 
     /// Arguments of etcd, as its static pod on this machine has them.
-    pub fn store(&self, machine: usize) -> Vec<String> {
-        self.manifest(machine, &["etcd", "local"], "etcd")
+    pub fn store_args(&self, machine: usize) -> Vec<String> {
+        self.manifest_args(machine, &["etcd", "local"], "etcd")
     }
 
     /// Arguments of `kube-apiserver`, `kube-controller-manager` or `kube-scheduler`.
-    pub fn control_plane(&self, component: &str) -> Vec<String> {
+    pub fn component_args(&self, component: &str) -> Vec<String> {
         let phase = component.trim_start_matches("kube-");
-        self.manifest(1, &["control-plane", phase], component)
+        self.manifest_args(1, &["control-plane", phase], component)
     }
 
-    fn manifest(&self, machine: usize, phase: &[&str], name: &str) -> Vec<String> {
+    fn manifest_args(&self, machine: usize, phase: &[&str], name: &str) -> Vec<String> {
         self.phase(machine, &[phase, &["--dry-run"]].concat());
         let manifests = self.dry_run_dir(machine);
         let file = manifests.join(format!("{name}.yaml"));
@@ -62,16 +62,16 @@ impl Kubeadm {
             .collect()
     }
 
-    fn phase(&self, machine: usize, words: &[&str]) -> String {
+    fn phase(&self, machine: usize, args: &[&str]) -> String {
         let config = self.config_path(machine).display().to_string();
-        self.run(machine, &[&["init", "phase"], words, &["--config", &config]].concat())
+        self.run(machine, &[&["init", "phase"], args, &["--config", &config]].concat())
     }
 
-    fn run(&self, machine: usize, words: &[&str]) -> String {
+    fn run(&self, machine: usize, args: &[&str]) -> String {
         let dry_run_dir = self.dry_run_dir(machine);
         std::fs::create_dir_all(&dry_run_dir).expect("a folder");
         let mut command = Command::new(&self.program);
-        run(command.args(words).env("KUBEADM_INIT_DRYRUN_DIR", dry_run_dir), LIMIT).ok()
+        run(command.args(args).env("KUBEADM_INIT_DRYRUN_DIR", dry_run_dir), TIMEOUT).ok()
     }
 
     fn dry_run_dir(&self, machine: usize) -> PathBuf {

@@ -15,7 +15,7 @@ pub fn address(machine: usize) -> String {
     format!("10.77.0.{machine}")
 }
 
-pub fn lay_out() {
+pub fn create_network() {
     ip("link set lo up");
     ip("link add br0 type bridge");
     ip("addr add 10.77.0.254/24 dev br0");

@@ -36,17 +36,17 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use norn_tests::command::{nornctl_path, nornutl_path};
-use norn_tests::program::{self, Words};
+use norn_tests::program::{self, Args};
 use tokio::time::sleep;
 
 use control_plane::ControlPlane;
 
 const USAGE: &str = "usage: norn-control-plane --kubernetes FOLDER [--server PATH] [--ctl PATH] [--utl PATH] [--nodes N] [--rounds N] [--only TEXT] [--count PODS]";
 /// Pause between two checks of a condition.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Number of initial steps that always run, because all others need them.
-const STEPS_OF_THE_START: usize = 3;
+const SETUP_STEPS: usize = 3;
 
 pub struct Options {
     /// The folder with kube-apiserver and the others.
@@ -62,18 +62,18 @@ pub struct Options {
 }
 
 fn main() -> ExitCode {
-    let options = program::options(USAGE, read);
+    let options = program::parse_options(USAGE, parse_options);
     let problems = program::runtime().block_on(run(options));
-    program::end(&problems)
+    program::report_problems(&problems)
 }
 
-fn read(words: &mut Words) -> Result<Options, String> {
-    let kubernetes = words.path("--kubernetes")?;
-    let (nodes, rounds) = (words.number("--nodes", 20)?, words.number("--rounds", 1)?);
-    let count = words.number("--count", 0)?;
-    let only = words.text("--only")?.unwrap_or_default();
-    let (ctl, utl) = (words.text("--ctl")?, words.text("--utl")?);
-    let server = words.server()?;
+fn parse_options(args: &mut Args) -> Result<Options, String> {
+    let kubernetes = args.path("--kubernetes")?;
+    let (nodes, rounds) = (args.number("--nodes", 20)?, args.number("--rounds", 1)?);
+    let count = args.number("--count", 0)?;
+    let only = args.value("--only")?.unwrap_or_default();
+    let (ctl, utl) = (args.value("--ctl")?, args.value("--utl")?);
+    let server = args.server()?;
     let ctl = ctl.map_or_else(|| nornctl_path().to_owned(), PathBuf::from);
     let utl = utl.map_or_else(|| nornutl_path().to_owned(), PathBuf::from);
     Ok(Options {
@@ -92,22 +92,23 @@ async fn run(options: Options) -> Vec<String> {
     let mut cluster = ControlPlane::prepare(options);
     let mut report = Report { only, ..Report::default() };
     if report.step(&mut cluster, "the apiserver is ready", ControlPlane::start).await.is_none() {
-        println!("{}", cluster.tails());
+        println!("{}", cluster.log_tails());
         return report.problems;
     }
-    let start_nodes = async |cluster: &mut ControlPlane| features::nodes(cluster, nodes).await;
+    let start_nodes =
+        async |cluster: &mut ControlPlane| features::start_nodes(cluster, nodes).await;
     report.step(&mut cluster, "all nodes are ready", start_nodes).await;
     if count > 0 {
-        count::all(&mut cluster, &mut report, count).await;
+        count::run_all(&mut cluster, &mut report, count).await;
     } else {
-        report.step(&mut cluster, "two members join", features::join).await;
-        features::all(&mut cluster, &mut report).await;
+        report.step(&mut cluster, "two members join", features::join_members).await;
+        features::run_all(&mut cluster, &mut report).await;
         for _ in 0..rounds {
-            faults::all(&mut cluster, &mut report).await;
+            faults::run_all(&mut cluster, &mut report).await;
         }
     }
     if !report.problems.is_empty() {
-        println!("{}", cluster.tails());
+        println!("{}", cluster.log_tails());
     }
     println!("norn-control-plane: {} steps, {} problems", report.steps, report.problems.len());
     report.problems
@@ -127,13 +128,13 @@ impl Report {
         &mut self,
         cluster: &mut ControlPlane,
         name: &str,
-        does: impl AsyncFnOnce(&mut ControlPlane) -> Result<T, String>,
+        action: impl AsyncFnOnce(&mut ControlPlane) -> Result<T, String>,
     ) -> Option<T> {
-        if self.steps >= STEPS_OF_THE_START && !name.contains(&self.only) {
+        if self.steps >= SETUP_STEPS && !name.contains(&self.only) {
             return None;
         }
         let (start, cpu) = (Instant::now(), cluster.store.cpu());
-        let done = does(cluster).await;
+        let done = action(cluster).await;
         let cpu = cluster.store.cpu().saturating_sub(cpu);
         let mark = if done.is_ok() { "ok" } else { "FAILED" };
         println!(
@@ -158,16 +159,16 @@ impl Report {
 pub async fn wait_for<T>(
     what: &str,
     limit: Duration,
-    mut ask: impl AsyncFnMut() -> Result<T, String>,
+    mut attempt: impl AsyncFnMut() -> Result<T, String>,
 ) -> Result<T, String> {
     let start = Instant::now();
     loop {
-        match ask().await {
+        match attempt().await {
             Ok(found) => return Ok(found),
             Err(now) if start.elapsed() > limit => {
                 return Err(format!("waited {limit:?} for {what}: {now}"));
             }
-            Err(_) => sleep(LOOK_EVERY).await,
+            Err(_) => sleep(POLL_INTERVAL).await,
         }
     }
 }

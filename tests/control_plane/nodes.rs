@@ -7,27 +7,27 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use serde_json::{Value, json};
 use tokio::time::{interval, sleep};
 
-use crate::api::{Access, Api, Watch};
+use crate::api::{ApiClient, ApiserverAccess, Watch};
 
 /// Time between two renewals of a node's lease, as for real kubelets.
-const RENEW_EVERY: Duration = Duration::from_secs(10);
+const RENEW_INTERVAL: Duration = Duration::from_secs(10);
 /// Number of connections that all nodes share. Real nodes have one each.
 const CONNECTIONS: usize = 4;
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(200);
 
 /// Registers the nodes, and keeps them alive until the program ends.
-pub async fn start(access: &Arc<Access>, count: usize) -> Result<(), String> {
+pub async fn start(access: &Arc<ApiserverAccess>, count: usize) -> Result<(), String> {
     let mut tasks = Vec::new();
     for first in 0..CONNECTIONS {
-        let mut api = Api::new(access);
+        let mut api = ApiClient::new(access);
         tasks.push(tokio::spawn(async move {
             for node in (first..count).step_by(CONNECTIONS) {
-                let answer = api.post("/api/v1/nodes", &object(node)).await?;
-                if !answer.is_good() {
-                    return Err(format!("node {node}: {}", answer.message()));
+                let response = api.post("/api/v1/nodes", &node_object(node)).await?;
+                if !response.is_success() {
+                    return Err(format!("node {node}: {}", response.message()));
                 }
             }
-            tokio::spawn(renew(api, first, count));
+            tokio::spawn(renew_leases(api, first, count));
             Ok(())
         }));
     }
@@ -38,7 +38,7 @@ pub async fn start(access: &Arc<Access>, count: usize) -> Result<(), String> {
     tokio::spawn(watch_pods(Arc::clone(access), work));
     let pods = Arc::new(tokio::sync::Mutex::new(pods));
     for _ in 0..CONNECTIONS {
-        let (mut api, pods) = (Api::new(access), Arc::clone(&pods));
+        let (mut api, pods) = (ApiClient::new(access), Arc::clone(&pods));
         tokio::spawn(async move {
             loop {
                 let next = pods.lock().await.recv().await;
@@ -55,15 +55,15 @@ fn now() -> String {
     norn_go::timestamp(SystemTime::now().duration_since(UNIX_EPOCH).expect("a time after 1970"))
 }
 
-fn name(node: usize) -> String {
+fn node_name(node: usize) -> String {
     format!("node-{node:05}")
 }
 
-fn object(node: usize) -> Value {
+fn node_object(node: usize) -> Value {
     let resources = json!({"cpu": "32", "memory": "256Gi", "pods": "110"});
     let now = now();
     json!({
-        "metadata": {"name": name(node), "labels": {"kubernetes.io/hostname": name(node), "kubernetes.io/os": "linux"}},
+        "metadata": {"name": node_name(node), "labels": {"kubernetes.io/hostname": node_name(node), "kubernetes.io/os": "linux"}},
         "status": {
             "capacity": resources,
             "allocatable": resources,
@@ -77,18 +77,18 @@ fn object(node: usize) -> Value {
 
 /// Renews the leases of every `CONNECTIONS`th node, with one update each, as long as no other
 /// client writes them.
-async fn renew(mut api: Api, first: usize, count: usize) {
+async fn renew_leases(mut api: ApiClient, first: usize, count: usize) {
     const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
     let mut leases: Vec<Value> = (first..count)
         .step_by(CONNECTIONS)
         .map(|node| {
             json!({
-                "metadata": {"name": name(node)},
-                "spec": {"holderIdentity": name(node), "leaseDurationSeconds": 40},
+                "metadata": {"name": node_name(node)},
+                "spec": {"holderIdentity": node_name(node), "leaseDurationSeconds": 40},
             })
         })
         .collect();
-    let mut rounds = interval(RENEW_EVERY);
+    let mut rounds = interval(RENEW_INTERVAL);
     loop {
         rounds.tick().await;
         for lease in &mut leases {
@@ -99,11 +99,11 @@ async fn renew(mut api: Api, first: usize, count: usize) {
             let renewed =
                 if is_new { api.post(LEASES, lease).await } else { api.put(&path, lease).await };
             match renewed {
-                Ok(answer) if answer.is_good() => *lease = answer.body,
+                Ok(response) if response.is_success() => *lease = response.body,
                 // After an error, the current state of the lease is unknown.
                 _ => {
                     if let Ok(found) = api.get(&path).await
-                        && found.is_good()
+                        && found.is_success()
                     {
                         *lease = found.body;
                     }
@@ -114,9 +114,9 @@ async fn renew(mut api: Api, first: usize, count: usize) {
 }
 
 /// Watches all pods that are assigned to a node, and passes on each change.
-async fn watch_pods(access: Arc<Access>, work: tokio::sync::mpsc::UnboundedSender<Value>) {
+async fn watch_pods(access: Arc<ApiserverAccess>, work: tokio::sync::mpsc::UnboundedSender<Value>) {
     const PODS: &str = "/api/v1/pods?fieldSelector=spec.nodeName!%3D";
-    let mut api = Api::new(&access);
+    let mut api = ApiClient::new(&access);
     loop {
         let Ok(list) = api.get(PODS).await else {
             sleep(PAUSE_AFTER_FAILURE).await;
@@ -142,7 +142,7 @@ async fn watch_pods(access: Arc<Access>, work: tokio::sync::mpsc::UnboundedSende
 
 /// Reports a pod as running, or removes it if it is being deleted. After a failure, the next event
 /// of the pod or the next list repeats it.
-async fn run_pod(api: &mut Api, pod: &Value) {
+async fn run_pod(api: &mut ApiClient, pod: &Value) {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let meta = &pod["metadata"];
     let path =

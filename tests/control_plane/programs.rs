@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::machines;
 
 /// Time allowed from SIGTERM to exit. kube-apiserver drains its requests first.
-const END_LIMIT: Duration = Duration::from_secs(60);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Lines of a log that an error shows.
 const TAIL_LINES: usize = 12;
 
@@ -46,7 +46,7 @@ impl Program {
     }
 
     /// Sets the value of a flag, which may be there already.
-    pub fn set(&mut self, flag: &str, value: &str) {
+    pub fn set_flag(&mut self, flag: &str, value: &str) {
         let start = format!("--{flag}=");
         self.arguments.retain(|argument| !argument.starts_with(&start));
         self.arguments.push(format!("{start}{value}"));
@@ -74,25 +74,25 @@ impl Program {
     }
 
     pub fn kill(&mut self) {
-        self.end(Signal::KILL);
+        self.stop_with(Signal::KILL);
     }
 
     pub fn terminate(&mut self) {
-        self.end(Signal::TERM);
+        self.stop_with(Signal::TERM);
     }
 
-    fn end(&mut self, signal: Signal) {
+    fn stop_with(&mut self, signal: Signal) {
         self.earlier_cpu = self.cpu();
         self.signal(signal);
         let child = self.child.as_mut().expect("the program runs");
-        let ended = poll::end_within(END_LIMIT, child);
-        assert!(ended.is_some(), "{} still runs {END_LIMIT:?} after {signal:?}", self.name);
+        let ended = poll::exit_within(EXIT_TIMEOUT, child);
+        assert!(ended.is_some(), "{} still runs {EXIT_TIMEOUT:?} after {signal:?}", self.name);
         self.child = None;
     }
 
     /// Restarts the program if it has exited by itself, as the kubelet does. Controllers exit when
     /// they lose their lease.
-    pub fn revive(&mut self) {
+    pub fn restart_if_exited(&mut self) {
         let ended = self.child.as_mut().is_some_and(|child| !matches!(child.try_wait(), Ok(None)));
         if ended {
             println!("  {} had exited, and is restarted", self.name);

@@ -12,10 +12,10 @@ use crate::kubeadm::Kubeadm;
 use crate::machines::{self, address};
 use crate::programs::Program;
 
-const CTL_LIMIT: Duration = Duration::from_secs(60);
+const CTL_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// Time allowed for a new member to catch up and be promoted.
-const JOIN_LIMIT: Duration = Duration::from_secs(60);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Programs under test: those of Norn or of etcd.
 pub struct Programs {
@@ -24,7 +24,7 @@ pub struct Programs {
     pub utl: PathBuf,
 }
 
-pub struct Store {
+pub struct StoreCluster {
     programs: Programs,
     dir: PathBuf,
     credentials: Vec<String>,
@@ -51,17 +51,17 @@ pub fn endpoints() -> String {
     (1..=machines::COUNT).map(client_url).collect::<Vec<_>>().join(",")
 }
 
-impl Store {
+impl StoreCluster {
     pub fn new(
         programs: Programs,
         kubeadm: &Kubeadm,
         dir: &Path,
         logs: &Path,
         flags: &[String],
-    ) -> Store {
+    ) -> StoreCluster {
         let members = (1..=machines::COUNT)
             .map(|machine| {
-                let arguments = [kubeadm.store(machine), flags.to_vec()].concat();
+                let arguments = [kubeadm.store_args(machine), flags.to_vec()].concat();
                 Program::new(&format!("cp{machine}"), machine, &programs.server, arguments, logs)
             })
             .collect();
@@ -70,7 +70,7 @@ impl Store {
             format!("--cert={}", kubeadm.pki("etcd/healthcheck-client.crt")),
             format!("--key={}", kubeadm.pki("etcd/healthcheck-client.key")),
         ];
-        Store { programs, dir: dir.to_owned(), credentials, members }
+        StoreCluster { programs, dir: dir.to_owned(), credentials, members }
     }
 
     pub fn data_dir(&self, machine: usize) -> PathBuf {
@@ -102,8 +102,8 @@ impl Store {
         all.push(machine);
         let cluster: Vec<String> = all.iter().map(|n| format!("cp{n}={}", peer_url(*n))).collect();
         let member = self.member(machine);
-        member.set("initial-cluster", &cluster.join(","));
-        member.set("initial-cluster-state", "existing");
+        member.set_flag("initial-cluster", &cluster.join(","));
+        member.set_flag("initial-cluster-state", "existing");
         member.start();
         let id = self.id(&endpoints, machine).expect("the member was just added");
         // The promotion is refused until the learner has caught up.
@@ -111,14 +111,14 @@ impl Store {
     }
 
     /// Repeats a command until it is accepted, as kubeadm does.
-    fn ctl_until_done(&self, endpoints: &str, words: &[&str]) {
+    fn ctl_until_done(&self, endpoints: &str, args: &[&str]) {
         let start = Instant::now();
         loop {
-            let output = self.ctl_at(endpoints, words);
+            let output = self.ctl_at(endpoints, args);
             if output.status.success() {
                 return;
             }
-            assert!(start.elapsed() < JOIN_LIMIT, "{words:?}: {}", output.stderr);
+            assert!(start.elapsed() < JOIN_TIMEOUT, "{args:?}: {}", output.stderr);
             std::thread::sleep(RETRY_PAUSE);
         }
     }
@@ -155,18 +155,18 @@ impl Store {
             if let Some(machine) = found {
                 return machine;
             }
-            assert!(start.elapsed() < CTL_LIMIT, "the store has no leader");
+            assert!(start.elapsed() < CTL_TIMEOUT, "the store has no leader");
         }
     }
 
-    pub fn ctl(&self, words: &[&str]) -> Output {
-        self.ctl_at(&endpoints(), words)
+    pub fn ctl(&self, args: &[&str]) -> Output {
+        self.ctl_at(&endpoints(), args)
     }
 
-    pub fn ctl_at(&self, endpoints: &str, words: &[&str]) -> Output {
+    pub fn ctl_at(&self, endpoints: &str, args: &[&str]) -> Output {
         let mut command = Command::new(&self.programs.ctl);
-        command.arg(format!("--endpoints={endpoints}")).args(&self.credentials).args(words);
-        run(&mut command, CTL_LIMIT)
+        command.arg(format!("--endpoints={endpoints}")).args(&self.credentials).args(args);
+        run(&mut command, CTL_TIMEOUT)
     }
 
     /// Stops all members and restarts them from a backup. The revision is bumped so that no client
@@ -186,7 +186,7 @@ impl Store {
                 "--bump-revision=1000000000".to_owned(),
                 "--mark-compacted".to_owned(),
             ]);
-            run(&mut command, CTL_LIMIT).ok();
+            run(&mut command, CTL_TIMEOUT).ok();
         }
         for member in &mut self.members {
             member.start();

@@ -9,26 +9,26 @@ use std::time::Duration;
 use norn_tests::poll;
 use rustix::process::{Pid, Signal, kill_process};
 
-pub struct Background {
+pub struct BackgroundCommand {
     child: Child,
     stdin: Option<ChildStdin>,
-    stdout: Pipe,
-    stderr: Pipe,
+    stdout: PipeReader,
+    stderr: PipeReader,
 }
 
-struct Pipe {
+struct PipeReader {
     bytes: Arc<Mutex<Vec<u8>>>,
     reader: Option<JoinHandle<()>>,
 }
 
-impl Pipe {
+impl PipeReader {
     fn new(mut from: impl Read + Send + 'static) -> Self {
         let bytes = Arc::new(Mutex::new(Vec::new()));
         let shared = Arc::clone(&bytes);
         let reader = std::thread::spawn(move || {
-            let mut piece = [0; 4096];
-            while let Ok(n @ 1..) = from.read(&mut piece) {
-                shared.lock().expect("no holder panics").extend_from_slice(&piece[..n]);
+            let mut buffer = [0; 4096];
+            while let Ok(n @ 1..) = from.read(&mut buffer) {
+                shared.lock().expect("no holder panics").extend_from_slice(&buffer[..n]);
             }
         });
         Self { bytes, reader: Some(reader) }
@@ -38,7 +38,7 @@ impl Pipe {
         String::from_utf8_lossy(&self.bytes.lock().expect("no holder panics")).into_owned()
     }
 
-    fn end(&mut self) -> String {
+    fn join(&mut self) -> String {
         if let Some(reader) = self.reader.take() {
             drop(reader.join());
         }
@@ -46,17 +46,17 @@ impl Pipe {
     }
 }
 
-impl Background {
+impl BackgroundCommand {
     pub fn start(mut command: Command) -> std::io::Result<Self> {
         let mut child =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
         let stdin = child.stdin.take();
-        let stdout = Pipe::new(child.stdout.take().expect("stdout is piped"));
-        let stderr = Pipe::new(child.stderr.take().expect("stderr is piped"));
+        let stdout = PipeReader::new(child.stdout.take().expect("stdout is piped"));
+        let stderr = PipeReader::new(child.stderr.take().expect("stderr is piped"));
         Ok(Self { child, stdin, stdout, stderr })
     }
 
-    pub fn feed(&mut self, line: &str) {
+    pub fn write_line(&mut self, line: &str) {
         if let Some(stdin) = &mut self.stdin {
             // An error means that the child has ended, which the next wait for its output reports.
             drop(writeln!(stdin, "{line}").and_then(|()| stdin.flush()));
@@ -83,14 +83,14 @@ impl Background {
     }
 
     pub fn finish(mut self, limit: Duration) -> Result<(ExitStatus, String, String), String> {
-        let Some(status) = poll::end_within(limit, &mut self.child) else {
+        let Some(status) = poll::exit_within(limit, &mut self.child) else {
             return Err(format!("still runs:\n{}\n{}", self.stdout.text(), self.stderr.text()));
         };
-        Ok((status, self.stdout.end(), self.stderr.end()))
+        Ok((status, self.stdout.join(), self.stderr.join()))
     }
 }
 
-impl Drop for Background {
+impl Drop for BackgroundCommand {
     fn drop(&mut self) {
         drop(self.child.kill());
         drop(self.child.wait());

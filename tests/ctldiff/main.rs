@@ -10,8 +10,8 @@
 //! error, and the exit code, must match. With etcd on both sides there is no difference.
 
 mod background;
+mod environment;
 mod normal;
-mod place;
 mod script;
 mod side;
 
@@ -20,16 +20,16 @@ use std::process::ExitCode;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use norn_tests::program::{self, Words};
+use norn_tests::program::{self, Args};
 
-use crate::normal::normal;
-use crate::place::Place;
-use crate::script::Line;
-use crate::side::{Side, Tools};
+use crate::environment::Environment;
+use crate::normal::normalize_output;
+use crate::script::ScriptLine;
+use crate::side::{ScriptRunner, Tools};
 
 /// Parts of the output that may differ between two runs of a scenario.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Vary {
+pub enum AllowedVariation {
     Nothing,
     /// Members are added. Their IDs are derived from the clock, so their order differs.
     Members,
@@ -41,7 +41,7 @@ struct Scenario {
     name: &'static str,
     nodes: usize,
     flags: &'static [&'static str],
-    vary: Vary,
+    vary: AllowedVariation,
     scripts: &'static [Scripts],
 }
 
@@ -66,33 +66,39 @@ const COMMON: Scripts = scripts![
 ];
 
 const SCENARIOS: &[Scenario] = &[
-    Scenario { name: "one node", nodes: 1, flags: &[], vary: Vary::Nothing, scripts: &[COMMON] },
+    Scenario {
+        name: "one node",
+        nodes: 1,
+        flags: &[],
+        vary: AllowedVariation::Nothing,
+        scripts: &[COMMON],
+    },
     Scenario {
         name: "three nodes",
         nodes: 3,
         flags: &[],
-        vary: Vary::Nothing,
+        vary: AllowedVariation::Nothing,
         scripts: &[COMMON, scripts!["cluster.txt"]],
     },
     Scenario {
         name: "members",
         nodes: 1,
         flags: &[],
-        vary: Vary::Members,
+        vary: AllowedVariation::Members,
         scripts: &[scripts!["members.txt"]],
     },
     Scenario {
         name: "data",
         nodes: 1,
         flags: &[],
-        vary: Vary::Nothing,
+        vary: AllowedVariation::Nothing,
         scripts: &[scripts!["data.txt"]],
     },
     Scenario {
         name: "quota",
         nodes: 1,
         flags: &["--quota-backend-bytes=8388608"],
-        vary: Vary::Revisions,
+        vary: AllowedVariation::Revisions,
         scripts: &[scripts!["quota.txt"]],
     },
 ];
@@ -111,7 +117,7 @@ const USAGE: &str = "usage: norn-ctldiff --etcd PATH --norn PATH --ctl NAME=PATH
 
 /// Makes SIGINT effective in child processes. A process started in the background by a shell script
 /// ignores it, and its children inherit that, whereas a handler is not inherited.
-fn hear_interrupts() {
+fn install_sigint_handler() {
     let is_on = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(true));
     let interrupt = signal_hook::consts::SIGINT;
     if let Err(error) = signal_hook::flag::register_conditional_shutdown(interrupt, 130, is_on) {
@@ -120,8 +126,8 @@ fn hear_interrupts() {
 }
 
 fn main() -> ExitCode {
-    hear_interrupts();
-    let options = program::options(USAGE, read);
+    install_sigint_handler();
+    let options = program::parse_options(USAGE, parse_options);
     let work: Vec<(&Tools, &Scenario)> = SCENARIOS
         .iter()
         .filter(|s| options.only.as_ref().is_none_or(|only| only == s.name))
@@ -141,7 +147,7 @@ fn main() -> ExitCode {
     });
     let (compared, differing) = *found.lock().expect("no holder panics");
     println!("norn-ctldiff: {compared} outputs compared, {differing} differ");
-    program::verdict(differing == 0 && compared > 0)
+    program::exit_code(differing == 0 && compared > 0)
 }
 
 /// Runs a scenario on both servers. Returns the number of outputs compared and how many differ.
@@ -149,24 +155,25 @@ fn compare(options: &Options, tools: &Tools, scenario: &Scenario) -> (usize, usi
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let _entered = runtime.enter();
-    let lines: Vec<Line> = scenario
+    let lines: Vec<ScriptLine> = scenario
         .scripts
         .iter()
         .copied()
         .flatten()
         .flat_map(|(file, text)| script::parse(file, text))
         .collect();
-    let place = Place::new();
+    let environment = Environment::new();
     let run = |binary: &PathBuf| {
-        Side::start(&place, tools, &runtime, binary, scenario.nodes, scenario.flags).run(&lines)
+        ScriptRunner::start(&environment, tools, &runtime, binary, scenario.nodes, scenario.flags)
+            .run(&lines)
     };
     let (etcd, norn) = (run(&options.etcd), run(&options.norn));
 
     let title = format!("etcdctl {}, {}", tools.label, scenario.name);
     let (mut report, mut compared, mut differing) = (String::new(), 0, 0);
     for (at, line) in lines.iter().enumerate() {
-        let (Some(a), Some(b)) = (etcd.answers.get(&at), norn.answers.get(&at)) else { continue };
-        let (a, b) = (normal(a, &etcd, scenario), normal(b, &norn, scenario));
+        let (Some(a), Some(b)) = (etcd.outputs.get(&at), norn.outputs.get(&at)) else { continue };
+        let (a, b) = (normalize_output(a, &etcd, scenario), normalize_output(b, &norn, scenario));
         compared += 1;
         let parts = [
             ("exit", &a.code, &b.code),
@@ -196,14 +203,14 @@ fn compare(options: &Options, tools: &Tools, scenario: &Scenario) -> (usize, usi
     (compared, differing)
 }
 
-fn read(words: &mut Words) -> Result<Options, String> {
+fn parse_options(args: &mut Args) -> Result<Options, String> {
     // Without etcdutl, its lines in the scripts are skipped.
-    let utl = words.text("--utl")?.map(PathBuf::from).filter(|path| path.exists());
-    let norn = words.path("--norn")?;
+    let utl = args.value("--utl")?.map(PathBuf::from).filter(|path| path.exists());
+    let norn = args.path("--norn")?;
     let norn_utl = norn.with_file_name("nornutl");
     let tool = |text: &String| {
         let (label, ctl) =
-            text.split_once('=').ok_or_else(|| program::unreadable("--ctl", text))?;
+            text.split_once('=').ok_or_else(|| program::invalid_value("--ctl", text))?;
         Ok(Tools {
             label: label.to_owned(),
             ctl: ctl.into(),
@@ -211,16 +218,16 @@ fn read(words: &mut Words) -> Result<Options, String> {
             norn_utl: norn_utl.clone(),
         })
     };
-    let tools = words.all("--ctl")?.iter().map(tool).collect::<Result<Vec<_>, String>>()?;
+    let tools = args.values("--ctl")?.iter().map(tool).collect::<Result<Vec<_>, String>>()?;
     if tools.is_empty() {
         return Err("--ctl is missing".to_owned());
     }
     Ok(Options {
-        etcd: words.path("--etcd")?,
+        etcd: args.path("--etcd")?,
         norn,
         tools,
-        jobs: words.number("--jobs", 2)?,
-        only: words.text("--only")?,
-        show: words.has("--show"),
+        jobs: args.number("--jobs", 2)?,
+        only: args.value("--only")?,
+        show: args.flag("--show"),
     })
 }

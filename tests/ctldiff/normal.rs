@@ -6,8 +6,8 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-use crate::side::{Answer, Run};
-use crate::{Scenario, Vary};
+use crate::side::{CommandOutput, RunResult};
+use crate::{AllowedVariation, Scenario};
 
 /// Patterns for the output of every command.
 static ALWAYS: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
@@ -91,30 +91,34 @@ fn compile(patterns: &[(&str, &'static str)]) -> Vec<(Regex, &'static str)> {
         .collect()
 }
 
-pub fn normal(answer: &Answer, run: &Run, scenario: &Scenario) -> Answer {
-    let joins = scenario.vary == Vary::Members;
-    let words: Vec<&str> = answer.command.split(' ').collect();
+pub fn normalize_output(
+    response: &CommandOutput,
+    run: &RunResult,
+    scenario: &Scenario,
+) -> CommandOutput {
+    let joins = scenario.vary == AllowedVariation::Members;
+    let words: Vec<&str> = response.command.split(' ').collect();
     let has = |word: &str| words.contains(&word);
     let text = |text: &str| {
         let mut text = text.to_owned();
         for (name, value) in &run.captured {
-            text = without_captured(text, name, value);
+            text = replace_captured(text, name, value);
         }
         if has("lease") {
-            text = replaced(text, &LEASE);
+            text = apply_patterns(text, &LEASE);
         }
         if has("lock") || has("elect") {
-            text = replaced(text, &SESSION);
+            text = apply_patterns(text, &SESSION);
         }
         if has("snapshot") {
-            text = replaced(text, &FILE);
+            text = apply_patterns(text, &FILE);
         }
-        if scenario.vary == Vary::Revisions {
-            text = replaced(text, &REVISION);
+        if scenario.vary == AllowedVariation::Revisions {
+            text = apply_patterns(text, &REVISION);
         }
-        text = replaced(text, &ALWAYS);
+        text = apply_patterns(text, &ALWAYS);
         if has("endpoint") && has("status") && !text.starts_with(['[', '"']) {
-            text = text.lines().map(|l| status_line(l) + "\n").collect();
+            text = text.lines().map(|l| normalize_status_line(l) + "\n").collect();
         }
         let no_order =
             // All endpoints are asked at the same time.
@@ -126,20 +130,20 @@ pub fn normal(answer: &Answer, run: &Run, scenario: &Scenario) -> Answer {
             // A real etcd lists the keys in the random order of a Go map.
             || has("timetolive");
         if no_order {
-            text = sorted(&text);
+            text = sort_output(&text);
         }
         text
     };
-    Answer {
-        command: answer.command.clone(),
-        code: answer.code.clone(),
-        took: answer.took,
-        stdout: text(&answer.stdout),
-        stderr: text(&answer.stderr),
+    CommandOutput {
+        command: response.command.clone(),
+        code: response.code.clone(),
+        took: response.took,
+        stdout: text(&response.stdout),
+        stderr: text(&response.stderr),
     }
 }
 
-fn replaced(mut text: String, patterns: &[(Regex, &str)]) -> String {
+fn apply_patterns(mut text: String, patterns: &[(Regex, &str)]) -> String {
     for (pattern, with) in patterns {
         text = pattern.replace_all(&text, *with).into_owned();
     }
@@ -147,7 +151,7 @@ fn replaced(mut text: String, patterns: &[(Regex, &str)]) -> String {
 }
 
 /// Replaces a captured id by its name, in all forms that etcdctl prints: hexadecimal and decimal.
-fn without_captured(mut text: String, name: &str, value: &str) -> String {
+fn replace_captured(mut text: String, name: &str, value: &str) -> String {
     let with = format!("<{name}>");
     if let Ok(number) = u64::from_str_radix(value, 16) {
         let quote = if text.starts_with(['{', '[']) { "\"" } else { "" };
@@ -158,7 +162,7 @@ fn without_captured(mut text: String, name: &str, value: &str) -> String {
     text.replace(value, &with)
 }
 
-fn status_line(line: &str) -> String {
+fn normalize_status_line(line: &str) -> String {
     let separator = if line.contains('│') {
         '│'
     } else if line.contains('|') {
@@ -178,7 +182,7 @@ fn status_line(line: &str) -> String {
 
 /// Sorts output so that its order does not depend on IDs: by paragraph for `fields`, by element for
 /// JSON, by name in a list, or by line.
-fn sorted(text: &str) -> String {
+fn sort_output(text: &str) -> String {
     if text.starts_with('"') && text.contains("\n\n") {
         // The header is in the same paragraph as the first element.
         let text = text.replace("\n\"ID\" :", "\n\n\"ID\" :").replace("\n\n\n", "\n\n");

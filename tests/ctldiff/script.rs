@@ -26,7 +26,7 @@
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
     Ctl { words: Vec<String>, stdin: String },
-    Utl { of: Owner, words: Vec<String> },
+    Utl { of: UtlChoice, words: Vec<String> },
     Start { name: String, words: Vec<String> },
     Feed { name: String, text: String },
     Await { name: String, count: usize, text: String },
@@ -43,14 +43,14 @@ pub enum Step {
 
 /// Which offline tool a line runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Owner {
+pub enum UtlChoice {
     Etcd,
     Own,
     Other,
 }
 
 #[derive(Debug, Clone)]
-pub struct Line {
+pub struct ScriptLine {
     /// File name and line number.
     pub number: String,
     pub text: String,
@@ -58,8 +58,8 @@ pub struct Line {
 }
 
 /// Parses a script. Panics on an invalid line, because the scripts are part of this program.
-pub fn parse(file: &str, text: &str) -> Vec<Line> {
-    let mut lines: Vec<Line> = Vec::new();
+pub fn parse(file: &str, text: &str) -> Vec<ScriptLine> {
+    let mut lines: Vec<ScriptLine> = Vec::new();
     for (i, text) in text.lines().enumerate() {
         let text = text.trim_start();
         if text.is_empty() || text.starts_with('#') {
@@ -77,25 +77,26 @@ pub fn parse(file: &str, text: &str) -> Vec<Line> {
             }
             continue;
         }
-        let step = directive(text).unwrap_or_else(|| panic!("{}", bad()));
-        lines.push(Line { number: format!("{file}:{}", i + 1), text: text.to_owned(), step });
+        let step = parse_step(text).unwrap_or_else(|| panic!("{}", bad()));
+        lines.push(ScriptLine { number: format!("{file}:{}", i + 1), text: text.to_owned(), step });
     }
     lines
 }
 
-fn directive(text: &str) -> Option<Step> {
+fn parse_step(text: &str) -> Option<Step> {
     let stdin = String::new();
     let Some(rest) = text.strip_prefix(':') else {
-        return Some(Step::Ctl { words: split(text), stdin });
+        return Some(Step::Ctl { words: split_words(text), stdin });
     };
     let (verb, rest) = rest.split_once(' ').unwrap_or((rest, ""));
     // The text for and from a command is not split into words.
-    let mut words = if matches!(verb, "feed" | "await") { vec![] } else { split(rest) }.into_iter();
+    let mut words =
+        if matches!(verb, "feed" | "await") { vec![] } else { split_words(rest) }.into_iter();
     let mut next = || words.next();
     Some(match verb {
-        "utl" => Step::Utl { of: Owner::Etcd, words: split(rest) },
-        "own" => Step::Utl { of: Owner::Own, words: split(rest) },
-        "other" => Step::Utl { of: Owner::Other, words: split(rest) },
+        "utl" => Step::Utl { of: UtlChoice::Etcd, words: split_words(rest) },
+        "own" => Step::Utl { of: UtlChoice::Own, words: split_words(rest) },
+        "other" => Step::Utl { of: UtlChoice::Other, words: split_words(rest) },
         "empty" => Step::Empty { name: next()? },
         "start" => Step::Start { name: next()?, words: words.collect() },
         "feed" => {
@@ -119,7 +120,7 @@ fn directive(text: &str) -> Option<Step> {
     })
 }
 
-fn split(text: &str) -> Vec<String> {
+fn split_words(text: &str) -> Vec<String> {
     let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
     for c in text.chars() {
         match quote {

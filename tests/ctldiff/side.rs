@@ -8,15 +8,15 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use norn_tests::command::try_finish;
-use norn_tests::{Client, Server, Setup};
+use norn_tests::{Client, Server, ServerSetup};
 use tokio::runtime::Runtime;
 
-use crate::background::Background;
-use crate::place::{MEMBERS, Place, settle, upgraded};
-use crate::script::{Line, Owner, Step};
+use crate::background::BackgroundCommand;
+use crate::environment::{Environment, MEMBERS, wait_for_storage_version, wait_until_applied};
+use crate::script::{ScriptLine, Step, UtlChoice};
 
 /// Timeout for a command or a condition.
-const LIMIT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The client programs of one version.
 #[derive(Debug, Clone)]
@@ -28,7 +28,7 @@ pub struct Tools {
 }
 
 #[derive(Debug, Clone)]
-pub struct Answer {
+pub struct CommandOutput {
     pub command: String,
     pub code: String,
     pub stdout: String,
@@ -38,43 +38,43 @@ pub struct Answer {
 
 /// The result of a run: outputs by script line, and captured values, which differ between the
 /// servers.
-pub struct Run {
-    pub answers: BTreeMap<usize, Answer>,
+pub struct RunResult {
+    pub outputs: BTreeMap<usize, CommandOutput>,
     pub captured: Vec<(String, String)>,
     /// Why the run ended early, if it did.
     pub failure: Option<String>,
 }
 
-pub struct Side<'a> {
-    place: &'a Place,
+pub struct ScriptRunner<'a> {
+    environment: &'a Environment,
     tools: &'a Tools,
     runtime: &'a Runtime,
     servers: Vec<Server>,
-    setup: Setup,
+    setup: ServerSetup,
     variables: BTreeMap<String, String>,
-    background: BTreeMap<String, (String, Background)>,
-    run: Run,
+    background: BTreeMap<String, (String, BackgroundCommand)>,
+    run: RunResult,
     last: String,
 }
 
-impl<'a> Side<'a> {
+impl<'a> ScriptRunner<'a> {
     pub fn start(
-        place: &'a Place,
+        environment: &'a Environment,
         tools: &'a Tools,
         runtime: &'a Runtime,
         binary: &PathBuf,
         nodes: usize,
         flags: &[&str],
     ) -> Self {
-        for entry in std::fs::read_dir(place.dir.path()).expect("the folder") {
+        for entry in std::fs::read_dir(environment.dir.path()).expect("the folder") {
             std::fs::remove_file(entry.expect("an entry").path()).expect("a file of the last run");
         }
-        let servers = runtime.block_on(place.start(binary, nodes, flags));
+        let servers = runtime.block_on(environment.start(binary, nodes, flags));
         let mut variables = BTreeMap::new();
         let mut set = |name: String, value: String| variables.insert(name, value);
         for i in 0..MEMBERS {
-            set(format!("n{}", i + 1), place.client_address(i));
-            set(format!("n{}.peer", i + 1), place.peer_url(i));
+            set(format!("n{}", i + 1), environment.client_address(i));
+            set(format!("n{}.peer", i + 1), environment.peer_url(i));
         }
         for (i, server) in servers.iter().enumerate() {
             let status = runtime.block_on(server.client().status()).expect("a status");
@@ -83,19 +83,19 @@ impl<'a> Side<'a> {
             set(format!("n{}.data", i + 1), server.data_dir().display().to_string());
         }
         // Commands go to a follower if there is one, which also tests forwarding to the leader.
-        set("main".into(), place.client_address(usize::from(nodes > 1)));
-        let all: Vec<String> = (0..nodes).map(|i| place.client_address(i)).collect();
+        set("main".into(), environment.client_address(usize::from(nodes > 1)));
+        let all: Vec<String> = (0..nodes).map(|i| environment.client_address(i)).collect();
         set("all".into(), all.join(","));
-        set("dir".into(), place.dir.path().display().to_string());
+        set("dir".into(), environment.dir.path().display().to_string());
         set("mib".into(), "m".repeat(1 << 20));
         let setup = servers[0].setup.clone();
         let data = |(i, server): (usize, &Server)| {
             (format!("n{}.data", i + 1), server.data_dir().display().to_string())
         };
         let captured = servers.iter().enumerate().map(data).collect();
-        let run = Run { answers: BTreeMap::new(), captured, failure: None };
+        let run = RunResult { outputs: BTreeMap::new(), captured, failure: None };
         Self {
-            place,
+            environment,
             tools,
             runtime,
             servers,
@@ -107,16 +107,16 @@ impl<'a> Side<'a> {
         }
     }
 
-    pub fn run(mut self, lines: &[Line]) -> Run {
+    pub fn run(mut self, lines: &[ScriptLine]) -> RunResult {
         for (at, line) in lines.iter().enumerate() {
             match self.step(&line.step) {
-                Ok(Some(answer)) => {
-                    self.last.clone_from(&answer.stdout);
-                    self.run.answers.insert(at, answer);
+                Ok(Some(response)) => {
+                    self.last.clone_from(&response.stdout);
+                    self.run.outputs.insert(at, response);
                 }
                 Ok(None) => {}
                 Err(problem) => {
-                    let logs: Vec<String> = self.servers.iter().map(Server::tail).collect();
+                    let logs: Vec<String> = self.servers.iter().map(Server::log_tail).collect();
                     let logs = logs.join("\n---\n");
                     self.run.failure =
                         Some(format!("{}: {}: {problem}\n{logs}", line.number, line.text));
@@ -127,7 +127,7 @@ impl<'a> Side<'a> {
         self.run
     }
 
-    fn step(&mut self, step: &Step) -> Result<Option<Answer>, String> {
+    fn step(&mut self, step: &Step) -> Result<Option<CommandOutput>, String> {
         match step {
             Step::Ctl { words, stdin } => return self.ctl(words, stdin).map(Some),
             Step::Utl { of, words } => {
@@ -135,32 +135,33 @@ impl<'a> Side<'a> {
                 let norn_utl = &self.tools.norn_utl;
                 let is_norn = self.setup.binary.parent() == norn_utl.parent();
                 let program = match of {
-                    Owner::Own if is_norn => norn_utl,
-                    Owner::Other if !is_norn => norn_utl,
+                    UtlChoice::Own if is_norn => norn_utl,
+                    UtlChoice::Other if !is_norn => norn_utl,
                     _ => utl,
                 };
-                let words = self.fill_all(words);
-                let mut command = bare(program);
+                let words = self.expand_all(words);
+                let mut command = clean_env_command(program);
                 // nornutl prints its own name in messages. It must be etcdutl here.
                 command.arg0("etcdutl");
                 command.args(&words);
-                let mut answer = answer(command, &words, "")?;
-                answer.stderr = errors(&answer.stderr);
-                return Ok(Some(answer));
+                let mut response = run_command(command, &words, "")?;
+                response.stderr = error_lines(&response.stderr);
+                return Ok(Some(response));
             }
             Step::Until { text, words, stdin } => return self.until(text, words, stdin).map(Some),
             Step::Start { name, words } => {
-                let words = self.fill_all(words);
-                let child = Background::start(self.command(&words)).map_err(|e| e.to_string())?;
+                let words = self.expand_all(words);
+                let child =
+                    BackgroundCommand::start(self.command(&words)).map_err(|e| e.to_string())?;
                 self.background.insert(name.clone(), (words.join(" "), child));
             }
             Step::Feed { name, text } => {
-                let text = self.fill(text);
-                self.background(name)?.1.feed(&text);
+                let text = self.expand_variables(text);
+                self.background(name)?.1.write_line(&text);
             }
             Step::Await { name, count, text } => {
-                let text = self.fill(text);
-                self.background(name)?.1.wait_text(&text, *count, LIMIT)?;
+                let text = self.expand_variables(text);
+                self.background(name)?.1.wait_text(&text, *count, TIMEOUT)?;
             }
             Step::Interrupt { name } => {
                 self.background(name)?.1.interrupt();
@@ -175,15 +176,15 @@ impl<'a> Side<'a> {
             }
             Step::Revision { name } => {
                 let client = self.servers[0].client();
-                let answer =
+                let response =
                     self.runtime.block_on(client.range(norn_tests::req::get("no such key")));
-                let header = answer.map_err(|e| e.to_string())?.header;
+                let header = response.map_err(|e| e.to_string())?.header;
                 let revision = header.ok_or("no header")?.revision;
                 self.variables.insert(name.clone(), revision.to_string());
             }
             Step::Settle => {
                 let clients: Vec<Client> = self.servers.iter().map(Server::client).collect();
-                self.runtime.block_on(settle(&clients));
+                self.runtime.block_on(wait_until_applied(&clients));
             }
             Step::Empty { name } => {
                 let server = self.servers.iter_mut().find(|s| s.setup.name == *name);
@@ -206,7 +207,8 @@ impl<'a> Side<'a> {
             return Ok(());
         }
         let i: usize = name[1..].parse().map_err(|_| "members are n1, n2, ...".to_owned())?;
-        let mut server = self.place.prepare(&Setup { existing: true, ..self.setup.clone() }, i - 1);
+        let mut server =
+            self.environment.prepare(&ServerSetup { existing: true, ..self.setup.clone() }, i - 1);
         let list = self.runtime.block_on(self.servers[0].client().member_list());
         let list = list.map_err(|e| e.to_string())?.members;
         let members: Vec<String> = list
@@ -218,43 +220,43 @@ impl<'a> Side<'a> {
         server.setup.initial_cluster = Some(members.join(","));
         server.launch();
         server.wait_ready();
-        self.runtime.block_on(upgraded(&server));
+        self.runtime.block_on(wait_for_storage_version(&server));
         self.servers.push(server);
         Ok(())
     }
 
-    fn ctl(&self, words: &[String], stdin: &str) -> Result<Answer, String> {
-        let words = self.fill_all(words);
-        answer(self.command(&words), &words, &self.fill(stdin))
+    fn ctl(&self, words: &[String], stdin: &str) -> Result<CommandOutput, String> {
+        let words = self.expand_all(words);
+        run_command(self.command(&words), &words, &self.expand_variables(stdin))
     }
 
-    fn until(&self, text: &str, words: &[String], stdin: &str) -> Result<Answer, String> {
-        let (text, start) = (self.fill(text), Instant::now());
+    fn until(&self, text: &str, words: &[String], stdin: &str) -> Result<CommandOutput, String> {
+        let (text, start) = (self.expand_variables(text), Instant::now());
         loop {
-            let answer = self.ctl(words, stdin)?;
-            if answer.stdout.contains(&text) || answer.stderr.contains(&text) {
-                return Ok(answer);
+            let response = self.ctl(words, stdin)?;
+            if response.stdout.contains(&text) || response.stderr.contains(&text) {
+                return Ok(response);
             }
-            if start.elapsed() > LIMIT {
-                return Err(format!("never {text:?}: {answer:?}"));
+            if start.elapsed() > TIMEOUT {
+                return Err(format!("never {text:?}: {response:?}"));
             }
         }
     }
 
-    fn background(&mut self, name: &str) -> Result<&mut (String, Background), String> {
+    fn background(&mut self, name: &str) -> Result<&mut (String, BackgroundCommand), String> {
         self.background.get_mut(name).ok_or_else(|| format!("nothing runs as {name}"))
     }
 
-    fn finish(&mut self, name: &str) -> Result<Answer, String> {
+    fn finish(&mut self, name: &str) -> Result<CommandOutput, String> {
         self.background(name)?;
         let (command, child) = self.background.remove(name).expect("it was there");
-        let (status, stdout, stderr) = child.finish(LIMIT)?;
+        let (status, stdout, stderr) = child.finish(TIMEOUT)?;
         let took = Duration::ZERO;
-        Ok(Answer { command, code: code(status), stdout, stderr, took })
+        Ok(CommandOutput { command, code: exit_code(status), stdout, stderr, took })
     }
 
     fn command(&self, words: &[String]) -> Command {
-        let mut command = bare(&self.tools.ctl);
+        let mut command = clean_env_command(&self.tools.ctl);
         if !words.iter().any(|w| w.starts_with("--endpoints")) {
             command.arg(format!("--endpoints={}", self.variables["main"]));
         }
@@ -262,11 +264,11 @@ impl<'a> Side<'a> {
         command
     }
 
-    fn fill_all(&self, words: &[String]) -> Vec<String> {
-        words.iter().map(|w| self.fill(w)).collect()
+    fn expand_all(&self, words: &[String]) -> Vec<String> {
+        words.iter().map(|w| self.expand_variables(w)).collect()
     }
 
-    fn fill(&self, text: &str) -> String {
+    fn expand_variables(&self, text: &str) -> String {
         let mut text = text.to_owned();
         for (name, value) in &self.variables {
             text = text.replace(&format!("{{{name}}}"), value);
@@ -276,14 +278,14 @@ impl<'a> Side<'a> {
 }
 
 /// An offline tool's error lines, deduplicated. Its other output is not compared.
-fn errors(stderr: &str) -> String {
+fn error_lines(stderr: &str) -> String {
     let mut lines: Vec<&str> = stderr.lines().filter(|line| line.starts_with("Error:")).collect();
     lines.dedup();
     lines.join("\n")
 }
 
 /// A command with only the environment variables that are needed to find programs.
-fn bare(program: &Path) -> Command {
+fn clean_env_command(program: &Path) -> Command {
     let mut command = Command::new(program);
     command.env_clear();
     for name in ["PATH", "HOME"] {
@@ -292,7 +294,11 @@ fn bare(program: &Path) -> Command {
     command
 }
 
-fn answer(mut command: Command, words: &[String], stdin: &str) -> Result<Answer, String> {
+fn run_command(
+    mut command: Command,
+    words: &[String],
+    stdin: &str,
+) -> Result<CommandOutput, String> {
     let start = Instant::now();
     let mut child = command
         .stdin(Stdio::piped())
@@ -304,18 +310,18 @@ fn answer(mut command: Command, words: &[String], stdin: &str) -> Result<Answer,
     let stdin = stdin.to_owned();
     // An error only means that the child does not read its input.
     let writer = std::thread::spawn(move || drop(pipe.write_all(stdin.as_bytes())));
-    let output = try_finish(child, LIMIT)
-        .map_err(|(stdout, stderr)| format!("still runs after {LIMIT:?}:\n{stdout}\n{stderr}"))?;
+    let output = try_finish(child, TIMEOUT)
+        .map_err(|(stdout, stderr)| format!("still runs after {TIMEOUT:?}:\n{stdout}\n{stderr}"))?;
     drop(writer.join());
-    Ok(Answer {
+    Ok(CommandOutput {
         command: words.join(" "),
-        code: code(output.status),
+        code: exit_code(output.status),
         stdout: output.stdout,
         stderr: output.stderr,
         took: start.elapsed(),
     })
 }
 
-fn code(status: std::process::ExitStatus) -> String {
+fn exit_code(status: std::process::ExitStatus) -> String {
     status.code().map_or_else(|| status.to_string(), |code| code.to_string())
 }

@@ -24,7 +24,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use norn_tests::program::{self, Words};
+use norn_tests::program::{self, Args};
 use tokio::task::{JoinSet, LocalSet};
 
 struct Options {
@@ -41,11 +41,11 @@ struct Options {
 const USAGE: &str = "usage: norn-diff --etcd PATH --norn PATH [--seeds A..B] [--ops N] [--shrink RUNS] [--jobs N] [--all]";
 
 fn main() -> ExitCode {
-    let options = program::options(USAGE, read);
+    let options = program::parse_options(USAGE, parse_options);
     let (seeds, ops) = (options.seeds.end - options.seeds.start, options.ops);
     let differing = LocalSet::new().block_on(&program::runtime(), run(options));
     println!("norn-diff: {seeds} seeds of {ops} operations, {differing} with a difference");
-    program::verdict(differing == 0)
+    program::exit_code(differing == 0)
 }
 
 async fn run(options: Options) -> usize {
@@ -58,7 +58,7 @@ async fn run(options: Options) -> usize {
             && let Some(seed) = seeds.next()
         {
             let options = Arc::clone(&options);
-            running.spawn_local(async move { one(&options, seed).await });
+            running.spawn_local(async move { run_seed(&options, seed).await });
         }
         let Some(report) = running.join_next().await else { return differing };
         let (text, differs) = report.expect("no run panics");
@@ -68,7 +68,7 @@ async fn run(options: Options) -> usize {
 }
 
 /// Runs a seed. Returns a report, and whether the servers differ.
-async fn one(options: &Options, seed: u64) -> (String, bool) {
+async fn run_seed(options: &Options, seed: u64) -> (String, bool) {
     let list = ops::generate(seed, options.ops);
     let found = pair::run(&options.etcd, &options.norn, &list, options.all).await;
     let mut report = String::new();
@@ -92,14 +92,14 @@ async fn one(options: &Options, seed: u64) -> (String, bool) {
     (report, true)
 }
 
-fn read(words: &mut Words) -> Result<Options, String> {
+fn parse_options(args: &mut Args) -> Result<Options, String> {
     Ok(Options {
-        etcd: words.path("--etcd")?,
-        norn: words.path("--norn")?,
-        seeds: words.seeds(1..11)?,
-        ops: words.number("--ops", 300)?,
-        shrink_runs: words.number("--shrink", 150)?,
-        all: words.has("--all"),
-        jobs: words.number("--jobs", 1)?,
+        etcd: args.path("--etcd")?,
+        norn: args.path("--norn")?,
+        seeds: args.seeds(1..11)?,
+        ops: args.number("--ops", 300)?,
+        shrink_runs: args.number("--shrink", 150)?,
+        all: args.flag("--all"),
+        jobs: args.number("--jobs", 1)?,
     })
 }

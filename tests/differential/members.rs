@@ -4,11 +4,11 @@
 use norn_tests::pb::*;
 use norn_tests::rng::Rng;
 
-use crate::normal::show;
-use crate::pair::{Answer, Side};
+use crate::normal::render_normalized;
+use crate::pair::{OpResult, ServerUnderTest};
 
 #[derive(Clone, Copy, Debug)]
-pub enum Who {
+pub enum TargetMember {
     /// The only voter. It is never removed.
     Own,
     /// The learner that was added last. It may have been removed.
@@ -17,12 +17,12 @@ pub enum Who {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub enum Change {
+pub enum MemberChange {
     Add(&'static str),
-    Remove(Who),
-    Update(Who, &'static str),
-    Promote(Who),
-    MoveLeader(Who),
+    Remove(TargetMember),
+    Update(TargetMember, &'static str),
+    Promote(TargetMember),
+    MoveLeader(TargetMember),
 }
 
 /// Peer URLs on which no server listens, and invalid ones.
@@ -36,14 +36,23 @@ const URLS: [&str; 7] = [
     "http://host",
 ];
 
-impl Change {
-    pub fn draw(rng: &mut Rng) -> Self {
+impl MemberChange {
+    pub fn random(rng: &mut Rng) -> Self {
         // The minimum of two draws makes valid URLs more frequent.
         let at = rng.below(6).min(rng.below(7)) as usize;
-        let who = *rng.pick(&[Who::Own, Who::Added, Who::Added, Who::Nobody]);
+        let who = *rng.pick(&[
+            TargetMember::Own,
+            TargetMember::Added,
+            TargetMember::Added,
+            TargetMember::Nobody,
+        ]);
         match rng.below(10) {
             0..3 => Self::Add(URLS[at]),
-            3..6 => Self::Remove(*rng.pick(&[Who::Added, Who::Added, Who::Nobody])),
+            3..6 => Self::Remove(*rng.pick(&[
+                TargetMember::Added,
+                TargetMember::Added,
+                TargetMember::Nobody,
+            ])),
             // Only valid URLs are used here: etcd accepts an invalid one, and crashes.
             6 | 7 => Self::Update(who, URLS[at % 3]),
             8 => Self::Promote(who),
@@ -51,32 +60,38 @@ impl Change {
         }
     }
 
-    pub async fn apply(self, side: &mut Side) -> Answer {
+    pub async fn apply(self, side: &mut ServerUnderTest) -> OpResult {
         let own = match side.client.status().await {
             Ok(status) => status.header.map_or(0, |header| header.member_id),
-            Err(status) => return Answer::text(format!("no status: {status:?}")),
+            Err(status) => return OpResult::from_text(format!("no status: {status:?}")),
         };
         let id = |who| match who {
-            Who::Own => own,
-            Who::Added => side.added,
-            Who::Nobody => 7,
+            TargetMember::Own => own,
+            TargetMember::Added => side.added,
+            TargetMember::Nobody => 7,
         };
         let client = &side.client;
         match self {
             Self::Add(url) => {
-                let answer = client.member_add(url, true).await;
-                if let Ok(Some(member)) = answer.as_ref().map(|answer| &answer.member) {
+                let response = client.member_add(url, true).await;
+                if let Ok(Some(member)) = response.as_ref().map(|response| &response.member) {
                     side.added = member.id;
                 }
-                Answer::text(show(answer))
+                OpResult::from_text(render_normalized(response))
             }
-            Self::Remove(who) => Answer::text(show(client.member_remove(id(who)).await)),
+            Self::Remove(who) => {
+                OpResult::from_text(render_normalized(client.member_remove(id(who)).await))
+            }
             Self::Update(who, url) => {
                 let request = MemberUpdateRequest { id: id(who), peer_ur_ls: vec![url.to_owned()] };
-                Answer::text(show(client.member_update(request).await))
+                OpResult::from_text(render_normalized(client.member_update(request).await))
             }
-            Self::Promote(who) => Answer::text(show(client.member_promote(id(who)).await)),
-            Self::MoveLeader(who) => Answer::text(show(client.move_leader(id(who)).await)),
+            Self::Promote(who) => {
+                OpResult::from_text(render_normalized(client.member_promote(id(who)).await))
+            }
+            Self::MoveLeader(who) => {
+                OpResult::from_text(render_normalized(client.move_leader(id(who)).await))
+            }
         }
     }
 }

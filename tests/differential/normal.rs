@@ -5,21 +5,23 @@ use norn_tests::pb::response_op::Response;
 use norn_tests::pb::*;
 
 /// Renders a response as text, such that equivalent responses render equally.
-pub fn show<T: Normal + std::fmt::Debug>(answer: Result<T, tonic::Status>) -> String {
-    match answer {
-        Ok(mut answer) => {
-            answer.normal();
-            format!("{answer:?}")
+pub fn render_normalized<T: Normalize + std::fmt::Debug>(
+    response: Result<T, tonic::Status>,
+) -> String {
+    match response {
+        Ok(mut response) => {
+            response.normal();
+            format!("{response:?}")
         }
         Err(status) => format!("refused: {:?} {:?}", status.code(), status.message()),
     }
 }
 
-pub trait Normal {
+pub trait Normalize {
     fn normal(&mut self);
 }
 
-impl Normal for Option<ResponseHeader> {
+impl Normalize for Option<ResponseHeader> {
     fn normal(&mut self) {
         if let Some(header) = self {
             // A zero stays zero, because within a transaction only the revision is set, and that
@@ -33,7 +35,7 @@ impl Normal for Option<ResponseHeader> {
 
 macro_rules! only_header {
     ($($t:ty),*) => {
-        $(impl Normal for $t {
+        $(impl Normalize for $t {
             fn normal(&mut self) {
                 self.header.normal();
             }
@@ -54,7 +56,7 @@ only_header!(
     MoveLeaderResponse
 );
 
-impl Normal for TxnResponse {
+impl Normalize for TxnResponse {
     fn normal(&mut self) {
         self.header.normal();
         for response in &mut self.responses {
@@ -69,7 +71,7 @@ impl Normal for TxnResponse {
     }
 }
 
-impl Normal for LeaseTimeToLiveResponse {
+impl Normalize for LeaseTimeToLiveResponse {
     fn normal(&mut self) {
         self.header.normal();
         // The remaining time differs, but its sign must be the same.
@@ -78,21 +80,21 @@ impl Normal for LeaseTimeToLiveResponse {
     }
 }
 
-impl Normal for LeaseLeasesResponse {
+impl Normalize for LeaseLeasesResponse {
     fn normal(&mut self) {
         self.header.normal();
         self.leases.sort_by_key(|l| l.id);
     }
 }
 
-impl Normal for AlarmResponse {
+impl Normalize for AlarmResponse {
     fn normal(&mut self) {
         self.header.normal();
         self.alarms.sort_by_key(|a| (a.member_id, a.alarm));
     }
 }
 
-impl Normal for StatusResponse {
+impl Normalize for StatusResponse {
     fn normal(&mut self) {
         self.header.normal();
         self.leader = u64::from(self.leader != 0);
@@ -110,7 +112,7 @@ impl Normal for StatusResponse {
 
 /// Removes the differences between members: ids, their order by id, and ports that the system
 /// chose.
-fn members(members: &mut [Member]) {
+fn normalize_members(members: &mut [Member]) {
     for member in members.iter_mut() {
         member.id = u64::from(member.id != 0);
         for url in member.peer_ur_ls.iter_mut().chain(&mut member.client_ur_ls) {
@@ -125,10 +127,10 @@ fn members(members: &mut [Member]) {
 
 macro_rules! of_members {
     ($($t:ty),*) => {
-        $(impl Normal for $t {
+        $(impl Normalize for $t {
             fn normal(&mut self) {
                 self.header.normal();
-                members(&mut self.members);
+                normalize_members(&mut self.members);
             }
         })*
     };
@@ -136,10 +138,10 @@ macro_rules! of_members {
 
 of_members!(MemberListResponse, MemberRemoveResponse, MemberUpdateResponse, MemberPromoteResponse);
 
-impl Normal for MemberAddResponse {
+impl Normalize for MemberAddResponse {
     fn normal(&mut self) {
         self.header.normal();
-        members(self.member.as_mut_slice());
-        members(&mut self.members);
+        normalize_members(self.member.as_mut_slice());
+        normalize_members(&mut self.members);
     }
 }

@@ -14,13 +14,13 @@ use std::fmt;
 
 use norn_tests::rng::Rng;
 
-use crate::members::Change;
+use crate::members::MemberChange;
 
 /// Bytes that print as truncated text.
 #[derive(Clone, PartialEq)]
-pub struct Text(pub Vec<u8>);
+pub struct DebugBytes(pub Vec<u8>);
 
-impl fmt::Debug for Text {
+impl fmt::Debug for DebugBytes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0[..] {
             all if all.len() <= 24 => write!(f, "\"{}\"", all.escape_ascii()),
@@ -29,7 +29,7 @@ impl fmt::Debug for Text {
     }
 }
 
-impl AsRef<[u8]> for Text {
+impl AsRef<[u8]> for DebugBytes {
     fn as_ref(&self) -> &[u8] {
         &self.0
     }
@@ -47,8 +47,8 @@ pub enum Rev {
 
 #[derive(Clone)]
 pub struct Range {
-    pub key: Text,
-    pub end: Text,
+    pub key: DebugBytes,
+    pub end: DebugBytes,
     pub revision: Rev,
     pub limit: i64,
     pub order: i32,
@@ -92,8 +92,8 @@ impl fmt::Debug for Range {
 
 #[derive(Clone, Debug)]
 pub struct Put {
-    pub key: Text,
-    pub value: Text,
+    pub key: DebugBytes,
+    pub value: DebugBytes,
     pub lease: i64,
     pub prev_kv: bool,
     pub ignore_value: bool,
@@ -102,28 +102,28 @@ pub struct Put {
 
 #[derive(Clone, Debug)]
 pub struct Delete {
-    pub key: Text,
-    pub end: Text,
+    pub key: DebugBytes,
+    pub end: DebugBytes,
     pub prev_kv: bool,
 }
 
 #[derive(Clone, Debug)]
-pub enum Wanted {
+pub enum CompareOperand {
     Version(i64),
     Create(Rev),
     Mod(Rev),
-    Value(Text),
+    Value(DebugBytes),
     Lease(i64),
     Missing,
 }
 
 #[derive(Clone, Debug)]
 pub struct Compare {
-    pub key: Text,
-    pub end: Text,
+    pub key: DebugBytes,
+    pub end: DebugBytes,
     pub result: i32,
     pub target: i32,
-    pub wanted: Wanted,
+    pub wanted: CompareOperand,
 }
 
 #[derive(Clone, Debug)]
@@ -145,8 +145,8 @@ pub enum TxnOp {
 #[derive(Clone, Debug)]
 pub struct Watch {
     pub stream: usize,
-    pub key: Text,
-    pub end: Text,
+    pub key: DebugBytes,
+    pub end: DebugBytes,
     pub start: Rev,
     pub id: i64,
     pub prev_kv: bool,
@@ -189,7 +189,7 @@ pub enum Op {
     },
     Status,
     Members,
-    Member(Change),
+    Member(MemberChange),
     Defragment,
     Watch(Watch),
     CancelWatch {
@@ -203,16 +203,16 @@ pub enum Op {
 
 impl Op {
     /// All variants of this operation with one part removed. Only transactions have parts.
-    pub fn smaller(&self) -> Vec<Self> {
+    pub fn shrink_candidates(&self) -> Vec<Self> {
         match self {
-            Self::Txn(txn) => txn.smaller().into_iter().map(Self::Txn).collect(),
+            Self::Txn(txn) => txn.shrink_candidates().into_iter().map(Self::Txn).collect(),
             _ => Vec::new(),
         }
     }
 }
 
 impl Txn {
-    fn smaller(&self) -> Vec<Self> {
+    fn shrink_candidates(&self) -> Vec<Self> {
         let mut all = Vec::new();
         // Halves of long lists are removed first.
         for part in [Self::compares_without, Self::success_without, Self::failure_without] {
@@ -226,7 +226,7 @@ impl Txn {
         for (at, op) in self.success.iter().enumerate().take(8) {
             let TxnOp::Txn(inner) = op else { continue };
             all.push(*inner.clone());
-            for inner in inner.smaller() {
+            for inner in inner.shrink_candidates() {
                 let mut txn = self.clone();
                 txn.success[at] = TxnOp::Txn(Box::new(inner));
                 all.push(txn);
@@ -235,7 +235,7 @@ impl Txn {
         for (at, op) in self.failure.iter().enumerate().take(8) {
             let TxnOp::Txn(inner) = op else { continue };
             all.push(*inner.clone());
-            for inner in inner.smaller() {
+            for inner in inner.shrink_candidates() {
                 let mut txn = self.clone();
                 txn.failure[at] = TxnOp::Txn(Box::new(inner));
                 all.push(txn);
@@ -271,18 +271,18 @@ const KEYS: u64 = 16;
 const LEASES: i64 = 6;
 
 pub fn generate(seed: u64, count: usize) -> Vec<Op> {
-    let mut draw = Draw { rng: Rng::new(seed), alarm: None };
-    (0..count).map(|_| draw.op()).collect()
+    let mut generator = OpGenerator { rng: Rng::new(seed), alarm: None };
+    (0..count).map(|_| generator.op()).collect()
 }
 
-struct Draw {
+struct OpGenerator {
     rng: Rng,
     /// The active alarm. It is disarmed soon, because it makes the servers reject nearly
     /// everything.
     alarm: Option<(u64, i32)>,
 }
 
-impl Draw {
+impl OpGenerator {
     fn op(&mut self) -> Op {
         if let Some((member, alarm)) = self.alarm
             && self.rng.chance(25)
@@ -310,7 +310,7 @@ impl Draw {
             880..890 => self.alarm(),
             890..895 => Op::Status,
             895..899 => Op::Members,
-            899..908 => Op::Member(Change::draw(&mut self.rng)),
+            899..908 => Op::Member(MemberChange::random(&mut self.rng)),
             908 => Op::Defragment,
             909..960 => Op::Watch(self.watch()),
             960..980 => Op::CancelWatch {
@@ -321,32 +321,32 @@ impl Draw {
         }
     }
 
-    fn key(&mut self) -> Text {
+    fn key(&mut self) -> DebugBytes {
         if self.rng.chance(1) {
-            return Text(Vec::new());
+            return DebugBytes(Vec::new());
         }
-        Text(format!("k{:02}", self.rng.below(KEYS)).into_bytes())
+        DebugBytes(format!("k{:02}", self.rng.below(KEYS)).into_bytes())
     }
 
     /// A key and a range end.
-    fn span(&mut self) -> (Text, Text) {
+    fn key_range(&mut self) -> (DebugBytes, DebugBytes) {
         let key = self.key();
         match self.rng.below(10) {
-            0..4 => (key, Text(Vec::new())),
+            0..4 => (key, DebugBytes(Vec::new())),
             4..7 => {
                 let width = self.rng.between(-1, 9);
                 let n = self.rng.below(KEYS) as i64;
-                let to = |n: i64| Text(format!("k{:02}", n.max(0)).into_bytes());
+                let to = |n: i64| DebugBytes(format!("k{:02}", n.max(0)).into_bytes());
                 (to(n), to(n + width))
             }
-            7 => (Text(b"k".to_vec()), Text(b"l".to_vec())),
-            8 => (key, Text(vec![0])),
-            _ => (Text(vec![0]), Text(vec![0])),
+            7 => (DebugBytes(b"k".to_vec()), DebugBytes(b"l".to_vec())),
+            8 => (key, DebugBytes(vec![0])),
+            _ => (DebugBytes(vec![0]), DebugBytes(vec![0])),
         }
     }
 
-    fn value(&mut self) -> Text {
-        Text(match self.rng.below(20) {
+    fn value(&mut self) -> DebugBytes {
+        DebugBytes(match self.rng.below(20) {
             0 => Vec::new(),
             1 => vec![b'x'; self.rng.below(3000) as usize],
             2 => (0..=255).collect(),
@@ -385,7 +385,7 @@ impl Draw {
     }
 
     fn range(&mut self) -> Range {
-        let (key, end) = self.span();
+        let (key, end) = self.key_range();
         let mut range = Range {
             key,
             end,
@@ -441,25 +441,28 @@ impl Draw {
     }
 
     fn delete(&mut self) -> Delete {
-        let (key, end) = self.span();
+        let (key, end) = self.key_range();
         Delete { key, end, prev_kv: self.rng.chance(40) }
     }
 
     fn compare(&mut self) -> Compare {
-        let (key, end) =
-            if self.rng.chance(30) { self.span() } else { (self.key(), Text(Vec::new())) };
+        let (key, end) = if self.rng.chance(30) {
+            self.key_range()
+        } else {
+            (self.key(), DebugBytes(Vec::new()))
+        };
         let target = self.rng.between(0, 4) as i32;
         let mut wanted = match target {
-            0 => Wanted::Version(self.rng.between(-1, 4)),
-            1 => Wanted::Create(self.revision()),
-            2 => Wanted::Mod(self.revision()),
-            3 => Wanted::Value(self.value()),
-            _ => Wanted::Lease(self.lease()),
+            0 => CompareOperand::Version(self.rng.between(-1, 4)),
+            1 => CompareOperand::Create(self.revision()),
+            2 => CompareOperand::Mod(self.revision()),
+            3 => CompareOperand::Value(self.value()),
+            _ => CompareOperand::Lease(self.lease()),
         };
         if self.rng.chance(4) {
-            wanted = Wanted::Missing;
+            wanted = CompareOperand::Missing;
         } else if self.rng.chance(4) {
-            wanted = Wanted::Version(1);
+            wanted = CompareOperand::Version(1);
         }
         let result = if self.rng.chance(2) { 7 } else { self.rng.between(0, 3) as i32 };
         Compare { key, end, result, target: if self.rng.chance(2) { 9 } else { target }, wanted }
@@ -494,7 +497,7 @@ impl Draw {
             75..90 => {
                 let mut delete = self.delete();
                 if puts && delete.end.0 == [0] {
-                    delete.end = Text(b"l".to_vec());
+                    delete.end = DebugBytes(b"l".to_vec());
                 }
                 TxnOp::Delete(delete)
             }
@@ -517,7 +520,7 @@ impl Draw {
     }
 
     fn watch(&mut self) -> Watch {
-        let (key, end) = self.span();
+        let (key, end) = self.key_range();
         let start = if self.rng.chance(40) { Rev::Exactly(0) } else { self.revision() };
         let filters = match self.rng.below(10) {
             0 => vec![0],

@@ -7,11 +7,11 @@ use norn_tests::pb::compare::TargetUnion;
 use norn_tests::pb::watch_request::RequestUnion;
 use norn_tests::pb::*;
 use norn_tests::req;
-use norn_tests::{Client, Server, Setup};
+use norn_tests::{Client, Server, ServerSetup};
 
-use crate::normal::{Normal, show};
-use crate::ops::{self, Op, Rev, STREAMS, TxnOp, Wanted};
-use crate::watches::{Received, Stream, catch_up};
+use crate::normal::{Normalize, render_normalized};
+use crate::ops::{self, CompareOperand, Op, Rev, STREAMS, TxnOp};
+use crate::watches::{Received, RecordedWatchStream, catch_up};
 
 /// A difference between the two servers.
 #[derive(Debug)]
@@ -22,25 +22,25 @@ pub struct Difference {
 }
 
 /// Time limit for watch events to arrive.
-const WATCH_LIMIT: Duration = Duration::from_secs(20);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(20);
 /// Operations between two comparisons of the watchers.
-const WATCH_EVERY: usize = 20;
+const OPS_PER_WATCH_CHECK: usize = 20;
 
-pub struct Side {
+pub struct ServerUnderTest {
     server: Server,
     pub client: Client,
-    streams: Vec<Stream>,
+    streams: Vec<RecordedWatchStream>,
     /// Id of the learner that was added last.
     pub added: u64,
 }
 
-impl Side {
+impl ServerUnderTest {
     fn start(binary: &Path) -> Self {
-        let mut server = Server::prepare(Setup::of(binary).quickly());
+        let mut server = Server::prepare(ServerSetup::with_binary(binary).with_short_timeouts());
         server.launch();
         server.wait_ready();
         let client = server.client();
-        let streams = (0..STREAMS).map(|_| Stream::open(&client)).collect();
+        let streams = (0..STREAMS).map(|_| RecordedWatchStream::open(&client)).collect();
         Self { server, client, streams, added: 0 }
     }
 }
@@ -48,12 +48,12 @@ impl Side {
 /// Revisions that the run has reached. They are the same on both sides as long as the servers
 /// agree.
 #[derive(Clone, Copy, Debug)]
-struct Reached {
+struct ReachedRevisions {
     revision: i64,
     compacted: i64,
 }
 
-impl Reached {
+impl ReachedRevisions {
     fn resolve(&self, revision: Rev) -> i64 {
         match revision {
             Rev::Exactly(n) => n,
@@ -67,11 +67,11 @@ impl Reached {
 /// difference ends the run, unless `all` is set and both servers still have the same state.
 pub async fn run(etcd: &Path, norn: &Path, list: &[Op], all: bool) -> Vec<Difference> {
     let mut found = Vec::new();
-    let mut sides = [Side::start(etcd), Side::start(norn)];
+    let mut sides = [ServerUnderTest::start(etcd), ServerUnderTest::start(norn)];
     for side in &sides {
         wait_versions(side).await;
     }
-    let mut reached = Reached { revision: 1, compacted: 0 };
+    let mut reached = ReachedRevisions { revision: 1, compacted: 0 };
     for (at, op) in list.iter().enumerate() {
         if let Op::Compact { .. } | Op::Progress { .. } | Op::CancelWatch { .. } = op {
             // Watchers must have read their history before these operations. Otherwise, a
@@ -82,11 +82,11 @@ pub async fn run(etcd: &Path, norn: &Path, list: &[Op], all: bool) -> Vec<Differ
                 return found;
             }
         }
-        let mut answers = Vec::new();
+        let mut results = Vec::new();
         for side in &mut sides {
-            answers.push(apply(side, op, &reached).await);
+            results.push(apply(side, op, &reached).await);
         }
-        let (theirs, ours) = (&answers[0], &answers[1]);
+        let (theirs, ours) = (&results[0], &results[1]);
         if theirs.text != ours.text {
             let died = if sides[1].server.is_running() { "" } else { " (the second server died)" };
             let panics = sides[1].server.panics().join("\n    ");
@@ -104,7 +104,7 @@ pub async fn run(etcd: &Path, norn: &Path, list: &[Op], all: bool) -> Vec<Differ
             reached.compacted = reached.resolve(*revision);
         }
         let last = at + 1 == list.len();
-        if (last || at % WATCH_EVERY == WATCH_EVERY - 1)
+        if (last || at % OPS_PER_WATCH_CHECK == OPS_PER_WATCH_CHECK - 1)
             && let Some(text) = watchers_differ(&mut sides, &reached).await
         {
             found.push(Difference { at, text });
@@ -113,7 +113,7 @@ pub async fn run(etcd: &Path, norn: &Path, list: &[Op], all: bool) -> Vec<Differ
     }
     let mut hashes = Vec::new();
     for side in &sides {
-        hashes.push(show(side.client.hash_kv(0).await));
+        hashes.push(render_normalized(side.client.hash_kv(0).await));
     }
     if hashes[0] != hashes[1] {
         found.push(Difference {
@@ -124,18 +124,18 @@ pub async fn run(etcd: &Path, norn: &Path, list: &[Op], all: bool) -> Vec<Differ
     found
 }
 
-async fn same_state(sides: &[Side; 2]) -> bool {
+async fn same_state(sides: &[ServerUnderTest; 2]) -> bool {
     let mut states = Vec::new();
     for side in sides {
-        let keys = show(side.client.range(req::all()).await);
-        let alarms = show(side.client.alarm(AlarmRequest::default()).await);
-        states.push((keys, alarms, show(side.client.leases().await)));
+        let keys = render_normalized(side.client.range(req::all()).await);
+        let alarms = render_normalized(side.client.alarm(AlarmRequest::default()).await);
+        states.push((keys, alarms, render_normalized(side.client.leases().await)));
     }
     states[0] == states[1]
 }
 
 /// Waits for the cluster and storage versions, which are decided a moment after the start.
-async fn wait_versions(side: &Side) {
+async fn wait_versions(side: &ServerUnderTest) {
     norn_tests::poll::until_async("the storage version", Duration::from_secs(10), async || {
         let status = side.client.status().await.ok()?;
         (status.storage_version == "3.7.0").then_some(())
@@ -145,32 +145,37 @@ async fn wait_versions(side: &Side) {
 
 /// Compares the watchers of both sides. Returns the first difference that remains after the time
 /// limit.
-async fn watchers_differ(sides: &mut [Side; 2], reached: &Reached) -> Option<String> {
+async fn watchers_differ(
+    sides: &mut [ServerUnderTest; 2],
+    reached: &ReachedRevisions,
+) -> Option<String> {
     for side in sides.iter() {
         catch_up(&side.client, reached.compacted.max(1)).await;
     }
     let start = Instant::now();
     loop {
-        let received: Vec<Vec<Received>> =
-            sides.iter().map(|side| side.streams.iter().map(Stream::snapshot).collect()).collect();
+        let received: Vec<Vec<Received>> = sides
+            .iter()
+            .map(|side| side.streams.iter().map(RecordedWatchStream::snapshot).collect())
+            .collect();
         if received[0] == received[1] {
             cancel_compacted(sides, &received[0]).await;
             return None;
         }
-        if start.elapsed() > WATCH_LIMIT {
+        if start.elapsed() > WATCH_TIMEOUT {
             return Some(first_difference(&received));
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
 
-async fn cancel_compacted(sides: &mut [Side; 2], received: &[Received]) {
+async fn cancel_compacted(sides: &mut [ServerUnderTest; 2], received: &[Received]) {
     for (i, stream) in received.iter().enumerate() {
-        for watch_id in Stream::compacted(stream) {
+        for watch_id in RecordedWatchStream::compacted(stream) {
             for side in sides.iter_mut() {
                 let cancel = RequestUnion::CancelRequest(WatchCancelRequest { watch_id });
                 side.streams[i].send(cancel).await;
-                settle(&mut side.streams[i]).await;
+                flush_stream(&mut side.streams[i]).await;
             }
         }
     }
@@ -201,31 +206,33 @@ fn first_difference(received: &[Vec<Received>]) -> String {
     "watchers differ".to_owned()
 }
 
-pub struct Answer {
+pub struct OpResult {
     text: String,
     /// Revision in the header. 0: there is no header.
     revision: i64,
     accepted: bool,
 }
 
-impl Answer {
-    fn of<T: Normal + std::fmt::Debug + Headed>(answer: Result<T, tonic::Status>) -> Self {
-        let revision = answer.as_ref().map_or(0, Headed::revision);
-        Self { revision, accepted: answer.is_ok(), text: show(answer) }
+impl OpResult {
+    fn from_response<T: Normalize + std::fmt::Debug + HasRevision>(
+        response: Result<T, tonic::Status>,
+    ) -> Self {
+        let revision = response.as_ref().map_or(0, HasRevision::revision);
+        Self { revision, accepted: response.is_ok(), text: render_normalized(response) }
     }
 
-    pub fn text(text: String) -> Self {
+    pub fn from_text(text: String) -> Self {
         Self { text, revision: 0, accepted: true }
     }
 }
 
-trait Headed {
+trait HasRevision {
     fn revision(&self) -> i64;
 }
 
 macro_rules! headed {
     ($($t:ty),*) => {
-        $(impl Headed for $t {
+        $(impl HasRevision for $t {
             fn revision(&self) -> i64 {
                 self.header.map_or(0, |h| h.revision)
             }
@@ -250,91 +257,95 @@ headed!(
     MemberListResponse
 );
 
-async fn apply(side: &mut Side, op: &Op, reached: &Reached) -> Answer {
+async fn apply(side: &mut ServerUnderTest, op: &Op, reached: &ReachedRevisions) -> OpResult {
     let client = &side.client;
     match op {
-        Op::Put(put) => Answer::of(client.put(put_request(put)).await),
-        Op::Range(range) => Answer::of(client.range(range_request(range, reached)).await),
+        Op::Put(put) => OpResult::from_response(client.put(put_request(put)).await),
+        Op::Range(range) => {
+            OpResult::from_response(client.range(range_request(range, reached)).await)
+        }
         Op::RangeStream(range) => {
             let mut request = range_request(range, reached);
             if request.sort_order == 0 && (1..5).contains(&request.sort_target) {
                 // etcd resumes after the last key in sort order, which may skip or repeat keys.
                 request.sort_target = 0;
             }
-            stream(client, request).await
+            merged_range_stream(client, request).await
         }
-        Op::Delete(delete) => Answer::of(client.delete(delete_request(delete)).await),
-        Op::Txn(txn) => Answer::of(client.txn(txn_request(txn, reached)).await),
+        Op::Delete(delete) => OpResult::from_response(client.delete(delete_request(delete)).await),
+        Op::Txn(txn) => OpResult::from_response(client.txn(txn_request(txn, reached)).await),
         Op::Compact { revision, physical } => {
             compact(client, reached.resolve(*revision), *physical).await
         }
         Op::Grant { id, ttl } => match *id {
             // Id 0 is left out, because each server would choose an id.
-            0 => Answer::text(String::new()),
-            id => Answer::of(client.lease_grant(id, *ttl).await),
+            0 => OpResult::from_text(String::new()),
+            id => OpResult::from_response(client.lease_grant(id, *ttl).await),
         },
         Op::GrantAndRevoke { id, ttl } => {
-            let granted = Answer::of(client.lease_grant(*id, *ttl).await);
-            let revoked = Answer::of(client.lease_revoke(*id).await);
+            let granted = OpResult::from_response(client.lease_grant(*id, *ttl).await);
+            let revoked = OpResult::from_response(client.lease_revoke(*id).await);
             let text = format!("{} then {}", granted.text, revoked.text);
-            Answer { text, ..revoked }
+            OpResult { text, ..revoked }
         }
-        Op::Revoke(id) => Answer::of(client.lease_revoke(*id).await),
-        Op::TimeToLive { id, keys } => Answer::of(client.lease_ttl(*id, *keys).await),
-        Op::KeepAlive(id) => Answer::of(client.keep_alive(*id).await),
-        Op::Leases => Answer::of(client.leases().await),
-        Op::HashKv(revision) => Answer::of(client.hash_kv(reached.resolve(*revision)).await),
+        Op::Revoke(id) => OpResult::from_response(client.lease_revoke(*id).await),
+        Op::TimeToLive { id, keys } => OpResult::from_response(client.lease_ttl(*id, *keys).await),
+        Op::KeepAlive(id) => OpResult::from_response(client.keep_alive(*id).await),
+        Op::Leases => OpResult::from_response(client.leases().await),
+        Op::HashKv(revision) => {
+            OpResult::from_response(client.hash_kv(reached.resolve(*revision)).await)
+        }
         Op::Alarm { action, member, alarm } => {
             let request = AlarmRequest { action: *action, member_id: *member, alarm: *alarm };
-            Answer::of(client.alarm(request).await)
+            OpResult::from_response(client.alarm(request).await)
         }
-        Op::Status => Answer::of(client.status().await),
-        Op::Members => Answer::of(client.member_list().await),
+        Op::Status => OpResult::from_response(client.status().await),
+        Op::Members => OpResult::from_response(client.member_list().await),
         Op::Member(change) => change.apply(side).await,
-        Op::Defragment => Answer::text(show(client.defragment().await)),
+        Op::Defragment => OpResult::from_text(render_normalized(client.defragment().await)),
         Op::Watch(watch) => {
             let request = watch_request(watch, reached);
-            Answer::text(side.streams[watch.stream].create(request).await)
+            OpResult::from_text(side.streams[watch.stream].create(request).await)
         }
         Op::CancelWatch { stream, id } => {
             let cancel = WatchCancelRequest { watch_id: *id };
             side.streams[*stream].send(RequestUnion::CancelRequest(cancel)).await;
-            settle(&mut side.streams[*stream]).await;
-            Answer::text(String::new())
+            flush_stream(&mut side.streams[*stream]).await;
+            OpResult::from_text(String::new())
         }
         Op::Progress { stream } => {
             let request = RequestUnion::ProgressRequest(WatchProgressRequest {});
             side.streams[*stream].send(request).await;
-            settle(&mut side.streams[*stream]).await;
-            Answer::text(String::new())
+            flush_stream(&mut side.streams[*stream]).await;
+            OpResult::from_text(String::new())
         }
     }
 }
 
 /// Waits until the server has handled all requests on a stream. Some requests have no response, so
 /// this sends a create request that is rejected immediately and waits for that.
-async fn settle(stream: &mut Stream) {
+async fn flush_stream(stream: &mut RecordedWatchStream) {
     let refused = WatchCreateRequest { start_revision: -1, ..req::watch("settle") };
     stream.create(refused).await;
 }
 
-async fn compact(client: &Client, revision: i64, physical: bool) -> Answer {
+async fn compact(client: &Client, revision: i64, physical: bool) -> OpResult {
     let request = CompactionRequest { revision, physical };
-    let answer = Answer::of(client.compact_with(request).await);
-    if answer.accepted && !physical {
+    let response = OpResult::from_response(client.compact_with(request).await);
+    if response.accepted && !physical {
         // This second compaction is rejected, but only after the first has finished, so hashes do
         // not depend on timing.
         let again = CompactionRequest { revision, physical: true };
         drop(client.compact_with(again).await);
     }
-    answer
+    response
 }
 
 /// Merges a stream of responses into one, checking the shape of each chunk.
-async fn stream(client: &Client, request: RangeRequest) -> Answer {
+async fn merged_range_stream(client: &Client, request: RangeRequest) -> OpResult {
     let (chunks, error) = client.range_stream(request).await;
     if let Some(status) = error {
-        return Answer::of::<RangeResponse>(Err(status));
+        return OpResult::from_response::<RangeResponse>(Err(status));
     }
     let mut merged = RangeResponse::default();
     let last = chunks.len().saturating_sub(1);
@@ -352,11 +363,11 @@ async fn stream(client: &Client, request: RangeRequest) -> Answer {
         }
         merged.kvs.extend(part.kvs);
     }
-    let answer = Answer::of(Ok(merged));
-    Answer { text: broken + &answer.text, ..answer }
+    let response = OpResult::from_response(Ok(merged));
+    OpResult { text: broken + &response.text, ..response }
 }
 
-fn range_request(range: &ops::Range, reached: &Reached) -> RangeRequest {
+fn range_request(range: &ops::Range, reached: &ReachedRevisions) -> RangeRequest {
     let [min_mod, max_mod, min_create, max_create] = range.filters.map(|r| reached.resolve(r));
     RangeRequest {
         key: req::bytes(&range.key),
@@ -394,7 +405,7 @@ fn delete_request(delete: &ops::Delete) -> DeleteRangeRequest {
     }
 }
 
-fn txn_request(txn: &ops::Txn, reached: &Reached) -> TxnRequest {
+fn txn_request(txn: &ops::Txn, reached: &ReachedRevisions) -> TxnRequest {
     let branch = |list: &[TxnOp]| list.iter().map(|op| txn_op(op, reached)).collect();
     TxnRequest {
         compare: txn.compares.iter().map(|c| compare_request(c, reached)).collect(),
@@ -403,7 +414,7 @@ fn txn_request(txn: &ops::Txn, reached: &Reached) -> TxnRequest {
     }
 }
 
-fn txn_op(op: &TxnOp, reached: &Reached) -> RequestOp {
+fn txn_op(op: &TxnOp, reached: &ReachedRevisions) -> RequestOp {
     match op {
         TxnOp::Range(range) => req::op_get(range_request(range, reached)),
         TxnOp::Put(put) => req::op_put(put_request(put)),
@@ -413,14 +424,14 @@ fn txn_op(op: &TxnOp, reached: &Reached) -> RequestOp {
     }
 }
 
-fn compare_request(compare: &ops::Compare, reached: &Reached) -> Compare {
+fn compare_request(compare: &ops::Compare, reached: &ReachedRevisions) -> Compare {
     let target_union = match &compare.wanted {
-        Wanted::Version(n) => Some(TargetUnion::Version(*n)),
-        Wanted::Create(r) => Some(TargetUnion::CreateRevision(reached.resolve(*r))),
-        Wanted::Mod(r) => Some(TargetUnion::ModRevision(reached.resolve(*r))),
-        Wanted::Value(v) => Some(TargetUnion::Value(req::bytes(v))),
-        Wanted::Lease(id) => Some(TargetUnion::Lease(*id)),
-        Wanted::Missing => None,
+        CompareOperand::Version(n) => Some(TargetUnion::Version(*n)),
+        CompareOperand::Create(r) => Some(TargetUnion::CreateRevision(reached.resolve(*r))),
+        CompareOperand::Mod(r) => Some(TargetUnion::ModRevision(reached.resolve(*r))),
+        CompareOperand::Value(v) => Some(TargetUnion::Value(req::bytes(v))),
+        CompareOperand::Lease(id) => Some(TargetUnion::Lease(*id)),
+        CompareOperand::Missing => None,
     };
     Compare {
         result: compare.result,
@@ -431,7 +442,7 @@ fn compare_request(compare: &ops::Compare, reached: &Reached) -> Compare {
     }
 }
 
-fn watch_request(watch: &ops::Watch, reached: &Reached) -> WatchCreateRequest {
+fn watch_request(watch: &ops::Watch, reached: &ReachedRevisions) -> WatchCreateRequest {
     WatchCreateRequest {
         key: req::bytes(&watch.key),
         range_end: req::bytes(&watch.end),

@@ -7,34 +7,34 @@ use crate::pair::{self, Difference};
 
 pub async fn shrink(options: &Options, list: Vec<Op>, found: Difference) -> (Vec<Op>, Difference) {
     let (mut best, mut last) = (list, found);
-    let mut piece = best.len() / 2;
+    let mut chunk_len = best.len() / 2;
     let mut runs = 0;
-    while piece > 0 {
+    while chunk_len > 0 {
         let mut at = 0;
         while at < best.len() && runs < options.shrink_runs {
             let mut fewer = best.clone();
-            fewer.drain(at..(at + piece).min(best.len()));
+            fewer.drain(at..(at + chunk_len).min(best.len()));
             runs += 1;
             // Any other difference is accepted, too.
-            match first(options, &fewer).await {
+            match first_difference(options, &fewer).await {
                 Some(found) => {
                     fewer.truncate(found.at + 1);
                     (best, last) = (fewer, found);
                 }
-                None => at += piece,
+                None => at += chunk_len,
             }
         }
-        piece /= 2;
+        chunk_len /= 2;
     }
     // Next, remove parts of the last operation for as long as the responses still differ.
     'again: while runs < options.shrink_runs {
         let Some(op) = best.last() else { break };
-        for smaller in op.smaller() {
+        for smaller in op.shrink_candidates() {
             let mut fewer = best.clone();
             fewer.pop();
             fewer.push(smaller);
             runs += 1;
-            if let Some(found) = first(options, &fewer).await {
+            if let Some(found) = first_difference(options, &fewer).await {
                 fewer.truncate(found.at + 1);
                 (best, last) = (fewer, found);
                 continue 'again;
@@ -48,6 +48,6 @@ pub async fn shrink(options: &Options, list: Vec<Op>, found: Difference) -> (Vec
     (best, last)
 }
 
-async fn first(options: &Options, list: &[Op]) -> Option<Difference> {
+async fn first_difference(options: &Options, list: &[Op]) -> Option<Difference> {
     pair::run(&options.etcd, &options.norn, list, false).await.into_iter().next()
 }

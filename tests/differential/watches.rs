@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use norn_tests::Client;
-use norn_tests::client::show_event;
+use norn_tests::client::format_event;
 use norn_tests::pb::watch_request::RequestUnion;
 use norn_tests::pb::*;
 use norn_tests::{WatchStream, req};
 use tokio::sync::mpsc;
 
-use crate::normal::Normal;
+use crate::normal::Normalize;
 
 /// Received responses by watch ID, in order. Responses that violate a rule of the stream are
 /// recorded under [`BROKEN`].
@@ -20,13 +20,13 @@ const CANCELED: &str = "canceled";
 pub const BROKEN: i64 = i64::MIN;
 
 #[derive(Debug)]
-pub struct Stream {
+pub struct RecordedWatchStream {
     requests: mpsc::Sender<RequestUnion>,
     pub received: Arc<Mutex<Received>>,
     created: mpsc::Receiver<WatchResponse>,
 }
 
-impl Stream {
+impl RecordedWatchStream {
     pub fn open(client: &Client) -> Self {
         let (requests, wanted) = mpsc::channel(64);
         let (created_to, created) = mpsc::channel(64);
@@ -44,11 +44,11 @@ impl Stream {
     /// Creates a watcher and waits for the response.
     pub async fn create(&mut self, request: WatchCreateRequest) -> String {
         self.send(RequestUnion::CreateRequest(request)).await;
-        let wait = tokio::time::timeout(norn_tests::client::CALL_LIMIT, self.created.recv());
+        let wait = tokio::time::timeout(norn_tests::client::CALL_TIMEOUT, self.created.recv());
         match wait.await {
-            Ok(Some(mut answer)) => {
-                answer.header.normal();
-                format!("{answer:?}")
+            Ok(Some(mut response)) => {
+                response.header.normal();
+                format!("{response:?}")
             }
             Ok(None) => "the watch stream ended".to_owned(),
             Err(_) => "no response to a watch create".to_owned(),
@@ -92,11 +92,11 @@ impl Collector {
                     Some(request) => self.stream.send(request).await,
                     None => return,
                 },
-                answer = self.stream.next_within(step) => match answer {
+                response = self.stream.next_within(step) => match response {
                     None => {}
-                    Some(Ok(answer)) => self.take(answer).await,
+                    Some(Ok(response)) => self.handle_response(response).await,
                     Some(Err(status)) => {
-                        self.note(BROKEN, format!("ended: {:?} {:?}", status.code(), status.message()));
+                        self.record(BROKEN, format!("ended: {:?} {:?}", status.code(), status.message()));
                         return;
                     }
                 },
@@ -104,46 +104,49 @@ impl Collector {
         }
     }
 
-    async fn take(&mut self, answer: WatchResponse) {
-        let id = answer.watch_id;
-        let revision = answer.header.map_or(-1, |h| h.revision);
-        if answer.created {
+    async fn handle_response(&mut self, response: WatchResponse) {
+        let id = response.watch_id;
+        let revision = response.header.map_or(-1, |h| h.revision);
+        if response.created {
             self.last_event.remove(&id);
-            self.note(id, "created".to_owned());
-            if !answer.events.is_empty() {
-                self.note(BROKEN, format!("a created response with events: {answer:?}"));
+            self.record(id, "created".to_owned());
+            if !response.events.is_empty() {
+                self.record(BROKEN, format!("a created response with events: {response:?}"));
             }
-            drop(self.created.send(answer).await);
+            drop(self.created.send(response).await);
             return;
         }
-        if answer.canceled {
-            let reason = (answer.compact_revision, answer.cancel_reason);
-            self.note(id, format!("{CANCELED} {reason:?} header {revision}"));
+        if response.canceled {
+            let reason = (response.compact_revision, response.cancel_reason);
+            self.record(id, format!("{CANCELED} {reason:?} header {revision}"));
             return;
         }
-        if answer.events.is_empty() {
-            self.note(id, format!("progress {revision}"));
+        if response.events.is_empty() {
+            self.record(id, format!("progress {revision}"));
         }
-        for (i, event) in answer.events.iter().enumerate() {
+        for (i, event) in response.events.iter().enumerate() {
             let event_revision = event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
-            if i == 0 && self.last_event.get(&id) == Some(&event_revision) && !answer.fragment {
-                self.note(
+            if i == 0 && self.last_event.get(&id) == Some(&event_revision) && !response.fragment {
+                self.record(
                     BROKEN,
                     format!("watch {id}: revision {event_revision} came in two responses"),
                 );
             }
             if event_revision > revision {
-                self.note(
+                self.record(
                     BROKEN,
                     format!("watch {id}: header {revision} below event {event_revision}"),
                 );
             }
             self.last_event.insert(id, event_revision);
-            self.note(id, format!("{} {:?} prev {:?}", show_event(event), event.kv, event.prev_kv));
+            self.record(
+                id,
+                format!("{} {:?} prev {:?}", format_event(event), event.kv, event.prev_kv),
+            );
         }
     }
 
-    fn note(&self, id: i64, line: String) {
+    fn record(&self, id: i64, line: String) {
         self.received.lock().expect("no holder panics").entry(id).or_default().push(line);
     }
 }
@@ -157,9 +160,9 @@ pub async fn catch_up(client: &Client, revision: i64) {
     stream.create(create).await;
     let limit = std::time::Duration::from_millis(20);
     for _ in 0..500 {
-        stream.ask_progress().await;
+        stream.request_progress().await;
         match stream.next_within(limit).await {
-            Some(Ok(answer)) if answer.watch_id == -1 => return,
+            Some(Ok(response)) if response.watch_id == -1 => return,
             _ => {}
         }
     }

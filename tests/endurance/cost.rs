@@ -12,19 +12,19 @@ const TASKS: usize = 16;
 const WATCHES: usize = 20;
 
 /// The CPU time that this process has used.
-fn spent() -> Duration {
+fn cpu_time() -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
     Duration::new(time.tv_sec.cast_unsigned(), time.tv_nsec.cast_unsigned() as u32)
 }
 
-fn print(what: &str, count: usize, began: Duration) {
-    let each = (spent() - began).as_secs_f64() * 1e6 / count as f64;
+fn print_cost(what: &str, count: usize, began: Duration) {
+    let each = (cpu_time() - began).as_secs_f64() * 1e6 / count as f64;
     println!("{what}: {each:.2} us of processor time");
 }
 
 pub async fn run(endpoints: &str) -> ExitCode {
     let client = Client::new(endpoints).expect("endpoints");
-    let began = spent();
+    let began = cpu_time();
     let tasks = (0..TASKS).map(|task| {
         let client = client.clone();
         tokio::spawn(async move {
@@ -37,12 +37,12 @@ pub async fn run(endpoints: &str) -> ExitCode {
     for task in tasks.collect::<Vec<_>>() {
         task.await.expect("no panic");
     }
-    print("a put", PUTS, began);
+    print_cost("a put", PUTS, began);
     let mut watches = Vec::new();
     for _ in 0..WATCHES {
         watches.push(client.watch("cost/event").await.expect("a watch"));
     }
-    let began = spent();
+    let began = cpu_time();
     println!("ready");
     let tasks = watches.into_iter().map(|mut watch| {
         tokio::spawn(async move {
@@ -56,6 +56,6 @@ pub async fn run(endpoints: &str) -> ExitCode {
     for task in tasks.collect::<Vec<_>>() {
         task.await.expect("no panic");
     }
-    print("an event", EVENTS * WATCHES, began);
+    print_cost("an event", EVENTS * WATCHES, began);
     ExitCode::SUCCESS
 }

@@ -14,8 +14,8 @@ use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
 use norn_client::Client;
-use norn_tests::program::{self, Words};
-use norn_tests::{Cluster, Setup};
+use norn_tests::program::{self, Args};
+use norn_tests::{Cluster, ServerSetup};
 
 const USAGE: &str =
     "usage: norn-endurance [--seconds N] [--client PROGRAM] [--cost] [--server PROGRAM]
@@ -27,7 +27,7 @@ const USAGE: &str =
 /// Number of events that the watches of `--cost` get.
 pub const EVENTS: usize = 5_000;
 /// How long all members run before the next one is killed.
-const REST: Duration = Duration::from_secs(2);
+const KILL_INTERVAL: Duration = Duration::from_secs(2);
 
 struct Options {
     seconds: u64,
@@ -36,31 +36,31 @@ struct Options {
     server: PathBuf,
 }
 
-fn read(words: &mut Words) -> Result<Options, String> {
+fn parse_options(args: &mut Args) -> Result<Options, String> {
     Ok(Options {
-        seconds: words.number("--seconds", 60)?,
-        client: words.text("--client")?.map(PathBuf::from),
-        is_cost: words.has("--cost"),
-        server: words.server()?,
+        seconds: args.number("--seconds", 60)?,
+        client: args.value("--client")?.map(PathBuf::from),
+        is_cost: args.flag("--cost"),
+        server: args.server()?,
     })
 }
 
 fn main() -> ExitCode {
-    let words: Vec<String> = std::env::args().skip(1).collect();
-    match &words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    match &args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["endure", endpoints, seconds] => {
             let time = Duration::from_secs(seconds.parse().expect("a number of seconds"));
             program::runtime().block_on(steady::run(endpoints, time))
         }
         ["cost", endpoints] => program::runtime().block_on(cost::run(endpoints)),
-        _ => drive(&program::options(USAGE, read)),
+        _ => run_driver(&program::parse_options(USAGE, parse_options)),
     }
 }
 
-fn drive(options: &Options) -> ExitCode {
+fn run_driver(options: &Options) -> ExitCode {
     let own = std::env::current_exe().expect("this program");
     let client = options.client.as_ref().unwrap_or(&own);
-    let mut cluster = Cluster::start_with(3, &Setup::of(&options.server));
+    let mut cluster = Cluster::start_with(3, &ServerSetup::with_binary(&options.server));
     let endpoints = cluster.urls().join(",");
     let mut command = Command::new(client);
     if options.is_cost {
@@ -84,7 +84,7 @@ fn drive(options: &Options) -> ExitCode {
                 server.launch();
                 server.wait_ready();
                 kills += 1;
-                std::thread::sleep(REST);
+                std::thread::sleep(KILL_INTERVAL);
             }
         }
     }
@@ -92,7 +92,7 @@ fn drive(options: &Options) -> ExitCode {
     println!("members killed: {kills}");
     let problems = cluster.problems();
     problems.iter().for_each(|problem| println!("PROBLEM: {problem}"));
-    program::verdict(is_good && problems.is_empty())
+    program::exit_code(is_good && problems.is_empty())
 }
 
 async fn write_events(endpoints: &str) {

@@ -20,7 +20,7 @@ const EVENTS: usize = 5_000;
 const COST_WATCHES: usize = 20;
 
 #[derive(Default)]
-struct Seen {
+struct Stats {
     is_over: AtomicBool,
     taken: AtomicUsize,
     lost: AtomicUsize,
@@ -47,7 +47,7 @@ async fn renew(client: &mut Client, id: i64) {
 
 pub async fn endure(endpoints: &str, time: Duration) {
     let mut client = connect(endpoints).await;
-    let seen = Arc::new(Seen::default());
+    let seen = Arc::new(Stats::default());
     for place in 0..2 * LOCKS {
         let (mut client, seen) = (client.clone(), Arc::clone(&seen));
         tokio::spawn(async move {
@@ -109,7 +109,7 @@ pub async fn endure(endpoints: &str, time: Duration) {
 }
 
 /// CPU time of this process in microseconds.
-fn spent() -> f64 {
+fn cpu_time_us() -> f64 {
     let tasks = std::fs::read_dir("/proc/self/task").expect("Linux");
     let time = |task: std::io::Result<std::fs::DirEntry>| {
         let text = std::fs::read_to_string(task.ok()?.path().join("schedstat")).ok()?;
@@ -120,7 +120,7 @@ fn spent() -> f64 {
 
 pub async fn cost(endpoints: &str) {
     let client = connect(endpoints).await;
-    let began = spent();
+    let began = cpu_time_us();
     let tasks = (0..TASKS).map(|task| {
         let mut client = client.clone();
         tokio::spawn(async move {
@@ -133,12 +133,12 @@ pub async fn cost(endpoints: &str) {
     for task in tasks.collect::<Vec<_>>() {
         task.await.expect("no panic");
     }
-    println!("a put: {:.2} us of processor time", (spent() - began) / PUTS as f64);
+    println!("a put: {:.2} us of processor time", (cpu_time_us() - began) / PUTS as f64);
     let mut streams = Vec::new();
     for _ in 0..COST_WATCHES {
         streams.push(client.clone().watch("cost/event", None).await.expect("a watch"));
     }
-    let began = spent();
+    let began = cpu_time_us();
     println!("ready");
     let tasks = streams.into_iter().map(|mut stream| {
         tokio::spawn(async move {
@@ -153,5 +153,5 @@ pub async fn cost(endpoints: &str) {
         task.await.expect("no panic");
     }
     let count = (EVENTS * COST_WATCHES) as f64;
-    println!("an event: {:.2} us of processor time", (spent() - began) / count);
+    println!("an event: {:.2} us of processor time", (cpu_time_us() - began) / count);
 }

@@ -19,13 +19,13 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use norn_tests::http::{Answer, exchange_with, get};
+use norn_tests::http::{HttpResponse, exchange_with, get};
 use norn_tests::poll::until;
-use norn_tests::program::{self, Words};
+use norn_tests::program::{self, Args};
 use norn_tests::rng::Rng;
-use norn_tests::{Server, Setup};
+use norn_tests::{Server, ServerSetup};
 
-use crate::requests::Ask;
+use crate::requests::TestRequest;
 
 struct Options {
     etcd: PathBuf,
@@ -37,63 +37,68 @@ struct Options {
 
 const USAGE: &str =
     "usage: norn-httpdiff --etcd PATH --norn PATH [--seeds A..B] [--requests N] [--metrics]";
-const VERSIONS_LIMIT: Duration = Duration::from_secs(60);
+const VERSIONS_TIMEOUT: Duration = Duration::from_secs(60);
 /// Number of differences that are printed. Others are only counted.
 const PRINTED_MAX: usize = 40;
 
 fn main() -> ExitCode {
-    let options = program::options(USAGE, read);
+    let options = program::parse_options(USAGE, parse_options);
     let (mut sent, mut differing) = (0, 0);
-    let mut lacking = Vec::new();
+    let mut missing = Vec::new();
     for seed in options.seeds.clone() {
         let (etcd, norn) = (start(&options.etcd), start(&options.norn));
         let mut rng = Rng::new(seed);
-        let generated = (0..options.requests).map(|_| requests::generated(&mut rng));
-        let recorded = requests::recorded().into_iter();
-        for (at, ask) in recorded.chain(generated.collect::<Vec<_>>()).enumerate() {
+        let generated = (0..options.requests).map(|_| requests::random_request(&mut rng));
+        let recorded = requests::fixed_requests().into_iter();
+        for (at, request) in recorded.chain(generated.collect::<Vec<_>>()).enumerate() {
             sent += 1;
-            let sides = [&etcd, &norn].map(|server| normal::shown(&ask, &send(server, &ask)));
+            let sides = [&etcd, &norn]
+                .map(|server| normal::normalize_response(&request, &send(server, &request)));
             if sides[0] != sides[1] {
                 differing += 1;
                 if differing <= PRINTED_MAX {
-                    println!("seed {seed}: request {at}: {ask}");
+                    println!("seed {seed}: request {at}: {request}");
                     println!("  etcd: {}\n  norn: {}", sides[0], sides[1]);
                 }
             }
         }
-        lacking = metrics::lacking(&etcd.client_address(), &norn.client_address());
+        missing = metrics::missing_metrics(&etcd.client_address(), &norn.client_address());
     }
-    for name in &lacking {
+    for name in &missing {
         println!("norn has no metric {name}");
     }
     println!(
         "norn-httpdiff: {sent} requests, {differing} answered differently, {} metrics lacking",
-        lacking.len()
+        missing.len()
     );
-    program::verdict(differing == 0 && (lacking.is_empty() || !options.metrics))
+    program::exit_code(differing == 0 && (missing.is_empty() || !options.metrics))
 }
 
 /// Starts a new server, and waits until its cluster has decided its versions, which takes a while.
 fn start(binary: &Path) -> Server {
-    let server = Server::start_with(Setup { binary: binary.to_owned(), ..Setup::quick() });
-    until("the versions", VERSIONS_LIMIT, || {
+    let server = Server::start_with(ServerSetup {
+        binary: binary.to_owned(),
+        ..ServerSetup::single_member()
+    });
+    until("the versions", VERSIONS_TIMEOUT, || {
         let version = get(&server.client_address(), "/version").json();
         (version["etcdcluster"] == "3.7.0" && version["storage"] == "3.7.0").then_some(())
     });
     server
 }
 
-fn send(server: &Server, ask: &Ask) -> Answer {
-    let headers: Vec<(&str, &str)> = ask.headers.iter().map(|(n, v)| (*n, v.as_str())).collect();
-    exchange_with(&server.client_address(), ask.method, &ask.path, &headers, &ask.body)
+fn send(server: &Server, request: &TestRequest) -> HttpResponse {
+    let headers: Vec<(&str, &str)> =
+        request.headers.iter().map(|(n, v)| (*n, v.as_str())).collect();
+    exchange_with(&server.client_address(), request.method, &request.path, &headers, &request.body)
 }
 
-fn read(words: &mut Words) -> Result<Options, String> {
+fn parse_options(args: &mut Args) -> Result<Options, String> {
     Ok(Options {
-        etcd: words.path("--etcd")?,
-        norn: words.path("--norn")?,
-        seeds: words.seeds(1..4)?,
-        requests: words.number("--requests", 300)?,
-        metrics: words.has("--metrics"),
+        etcd: args.path("--etcd")?,
+        norn: args.path("--norn")?,
+        seeds: args.seeds(1..4)?,
+        requests: args.number("--requests", 300)?,
+        metrics: args.flag("--metrics"),
     })
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use norn_tests::http::get;
 
 /// Metrics of etcd that Norn does not have, with the reason. A name that ends in `*` is a prefix.
-const LEFT_OUT: &[(&str, &str)] = &[
+const EXCLUDED: &[(&str, &str)] = &[
     ("go_*", "there is no Go runtime to measure"),
     ("promhttp_*", "a scrape is rendered in one step, so scrapes never overlap"),
     ("etcd_debugging_store_reads_*", "belongs to the v2 store, which Norn never had"),
@@ -14,10 +14,10 @@ const LEFT_OUT: &[(&str, &str)] = &[
 ];
 
 /// Metrics that etcd has and Norn lacks, except those in `EXCLUDED`.
-pub fn lacking(etcd: &str, norn: &str) -> Vec<String> {
-    let (etcd, norn) = (names(etcd), names(norn));
+pub fn missing_metrics(etcd: &str, norn: &str) -> Vec<String> {
+    let (etcd, norn) = (metric_names(etcd), metric_names(norn));
     let is_left_out = |name: &str| {
-        LEFT_OUT.iter().any(|(left, _)| match left.strip_suffix('*') {
+        EXCLUDED.iter().any(|(left, _)| match left.strip_suffix('*') {
             Some(prefix) => name.starts_with(prefix),
             None => name == *left,
         })
@@ -25,13 +25,13 @@ pub fn lacking(etcd: &str, norn: &str) -> Vec<String> {
     etcd.difference(&norn).filter(|name| !is_left_out(name)).cloned().collect()
 }
 
-fn names(address: &str) -> BTreeSet<String> {
+fn metric_names(address: &str) -> BTreeSet<String> {
     let page = get(address, "/metrics").text();
-    page.lines().filter(|line| !line.starts_with('#')).filter_map(name).collect()
+    page.lines().filter(|line| !line.starts_with('#')).filter_map(metric_signature).collect()
 }
 
 /// `a{b="c",d="e"} 1` as `a{b,d}`. Labels hold no quotes.
-fn name(line: &str) -> Option<String> {
+fn metric_signature(line: &str) -> Option<String> {
     let Some((name, rest)) = line.split_once('{') else {
         return line.split(' ').next().filter(|name| !name.is_empty()).map(str::to_owned);
     };

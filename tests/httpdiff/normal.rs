@@ -1,10 +1,10 @@
 //! Normalizes responses by removing what necessarily differs between two servers: IDs, terms, sizes
 //! and ports.
 
-use norn_tests::http::Answer;
+use norn_tests::http::HttpResponse;
 use serde_json::Value;
 
-use crate::requests::Ask;
+use crate::requests::TestRequest;
 
 /// Headers that clients depend on.
 const HEADERS: &[&str] = &[
@@ -21,7 +21,7 @@ const HEADERS: &[&str] = &[
 ];
 
 /// Fields whose values differ between servers. Only whether they have a value is compared.
-const OWN: &[&str] = &[
+const SERVER_SPECIFIC_FIELDS: &[&str] = &[
     "cluster_id",
     "member_id",
     "memberID",
@@ -36,29 +36,29 @@ const OWN: &[&str] = &[
 ];
 
 /// Renders a response as text, such that equivalent responses render equally.
-pub fn shown(ask: &Ask, answer: &Answer) -> String {
-    let named = answer.headers.iter().filter(|(name, _)| HEADERS.contains(&name.as_str()));
+pub fn normalize_response(request: &TestRequest, response: &HttpResponse) -> String {
+    let named = response.headers.iter().filter(|(name, _)| HEADERS.contains(&name.as_str()));
     let mut headers: Vec<String> = named.map(|(name, value)| format!("{name}: {value}")).collect();
     headers.sort();
-    format!("{} [{}] {}", answer.status, headers.join(", "), body(ask, answer))
+    format!("{} [{}] {}", response.status, headers.join(", "), normalize_body(request, response))
 }
 
-fn body(ask: &Ask, answer: &Answer) -> String {
+fn normalize_body(request: &TestRequest, response: &HttpResponse) -> String {
     // For an invalid path, Go's server sends a body even in response to HEAD, for which HTTP
     // forbids one.
-    if ask.method == "HEAD" {
+    if request.method == "HEAD" {
         return String::new();
     }
-    if ask.path.ends_with("/snapshot") && answer.status == 200 {
+    if request.path.ends_with("/snapshot") && response.status == 200 {
         return "a database".to_owned();
     }
     // Go's protobuf library varies the kind of space after its name and between fields from build
     // to build.
-    let text = answer.text().replace('\u{a0}', " ");
+    let text = response.text().replace('\u{a0}', " ");
     let lines = text.lines().map(|line| match serde_json::from_str::<Value>(line) {
         Ok(mut value) => {
-            settle(&mut value);
-            if ask.path.ends_with("/hash") {
+            normalize_json(&mut value);
+            if request.path.ends_with("/hash") {
                 value["hash"].take();
             }
             value.to_string()
@@ -67,28 +67,28 @@ fn body(ask: &Ask, answer: &Answer) -> String {
     });
     let mut lines: Vec<String> = lines.collect();
     // etcd lists the checks in the random order of a Go map.
-    if ask.path.contains("verbose") {
+    if request.path.contains("verbose") {
         lines.sort();
     }
     lines.join("\n")
 }
 
-fn settle(value: &mut Value) {
+fn normalize_json(value: &mut Value) {
     match value {
         Value::Object(fields) => {
             for (name, value) in fields.iter_mut() {
-                if OWN.contains(&name.as_str()) {
+                if SERVER_SPECIFIC_FIELDS.contains(&name.as_str()) {
                     *value = Value::from("N");
                 }
-                let is_drawn = |id: &str| id.len() > 15 && id.bytes().all(|b| b.is_ascii_digit());
-                if name == "ID" && value.as_str().is_some_and(is_drawn) {
+                let is_random = |id: &str| id.len() > 15 && id.bytes().all(|b| b.is_ascii_digit());
+                if name == "ID" && value.as_str().is_some_and(is_random) {
                     *value = Value::from("N");
                 }
-                settle(value);
+                normalize_json(value);
             }
         }
         Value::Array(values) => {
-            values.iter_mut().for_each(settle);
+            values.iter_mut().for_each(normalize_json);
             if values.iter().all(|value| value["ID"].is_string()) {
                 values.sort_by_key(Value::to_string);
             }

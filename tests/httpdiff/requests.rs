@@ -5,17 +5,17 @@ use std::fmt;
 
 use norn_tests::rng::Rng;
 
-use crate::pieces::PIECES;
+use crate::pieces::JSON_FRAGMENTS;
 
 #[derive(Clone, Debug)]
-pub struct Ask {
+pub struct TestRequest {
     pub method: &'static str,
     pub path: String,
     pub headers: Vec<(&'static str, String)>,
     pub body: Vec<u8>,
 }
 
-impl fmt::Display for Ask {
+impl fmt::Display for TestRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.method, self.path)?;
         self.headers.iter().try_for_each(|(name, value)| write!(f, " [{name}: {value}]"))?;
@@ -26,7 +26,7 @@ impl fmt::Display for Ask {
 /// Valid requests as (path, body). Each can be repeated on a single member and always gets a
 /// response.
 #[rustfmt::skip]
-const QUESTIONS: &[(&str, &str)] = &[
+const VALID_REQUESTS: &[(&str, &str)] = &[
     ("/kv/range", r#"{"key":"Zm9v","range_end":"Zm9w","limit":"3","sort_order":"DESCEND","sort_target":"MOD","count_only":false}"#),
     ("/kv/range", r#"{"key":"AA==","rangeEnd":"AA==","serializable":true,"keys_only":true,"min_mod_revision":2}"#),
     ("/kv/put", r#"{"key":"Zm9v","value":"YmFy","lease":"0","prev_kv":true}"#),
@@ -63,7 +63,7 @@ const QUESTIONS: &[(&str, &str)] = &[
 
 /// Paths that are only sent bodies that are rejected before the call. Watches and observations
 /// never end, and the others would change the cluster or are not served by Norn yet.
-const REFUSED: &[&str] = &[
+const INVALID_BODY_ONLY: &[&str] = &[
     "/maintenance/downgrade",
     "/election/proclaim",
     "/election/observe",
@@ -88,7 +88,7 @@ const REFUSED: &[&str] = &[
 
 /// Other endpoints. Excludes `/debug/vars`, which only Go programs have, and angle brackets in a
 /// query, which HTTP forbids and hyper rejects although Go accepts them.
-const PAGES: &[&str] = &[
+const OTHER_PATHS: &[&str] = &[
     "/health",
     "/health?serializable=true",
     "/health?exclude=NOSPACE&exclude=CORRUPT",
@@ -160,80 +160,84 @@ const HEADERS: &[(&str, &str)] = &[
     ("Sec-WebSocket-Key", "x"),
 ];
 
-fn ask(method: &'static str, path: impl Into<String>, body: &[u8]) -> Ask {
-    Ask { method, path: path.into(), headers: Vec::new(), body: body.to_vec() }
+fn new_request(method: &'static str, path: impl Into<String>, body: &[u8]) -> TestRequest {
+    TestRequest { method, path: path.into(), headers: Vec::new(), body: body.to_vec() }
 }
 
 /// Requests that every run sends.
-pub fn recorded() -> Vec<Ask> {
-    let post = |(path, body): &(&str, &str)| ask("POST", format!("/v3{path}"), body.as_bytes());
-    let mut all: Vec<Ask> = QUESTIONS.iter().map(post).collect();
+pub fn fixed_requests() -> Vec<TestRequest> {
+    let post =
+        |(path, body): &(&str, &str)| new_request("POST", format!("/v3{path}"), body.as_bytes());
+    let mut all: Vec<TestRequest> = VALID_REQUESTS.iter().map(post).collect();
     // Repeat the requests now that there is data, and then send bodies that are malformed in
     // various ways.
-    all.extend(QUESTIONS.iter().map(post));
-    for (path, _) in QUESTIONS {
+    all.extend(VALID_REQUESTS.iter().map(post));
+    for (path, _) in VALID_REQUESTS {
         all.extend(["", "x", "null", "{]", "{\"", "[{}]"].map(|body| post(&(path, body))));
-        all.extend(METHODS.iter().map(|method| ask(method, format!("/v3{path}"), b"")));
+        all.extend(METHODS.iter().map(|method| new_request(method, format!("/v3{path}"), b"")));
     }
-    for path in REFUSED {
+    for path in INVALID_BODY_ONLY {
         all.extend(["x", "null", "{]", "{\"", "[{}]"].map(|body| post(&(path, body))));
-        all.push(ask("GET", format!("/v3{path}"), b""));
+        all.push(new_request("GET", format!("/v3{path}"), b""));
     }
-    for path in PAGES {
-        all.extend(["GET", "POST", "OPTIONS"].map(|method| ask(method, *path, b"")));
+    for path in OTHER_PATHS {
+        all.extend(["GET", "POST", "OPTIONS"].map(|method| new_request(method, *path, b"")));
     }
     for (name, value) in HEADERS {
-        let mut with = post(&QUESTIONS[0]);
+        let mut with = post(&VALID_REQUESTS[0]);
         with.headers.push((name, (*value).to_owned()));
         all.push(with);
     }
-    all.retain(ends);
+    all.retain(is_comparable);
     all
 }
 
-pub fn generated(rng: &mut Rng) -> Ask {
+pub fn random_request(rng: &mut Rng) -> TestRequest {
     loop {
-        let ask = one(rng);
-        if ends(&ask) {
-            return ask;
+        let request = random_candidate(rng);
+        if is_comparable(&request) {
+            return request;
         }
     }
 }
 
-fn one(rng: &mut Rng) -> Ask {
+fn random_candidate(rng: &mut Rng) -> TestRequest {
     if rng.chance(10) {
-        return ask(rng.pick::<&'static str>(METHODS), *rng.pick(PAGES), b"");
+        return new_request(rng.pick::<&'static str>(METHODS), *rng.pick(OTHER_PATHS), b"");
     }
     let (path, body) = if rng.chance(10) {
-        (*rng.pick(REFUSED), bent(rng, br#"{"name":"x"}"#))
+        (*rng.pick(INVALID_BODY_ONLY), mutate(rng, br#"{"name":"x"}"#))
     } else {
-        let (path, body) = rng.pick(QUESTIONS);
-        (*path, if rng.chance(20) { body.as_bytes().to_vec() } else { bent(rng, body.as_bytes()) })
+        let (path, body) = rng.pick(VALID_REQUESTS);
+        (
+            *path,
+            if rng.chance(20) { body.as_bytes().to_vec() } else { mutate(rng, body.as_bytes()) },
+        )
     };
     let prefix = if rng.chance(5) { "/v3beta" } else { "/v3" };
-    let mut ask = ask("POST", format!("{prefix}{path}"), &body);
+    let mut request = new_request("POST", format!("{prefix}{path}"), &body);
     if rng.chance(5) {
-        ask.method = *rng.pick::<&'static str>(METHODS);
+        request.method = *rng.pick::<&'static str>(METHODS);
     }
     if rng.chance(10) {
         let (name, value) = rng.pick(HEADERS);
-        ask.headers.push((name, (*value).to_owned()));
+        request.headers.push((name, (*value).to_owned()));
     }
-    ask
+    request
 }
 
-fn bent(rng: &mut Rng, body: &[u8]) -> Vec<u8> {
+fn mutate(rng: &mut Rng, body: &[u8]) -> Vec<u8> {
     let mut body = body.to_vec();
     for _ in 0..=rng.below(3) {
         let at = rng.below(body.len() as u64 + 1) as usize;
         let len = rng.below((body.len() - at).min(12) as u64 + 1) as usize;
-        let piece = rng.pick(PIECES).as_bytes();
+        let fragment = rng.pick(JSON_FRAGMENTS).as_bytes();
         match rng.below(5) {
             0 => body.truncate(at),
             1 => drop(body.drain(at..at + len)),
-            2 => drop(body.splice(at..at + len, piece.iter().copied())),
+            2 => drop(body.splice(at..at + len, fragment.iter().copied())),
             3 if at < body.len() => body[at] = rng.below(256) as u8,
-            _ => drop(body.splice(at..at, piece.iter().copied())),
+            _ => drop(body.splice(at..at, fragment.iter().copied())),
         }
     }
     body
@@ -241,17 +245,18 @@ fn bent(rng: &mut Rng, body: &[u8]) -> Vec<u8> {
 
 /// Whether a request gets a comparable response. False for calls that block, have random results,
 /// or are not served by Norn, unless their body is rejected anyway.
-fn ends(ask: &Ask) -> bool {
-    let is_asked =
-        ask.method == "POST" || ask.headers.iter().any(|(name, _)| name.contains("Override"));
-    let text = String::from_utf8_lossy(&ask.body);
+fn is_comparable(request: &TestRequest) -> bool {
+    let is_call = request.method == "POST"
+        || request.headers.iter().any(|(name, _)| name.contains("Override"));
+    let text = String::from_utf8_lossy(&request.body);
     let first = serde_json::Deserializer::from_str(&text).into_iter::<serde_json::Value>().next();
     // An empty body is valid, too.
     let is_understood = first.is_none_or(|value| value.is_ok_and(|value| value.is_object()));
-    let waits = REFUSED.iter().any(|path| ask.path.ends_with(path))
+    let waits = INVALID_BODY_ONLY.iter().any(|path| request.path.ends_with(path))
         || ["/lock/lock", "/election/campaign", "/lease/grant"].iter().any(|path| {
             // Without a lease in the request, the server chooses a random one.
-            ask.path.ends_with(path) && !QUESTIONS.iter().any(|(p, b)| p == path && *b == text)
+            request.path.ends_with(path)
+                && !VALID_REQUESTS.iter().any(|(p, b)| p == path && *b == text)
         });
-    !(is_asked && waits && is_understood)
+    !(is_call && waits && is_understood)
 }

@@ -6,9 +6,9 @@ use std::time::Duration;
 use norn_tests::http::get;
 use norn_tests::poll::until_async;
 use norn_tests::req::{get as read, put};
-use norn_tests::{Server, Setup};
+use norn_tests::{Server, ServerSetup};
 
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Two spellings of each address. No server needs to be reachable there.
 const SPELLINGS: [(&str, &str); 3] = [
@@ -18,9 +18,9 @@ const SPELLINGS: [(&str, &str); 3] = [
 ];
 
 #[tokio::test]
-async fn a_cluster_is_founded_by_whatever_leads_to_the_same_place() {
+async fn bootstrap_accepts_equivalent_peer_url_spellings() {
     for (listed, advertised) in SPELLINGS {
-        let mut server = Server::prepare(Setup::quick());
+        let mut server = Server::prepare(ServerSetup::single_member());
         let port = server.peer_port.number;
         server.setup.initial_cluster = Some(format!("n1={listed}:{port}"));
         // If a flag is repeated, the last one counts.
@@ -33,7 +33,7 @@ async fn a_cluster_is_founded_by_whatever_leads_to_the_same_place() {
 }
 
 #[tokio::test]
-async fn another_place_is_refused_however_it_is_written() {
+async fn bootstrap_rejects_mismatched_peer_urls() {
     for (listed, advertised) in [
         ("http://[2001:db8::1]:1", "http://[2001:db8::2]:1"),
         ("http://127.0.0.1:1", "http://[::ffff:127.0.0.1]:2"),
@@ -41,27 +41,31 @@ async fn another_place_is_refused_however_it_is_written() {
         // etcd rejects this too: `localhost` is a different machine for every member.
         ("http://127.0.0.1:1", "http://localhost:1"),
     ] {
-        let mut server = Server::prepare(Setup::quick());
+        let mut server = Server::prepare(ServerSetup::single_member());
         server.setup.initial_cluster = Some(format!("n1={listed}"));
         server.setup.flags.push(format!("--initial-advertise-peer-urls={advertised}"));
         server.launch();
         let line = server.wait_log("missing from");
         assert!(line.contains(listed) && line.contains(advertised), "{line}");
-        assert!(!server.wait_exit(LIMIT).success());
+        assert!(!server.wait_exit(TIMEOUT).success());
     }
 }
 
 /// The cluster stores the spelling with which the member was added.
 #[tokio::test]
-async fn a_member_joins_under_another_spelling_than_it_was_added_with() {
-    let first = Server::start_with(Setup::default());
+async fn member_joins_with_equivalent_peer_url_spelling() {
+    let first = Server::start_with(ServerSetup::default());
     let client = first.client();
     client.put(put("a", "1")).await.unwrap();
-    let mut second =
-        Server::prepare(Setup { name: "n2".into(), existing: true, ..Setup::default() });
+    let mut second = Server::prepare(ServerSetup {
+        name: "n2".into(),
+        existing: true,
+        ..ServerSetup::default()
+    });
     let port = second.peer_port.number;
     let added = second.peer_port.url();
-    until_async("the addition", LIMIT, async || client.member_add(&added, false).await.ok()).await;
+    until_async("the addition", TIMEOUT, async || client.member_add(&added, false).await.ok())
+        .await;
     let spelled = format!("http://[::ffff:127.0.0.1]:{port}");
     second.setup.initial_cluster = Some(format!("n1={},n2={spelled}", first.peer_port.url()));
     second.setup.flags.push(format!("--initial-advertise-peer-urls={spelled}"));
@@ -73,8 +77,8 @@ async fn a_member_joins_under_another_spelling_than_it_was_added_with() {
 /// Scripts and probes use 127.0.0.1, whatever address comes first for `localhost` in the machine's
 /// hosts file.
 #[test]
-fn who_listens_at_localhost_is_found_at_127_0_0_1() {
-    let mut server = Server::prepare(Setup::quick());
+fn localhost_listener_binds_127_0_0_1() {
+    let mut server = Server::prepare(ServerSetup::single_member());
     let (clients, peers) = (server.client_port.number, server.peer_port.number);
     server.setup.flags.extend([
         format!("--listen-client-urls=http://localhost:{clients}"),

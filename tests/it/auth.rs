@@ -4,13 +4,13 @@
 use std::time::{Duration, Instant};
 
 use norn_proto::authpb::{Permission, permission};
-use norn_tests::authority::Guide;
+use norn_tests::authority::OpensslCerts;
 use norn_tests::http::exchange_with;
 use norn_tests::pb::watch_request::RequestUnion;
 use norn_tests::pb::*;
 use norn_tests::poll::until_async;
 use norn_tests::req::{get, put, watch};
-use norn_tests::{Client, Server, Setup};
+use norn_tests::{Client, Server, ServerSetup};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Status};
@@ -18,7 +18,7 @@ use tonic::{Code, Request, Status};
 use crate::assert_refused;
 
 /// Adds the users root and alice, who may read and write `a`, and enables authentication.
-pub async fn guard(client: &Client) {
+pub async fn enable_auth(client: &Client) {
     let mut auth = client.auth.clone();
     for (name, password) in [("root", "secret"), ("alice", "wonder")] {
         let (name, password) = (name.to_owned(), password.to_owned());
@@ -37,48 +37,50 @@ pub async fn guard(client: &Client) {
     auth.auth_enable(AuthEnableRequest {}).await.expect("authentication");
 }
 
-pub async fn token(client: &Client, name: &str, password: &str) -> Result<String, Status> {
+pub async fn authenticate(client: &Client, name: &str, password: &str) -> Result<String, Status> {
     let request = AuthenticateRequest { name: name.to_owned(), password: password.to_owned() };
     Ok(client.auth.clone().authenticate(request).await?.into_inner().token)
 }
 
 /// A request with the token in its metadata, under this name.
-pub fn with<T>(name: &'static str, token: &str, message: T) -> Request<T> {
+pub fn with_metadata<T>(name: &'static str, token: &str, message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.metadata_mut().insert(name, token.parse().expect("a token is ASCII"));
     request
 }
 
 #[tokio::test]
-async fn a_password_gets_a_token_and_a_token_gets_what_its_user_may_have() {
-    let mut server = Server::start_with(Setup::quick().flag("--bcrypt-cost=4"));
+async fn password_login_yields_token_with_user_permissions() {
+    let mut server = Server::start_with(ServerSetup::single_member().flag("--bcrypt-cost=4"));
     let client = server.client();
-    guard(&client).await;
+    enable_auth(&client).await;
     assert_refused(
         client.put(put("a", "1")).await,
         Code::InvalidArgument,
         "etcdserver: user name is empty",
     );
     let wrong = "etcdserver: authentication failed, invalid user ID or password";
-    assert_refused(token(&client, "alice", "Wonder").await, Code::InvalidArgument, wrong);
-    assert_refused(token(&client, "nobody", "wonder").await, Code::InvalidArgument, wrong);
+    assert_refused(authenticate(&client, "alice", "Wonder").await, Code::InvalidArgument, wrong);
+    assert_refused(authenticate(&client, "nobody", "wonder").await, Code::InvalidArgument, wrong);
 
-    let alice = token(&client, "alice", "wonder").await.expect("the right password");
+    let alice = authenticate(&client, "alice", "wonder").await.expect("the right password");
     let mut kv = client.kv.clone();
-    kv.put(with("token", &alice, put("a", "1"))).await.expect("alice's own key");
-    kv.range(with("authorization", &alice, get("a"))).await.expect("the other metadata key");
-    let denied = kv.put(with("token", &alice, put("b", "1"))).await;
+    kv.put(with_metadata("token", &alice, put("a", "1"))).await.expect("alice's own key");
+    kv.range(with_metadata("authorization", &alice, get("a")))
+        .await
+        .expect("the other metadata key");
+    let denied = kv.put(with_metadata("token", &alice, put("b", "1"))).await;
     assert_refused(denied, Code::PermissionDenied, "etcdserver: permission denied");
     let mut forged = alice.clone();
     forged.replace_range(..1, if alice.starts_with('x') { "y" } else { "x" });
-    let refused = kv.range(with("token", &forged, get("a"))).await;
+    let refused = kv.range(with_metadata("token", &forged, get("a"))).await;
     assert_refused(refused, Code::Unauthenticated, "etcdserver: invalid auth token");
     let bearer = format!("Bearer {alice}");
     let headers = [("authorization", bearer.as_str())];
     let address = server.client_address();
     let body = br#"{"key":"YQ=="}"#;
-    let answer = exchange_with(&address, "POST", "/v3/kv/range", &headers, body);
-    assert_eq!((answer.status, &answer.json()["count"]), (200, &"1".into()));
+    let response = exchange_with(&address, "POST", "/v3/kv/range", &headers, body);
+    assert_eq!((response.status, &response.json()["count"]), (200, &"1".into()));
 
     // Users survive a restart. Tokens do not, unless the log entries that issued them are applied
     // again.
@@ -87,45 +89,48 @@ async fn a_password_gets_a_token_and_a_token_gets_what_its_user_may_have() {
     let refused = client.range(get("a")).await;
     assert_refused(refused, Code::InvalidArgument, "etcdserver: user name is empty");
     let mut kv = client.kv.clone();
-    let alice = token(&client, "alice", "wonder").await.expect("the password is still right");
-    kv.range(with("token", &alice, get("a"))).await.expect("alice's own key");
+    let alice =
+        authenticate(&client, "alice", "wonder").await.expect("the password is still right");
+    kv.range(with_metadata("token", &alice, get("a"))).await.expect("alice's own key");
 }
 
 /// Hashing a password takes a tenth of a second or more, by design. It must not block other
 /// clients.
 #[tokio::test]
-async fn others_are_answered_while_passwords_are_compared() {
-    let server = Server::start_with(Setup::quick().flag("--bcrypt-cost=12"));
+async fn password_hashing_does_not_block_other_requests() {
+    let server = Server::start_with(ServerSetup::single_member().flag("--bcrypt-cost=12"));
     let client = server.client();
-    guard(&client).await;
-    let root = token(&client, "root", "secret").await.expect("the right password");
-    let asked = {
+    enable_auth(&client).await;
+    let root = authenticate(&client, "root", "secret").await.expect("the right password");
+    let pending = {
         let client = client.clone();
-        tokio::spawn(async move { token(&client, "alice", "wonder").await })
+        tokio::spawn(async move { authenticate(&client, "alice", "wonder").await })
     };
     let mut kv = client.kv.clone();
-    let mut answered = 0;
-    while !asked.is_finished() {
-        kv.range(with("token", &root, get("a"))).await.expect("root reads");
-        answered += 1;
+    let mut served = 0;
+    while !pending.is_finished() {
+        kv.range(with_metadata("token", &root, get("a"))).await.expect("root reads");
+        served += 1;
     }
-    asked.await.expect("no panic").expect("the right password");
-    assert!(answered > 5, "{answered} responses in the meantime");
+    pending.await.expect("no panic").expect("the right password");
+    assert!(served > 5, "{served} responses in the meantime");
 }
 
 /// 0 selects the default TTL.
 #[tokio::test]
-async fn tokens_live_as_long_as_the_flag_says_and_five_minutes_without_it() {
+async fn simple_tokens_expire_after_auth_token_ttl() {
     for (flag, lives) in [("--auth-token-ttl=0", true), ("--auth-token-ttl=1", false)] {
-        let server = Server::start_with(Setup::quick().flag("--bcrypt-cost=4").flag(flag));
+        let server =
+            Server::start_with(ServerSetup::single_member().flag("--bcrypt-cost=4").flag(flag));
         let client = server.client();
-        guard(&client).await;
+        enable_auth(&client).await;
         let (alice, root) = (
-            token(&client, "alice", "wonder").await.expect("alice's token"),
-            token(&client, "root", "secret").await.expect("root's token"),
+            authenticate(&client, "alice", "wonder").await.expect("alice's token"),
+            authenticate(&client, "root", "secret").await.expect("root's token"),
         );
-        let read =
-            async |token: &str| client.kv.clone().range(with("token", token, get("a"))).await;
+        let read = async |token: &str| {
+            client.kv.clone().range(with_metadata("token", token, get("a"))).await
+        };
         let start = Instant::now();
         // Every use of a token renews it, so root's stays valid. Alice's is unused for three times
         // its TTL.
@@ -139,8 +144,8 @@ async fn tokens_live_as_long_as_the_flag_says_and_five_minutes_without_it() {
 /// A JWT names its user. It survives a restart, every member with the key accepts it, and any auth
 /// change invalidates it.
 #[tokio::test]
-async fn signed_tokens_outlive_a_restart_but_not_a_change_of_users() {
-    let mut server = Server::prepare(Setup::quick().flag("--bcrypt-cost=4"));
+async fn jwt_survives_restart_but_not_auth_change() {
+    let mut server = Server::prepare(ServerSetup::single_member().flag("--bcrypt-cost=4"));
     let secret = server.dir().join("secret");
     std::fs::write(&secret, "nobody knows this").unwrap();
     let flag = format!("--auth-token=jwt,sign-method=HS256,priv-key={},ttl=1m", secret.display());
@@ -148,30 +153,30 @@ async fn signed_tokens_outlive_a_restart_but_not_a_change_of_users() {
     server.launch();
     server.wait_ready();
     let client = server.client();
-    guard(&client).await;
-    let signed = token(&client, "alice", "wonder").await.unwrap();
-    assert_eq!(signed.split('.').count(), 3, "{signed}");
+    enable_auth(&client).await;
+    let jwt = authenticate(&client, "alice", "wonder").await.unwrap();
+    assert_eq!(jwt.split('.').count(), 3, "{jwt}");
     let mut kv = client.kv.clone();
-    kv.put(with("token", &signed, put("a", "1"))).await.unwrap();
-    let denied = kv.put(with("token", &signed, put("b", "1"))).await.map(|_| ());
+    kv.put(with_metadata("token", &jwt, put("a", "1"))).await.unwrap();
+    let denied = kv.put(with_metadata("token", &jwt, put("b", "1"))).await.map(|_| ());
     assert_refused(denied, Code::PermissionDenied, "etcdserver: permission denied");
     server.crash_and_restart();
     let mut kv = server.client().kv;
-    kv.put(with("token", &signed, put("a", "2"))).await.unwrap();
-    let forged = format!("{signed}x");
-    let refused = kv.put(with("token", &forged, put("a", "3"))).await.map(|_| ());
+    kv.put(with_metadata("token", &jwt, put("a", "2"))).await.unwrap();
+    let forged = format!("{jwt}x");
+    let refused = kv.put(with_metadata("token", &forged, put("a", "3"))).await.map(|_| ());
     assert_refused(refused, Code::Unauthenticated, "etcdserver: invalid auth token");
-    let root = token(&client, "root", "secret").await.unwrap();
+    let root = authenticate(&client, "root", "secret").await.unwrap();
     let role = AuthRoleAddRequest { name: "new".to_owned() };
-    client.auth.clone().role_add(with("token", &root, role)).await.unwrap();
-    let old = kv.put(with("token", &signed, put("a", "4"))).await.map(|_| ());
+    client.auth.clone().role_add(with_metadata("token", &root, role)).await.unwrap();
+    let old = kv.put(with_metadata("token", &jwt, put("a", "4"))).await.map(|_| ());
     assert_refused(old, Code::InvalidArgument, "etcdserver: revision of auth store is old");
 }
 
 /// A stream may outlive the token with which it was opened.
 #[tokio::test]
-async fn a_signed_token_that_has_run_out_is_worth_nothing_on_open_streams() {
-    let mut server = Server::prepare(Setup::quick().flag("--bcrypt-cost=4"));
+async fn expired_jwt_is_rejected_on_open_streams() {
+    let mut server = Server::prepare(ServerSetup::single_member().flag("--bcrypt-cost=4"));
     let secret = server.dir().join("secret");
     std::fs::write(&secret, "nobody knows this").unwrap();
     let flag = format!("--auth-token=jwt,sign-method=HS256,priv-key={},ttl=3s", secret.display());
@@ -180,61 +185,62 @@ async fn a_signed_token_that_has_run_out_is_worth_nothing_on_open_streams() {
     server.wait_ready();
     let client = server.client();
     client.lease_grant(7, 600).await.unwrap();
-    guard(&client).await;
-    let signed = token(&client, "root", "secret").await.unwrap();
-    let (watches, asked) = mpsc::channel(4);
+    enable_auth(&client).await;
+    let jwt = authenticate(&client, "root", "secret").await.unwrap();
+    let (watches, pending) = mpsc::channel(4);
     let (renewals, renewed) = mpsc::channel(4);
     let create = async || {
         let request_union = Some(RequestUnion::CreateRequest(watch("a")));
         watches.send(WatchRequest { request_union }).await.expect("an open stream");
     };
     create().await;
-    let asked = with("token", &signed, ReceiverStream::new(asked));
-    let mut answers = client.watch.clone().watch(asked).await.unwrap().into_inner();
-    let created = answers.message().await.unwrap().unwrap();
+    let pending = with_metadata("token", &jwt, ReceiverStream::new(pending));
+    let mut responses = client.watch.clone().watch(pending).await.unwrap().into_inner();
+    let created = responses.message().await.unwrap().unwrap();
     assert!(created.created && !created.canceled, "{created:?}");
     renewals.send(LeaseKeepAliveRequest { id: 7 }).await.unwrap();
-    let renewed = with("token", &signed, ReceiverStream::new(renewed));
+    let renewed = with_metadata("token", &jwt, ReceiverStream::new(renewed));
     let mut times = client.lease.clone().lease_keep_alive(renewed).await.unwrap().into_inner();
     assert_eq!(times.message().await.unwrap().unwrap().ttl, 600);
 
     let refused = async || {
-        let read = client.kv.clone().range(with("token", &signed, get("a"))).await;
+        let read = client.kv.clone().range(with_metadata("token", &jwt, get("a"))).await;
         read.err().filter(|status| status.code() == Code::Unauthenticated)
     };
     until_async("the token to expire", Duration::from_secs(20), refused).await;
     create().await;
-    let answer = answers.message().await.unwrap().unwrap();
+    let response = responses.message().await.unwrap().unwrap();
     let reason = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token";
-    assert_eq!((answer.watch_id, answer.created, answer.canceled), (-1, true, true));
-    assert_eq!(answer.cancel_reason, reason);
+    assert_eq!((response.watch_id, response.created, response.canceled), (-1, true, true));
+    assert_eq!(response.cancel_reason, reason);
     renewals.send(LeaseKeepAliveRequest { id: 7 }).await.unwrap();
     let ended = times.message().await;
     assert_refused(ended, Code::Unauthenticated, "etcdserver: invalid auth token");
     // The watch that was created earlier keeps running.
-    let root = token(&client, "root", "secret").await.unwrap();
-    client.kv.clone().put(with("token", &root, put("a", "1"))).await.unwrap();
-    assert_eq!(answers.message().await.unwrap().unwrap().events.len(), 1);
+    let root = authenticate(&client, "root", "secret").await.unwrap();
+    client.kv.clone().put(with_metadata("token", &root, put("a", "1"))).await.unwrap();
+    assert_eq!(responses.message().await.unwrap().unwrap().events.len(), 1);
 }
 
 /// Older guides recommend such keys.
 #[tokio::test]
-async fn tokens_may_be_signed_by_a_small_rsa_key() {
+async fn jwt_supports_1024_bit_rsa_keys() {
     let dir = tempfile::tempdir().unwrap();
-    let Some(guide) = Guide::in_folder(dir.path()) else { return };
+    let Some(guide) = OpensslCerts::in_dir(dir.path()) else { return };
     let (private, public) = (guide.path("jwt", "key"), guide.path("jwt", "pub"));
     guide.openssl(&["genrsa", "-out", &private, "1024"]);
     guide.openssl(&["rsa", "-in", &private, "-pubout", "-out", &public]);
     for method in ["RS256", "RS384", "RS512", "PS256", "PS384"] {
         let keys = format!("pub-key={public},priv-key={private}");
         let flag = format!("--auth-token=jwt,sign-method={method},{keys}");
-        let server = Server::start_with(Setup::quick().flag("--bcrypt-cost=4").flag(flag));
+        let server =
+            Server::start_with(ServerSetup::single_member().flag("--bcrypt-cost=4").flag(flag));
         let client = server.client();
-        guard(&client).await;
-        let signed = token(&client, "root", "secret").await.unwrap();
-        client.kv.clone().put(with("token", &signed, put("a", "1"))).await.expect(method);
-        let forged = signed.replacen('.', ".x", 1);
-        let refused = client.kv.clone().put(with("token", &forged, put("a", "2"))).await;
+        enable_auth(&client).await;
+        let jwt = authenticate(&client, "root", "secret").await.unwrap();
+        client.kv.clone().put(with_metadata("token", &jwt, put("a", "1"))).await.expect(method);
+        let forged = jwt.replacen('.', ".x", 1);
+        let refused = client.kv.clone().put(with_metadata("token", &forged, put("a", "2"))).await;
         assert_refused(refused, Code::Unauthenticated, "etcdserver: invalid auth token");
     }
 }

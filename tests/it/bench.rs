@@ -4,14 +4,14 @@ use std::process::Command;
 use std::time::Duration;
 
 use norn_tests::command::{nornbench_path, run};
-use norn_tests::{Server, Setup};
+use norn_tests::{Server, ServerSetup};
 use serde_json::Value;
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-fn nornbench(server: &Server, words: &[&str]) -> Command {
+fn nornbench(server: &Server, args: &[&str]) -> Command {
     let mut command = Command::new(nornbench_path());
-    let (name, own) = words.split_first().expect("a workload");
+    let (name, own) = args.split_first().expect("a workload");
     command.args([name, "--endpoints", &server.client_url()]);
     command.args(["--pid", &server.pid().to_string()]);
     // The duration is long enough for a busy machine.
@@ -21,16 +21,16 @@ fn nornbench(server: &Server, words: &[&str]) -> Command {
 }
 
 /// Report of `nornbench` as JSON. If no call succeeded, it exits with status 1.
-fn report(server: &Server, words: &[&str]) -> Value {
-    let said = run(nornbench(server, words).arg("--json"), LIMIT);
-    let report = serde_json::from_str(&said.stdout);
-    report.unwrap_or_else(|e| panic!("{e}: {said:?}"))
+fn json_report(server: &Server, args: &[&str]) -> Value {
+    let output = run(nornbench(server, args).arg("--json"), TIMEOUT);
+    let report = serde_json::from_str(&output.stdout);
+    report.unwrap_or_else(|e| panic!("{e}: {output:?}"))
 }
 
 #[test]
-fn every_workload_does_what_it_counts() {
+fn every_workload_runs_without_errors() {
     let server = Server::start();
-    let filled = run(&mut nornbench(&server, &["fill"]), LIMIT).ok();
+    let filled = run(&mut nornbench(&server, &["fill"]), TIMEOUT).ok();
     assert!(filled.starts_with("500 keys in "), "{filled}");
     let workloads: &[&[&str]] = &[
         &["put"],
@@ -49,33 +49,33 @@ fn every_workload_does_what_it_counts() {
         &["watch", "--watchers=50", "--conns=2"],
         &["watch", "--watchers=50", "--conns=2", "--watched-keys=10"],
     ];
-    for words in workloads {
-        let report = report(&server, words);
-        assert!(report["operations"].as_u64() > Some(0), "{words:?}: {report}");
-        assert_eq!(report["errors"], serde_json::json!({}), "{words:?}: {report}");
-        assert_eq!(report["events"].as_u64() > Some(0), words[0] == "kube", "{words:?}: {report}");
+    for args in workloads {
+        let report = json_report(&server, args);
+        assert!(report["operations"].as_u64() > Some(0), "{args:?}: {report}");
+        assert_eq!(report["errors"], serde_json::json!({}), "{args:?}: {report}");
+        assert_eq!(report["events"].as_u64() > Some(0), args[0] == "kube", "{args:?}: {report}");
     }
 }
 
 #[test]
-fn what_is_done_once_is_told_once() {
+fn one_shot_commands_print_a_summary() {
     let server = Server::start();
-    run(&mut nornbench(&server, &["fill"]), LIMIT).ok();
-    let read = run(&mut nornbench(&server, &["read-all"]), LIMIT).ok();
+    run(&mut nornbench(&server, &["fill"]), TIMEOUT).ok();
+    let read = run(&mut nornbench(&server, &["read-all"]), TIMEOUT).ok();
     assert!(read.starts_with("all keys in "), "{read}");
-    let saved = run(&mut nornbench(&server, &["snapshot"]), LIMIT).ok();
+    let saved = run(&mut nornbench(&server, &["snapshot"]), TIMEOUT).ok();
     assert!(saved.contains(" MB in "), "{saved}");
-    let defragmented = run(&mut nornbench(&server, &["defrag"]), LIMIT).ok();
+    let defragmented = run(&mut nornbench(&server, &["defrag"]), TIMEOUT).ok();
     assert!(defragmented.contains(" puts meanwhile: p50 "), "{defragmented}");
     let expire = ["expire", "--leases=200", "--ttl=3"];
-    let expired = run(&mut nornbench(&server, &expire), LIMIT).ok();
+    let expired = run(&mut nornbench(&server, &expire), TIMEOUT).ok();
     assert!(expired.starts_with("200 leases expired "), "{expired}");
 }
 
 #[test]
-fn a_refusal_is_counted_by_its_code_and_text() {
-    let server = Server::start_with(Setup::quick().flag("--max-request-bytes=100"));
-    let report = report(&server, &["put"]);
+fn errors_are_counted_by_code_and_message() {
+    let server = Server::start_with(ServerSetup::single_member().flag("--max-request-bytes=100"));
+    let report = json_report(&server, &["put"]);
     let errors = report["errors"].as_object().expect("errors by name");
     let names: Vec<&String> = errors.keys().collect();
     assert_eq!(names, ["InvalidArgument: etcdserver: request is too large"]);
@@ -83,9 +83,9 @@ fn a_refusal_is_counted_by_its_code_and_text() {
 }
 
 #[test]
-fn a_fixed_rate_is_kept() {
+fn rate_flag_limits_throughput() {
     let server = Server::start();
-    let report = report(&server, &["range", "--rate=200", "--duration=3s"]);
-    let pace = report["per_second"].as_f64().expect("a number");
-    assert!((100.0..=250.0).contains(&pace), "{report}");
+    let report = json_report(&server, &["range", "--rate=200", "--duration=3s"]);
+    let rate = report["per_second"].as_f64().expect("a number");
+    assert!((100.0..=250.0).contains(&rate), "{report}");
 }

@@ -5,12 +5,12 @@ use std::io::Write;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use norn_tests::Server;
-use norn_tests::bare::{Ended, call_with};
+use norn_tests::raw_grpc::{GrpcStatus, call_with};
 use norn_tests::req::{all, get, put, watch};
 use prost::Message;
 use tonic::Code;
 
-use crate::keepalive::Wire;
+use crate::keepalive::RawH2Connection;
 
 /// Number of calls: more than fit in a single read by the server.
 const MANY: u32 = 1_000;
@@ -18,7 +18,7 @@ const MANY: u32 = 1_000;
 /// Go's client does this when a context with many calls is cancelled. The usual defence against
 /// "rapid reset" would mistake it for an attack.
 #[test]
-fn a_thousand_calls_taken_back_at_once_end_nothing_else() {
+fn mass_cancellation_keeps_connection_open() {
     let server = Server::start();
     let paths = [
         "/etcdserverpb.KV/Range",
@@ -26,16 +26,16 @@ fn a_thousand_calls_taken_back_at_once_end_nothing_else() {
         "/etcdserverpb.Lease/LeaseKeepAlive",
         "/no.such/Method",
     ];
-    let mut wire = Wire::connect(&server);
-    wire.ask(1, "/etcdserverpb.Watch/Watch", false);
+    let mut wire = RawH2Connection::connect(&server);
+    wire.open_stream(1, "/etcdserverpb.Watch/Watch", false);
     for (round, path) in (0..).zip(paths) {
-        wire.ask_and_cancel(3 + round * 2 * MANY, MANY, path);
+        wire.open_and_cancel_streams(3 + round * 2 * MANY, MANY, path);
     }
-    wire.still_serves();
+    wire.assert_still_serving();
 }
 
 #[tokio::test]
-async fn a_watch_outlives_the_calls_beside_it() {
+async fn watch_survives_cancellation_of_other_calls() {
     let server = Server::start();
     let client = server.client();
     let mut watch = client.watch(watch("a")).await;
@@ -59,7 +59,7 @@ fn gzip(message: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn messages_may_be_compressed_with_gzip() {
+async fn gzip_compressed_requests_are_accepted() {
     let server = Server::start();
     let address = server.client_address();
     let encoded = async |encoding: &str, flag: u8, message: &[u8]| {
@@ -69,7 +69,7 @@ async fn messages_may_be_compressed_with_gzip() {
     let value = "v".repeat(100_000);
     let request = put("packed", &value).encode_to_vec();
     assert!(gzip(&request).len() < 1_000);
-    let fine = Ok(Ended::new(Code::Ok, ""));
+    let fine = Ok(GrpcStatus::new(Code::Ok, ""));
     assert_eq!(encoded("gzip", 1, &gzip(&request)).await, fine);
     let read = server.client().range(get("packed")).await.unwrap();
     assert_eq!(read.kvs[0].value.len(), value.len());
@@ -78,7 +78,7 @@ async fn messages_may_be_compressed_with_gzip() {
     assert_eq!(encoded("identity", 0, &put("plain", "2").encode_to_vec()).await, fine);
 
     let text = "grpc: Decompressor is not installed for grpc-encoding \"snappy\"";
-    let refused = Ok(Ended::new(Code::Unimplemented, text));
+    let refused = Ok(GrpcStatus::new(Code::Unimplemented, text));
     assert_eq!(encoded("snappy", 1, &request).await, refused);
     // A few bytes that expand to more than the limit for requests.
     let bomb = encoded("gzip", 1, &gzip(&vec![0; 64 << 20])).await.expect("a refusal");

@@ -9,38 +9,38 @@ use norn_tests::command::{Output, etcdctl, etcdutl, finish, run};
 use norn_tests::poll::until;
 use norn_tests::{Cluster, Server};
 
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-struct Ctl {
+struct Etcdctl {
     path: PathBuf,
     endpoints: String,
 }
 
-impl Ctl {
-    fn of(server: &Server) -> Option<Self> {
+impl Etcdctl {
+    fn for_server(server: &Server) -> Option<Self> {
         Some(Self { path: etcdctl()?, endpoints: server.client_address() })
     }
 
-    fn command(&self, words: &[&str]) -> Command {
+    fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(&self.path);
-        command.arg("--endpoints").arg(&self.endpoints).args(words);
+        command.arg("--endpoints").arg(&self.endpoints).args(args);
         command
     }
 
-    fn run(&self, words: &[&str]) -> Output {
-        run(&mut self.command(words), LIMIT)
+    fn run(&self, args: &[&str]) -> Output {
+        run(&mut self.command(args), TIMEOUT)
     }
 
     /// Standard output of a command that must succeed.
-    fn ok(&self, words: &[&str]) -> String {
-        self.run(words).ok()
+    fn ok(&self, args: &[&str]) -> String {
+        self.run(args).ok()
     }
 
     /// Runs a command with text on its standard input.
-    fn feed(&self, words: &[&str], input: &str) -> Output {
+    fn run_with_stdin(&self, args: &[&str], input: &str) -> Output {
         use std::io::Write;
         let mut child = self
-            .command(words)
+            .command(args)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -49,7 +49,7 @@ impl Ctl {
         let mut stdin = child.stdin.take().expect("stdin is piped");
         stdin.write_all(input.as_bytes()).expect("etcdctl reads");
         drop(stdin);
-        finish(child, LIMIT, "etcdctl")
+        finish(child, TIMEOUT, "etcdctl")
     }
 }
 
@@ -57,7 +57,7 @@ impl Ctl {
 macro_rules! start {
     () => {{
         let server = Server::start();
-        let Some(ctl) = Ctl::of(&server) else { return };
+        let Some(ctl) = Etcdctl::for_server(&server) else { return };
         (server, ctl)
     }};
 }
@@ -85,9 +85,9 @@ fn etcdctl_runs_transactions() {
     let (_server, ctl) = start!();
     ctl.ok(&["put", "a", "1"]);
     let text = "value(\"a\") = \"1\"\n\nput b 2\nget a\n\nput b 3\n\n";
-    assert_eq!(ctl.feed(&["txn"], text).ok(), "SUCCESS\n\nOK\n\na\n1\n");
+    assert_eq!(ctl.run_with_stdin(&["txn"], text).ok(), "SUCCESS\n\nOK\n\na\n1\n");
     let text = "version(\"a\") > \"5\"\n\nput b 2\n\nget b\n\n";
-    assert_eq!(ctl.feed(&["txn"], text).ok(), "FAILURE\n\nb\n2\n");
+    assert_eq!(ctl.run_with_stdin(&["txn"], text).ok(), "FAILURE\n\nb\n2\n");
 }
 
 #[test]
@@ -134,7 +134,7 @@ fn etcdctl_handles_leases() {
 #[test]
 fn etcdctl_shows_members_and_endpoints() {
     let mut server = Server::start();
-    let Some(ctl) = Ctl::of(&server) else { return };
+    let Some(ctl) = Etcdctl::for_server(&server) else { return };
     let list = ctl.ok(&["member", "list"]);
     let fields: Vec<&str> = list.trim_end().split(", ").collect();
     let (peer, client) = (server.peer_port.url(), server.client_url());
@@ -188,20 +188,22 @@ fn etcdctl_saves_a_snapshot_that_etcdutl_reads_and_restores() {
     assert!(saved.starts_with(&format!("Snapshot saved at {file}\n")), "{saved}");
     assert_eq!(std::fs::metadata(file).unwrap().len() % 512, 32);
     let status =
-        run(Command::new(&utl).args(["snapshot", "status", file, "-w", "json"]), LIMIT).ok();
+        run(Command::new(&utl).args(["snapshot", "status", file, "-w", "json"]), TIMEOUT).ok();
     let status: serde_json::Value = serde_json::from_str(&status).unwrap();
     assert_eq!((&status["revision"], &status["totalKey"]), (&51.into(), &50.into()), "{status}");
     let restored = server.dir().join("restored");
     let restored = restored.to_str().unwrap();
-    run(Command::new(&utl).args(["snapshot", "restore", file, "--data-dir", restored]), LIMIT).ok();
+    run(Command::new(&utl).args(["snapshot", "restore", file, "--data-dir", restored]), TIMEOUT)
+        .ok();
     assert!(std::path::Path::new(restored).join("member/snap/db").exists());
 }
 
 #[test]
-fn etcdctl_snapshots_hold_what_the_hash_says() {
+fn snapshot_restored_in_etcd_has_same_hash() {
     // A real etcd, if it is installed, serves the restored database: it has the same keys and hash.
     let (server, ctl) = start!();
-    let (Some(utl), Some(etcd)) = (etcdutl(), norn_tests::command::tool("NORN_TEST_ETCD", "etcd"))
+    let (Some(utl), Some(etcd)) =
+        (etcdutl(), norn_tests::command::find_tool("NORN_TEST_ETCD", "etcd"))
     else {
         return;
     };
@@ -213,22 +215,25 @@ fn etcdctl_snapshots_hold_what_the_hash_says() {
     ctl.ok(&["del", "k3"]);
     ctl.ok(&["compaction", "--physical", "10"]);
     ctl.ok(&["put", "after", "compaction"]);
-    let hash = |ctl: &Ctl| ctl.ok(&["endpoint", "hashkv"]).split_once(", ").unwrap().1.to_owned();
+    let hash =
+        |ctl: &Etcdctl| ctl.ok(&["endpoint", "hashkv"]).split_once(", ").unwrap().1.to_owned();
     let before = hash(&ctl);
     let file = server.dir().join("backup.db");
     ctl.ok(&["snapshot", "save", file.to_str().unwrap()]);
 
-    let mut other =
-        Server::prepare(norn_tests::Setup { binary: etcd, ..norn_tests::Setup::quick() });
+    let mut other = Server::prepare(norn_tests::ServerSetup {
+        binary: etcd,
+        ..norn_tests::ServerSetup::single_member()
+    });
     let mut restore = Command::new(&utl);
     restore.args(["snapshot", "restore", file.to_str().unwrap(), "--name=n1"]);
     restore.arg(format!("--data-dir={}", other.data_dir().display()));
     restore.arg(format!("--initial-cluster=n1={}", other.peer_port.url()));
     restore.arg(format!("--initial-advertise-peer-urls={}", other.peer_port.url()));
-    run(&mut restore, LIMIT).ok();
+    run(&mut restore, TIMEOUT).ok();
     other.launch();
     other.wait_ready();
-    let other_ctl = Ctl::of(&other).unwrap();
+    let other_ctl = Etcdctl::for_server(&other).unwrap();
     assert_eq!(hash(&other_ctl), before);
     let all = ["get", "--prefix", ""];
     assert_eq!(other_ctl.ok(&all), ctl.ok(&all));
@@ -250,7 +255,7 @@ fn etcdctl_locks_run_a_command_and_exclude_each_other() {
         })
         .collect();
     for child in children {
-        finish(child, LIMIT, "etcdctl lock").ok();
+        finish(child, TIMEOUT, "etcdctl lock").ok();
     }
     let code = ctl.run(&["lock", "l", "--", "sh", "-c", "exit 7"]).status.code();
     assert_eq!(code, Some(7));
@@ -270,19 +275,19 @@ fn etcdctl_elects_one_candidate_after_another() {
         text.lines().nth(1).map(str::to_owned)
     };
     let first = campaign("one");
-    until("the first to lead", LIMIT, || (leader()? == "one").then_some(()));
+    until("the first to lead", TIMEOUT, || (leader()? == "one").then_some(()));
     let second = campaign("two");
-    until("the second to wait", LIMIT, || {
+    until("the second to wait", TIMEOUT, || {
         (ctl.ok(&["get", "--prefix", "e/", "--keys-only"]).lines().count() == 4).then_some(())
     });
     assert_eq!(leader().as_deref(), Some("one"));
     let pid = rustix::process::Pid::from_child(&first);
     rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
-    finish(first, LIMIT, "etcdctl elect");
-    until("the second to lead", LIMIT, || (leader()? == "two").then_some(()));
+    finish(first, TIMEOUT, "etcdctl elect");
+    until("the second to lead", TIMEOUT, || (leader()? == "two").then_some(()));
     let pid = rustix::process::Pid::from_child(&second);
     rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
-    finish(second, LIMIT, "etcdctl elect");
+    finish(second, TIMEOUT, "etcdctl elect");
 }
 
 #[test]
@@ -295,7 +300,7 @@ fn etcdctl_moves_the_leader_and_sees_the_whole_cluster() {
     let leader = runtime.block_on(cluster.leader());
     let target = (leader + 1) % 3;
     let urls = cluster.urls().join(",");
-    let ctl = Ctl { endpoints: urls, path: etcdctl().unwrap() };
+    let ctl = Etcdctl { endpoints: urls, path: etcdctl().unwrap() };
     let health = ctl.ok(&["endpoint", "health"]);
     assert_eq!(health.matches("is healthy").count(), 3, "{health}");
     let list = ctl.ok(&["member", "list"]);

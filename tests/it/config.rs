@@ -4,12 +4,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use norn_tests::command::{run, server_path};
-use norn_tests::{Server, Setup};
+use norn_tests::{Server, ServerSetup};
 
-const LIMIT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A server's flags as a configuration file. Numbers and booleans are not quoted.
-fn as_file(arguments: &[String]) -> String {
+fn flags_to_yaml(arguments: &[String]) -> String {
     let mut yaml = String::new();
     for argument in arguments {
         let (key, value) = argument.trim_start_matches('-').split_once('=').unwrap();
@@ -21,15 +21,15 @@ fn as_file(arguments: &[String]) -> String {
 }
 
 #[tokio::test]
-async fn a_file_takes_the_place_of_flags_and_variables() {
+async fn config_file_overrides_flags_and_env() {
     for is_variable in [false, true] {
-        let named = Setup { name: "from-file".to_owned(), ..Setup::quick() };
+        let named = ServerSetup { name: "from-file".to_owned(), ..ServerSetup::single_member() };
         let mut server = Server::prepare(named);
         let path = server.dir().join("etcd.yml");
         let rest = "proxy: 'off'\nno-such-key: [1]\nlog-outputs: [stderr]\nclient-transport-security:\n  cert-file:\n";
-        std::fs::write(&path, as_file(&server.arguments()) + rest).unwrap();
+        std::fs::write(&path, flags_to_yaml(&server.arguments()) + rest).unwrap();
         // With a configuration file, all other flags and environment variables are ignored.
-        server.setup = Setup { name: "from-flags".to_owned(), ..Setup::default() };
+        server.setup = ServerSetup { name: "from-flags".to_owned(), ..ServerSetup::default() };
         if is_variable {
             server
                 .setup
@@ -48,7 +48,7 @@ async fn a_file_takes_the_place_of_flags_and_variables() {
 }
 
 #[test]
-fn mistakes_in_a_file_end_with_1_and_their_place() {
+fn invalid_config_file_exits_1_and_names_the_field() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("etcd.yml");
     let json = "error unmarshaling JSON: while decoding JSON: json: cannot unmarshal";
@@ -77,16 +77,16 @@ fn mistakes_in_a_file_end_with_1_and_their_place() {
         std::fs::write(&path, yaml).unwrap();
         let output = run(
             Command::new(server_path()).current_dir(dir.path()).arg("--config-file").arg(&path),
-            LIMIT,
+            TIMEOUT,
         );
         assert_eq!(output.status.code(), Some(1), "{yaml}: {output:#?}");
         assert!(output.stderr.contains(&text), "{yaml}: no {text:?} in {output:#?}");
     }
-    let missing = run(Command::new(server_path()).arg("--config-file=/no/such/file"), LIMIT);
+    let missing = run(Command::new(server_path()).arg("--config-file=/no/such/file"), TIMEOUT);
     assert_eq!(missing.status.code(), Some(1));
     assert!(missing.stderr.contains("open /no/such/file: no such file or directory"));
     // Flags are parsed before the file is read.
     let unknown = ["--config-file=/no/such/file", "--no-such-flag"];
-    let unknown = run(Command::new(server_path()).args(unknown), LIMIT);
+    let unknown = run(Command::new(server_path()).args(unknown), TIMEOUT);
     assert_eq!(unknown.status.code(), Some(2));
 }

@@ -9,24 +9,24 @@ use norn_tests::pb::alarm_request::AlarmAction;
 use norn_tests::pb::{AlarmRequest, AlarmType};
 use norn_tests::poll::until_async;
 use norn_tests::req::*;
-use norn_tests::{Cluster, Server, Setup};
+use norn_tests::{Cluster, Server, ServerSetup};
 
-use crate::load::Load;
+use crate::load::BackgroundWriter;
 use crate::offline::nornutl;
 
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Three stopped members. The last was restored from a different snapshot: it has the same keys and
 /// revisions, but other values.
-async fn with_other_data(flag: &str) -> Cluster {
-    let mut cluster = Cluster::start_with(3, &Setup::default().flag(flag));
+async fn cluster_with_divergent_member(flag: &str) -> Cluster {
+    let mut cluster = Cluster::start_with(3, &ServerSetup::default().flag(flag));
     for server in &mut cluster.servers {
         server.kill();
         server.wipe();
     }
     let members = initial_cluster(&cluster.servers);
     for (server, value) in cluster.servers.iter().zip(["good", "good", "evil"]) {
-        let source = Server::start_with(Setup::quick());
+        let source = Server::start_with(ServerSetup::single_member());
         for key in ["a", "b", "c"] {
             source.client().put(put(key, value)).await.unwrap();
         }
@@ -54,7 +54,7 @@ async fn with_other_data(flag: &str) -> Cluster {
     cluster
 }
 
-async fn start(cluster: &mut Cluster, count: usize) {
+async fn start_members(cluster: &mut Cluster, count: usize) {
     for server in &mut cluster.servers[..count] {
         server.launch();
     }
@@ -64,27 +64,28 @@ async fn start(cluster: &mut Cluster, count: usize) {
 }
 
 /// ID of the member that a CORRUPT alarm names.
-async fn alarmed(cluster: &Cluster) -> u64 {
+async fn wait_for_corrupt_alarm(cluster: &Cluster) -> u64 {
     let client = cluster.servers[0].client();
-    let alarm = until_async("an alarm", LIMIT, async || {
+    let alarm = until_async("an alarm", TIMEOUT, async || {
         let alarms = client.alarm(AlarmRequest::default()).await.ok()?.alarms;
         alarms.into_iter().find(|alarm| alarm.alarm == AlarmType::Corrupt as i32)
     });
     alarm.await.member_id
 }
 
-async fn id(server: &Server) -> u64 {
+async fn member_id(server: &Server) -> u64 {
     server.client().status().await.unwrap().header.unwrap().member_id
 }
 
 #[tokio::test]
-async fn a_member_with_other_data_does_not_start() {
-    let mut cluster = with_other_data("--feature-gates=InitialCorruptCheck=true").await;
-    start(&mut cluster, 2).await;
+async fn initial_corrupt_check_stops_divergent_member() {
+    let mut cluster =
+        cluster_with_divergent_member("--feature-gates=InitialCorruptCheck=true").await;
+    start_members(&mut cluster, 2).await;
     let wrong = &mut cluster.servers[2];
     wrong.launch();
     wrong.wait_log("found data inconsistency with peers");
-    assert!(!wrong.wait_exit(LIMIT).success());
+    assert!(!wrong.wait_exit(TIMEOUT).success());
     // The other members have the same data, and start again.
     cluster.servers[1].kill();
     cluster.servers[1].launch();
@@ -94,15 +95,15 @@ async fn a_member_with_other_data_does_not_start() {
 
 /// A divergent member is detected, named and replaced, while a client writes whenever it can.
 #[tokio::test]
-async fn a_member_with_other_data_is_found_named_and_replaced() {
-    let mut cluster = with_other_data("--corrupt-check-time=1s").await;
-    start(&mut cluster, 2).await;
-    let load = Load::on(&cluster.servers[0]);
-    load.goes_on(20).await;
+async fn periodic_corrupt_check_names_divergent_member() {
+    let mut cluster = cluster_with_divergent_member("--corrupt-check-time=1s").await;
+    start_members(&mut cluster, 2).await;
+    let load = BackgroundWriter::start(&cluster.servers[0]);
+    load.wait_for_writes(20).await;
     cluster.servers[2].launch();
     cluster.servers[2].wait_ready();
-    let wrong = id(&cluster.servers[2]).await;
-    let named = alarmed(&cluster).await;
+    let wrong = member_id(&cluster.servers[2]).await;
+    let named = wait_for_corrupt_alarm(&cluster).await;
     // The leader assumes that its own data is correct. If the divergent member has been elected, it
     // names another one.
     assert!(named == wrong || cluster.leader().await == 2, "{named:x} instead of {wrong:x}");
@@ -112,9 +113,9 @@ async fn a_member_with_other_data_is_found_named_and_replaced() {
 
     cluster.servers[2].kill();
     cluster.servers[2].wipe();
-    until_async("the removal", LIMIT, async || client.member_remove(wrong).await.ok()).await;
+    until_async("the removal", TIMEOUT, async || client.member_remove(wrong).await.ok()).await;
     let url = cluster.servers[2].peer_port.url();
-    until_async("the addition", LIMIT, async || client.member_add(&url, false).await.ok()).await;
+    until_async("the addition", TIMEOUT, async || client.member_add(&url, false).await.ok()).await;
     let members = initial_cluster(&cluster.servers);
     let server = &mut cluster.servers[2];
     server.setup.existing = true;
@@ -127,28 +128,28 @@ async fn a_member_with_other_data_is_found_named_and_replaced() {
         alarm: AlarmType::Corrupt.into(),
     };
     client.alarm(ended).await.unwrap();
-    load.goes_on(20).await;
+    load.wait_for_writes(20).await;
     cluster.assert_same_hash().await;
-    load.assert_kept(&cluster.servers[2]).await;
+    load.assert_no_write_lost(&cluster.servers[2]).await;
 }
 
 #[tokio::test]
-async fn what_compactions_leave_says_who_is_wrong() {
+async fn compact_hash_check_names_divergent_member() {
     let flag = "--feature-gates=CompactHashCheck=true";
-    let mut cluster = with_other_data(flag).await;
+    let mut cluster = cluster_with_divergent_member(flag).await;
     for server in &mut cluster.servers {
         server.setup.flags.push("--compact-hash-check-time=1s".to_owned());
     }
-    start(&mut cluster, 3).await;
-    let wrong = id(&cluster.servers[2]).await;
+    start_members(&mut cluster, 3).await;
+    let wrong = member_id(&cluster.servers[2]).await;
     cluster.servers[0].client().compact(3).await.unwrap();
-    assert_eq!(alarmed(&cluster).await, wrong);
+    assert_eq!(wait_for_corrupt_alarm(&cluster).await, wrong);
 }
 
 /// Two members of a new cluster find the last member of an old one at the address of their third
 /// member.
 #[tokio::test]
-async fn the_data_of_another_cluster_at_an_old_address_is_no_damage() {
+async fn corrupt_check_ignores_member_of_another_cluster() {
     let mut cluster = Cluster::start(3);
     cluster.servers[0].client().put(put("old", "data")).await.unwrap();
     for server in &mut cluster.servers[..2] {
@@ -157,23 +158,24 @@ async fn the_data_of_another_cluster_at_an_old_address_is_no_damage() {
         server.setup.flags.push("--initial-cluster-token=next".to_owned());
         server.setup.flags.push("--corrupt-check-time=500ms".to_owned());
     }
-    start(&mut cluster, 2).await;
+    start_members(&mut cluster, 2).await;
     let client = cluster.servers[0].client();
     client.put(put("new", "data")).await.unwrap();
     let leader = client.status().await.unwrap().leader;
-    let at = usize::from(id(&cluster.servers[0]).await != leader);
+    let at = usize::from(member_id(&cluster.servers[0]).await != leader);
     cluster.servers[at].wait_log("finished peer corruption check");
     assert!(client.alarm(AlarmRequest::default()).await.unwrap().alarms.is_empty());
     client.put(put("new", "more")).await.unwrap();
 }
 
 #[tokio::test]
-async fn a_learner_is_checked_before_it_starts_again() {
-    let server = Server::start_with(Setup::default());
+async fn initial_corrupt_check_runs_on_learner_restart() {
+    let server = Server::start_with(ServerSetup::default());
     server.client().put(put("a", "1")).await.unwrap();
     let flag = "--feature-gates=InitialCorruptCheck=true";
-    let mut learner =
-        Server::prepare(Setup { name: "n2".into(), existing: true, ..Setup::default() }.flag(flag));
+    let mut learner = Server::prepare(
+        ServerSetup { name: "n2".into(), existing: true, ..ServerSetup::default() }.flag(flag),
+    );
     server.client().member_add(&learner.peer_port.url(), true).await.unwrap();
     let servers = initial_cluster(std::slice::from_ref(&server));
     let members = format!("{servers},n2={}", learner.peer_port.url());
@@ -187,11 +189,11 @@ async fn a_learner_is_checked_before_it_starts_again() {
 }
 
 #[tokio::test]
-async fn a_member_starts_that_missed_the_compaction_of_an_emptied_store() {
+async fn initial_corrupt_check_passes_after_missed_compaction_of_empty_store() {
     if server_is_etcd() {
         return; // etcd refuses to start.
     }
-    let setup = Setup::default().flag("--feature-gates=InitialCorruptCheck=true");
+    let setup = ServerSetup::default().flag("--feature-gates=InitialCorruptCheck=true");
     let mut cluster = Cluster::start_with(3, &setup);
     let leader = cluster.leader().await;
     let client = cluster.servers[leader].client();

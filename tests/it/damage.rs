@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use norn_tests::poll::{until, until_async};
 use norn_tests::req::*;
-use norn_tests::{Server, Setup};
+use norn_tests::{Server, ServerSetup};
 
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Files of the revision log with this extension, in order of their names.
-fn files(server: &Server, ending: &str) -> Vec<PathBuf> {
+fn revision_log_files(server: &Server, ending: &str) -> Vec<PathBuf> {
     let dir = std::fs::read_dir(server.data_dir().join("member/rev")).expect("the revision log");
     let mut files: Vec<PathBuf> = dir.map(|entry| entry.expect("an entry").path()).collect();
     files.retain(|file| file.extension().is_some_and(|e| e == ending));
@@ -22,7 +22,7 @@ fn files(server: &Server, ending: &str) -> Vec<PathBuf> {
 }
 
 /// Flips a bit in the middle of the first occurrence of `text`, and returns its offset.
-fn flip(file: &Path, text: &[u8]) -> u64 {
+fn flip_bit(file: &Path, text: &[u8]) -> u64 {
     let bytes = std::fs::read(file).expect("a readable file");
     let at = bytes.windows(text.len()).position(|window| window == text);
     let at = at.unwrap_or_else(|| panic!("no {text:?} in {}", file.display()));
@@ -33,8 +33,8 @@ fn flip(file: &Path, text: &[u8]) -> u64 {
 }
 
 /// Settings with frequent checkpoints, so that the first one has an index image after [`fill`].
-pub fn setup() -> Setup {
-    Setup::quick().flag("--snapshot-count=60")
+pub fn frequent_checkpoints() -> ServerSetup {
+    ServerSetup::single_member().flag("--snapshot-count=60")
 }
 
 /// Writes about forty megabytes to a few keys, some of them with leases, and waits for an index
@@ -48,9 +48,9 @@ pub async fn fill(server: &Server) {
         request.lease = if i % 10 == 0 { 7 } else { 0 };
         client.put(request).await.unwrap();
     }
-    until("an index image", LIMIT, || files(server, "idx").pop());
+    until("an index image", TIMEOUT, || revision_log_files(server, "idx").pop());
     // The image is used only after its checkpoint has replaced the older one.
-    until("its checkpoint", LIMIT, || {
+    until("its checkpoint", TIMEOUT, || {
         let snap = std::fs::read_dir(server.data_dir().join("member/snap")).ok()?;
         let names = snap.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
         names.into_iter().find(|name| name.ends_with(".snap"))
@@ -60,20 +60,20 @@ pub async fn fill(server: &Server) {
 }
 
 /// Number in a field of a log line, as in `"name":"7"`.
-fn field(line: &str, name: &str) -> i64 {
+fn log_field(line: &str, name: &str) -> i64 {
     let begin = line.find(&format!("\"{name}\":\"")).expect("the field") + name.len() + 4;
     line[begin..].split('"').next().and_then(|n| n.parse().ok()).expect("a number")
 }
 
 #[tokio::test]
-async fn a_restart_takes_the_index_from_its_image() {
-    let mut server = Server::start_with(setup());
+async fn restart_loads_index_from_image() {
+    let mut server = Server::start_with(frequent_checkpoints());
     fill(&server).await;
     let before = server.client().hash_kv(0).await.unwrap();
     let listed = server.client().range(all()).await.unwrap();
     server.crash_and_restart();
     let line = server.wait_log("key index is ready");
-    assert!(field(&line, "image-revision") >= 50, "{line}");
+    assert!(log_field(&line, "image-revision") >= 50, "{line}");
     let client = server.client();
     let after = client.hash_kv(0).await.unwrap();
     assert_eq!((after.hash, after.hash_revision), (before.hash, before.hash_revision));
@@ -84,13 +84,13 @@ async fn a_restart_takes_the_index_from_its_image() {
 }
 
 #[tokio::test]
-async fn a_damaged_index_image_costs_a_scan_and_a_line() {
-    let mut server = Server::start_with(setup());
+async fn corrupt_index_image_is_logged_and_index_rebuilt() {
+    let mut server = Server::start_with(frequent_checkpoints());
     fill(&server).await;
     let before = server.client().hash_kv(0).await.unwrap().hash;
     server.kill();
-    for image in files(&server, "idx") {
-        flip(&image, b"k");
+    for image in revision_log_files(&server, "idx") {
+        flip_bit(&image, b"k");
     }
     server.launch();
     let line = server.wait_log("index image not used");
@@ -98,23 +98,23 @@ async fn a_damaged_index_image_costs_a_scan_and_a_line() {
     assert!(!line.contains("nornctl") && !line.contains("nornutl"), "needless advice: {line}");
     server.wait_ready();
     let line = server.wait_log("key index is ready");
-    assert_eq!(field(&line, "image-revision"), 0, "{line}");
+    assert_eq!(log_field(&line, "image-revision"), 0, "{line}");
     assert_eq!(server.client().hash_kv(0).await.unwrap().hash, before);
 }
 
 /// Checks that the process exits, and reports the file, an offset at or before the damage, and what
 /// to do.
-fn assert_ends_naming(server: &mut Server, file: &Path, at: u64) {
-    let status = server.wait_exit(LIMIT);
+fn assert_exits_reporting_corruption(server: &mut Server, file: &Path, at: u64) {
+    let status = server.wait_exit(TIMEOUT);
     assert!(!status.success(), "{status:?}");
     let name = file.file_name().unwrap().to_string_lossy();
-    let said = until("the report", LIMIT, || {
+    let report = until("the report", TIMEOUT, || {
         server.lines().into_iter().rfind(|l| l.contains(&format!("{name}: corrupt at byte ")))
     });
-    let offset = said.split("corrupt at byte ").nth(1).unwrap();
+    let offset = report.split("corrupt at byte ").nth(1).unwrap();
     let offset: u64 = offset.split(':').next().unwrap().parse().unwrap();
-    assert!(offset <= at && at < offset + 101_000, "byte {at} in: {said}");
-    assert!(said.contains("remove this member from the cluster"), "{said}");
+    assert!(offset <= at && at < offset + 101_000, "byte {at} in: {report}");
+    assert!(report.contains("remove this member from the cluster"), "{report}");
 }
 
 /// Makes the data look as if it had been taken over from etcd. The WAL then cannot be used to
@@ -124,17 +124,19 @@ pub fn pretend_takeover(server: &Server) {
 }
 
 #[tokio::test]
-async fn a_bit_flipped_before_the_checkpoint_is_repaired_from_the_wal_or_ends_the_start() {
+async fn bit_flip_before_checkpoint_is_repaired_from_wal_or_fails_startup() {
     for (has_image, has_whole_wal) in [(true, true), (true, false), (false, false)] {
-        let mut server = Server::start_with(setup());
+        let mut server = Server::start_with(frequent_checkpoints());
         fill(&server).await;
         let hash = server.client().hash_kv(0).await.unwrap().hash;
         server.kill();
         if !has_image {
-            files(&server, "idx").iter().for_each(|image| std::fs::remove_file(image).unwrap());
+            revision_log_files(&server, "idx")
+                .iter()
+                .for_each(|image| std::fs::remove_file(image).unwrap());
         }
-        let segment = files(&server, "seg").remove(0);
-        let at = flip(&segment, b"value-05-vvvv");
+        let segment = revision_log_files(&server, "seg").remove(0);
+        let at = flip_bit(&segment, b"value-05-vvvv");
         if !has_whole_wal {
             pretend_takeover(&server);
         }
@@ -143,7 +145,7 @@ async fn a_bit_flipped_before_the_checkpoint_is_repaired_from_the_wal_or_ends_th
             server.wait_log("rebuilding the revision log from the write-ahead log");
             assert_serves_again(&server, hash).await;
         } else {
-            assert_ends_naming(&mut server, &segment, at);
+            assert_exits_reporting_corruption(&mut server, &segment, at);
         }
     }
 }
@@ -151,7 +153,7 @@ async fn a_bit_flipped_before_the_checkpoint_is_repaired_from_the_wal_or_ends_th
 /// Waits until a member that restarts in-process has all data, and has quarantined the old store.
 async fn assert_serves_again(server: &Server, hash: u32) {
     let value =
-        until_async("the value", LIMIT, async || server.client().range(get("k05")).await.ok());
+        until_async("the value", TIMEOUT, async || server.client().range(get("k05")).await.ok());
     assert!(value.await.kvs[0].value.starts_with(b"value-05-vvvv"));
     assert_eq!(server.client().hash_kv(0).await.unwrap().hash, hash);
     assert!(server.data_dir().join("member/quarantine/000001-rev/checkpoint").exists());
@@ -160,19 +162,19 @@ async fn assert_serves_again(server: &Server, hash: u32) {
 }
 
 #[tokio::test]
-async fn a_bit_flipped_under_a_running_server_is_not_served() {
-    let mut server = Server::start_with(setup());
+async fn bit_flip_at_runtime_is_never_served() {
+    let mut server = Server::start_with(frequent_checkpoints());
     fill(&server).await;
     let client = server.client();
     // Until the value is in the file, it is served from memory.
-    let segment = until("the value in the file", LIMIT, || {
-        files(&server, "seg").into_iter().find(|file| {
+    let segment = until("the value in the file", TIMEOUT, || {
+        revision_log_files(&server, "seg").into_iter().find(|file| {
             let bytes = std::fs::read(file).unwrap();
             bytes.windows(8).any(|window| window == b"value-05")
         })
     });
     let hash = client.hash_kv(0).await.unwrap().hash;
-    flip(&segment, b"value-05-vvvv");
+    flip_bit(&segment, b"value-05-vvvv");
     // Undamaged records are still served. A read of the damaged one fails, and restarts the member.
     assert_eq!(client.range(get("k06")).await.unwrap().count, 1);
     client.range(get("k05")).await.expect_err("the value is damaged");

@@ -4,17 +4,17 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use norn_tests::command::{server_path, tool};
+use norn_tests::command::{find_tool, server_path};
 use norn_tests::http;
 use norn_tests::req::*;
-use norn_tests::{Server, Setup};
+use norn_tests::{Server, ServerSetup};
 
-const LIMIT: Duration = Duration::from_secs(30);
-const WAITS: &str = "waiting until it has ended";
+const TIMEOUT: Duration = Duration::from_secs(30);
+const WAITING_LOG_LINE: &str = "waiting until it has ended";
 
 /// A server that shares another one's data directory, but has its own ports.
-fn second(first: &Server, program: PathBuf) -> Server {
-    let mut second = Server::prepare(Setup::of(program).quickly());
+fn server_sharing_data_dir(first: &Server, program: PathBuf) -> Server {
+    let mut second = Server::prepare(ServerSetup::with_binary(program).with_short_timeouts());
     let data = format!("--data-dir={}", first.data_dir().display());
     second.setup = second.setup.clone().flag(data);
     second
@@ -22,14 +22,14 @@ fn second(first: &Server, program: PathBuf) -> Server {
 
 /// Checks that the second server has all acknowledged writes of the first, and that they never both
 /// serve.
-async fn takes_over(mut first: Server, mut second: Server) {
+async fn assert_takes_over(mut first: Server, mut second: Server) {
     second.launch();
-    second.wait_log(WAITS);
+    second.wait_log(WAITING_LOG_LINE);
     first.client().put(put("last", "word")).await.unwrap();
     assert!(
         !second.lines().iter().any(|line| line.contains("ready to serve")),
         "{}",
-        second.tail()
+        second.log_tail()
     );
     first.terminate();
     second.wait_ready();
@@ -38,35 +38,35 @@ async fn takes_over(mut first: Server, mut second: Server) {
 }
 
 #[tokio::test]
-async fn a_successor_waits_until_its_predecessor_has_ended() {
+async fn second_server_waits_for_data_dir_lock() {
     let first = Server::start();
-    let second = second(&first, server_path().to_owned());
-    takes_over(first, second).await;
+    let second = server_sharing_data_dir(&first, server_path().to_owned());
+    assert_takes_over(first, second).await;
 }
 
 #[tokio::test]
-async fn a_server_waits_for_an_etcd_that_still_runs() {
-    let Some(etcd) = tool("NORN_TEST_ETCD", "etcd") else { return };
-    let first = Server::start_with(Setup::of(etcd).quickly());
-    let second = second(&first, server_path().to_owned());
-    takes_over(first, second).await;
+async fn server_waits_for_data_dir_lock_of_running_etcd() {
+    let Some(etcd) = find_tool("NORN_TEST_ETCD", "etcd") else { return };
+    let first = Server::start_with(ServerSetup::with_binary(etcd).with_short_timeouts());
+    let second = server_sharing_data_dir(&first, server_path().to_owned());
+    assert_takes_over(first, second).await;
 }
 
 /// etcd must not start on Norn's data directory, whether or not Norn is running, because it would
 /// start without the data.
 #[tokio::test]
-async fn an_etcd_does_not_start_on_data_of_norn() {
-    let Some(etcd) = tool("NORN_TEST_ETCD", "etcd") else { return };
+async fn etcd_refuses_norn_data_dir() {
+    let Some(etcd) = find_tool("NORN_TEST_ETCD", "etcd") else { return };
     let mut first = Server::start();
     first.client().put(put("k", "v")).await.unwrap();
-    let mut second = second(&first, etcd);
+    let mut second = server_sharing_data_dir(&first, etcd);
     for is_running in [true, false] {
         if !is_running {
             first.terminate();
         }
         second.launch();
         second.wait_log("failed to open database");
-        assert!(!second.wait_exit(LIMIT).success());
+        assert!(!second.wait_exit(TIMEOUT).success());
     }
     first.launch();
     first.wait_ready();

@@ -11,7 +11,7 @@ use norn_tests::pb::RangeRequest;
 use norn_tests::poll::{until, until_async};
 use norn_tests::port::Port;
 use norn_tests::req::{all, get, put};
-use norn_tests::{Cluster, Server, Setup};
+use norn_tests::{Cluster, Server, ServerSetup};
 use tempfile::TempDir;
 
 /// Hard limit on the server's file descriptors. It reserves 150 of them for itself.
@@ -19,15 +19,15 @@ const DESCRIPTORS: usize = 170;
 
 /// Connections to one port. Two ports together get more than the server may open, but one alone
 /// fits in the listen backlog of 128 plus the server's own slots.
-const CROWD: usize = 135;
+const FLOOD_CONNECTIONS: usize = 135;
 
-fn crowd(address: &str, count: usize) -> Vec<TcpStream> {
+fn open_connections(address: &str, count: usize) -> Vec<TcpStream> {
     (0..count).map(|_| TcpStream::connect(address).expect("room in the listen backlog")).collect()
 }
 
 /// A setup for a server that starts with low limits. The soft limit is half the hard one, as on
 /// common distributions.
-fn limited(dir: &TempDir) -> Setup {
+fn low_fd_limit_setup(dir: &TempDir) -> ServerSetup {
     let path = dir.path().join("limited");
     let server = server_path();
     let script = format!(
@@ -38,22 +38,22 @@ fn limited(dir: &TempDir) -> Setup {
     std::fs::write(&path, script).expect("a script");
     std::fs::set_permissions(&path, PermissionsExt::from_mode(0o755)).expect("to be executed");
     // With a snapshot every ten entries, the store opens files all the time.
-    Setup::of(path).quickly().flag("--snapshot-count=10")
+    ServerSetup::with_binary(path).with_short_timeouts().flag("--snapshot-count=10")
 }
 
 #[tokio::test]
-async fn clients_without_number_keep_no_file_from_being_opened() {
+async fn client_flood_does_not_starve_store_of_fds() {
     let dir = tempfile::tempdir().expect("a directory");
-    let mut server = Server::start_with(limited(&dir));
+    let mut server = Server::start_with(low_fd_limit_setup(&dir));
     let client = server.client();
     client.put(put("a", "0")).await.unwrap();
 
     // More connections than the server accepts. Half of them wait in the listen backlog.
-    let crowd = crowd(&server.client_address(), CROWD);
+    let crowd = open_connections(&server.client_address(), FLOOD_CONNECTIONS);
     for i in 0..100 {
         client.put(put("a", &i.to_string())).await.unwrap();
     }
-    assert!(server.is_running(), "{}", server.tail());
+    assert!(server.is_running(), "{}", server.log_tail());
 
     // A new client is served only after others have disconnected.
     let late = server.client();
@@ -61,7 +61,7 @@ async fn clients_without_number_keep_no_file_from_being_opened() {
     assert!(waiting.is_err(), "served beyond the limit: {waiting:?}");
     drop(crowd);
     until_async("a slot for the waiting client", Duration::from_secs(20), async || {
-        late.range(get("a")).await.ok().filter(|answer| answer.kvs[0].value == "99")
+        late.range(get("a")).await.ok().filter(|response| response.kvs[0].value == "99")
     })
     .await;
     assert!(server.panics().is_empty());
@@ -70,13 +70,13 @@ async fn clients_without_number_keep_no_file_from_being_opened() {
 /// Idle connections to the peer port must neither partition the members nor take descriptors from
 /// the store.
 #[tokio::test]
-async fn strangers_without_number_do_not_keep_members_apart() {
+async fn peer_port_flood_does_not_partition_members() {
     let dir = tempfile::tempdir().expect("a directory");
-    let mut cluster = Cluster::start_with(3, &limited(&dir));
+    let mut cluster = Cluster::start_with(3, &low_fd_limit_setup(&dir));
     let leader = cluster.leader().await;
-    let (besieged, other) = ((leader + 1) % 3, (leader + 2) % 3);
-    let members = crowd(&cluster.servers[besieged].peer_address(), CROWD);
-    let clients = crowd(&cluster.servers[besieged].client_address(), CROWD);
+    let (flooded, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let members = open_connections(&cluster.servers[flooded].peer_address(), FLOOD_CONNECTIONS);
+    let clients = open_connections(&cluster.servers[flooded].client_address(), FLOOD_CONNECTIONS);
     // Without the third member, every write needs the flooded one, and so does an election.
     cluster.servers[other].kill();
     let client = cluster.servers[leader].client();
@@ -93,36 +93,36 @@ async fn strangers_without_number_do_not_keep_members_apart() {
 
 /// Scrapers of metrics may never close their connections.
 #[tokio::test]
-async fn whoever_looks_at_metrics_takes_nothing_from_others() {
+async fn metrics_port_flood_does_not_starve_clients() {
     let dir = tempfile::tempdir().expect("a directory");
-    let port = Port::take().expect("a free port");
+    let port = Port::reserve().expect("a free port");
     let flag = format!("--listen-metrics-urls={}", port.url());
-    let mut server = Server::start_with(limited(&dir).flag(flag));
+    let mut server = Server::start_with(low_fd_limit_setup(&dir).flag(flag));
     let client = server.client();
     client.put(put("a", "0")).await.unwrap();
-    let scrapers = crowd(&port.address(), CROWD);
-    let clients = crowd(&server.client_address(), CROWD);
+    let scrapers = open_connections(&port.address(), FLOOD_CONNECTIONS);
+    let clients = open_connections(&server.client_address(), FLOOD_CONNECTIONS);
     for i in 0..100 {
         client.put(put("a", &i.to_string())).await.unwrap();
     }
     drop((scrapers, clients));
     until("the metrics", Duration::from_secs(20), || {
-        let limit = Duration::from_secs(1);
-        try_exchange(&port.address(), "GET", "/metrics", b"", limit).ok()
+        let timeout = Duration::from_secs(1);
+        try_exchange(&port.address(), "GET", "/metrics", b"", timeout).ok()
     });
     server.assert_alive();
 }
 
 /// Reads of old revisions open files, for which enough descriptors must be left.
 #[tokio::test]
-async fn a_crowd_of_clients_leaves_enough_for_old_revisions() {
+async fn client_flood_leaves_fds_for_historical_reads() {
     let dir = tempfile::tempdir().expect("a directory");
-    let mut server = Server::start_with(limited(&dir));
+    let mut server = Server::start_with(low_fd_limit_setup(&dir));
     let client = server.client();
     for i in 0..50 {
         client.put(put(&format!("k{i}"), "v")).await.unwrap();
     }
-    let crowd = crowd(&server.client_address(), CROWD);
+    let crowd = open_connections(&server.client_address(), FLOOD_CONNECTIONS);
     for revision in 2..52 {
         let old = RangeRequest { revision, ..all() };
         assert_eq!(client.range(old).await.unwrap().count, revision - 1);

@@ -4,22 +4,23 @@
 use std::net::UdpSocket;
 use std::time::Duration;
 
-use norn_tests::authority::Authority;
+use norn_tests::authority::TestCa;
 use norn_tests::command::nornctl_path;
 use norn_tests::poll::until_async;
 use norn_tests::port::Port;
 use norn_tests::req::*;
-use norn_tests::{Cluster, Server, Setup};
+use norn_tests::{Cluster, Server, ServerSetup};
 use simple_dns::rdata::{RData, SRV};
 use simple_dns::{CLASS, Name, Packet, RCODE, ResourceRecord};
 
-use crate::tls::{ctl, secure, shows};
+use crate::tls::{cert_flags, prepare_tls_server, run_ctl};
 
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-fn launch_all(setup: &Setup, count: usize) -> Cluster {
+fn prepare_members(setup: &ServerSetup, count: usize) -> Cluster {
     let prepare = |i: usize| {
-        let mut server = Server::prepare(Setup { name: format!("n{}", i + 1), ..setup.clone() });
+        let mut server =
+            Server::prepare(ServerSetup { name: format!("n{}", i + 1), ..setup.clone() });
         server.setup.initial_cluster = Some(String::new());
         server
     };
@@ -34,24 +35,24 @@ async fn assert_one_cluster(cluster: &mut Cluster) {
         server.wait_ready();
     }
     let client = cluster.servers[0].client();
-    until_async("a put", LIMIT, async || client.put(put("k", "v")).await.ok()).await;
+    until_async("a put", TIMEOUT, async || client.put(put("k", "v")).await.ok()).await;
     let members = client.member_list().await.unwrap().members;
     assert_eq!(members.len(), cluster.servers.len());
     cluster.assert_same_hash().await;
 }
 
 #[tokio::test]
-async fn members_find_each_other_in_a_registry() {
-    let registry = Server::start_with(Setup::quick());
+async fn discovery_bootstraps_cluster_from_registry() {
+    let registry = Server::start_with(ServerSetup::single_member());
     let size = put("/_etcd/registry/token/_config/size", "3");
     registry.client().put(size).await.unwrap();
-    let setup = Setup::default()
+    let setup = ServerSetup::default()
         .flag("--discovery-token=token")
         .flag(format!("--discovery-endpoints={}", registry.client_address()));
-    let mut cluster = launch_all(&setup, 3);
+    let mut cluster = prepare_members(&setup, 3);
     assert_one_cluster(&mut cluster).await;
     // An additional member is rejected, because the cluster is full.
-    let mut fourth = launch_all(&setup, 1).servers.remove(0);
+    let mut fourth = prepare_members(&setup, 1).servers.remove(0);
     fourth.launch();
     fourth.wait_log("discovery: cluster is full");
     // After a restart, members need no registry.
@@ -60,51 +61,51 @@ async fn members_find_each_other_in_a_registry() {
 }
 
 #[tokio::test]
-async fn a_registry_may_ask_who_one_is() {
-    let registry = Server::start_with(Setup::quick().flag("--bcrypt-cost=4"));
+async fn discovery_supports_password_auth() {
+    let registry = Server::start_with(ServerSetup::single_member().flag("--bcrypt-cost=4"));
     let client = registry.client();
     client.put(put("/_etcd/registry/token/_config/size", "1")).await.unwrap();
-    crate::auth::guard(&client).await;
-    let setup = Setup::quick()
+    crate::auth::enable_auth(&client).await;
+    let setup = ServerSetup::single_member()
         .flag("--discovery-token=token")
         .flag(format!("--discovery-endpoints={}", registry.client_address()))
         .flag("--discovery-user=root");
-    let mut refused = launch_all(&setup.clone().flag("--discovery-password=wrong"), 1);
+    let mut refused = prepare_members(&setup.clone().flag("--discovery-password=wrong"), 1);
     refused.servers[0].launch();
     refused.servers[0].wait_log("authentication failed");
-    assert_one_cluster(&mut launch_all(&setup.flag("--discovery-password=secret"), 1)).await;
+    assert_one_cluster(&mut prepare_members(&setup.flag("--discovery-password=secret"), 1)).await;
 }
 
 /// Members need no client certificate for the registry.
 #[tokio::test]
-async fn a_registry_may_speak_tls() {
+async fn discovery_supports_tls() {
     let dir = tempfile::tempdir().unwrap();
-    let ours = Authority::new(dir.path(), "ours");
-    let mut registry = secure(shows(&ours.issue("registry")));
+    let ours = TestCa::new(dir.path(), "ours");
+    let mut registry = prepare_tls_server(cert_flags(&ours.issue("registry")));
     registry.launch();
     registry.wait_ready();
     let url = format!("https://{}", registry.client_address());
     let trust = format!("--discovery-cacert={}", ours.file);
     for (token, trusts) in [("a", &*trust), ("b", "--discovery-insecure-skip-tls-verify=true")] {
         let size = ["put", &format!("/_etcd/registry/{token}/_config/size"), "1"];
-        ctl(nornctl_path(), &registry, &ours.file, None, &size).ok();
-        let setup = Setup::quick()
+        run_ctl(nornctl_path(), &registry, &ours.file, None, &size).ok();
+        let setup = ServerSetup::single_member()
             .flag(format!("--discovery-token={token}"))
             .flag(format!("--discovery-endpoints={url}"))
             .flag("--discovery-insecure-transport=false")
             .flag(trusts);
-        assert_one_cluster(&mut launch_all(&setup, 1)).await;
+        assert_one_cluster(&mut prepare_members(&setup, 1)).await;
     }
 }
 
 /// Answers DNS queries for the SRV records of members without TLS.
-fn answer_questions(socket: &UdpSocket, ports: &[u16]) {
+fn serve_dns(socket: &UdpSocket, ports: &[u16]) {
     let mut bytes = [0; 4096];
-    while let Ok((length, asker)) = socket.recv_from(&mut bytes) {
-        let Ok(question) = Packet::parse(&bytes[..length]) else { continue };
-        let mut answer = Packet::new_reply(question.id());
-        let Some(asked) = question.questions.first() else { continue };
-        let name = asked.qname.to_string();
+    while let Ok((length, client_address)) = socket.recv_from(&mut bytes) {
+        let Ok(request) = Packet::parse(&bytes[..length]) else { continue };
+        let mut response = Packet::new_reply(request.id());
+        let Some(query) = request.questions.first() else { continue };
+        let name = query.qname.to_string();
         let service = name.strip_suffix("._tcp.example.test").unwrap_or_default();
         if ["_etcd-server", "_etcd-client", "_etcd-server-blue", "_etcd-client-blue"]
             .contains(&service)
@@ -112,51 +113,52 @@ fn answer_questions(socket: &UdpSocket, ports: &[u16]) {
             for port in ports {
                 let target = Name::new_unchecked("127.0.0.1");
                 let srv = SRV { priority: 0, weight: 0, port: *port, target };
-                answer.answers.push(ResourceRecord::new(
-                    asked.qname.clone(),
+                response.answers.push(ResourceRecord::new(
+                    query.qname.clone(),
                     CLASS::IN,
                     60,
                     RData::SRV(srv),
                 ));
             }
         } else {
-            *answer.rcode_mut() = RCODE::NameError;
+            *response.rcode_mut() = RCODE::NameError;
         }
-        socket.send_to(&answer.build_bytes_vec().unwrap(), asker).unwrap();
+        socket.send_to(&response.build_bytes_vec().unwrap(), client_address).unwrap();
     }
 }
 
-pub fn number(port: &Port) -> u16 {
+pub fn port_number(port: &Port) -> u16 {
     port.address().rsplit(':').next().and_then(|number| number.parse().ok()).expect("a number")
 }
 
-pub fn dns_server(ports: Vec<u16>) -> String {
+pub fn start_dns_server(ports: Vec<u16>) -> String {
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     let address = socket.local_addr().unwrap().to_string();
-    std::thread::spawn(move || answer_questions(&socket, &ports));
+    std::thread::spawn(move || serve_dns(&socket, &ports));
     address
 }
 
-async fn found_and_use_by_domain(flags: &[&str]) {
-    let mut setup = Setup::default();
+async fn bootstrap_and_read_via_srv(flags: &[&str]) {
+    let mut setup = ServerSetup::default();
     setup.flags.extend(flags.iter().map(ToString::to_string));
-    let mut cluster = launch_all(&setup, 3);
-    let ports = cluster.servers.iter().map(|server| number(&server.peer_port)).collect();
-    let address = dns_server(ports);
+    let mut cluster = prepare_members(&setup, 3);
+    let ports = cluster.servers.iter().map(|server| port_number(&server.peer_port)).collect();
+    let address = start_dns_server(ports);
     for server in &mut cluster.servers {
         server.setup.variables.push(("NORN_DNS_SERVER".to_owned(), address.clone()));
     }
     assert_one_cluster(&mut cluster).await;
 
-    let clients = cluster.servers.iter().map(|server| number(&server.client_port)).collect();
+    let clients = cluster.servers.iter().map(|server| port_number(&server.client_port)).collect();
     let mut command = std::process::Command::new(nornctl_path());
-    command.env("NORN_DNS_SERVER", dns_server(clients));
-    let found = norn_tests::command::run(command.args(flags).args(["get", "k"]), LIMIT);
+    command.env("NORN_DNS_SERVER", start_dns_server(clients));
+    let found = norn_tests::command::run(command.args(flags).args(["get", "k"]), TIMEOUT);
     assert_eq!(found.ok(), "k\nv\n");
 }
 
 #[tokio::test]
-async fn members_and_clients_find_servers_by_their_domain() {
-    found_and_use_by_domain(&["--discovery-srv=example.test"]).await;
-    found_and_use_by_domain(&["--discovery-srv=example.test", "--discovery-srv-name=blue"]).await;
+async fn srv_discovery_works_for_members_and_clients() {
+    bootstrap_and_read_via_srv(&["--discovery-srv=example.test"]).await;
+    bootstrap_and_read_via_srv(&["--discovery-srv=example.test", "--discovery-srv-name=blue"])
+        .await;
 }

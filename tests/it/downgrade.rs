@@ -7,16 +7,20 @@ use norn_tests::http::get;
 use norn_tests::pb::downgrade_request::DowngradeAction;
 use norn_tests::pb::{DowngradeInfo, DowngradeRequest};
 use norn_tests::poll::{until, until_async};
-use norn_tests::{Client, Cluster, Server, Setup};
+use norn_tests::{Client, Cluster, Server, ServerSetup};
 use tonic::{Code, Status};
 
 use crate::assert_refused;
 
-async fn ask(client: &Client, action: DowngradeAction, version: &str) -> Result<String, Status> {
+async fn downgrade(
+    client: &Client,
+    action: DowngradeAction,
+    version: &str,
+) -> Result<String, Status> {
     let request = DowngradeRequest { action: action.into(), version: version.to_owned() };
-    let answer = client.downgrade(request).await?;
-    assert!(answer.header.is_some_and(|header| header.member_id != 0));
-    Ok(answer.version)
+    let response = client.downgrade(request).await?;
+    assert!(response.header.is_some_and(|header| header.member_id != 0));
+    Ok(response.version)
 }
 
 fn wait_version(server: &Server, wanted: &str) {
@@ -42,34 +46,42 @@ async fn a_downgrade_is_validated_enabled_and_canceled() {
     let format = "etcdserver: wrong downgrade target version format";
     for action in [Validate, Enable] {
         for version in ["3.5", "3.7.0", "3.8", "4.6", "2.6.0"] {
-            assert_refused(ask(&client, action, version).await, Code::InvalidArgument, invalid);
+            assert_refused(
+                downgrade(&client, action, version).await,
+                Code::InvalidArgument,
+                invalid,
+            );
         }
         for version in ["", "3", "v3.6", "3.6.x", "latest"] {
-            assert_refused(ask(&client, action, version).await, Code::InvalidArgument, format);
+            assert_refused(
+                downgrade(&client, action, version).await,
+                Code::InvalidArgument,
+                format,
+            );
         }
     }
     let unknown = client.downgrade(DowngradeRequest { action: 7, version: "3.6".into() }).await;
     assert_refused(unknown, Code::Unknown, "etcdserver: unknown method");
-    assert_eq!(ask(&client, Validate, "3.6").await.unwrap(), "3.7");
-    assert_eq!(ask(&client, Validate, "3.6.4-rc.1").await.unwrap(), "3.7");
-    assert_eq!(ask(&client, Cancel, "").await.unwrap(), "3.7", "nothing to cancel");
+    assert_eq!(downgrade(&client, Validate, "3.6").await.unwrap(), "3.7");
+    assert_eq!(downgrade(&client, Validate, "3.6.4-rc.1").await.unwrap(), "3.7");
+    assert_eq!(downgrade(&client, Cancel, "").await.unwrap(), "3.7", "nothing to cancel");
     assert_eq!(info().await, none, "nothing was enabled");
 
-    assert_eq!(ask(&client, Enable, "3.6.0").await.unwrap(), "3.7");
+    assert_eq!(downgrade(&client, Enable, "3.6.0").await.unwrap(), "3.7");
     let target = DowngradeInfo { enabled: true, target_version: "3.6.0".into() };
     assert_eq!(info().await, Some(target.clone()));
     assert_eq!(enabled(), "true");
     wait_version(&server, "3.6.0");
     let busy = "etcdserver: cluster has a downgrade job in progress";
     for action in [Validate, Enable] {
-        assert_refused(ask(&client, action, "3.5").await, Code::FailedPrecondition, busy);
-        assert_refused(ask(&client, action, "3.6").await, Code::InvalidArgument, invalid);
+        assert_refused(downgrade(&client, action, "3.5").await, Code::FailedPrecondition, busy);
+        assert_refused(downgrade(&client, action, "3.6").await, Code::InvalidArgument, invalid);
     }
     let status = client.status().await.unwrap();
     assert_eq!((status.version.as_str(), status.downgrade_info), ("3.7.1", Some(target)));
 
     // The leader may have raised the version again before this response.
-    ask(&client, Cancel, "nonsense").await.unwrap();
+    downgrade(&client, Cancel, "nonsense").await.unwrap();
     assert_eq!(info().await, none);
     assert_eq!(enabled(), "false");
     wait_version(&server, "3.7.0");
@@ -79,7 +91,7 @@ async fn a_downgrade_is_validated_enabled_and_canceled() {
 async fn a_downgrade_survives_a_restart() {
     let mut server = Server::start();
     wait_version(&server, "3.7.0");
-    ask(&server.client(), DowngradeAction::Enable, "3.6").await.unwrap();
+    downgrade(&server.client(), DowngradeAction::Enable, "3.6").await.unwrap();
     wait_version(&server, "3.6.0");
     server.crash_and_restart();
     let status = server.client().status().await.unwrap();
@@ -90,15 +102,18 @@ async fn a_downgrade_survives_a_restart() {
 
 /// New members of this version would prevent the downgrade.
 #[tokio::test]
-async fn nobody_of_this_version_joins_a_cluster_that_goes_back() {
+async fn current_version_cannot_join_during_downgrade() {
     let mut cluster = Cluster::start(2);
     let leader = cluster.leader().await;
     let server = &cluster.servers[leader];
     wait_version(server, "3.7.0");
     let client = server.client();
-    ask(&client, DowngradeAction::Enable, "3.6").await.unwrap();
-    let mut other =
-        Server::prepare(Setup { name: "n3".into(), existing: true, ..Setup::default() });
+    downgrade(&client, DowngradeAction::Enable, "3.6").await.unwrap();
+    let mut other = Server::prepare(ServerSetup {
+        name: "n3".into(),
+        existing: true,
+        ..ServerSetup::default()
+    });
     let url = other.peer_port.url();
     until_async("a new member", Duration::from_secs(20), async || {
         client.member_add(&url, false).await.ok()

@@ -21,8 +21,8 @@ struct Worker {
 
 impl Worker {
     /// A worker that calls only this member.
-    fn beside(member: usize, cluster: &Cluster, name: &'static str) -> Worker {
-        let client = Client::with_limit(&cluster.endpoints()[member], Duration::from_secs(2));
+    fn connected_to(member: usize, cluster: &Cluster, name: &'static str) -> Worker {
+        let client = Client::with_timeout(&cluster.endpoints()[member], Duration::from_secs(2));
         Worker { name, client }
     }
 
@@ -32,48 +32,48 @@ impl Worker {
         let Ok(lease) = self.client.lease_grant_with(wanted).await else { return false };
         let is_free = compare("job", CompareResult::Equal, TargetUnion::CreateRevision(0));
         let take = PutRequest { lease: lease.id, ..put("job", self.name) };
-        let answer = self.client.txn(txn(vec![is_free], vec![op_put(take)], vec![])).await;
-        answer.is_ok_and(|answer| answer.succeeded)
+        let response = self.client.txn(txn(vec![is_free], vec![op_put(take)], vec![])).await;
+        response.is_ok_and(|response| response.succeeded)
     }
 
     /// Checks whether this worker has the job. The bug: a serializable read may return stale state.
-    async fn has_job_it_seems(&self) -> bool {
+    async fn has_job_stale(&self) -> bool {
         let read = norn_tests::pb::RangeRequest { serializable: true, ..get("job") };
-        self.is_named(read).await
+        self.owns_job_in(read).await
     }
 
     async fn has_job(&self) -> bool {
-        self.is_named(get("job")).await
+        self.owns_job_in(get("job")).await
     }
 
-    async fn is_named(&self, read: norn_tests::pb::RangeRequest) -> bool {
-        let answer = self.client.range(read).await;
-        answer.is_ok_and(|answer| answer.kvs.iter().any(|kv| kv.value == self.name))
+    async fn owns_job_in(&self, read: norn_tests::pb::RangeRequest) -> bool {
+        let response = self.client.range(read).await;
+        response.is_ok_and(|response| response.kvs.iter().any(|kv| kv.value == self.name))
     }
 }
 
 #[tokio::test]
-async fn a_partition_reveals_two_workers_at_one_job() {
+async fn partition_exposes_stale_read_bug() {
     let mut cluster = Cluster::start(3).expect("a cluster");
     let leader = cluster.wait_for("a leader", async |cluster| cluster.leader().await).await;
     let (far, near) = ((leader + 1) % 3, (leader + 2) % 3);
-    let anna = Worker::beside(far, &cluster, "anna");
-    let bert = Worker::beside(near, &cluster, "bert");
+    let anna = Worker::connected_to(far, &cluster, "anna");
+    let bert = Worker::connected_to(near, &cluster, "bert");
     assert!(anna.take_job().await && !bert.take_job().await);
-    assert!(anna.has_job_it_seems().await && anna.has_job().await);
+    assert!(anna.has_job_stale().await && anna.has_job().await);
 
     cluster.isolate(far);
     cluster.wait_for("bert gets the job", async |_| bert.take_job().await.then_some(())).await;
-    assert!(anna.has_job_it_seems().await, "both work, and this is the bug");
+    assert!(anna.has_job_stale().await, "both work, and this is the bug");
     assert!(!anna.has_job().await);
 
     cluster.heal();
-    let is_told = async |_: &mut Cluster| (!anna.has_job_it_seems().await).then_some(());
-    cluster.wait_for("anna learns of it", is_told).await;
+    let has_noticed = async |_: &mut Cluster| (!anna.has_job_stale().await).then_some(());
+    cluster.wait_for("anna learns of it", has_noticed).await;
 }
 
 #[tokio::test]
-async fn members_are_killed_paused_and_lead_as_a_test_wants() {
+async fn test_cluster_can_kill_pause_and_move_leader() {
     let mut cluster = Cluster::start(3).expect("a cluster");
     let first = cluster.wait_for("a leader", async |cluster| cluster.leader().await).await;
     let second = (first + 1) % 3;
@@ -104,7 +104,7 @@ async fn members_are_killed_paused_and_lead_as_a_test_wants() {
 }
 
 #[tokio::test]
-async fn a_paused_cluster_goes_in_no_time() {
+async fn paused_cluster_is_dropped_quickly() {
     let mut cluster = Cluster::start(1).expect("a server");
     cluster.pause(0);
     let began = Instant::now();

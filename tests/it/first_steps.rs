@@ -9,15 +9,15 @@ use norn_tests::Server;
 use norn_tests::command::run;
 
 /// Timeout for a program. Java takes seconds to start on a busy machine.
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-fn repository() -> PathBuf {
+fn repository_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
 /// Directory with a language's libraries, or `None` if they were not downloaded.
-fn libraries(language: &str) -> Option<PathBuf> {
-    let folder = repository().join("target/clients").join(language);
+fn libraries_dir(language: &str) -> Option<PathBuf> {
+    let folder = repository_root().join("target/clients").join(language);
     if !folder.exists() {
         norn_tests::skip::skip(&format!("the {language} client is missing: run .ci/clients"));
         return None;
@@ -25,42 +25,42 @@ fn libraries(language: &str) -> Option<PathBuf> {
     Some(folder)
 }
 
-fn try_out(command: &mut Command) {
+fn assert_example_works(command: &mut Command) {
     let server = Server::start();
-    let output = run(command.env("ENDPOINT", server.client_address()), LIMIT);
+    let output = run(command.env("ENDPOINT", server.client_address()), TIMEOUT);
     assert_eq!(output.stdout, "hello\ntold: hello again\n", "{output:#?}");
 }
 
 #[test]
-fn with_curl() {
-    try_out(&mut Command::new(repository().join("docs/clients/first.sh")));
+fn curl_example_works() {
+    assert_example_works(&mut Command::new(repository_root().join("docs/clients/first.sh")));
 }
 
 #[test]
-fn in_python() {
-    let Some(libraries) = libraries("python") else { return };
-    let program = repository().join("docs/clients/first.py");
-    try_out(Command::new(libraries.join("bin/python")).arg(program));
+fn python_example_works() {
+    let Some(libraries) = libraries_dir("python") else { return };
+    let program = repository_root().join("docs/clients/first.py");
+    assert_example_works(Command::new(libraries.join("bin/python")).arg(program));
 }
 
 #[test]
-fn in_node() {
-    let Some(libraries) = libraries("node") else { return };
+fn node_example_works() {
+    let Some(libraries) = libraries_dir("node") else { return };
     // Node.js looks for modules next to the program.
     let program = libraries.join("first.mjs");
-    std::fs::copy(repository().join("docs/clients/first.mjs"), &program).expect("a copy");
-    try_out(Command::new("node").arg(program));
+    std::fs::copy(repository_root().join("docs/clients/first.mjs"), &program).expect("a copy");
+    assert_example_works(Command::new("node").arg(program));
 }
 
 #[test]
-fn in_java() {
-    let Some(libraries) = libraries("java") else { return };
-    let program = repository().join("docs/clients/First.java");
-    try_out(Command::new("java").arg("-cp").arg(libraries.join("*")).arg(program));
+fn java_example_works() {
+    let Some(libraries) = libraries_dir("java") else { return };
+    let program = repository_root().join("docs/clients/First.java");
+    assert_example_works(Command::new("java").arg("-cp").arg(libraries.join("*")).arg(program));
 }
 
 #[test]
-fn in_go() {
-    let Some(libraries) = libraries("go") else { return };
-    try_out(&mut Command::new(libraries.join("first")));
+fn go_example_works() {
+    let Some(libraries) = libraries_dir("go") else { return };
+    assert_example_works(&mut Command::new(libraries.join("first")));
 }

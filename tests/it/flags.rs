@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use norn_tests::command::{run, server_is_etcd, server_path};
 use norn_tests::req::*;
-use norn_tests::{Server, Setup};
+use norn_tests::{Server, ServerSetup};
 use serde_json::{Value, json};
 
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Evidence that a flag has an effect.
-enum Shown {
+enum FlagEvidence {
     /// The server's startup log line has this value: flag, field, value.
     AtStart(&'static str, &'static str, fn() -> Value),
     /// A server with this flag logs a line: flag, text.
@@ -21,9 +21,9 @@ enum Shown {
     /// Tests in this file set the flag and check its effect.
     In(&'static str),
 }
-use Shown::{AtStart, In, InLog};
+use FlagEvidence::{AtStart, In, InLog};
 
-const FLAGS: &[(&str, Shown)] = &[
+const FLAGS: &[(&str, FlagEvidence)] = &[
     ("name", In("http.rs")),
     ("data-dir", In("offline.rs")),
     ("wal-dir", In("flags.rs")),
@@ -166,38 +166,38 @@ fn is_set_in(file: &str, flag: &str) -> bool {
     names.iter().any(|name| text.contains(name.as_str()))
 }
 
-fn start_line(server: &mut Server) -> Value {
+fn startup_log_line(server: &mut Server) -> Value {
     let line = server.wait_log("\"starting an etcd server\"");
     serde_json::from_str(&line).expect("a line is JSON")
 }
 
 #[test]
-fn every_flag_counts() {
+fn every_flag_has_an_effect_or_logs_why_not() {
     if server_is_etcd() {
         return;
     }
-    let help = run(Command::new(server_path()).arg("--help"), LIMIT).ok();
+    let help = run(Command::new(server_path()).arg("--help"), TIMEOUT).ok();
     let known: BTreeSet<&str> =
         help.lines().filter_map(|line| line.strip_prefix("  --")?.split(' ').next()).collect();
     let listed: BTreeSet<&str> = FLAGS.iter().map(|(flag, _)| *flag).collect();
     assert_eq!(known, listed, "--help and the list of this test");
 
-    let mut setup = Setup::quick();
-    for (flag, shown) in FLAGS {
-        if let AtStart(value, ..) | InLog(value, _) = shown {
+    let mut setup = ServerSetup::single_member();
+    for (flag, evidence) in FLAGS {
+        if let AtStart(value, ..) | InLog(value, _) = evidence {
             setup = setup.flag(format!("--{flag}={value}"));
         }
     }
     let mut server = Server::start_with(setup);
-    let line = start_line(&mut server);
+    let line = startup_log_line(&mut server);
     let mut missing = Vec::new();
-    for (flag, shown) in FLAGS {
-        let is_there = match shown {
+    for (flag, evidence) in FLAGS {
+        let has_evidence = match evidence {
             AtStart(_, field, value) => line[field] == value(),
             InLog(_, text) => server.lines().iter().any(|line| line.contains(text)),
             In(file) => is_set_in(file, flag),
         };
-        if !is_there {
+        if !has_evidence {
             missing.push(*flag);
         }
     }
@@ -205,10 +205,10 @@ fn every_flag_counts() {
 }
 
 #[tokio::test]
-async fn places_and_limits() {
+async fn wal_logging_and_tuning_flags_take_effect() {
     let dir = tempfile::tempdir().unwrap();
     let (wal, log) = (dir.path().join("wal"), dir.path().join("log"));
-    let setup = Setup::quick()
+    let setup = ServerSetup::single_member()
         .flag(format!("--wal-dir={}", wal.display()))
         .flag(format!("--log-outputs={}", log.display()))
         .flag("--enable-log-rotation=true")
@@ -224,7 +224,7 @@ async fn places_and_limits() {
     server.launch();
     norn_tests::server::wait_listening(&server.client_address());
     let client = server.client();
-    norn_tests::poll::until_async("a put", LIMIT, async || client.put(put("k", "v")).await.ok())
+    norn_tests::poll::until_async("a put", TIMEOUT, async || client.put(put("k", "v")).await.ok())
         .await;
     assert!(std::fs::read_dir(&wal).unwrap().count() > 0, "the log is elsewhere");
     let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
@@ -243,8 +243,8 @@ async fn places_and_limits() {
 }
 
 #[test]
-fn two_servers_share_a_port() {
-    let setup = Setup::quick().flag("--socket-reuse-port=true");
+fn socket_reuse_port_lets_two_servers_share_a_port() {
+    let setup = ServerSetup::single_member().flag("--socket-reuse-port=true");
     let first = Server::start_with(setup.clone());
     let url = first.client_url();
     let mut second = Server::prepare(setup.flag(format!("--listen-client-urls={url}")));
@@ -254,8 +254,8 @@ fn two_servers_share_a_port() {
 
 /// The effect of these flags on TLS handshakes is tested in the server's own tests.
 #[test]
-fn wrong_values_are_refused() {
-    let refusals: BTreeMap<&str, &str> = [
+fn invalid_flag_values_are_rejected() {
+    let cases: BTreeMap<&str, &str> = [
         ("--tls-min-version=TLS1.1", "unexpected TLS version"),
         ("--tls-max-version=x", "unexpected TLS version"),
         ("--logger=other", "unknown logger option"),
@@ -263,15 +263,15 @@ fn wrong_values_are_refused() {
         ("--discovery-fallback=proxy", "v2 proxy is deprecated"),
     ]
     .into();
-    for (flag, text) in refusals {
-        let refused = run(Command::new(server_path()).arg(flag), LIMIT);
+    for (flag, text) in cases {
+        let refused = run(Command::new(server_path()).arg(flag), TIMEOUT);
         assert!(!refused.status.success() && refused.stderr.contains(text), "{flag}: {refused:?}");
     }
     for flags in [
         ["--auto-tls", "--self-signed-cert-validity=0"],
         ["--peer-cert-allowed-cn=a", "--peer-cert-allowed-hostname=b"],
     ] {
-        let refused = run(Command::new(server_path()).args(flags), LIMIT);
+        let refused = run(Command::new(server_path()).args(flags), TIMEOUT);
         assert!(!refused.status.success(), "{flags:?}: {refused:?}");
     }
 }
@@ -279,7 +279,7 @@ fn wrong_values_are_refused() {
 /// With `--serve-without-leader`, the only survivor of three members serves serializable reads and
 /// snapshots.
 #[tokio::test]
-async fn a_member_without_the_others_shows_what_it_has() {
+async fn serve_without_leader_allows_serializable_reads_and_snapshots() {
     if server_is_etcd() {
         return;
     }
@@ -302,6 +302,6 @@ async fn a_member_without_the_others_shows_what_it_has() {
     let saved = survivor.dir().join("saved.db");
     let mut command = Command::new(norn_tests::command::nornctl_path());
     command.arg(format!("--endpoints={}", survivor.client_address()));
-    run(command.args(["snapshot", "save"]).arg(&saved), LIMIT).ok();
+    run(command.args(["snapshot", "save"]).arg(&saved), TIMEOUT).ok();
     assert!(std::fs::metadata(&saved).unwrap().len() > 0);
 }

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use norn_tests::command::{Output, norn_sim_path, run, server_is_etcd};
 use norn_tests::req::*;
-use norn_tests::{Cluster, Server, Setup};
+use norn_tests::{Cluster, Server, ServerSetup};
 
-const LIMIT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const AS_RECORDED: &str = "every turn reproduced its recorded output";
 
 fn replay(dir: &Path, more: &[&str]) -> Output {
-    run(Command::new(norn_sim_path()).arg("flight").arg(dir).args(more), LIMIT)
+    run(Command::new(norn_sim_path()).arg("flight").arg(dir).args(more), TIMEOUT)
 }
 
 /// During the recording, one member is killed, and one gets a snapshot.
@@ -22,7 +22,7 @@ async fn a_cluster_is_replayed_byte_for_byte() {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
-    let setup = Setup::quick()
+    let setup = ServerSetup::single_member()
         .flag(format!("--flight-recorder={}", dir.path().display()))
         .flag("--snapshot-count=20")
         .flag("--snapshot-catchup-entries=10");
@@ -48,37 +48,40 @@ async fn a_cluster_is_replayed_byte_for_byte() {
     drop(cluster);
 
     let page = dir.path().join("page.html");
-    let told = replay(dir.path(), &["--out", page.to_str().unwrap()]).ok();
-    assert!(told.contains(AS_RECORDED) && told.contains("no invariant was violated"), "{told}");
-    assert!(told.contains("2 starts"), "{told}");
+    let output = replay(dir.path(), &["--out", page.to_str().unwrap()]).ok();
+    assert!(
+        output.contains(AS_RECORDED) && output.contains("no invariant was violated"),
+        "{output}"
+    );
+    assert!(output.contains("2 starts"), "{output}");
     let drawn = std::fs::read_to_string(page).unwrap();
     assert!(drawn.contains("MsgSnap"), "the page has every message");
 
     // The end of a process has no time in the recording. Earlier events must still be shown.
     let trace = dir.path().join("trace.txt");
     replay(dir.path(), &["--from", "0.001", "--trace", trace.to_str().unwrap()]).ok();
-    let told = std::fs::read_to_string(trace).unwrap();
-    assert!(told.contains("before-the-kill"), "what came before the kill is shown too");
+    let output = std::fs::read_to_string(trace).unwrap();
+    assert!(output.contains("before-the-kill"), "what came before the kill is shown too");
 }
 
 /// The oldest parts are deleted first, so the recording then starts in the middle of the member's
 /// run.
 #[tokio::test]
-async fn a_recording_begins_anew_when_it_is_full() {
+async fn full_recording_drops_oldest_parts_and_still_replays() {
     if server_is_etcd() {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
     let recorder = format!("--flight-recorder={}", dir.path().display());
-    let setup = Setup::quick()
+    let setup = ServerSetup::single_member()
         .flag(recorder)
         // Space for two parts with a copy of the store each, and for a third that has just started.
         .flag("--flight-recorder-max-bytes=6000000")
         .flag("--snapshot-catchup-entries=20");
     let mut server = Server::start_with(setup);
     let value = "v".repeat(200);
-    for life in 0..2 {
-        if life > 0 {
+    for incarnation in 0..2 {
+        if incarnation > 0 {
             server.crash_and_restart();
         }
         let client = server.client();
@@ -89,18 +92,21 @@ async fn a_recording_begins_anew_when_it_is_full() {
     drop(server);
     let member = std::fs::read_dir(dir.path()).unwrap().next().unwrap().unwrap().path();
     assert!(!member.join("000001").exists(), "the first part is deleted");
-    let told = replay(dir.path(), &[]).ok();
-    assert!(told.contains(AS_RECORDED) && told.contains("no invariant was violated"), "{told}");
-    assert!(told.contains("comparisons with a recorded state image matched"), "{told}");
+    let output = replay(dir.path(), &[]).ok();
+    assert!(
+        output.contains(AS_RECORDED) && output.contains("no invariant was violated"),
+        "{output}"
+    );
+    assert!(output.contains("comparisons with a recorded state image matched"), "{output}");
 }
 
 #[tokio::test]
-async fn a_recording_for_others_has_nothing_but_digests() {
+async fn digest_recording_contains_no_keys_or_values() {
     if server_is_etcd() {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
-    let setup = Setup::quick()
+    let setup = ServerSetup::single_member()
         .flag(format!("--flight-recorder={}", dir.path().display()))
         .flag("--flight-recorder-digests=true");
     let mut cluster = Cluster::start_with(3, &setup);
@@ -111,33 +117,35 @@ async fn a_recording_for_others_has_nothing_but_digests() {
     }
     drop(cluster);
     let trace = dir.path().join("trace.txt");
-    let told = replay(dir.path(), &["--trace", trace.to_str().unwrap()]).ok();
+    let output = replay(dir.path(), &["--trace", trace.to_str().unwrap()]).ok();
     assert!(
-        told.contains("has only digests") && told.contains("no invariant was violated"),
-        "{told}"
+        output.contains("has only digests") && output.contains("no invariant was violated"),
+        "{output}"
     );
     let trace = std::fs::read_to_string(trace).unwrap();
     let digest = trace.split_once("Put { key: b\"#").expect("puts are shown").1;
     assert!(trace.matches(&digest[..12]).count() >= 3, "equal keys have equal digests");
-    for file in walk(dir.path()) {
+    for file in list_files_recursively(dir.path()) {
         let bytes = std::fs::read(&file).unwrap();
         assert!(!bytes.windows(8).any(|part| part == b"a-secret"), "{}", file.display());
     }
 }
 
-fn walk(dir: &Path) -> Vec<PathBuf> {
+fn list_files_recursively(dir: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
-    entries.flat_map(|path| if path.is_dir() { walk(&path) } else { vec![path] }).collect()
+    entries
+        .flat_map(|path| if path.is_dir() { list_files_recursively(&path) } else { vec![path] })
+        .collect()
 }
 
 #[tokio::test]
-async fn a_recording_that_is_damaged_or_foreign_is_refused() {
+async fn foreign_recording_is_rejected_and_truncated_one_replays() {
     if server_is_etcd() {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
     let recorder = format!("--flight-recorder={}", dir.path().display());
-    let server = Server::start_with(Setup::quick().flag(recorder));
+    let server = Server::start_with(ServerSetup::single_member().flag(recorder));
     server.client().put(put("k", "v")).await.unwrap();
     drop(server);
     let member = std::fs::read_dir(dir.path()).unwrap().next().unwrap().unwrap().path();
@@ -149,13 +157,13 @@ async fn a_recording_that_is_damaged_or_foreign_is_refused() {
     let mut foreign = whole.clone();
     foreign[8] += 1;
     std::fs::write(&file, foreign).unwrap();
-    let told = replay(dir.path(), &[]);
+    let output = replay(dir.path(), &[]);
     assert!(
-        !told.status.success() && told.stderr.contains("Replay it with norn-sim of that build")
+        !output.status.success() && output.stderr.contains("Replay it with norn-sim of that build")
     );
 
     std::fs::write(&file, &whole[..whole.len() / 2]).unwrap();
     assert!(replay(dir.path(), &[]).ok().contains(AS_RECORDED), "the intact prefix is replayed");
-    let told = replay(&dir.path().join("nothing"), &[]);
-    assert!(!told.status.success() && told.stderr.contains("nothing"), "{told:?}");
+    let output = replay(&dir.path().join("nothing"), &[]);
+    assert!(!output.status.success() && output.stderr.contains("nothing"), "{output:?}");
 }

@@ -9,10 +9,10 @@ use norn_tests::pb::{DeleteRangeRequest, RangeRequest, WatchCreateRequest};
 use norn_tests::poll::until_async;
 use norn_tests::port::Port;
 use norn_tests::req::*;
-use norn_tests::{Client, Cluster, Setup};
+use norn_tests::{Client, Cluster, ServerSetup};
 use rustix::process::{Pid, Signal, WaitOptions, waitpid};
 
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// `nornd gateway` or `nornd grpc-proxy`, killed when dropped.
 pub struct Forwarder {
@@ -30,20 +30,20 @@ impl Drop for Forwarder {
 impl Forwarder {
     /// Starts a forwarder. `command` is the program, with flags that name the members.
     pub fn start(command: &mut Command) -> Forwarder {
-        let port = Port::take().expect("a free port");
+        let port = Port::reserve().expect("a free port");
         let mut child = command
             .arg(format!("--listen-addr={}", port.address()))
             .stderr(Stdio::piped())
             .spawn()
             .expect("the forwarder starts");
         let mut lines = BufReader::new(child.stderr.take().expect("stderr is piped")).lines();
-        let mut said = String::new();
+        let mut log = String::new();
         let is_ready = lines.any(|line| {
             let line = line.unwrap_or_default();
-            said = format!("{said}{line}\n");
+            log = format!("{log}{line}\n");
             line.contains("ready to proxy client requests") || line.contains("started gRPC proxy")
         });
-        assert!(is_ready, "the forwarder is never ready: {said}");
+        assert!(is_ready, "the forwarder is never ready: {log}");
         // The output must be read, because a full pipe would block the forwarder.
         std::thread::spawn(move || lines.for_each(drop));
         Forwarder { child, port }
@@ -69,7 +69,7 @@ fn endpoints(cluster: &Cluster) -> String {
 }
 
 #[tokio::test]
-async fn flags_may_stand_before_the_command() {
+async fn forwarder_flags_may_precede_the_subcommand() {
     let cluster = Cluster::start(1);
     for name in ["gateway", "grpc-proxy"] {
         let mut command = Command::new(server_path());
@@ -89,7 +89,7 @@ async fn clients_of_the_gateway_survive_the_loss_of_a_member() {
     let put_one = async |value: &str| {
         // Each put uses a new client, which may get another member.
         let client = Client::new(&gateway.port.url());
-        until_async("a put", LIMIT, async || client.put(put("k", value)).await.ok()).await;
+        until_async("a put", TIMEOUT, async || client.put(put("k", value)).await.ok()).await;
     };
     for value in ["1", "2", "3"] {
         put_one(value).await;
@@ -105,20 +105,20 @@ async fn clients_of_the_gateway_survive_the_loss_of_a_member() {
 }
 
 #[test]
-fn flags_of_the_gateway_that_do_not_exist_are_named() {
+fn gateway_rejects_unknown_flags() {
     if server_is_etcd() {
         return; // etcd prints more.
     }
     let refused =
-        run(Command::new(server_path()).args(["gateway", "start", "--endpoint=x"]), LIMIT);
+        run(Command::new(server_path()).args(["gateway", "start", "--endpoint=x"]), TIMEOUT);
     assert_eq!(refused.status.code(), Some(1));
     assert!(refused.stderr.contains("unknown flag: --endpoint"), "{refused:?}");
 }
 
 /// Through a proxy with a namespace, a client sees only the keys in it, without the prefix.
 #[tokio::test]
-async fn a_proxy_shows_a_part_of_the_keys() {
-    let cluster = Cluster::start_with(1, &Setup::quick());
+async fn proxy_namespace_isolates_keys() {
+    let cluster = Cluster::start_with(1, &ServerSetup::single_member());
     let proxy = Forwarder::proxy(&cluster, &["--namespace=a/"]);
     let (inside, outside) = (Client::new(&proxy.port.url()), cluster.servers[0].client());
     outside.put(put("b", "not its own")).await.unwrap();
@@ -137,8 +137,8 @@ async fn a_proxy_shows_a_part_of_the_keys() {
 
 /// The proxy caches responses to serializable reads, until a write goes through the same proxy.
 #[tokio::test]
-async fn a_proxy_keeps_answers_until_they_are_written_over() {
-    let cluster = Cluster::start_with(1, &Setup::quick());
+async fn proxy_caches_serializable_reads_until_a_write() {
+    let cluster = Cluster::start_with(1, &ServerSetup::single_member());
     let proxy = Forwarder::proxy(&cluster, &[]);
     let (client, direct) = (Client::new(&proxy.port.url()), cluster.servers[0].client());
     let read = async |serializable: bool| {
@@ -154,9 +154,9 @@ async fn a_proxy_keeps_answers_until_they_are_written_over() {
     client.put(put("k", "3")).await.unwrap();
     assert_eq!(read(true).await, "3");
     let page = |path: &str| {
-        let answer = norn_tests::http::get(&proxy.port.address(), path);
-        assert_eq!(answer.status, 200, "{path}: {answer:?}");
-        answer.text()
+        let response = norn_tests::http::get(&proxy.port.address(), path);
+        assert_eq!(response.status, 200, "{path}: {response:?}");
+        response.text()
     };
     let text = page("/proxy/metrics");
     assert!(text.contains("\netcd_grpc_proxy_cache_hits_total 2\n"), "{text}");
@@ -169,14 +169,14 @@ async fn a_proxy_keeps_answers_until_they_are_written_over() {
 
 /// Clients see the registered proxies as the members of the cluster.
 #[tokio::test]
-async fn proxies_that_meet_are_listed_as_members() {
-    let cluster = Cluster::start_with(1, &Setup::quick());
+async fn registered_proxies_are_listed_as_members() {
+    let cluster = Cluster::start_with(1, &ServerSetup::single_member());
     let flags = ["--resolver-prefix=proxies", "--resolver-ttl=5"];
     let advertised = |name: &str| format!("--advertise-client-url={name}");
     let one = Forwarder::proxy(&cluster, &[&flags[..], &[&advertised("one")]].concat());
     let _other = Forwarder::proxy(&cluster, &[&flags[..], &[&advertised("other")]].concat());
     let client = Client::new(&one.port.url());
-    until_async("both are listed", LIMIT, async || {
+    until_async("both are listed", TIMEOUT, async || {
         let members = client.member_list().await.ok()?.members;
         let urls: Vec<String> =
             members.into_iter().flat_map(|member| member.client_ur_ls).collect();
@@ -188,11 +188,11 @@ async fn proxies_that_meet_are_listed_as_members() {
 /// A client resumes all watches of a stream after the revision of a progress response. A watch
 /// created while the request was in flight must have received its old events by then.
 #[tokio::test]
-async fn progress_through_a_proxy_waits_for_a_watch_that_has_just_begun() {
+async fn proxy_progress_waits_for_newly_created_watch() {
     if server_is_etcd() {
         return; // etcd's proxy ignores progress requests.
     }
-    let cluster = Cluster::start_with(1, &Setup::quick());
+    let cluster = Cluster::start_with(1, &ServerSetup::single_member());
     let proxy = Forwarder::proxy(&cluster, &[]);
     let (client, member) = (Client::new(&proxy.port.url()), &cluster.servers[0]);
     client.put(put("old", "1")).await.unwrap();
@@ -202,7 +202,7 @@ async fn progress_through_a_proxy_waits_for_a_watch_that_has_just_begun() {
 
     member.signal(Signal::STOP);
     waitpid(Pid::from_raw(member.pid().cast_signed()), WaitOptions::UNTRACED).expect("it stops");
-    stream.ask_progress().await;
+    stream.request_progress().await;
     stream.send_create(WatchCreateRequest { start_revision: 1, ..watch("old") }).await;
     // The proxy rejects a duplicate ID by itself, which shows that it has handled the earlier
     // requests.
@@ -213,7 +213,7 @@ async fn progress_through_a_proxy_waits_for_a_watch_that_has_just_begun() {
     assert!(created.created, "{created:?}");
     let events = stream.next().await;
     assert_eq!(events.events.len(), 1, "{events:?}");
-    stream.ask_progress().await;
+    stream.request_progress().await;
     let progress = stream.next().await;
     assert_eq!((progress.watch_id, progress.header.unwrap().revision), (-1, 2));
 }
@@ -221,11 +221,11 @@ async fn progress_through_a_proxy_waits_for_a_watch_that_has_just_begun() {
 /// Every revision is an event of one of two watches. So a progress response is correct only if it
 /// names the newest event, and no earlier one is missing.
 #[tokio::test]
-async fn progress_through_a_proxy_fits_all_watches_of_a_busy_stream() {
+async fn proxy_progress_is_correct_for_all_watches_of_busy_stream() {
     if server_is_etcd() {
         return; // etcd's proxy ignores progress requests.
     }
-    let cluster = Cluster::start_with(1, &Setup::quick());
+    let cluster = Cluster::start_with(1, &ServerSetup::single_member());
     let proxy = Forwarder::proxy(&cluster, &[]);
     let mut stream = Client::new(&proxy.port.url()).open_watch();
     for key in ["a", "b"] {
@@ -236,13 +236,13 @@ async fn progress_through_a_proxy_fits_all_watches_of_a_busy_stream() {
         tokio::spawn(async move { while client.put(put(key, "")).await.is_ok() {} });
     }
     let began = Instant::now();
-    let (mut events, mut newest, mut answers, mut asks_at) = (0, 1, 0, 0);
-    while answers < 300 {
-        assert!(began.elapsed() < 2 * LIMIT, "only {answers} answers among {events} events");
-        if events >= asks_at {
-            stream.ask_progress().await;
+    let (mut events, mut newest, mut responses, mut next_request_at) = (0, 1, 0, 0);
+    while responses < 300 {
+        assert!(began.elapsed() < 2 * TIMEOUT, "only {responses} answers among {events} events");
+        if events >= next_request_at {
+            stream.request_progress().await;
             // A request may get no response.
-            asks_at = events + 500;
+            next_request_at = events + 500;
         }
         let response = stream.next().await;
         for pair in response.events.iter().flat_map(|event| &event.kv) {
@@ -250,15 +250,15 @@ async fn progress_through_a_proxy_fits_all_watches_of_a_busy_stream() {
         }
         if response.watch_id == -1 {
             let revision = response.header.unwrap().revision;
-            assert_eq!((revision, revision), (newest, 1 + events), "answer {answers}");
-            (answers, asks_at) = (answers + 1, events + 1);
+            assert_eq!((revision, revision), (newest, 1 + events), "answer {responses}");
+            (responses, next_request_at) = (responses + 1, events + 1);
         }
     }
 }
 
 #[tokio::test]
-async fn a_watch_through_a_proxy_works_right_after_one_of_the_same_key_was_cancelled() {
-    let cluster = Cluster::start_with(1, &Setup::quick());
+async fn proxy_watch_works_right_after_cancel_on_same_key() {
+    let cluster = Cluster::start_with(1, &ServerSetup::single_member());
     let proxy = Forwarder::proxy(&cluster, &[]);
     let client = Client::new(&proxy.port.url());
     let mut stream = client.open_watch();
@@ -269,7 +269,7 @@ async fn a_watch_through_a_proxy_works_right_after_one_of_the_same_key_was_cance
         assert!(stream.create(watch("k")).await.canceled);
         id = stream.next().await.watch_id;
         client.put(put("k", "")).await.unwrap();
-        let told = stream.next().await;
-        assert_eq!((told.watch_id, told.events.len()), (id, 1));
+        let reply = stream.next().await;
+        assert_eq!((reply.watch_id, reply.events.len()), (id, 1));
     }
 }

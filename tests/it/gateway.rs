@@ -1,36 +1,36 @@
 //! The gRPC gateway: calls as JSON over HTTP.
 
-use norn_tests::http::{Answer, Lines, exchange, exchange_with, get, post};
-use norn_tests::{Server, Setup};
+use norn_tests::http::{HttpResponse, JsonLines, exchange, exchange_with, get, post};
+use norn_tests::{Server, ServerSetup};
 use serde_json::{Value, json};
 
 /// Posts JSON to a path below `/v3`, and checks the response status.
 #[track_caller]
-fn asked(server: &Server, status: u16, path: &str, question: &Value) -> Value {
-    let answer = exchange(
+fn post_expecting(server: &Server, status: u16, path: &str, request: &Value) -> Value {
+    let response = exchange(
         &server.client_address(),
         "POST",
         &format!("/v3{path}"),
-        question.to_string().as_bytes(),
+        request.to_string().as_bytes(),
     );
-    assert_eq!(answer.status, status, "{path} {question}: {}", answer.text());
-    assert_eq!(answer.header("content-type"), Some("application/json"));
-    answer.json()
+    assert_eq!(response.status, status, "{path} {request}: {}", response.text());
+    assert_eq!(response.header("content-type"), Some("application/json"));
+    response.json()
 }
 
 /// Removes the IDs, which differ between clusters.
-fn plain(mut answer: Value) -> Value {
-    if let Some(header) = answer["header"].as_object_mut() {
+fn without_ids(mut response: Value) -> Value {
+    if let Some(header) = response["header"].as_object_mut() {
         assert!(header.remove("cluster_id").is_some() && header.remove("member_id").is_some());
     }
-    answer
+    response
 }
 
 fn header(revision: &str) -> Value {
     json!({ "revision": revision, "raft_term": "2" })
 }
 
-fn foo(revision: &str, version: &str) -> Value {
+fn foo_kv(revision: &str, version: &str) -> Value {
     json!({
         "key": "Zm9v",
         "create_revision": "2",
@@ -44,55 +44,60 @@ fn foo(revision: &str, version: &str) -> Value {
 fn keys_are_put_listed_and_deleted() {
     let server = Server::start();
     let put = json!({ "key": "Zm9v", "value": "YmFy" });
-    assert_eq!(plain(asked(&server, 200, "/kv/put", &put)), json!({ "header": header("2") }));
+    assert_eq!(
+        without_ids(post_expecting(&server, 200, "/kv/put", &put)),
+        json!({ "header": header("2") })
+    );
     let get = json!({ "key": "Zm9v" });
-    let listed = json!({ "header": header("2"), "kvs": [foo("2", "1")], "count": "1" });
-    assert_eq!(plain(asked(&server, 200, "/kv/range", &get)), listed);
+    let listed = json!({ "header": header("2"), "kvs": [foo_kv("2", "1")], "count": "1" });
+    assert_eq!(without_ids(post_expecting(&server, 200, "/kv/range", &get)), listed);
     // Names, numbers and enums have two valid forms each. Unknown fields are ignored.
-    for question in [
+    for request in [
         json!({ "key": "Zm9v", "limit": 1, "sortOrder": "DESCEND", "min_mod_revision": "2" }),
         json!({ "key": "Zm9v", "limit": "1", "sort_order": 2, "minModRevision": 2, "x": [{}] }),
     ] {
-        assert_eq!(plain(asked(&server, 200, "/kv/range", &question)), listed);
+        assert_eq!(without_ids(post_expecting(&server, 200, "/kv/range", &request)), listed);
     }
     let old = exchange(&server.client_address(), "POST", "/v3beta/kv/range", br#"{"key":"Zm9v"}"#);
-    assert_eq!(plain(old.json()), listed);
+    assert_eq!(without_ids(old.json()), listed);
     let count = json!({ "key": "AA==", "range_end": "AA==", "count_only": true });
-    let counted = asked(&server, 200, "/kv/range", &count);
-    assert_eq!(plain(counted), json!({ "header": header("2"), "count": "1" }));
+    let counted = post_expecting(&server, 200, "/kv/range", &count);
+    assert_eq!(without_ids(counted), json!({ "header": header("2"), "count": "1" }));
     let txn = json!({
         "compare": [{ "key": "Zm9v", "target": "VERSION", "result": "EQUAL", "version": "1" }],
         "success": [{ "request_put": put }, { "request_range": get }],
         "failure": [],
     });
-    let done = plain(asked(&server, 200, "/kv/txn", &txn));
+    let done = without_ids(post_expecting(&server, 200, "/kv/txn", &txn));
     let put_reply = json!({ "response_put": { "header": { "revision": "3" } } });
     let range_reply = json!({
-        "response_range": { "header": { "revision": "3" }, "kvs": [foo("3", "2")], "count": "1" }
+        "response_range": { "header": { "revision": "3" }, "kvs": [foo_kv("3", "2")], "count": "1" }
     });
     let responses = [put_reply, range_reply];
     let expected = json!({ "header": header("3"), "succeeded": true, "responses": responses });
     assert_eq!(done, expected);
-    let gone = asked(&server, 200, "/kv/deleterange", &json!({ "key": "Zm9v", "prev_kv": true }));
-    let expected = json!({ "header": header("4"), "deleted": "1", "prev_kvs": [foo("3", "2")] });
-    assert_eq!(plain(gone), expected);
-    asked(&server, 200, "/kv/compaction", &json!({ "revision": "3" }));
-    let late = asked(&server, 400, "/kv/range", &json!({ "key": "Zm9v", "revision": "2" }));
+    let gone =
+        post_expecting(&server, 200, "/kv/deleterange", &json!({ "key": "Zm9v", "prev_kv": true }));
+    let expected = json!({ "header": header("4"), "deleted": "1", "prev_kvs": [foo_kv("3", "2")] });
+    assert_eq!(without_ids(gone), expected);
+    post_expecting(&server, 200, "/kv/compaction", &json!({ "revision": "3" }));
+    let late =
+        post_expecting(&server, 400, "/kv/range", &json!({ "key": "Zm9v", "revision": "2" }));
     let text = "etcdserver: mvcc: required revision has been compacted";
     assert_eq!(late, json!({ "code": 11, "message": text }));
 }
 
 #[test]
-fn refusals_have_the_code_the_text_and_a_status() {
+fn errors_have_grpc_code_message_and_http_status() {
     let server = Server::start();
-    let refused = |status, path, question: Value, code: i64, text: &str| {
-        let answer = asked(&server, status, path, &question);
-        assert_eq!(answer, json!({ "code": code, "message": text }), "{path} {question}");
+    let refused = |status, path, request: Value, code: i64, text: &str| {
+        let response = post_expecting(&server, status, path, &request);
+        assert_eq!(response, json!({ "code": code, "message": text }), "{path} {request}");
     };
     refused(400, "/kv/put", json!({}), 3, "etcdserver: key is not provided");
     refused(404, "/lease/revoke", json!({ "ID": "9" }), 5, "etcdserver: requested lease not found");
     let exists = json!({ "ID": "9", "TTL": "60" });
-    asked(&server, 200, "/lease/grant", &exists);
+    post_expecting(&server, 200, "/lease/grant", &exists);
     refused(400, "/lease/grant", exists, 9, "etcdserver: lease already exists");
     refused(404, "/no/such/path", json!({}), 5, "Not Found");
     refused(500, "/election/leader", json!({ "name": "ZQ==" }), 2, "election: no leader");
@@ -102,9 +107,9 @@ fn refusals_have_the_code_the_text_and_a_status() {
 
     let address = server.client_address();
     for method in ["GET", "PUT", "DELETE"] {
-        let answer = exchange(&address, method, "/v3/kv/range", &[]);
+        let response = exchange(&address, method, "/v3/kv/range", &[]);
         let expected = json!({ "code": 12, "message": "Method Not Allowed" });
-        assert_eq!((answer.status, answer.json()), (501, expected), "{method}");
+        assert_eq!((response.status, response.json()), (501, expected), "{method}");
     }
     // An empty body means the empty message. A truncated body, or one of another type, is rejected.
     assert_eq!(post(&address, "/v3/lease/leases", b"").status, 200);
@@ -115,12 +120,12 @@ fn refusals_have_the_code_the_text_and_a_status() {
 }
 
 /// Parses a response. Go's protobuf varies the kind of space after its name from build to build.
-fn narrow(answer: &Answer) -> Value {
-    serde_json::from_str(&answer.text().replace('\u{a0}', " ")).expect("an answer is JSON")
+fn parse_normalizing_spaces(response: &HttpResponse) -> Value {
+    serde_json::from_str(&response.text().replace('\u{a0}', " ")).expect("an answer is JSON")
 }
 
 #[test]
-fn what_is_no_question_is_refused_with_its_place() {
+fn invalid_json_is_rejected_with_position() {
     let server = Server::start();
     let address = server.client_address();
     let cases = [
@@ -155,10 +160,14 @@ fn what_is_no_question_is_refused_with_its_place() {
             r#"proto: syntax error (line 1:6): invalid escape code "\\u0041" in string"#,
         ),
     ];
-    for (question, text) in cases {
-        let answer = post(&address, "/v3/kv/range", question.as_bytes());
+    for (request, text) in cases {
+        let response = post(&address, "/v3/kv/range", request.as_bytes());
         let expected = json!({ "code": 3, "message": text });
-        assert_eq!((answer.status, narrow(&answer)), (400, expected), "{question}");
+        assert_eq!(
+            (response.status, parse_normalizing_spaces(&response)),
+            (400, expected),
+            "{request}"
+        );
     }
     let cases = [
         (r#"{"compare":{}}"#, "proto: syntax error (line 1:12): unexpected token {"),
@@ -168,23 +177,27 @@ fn what_is_no_question_is_refused_with_its_place() {
             r#"proto: (line 1:31): error parsing "requestRange", oneof etcdserverpb.RequestOp.request is already set"#,
         ),
     ];
-    for (question, text) in cases {
-        let answer = post(&address, "/v3/kv/txn", question.as_bytes());
+    for (request, text) in cases {
+        let response = post(&address, "/v3/kv/txn", request.as_bytes());
         let expected = json!({ "code": 3, "message": text });
-        assert_eq!((answer.status, narrow(&answer)), (400, expected), "{question}");
+        assert_eq!(
+            (response.status, parse_normalizing_spaces(&response)),
+            (400, expected),
+            "{request}"
+        );
     }
     let broken = post(&address, "/v3/kv/range", b"{\"key\":\"\xff\"}");
     let text = "proto: syntax error (line 1:8): invalid UTF-8 in string";
-    assert_eq!(narrow(&broken), json!({ "code": 3, "message": text }));
+    assert_eq!(parse_normalizing_spaces(&broken), json!({ "code": 3, "message": text }));
     // Strange, but valid: text after the request is ignored, and so is text after a number in a
     // string.
-    asked(&server, 200, "/kv/put", &json!({ "key": "Zm9v", "value": "YmFy" }));
-    for question in [
+    post_expecting(&server, 200, "/kv/put", &json!({ "key": "Zm9v", "value": "YmFy" }));
+    for request in [
         r#"{"key":"Zm\n9v","limit":"1 x","sort_order":"SIDEWAYS","revision":null} trailing"#,
         r#"{"k\u0065y":"Zm9v","limit":10e-1,"sort_order":1.0}{"#,
     ] {
-        let answer = post(&address, "/v3/kv/range", question.as_bytes());
-        assert_eq!((answer.status, &answer.json()["count"]), (200, &json!("1")), "{question}");
+        let response = post(&address, "/v3/kv/range", request.as_bytes());
+        assert_eq!((response.status, &response.json()["count"]), (200, &json!("1")), "{request}");
     }
 }
 
@@ -193,9 +206,9 @@ fn paths_and_headers_are_read_as_etcd_reads_them() {
     let server = Server::start();
     let address = server.client_address();
     let sent = |method, path: &str| {
-        let answer = exchange(&address, method, path, &[]);
-        let kind = answer.header("content-type").map(str::to_owned);
-        (answer.status, answer.header("location").map(str::to_owned), kind, answer.text())
+        let response = exchange(&address, method, path, &[]);
+        let kind = response.header("content-type").map(str::to_owned);
+        (response.status, response.header("location").map(str::to_owned), kind, response.text())
     };
     let html = Some("text/html; charset=utf-8".to_owned());
     let to = |location: &str| Some(location.to_owned());
@@ -206,18 +219,18 @@ fn paths_and_headers_are_read_as_etcd_reads_them() {
     assert_eq!(sent("GET", "/v3/../h%61!"), (307, to("/h%2561%21"), html, link("/h%2561%21")));
     assert_eq!(sent("GET", "/v3/%zz").0, 400);
     for path in ["/v3/", "/v3/kv", "/v3/kv/range/", "/v3/nothing"] {
-        let answer = exchange(&address, "GET", path, &[]);
+        let response = exchange(&address, "GET", path, &[]);
         let expected = json!({ "code": 5, "message": "Not Found" });
-        assert_eq!((answer.status, answer.json()), (404, expected), "{path}");
+        assert_eq!((response.status, response.json()), (404, expected), "{path}");
     }
     let range = br#"{"key":"Zm9v"}"#;
     assert_eq!(post(&address, "/%763/kv/r%61nge", range).status, 200);
 
     let with = |name, value, path| {
         let form = ("Content-Type", "application/x-www-form-urlencoded");
-        let answer = exchange_with(&address, "POST", path, &[form, (name, value)], range);
-        let body = answer.json();
-        (answer.status, body["message"].as_str().unwrap_or_default().to_owned())
+        let response = exchange_with(&address, "POST", path, &[form, (name, value)], range);
+        let body = response.json();
+        (response.status, body["message"].as_str().unwrap_or_default().to_owned())
     };
     let path = "/v3/kv/range";
     let cases = [
@@ -248,29 +261,30 @@ fn paths_and_headers_are_read_as_etcd_reads_them() {
 }
 
 #[test]
-fn streams_are_a_line_for_each_answer() {
+fn streams_send_one_line_per_response() {
     let server = Server::start();
     let address = server.client_address();
-    asked(&server, 200, "/kv/put", &json!({ "key": "Zm9v", "value": "YmFy" }));
+    post_expecting(&server, 200, "/kv/put", &json!({ "key": "Zm9v", "value": "YmFy" }));
     let create = br#"{"create_request":{"key":"Zm9v","start_revision":"1"}}"#;
-    let mut watch = Lines::post(&address, "/v3/watch", create).unwrap();
-    let mut next = || plain(watch.next().expect("one more line")["result"].take());
+    let mut watch = JsonLines::post(&address, "/v3/watch", create).unwrap();
+    let mut next = || without_ids(watch.next().expect("one more line")["result"].take());
     assert_eq!(next(), json!({ "header": header("2"), "created": true }));
-    let events = json!([{ "kv": foo("2", "1") }]);
+    let events = json!([{ "kv": foo_kv("2", "1") }]);
     assert_eq!(next(), json!({ "header": header("2"), "events": events }));
-    asked(&server, 200, "/kv/deleterange", &json!({ "key": "Zm9v" }));
+    post_expecting(&server, 200, "/kv/deleterange", &json!({ "key": "Zm9v" }));
     let events = json!([{ "type": "DELETE", "kv": { "key": "Zm9v", "mod_revision": "3" } }]);
     assert_eq!(next(), json!({ "header": header("3"), "events": events }));
 
     // Two requests get two responses, and then the stream ends.
-    asked(&server, 200, "/lease/grant", &json!({ "ID": "7", "TTL": "600" }));
-    let renewals = Lines::post(&address, "/v3/lease/keepalive", br#"{"ID":"7"} {"ID":"8"}"#);
-    let renewals: Vec<Value> = renewals.unwrap().map(|mut l| plain(l["result"].take())).collect();
+    post_expecting(&server, 200, "/lease/grant", &json!({ "ID": "7", "TTL": "600" }));
+    let renewals = JsonLines::post(&address, "/v3/lease/keepalive", br#"{"ID":"7"} {"ID":"8"}"#);
+    let renewals: Vec<Value> =
+        renewals.unwrap().map(|mut l| without_ids(l["result"].take())).collect();
     let known = json!({ "header": header("3"), "ID": "7", "TTL": "600" });
     assert_eq!(renewals, [known, json!({ "header": header("3"), "ID": "8" })]);
 
     let blobs: Vec<Value> =
-        Lines::post(&address, "/v3/maintenance/snapshot", b"").unwrap().collect();
+        JsonLines::post(&address, "/v3/maintenance/snapshot", b"").unwrap().collect();
     assert!(blobs.len() > 1);
     // The last blob is the checksum: 32 bytes, in base64.
     let last = &blobs[blobs.len() - 1]["result"];
@@ -279,62 +293,66 @@ fn streams_are_a_line_for_each_answer() {
         (44, &Value::Null)
     );
     let lease = json!({ "name": "ZQ==", "value": "YQ==", "lease": "7" });
-    asked(&server, 200, "/election/campaign", &lease);
-    let mut leaders = Lines::post(&address, "/v3/election/observe", br#"{"name":"ZQ=="}"#).unwrap();
+    post_expecting(&server, 200, "/election/campaign", &lease);
+    let mut leaders =
+        JsonLines::post(&address, "/v3/election/observe", br#"{"name":"ZQ=="}"#).unwrap();
     assert_eq!(leaders.next().unwrap()["result"]["kv"]["value"], "YQ==");
 }
 
-fn allowed(answer: &Answer) -> Option<&str> {
-    answer.header("access-control-allow-origin")
+fn allowed_origin(response: &HttpResponse) -> Option<&str> {
+    response.header("access-control-allow-origin")
 }
 
 #[test]
-fn browsers_are_told_who_may_ask() {
+fn responses_have_cors_headers() {
     let server = Server::start();
     let address = server.client_address();
     for (method, path) in
         [("GET", "/health"), ("POST", "/v3/kv/range"), ("GET", "/no"), ("OPTIONS", "/")]
     {
-        let answer = exchange(&address, method, path, b"{}");
-        assert_eq!(allowed(&answer), Some("*"), "{method} {path}");
-        let methods = answer.header("access-control-allow-methods");
+        let response = exchange(&address, method, path, b"{}");
+        assert_eq!(allowed_origin(&response), Some("*"), "{method} {path}");
+        let methods = response.header("access-control-allow-methods");
         assert_eq!(methods, Some("POST, GET, OPTIONS, PUT, DELETE"));
-        let headers = answer.header("access-control-allow-headers");
+        let headers = response.header("access-control-allow-headers");
         assert_eq!(headers, Some("accept, content-type, authorization"));
     }
     let preflight = exchange(&address, "OPTIONS", "/v3/kv/range", &[]);
     assert_eq!((preflight.status, preflight.text().as_str()), (200, ""));
 
-    let setup = Setup::quick().flag("--cors=http://a.example:80,http://b.example:80");
+    let setup = ServerSetup::single_member().flag("--cors=http://a.example:80,http://b.example:80");
     let server = Server::start_with(setup);
     let from = |origin| {
         exchange_with(&server.client_address(), "GET", "/health", &[("Origin", origin)], &[])
     };
-    assert_eq!(allowed(&from("http://b.example:80")), Some("http://b.example:80"));
+    assert_eq!(allowed_origin(&from("http://b.example:80")), Some("http://b.example:80"));
     let foreign = from("http://c.example:80");
-    assert_eq!((foreign.status, allowed(&foreign)), (200, None));
+    assert_eq!((foreign.status, allowed_origin(&foreign)), (200, None));
 }
 
 #[test]
-fn a_host_that_is_not_listed_is_refused() {
-    let server = Server::start_with(Setup::quick().flag("--host-whitelist=good.example,localhost"));
+fn host_whitelist_rejects_other_hosts() {
+    let server = Server::start_with(
+        ServerSetup::single_member().flag("--host-whitelist=good.example,localhost"),
+    );
     let to = |host| {
         exchange_with(&server.client_address(), "GET", "/health", &[("Host", host)], &[]).status
     };
     assert_eq!((to("good.example"), to("good.example:2379"), to("localhost:1")), (200, 200, 200));
     assert_eq!((to("evil.example"), to("127.0.0.1")), (421, 421));
     // The check of the `Host` header does not apply to gRPC, which browsers cannot use.
-    asked_over_grpc(&server);
+    assert_grpc_works(&server);
 }
 
-fn asked_over_grpc(server: &Server) {
+fn assert_grpc_works(server: &Server) {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async { server.client().status().await.unwrap() });
 }
 
 #[test]
-fn without_the_gateway_there_are_no_such_paths() {
-    let server = Server::start_with(Setup::quick().flag("--enable-grpc-gateway=false"));
-    let answer = post(&server.client_address(), "/v3/kv/range", br#"{"key":"Zm9v"}"#);
-    assert_eq!((answer.status, answer.text().as_str()), (404, "404 page not found\n"));
+fn disabled_gateway_returns_404() {
+    let server =
+        Server::start_with(ServerSetup::single_member().flag("--enable-grpc-gateway=false"));
+    let response = post(&server.client_address(), "/v3/kv/range", br#"{"key":"Zm9v"}"#);
+    assert_eq!((response.status, response.text().as_str()), (404, "404 page not found\n"));
 }

@@ -10,7 +10,7 @@ use norn_tests::req::*;
 type Header = Option<ResponseHeader>;
 
 #[tokio::test]
-async fn every_answer_has_the_header_that_etcd_gives_it() {
+async fn response_headers_match_etcd() {
     let server = Server::start();
     let client = server.client();
     let me = client.put(put("a", "1")).await.unwrap().header.unwrap();
@@ -33,7 +33,7 @@ async fn every_answer_has_the_header_that_etcd_gives_it() {
     let validated = async || client.downgrade(validate.clone()).await.ok();
     let limit = std::time::Duration::from_secs(20);
     let validated = until_async("the cluster version", limit, validated).await;
-    let answers: Vec<(&str, i64, Header)> = vec![
+    let responses: Vec<(&str, i64, Header)> = vec![
         ("Range", 3, client.range(get("a")).await.unwrap().header),
         (
             "Range of old",
@@ -69,7 +69,7 @@ async fn every_answer_has_the_header_that_etcd_gives_it() {
         }),
         ("Lock", 4, locked.await.unwrap().into_inner().header),
     ];
-    for (call, revision, header) in answers {
+    for (call, revision, header) in responses {
         assert_eq!(header, Some(ResponseHeader { revision, ..me }), "{call}");
     }
     assert_eq!(client.defragment().await.unwrap().header, None);

@@ -5,17 +5,20 @@ use norn_tests::pb::{AlarmRequest, AlarmType, alarm_request::AlarmAction};
 use norn_tests::poll::until;
 use norn_tests::port::Port;
 use norn_tests::req::put;
-use norn_tests::{Server, Setup};
+use norn_tests::{Server, ServerSetup};
 
 use std::time::Duration;
 
 #[test]
 fn health_is_true_on_a_healthy_server() {
     let server = Server::start();
-    let answer = get(&server.client_address(), "/health");
-    assert_eq!((answer.status, answer.text().as_str()), (200, r#"{"health":"true","reason":""}"#));
-    let answer = get(&server.client_address(), "/health?serializable=true");
-    assert_eq!(answer.status, 200);
+    let response = get(&server.client_address(), "/health");
+    assert_eq!(
+        (response.status, response.text().as_str()),
+        (200, r#"{"health":"true","reason":""}"#)
+    );
+    let response = get(&server.client_address(), "/health?serializable=true");
+    assert_eq!(response.status, 200);
 }
 
 #[tokio::test]
@@ -28,19 +31,19 @@ async fn health_is_false_under_an_alarm_unless_it_is_excluded() {
     };
     server.client().alarm(request).await.unwrap();
     let address = server.client_address();
-    let answer = get(&address, "/health");
-    assert_eq!(answer.status, 503);
-    assert_eq!(answer.text().trim_end(), r#"{"health":"false","reason":"ALARM NOSPACE"}"#);
+    let response = get(&address, "/health");
+    assert_eq!(response.status, 503);
+    assert_eq!(response.text().trim_end(), r#"{"health":"false","reason":"ALARM NOSPACE"}"#);
     assert_eq!(get(&address, "/health?exclude=NOSPACE").status, 200);
     assert_eq!(get(&address, "/readyz").status, 200);
 }
 
 #[test]
-fn other_methods_than_get_are_refused() {
+fn health_endpoints_allow_only_get() {
     let server = Server::start();
     for path in ["/health", "/livez", "/readyz"] {
-        let answer = exchange(&server.client_address(), "POST", path, b"");
-        assert_eq!((answer.status, answer.header("allow")), (405, Some("GET")), "{path}");
+        let response = exchange(&server.client_address(), "POST", path, b"");
+        assert_eq!((response.status, response.header("allow")), (405, Some("GET")), "{path}");
     }
     assert_eq!(exchange(&server.client_address(), "POST", "/version", b"").status, 405);
 }
@@ -50,10 +53,11 @@ fn the_version_settles_at_3_7() {
     let server = Server::start();
     for address in [server.client_address(), server.peer_address()] {
         let version = until("the cluster version", Duration::from_secs(10), || {
-            let answer = get(&address, "/version");
-            assert_eq!(answer.status, 200);
-            let decided = !answer.text().contains("not_decided") && answer.text().contains("3.7.0");
-            decided.then(|| answer.json())
+            let response = get(&address, "/version");
+            assert_eq!(response.status, 200);
+            let decided =
+                !response.text().contains("not_decided") && response.text().contains("3.7.0");
+            decided.then(|| response.json())
         });
         assert_eq!(version["etcdserver"], "3.7.1");
         assert_eq!(version["etcdcluster"], "3.7.0");
@@ -95,9 +99,9 @@ fn livez_and_readyz_list_their_checks() {
 fn unknown_paths_are_not_found() {
     let server = Server::start();
     for path in ["/", "/v2/keys/foo", "/nothing"] {
-        let answer = get(&server.client_address(), path);
+        let response = get(&server.client_address(), path);
         assert_eq!(
-            (answer.status, answer.text().as_str()),
+            (response.status, response.text().as_str()),
             (404, "404 page not found\n"),
             "{path}"
         );
@@ -107,14 +111,14 @@ fn unknown_paths_are_not_found() {
 }
 
 #[test]
-fn variables_are_those_of_gos_expvar() {
+fn debug_vars_match_go_expvar() {
     let server = Server::start();
-    let answer = get(&server.client_address(), "/debug/vars");
+    let response = get(&server.client_address(), "/debug/vars");
     assert_eq!(
-        (answer.status, answer.header("content-type")),
+        (response.status, response.header("content-type")),
         (200, Some("application/json; charset=utf-8"))
     );
-    let variables = answer.json();
+    let variables = response.json();
     assert!(
         variables["cmdline"][1].as_str().is_some_and(|arg| arg.starts_with("--name")),
         "{variables}"
@@ -134,8 +138,8 @@ fn variables_are_those_of_gos_expvar() {
 }
 
 #[test]
-fn the_profilers_paths_are_there_when_asked_for() {
-    let server = Server::start_with(Setup::quick().flag("--enable-pprof"));
+fn enable_pprof_serves_profiles() {
+    let server = Server::start_with(ServerSetup::single_member().flag("--enable-pprof"));
     let address = server.client_address();
     let index = get(&address, "/debug/pprof/");
     assert_eq!(
@@ -168,8 +172,8 @@ fn the_profilers_paths_are_there_when_asked_for() {
 }
 
 #[test]
-fn pages_of_requests_are_there_when_debugging() {
-    let server = Server::start_with(Setup::quick().flag("--log-level=debug"));
+fn debug_log_level_enables_request_pages() {
+    let server = Server::start_with(ServerSetup::single_member().flag("--log-level=debug"));
     let address = server.client_address();
     let asked = post(&address, "/v3/kv/put", br#"{"key":"a2V5"}"#);
     assert_eq!(asked.status, 200, "{}", asked.text());
@@ -180,8 +184,8 @@ fn pages_of_requests_are_there_when_debugging() {
 }
 
 #[test]
-fn a_profile_shows_where_the_time_goes_one_at_a_time() {
-    let server = Server::start_with(Setup::quick().flag("--enable-pprof"));
+fn only_one_cpu_profile_runs_at_a_time() {
+    let server = Server::start_with(ServerSetup::single_member().flag("--enable-pprof"));
     let address = server.client_address();
     let taking = std::thread::spawn({
         let address = address.clone();
@@ -237,7 +241,7 @@ const METRICS: &[&str] = &[
 ];
 
 #[tokio::test]
-async fn the_metrics_that_dashboards_read_are_there() {
+async fn metrics_used_by_dashboards_are_exported() {
     let server = Server::start();
     server.client().put(put("a", "1")).await.unwrap();
     let address = server.client_address();
@@ -246,11 +250,11 @@ async fn the_metrics_that_dashboards_read_are_there() {
     let mut missing = Vec::new();
     let start = std::time::Instant::now();
     while start.elapsed() < Duration::from_secs(10) {
-        let answer = get(&address, "/metrics");
-        assert_eq!(answer.status, 200);
-        let kind = answer.header("content-type").unwrap_or_default();
+        let response = get(&address, "/metrics");
+        assert_eq!(response.status, 200);
+        let kind = response.header("content-type").unwrap_or_default();
         assert!(kind.starts_with("text/plain; version=0.0.4"), "{kind}");
-        let text = answer.text();
+        let text = response.text();
         let lines: Vec<&str> = text.lines().collect();
         missing = METRICS.iter().filter(|m| !lines.iter().any(|l| l.starts_with(**m))).collect();
         if missing.is_empty() {
@@ -263,11 +267,11 @@ async fn the_metrics_that_dashboards_read_are_there() {
 #[test]
 fn the_peer_port_shows_the_members() {
     let server = Server::start();
-    let answer = get(&server.peer_address(), "/members");
-    assert_eq!(answer.status, 200);
-    let cluster = answer.header("x-etcd-cluster-id").expect("X-Etcd-Cluster-ID").to_owned();
+    let response = get(&server.peer_address(), "/members");
+    assert_eq!(response.status, 200);
+    let cluster = response.header("x-etcd-cluster-id").expect("X-Etcd-Cluster-ID").to_owned();
     assert!(u64::from_str_radix(&cluster, 16).is_ok_and(|id| id != 0), "{cluster}");
-    let members = answer.json();
+    let members = response.json();
     let member = &members[0];
     assert!(member["id"].is_u64(), "{members}");
     assert_eq!(member["name"], "n1");
@@ -278,20 +282,21 @@ fn the_peer_port_shows_the_members() {
 #[test]
 fn the_peer_port_answers_probes() {
     let server = Server::start();
-    let answer = get(&server.peer_address(), "/raft/probing");
-    assert_eq!(answer.status, 200);
-    assert!(answer.json()["OK"].as_bool().unwrap_or_default(), "{}", answer.text());
+    let response = get(&server.peer_address(), "/raft/probing");
+    assert_eq!(response.status, 200);
+    assert!(response.json()["OK"].as_bool().unwrap_or_default(), "{}", response.text());
 }
 
 #[tokio::test]
-async fn http_may_have_an_address_of_its_own() {
-    let port = Port::take().expect("a free port");
-    let setup = Setup::quick().flag(format!("--listen-client-http-urls={}", port.url()));
+async fn listen_client_http_urls_separates_http_from_grpc() {
+    let port = Port::reserve().expect("a free port");
+    let setup =
+        ServerSetup::single_member().flag(format!("--listen-client-http-urls={}", port.url()));
     let server = Server::start_with(setup);
     server.client().put(put("k", "v")).await.unwrap();
     assert_eq!(get(&port.address(), "/version").status, 200);
     // The client port serves only gRPC then.
-    let answer =
+    let response =
         try_exchange(&server.client_address(), "GET", "/version", b"", Duration::from_secs(15));
-    assert!(answer.as_ref().map_or(true, |answer| answer.status != 200), "{answer:?}");
+    assert!(response.as_ref().map_or(true, |response| response.status != 200), "{response:?}");
 }

@@ -4,20 +4,20 @@
 use std::process::Command;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use norn_tests::bare::{Ended, call, call_with};
-use norn_tests::command::tool;
+use norn_tests::command::find_tool;
 use norn_tests::pb::LeaseKeepAliveRequest;
 use norn_tests::port::Port;
+use norn_tests::raw_grpc::{GrpcStatus, call, call_with};
 use norn_tests::req::get;
-use norn_tests::{Server, Setup};
+use norn_tests::{Server, ServerSetup};
 use prost::Message;
 use tokio::net::TcpStream;
 use tokio::time::{Duration, timeout};
 use tonic::Code;
 
-use crate::keepalive::Wire;
+use crate::keepalive::RawH2Connection;
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Number of leases of one client. HTTP/2 servers commonly queue only half as many small frames.
 const LEASES: i64 = 20_000;
 
@@ -46,7 +46,7 @@ async fn one_client_renews_twenty_thousand_leases_at_once() {
         frame.put_slice(&message);
         renewals.send_data(frame.freeze(), id == LEASES).expect("room for a small frame");
     }
-    let answers = async {
+    let responses = async {
         let mut body = response.await?.into_body();
         let mut all = BytesMut::new();
         while let Some(data) = body.data().await {
@@ -56,23 +56,24 @@ async fn one_client_renews_twenty_thousand_leases_at_once() {
         }
         Ok::<_, h2::Error>(all.freeze())
     };
-    let answers = timeout(LIMIT, answers).await.expect("answers in time").expect("all answers");
-    let mut rest = &answers[..];
+    let responses =
+        timeout(TIMEOUT, responses).await.expect("answers in time").expect("all answers");
+    let mut rest = &responses[..];
     let count = std::iter::from_fn(|| {
-        let (head, behind) = rest.split_first_chunk::<5>()?;
-        rest = &behind[u32::from_be_bytes([head[1], head[2], head[3], head[4]]) as usize..];
+        let (head, tail) = rest.split_first_chunk::<5>()?;
+        rest = &tail[u32::from_be_bytes([head[1], head[2], head[3], head[4]]) as usize..];
         Some(())
     });
     assert_eq!(count.count() as i64, LEASES);
 }
 
 #[test]
-fn empty_frames_end_no_connection() {
+fn empty_data_frames_keep_connection_open() {
     let server = Server::start();
-    let mut wire = Wire::connect(&server);
-    wire.ask(1, "/etcdserverpb.Watch/Watch", false);
-    wire.say_nothing(1, 1_000);
-    wire.still_serves();
+    let mut wire = RawH2Connection::connect(&server);
+    wire.open_stream(1, "/etcdserverpb.Watch/Watch", false);
+    wire.send_empty_frames(1, 1_000);
+    wire.assert_still_serving();
 }
 
 #[tokio::test]
@@ -83,21 +84,22 @@ async fn metadata_may_be_large() {
         let headers = [("token", &token[..])];
         let address = server.client_address();
         let ended = call(&address, "/etcdserverpb.KV/Range", &headers, &get("a")).await;
-        assert_eq!(ended, Ok(Ended::new(Code::Ok, "")), "{length} bytes");
+        assert_eq!(ended, Ok(GrpcStatus::new(Code::Ok, "")), "{length} bytes");
     }
 }
 
 /// A case that fails if the response completes before the client has sent all its frames. It is
 /// therefore run alone, against a slow endpoint.
-const TOO_LATE: &str = "increasing the flow control window to above 2^31-1 on a stream";
+const RACY_CASE: &str = "increasing the flow control window to above 2^31-1 on a stream";
 
 /// `h2spec` violates every rule of the RFC that a client can violate. The port serves only gRPC
 /// here: a port that also speaks HTTP/1.1 treats other bytes as HTTP/1.1.
 #[test]
-fn h2spec_finds_nothing() {
-    let Some(h2spec) = tool("NORN_TEST_H2SPEC", "h2spec") else { return };
-    let http = Port::take().expect("a free port");
-    let setup = Setup::quick().flag(format!("--listen-client-http-urls={}", http.url()));
+fn h2spec_passes() {
+    let Some(h2spec) = find_tool("NORN_TEST_H2SPEC", "h2spec") else { return };
+    let http = Port::reserve().expect("a free port");
+    let setup =
+        ServerSetup::single_member().flag(format!("--listen-client-http-urls={}", http.url()));
     let server = Server::start_with(setup.flag("--enable-pprof"));
     let address = server.client_address();
     let (host, port) = address.rsplit_once(':').expect("a port");
@@ -115,7 +117,8 @@ fn h2spec_finds_nothing() {
             section = line.split(". ").next().unwrap();
         } else if let Some(failed) = line.strip_prefix("× ") {
             case = failed;
-        } else if let Some(got) = line.strip_prefix("Actual: ").filter(|_| !case.contains(TOO_LATE))
+        } else if let Some(got) =
+            line.strip_prefix("Actual: ").filter(|_| !case.contains(RACY_CASE))
         {
             // h2spec writes frame by frame, so a valid response may overtake the offending frame.
             // That is inconclusive, and the case is repeated against a slow endpoint.
@@ -124,7 +127,7 @@ fn h2spec_finds_nothing() {
         }
     }
     let failures = all.split("Failures:").nth(1).unwrap_or_default().lines();
-    let failures = failures.filter(|line| line.contains('×') && !line.contains(TOO_LATE));
+    let failures = failures.filter(|line| line.contains('×') && !line.contains(RACY_CASE));
     assert_eq!(failures.count() + 1, undecided.len(), "{all}");
     for case in undecided {
         let late = check(&[&case, "--path=/debug/pprof/profile?seconds=5"]);
@@ -134,9 +137,9 @@ fn h2spec_finds_nothing() {
 
 /// Clients of etcd, and those on gRPC's C core, send such authorities.
 #[test]
-fn whatever_a_client_takes_for_the_authority_it_is_answered() {
+fn any_authority_header_is_accepted() {
     let server = Server::start();
-    let mut wire = Wire::connect(&server);
+    let mut wire = RawH2Connection::connect(&server);
     let authorities = [
         "127.0.0.1:2379",
         "http://127.0.0.1:2379",
@@ -147,18 +150,18 @@ fn whatever_a_client_takes_for_the_authority_it_is_answered() {
         "https://127.0.0.1:2379",
     ];
     for (stream, authority) in (1..).step_by(2).zip(authorities) {
-        wire.ask_at(stream, "/no.such/Method", authority);
-        assert!(wire.is_answered(stream), "{authority}");
+        wire.open_stream_with_authority(stream, "/no.such/Method", authority);
+        assert!(wire.gets_response(stream), "{authority}");
     }
 }
 
 /// The empty service name means the whole server. It may be omitted or sent.
 #[tokio::test]
-async fn the_health_service_knows_the_whole_server_by_its_empty_name() {
+async fn grpc_health_accepts_empty_service_name() {
     let server = Server::start();
     let address = server.client_address();
-    let check = async |question: &[u8]| {
-        let ended = call_with(&address, "/grpc.health.v1.Health/Check", &[], 0, question).await;
+    let check = async |request: &[u8]| {
+        let ended = call_with(&address, "/grpc.health.v1.Health/Check", &[], 0, request).await;
         ended.expect("an answer").code
     };
     assert_eq!(check(b"").await, Code::Ok as i32);

@@ -5,9 +5,9 @@ use std::io::{Cursor, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use norn_tests::{Server, Setup};
+use norn_tests::{Server, ServerSetup};
 
-const LIMIT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
@@ -30,19 +30,19 @@ struct Frame {
 
 /// A raw HTTP/2 connection, driven frame by frame.
 #[derive(Debug)]
-pub struct Wire<S>(S);
+pub struct RawH2Connection<S>(S);
 
-impl Wire<TcpStream> {
+impl RawH2Connection<TcpStream> {
     pub fn connect(server: &Server) -> Self {
         let stream = TcpStream::connect(server.client_address()).unwrap();
-        stream.set_read_timeout(Some(LIMIT)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         stream.set_nodelay(true).unwrap();
-        Self::begin(stream)
+        Self::handshake(stream)
     }
 }
 
-impl<S: Read + Write> Wire<S> {
-    pub fn begin(stream: S) -> Self {
+impl<S: Read + Write> RawH2Connection<S> {
+    pub fn handshake(stream: S) -> Self {
         let mut wire = Self(stream);
         wire.0.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap();
         wire.send(SETTINGS, 0, 0, &[]);
@@ -60,15 +60,15 @@ impl<S: Read + Write> Wire<S> {
 
     /// Opens a stream. If `ends` is set, the client sends nothing more on it. Otherwise the call
     /// waits for the client.
-    pub fn ask(&mut self, stream: u32, path: &str, ends: bool) {
-        let block = Self::block(path, "norn");
+    pub fn open_stream(&mut self, stream: u32, path: &str, ends: bool) {
+        let block = Self::header_block(path, "norn");
         let flags = END_HEADERS | if ends { END_STREAM } else { 0 };
         self.send(HEADERS, flags, stream, &block);
     }
 
     /// Opens a stream with this `:authority`, and sends nothing more on it.
-    pub fn ask_at(&mut self, stream: u32, path: &str, authority: &str) {
-        self.send(HEADERS, END_HEADERS | END_STREAM, stream, &Self::block(path, authority));
+    pub fn open_stream_with_authority(&mut self, stream: u32, path: &str, authority: &str) {
+        self.send(HEADERS, END_HEADERS | END_STREAM, stream, &Self::header_block(path, authority));
     }
 
     /// Sends `GET /version` with `count` different header names.
@@ -90,7 +90,7 @@ impl<S: Read + Write> Wire<S> {
         self.send(CONTINUATION, END_HEADERS, stream, &[]);
     }
 
-    fn block(path: &str, authority: &str) -> Vec<u8> {
+    fn header_block(path: &str, authority: &str) -> Vec<u8> {
         let mut block = Vec::new();
         for (name, value) in [
             (":method", "POST"),
@@ -109,9 +109,9 @@ impl<S: Read + Write> Wire<S> {
     }
 
     /// Whether the next frame on this stream is a response rather than a reset.
-    pub fn is_answered(&mut self, stream: u32) -> bool {
+    pub fn gets_response(&mut self, stream: u32) -> bool {
         loop {
-            let frame = self.next().expect("the server keeps the connection");
+            let frame = self.read_frame().expect("the server keeps the connection");
             match frame.kind {
                 SETTINGS if frame.flags & ACK == 0 => self.send(SETTINGS, ACK, 0, &[]),
                 HEADERS | RST_STREAM if frame.stream == stream => return frame.kind == HEADERS,
@@ -121,8 +121,8 @@ impl<S: Read + Write> Wire<S> {
     }
 
     /// Sends many empty data frames at once.
-    pub fn say_nothing(&mut self, stream: u32, count: usize) {
-        let mut all = Wire(Cursor::new(Vec::new()));
+    pub fn send_empty_frames(&mut self, stream: u32, count: usize) {
+        let mut all = RawH2Connection(Cursor::new(Vec::new()));
         (0..count).for_each(|_| all.send(DATA, 0, stream, &[]));
         self.0.write_all(all.0.get_ref()).expect("the server reads");
     }
@@ -132,12 +132,12 @@ impl<S: Read + Write> Wire<S> {
     }
 
     /// Reads the next frame. `None`: the server closed the connection.
-    fn next(&mut self) -> Option<Frame> {
+    fn read_frame(&mut self) -> Option<Frame> {
         let mut head = [0; 9];
         match self.0.read_exact(&mut head) {
             Ok(()) => {}
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
-                panic!("nothing within {LIMIT:?}")
+                panic!("nothing within {TIMEOUT:?}")
             }
             Err(_) => return None,
         }
@@ -149,9 +149,9 @@ impl<S: Read + Write> Wire<S> {
 
     /// Reads the next frame of a kind that the tests need, and acknowledges the server's settings.
     /// `None`: the server closed the connection.
-    fn wait(&mut self) -> Option<(u8, Vec<u8>)> {
+    fn next_relevant_frame(&mut self) -> Option<(u8, Vec<u8>)> {
         loop {
-            let frame = self.next()?;
+            let frame = self.read_frame()?;
             match (frame.kind, frame.flags & ACK) {
                 (SETTINGS, 0) => self.send(SETTINGS, ACK, 0, &[]),
                 (PING | GO_AWAY | HEADERS, _) => return Some((frame.kind, frame.payload)),
@@ -161,26 +161,26 @@ impl<S: Read + Write> Wire<S> {
     }
 
     /// Opens and cancels `count` streams, and sends all of that at once.
-    pub fn ask_and_cancel(&mut self, first: u32, count: u32, path: &str) {
-        let mut all = Wire(Cursor::new(Vec::new()));
+    pub fn open_and_cancel_streams(&mut self, first: u32, count: u32, path: &str) {
+        let mut all = RawH2Connection(Cursor::new(Vec::new()));
         for stream in (first..).step_by(2).take(count as usize) {
-            all.ask(stream, path, false);
+            all.open_stream(stream, path, false);
             all.send(RST_STREAM, 0, stream, &CANCEL.to_be_bytes());
         }
         self.0.write_all(all.0.get_ref()).expect("the server reads");
     }
 
     /// Sends a ping, and checks that its ack comes next.
-    pub fn ping_is_fine(&mut self) {
+    pub fn assert_ping_acked(&mut self) {
         self.ping();
-        assert_eq!(self.wait(), Some((PING, b"12345678".to_vec())));
+        assert_eq!(self.next_relevant_frame(), Some((PING, b"12345678".to_vec())));
     }
 
     /// Sends a ping and waits for its ack. Responses may arrive first.
-    pub fn still_serves(&mut self) {
+    pub fn assert_still_serving(&mut self) {
         self.ping();
         loop {
-            match self.wait() {
+            match self.next_relevant_frame() {
                 Some((HEADERS, _)) => {}
                 Some((PING, _)) => return,
                 other => panic!("{other:?} instead of an answer"),
@@ -188,9 +188,9 @@ impl<S: Read + Write> Wire<S> {
         }
     }
 
-    fn is_sent_away(&mut self) {
+    fn assert_goaway_too_many_pings(&mut self) {
         loop {
-            match self.wait() {
+            match self.next_relevant_frame() {
                 // The server may or may not ack the last ping.
                 Some((PING, _)) => {}
                 Some((GO_AWAY, payload)) => {
@@ -201,88 +201,94 @@ impl<S: Read + Write> Wire<S> {
                 other => panic!("{other:?} instead of GOAWAY"),
             }
         }
-        assert_eq!(self.wait(), None, "and then the connection is closed");
+        assert_eq!(self.next_relevant_frame(), None, "and then the connection is closed");
     }
 }
 
 #[test]
-fn without_a_stream_the_third_ping_too_many_ends_the_connection() {
+fn third_ping_strike_without_stream_causes_goaway() {
     let server = Server::start();
-    let mut wire = Wire::connect(&server);
+    let mut wire = RawH2Connection::connect(&server);
     for _ in 0..3 {
-        wire.ping_is_fine();
+        wire.assert_ping_acked();
     }
     wire.ping();
-    wire.is_sent_away();
-    Wire::connect(&server).ping_is_fine();
+    wire.assert_goaway_too_many_pings();
+    RawH2Connection::connect(&server).assert_ping_acked();
 }
 
 #[test]
-fn with_a_stream_the_interval_counts() {
-    let flag = |min: &str| Setup::quick().flag(format!("--grpc-keepalive-min-time={min}"));
+fn keepalive_min_time_applies_with_open_stream() {
+    let flag =
+        |min: &str| ServerSetup::single_member().flag(format!("--grpc-keepalive-min-time={min}"));
     let strict = Server::start_with(flag("1h"));
-    let mut wire = Wire::connect(&strict);
-    wire.ask(1, "/etcdserverpb.Watch/Watch", false);
+    let mut wire = RawH2Connection::connect(&strict);
+    wire.open_stream(1, "/etcdserverpb.Watch/Watch", false);
     for _ in 0..3 {
-        wire.ping_is_fine();
+        wire.assert_ping_acked();
     }
     wire.ping();
-    wire.is_sent_away();
+    wire.assert_goaway_too_many_pings();
 
     // A client that waits for each ack never pings too soon here. The server's unit tests check how
     // intervals are counted.
     let lenient = Server::start_with(flag("1ns"));
-    let mut wire = Wire::connect(&lenient);
-    wire.ask(1, "/etcdserverpb.Watch/Watch", false);
+    let mut wire = RawH2Connection::connect(&lenient);
+    wire.open_stream(1, "/etcdserverpb.Watch/Watch", false);
     for _ in 0..8 {
-        wire.ping_is_fine();
+        wire.assert_ping_acked();
     }
 }
 
 #[test]
-fn what_the_server_says_takes_strikes_back() {
+fn response_resets_ping_strikes() {
     let server = Server::start();
-    let mut wire = Wire::connect(&server);
+    let mut wire = RawH2Connection::connect(&server);
     for stream in 0..8 {
-        wire.ask(2 * stream + 1, "/no.such/Method", true);
-        assert_eq!(wire.wait().map(|(kind, _)| kind), Some(HEADERS));
-        wire.ping_is_fine();
-        wire.ping_is_fine();
+        wire.open_stream(2 * stream + 1, "/no.such/Method", true);
+        assert_eq!(wire.next_relevant_frame().map(|(kind, _)| kind), Some(HEADERS));
+        wire.assert_ping_acked();
+        wire.assert_ping_acked();
     }
 }
 
 #[test]
-fn a_client_that_does_not_answer_pings_is_left() {
-    let setup = Setup::quick().flag("--grpc-keepalive-interval=1s");
+fn client_that_ignores_pings_is_disconnected() {
+    let setup = ServerSetup::single_member().flag("--grpc-keepalive-interval=1s");
     let server = Server::start_with(setup.flag("--grpc-keepalive-timeout=500ms"));
-    let mut wire = Wire::connect(&server);
+    let mut wire = RawH2Connection::connect(&server);
     let started = Instant::now();
-    assert_eq!(wire.wait().map(|(kind, _)| kind), Some(PING), "the server's keepalive ping");
-    while let Some((kind, _)) = wire.wait() {
+    assert_eq!(
+        wire.next_relevant_frame().map(|(kind, _)| kind),
+        Some(PING),
+        "the server's keepalive ping"
+    );
+    while let Some((kind, _)) = wire.next_relevant_frame() {
         assert_ne!(kind, PING);
     }
     assert!(started.elapsed() >= Duration::from_millis(1_400), "{:?}", started.elapsed());
 }
 
 #[test]
-fn a_client_that_answers_pings_stays() {
-    let setup = Setup::quick().flag("--grpc-keepalive-interval=1s");
+fn client_that_acks_pings_stays_connected() {
+    let setup = ServerSetup::single_member().flag("--grpc-keepalive-interval=1s");
     let server = Server::start_with(setup.flag("--grpc-keepalive-timeout=500ms"));
-    let mut wire = Wire::connect(&server);
+    let mut wire = RawH2Connection::connect(&server);
     for _ in 0..3 {
-        let (kind, payload) = wire.wait().expect("a ping");
+        let (kind, payload) = wire.next_relevant_frame().expect("a ping");
         assert_eq!(kind, PING);
         wire.send(PING, ACK, 0, &payload);
     }
 }
 
 #[test]
-fn a_stream_too_many_is_refused() {
+fn max_concurrent_streams_is_enforced() {
     const REFUSED_STREAM: [u8; 4] = [0, 0, 0, 7];
-    let server = Server::start_with(Setup::quick().flag("--max-concurrent-streams=2"));
-    let mut wire = Wire::connect(&server);
+    let server =
+        Server::start_with(ServerSetup::single_member().flag("--max-concurrent-streams=2"));
+    let mut wire = RawH2Connection::connect(&server);
     let settings = loop {
-        let frame = wire.next().expect("settings");
+        let frame = wire.read_frame().expect("settings");
         if frame.kind == SETTINGS && frame.flags & ACK == 0 {
             break frame.payload;
         }
@@ -290,10 +296,10 @@ fn a_stream_too_many_is_refused() {
     assert!(settings.chunks(6).any(|s| s == [0, 3, 0, 0, 0, 2]), "{settings:?}");
     wire.send(SETTINGS, ACK, 0, &[]);
     for stream in [1, 3, 5] {
-        wire.ask(stream, "/etcdserverpb.Watch/Watch", false);
+        wire.open_stream(stream, "/etcdserverpb.Watch/Watch", false);
     }
     let refused = loop {
-        let frame = wire.next().expect("a refusal");
+        let frame = wire.read_frame().expect("a refusal");
         if frame.kind == RST_STREAM {
             break frame.payload;
         }

@@ -67,7 +67,7 @@ async fn headers_name_the_member_the_cluster_and_the_term() {
 }
 
 #[tokio::test]
-async fn an_overwrite_keeps_the_creation_and_counts_versions() {
+async fn overwrite_keeps_create_revision_and_increments_version() {
     let (_server, client) = server_with(&[("a", "1"), ("a", "2"), ("a", "2")]).await;
     let kv = client.range(get("a")).await.unwrap().kvs.remove(0);
     assert_eq!((kv.create_revision, kv.mod_revision, kv.version), (2, 4, 3));
@@ -85,14 +85,14 @@ async fn a_deleted_key_starts_again_at_version_one() {
 }
 
 #[tokio::test]
-async fn a_delete_of_nothing_makes_no_revision() {
+async fn deleting_missing_key_creates_no_revision() {
     let (_server, client) = server_with(&[("a", "1")]).await;
     let deleted = client.delete(del("b")).await.unwrap();
     assert_eq!((deleted.deleted, revision(&deleted.header)), (0, 2));
 }
 
 #[tokio::test]
-async fn a_range_delete_is_one_revision_and_shows_what_it_removed() {
+async fn range_delete_is_one_revision_and_returns_prev_kvs() {
     let (_server, client) = server_with(&[("a", "1"), ("b", "2"), ("c", "3")]).await;
     let request = DeleteRangeRequest { prev_kv: true, range_end: bytes("c"), ..del("a") };
     let deleted = client.delete(request).await.unwrap();
@@ -102,7 +102,7 @@ async fn a_range_delete_is_one_revision_and_shows_what_it_removed() {
 }
 
 #[tokio::test]
-async fn a_put_shows_the_value_it_replaced_when_asked() {
+async fn put_returns_prev_kv_when_requested() {
     let (_server, client) = server_with(&[]).await;
     let asked = |value| PutRequest { prev_kv: true, ..put("a", value) };
     assert!(client.put(asked("1")).await.unwrap().prev_kv.is_none());
@@ -146,16 +146,16 @@ async fn puts_with_contradictory_options_are_refused() {
 async fn ranges_are_half_open_prefixes_or_open_ended() {
     let (_server, client) = server_with(&[("a", "1"), ("ab", "2"), ("b", "3"), ("c", "4")]).await;
     for (request, expected) in [
-        (span("a", "b"), vec!["a", "ab"]),
+        (range("a", "b"), vec!["a", "ab"]),
         (prefix("a"), vec!["a", "ab"]),
-        (span("ab", "\0"), vec!["ab", "b", "c"]),
+        (range("ab", "\0"), vec!["ab", "b", "c"]),
         (all(), vec!["a", "ab", "b", "c"]),
-        (span("b", "a"), vec![]),
-        (span("b", "b"), vec![]),
+        (range("b", "a"), vec![]),
+        (range("b", "b"), vec![]),
     ] {
-        let answer = client.range(request.clone()).await.unwrap();
-        assert_eq!(keys(&answer.kvs), expected, "{request:?}");
-        assert_eq!(answer.count, expected.len() as i64, "{request:?}");
+        let response = client.range(request.clone()).await.unwrap();
+        assert_eq!(keys(&response.kvs), expected, "{request:?}");
+        assert_eq!(response.count, expected.len() as i64, "{request:?}");
     }
 }
 
@@ -163,12 +163,12 @@ async fn ranges_are_half_open_prefixes_or_open_ended() {
 async fn an_empty_key_is_refused() {
     let (_server, client) = server_with(&[]).await;
     assert_refused(client.range(get("")).await, Code::InvalidArgument, EMPTY_KEY);
-    assert_refused(client.range(span("", "\0")).await, Code::InvalidArgument, EMPTY_KEY);
+    assert_refused(client.range(range("", "\0")).await, Code::InvalidArgument, EMPTY_KEY);
     assert_refused(client.delete(del("")).await, Code::InvalidArgument, EMPTY_KEY);
 }
 
 #[tokio::test]
-async fn a_limit_cuts_the_list_and_says_so_but_not_the_count() {
+async fn range_limit_sets_more_but_keeps_count() {
     let (_server, client) = server_with(&[("a", "1"), ("b", "2"), ("c", "3")]).await;
     let cut = client.range(RangeRequest { limit: 2, ..all() }).await.unwrap();
     assert_eq!((keys(&cut.kvs), cut.more, cut.count), (vec!["a".into(), "b".into()], true, 3));
@@ -177,7 +177,7 @@ async fn a_limit_cuts_the_list_and_says_so_but_not_the_count() {
 }
 
 #[tokio::test]
-async fn count_only_and_keys_only_leave_the_rest_out() {
+async fn count_only_and_keys_only_omit_other_fields() {
     let (_server, client) = server_with(&[("a", "1"), ("b", "2")]).await;
     let count = client.range(RangeRequest { count_only: true, limit: 1, ..all() }).await.unwrap();
     assert_eq!((count.kvs.len(), count.count, count.more), (0, 2, false));
@@ -214,8 +214,8 @@ async fn results_are_sorted_by_any_field_in_both_directions() {
         (None, Mod, ["a", "c", "b"]),
     ] {
         let sort = RangeRequest { sort_order: order.into(), sort_target: target.into(), ..all() };
-        let answer = client.range(sort).await.unwrap();
-        assert_eq!(keys(&answer.kvs), expected, "{order:?} {target:?}");
+        let response = client.range(sort).await.unwrap();
+        assert_eq!(keys(&response.kvs), expected, "{order:?} {target:?}");
     }
 }
 
@@ -230,18 +230,18 @@ async fn unknown_sort_options_are_refused() {
 }
 
 #[tokio::test]
-async fn revision_filters_cut_the_list_but_not_the_count() {
+async fn revision_filters_reduce_kvs_but_not_count() {
     let (_server, client) = server_with(&[("a", "1"), ("b", "2"), ("c", "3"), ("a", "4")]).await;
     let by_mod = RangeRequest { min_mod_revision: 4, max_mod_revision: 5, ..all() };
-    let answer = client.range(by_mod).await.unwrap();
-    assert_eq!((keys(&answer.kvs), answer.count), (vec!["a".into(), "c".into()], 3));
+    let response = client.range(by_mod).await.unwrap();
+    assert_eq!((keys(&response.kvs), response.count), (vec!["a".into(), "c".into()], 3));
     let by_create = RangeRequest { max_create_revision: 3, limit: 1, ..all() };
-    let answer = client.range(by_create).await.unwrap();
-    assert_eq!((keys(&answer.kvs), answer.count, answer.more), (vec!["a".into()], 3, true));
+    let response = client.range(by_create).await.unwrap();
+    assert_eq!((keys(&response.kvs), response.count, response.more), (vec!["a".into()], 3, true));
 }
 
 #[tokio::test]
-async fn old_revisions_are_readable_under_the_current_header() {
+async fn historical_read_has_current_revision_in_header() {
     let (_server, client) = server_with(&[("a", "1"), ("a", "2"), ("b", "3")]).await;
     let old = client.range(RangeRequest { revision: 2, ..all() }).await.unwrap();
     assert_eq!((values(&old.kvs), revision(&old.header)), (vec!["1".into()], 4));
@@ -250,14 +250,14 @@ async fn old_revisions_are_readable_under_the_current_header() {
 }
 
 #[tokio::test]
-async fn serializable_reads_answer_too() {
+async fn serializable_read_returns_value() {
     let (_server, client) = server_with(&[("a", "1")]).await;
-    let answer = client.range(RangeRequest { serializable: true, ..get("a") }).await.unwrap();
-    assert_eq!(values(&answer.kvs), ["1"]);
+    let response = client.range(RangeRequest { serializable: true, ..get("a") }).await.unwrap();
+    assert_eq!(values(&response.kvs), ["1"]);
 }
 
 #[tokio::test]
-async fn compaction_ends_older_revisions_and_keeps_its_own() {
+async fn compaction_drops_older_revisions_and_keeps_its_own() {
     let (_server, client) = server_with(&[("a", "1"), ("a", "2"), ("b", "3")]).await;
     let at = |revision| RangeRequest { revision, ..all() };
     assert_eq!(revision(&client.compact(3).await.unwrap().header), 4);
@@ -271,7 +271,7 @@ async fn compaction_ends_older_revisions_and_keeps_its_own() {
 }
 
 #[tokio::test]
-async fn the_hash_of_a_known_history_is_etcds() {
+async fn hash_kv_matches_etcd_for_known_history() {
     let (_server, client) = server_with(&[]).await;
     assert_eq!(client.hash_kv(0).await.unwrap().hash, 1_084_519_789);
     client.put(put("foo", "bar")).await.unwrap();
@@ -314,7 +314,7 @@ async fn a_transaction_takes_the_branch_its_compares_choose() {
 }
 
 #[tokio::test]
-async fn compares_know_versions_revisions_leases_and_absence() {
+async fn compares_support_all_targets_and_missing_keys() {
     let (_server, client) = server_with(&[("a", "1"), ("a", "2")]).await;
     use CompareResult::*;
     for (key, result, with, expected) in [
@@ -331,8 +331,8 @@ async fn compares_know_versions_revisions_leases_and_absence() {
         ("x", NotEqual, TargetUnion::Value(bytes("")), false),
     ] {
         let request = txn(vec![compare(key, result, with.clone())], vec![], vec![]);
-        let answer = client.txn(request).await.unwrap();
-        assert_eq!(answer.succeeded, expected, "{key} {result:?} {with:?}");
+        let response = client.txn(request).await.unwrap();
+        assert_eq!(response.succeeded, expected, "{key} {result:?} {with:?}");
     }
 }
 
@@ -346,8 +346,8 @@ async fn a_range_compare_holds_for_every_key_of_the_range() {
     for (prefix, version, expected) in
         [("a", 1, false), ("b", 1, true), ("z", 0, true), ("z", 1, false)]
     {
-        let answer = client.txn(txn(vec![over(prefix, version)], vec![], vec![])).await.unwrap();
-        assert_eq!(answer.succeeded, expected, "{prefix} {version}");
+        let response = client.txn(txn(vec![over(prefix, version)], vec![], vec![])).await.unwrap();
+        assert_eq!(response.succeeded, expected, "{prefix} {version}");
     }
 }
 
@@ -355,9 +355,9 @@ async fn a_range_compare_holds_for_every_key_of_the_range() {
 async fn a_transaction_is_one_revision_and_reads_its_own_writes() {
     let (_server, client) = server_with(&[("a", "1")]).await;
     let ops = vec![op_put(put("b", "2")), op_get(all()), op_del(del("a")), op_get(all())];
-    let answer = client.txn(txn(vec![], ops, vec![])).await.unwrap();
-    assert_eq!(revision(&answer.header), 3);
-    let reads: Vec<Vec<String>> = answer
+    let response = client.txn(txn(vec![], ops, vec![])).await.unwrap();
+    assert_eq!(revision(&response.header), 3);
+    let reads: Vec<Vec<String>> = response
         .responses
         .iter()
         .filter_map(|r| match &r.response {
@@ -366,7 +366,7 @@ async fn a_transaction_is_one_revision_and_reads_its_own_writes() {
         })
         .collect();
     assert_eq!(reads, [vec!["a", "b"], vec!["b"]]);
-    let header = match &answer.responses[0].response {
+    let header = match &response.responses[0].response {
         Some(Response::ResponsePut(p)) => p.header.unwrap(),
         other => panic!("{other:?}"),
     };
@@ -377,15 +377,15 @@ async fn a_transaction_is_one_revision_and_reads_its_own_writes() {
 }
 
 #[tokio::test]
-async fn nested_transactions_compare_the_state_before_the_whole() {
+async fn nested_txn_compares_against_state_before_outer_txn() {
     let (_server, client) = server_with(&[]).await;
     let absent = compare("a", CompareResult::Equal, TargetUnion::Version(0));
     let inner =
         txn(vec![absent], vec![op_put(put("b", "absent"))], vec![op_put(put("b", "there"))]);
     let request = txn(vec![], vec![op_put(put("a", "1")), op_txn(inner)], vec![]);
-    let answer = client.txn(request).await.unwrap();
-    let Some(Response::ResponseTxn(inner)) = &answer.responses[1].response else {
-        panic!("{answer:?}");
+    let response = client.txn(request).await.unwrap();
+    let Some(Response::ResponseTxn(inner)) = &response.responses[1].response else {
+        panic!("{response:?}");
     };
     assert!(inner.succeeded);
     assert_eq!(inner.header.map(|h| h.revision), Some(0));
@@ -400,8 +400,8 @@ async fn transactions_that_touch_a_key_twice_are_refused() {
     let nested =
         vec![op_put(put("a", "1")), op_txn(txn(vec![], vec![op_put(put("a", "2"))], vec![]))];
     for ops in [puts, overlap, nested] {
-        let answer = client.txn(txn(vec![], ops, vec![])).await;
-        assert_refused(answer, Code::InvalidArgument, DUPLICATE);
+        let response = client.txn(txn(vec![], ops, vec![])).await;
+        assert_refused(response, Code::InvalidArgument, DUPLICATE);
     }
     let deletes = vec![op_del(del("a")), op_del(del_prefix("a"))];
     assert!(client.txn(txn(vec![], deletes, vec![])).await.is_ok());
@@ -428,32 +428,32 @@ async fn a_transaction_has_at_most_128_operations_per_list() {
 async fn a_transaction_that_fails_has_no_effect() {
     let (_server, client) = server_with(&[("a", "1")]).await;
     let future = op_get(RangeRequest { revision: 3, ..get("a") });
-    let answer = client.txn(txn(vec![], vec![op_put(put("b", "1")), future], vec![])).await;
-    assert_refused(answer, Code::OutOfRange, FUTURE);
+    let response = client.txn(txn(vec![], vec![op_put(put("b", "1")), future], vec![])).await;
+    assert_refused(response, Code::OutOfRange, FUTURE);
     let lease = op_put(PutRequest { lease: 9, ..put("c", "1") });
-    let answer = client.txn(txn(vec![], vec![op_put(put("b", "1")), lease], vec![])).await;
-    assert_refused(answer, Code::NotFound, "etcdserver: requested lease not found");
+    let response = client.txn(txn(vec![], vec![op_put(put("b", "1")), lease], vec![])).await;
+    assert_refused(response, Code::NotFound, "etcdserver: requested lease not found");
     let state = client.range(all()).await.unwrap();
     assert_eq!((keys(&state.kvs), revision(&state.header)), (vec!["a".into()], 2));
 }
 
 #[tokio::test]
-async fn operations_without_content_are_refused() {
+async fn empty_txn_operations_are_rejected() {
     let (_server, client) = server_with(&[]).await;
-    let answer = client.txn(txn(vec![], vec![RequestOp { request: None }], vec![])).await;
-    assert_refused(answer, Code::InvalidArgument, KEY_NOT_FOUND);
+    let response = client.txn(txn(vec![], vec![RequestOp { request: None }], vec![])).await;
+    assert_refused(response, Code::InvalidArgument, KEY_NOT_FOUND);
     let empty = compare("", CompareResult::Equal, TargetUnion::Version(0));
     assert_refused(
         client.txn(txn(vec![empty], vec![], vec![])).await,
         Code::InvalidArgument,
         EMPTY_KEY,
     );
-    let answer = client.txn(txn(vec![], vec![], vec![op_put(put("", "1"))])).await;
-    assert_refused(answer, Code::InvalidArgument, EMPTY_KEY);
+    let response = client.txn(txn(vec![], vec![], vec![op_put(put("", "1"))])).await;
+    assert_refused(response, Code::InvalidArgument, EMPTY_KEY);
 }
 
 #[tokio::test]
-async fn a_range_stream_adds_up_to_the_range() {
+async fn range_stream_chunks_concatenate_to_range() {
     let (_server, client) = server_with(&[]).await;
     for batch in 0..5 {
         let puts = (0..100).map(|i| op_put(put(&format!("k{batch}{i:02}"), "v"))).collect();
@@ -480,7 +480,7 @@ async fn a_range_stream_adds_up_to_the_range() {
 }
 
 #[tokio::test]
-async fn a_range_stream_comes_in_more_than_one_piece() {
+async fn range_stream_sends_multiple_chunks() {
     let (_server, client) = server_with(&[]).await;
     let puts = (0..100).map(|i| op_put(put(&format!("k{i:02}"), "v"))).collect();
     client.txn(txn(vec![], puts, vec![])).await.unwrap();
@@ -588,7 +588,7 @@ async fn concurrent_increments_by_compare_and_swap_lose_nothing() {
 
 /// The list is larger than the server's chunks, and is read in every order and by every method.
 #[tokio::test]
-async fn a_list_of_thousands_of_keys_is_whole_while_others_write() {
+async fn large_range_is_consistent_during_concurrent_writes() {
     let (server, client) = server_with(&[]).await;
     let key = |i: usize| format!("k{i:04}");
     let value = |i: usize| format!("{:04} {}", i * 7 % 3_000, "v".repeat(i % 50 * 40));
@@ -599,7 +599,7 @@ async fn a_list_of_thousands_of_keys_is_whole_while_others_write() {
     }
     use range_request::{SortOrder::*, SortTarget::*};
     let sorted = |order: range_request::SortOrder, target: range_request::SortTarget| {
-        RangeRequest { sort_order: order.into(), sort_target: target.into(), ..span("k", "l") }
+        RangeRequest { sort_order: order.into(), sort_target: target.into(), ..range("k", "l") }
     };
     let revision = client.range(get("k0000")).await.unwrap().header.unwrap().revision;
     let writes = async {
@@ -610,7 +610,7 @@ async fn a_list_of_thousands_of_keys_is_whole_while_others_write() {
     let reads = async {
         let at = |request: RangeRequest| RangeRequest { revision, ..request };
         for _ in 0..5 {
-            let list = client.range(at(span("k", "l"))).await.unwrap();
+            let list = client.range(at(range("k", "l"))).await.unwrap();
             assert_eq!((list.count, list.more), (3_000, false));
             assert!(keys(&list.kvs).into_iter().eq((0..3_000).map(key)));
             assert!(values(&list.kvs).into_iter().eq((0..3_000).map(value)));
@@ -625,7 +625,7 @@ async fn a_list_of_thousands_of_keys_is_whole_while_others_write() {
         }
     };
     tokio::join!(writes, reads);
-    let now = client.range(RangeRequest { serializable: true, ..span("k", "l") }).await.unwrap();
+    let now = client.range(RangeRequest { serializable: true, ..range("k", "l") }).await.unwrap();
     assert_eq!(values(&now.kvs).iter().filter(|value| *value == "changed").count(), 200);
     let json = norn_tests::http::post(
         &server.client_address(),

@@ -7,7 +7,7 @@ use norn_tests::command::server_is_etcd;
 use norn_tests::pb::*;
 use norn_tests::poll::until_async;
 use norn_tests::req::*;
-use norn_tests::{Client, Cluster, Setup};
+use norn_tests::{Client, Cluster, ServerSetup};
 use rustix::process::Signal;
 use tokio::time::timeout;
 use tokio_stream::StreamExt as _;
@@ -15,25 +15,25 @@ use tonic::{Code, Request, Status};
 
 use crate::assert_refused;
 
-const LIMIT: Duration = Duration::from_secs(20);
-const ELECTION: Duration = Duration::from_millis(500);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
+const ELECTION_TIMEOUT: Duration = Duration::from_millis(500);
 /// The server's request timeout: five seconds plus two election timeouts.
-const REQUEST: Duration = Duration::from_secs(6);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(6);
 
 const NO_LEADER: &str = "etcdserver: no leader";
-const TIMEOUT: &str = "etcdserver: request timed out";
+const TIMED_OUT: &str = "etcdserver: request timed out";
 
-fn three() -> Cluster {
-    three_electing(ELECTION)
+fn three_members() -> Cluster {
+    three_members_with_election_timeout(ELECTION_TIMEOUT)
 }
 
-fn three_electing(within: Duration) -> Cluster {
+fn three_members_with_election_timeout(within: Duration) -> Cluster {
     let election = format!("--election-timeout={}", within.as_millis());
-    Cluster::start_with(3, &Setup::default().flag("--heartbeat-interval=50").flag(election))
+    Cluster::start_with(3, &ServerSetup::default().flag("--heartbeat-interval=50").flag(election))
 }
 
 /// A request with these values of `hasleader` in its metadata.
-fn asking<T>(message: T, values: &[&'static str]) -> Request<T> {
+fn with_hasleader<T>(message: T, values: &[&'static str]) -> Request<T> {
     let mut request = Request::new(message);
     for value in values {
         request.metadata_mut().append("hasleader", value.parse().unwrap());
@@ -42,12 +42,12 @@ fn asking<T>(message: T, values: &[&'static str]) -> Request<T> {
 }
 
 /// Kills two of three members, and waits until the last one knows no leader.
-async fn desert(cluster: &mut Cluster, last: usize) {
+async fn kill_all_but(cluster: &mut Cluster, last: usize) {
     for i in 1..3 {
         cluster.servers[(last + i) % 3].kill();
     }
     let client = cluster.servers[last].client();
-    until_async("no leader", LIMIT, async || {
+    until_async("no leader", WAIT_TIMEOUT, async || {
         (client.status().await.unwrap().leader == 0).then_some(())
     })
     .await;
@@ -60,28 +60,31 @@ async fn timed<T>(call: impl Future<Output = Result<T, Status>>) -> (Result<(), 
 }
 
 #[track_caller]
-fn assert_waited((answer, took): (Result<(), Status>, Duration), code: Code, text: &str) {
-    assert_refused(answer, code, text);
+fn assert_timed_out((response, took): (Result<(), Status>, Duration), code: Code, text: &str) {
+    assert_refused(response, code, text);
     // The server's clock may be a tick behind.
-    let least = REQUEST - Duration::from_millis(100);
+    let least = REQUEST_TIMEOUT - Duration::from_millis(100);
     // A read that arrives during a ReadIndex round waits for the next round.
-    assert!(took >= least && took < 2 * REQUEST + Duration::from_secs(3), "{text} after {took:?}");
+    assert!(
+        took >= least && took < 2 * REQUEST_TIMEOUT + Duration::from_secs(3),
+        "{text} after {took:?}"
+    );
 }
 
 #[tokio::test]
-async fn without_a_leader_writes_and_sure_reads_wait_and_end() {
-    let mut cluster = three();
+async fn writes_and_linearizable_reads_time_out_without_leader() {
+    let mut cluster = three_members();
     let leader = cluster.leader().await;
     let client = cluster.servers[leader].client();
     client.put(put("a", "1")).await.unwrap();
     client.lease_grant(7, 600).await.unwrap();
-    desert(&mut cluster, leader).await;
+    kill_all_but(&mut cluster, leader).await;
 
     let deadline = "context deadline exceeded";
     let writes = async {
         let puts = txn(vec![], vec![op_put(put("a", "2"))], vec![]);
         let alarms = AlarmRequest::default();
-        let answers = tokio::join!(
+        let responses = tokio::join!(
             timed(client.put(put("a", "2"))),
             timed(client.delete(del("a"))),
             timed(client.txn(puts)),
@@ -90,14 +93,21 @@ async fn without_a_leader_writes_and_sure_reads_wait_and_end() {
             timed(client.lease_revoke(7)),
             timed(client.alarm(alarms)),
         );
-        for answer in [answers.0, answers.1, answers.2, answers.3, answers.4, answers.5, answers.6]
-        {
-            assert_waited(answer, Code::DeadlineExceeded, deadline);
+        for response in [
+            responses.0,
+            responses.1,
+            responses.2,
+            responses.3,
+            responses.4,
+            responses.5,
+            responses.6,
+        ] {
+            assert_timed_out(response, Code::DeadlineExceeded, deadline);
         }
     };
     let reads = async {
         let gets = txn(vec![], vec![op_get(get("a"))], vec![]);
-        let answers = tokio::join!(
+        let responses = tokio::join!(
             timed(client.range(get("a"))),
             timed(client.txn(gets)),
             timed(client.member_list()),
@@ -107,24 +117,24 @@ async fn without_a_leader_writes_and_sure_reads_wait_and_end() {
                 error.map_or(Ok(()), Err)
             }),
         );
-        for answer in [answers.0, answers.1, answers.2, answers.3] {
-            assert_waited(answer, Code::Unavailable, TIMEOUT);
+        for response in [responses.0, responses.1, responses.2, responses.3] {
+            assert_timed_out(response, Code::Unavailable, TIMED_OUT);
         }
     };
     // These calls need the leader.
     let leases = async {
-        let answers = tokio::join!(timed(client.lease_ttl(7, true)), timed(client.keep_alive(7)));
-        for answer in [answers.0, answers.1] {
-            assert_waited(answer, Code::Unavailable, NO_LEADER);
+        let responses = tokio::join!(timed(client.lease_ttl(7, true)), timed(client.keep_alive(7)));
+        for response in [responses.0, responses.1] {
+            assert_timed_out(response, Code::Unavailable, NO_LEADER);
         }
     };
-    tokio::join!(writes, reads, leases, local(&client));
+    tokio::join!(writes, reads, leases, assert_local_calls_succeed(&client));
     let read = client.range(RangeRequest { serializable: true, ..get("a") }).await.unwrap();
     assert_eq!(read.kvs[0].value, bytes("1"), "none of the writes was applied");
 }
 
 /// Checks the calls that a member serves locally and at once.
-async fn local(client: &Client) {
+async fn assert_local_calls_succeed(client: &Client) {
     let began = Instant::now();
     let read = RangeRequest { serializable: true, ..get("a") };
     assert_eq!(client.range(read.clone()).await.unwrap().count, 1);
@@ -141,50 +151,52 @@ async fn local(client: &Client) {
     assert_eq!(list.members.len(), 3);
     let moved = client.move_leader(1).await;
     assert_refused(moved, Code::FailedPrecondition, "etcdserver: not leader");
-    assert!(began.elapsed() < REQUEST / 2, "{:?}", began.elapsed());
+    assert!(began.elapsed() < REQUEST_TIMEOUT / 2, "{:?}", began.elapsed());
 }
 
 #[tokio::test]
-async fn who_asks_for_a_leader_is_refused_at_once_without_one() {
-    let mut cluster = three();
+async fn require_leader_fails_fast_without_leader() {
+    let mut cluster = three_members();
     let leader = cluster.leader().await;
     let client = cluster.servers[leader].client();
     let local = || RangeRequest { serializable: true, ..get("a") };
     let mut kv = client.kv.clone();
-    kv.range(asking(get("a"), &["true"])).await.unwrap();
-    desert(&mut cluster, leader).await;
+    kv.range(with_hasleader(get("a"), &["true"])).await.unwrap();
+    kill_all_but(&mut cluster, leader).await;
 
     let began = Instant::now();
     let refused = |status: Status| {
         assert_eq!((status.code(), status.message()), (Code::Unavailable, NO_LEADER));
     };
-    refused(kv.put(asking(put("a", "1"), &["true"])).await.unwrap_err());
-    refused(kv.range(asking(get("a"), &["true"])).await.unwrap_err());
-    refused(kv.range(asking(local(), &["true"])).await.unwrap_err());
+    refused(kv.put(with_hasleader(put("a", "1"), &["true"])).await.unwrap_err());
+    refused(kv.range(with_hasleader(get("a"), &["true"])).await.unwrap_err());
+    refused(kv.range(with_hasleader(local(), &["true"])).await.unwrap_err());
     // The leader is checked before the request.
-    refused(kv.put(asking(put("", "1"), &["true"])).await.unwrap_err());
+    refused(kv.put(with_hasleader(put("", "1"), &["true"])).await.unwrap_err());
     let mut maintenance = client.maintenance.clone();
-    refused(maintenance.status(asking(StatusRequest {}, &["true"])).await.unwrap_err());
+    refused(maintenance.status(with_hasleader(StatusRequest {}, &["true"])).await.unwrap_err());
     let mut lease = client.lease.clone();
-    refused(lease.lease_leases(asking(LeaseLeasesRequest {}, &["true"])).await.unwrap_err());
+    refused(
+        lease.lease_leases(with_hasleader(LeaseLeasesRequest {}, &["true"])).await.unwrap_err(),
+    );
     // Only the first value counts, and only `true` requires a leader.
-    refused(kv.range(asking(local(), &["true", "false"])).await.unwrap_err());
+    refused(kv.range(with_hasleader(local(), &["true", "false"])).await.unwrap_err());
     for values in [&["false", "true"][..], &["TRUE"], &["1"], &[""], &[]] {
-        kv.range(asking(local(), values)).await.unwrap();
+        kv.range(with_hasleader(local(), values)).await.unwrap();
     }
     // Streams are refused, too.
     let none = tokio_stream::pending::<WatchRequest>();
-    refused(client.watch.clone().watch(asking(none, &["true"])).await.unwrap_err());
+    refused(client.watch.clone().watch(with_hasleader(none, &["true"])).await.unwrap_err());
     let none = tokio_stream::pending::<LeaseKeepAliveRequest>();
-    refused(lease.lease_keep_alive(asking(none, &["true"])).await.unwrap_err());
-    refused(maintenance.snapshot(asking(SnapshotRequest {}, &["true"])).await.unwrap_err());
-    refused(kv.range_stream(asking(local(), &["true"])).await.unwrap_err());
-    assert!(began.elapsed() < REQUEST / 2, "{:?}", began.elapsed());
+    refused(lease.lease_keep_alive(with_hasleader(none, &["true"])).await.unwrap_err());
+    refused(maintenance.snapshot(with_hasleader(SnapshotRequest {}, &["true"])).await.unwrap_err());
+    refused(kv.range_stream(with_hasleader(local(), &["true"])).await.unwrap_err());
+    assert!(began.elapsed() < REQUEST_TIMEOUT / 2, "{:?}", began.elapsed());
 }
 
 #[tokio::test]
-async fn open_streams_that_asked_for_a_leader_end_without_one() {
-    let mut cluster = three();
+async fn require_leader_streams_are_closed_without_leader() {
+    let mut cluster = three_members();
     let leader = cluster.leader().await;
     let last = (leader + 1) % 3;
     let client = cluster.servers[last].client();
@@ -196,20 +208,20 @@ async fn open_streams_that_asked_for_a_leader_end_without_one() {
     let renew = || LeaseKeepAliveRequest { id: 7 };
     let (mut watch, mut lease) = (client.watch.clone(), client.lease.clone());
     let once_then_silent = |values: &'static [&'static str]| {
-        asking(tokio_stream::once(create()).chain(tokio_stream::pending()), values)
+        with_hasleader(tokio_stream::once(create()).chain(tokio_stream::pending()), values)
     };
     let mut strict = watch.watch(once_then_silent(&["true"])).await.unwrap().into_inner();
-    let mut patient = watch.watch(once_then_silent(&[])).await.unwrap().into_inner();
-    for stream in [&mut strict, &mut patient] {
+    let mut lenient = watch.watch(once_then_silent(&[])).await.unwrap().into_inner();
+    for stream in [&mut strict, &mut lenient] {
         assert!(stream.message().await.unwrap().unwrap().created);
     }
     let renewing = |values: &'static [&'static str]| {
-        asking(tokio_stream::once(renew()).chain(tokio_stream::pending()), values)
+        with_hasleader(tokio_stream::once(renew()).chain(tokio_stream::pending()), values)
     };
     let renewed = lease.lease_keep_alive(renewing(&["true"])).await.unwrap();
     let mut strict_lease = renewed.into_inner();
-    let mut patient_lease = lease.lease_keep_alive(renewing(&[])).await.unwrap().into_inner();
-    for stream in [&mut strict_lease, &mut patient_lease] {
+    let mut lenient_lease = lease.lease_keep_alive(renewing(&[])).await.unwrap().into_inner();
+    for stream in [&mut strict_lease, &mut lenient_lease] {
         assert_eq!(stream.message().await.unwrap().unwrap().ttl, 600);
     }
 
@@ -218,43 +230,47 @@ async fn open_streams_that_asked_for_a_leader_end_without_one() {
     cluster.servers[leader].kill();
     let other = cluster.leader().await;
     cluster.servers[other].client().put(put("a", "1")).await.unwrap();
-    for stream in [&mut strict, &mut patient] {
+    for stream in [&mut strict, &mut lenient] {
         assert_eq!(stream.message().await.unwrap().unwrap().events.len(), 1);
     }
 
-    desert(&mut cluster, last).await;
+    kill_all_but(&mut cluster, last).await;
     let began = Instant::now();
-    let ended = timeout(LIMIT, strict.message()).await.expect("the watch stream ends");
+    let ended = timeout(WAIT_TIMEOUT, strict.message()).await.expect("the watch stream ends");
     assert_refused(ended, Code::Unavailable, NO_LEADER);
-    assert!(began.elapsed() > ELECTION, "three checks after {:?}", began.elapsed());
-    let ended = timeout(LIMIT, strict_lease.message()).await.expect("the keepalive stream ends");
+    assert!(began.elapsed() > ELECTION_TIMEOUT, "three checks after {:?}", began.elapsed());
+    let ended =
+        timeout(WAIT_TIMEOUT, strict_lease.message()).await.expect("the keepalive stream ends");
     assert_refused(ended, Code::Unavailable, NO_LEADER);
     let nothing = Duration::from_millis(50);
-    assert!(timeout(nothing, patient.message()).await.is_err(), "open, and silent");
-    assert!(timeout(nothing, patient_lease.message()).await.is_err(), "open, and silent");
+    assert!(timeout(nothing, lenient.message()).await.is_err(), "open, and silent");
+    assert!(timeout(nothing, lenient_lease.message()).await.is_err(), "open, and silent");
     // The other streams continue once there is a leader again.
     for i in 1..3 {
         cluster.servers[(last + i) % 3].launch();
     }
     cluster.leader().await;
     client.put(put("a", "2")).await.unwrap();
-    assert_eq!(timeout(LIMIT, patient.message()).await.unwrap().unwrap().unwrap().events.len(), 1);
+    assert_eq!(
+        timeout(WAIT_TIMEOUT, lenient.message()).await.unwrap().unwrap().unwrap().events.len(),
+        1
+    );
 }
 
 #[tokio::test]
-async fn a_write_that_got_lost_says_what_may_have_been_the_cause() {
+async fn lost_proposal_error_names_possible_cause() {
     // The old leader must be back within two election timeouts, also on a busy machine.
-    let mut cluster = three_electing(ELECTION * 4);
+    let mut cluster = three_members_with_election_timeout(ELECTION_TIMEOUT * 4);
     let old = cluster.leader().await;
     cluster.servers[old].client().put(put("a", "1")).await.unwrap();
-    let ids = ids(&cluster).await;
+    let ids = member_ids(&cluster).await;
     cluster.servers[old].signal(Signal::STOP);
     // Until another leader is elected, followers forward their proposals to the old one, which does
     // not respond.
     let followers = [(old + 1) % 3, (old + 2) % 3];
     let clients = followers.map(|f| cluster.servers[f].client());
     let mut calls = [Vec::new(), Vec::new()];
-    let new = until_async("another leader", LIMIT, async || {
+    let new = until_async("another leader", WAIT_TIMEOUT, async || {
         for (client, calls) in clients.iter().zip(&mut calls) {
             let client = client.clone();
             calls.push(tokio::spawn(async move { client.put(put("a", "2")).await }));
@@ -271,22 +287,22 @@ async fn a_write_that_got_lost_says_what_may_have_been_the_cause() {
     cluster.servers[old].launch();
     cluster.servers[old].wait_ready();
     let moved = async || clients[new].move_leader(ids[old]).await.ok();
-    until_async("the old leader to lead again", LIMIT, moved).await;
+    until_async("the old leader to lead again", WAIT_TIMEOUT, moved).await;
     let fail = "etcdserver: request timed out, possibly due to previous leader failure";
-    let texts = texts(to_leader).await;
+    let texts = error_messages(to_leader).await;
     assert!(texts.contains(&fail.to_owned()), "{texts:?}");
     // As in etcd, an election is given as the cause only for requests that started at most two
     // election timeouts before it. For older ones, the cause depends on the current leader. That is
     // the old one, which was not continuously connected.
     let lost = "etcdserver: request timed out, possibly due to connection lost";
-    assert!(texts.iter().all(|text| [fail, lost, TIMEOUT].contains(&text.as_str())), "{texts:?}");
-    let texts = self::texts(to_other).await;
+    assert!(texts.iter().all(|text| [fail, lost, TIMED_OUT].contains(&text.as_str())), "{texts:?}");
+    let texts = self::error_messages(to_other).await;
     // Norn knows soon after the election that these requests are lost.
     let expected = if server_is_etcd() { lost } else { fail };
     assert!(!texts.is_empty() && texts.iter().all(|text| text == expected), "{texts:?}");
 }
 
-async fn ids(cluster: &Cluster) -> Vec<u64> {
+async fn member_ids(cluster: &Cluster) -> Vec<u64> {
     let mut ids = Vec::new();
     for client in cluster.clients() {
         ids.push(client.status().await.unwrap().header.unwrap().member_id);
@@ -295,7 +311,9 @@ async fn ids(cluster: &Cluster) -> Vec<u64> {
 }
 
 /// Error texts of the calls that failed. All must have the code `Unavailable`.
-async fn texts(calls: Vec<tokio::task::JoinHandle<Result<PutResponse, Status>>>) -> Vec<String> {
+async fn error_messages(
+    calls: Vec<tokio::task::JoinHandle<Result<PutResponse, Status>>>,
+) -> Vec<String> {
     let mut texts = Vec::new();
     for call in calls {
         if let Err(status) = call.await.unwrap() {
@@ -307,8 +325,8 @@ async fn texts(calls: Vec<tokio::task::JoinHandle<Result<PutResponse, Status>>>)
 }
 
 #[tokio::test]
-async fn a_cut_off_leader_keeps_no_write_waiting_longer_than_a_request_may_take() {
-    let mut cluster = three();
+async fn write_on_isolated_leader_times_out() {
+    let mut cluster = three_members();
     let leader = cluster.leader().await;
     let client = cluster.servers[leader].client();
     client.put(put("a", "1")).await.unwrap();
@@ -317,13 +335,13 @@ async fn a_cut_off_leader_keeps_no_write_waiting_longer_than_a_request_may_take(
     }
     // The leader accepts this write, but cannot commit it. A later write may find that it has
     // stepped down.
-    let answer = timed(client.put(put("a", "2"))).await;
-    assert_waited(answer, Code::Unavailable, TIMEOUT);
+    let response = timed(client.put(put("a", "2"))).await;
+    assert_timed_out(response, Code::Unavailable, TIMED_OUT);
 }
 
 #[tokio::test]
-async fn a_follower_asks_the_leader_about_leases() {
-    let mut cluster = three();
+async fn follower_forwards_lease_requests_to_leader() {
+    let mut cluster = three_members();
     let leader = cluster.leader().await;
     let client = cluster.servers[leader].client();
     client.lease_grant(7, 600).await.unwrap();

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use norn_tests::pb::PutRequest;
 use norn_tests::poll::until_async;
 use norn_tests::req::*;
-use norn_tests::{Cluster, Server, Setup};
+use norn_tests::{Cluster, Server, ServerSetup};
 use rustix::process::Signal;
 use tonic::Code;
 
@@ -14,7 +14,7 @@ use crate::{assert_refused, revision};
 const NOT_FOUND: &str = "etcdserver: requested lease not found";
 
 #[tokio::test]
-async fn a_lease_gets_the_id_asked_for_or_a_positive_one() {
+async fn grant_uses_requested_id_or_generates_positive_one() {
     let server = Server::start();
     let client = server.client();
     let given = client.lease_grant(-5, 600).await.unwrap();
@@ -27,8 +27,8 @@ async fn a_lease_gets_the_id_asked_for_or_a_positive_one() {
 }
 
 #[tokio::test]
-async fn times_to_live_have_bounds() {
-    let server = Server::start_with(Setup::default());
+async fn ttl_has_minimum_and_maximum() {
+    let server = Server::start_with(ServerSetup::default());
     let client = server.client();
     for ttl in [0, -3, 1, 2] {
         assert_eq!(client.lease_grant(0, ttl).await.unwrap().ttl, 2, "asked for {ttl}");
@@ -39,7 +39,7 @@ async fn times_to_live_have_bounds() {
 }
 
 #[tokio::test]
-async fn time_to_live_shows_what_is_left_and_the_keys() {
+async fn time_to_live_returns_remaining_ttl_and_keys() {
     let server = Server::start();
     let client = server.client();
     client.lease_grant(7, 600).await.unwrap();
@@ -55,7 +55,7 @@ async fn time_to_live_shows_what_is_left_and_the_keys() {
 }
 
 #[tokio::test]
-async fn unknown_leases_have_their_answers() {
+async fn unknown_lease_is_reported_by_each_method() {
     let server = Server::start();
     let client = server.client();
     assert_refused(client.lease_revoke(9).await, Code::NotFound, NOT_FOUND);
@@ -105,7 +105,7 @@ async fn the_list_of_leases_is_complete() {
 }
 
 #[tokio::test]
-async fn a_lease_that_is_not_renewed_expires_and_takes_its_keys() {
+async fn unrenewed_lease_expires_and_deletes_its_keys() {
     let server = Server::start();
     let client = server.client();
     let ttl = client.lease_grant(7, 1).await.unwrap().ttl;
@@ -120,7 +120,7 @@ async fn a_lease_that_is_not_renewed_expires_and_takes_its_keys() {
 }
 
 #[tokio::test]
-async fn keepalives_keep_a_lease_beyond_its_time() {
+async fn keepalives_extend_lease_beyond_its_ttl() {
     let server = Server::start();
     let client = server.client();
     let ttl = client.lease_grant(7, 1).await.unwrap().ttl;
@@ -136,7 +136,7 @@ async fn keepalives_keep_a_lease_beyond_its_time() {
 }
 
 #[tokio::test]
-async fn a_thousand_keys_of_one_lease_go_in_one_revision() {
+async fn revoke_deletes_thousand_keys_in_one_revision() {
     let server = Server::start();
     let client = server.client();
     client.lease_grant(7, 600).await.unwrap();
@@ -174,7 +174,7 @@ fn connections_to(address: &str) -> usize {
 }
 
 #[tokio::test]
-async fn a_follower_keeps_its_connection_for_renewals_and_follows_the_next_leader() {
+async fn forwarded_renewals_reuse_connection_and_follow_new_leader() {
     const RENEWALS: usize = 400;
     let mut cluster = Cluster::start(3);
     let at = cluster.leader().await;

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use norn_tests::bare::{Connection, Ended, call};
 use norn_tests::http::get as page;
 use norn_tests::pb::alarm_request::AlarmAction;
 use norn_tests::pb::*;
 use norn_tests::poll::until;
+use norn_tests::raw_grpc::{Connection, GrpcStatus, call};
 use norn_tests::req::*;
-use norn_tests::{Client, Server, Setup};
+use norn_tests::{Client, Server, ServerSetup};
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::{Code, Request, Status};
 
@@ -17,15 +17,15 @@ use crate::assert_refused;
 const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 
 #[track_caller]
-fn assert_no_space<T: std::fmt::Debug>(answer: Result<T, Status>) {
-    assert_refused(answer, Code::ResourceExhausted, NO_SPACE);
+fn assert_no_space<T: std::fmt::Debug>(response: Result<T, Status>) {
+    assert_refused(response, Code::ResourceExhausted, NO_SPACE);
 }
 
 async fn alarms(client: &Client) -> Vec<AlarmMember> {
     client.alarm(AlarmRequest::default()).await.unwrap().alarms
 }
 
-async fn change(client: &Client, action: AlarmAction, alarm: &AlarmMember) {
+async fn change_alarm(client: &Client, action: AlarmAction, alarm: &AlarmMember) {
     let request =
         AlarmRequest { action: action.into(), member_id: alarm.member_id, alarm: alarm.alarm };
     let changed = client.alarm(request).await.unwrap().alarms;
@@ -48,8 +48,8 @@ async fn assert_writes_refused(client: &Client) {
 }
 
 #[tokio::test]
-async fn who_has_no_room_refuses_what_costs_some_before_looking_at_it() {
-    let server = Server::start_with(Setup::quick().flag("--quota-backend-bytes=1"));
+async fn quota_is_checked_before_validation() {
+    let server = Server::start_with(ServerSetup::single_member().flag("--quota-backend-bytes=1"));
     let client = server.client();
     let me = client.status().await.unwrap().header.unwrap().member_id;
     assert_eq!(alarms(&client).await, []);
@@ -72,17 +72,17 @@ async fn who_has_no_room_refuses_what_costs_some_before_looking_at_it() {
     assert_no_space(client.lease_grant(7, i64::MAX).await);
     assert_writes_refused(&client).await;
     // After the alarm was disarmed, the next write raises it again.
-    change(&client, AlarmAction::Deactivate, &full).await;
+    change_alarm(&client, AlarmAction::Deactivate, &full).await;
     assert_eq!(alarms(&client).await, []);
     assert_no_space(client.lease_grant(7, 60).await);
     assert_eq!(alarms(&client).await, [full]);
 }
 
 #[tokio::test]
-async fn the_costs_of_puts_and_transactions_are_exact() {
+async fn quota_cost_of_puts_and_txns_is_exact() {
     const QUOTA: usize = 4 << 20;
     let flag = format!("--quota-backend-bytes={QUOTA}");
-    let server = Server::start_with(Setup::quick().flag(flag));
+    let server = Server::start_with(ServerSetup::single_member().flag(flag));
     let client = server.client();
     // The cluster version is the last entry that the server writes by itself.
     until("the cluster version", Duration::from_secs(20), || {
@@ -102,11 +102,11 @@ async fn the_costs_of_puts_and_transactions_are_exact() {
     };
     // Fill the database until one request can use all that is left.
     let mut i = 0;
-    while room(&client, QUOTA).await > 1_400_000 {
+    while remaining_quota(&client, QUOTA).await > 1_400_000 {
         client.put(put(&format!("f{i}"), &"v".repeat(200_000))).await.unwrap();
         i += 1;
     }
-    let left = room(&client, QUOTA).await;
+    let left = remaining_quota(&client, QUOTA).await;
     assert!(left > 3_000, "{left} bytes are left");
     let exact = [
         txn(vec![], ops(left), vec![]),
@@ -120,33 +120,33 @@ async fn the_costs_of_puts_and_transactions_are_exact() {
     ];
     for request in exact {
         assert_no_space(client.txn(request).await);
-        change(&client, AlarmAction::Deactivate, &full).await;
+        change_alarm(&client, AlarmAction::Deactivate, &full).await;
     }
     let largest = "v".repeat(left - 256 - 1);
     assert_no_space(client.put(put("k", &largest)).await);
-    change(&client, AlarmAction::Deactivate, &full).await;
+    change_alarm(&client, AlarmAction::Deactivate, &full).await;
     // One byte less fits. Only the larger branch of a transaction counts.
-    let left = room(&client, QUOTA).await;
+    let left = remaining_quota(&client, QUOTA).await;
     client.txn(txn(vec![], vec![], ops(left - 1))).await.unwrap();
     assert_eq!(alarms(&client).await, []);
 }
 
 /// Bytes left of the quota. etcd counts the size of its file, to which a snapshot first writes all
 /// pending data.
-async fn room(client: &Client, quota: usize) -> usize {
+async fn remaining_quota(client: &Client, quota: usize) -> usize {
     client.snapshot().await.unwrap();
     quota - client.status().await.unwrap().db_size as usize
 }
 
 #[tokio::test]
-async fn an_alarm_refuses_what_makes_it_worse() {
+async fn alarms_reject_only_the_affected_requests() {
     let server = Server::start();
     let client = server.client();
     client.put(put("a", "1")).await.unwrap();
     client.lease_grant(7, 600).await.unwrap();
     // An alarm of any member makes all members refuse writes.
     let full = AlarmMember { member_id: 4711, alarm: AlarmType::Nospace.into() };
-    change(&client, AlarmAction::Activate, &full).await;
+    change_alarm(&client, AlarmAction::Activate, &full).await;
     assert_writes_refused(&client).await;
     client.range(get("a")).await.unwrap();
     let deletes = vec![op_del(del("b")), op_get(get("a"))];
@@ -162,12 +162,12 @@ async fn an_alarm_refuses_what_makes_it_worse() {
         alarm: AlarmType::Nospace.into(),
     };
     assert_eq!(client.alarm(nobody).await.unwrap().alarms, []);
-    change(&client, AlarmAction::Deactivate, &full).await;
+    change_alarm(&client, AlarmAction::Deactivate, &full).await;
     client.put(put("a", "1")).await.unwrap();
     client.lease_grant(7, 600).await.unwrap();
 
     let corrupt = AlarmMember { member_id: 4711, alarm: AlarmType::Corrupt.into() };
-    change(&client, AlarmAction::Activate, &corrupt).await;
+    change_alarm(&client, AlarmAction::Activate, &corrupt).await;
     let text = "etcdserver: corrupt cluster";
     assert_refused(client.put(put("a", "1")).await, Code::DataLoss, text);
     assert_refused(client.delete(del("a")).await, Code::DataLoss, text);
@@ -178,7 +178,7 @@ async fn an_alarm_refuses_what_makes_it_worse() {
     client.range(get("a")).await.unwrap();
     client.keep_alive(7).await.unwrap();
     client.lease_ttl(7, true).await.unwrap();
-    change(&client, AlarmAction::Deactivate, &corrupt).await;
+    change_alarm(&client, AlarmAction::Deactivate, &corrupt).await;
     client.put(put("a", "1")).await.unwrap();
 }
 
@@ -186,23 +186,23 @@ async fn an_alarm_refuses_what_makes_it_worse() {
 async fn clients_are_counted_by_their_version() {
     let server = Server::start();
     let client = server.client();
-    let asks = |value: &[u8]| {
+    let with_version = |value: &[u8]| {
         let mut metadata = MetadataMap::new();
         let value = AsciiMetadataValue::try_from(value).unwrap();
         metadata.insert("client-api-version", value);
         Request::from_parts(metadata, tonic::Extensions::default(), get("a"))
     };
     let mut kv = client.kv.clone();
-    kv.range(asks(b"3.6")).await.unwrap();
-    kv.range(asks(b"3.6")).await.unwrap();
-    kv.range(asks("\u{e9}".as_bytes())).await.unwrap();
-    kv.range(asks(b"")).await.unwrap();
+    kv.range(with_version(b"3.6")).await.unwrap();
+    kv.range(with_version(b"3.6")).await.unwrap();
+    kv.range(with_version("\u{e9}".as_bytes())).await.unwrap();
+    kv.range(with_version(b"")).await.unwrap();
     client.range(get("a")).await.unwrap();
     let mut watching = Request::new(tokio_stream::pending::<WatchRequest>());
     watching.metadata_mut().insert("client-api-version", "3.6".parse().unwrap());
     let mut watch = client.watch.clone();
     let watching = tokio::spawn(async move { watch.watch(watching).await });
-    let refused = kv.range(asks(b"3.6\xff")).await;
+    let refused = kv.range(with_version(b"3.6\xff")).await;
     let text = "etcdserver: invalid client api version";
     assert_refused(refused, Code::InvalidArgument, text);
     let counts = until("the stream is counted", Duration::from_secs(10), || {
@@ -225,7 +225,7 @@ async fn clients_are_counted_by_their_version() {
 }
 
 #[tokio::test]
-async fn a_timeout_is_one_or_the_call_is_refused() {
+async fn grpc_timeout_header_is_validated() {
     let server = Server::start();
     let address = server.client_address();
     let path = "/etcdserverpb.KV/Range";
@@ -233,13 +233,13 @@ async fn a_timeout_is_one_or_the_call_is_refused() {
         let headers = [("grpc-timeout", value.as_bytes())];
         call(&address, path, &headers, &get("a")).await.unwrap()
     };
-    let fine = Ended::new(Code::Ok, "");
+    let fine = GrpcStatus::new(Code::Ok, "");
     assert_eq!(call(&address, path, &[], &get("a")).await.unwrap(), fine);
     for value in ["20S", "99999999H", "00000005M"] {
         assert_eq!(ask(value).await, fine, "{value}");
     }
     for value in ["0S", "00000000n"] {
-        let ended = Ended::new(Code::DeadlineExceeded, "context deadline exceeded");
+        let ended = GrpcStatus::new(Code::DeadlineExceeded, "context deadline exceeded");
         assert_eq!(ask(value).await, ended, "{value}");
     }
     for (value, what) in [
@@ -248,14 +248,14 @@ async fn a_timeout_is_one_or_the_call_is_refused() {
         ("55", "transport: timeout unit is not recognized: \"55\""),
         ("+5S", "strconv.ParseUint: parsing \"+5\": invalid syntax"),
     ] {
-        let ended = Ended::new(Code::Internal, &format!("malformed grpc-timeout: {what}"));
+        let ended = GrpcStatus::new(Code::Internal, &format!("malformed grpc-timeout: {what}"));
         assert_eq!(ask(value).await, ended, "{value}");
     }
 }
 
 #[tokio::test]
 async fn messages_and_chunks_follow_the_request_limit() {
-    let server = Server::start_with(Setup::quick().flag("--max-request-bytes=1000"));
+    let server = Server::start_with(ServerSetup::single_member().flag("--max-request-bytes=1000"));
     let client = server.client();
     for i in 0..21 {
         client.put(put(&format!("k{i}"), &"v".repeat(800))).await.unwrap();
@@ -276,9 +276,9 @@ async fn messages_and_chunks_follow_the_request_limit() {
 }
 
 #[tokio::test]
-async fn the_quota_is_two_gibibytes_unless_told_otherwise() {
+async fn quota_defaults_to_two_gibibytes() {
     for (flag, shown) in [("0", 2 << 30), ("-1", -1), ("1048576", 1 << 20)] {
-        let setup = Setup::quick().flag(format!("--quota-backend-bytes={flag}"));
+        let setup = ServerSetup::single_member().flag(format!("--quota-backend-bytes={flag}"));
         let server = Server::start_with(setup);
         let client = server.client();
         assert_eq!(client.status().await.unwrap().db_size_quota, shown);
@@ -287,8 +287,8 @@ async fn the_quota_is_two_gibibytes_unless_told_otherwise() {
 }
 
 #[tokio::test]
-async fn the_number_of_learners_is_a_flag() {
-    let server = Server::start_with(Setup::quick().flag("--max-learners=2"));
+async fn max_learners_flag_is_enforced() {
+    let server = Server::start_with(ServerSetup::single_member().flag("--max-learners=2"));
     let client = server.client();
     for port in 1..3 {
         client.member_add(&format!("http://127.0.0.1:{port}"), true).await.unwrap();
@@ -302,7 +302,7 @@ async fn the_number_of_learners_is_a_flag() {
 /// A range response may have any size. The part that a slow client has not read must not fill the
 /// server's memory.
 #[tokio::test]
-async fn long_lists_of_slow_clients_need_little_memory() {
+async fn large_ranges_for_slow_clients_use_bounded_memory() {
     const VALUES: usize = 1_000;
     const VALUE_BYTES: usize = 64 << 10;
     let server = Server::start();
@@ -315,7 +315,7 @@ async fn long_lists_of_slow_clients_need_little_memory() {
     let mut lists = Vec::new();
     for _ in 0..10 {
         let connection = Connection::open(&server.client_address()).await.unwrap();
-        let list = connection.begin(path, &span("k", "l")).await.unwrap();
+        let list = connection.start_call(path, &range("k", "l")).await.unwrap();
         lists.push((connection, list));
     }
     client.put(put("k0999", "changed")).await.unwrap();
@@ -334,7 +334,7 @@ async fn long_lists_of_slow_clients_need_little_memory() {
 
 /// The server buffers part of each response until its client reads it, so their number is limited.
 #[tokio::test]
-async fn more_long_lists_than_anybody_needs_are_refused() {
+async fn concurrent_large_ranges_are_limited() {
     const LISTS_MAX: usize = 500;
     let server = Server::start();
     let client = server.client();
@@ -346,13 +346,13 @@ async fn more_long_lists_than_anybody_needs_are_refused() {
     for _ in 0..LISTS_MAX / 50 {
         let connection = Connection::open(&server.client_address()).await.unwrap();
         for _ in 0..50 {
-            lists.push(connection.begin(path, &span("k", "l")).await.unwrap());
+            lists.push(connection.start_call(path, &range("k", "l")).await.unwrap());
         }
         connections.push(connection);
     }
     // etcd, too, sends this error without its code.
     let text = "etcdserver: too many requests";
-    assert_refused(client.range(span("k", "l")).await, Code::Unknown, text);
+    assert_refused(client.range(range("k", "l")).await, Code::Unknown, text);
     client.put(put("k00", "still served")).await.unwrap();
     drop((lists, connections));
 }

@@ -9,11 +9,11 @@ use norn_tests::{Client, Server};
 use tokio::task::JoinHandle;
 
 /// Delay before a failed write is retried.
-const PAUSE: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// A client that writes one key after another to one server, and retries each write until it is
 /// acknowledged.
-pub struct Load {
+pub struct BackgroundWriter {
     acknowledged: Arc<AtomicU64>,
     task: JoinHandle<()>,
 }
@@ -22,24 +22,24 @@ fn key(number: u64) -> String {
     format!("load/{number:08}")
 }
 
-async fn write(client: Client, acknowledged: Arc<AtomicU64>) {
+async fn write_forever(client: Client, acknowledged: Arc<AtomicU64>) {
     for number in 0.. {
         while client.put(put(&key(number), "v")).await.is_err() {
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
         acknowledged.store(number + 1, Ordering::SeqCst);
     }
 }
 
-impl Load {
-    pub fn on(server: &Server) -> Load {
+impl BackgroundWriter {
+    pub fn start(server: &Server) -> BackgroundWriter {
         let acknowledged = Arc::new(AtomicU64::new(0));
-        let task = tokio::spawn(write(server.client(), Arc::clone(&acknowledged)));
-        Load { acknowledged, task }
+        let task = tokio::spawn(write_forever(server.client(), Arc::clone(&acknowledged)));
+        BackgroundWriter { acknowledged, task }
     }
 
     /// Waits until `count` more writes are acknowledged.
-    pub async fn goes_on(&self, count: u64) {
+    pub async fn wait_for_writes(&self, count: u64) {
         let wanted = self.acknowledged.load(Ordering::SeqCst) + count;
         norn_tests::poll::until_async("acknowledged writes", Duration::from_secs(60), async || {
             (self.acknowledged.load(Ordering::SeqCst) >= wanted).then_some(())
@@ -49,13 +49,13 @@ impl Load {
 
     /// Stops the writer, and checks that the server has every acknowledged write, and at most one
     /// more.
-    pub async fn assert_kept(self, server: &Server) {
+    pub async fn assert_no_write_lost(self, server: &Server) {
         self.task.abort();
         let _ = self.task.await;
         let keys = server.client().range(prefix("load/")).await.expect("a read").kvs;
         let acknowledged = self.acknowledged.load(Ordering::SeqCst);
-        let there = keys.len() as u64;
-        assert!(there == acknowledged || there == acknowledged + 1, "{there} of {acknowledged}");
+        let found = keys.len() as u64;
+        assert!(found == acknowledged || found == acknowledged + 1, "{found} of {acknowledged}");
         assert!(keys.iter().zip(0..).all(|(kv, number)| kv.key == key(number)));
     }
 }

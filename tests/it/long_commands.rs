@@ -8,7 +8,7 @@ use norn_tests::command::{nornctl_path, run};
 use norn_tests::poll::until_async;
 use norn_tests::req::*;
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn nornctl(server: &Server) -> Command {
     let mut command = Command::new(nornctl_path());
@@ -17,7 +17,7 @@ fn nornctl(server: &Server) -> Command {
 }
 
 #[tokio::test]
-async fn a_mirror_has_what_was_there_and_what_comes() {
+async fn make_mirror_copies_existing_keys_and_changes() {
     let (original, copy) = (Server::start(), Server::start());
     let (from, to) = (original.client(), copy.client());
     for key in ["a/1", "a/2", "other"] {
@@ -29,7 +29,7 @@ async fn a_mirror_has_what_was_there_and_what_comes() {
         .spawn()
         .unwrap();
     let is = async |wanted: &str| {
-        until_async("the same keys", LIMIT, async || {
+        until_async("the same keys", TIMEOUT, async || {
             let kvs = to.range(all()).await.ok()?.kvs;
             let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
             let copied = kvs.iter().map(|kv| format!("{}={}", text(&kv.key), text(&kv.value)));
@@ -47,9 +47,9 @@ async fn a_mirror_has_what_was_there_and_what_comes() {
 }
 
 #[tokio::test]
-async fn a_check_fills_a_store_says_what_it_costs_and_cleans_up() {
+async fn check_datascale_passes_and_cleans_up() {
     let server = Server::start();
-    let said = run(nornctl(&server).args(["check", "datascale", "--load=s"]), LIMIT).ok();
-    assert!(said.contains("PASS"), "{said}");
+    let output = run(nornctl(&server).args(["check", "datascale", "--load=s"]), TIMEOUT).ok();
+    assert!(output.contains("PASS"), "{output}");
     assert_eq!(server.client().range(all()).await.unwrap().count, 0);
 }

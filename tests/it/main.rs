@@ -6,35 +6,37 @@ mod auth;
 mod bench;
 mod calls;
 mod certificates;
+mod client_libraries;
 mod clients;
 mod config;
 mod corruption;
+mod ctl_failover;
 mod damage;
 mod data_dir;
 mod deprecated_api;
 mod descriptors;
 mod discovery;
 mod downgrade;
+mod etcd_data_compat;
 mod etcd_errors;
-mod exchange;
 mod faulty_network;
 mod first_steps;
 mod flags;
 mod flight;
 mod forwarding;
-mod garbage;
 mod gateway;
 mod headers;
 mod http;
 mod http2_limits;
+mod invalid_input;
 mod keepalive;
 mod kv;
 mod leaderless;
 mod lease;
-mod library;
 mod limits;
 mod load;
 mod long_commands;
+mod malformed_messages;
 mod manual;
 mod member;
 mod member_certificates;
@@ -52,18 +54,16 @@ mod peers;
 mod playground;
 mod programs;
 mod proxy_auth;
-mod quiet_connections;
 mod recipes;
-mod refuse;
 mod remedies;
 mod restart;
-mod room;
 mod salvage;
 mod scrub;
 mod skips;
-mod steadfast;
+mod space_reuse;
 mod style;
 mod takeover;
+mod tcp_keepalive;
 mod threads;
 mod tls;
 mod tracing;
@@ -77,9 +77,9 @@ use tonic::{Code, Status};
 
 /// Checks that a call was rejected with exactly this code and message.
 #[track_caller]
-fn assert_refused<T: std::fmt::Debug>(answer: Result<T, Status>, code: Code, text: &str) {
-    match answer {
-        Ok(answer) => panic!("accepted: {answer:?}, expected {code:?} {text:?}"),
+fn assert_refused<T: std::fmt::Debug>(response: Result<T, Status>, code: Code, text: &str) {
+    match response {
+        Ok(response) => panic!("accepted: {response:?}, expected {code:?} {text:?}"),
         Err(status) => assert_eq!((status.code(), status.message()), (code, text)),
     }
 }

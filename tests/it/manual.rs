@@ -17,34 +17,34 @@ use norn_tests::{Cluster, Server, req};
 use regex::Regex;
 
 /// Timeout for a recipe, on a machine that is busy with other tests.
-const LIMIT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
-fn docs() -> PathBuf {
+fn docs_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs")
 }
 
-fn read(name: &str) -> String {
-    let path = docs().join(name);
+fn read_doc(name: &str) -> String {
+    let path = docs_dir().join(name);
     fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
 /// Output of a script, as its page shows it.
-fn promised(script: &str) -> String {
-    let page = read("recipes.md");
+fn documented_output(script: &str) -> String {
+    let page = read_doc("recipes.md");
     let start = format!("(recipes/{script}) prints:\n\n```text\n");
     let (_, rest) = page.split_once(&start).unwrap_or_else(|| panic!("no output of {script}"));
     rest.split_once("```").expect("the end of the output").0.to_owned()
 }
 
 /// Runs a script with `nornctl`, and with etcdctl if it is installed.
-fn try_out(script: &str, prepare: impl Fn(&mut Command) -> Option<Server>) {
+fn assert_recipe_output(script: &str, prepare: impl Fn(&mut Command) -> Option<Server>) {
     for ctl in [Some(nornctl_path().to_owned()), etcdctl()].into_iter().flatten() {
-        let mut command = Command::new(docs().join("recipes").join(script));
+        let mut command = Command::new(docs_dir().join("recipes").join(script));
         command.env("CTL", &ctl);
         let _server = prepare(&mut command);
-        let output = run(&mut command, LIMIT);
+        let output = run(&mut command, TIMEOUT);
         assert!(output.status.success(), "{script} with {}: {output:#?}", ctl.display());
-        assert_eq!(output.stdout, promised(script), "{script} with {}", ctl.display());
+        assert_eq!(output.stdout, documented_output(script), "{script} with {}", ctl.display());
     }
 }
 
@@ -53,7 +53,7 @@ macro_rules! recipes {
         const WITH_ONE_SERVER: &[&str] = &[$($script),*];
         $(#[test]
         fn $test() {
-            try_out($script, |command| {
+            assert_recipe_output($script, |command| {
                 let server = Server::start();
                 command.env("ENDPOINTS", server.client_address());
                 Some(server)
@@ -76,8 +76,8 @@ const WITH_A_CLUSTER: &str = "survive-a-lost-machine.sh";
 
 #[test]
 fn survive_a_lost_machine() {
-    let ports: Vec<Port> = (0..6).map(|_| Port::take().expect("a free port")).collect();
-    try_out(WITH_A_CLUSTER, |command| {
+    let ports: Vec<Port> = (0..6).map(|_| Port::reserve().expect("a free port")).collect();
+    assert_recipe_output(WITH_A_CLUSTER, |command| {
         command.env("NORND", server_path());
         command.args(ports.iter().map(|port| port.number.to_string()));
         None
@@ -85,8 +85,8 @@ fn survive_a_lost_machine() {
 }
 
 #[test]
-fn every_recipe_is_tried_out() {
-    let files = fs::read_dir(docs().join("recipes")).expect("the recipes");
+fn every_recipe_is_tested() {
+    let files = fs::read_dir(docs_dir().join("recipes")).expect("the recipes");
     let files: BTreeSet<String> = files
         .map(|file| file.expect("a recipe").file_name().to_string_lossy().into_owned())
         .collect();
@@ -96,7 +96,7 @@ fn every_recipe_is_tried_out() {
 
 /// Text of the page with all flags, made from `nornd --help`.
 fn flags_page() -> String {
-    let help = run(Command::new(server_path()).arg("--help"), LIMIT).ok();
+    let help = run(Command::new(server_path()).arg("--help"), TIMEOUT).ok();
     let (_, flags) = help.split_once("\nFlags:\n").expect("the flags");
     let mut page = "# All flags\n\nMade from `nornd --help` by a test. [Configuration](configuration.md) explains the usual ones.\n\n\
                     | flag | default | meaning |\n|---|---|---|\n"
@@ -116,31 +116,31 @@ fn flags_page() -> String {
 
 /// With `NORN_WRITE_DOCS=1`, this test writes the page.
 #[test]
-fn all_flags_are_on_their_page() {
+fn flags_page_is_up_to_date() {
     if server_is_etcd() {
         return;
     }
     let page = flags_page();
     if std::env::var_os("NORN_WRITE_DOCS").is_some() {
-        fs::write(docs().join("flags.md"), &page).expect("the page is written");
+        fs::write(docs_dir().join("flags.md"), &page).expect("the page is written");
     }
     assert!(
-        read("flags.md") == page,
+        read_doc("flags.md") == page,
         "docs/flags.md is out of date: run this test with NORN_WRITE_DOCS=1"
     );
 }
 
 /// Names of the metrics in a query: all words that are not a function, label or keyword.
-fn metrics(query: &str) -> BTreeSet<String> {
+fn metric_names(query: &str) -> BTreeSet<String> {
     // Strings are removed first, because they may contain brackets.
-    let aside = [
+    let ignored = [
         r#""[^"]*""#,
         r"\{[^}]*\}",
         r"\[[^\]]*\]",
         r"\b(by|without|on|ignoring|group_left|group_right)\s*\([^)]*\)",
     ];
     let mut rest = query.to_owned();
-    for pattern in aside {
+    for pattern in ignored {
         let pattern = Regex::new(pattern).expect("a pattern");
         rest = pattern.replace_all(&rest, " ").into_owned();
     }
@@ -153,8 +153,8 @@ fn metrics(query: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn names_are_found_in_queries() {
-    let names = |query: &str| metrics(query).into_iter().collect::<Vec<_>>();
+fn metric_names_are_extracted_from_queries() {
+    let names = |query: &str| metric_names(query).into_iter().collect::<Vec<_>>();
     assert_eq!(
         names(r#"sum by (job, le) (rate(a_total{b="c)", d!="e"}[5m])) / 2 > 0.5"#),
         ["a_total"]
@@ -166,7 +166,7 @@ fn names_are_found_in_queries() {
 /// Queries in `alerts.yml`: the text after `expr:`, or the more deeply indented lines below `expr:
 /// |`.
 fn alert_queries() -> Vec<String> {
-    let text = read("monitoring/alerts.yml");
+    let text = read_doc("monitoring/alerts.yml");
     let mut lines = text.lines().peekable();
     let indent = |line: &str| line.len() - line.trim_start().len();
     let mut queries = Vec::new();
@@ -183,7 +183,7 @@ fn alert_queries() -> Vec<String> {
 
 fn dashboard_queries() -> Vec<String> {
     let dashboard: serde_json::Value =
-        serde_json::from_str(&read("monitoring/dashboard.json")).expect("JSON");
+        serde_json::from_str(&read_doc("monitoring/dashboard.json")).expect("JSON");
     let list = |value: &serde_json::Value| value.as_array().cloned().unwrap_or_default();
     let panels = list(&dashboard["panels"]);
     let targets = panels.iter().flat_map(|panel| list(&panel["targets"]));
@@ -191,7 +191,7 @@ fn dashboard_queries() -> Vec<String> {
 }
 
 /// Names of all metrics on these servers' pages.
-fn shown(servers: &[Server]) -> BTreeSet<String> {
+fn exported_metrics(servers: &[Server]) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for server in servers {
         let page = get(&server.client_address(), "/metrics").text();
@@ -206,7 +206,7 @@ async fn alerts_and_dashboard_read_metrics_that_exist() {
     let (alerts, dashboard) = (alert_queries(), dashboard_queries());
     assert!(alerts.len() > 10 && dashboard.len() > 20, "{alerts:#?}{dashboard:#?}");
     let read: BTreeSet<String> =
-        alerts.iter().chain(&dashboard).flat_map(|query| metrics(query)).collect();
+        alerts.iter().chain(&dashboard).flat_map(|query| metric_names(query)).collect();
 
     // Some metrics appear only after the first event that they count: another member, requests, an
     // alarm.
@@ -220,7 +220,7 @@ async fn alerts_and_dashboard_read_metrics_that_exist() {
     // Round trips between members are measured only every few seconds.
     let mut missing = Vec::new();
     let found = within(Duration::from_secs(60), || {
-        let shown = shown(&cluster.servers);
+        let shown = exported_metrics(&cluster.servers);
         missing = read.difference(&shown).cloned().collect();
         missing.is_empty().then_some(())
     });
@@ -228,13 +228,13 @@ async fn alerts_and_dashboard_read_metrics_that_exist() {
 }
 
 #[test]
-fn the_page_on_configuration_names_flags_that_exist() {
+fn configuration_page_names_only_existing_flags() {
     if server_is_etcd() {
         return; // The page is about nornd.
     }
-    let help = run(Command::new(server_path()).arg("--help"), LIMIT).ok();
+    let help = run(Command::new(server_path()).arg("--help"), TIMEOUT).ok();
     let known: BTreeSet<&str> = help.split_whitespace().collect();
-    let page = read("configuration.md");
+    let page = read_doc("configuration.md");
     let flag = Regex::new("`(--[a-z0-9-]+)").expect("a pattern");
     let named: BTreeSet<&str> =
         flag.captures_iter(&page).map(|found| found.extract::<1>().1[0]).collect();

@@ -2,32 +2,32 @@
 
 use std::time::Duration;
 
-use norn_tests::bare::{Connection, Ended, call};
 use norn_tests::cluster::initial_cluster;
 use norn_tests::pb::*;
 use norn_tests::poll::until_async;
+use norn_tests::raw_grpc::{Connection, GrpcStatus, call};
 use norn_tests::req::*;
-use norn_tests::{Cluster, Server, Setup};
+use norn_tests::{Cluster, Server, ServerSetup};
 use tonic::Code;
 
 use crate::assert_refused;
 
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[tokio::test]
-async fn three_members_agree_on_who_they_are() {
+async fn three_members_report_the_same_member_list() {
     let mut cluster = Cluster::start(3);
     cluster.leader().await;
     let mut lists = Vec::new();
     for (server, client) in cluster.servers.iter().zip(cluster.clients()) {
-        let answer = client.member_list().await.unwrap();
-        let me = answer.header.unwrap().member_id;
-        let member = answer.members.iter().find(|m| m.id == me).unwrap();
+        let response = client.member_list().await.unwrap();
+        let me = response.header.unwrap().member_id;
+        let member = response.members.iter().find(|m| m.id == me).unwrap();
         assert_eq!(member.name, server.setup.name);
         assert_eq!(member.peer_ur_ls, [server.peer_port.url()]);
         assert_eq!(member.client_ur_ls, [server.client_url()]);
-        assert_eq!(answer.header.unwrap().revision, 0);
-        lists.push(answer.members);
+        assert_eq!(response.header.unwrap().revision, 0);
+        lists.push(response.members);
     }
     assert!(lists.iter().all(|l| *l == lists[0]), "{lists:#?}");
     let ids: Vec<u64> = lists[0].iter().map(|m| m.id).collect();
@@ -39,7 +39,8 @@ async fn three_members_agree_on_who_they_are() {
 async fn ids_are_derived_as_etcd_derives_them() {
     // A member's ID is the SHA-1 of its peer URL and the token. The cluster ID is the SHA-1 of the
     // member IDs.
-    let server = Server::start_with(Setup::quick().flag("--initial-cluster-token=token"));
+    let server =
+        Server::start_with(ServerSetup::single_member().flag("--initial-cluster-token=token"));
     let header = server.client().member_list().await.unwrap().header.unwrap();
     let sha = |input: &[u8]| {
         let hex = norn_tests::command::run(
@@ -57,7 +58,7 @@ async fn ids_are_derived_as_etcd_derives_them() {
 }
 
 #[tokio::test]
-async fn every_member_takes_writes_and_reads() {
+async fn every_member_serves_writes_and_reads() {
     let mut cluster = Cluster::start(3);
     cluster.leader().await;
     let clients = cluster.clients();
@@ -72,13 +73,16 @@ async fn every_member_takes_writes_and_reads() {
 
 #[tokio::test]
 async fn a_learner_joins_catches_up_and_is_promoted() {
-    let server = Server::start_with(Setup::default());
+    let server = Server::start_with(ServerSetup::default());
     let client = server.client();
     for i in 0..20 {
         client.put(put(&format!("k{i}"), "v")).await.unwrap();
     }
-    let mut learner =
-        Server::prepare(Setup { name: "n2".into(), existing: true, ..Setup::default() });
+    let mut learner = Server::prepare(ServerSetup {
+        name: "n2".into(),
+        existing: true,
+        ..ServerSetup::default()
+    });
     let added = client.member_add(&learner.peer_port.url(), true).await.unwrap();
     let id = added.member.as_ref().unwrap().id;
     assert!(added.member.unwrap().is_learner);
@@ -108,7 +112,7 @@ async fn a_learner_joins_catches_up_and_is_promoted() {
     assert!(chunks.is_empty());
     assert_refused(refused.map_or(Ok(()), Err), Code::FailedPrecondition, text);
     // A learner rejects streams when they are opened, and also calls about the server itself.
-    let refused = Ended::new(Code::FailedPrecondition, text);
+    let refused = GrpcStatus::new(Code::FailedPrecondition, text);
     for path in [
         "/etcdserverpb.Watch/Watch",
         "/etcdserverpb.Lease/LeaseKeepAlive",
@@ -123,15 +127,15 @@ async fn a_learner_joins_catches_up_and_is_promoted() {
         assert_eq!(ended.as_ref(), Ok(&refused), "{path}");
     }
     assert!(!local.snapshot().await.unwrap().is_empty());
-    until_async("the learner to have the keys", LIMIT, async || {
+    until_async("the learner to have the keys", TIMEOUT, async || {
         let read = local.range(RangeRequest { serializable: true, ..prefix("k") }).await;
         (read.unwrap().count == 20).then_some(())
     })
     .await;
     assert!(local.status().await.unwrap().is_learner);
 
-    until_async("the promotion", LIMIT, async || client.member_promote(id).await.ok()).await;
-    until_async("the new voter to take writes", LIMIT, async || {
+    until_async("the promotion", TIMEOUT, async || client.member_promote(id).await.ok()).await;
+    until_async("the new voter to take writes", TIMEOUT, async || {
         local.put(put("a", "1")).await.ok()
     })
     .await;
@@ -144,16 +148,16 @@ async fn a_learner_joins_catches_up_and_is_promoted() {
 }
 
 #[tokio::test]
-async fn a_removed_member_stops_and_the_rest_goes_on() {
+async fn removed_member_exits_and_cluster_keeps_serving() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader().await;
     let client = cluster.servers[leader].client();
     let away = (leader + 1) % 3;
     let id = cluster.servers[away].client().status().await.unwrap().header.unwrap().member_id;
     // The change is rejected until the members have been connected for five seconds.
-    until_async("the removal", LIMIT, async || match client.member_remove(id).await {
-        Ok(answer) => {
-            assert_eq!(answer.members.len(), 2);
+    until_async("the removal", TIMEOUT, async || match client.member_remove(id).await {
+        Ok(response) => {
+            assert_eq!(response.members.len(), 2);
             Some(())
         }
         Err(status) => {
@@ -162,7 +166,7 @@ async fn a_removed_member_stops_and_the_rest_goes_on() {
         }
     })
     .await;
-    let status = cluster.servers[away].wait_exit(LIMIT);
+    let status = cluster.servers[away].wait_exit(TIMEOUT);
     assert!(status.success(), "{status:?}");
     let lines = cluster.servers[away].lines();
     let text = "the member has been permanently removed from the cluster";
@@ -176,7 +180,7 @@ async fn a_removed_member_stops_and_the_rest_goes_on() {
 /// A client writes one key after another. It learns the outcome of each write, and can retry those
 /// that the removed member did not start.
 #[tokio::test]
-async fn a_removed_member_sends_its_clients_to_the_others() {
+async fn removed_member_drains_clients_with_goaway() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader().await;
     let client = cluster.servers[leader].client();
@@ -190,14 +194,17 @@ async fn a_removed_member_sends_its_clients_to_the_others() {
             match connection.call("/etcdserverpb.KV/Put", &request).await {
                 Ok(ended) if ended.code == Code::Ok as i32 => done += 1,
                 Ok(ended) => {
-                    assert_eq!(ended, Ended::new(Code::Unavailable, "etcdserver: server stopped"));
+                    assert_eq!(
+                        ended,
+                        GrpcStatus::new(Code::Unavailable, "etcdserver: server stopped")
+                    );
                     unknown += 1;
                 }
                 Err(error) => return (done, unknown, error),
             }
         }
     });
-    until_async("the removal", LIMIT, async || client.member_remove(id).await.ok()).await;
+    until_async("the removal", TIMEOUT, async || client.member_remove(id).await.ok()).await;
     let (done, unknown, error) = puts.await.unwrap();
     assert!(error.reason() == Some(h2::Reason::REFUSED_STREAM) || error.is_go_away(), "{error}");
     let found = client.range(prefix("put/")).await.unwrap().count;
@@ -205,11 +212,11 @@ async fn a_removed_member_sends_its_clients_to_the_others() {
         (done..=done + unknown).contains(&found),
         "{done} done, {unknown} unknown, {found} found"
     );
-    assert!(cluster.servers[away].wait_exit(LIMIT).success());
+    assert!(cluster.servers[away].wait_exit(TIMEOUT).success());
 }
 
 #[tokio::test]
-async fn leadership_moves_on_request() {
+async fn move_leader_transfers_leadership() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader().await;
     let target = (leader + 1) % 3;
@@ -228,7 +235,7 @@ async fn leadership_moves_on_request() {
 }
 
 #[tokio::test]
-async fn changes_that_make_no_sense_are_refused() {
+async fn invalid_membership_changes_are_rejected() {
     let server = Server::start();
     let client = server.client();
     let own = server.peer_port.url();
@@ -255,8 +262,9 @@ async fn changes_that_make_no_sense_are_refused() {
 
 /// etcd accepts this, and then crashes on that log entry at every start.
 #[tokio::test]
-async fn the_last_member_stays_also_without_the_strict_check() {
-    let server = Server::start_with(Setup::quick().flag("--strict-reconfig-check=false"));
+async fn last_member_cannot_be_removed_even_without_strict_check() {
+    let server =
+        Server::start_with(ServerSetup::single_member().flag("--strict-reconfig-check=false"));
     let client = server.client();
     let me = client.member_list().await.unwrap().members[0].id;
     let text = "etcdserver: re-configuration failed due to not enough started members";
@@ -271,9 +279,9 @@ async fn a_member_updates_its_peer_urls() {
     let me = client.member_list().await.unwrap().members[0].id;
     let urls = vec!["http://127.0.0.1:1".to_owned()];
     let request = MemberUpdateRequest { id: me, peer_ur_ls: urls.clone() };
-    let answer = client.member_update(request).await.unwrap();
-    assert_eq!(answer.members[0].peer_ur_ls, urls);
-    assert_eq!(answer.members[0].name, "n1");
+    let response = client.member_update(request).await.unwrap();
+    assert_eq!(response.members[0].peer_ur_ls, urls);
+    assert_eq!(response.members[0].name, "n1");
 }
 
 #[tokio::test]
@@ -287,14 +295,14 @@ async fn a_cluster_without_a_majority_refuses_and_recovers() {
     }
     let serializable = RangeRequest { serializable: true, ..get("a") };
     assert_eq!(client.range(serializable).await.unwrap().count, 1);
-    until_async("the leader to step down", LIMIT, async || {
+    until_async("the leader to step down", TIMEOUT, async || {
         (client.status().await.unwrap().leader == 0).then_some(())
     })
     .await;
     let mut request = tonic::Request::new(get("a"));
     request.metadata_mut().insert("hasleader", "true".parse().unwrap());
-    let answer = client.kv.clone().range(request).await;
-    assert_refused(answer, Code::Unavailable, "etcdserver: no leader");
+    let response = client.kv.clone().range(request).await;
+    assert_refused(response, Code::Unavailable, "etcdserver: no leader");
     let health = norn_tests::http::get(&cluster.servers[leader].client_address(), "/health");
     assert_eq!(health.status, 503);
     assert!(health.text().contains("RAFT NO LEADER"), "{}", health.text());
@@ -310,12 +318,12 @@ async fn a_cluster_without_a_majority_refuses_and_recovers() {
 }
 
 #[tokio::test]
-async fn a_stopped_leader_is_replaced_and_follows_when_it_wakes() {
+async fn paused_leader_is_replaced_and_rejoins_as_follower() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader().await;
     let others: Vec<_> = (1..3).map(|i| cluster.servers[(leader + i) % 3].client()).collect();
     cluster.servers[leader].signal(rustix::process::Signal::STOP);
-    until_async("a write without the old leader", LIMIT, async || {
+    until_async("a write without the old leader", TIMEOUT, async || {
         let call = others[0].put(put("a", "1"));
         tokio::time::timeout(Duration::from_secs(3), call).await.ok()?.ok()
     })

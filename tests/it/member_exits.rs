@@ -43,7 +43,7 @@ fn kill_at_request(listener: TcpListener, mut server: Server, nth: usize) {
 fn maintenance_commands_fail_when_their_member_is_killed() {
     // `snapshot save` requests the member's status first.
     for (args, nth) in [(&["snapshot", "save", "backup.db"][..], 2), (&["defrag"], 1)] {
-        let (server, port) = (Server::start(), Port::take().unwrap());
+        let (server, port) = (Server::start(), Port::reserve().unwrap());
         let listener = TcpListener::bind(port.address()).unwrap();
         let relay = std::thread::spawn(move || kill_at_request(listener, server, nth));
         let dir = tempfile::tempdir().unwrap();
@@ -59,9 +59,9 @@ fn maintenance_commands_fail_when_their_member_is_killed() {
 
 #[tokio::test]
 async fn the_library_stops_retrying_a_defragmentation_of_a_member_that_is_down() {
-    let port = Port::take().unwrap();
+    let port = Port::reserve().unwrap();
     let client = norn_client::Client::new(port.url().as_str()).unwrap();
-    let client = client.within(Duration::from_millis(200));
+    let client = client.with_timeout(Duration::from_millis(200));
     let result = tokio::time::timeout(TIMEOUT, client.defragment()).await.expect("it gives up");
     assert!(matches!(result, Err(norn_client::Error::NotSent(_))), "{result:?}");
 }

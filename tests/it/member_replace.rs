@@ -4,12 +4,12 @@ use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use norn_tests::command::{Output, finish, nornctl_path, run, tool};
+use norn_tests::command::{Output, find_tool, finish, nornctl_path, run};
 use norn_tests::poll::{until, until_async};
 use norn_tests::req::{get, put};
-use norn_tests::{Cluster, Setup};
+use norn_tests::{Cluster, ServerSetup};
 
-use crate::auth::guard;
+use crate::auth::enable_auth;
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
@@ -22,13 +22,13 @@ fn nornctl(cluster: &Cluster, args: &[&str]) -> Command {
     command
 }
 
-fn refusal(output: Output) -> String {
+fn stderr_of_failure(output: Output) -> String {
     assert_eq!(output.status.code(), Some(1), "{output:#?}");
     output.stderr
 }
 
 /// Kills the first member and removes its data. Returns its ID.
-fn lose_first(cluster: &mut Cluster, auth: &[&str]) -> String {
+fn destroy_first_member(cluster: &mut Cluster, auth: &[&str]) -> String {
     let list = run(nornctl(cluster, auth).args(["member", "list"]), TIMEOUT).ok();
     let line = list.lines().find(|line| line.contains(", n1, ")).expect("n1");
     cluster.servers[0].kill();
@@ -37,7 +37,7 @@ fn lose_first(cluster: &mut Cluster, auth: &[&str]) -> String {
 }
 
 /// Runs the command to completion, and starts the first member with the flags that it prints.
-fn replace_first(cluster: &mut Cluster, args: &[&str]) -> String {
+fn replace_first_member(cluster: &mut Cluster, args: &[&str]) -> String {
     let mut command = nornctl(cluster, &["member", "replace", "--wait=60s"]);
     let mut child =
         command.args(args).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
@@ -59,12 +59,12 @@ fn replace_first(cluster: &mut Cluster, args: &[&str]) -> String {
     stdout
 }
 
-async fn replace_by_name(setup: Setup) {
+async fn replace_by_name(setup: ServerSetup) {
     let mut cluster = Cluster::start_with(3, &setup);
     cluster.servers[1].client().put(put("a", "1")).await.unwrap();
-    let old = lose_first(&mut cluster, &[]);
+    let old = destroy_first_member(&mut cluster, &[]);
     cluster.leader().await;
-    let stdout = replace_first(&mut cluster, &["n1"]);
+    let stdout = replace_first_member(&mut cluster, &["n1"]);
     assert!(stdout.contains(&format!("Removed member n1 ({old})")), "{stdout}");
 
     let client = cluster.servers[1].client();
@@ -91,25 +91,27 @@ async fn replace_by_name(setup: Setup) {
         let stdout = run(&mut nornctl(&cluster, &args), TIMEOUT).ok();
         assert!(stdout.contains("nothing was changed"), "{stdout}");
     }
-    let stderr = refusal(run(&mut nornctl(&cluster, &["member", "replace", &old]), TIMEOUT));
+    let stderr =
+        stderr_of_failure(run(&mut nornctl(&cluster, &["member", "replace", &old]), TIMEOUT));
     assert!(stderr.contains("is not a member"), "{stderr}");
     assert_eq!(members().await, before);
 }
 
 #[tokio::test]
 async fn a_lost_member_is_replaced_once() {
-    replace_by_name(Setup::default()).await;
+    replace_by_name(ServerSetup::default()).await;
 }
 
 #[tokio::test]
 async fn a_lost_member_of_etcd_is_replaced_once() {
-    let Some(etcd) = tool("NORN_TEST_ETCD", "etcd") else { return };
-    replace_by_name(Setup::of(etcd)).await;
+    let Some(etcd) = find_tool("NORN_TEST_ETCD", "etcd") else { return };
+    replace_by_name(ServerSetup::with_binary(etcd)).await;
 }
 
 #[tokio::test]
 async fn an_interrupted_replacement_continues_with_authentication() {
-    let setup = Setup::default().flag("--bcrypt-cost=4").flag("--strict-reconfig-check=false");
+    let setup =
+        ServerSetup::default().flag("--bcrypt-cost=4").flag("--strict-reconfig-check=false");
     let mut cluster = Cluster::start_with(3, &setup);
     let leader = cluster.leader().await;
     // With authentication the harness cannot wait for an election, so a follower is lost.
@@ -117,11 +119,11 @@ async fn an_interrupted_replacement_continues_with_authentication() {
         let target = cluster.servers[1].client().status().await.unwrap().header.unwrap().member_id;
         cluster.servers[0].client().move_leader(target).await.unwrap();
     }
-    guard(&cluster.servers[1].client()).await;
+    enable_auth(&cluster.servers[1].client()).await;
     let root = "--user=root:secret";
-    let old = lose_first(&mut cluster, &[root]);
+    let old = destroy_first_member(&mut cluster, &[root]);
     let replace = |args: &[&str]| {
-        refusal(run(nornctl(&cluster, &["member", "replace", &old]).args(args), TIMEOUT))
+        stderr_of_failure(run(nornctl(&cluster, &["member", "replace", &old]).args(args), TIMEOUT))
     };
     let stderr = replace(&["--user=alice:wonder"]);
     assert!(stderr.contains("permission denied"), "{stderr}");
@@ -133,18 +135,19 @@ async fn an_interrupted_replacement_continues_with_authentication() {
     assert!(stderr.contains("has not started yet") && stderr.contains(&peer_urls), "{stderr}");
 
     // Now the learner is in the cluster, and the name is enough.
-    let stdout = replace_first(&mut cluster, &[root, "n1"]);
+    let stdout = replace_first_member(&mut cluster, &[root, "n1"]);
     assert!(!stdout.contains("Removed"), "{stdout}");
 }
 
 #[test]
-fn a_cluster_of_two_is_left_as_it_is() {
+fn replace_refuses_two_member_cluster() {
     let mut cluster = Cluster::start(2);
     for is_running in [true, false] {
         if !is_running {
             cluster.servers[0].kill();
         }
-        let stderr = refusal(run(&mut nornctl(&cluster, &["member", "replace", "n1"]), TIMEOUT));
+        let stderr =
+            stderr_of_failure(run(&mut nornctl(&cluster, &["member", "replace", "n1"]), TIMEOUT));
         assert!(
             stderr.contains("a cluster of 2") && stderr.contains("nornutl recover"),
             "{stderr}"

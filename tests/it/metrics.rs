@@ -9,7 +9,7 @@ use norn_tests::command::nornbench_path;
 use norn_tests::http::get;
 use norn_tests::poll::{until, until_async};
 use norn_tests::req;
-use norn_tests::{Cluster, Server, Setup};
+use norn_tests::{Cluster, Server, ServerSetup};
 
 /// Metrics of a single member of etcd 3.7.1 after three puts and a get: name, type, names of
 /// labels, bounds of buckets. Metrics of the Go runtime are left out.
@@ -17,7 +17,7 @@ const FAMILIES: &str = include_str!("metrics.txt");
 
 /// The metrics of one scrape.
 #[derive(Debug, Default)]
-struct Page {
+struct MetricsPage {
     types: BTreeMap<String, String>,
     labels: BTreeMap<String, BTreeSet<String>>,
     bounds: BTreeMap<String, Vec<String>>,
@@ -25,23 +25,23 @@ struct Page {
     samples: BTreeMap<String, f64>,
 }
 
-impl Page {
-    fn of(address: &str) -> Page {
-        let answer = get(address, "/metrics");
-        assert_eq!(answer.status, 200);
-        let mut page = Page::default();
-        for line in answer.text().lines() {
+impl MetricsPage {
+    fn scrape(address: &str) -> MetricsPage {
+        let response = get(address, "/metrics");
+        assert_eq!(response.status, 200);
+        let mut page = MetricsPage::default();
+        for line in response.text().lines() {
             if let Some(typed) = line.strip_prefix("# TYPE ") {
                 let (name, kind) = typed.split_once(' ').expect("a name and a type");
                 page.types.insert(name.to_owned(), kind.to_owned());
             } else if !line.starts_with('#') {
-                page.sample(line);
+                page.add_sample(line);
             }
         }
         page
     }
 
-    fn sample(&mut self, line: &str) {
+    fn add_sample(&mut self, line: &str) {
         let (name, value) = line.rsplit_once(' ').expect("a name and a value");
         let value = value.parse().unwrap_or_else(|_| panic!("no number: {line}"));
         assert!(self.samples.insert(name.to_owned(), value).is_none(), "twice: {line}");
@@ -68,17 +68,17 @@ impl Page {
     }
 
     /// Sum of all samples with this name whose labels contain all of these substrings.
-    fn sum(&self, name: &str, words: &[&str]) -> f64 {
-        let is_meant = |key: &str| {
+    fn sum(&self, name: &str, needles: &[&str]) -> f64 {
+        let is_match = |key: &str| {
             let base = key.split_once('{').map_or(key, |(base, _)| base);
-            base == name && words.iter().all(|word| key.contains(word))
+            base == name && needles.iter().all(|word| key.contains(word))
         };
-        self.samples.iter().filter(|(key, _)| is_meant(key)).map(|(_, value)| value).sum()
+        self.samples.iter().filter(|(key, _)| is_match(key)).map(|(_, value)| value).sum()
     }
 }
 
 /// Description of a metric, in the form of the table.
-fn described(page: &Page, name: &str) -> String {
+fn describe_family(page: &MetricsPage, name: &str) -> String {
     let or_none = |list: Vec<String>| match list.is_empty() {
         true => "-".to_owned(),
         false => list.join(","),
@@ -89,8 +89,8 @@ fn described(page: &Page, name: &str) -> String {
 }
 
 #[test]
-fn reads_are_counted_once_on_whichever_thread_they_are_answered() {
-    let server = Server::start_with(Setup::quick().flag("--connection-threads=3"));
+fn reads_are_counted_once_across_connection_threads() {
+    let server = Server::start_with(ServerSetup::single_member().flag("--connection-threads=3"));
     let load = Command::new(nornbench_path())
         .args(["range", "--endpoints", &server.client_url(), "--duration=2s"])
         .args(["--clients=200", "--conns=20"])
@@ -98,26 +98,26 @@ fn reads_are_counted_once_on_whichever_thread_they_are_answered() {
         .expect("nornbench runs");
     assert!(load.status.success(), "{load:?}");
     let reads = until("the last counts", Duration::from_secs(20), || {
-        let page = Page::of(&server.client_address());
+        let page = MetricsPage::scrape(&server.client_address());
         let started = page.sum("grpc_server_started_total", &["\"Range\""]);
         let handled = page.sum("grpc_server_handled_total", &["\"Range\"", "\"OK\""]);
         (started == handled).then_some((page, handled))
     });
     let (page, reads) = reads;
     assert!(reads > 1_000.0, "{reads} reads");
-    for (name, words) in [
+    for (name, needles) in [
         ("grpc_server_msg_received_total", &["\"Range\""][..]),
         ("grpc_server_msg_sent_total", &["\"Range\""]),
         ("etcd_server_request_duration_seconds_count", &["\"Range\"", "\"true\""]),
         ("etcd_server_range_duration_seconds_count", &["\"true\""]),
         ("etcd_mvcc_range_total", &[]),
     ] {
-        assert_eq!(page.sum(name, words), reads, "{name}");
+        assert_eq!(page.sum(name, needles), reads, "{name}");
     }
 }
 
 #[tokio::test]
-async fn every_name_is_there_as_etcd_has_it_and_no_other() {
+async fn metric_families_match_etcd_exactly() {
     let server = Server::start();
     let client = server.client();
     for key in ["a1", "a2", "a3"] {
@@ -128,11 +128,12 @@ async fn every_name_is_there_as_etcd_has_it_and_no_other() {
     let address = server.client_address();
     // The cluster version is decided shortly after startup.
     let page = until("the cluster version", Duration::from_secs(10), || {
-        let page = Page::of(&address);
+        let page = MetricsPage::scrape(&address);
         page.types.contains_key("etcd_cluster_version").then_some(page)
     });
     let own = |name: &&String| !name.starts_with("go_") && !name.starts_with("norn_");
-    let found: Vec<String> = page.types.keys().filter(own).map(|n| described(&page, n)).collect();
+    let found: Vec<String> =
+        page.types.keys().filter(own).map(|n| describe_family(&page, n)).collect();
     let missing: Vec<_> =
         expected.iter().filter(|line| !found.iter().any(|f| f == *line)).collect();
     let surplus: Vec<_> = found.iter().filter(|line| !expected.contains(&line.as_str())).collect();
@@ -164,11 +165,11 @@ async fn every_name_is_there_as_etcd_has_it_and_no_other() {
 }
 
 #[tokio::test]
-async fn what_the_dashboard_shows_of_one_member_moves() {
-    let server = Server::start_with(Setup::quick().flag("--metrics=extensive"));
+async fn single_member_dashboard_metrics_increase() {
+    let server = Server::start_with(ServerSetup::single_member().flag("--metrics=extensive"));
     let client = server.client();
     let address = server.client_address();
-    let before = Page::of(&address);
+    let before = MetricsPage::scrape(&address);
     let mut watch = client.watch(req::watch("a")).await;
     client.put(req::put("a", "1")).await.unwrap();
     watch.events(1).await;
@@ -209,14 +210,15 @@ async fn what_the_dashboard_shows_of_one_member_moves() {
         "etcd_debugging_mvcc_compact_revision",
     ];
     let page = until("the metrics to increase", Duration::from_secs(10), || {
-        let page = Page::of(&address);
+        let page = MetricsPage::scrape(&address);
         moved.iter().all(|name| page.sum(name, &[]) > before.sum(name, &[])).then_some(page)
     });
     // Number of active streams: those started minus those ended.
-    let count =
-        |page: &Page, what: &str, words: &[&str]| page.sum(&format!("grpc_server_{what}"), words);
+    let count = |page: &MetricsPage, what: &str, needles: &[&str]| {
+        page.sum(&format!("grpc_server_{what}"), needles)
+    };
     let watches = ["etcdserverpb.Watch", "bidi_stream"];
-    let active = |page: &Page| {
+    let active = |page: &MetricsPage| {
         count(page, "started_total", &watches) - count(page, "handled_total", &watches)
     };
     assert_eq!(active(&page), 1.0);
@@ -232,7 +234,7 @@ async fn what_the_dashboard_shows_of_one_member_moves() {
     drop(watch);
     // This waits asynchronously, so that the client can send the cancellation.
     until_async("the end of the watch", Duration::from_secs(10), async || {
-        let page = Page::of(&address);
+        let page = MetricsPage::scrape(&address);
         let canceled = count(&page, "handled_total", &["\"Watch\"", "Canceled", watches[0]]);
         (active(&page) == 0.0 && canceled == 1.0).then_some(())
     })
@@ -242,15 +244,15 @@ async fn what_the_dashboard_shows_of_one_member_moves() {
 /// The gauge goes up and down, so that a dashboard sees the end of an alarm. An alarm that is
 /// raised again counts twice, as in etcd.
 #[tokio::test]
-async fn an_alarm_that_was_taken_back_is_shown_as_none() {
+async fn alarm_gauge_decreases_when_alarm_is_disarmed() {
     use norn_tests::pb::alarm_request::AlarmAction::{self, Activate, Deactivate, Get};
     use norn_tests::pb::{AlarmRequest, AlarmType};
     let server = Server::start();
     let client = server.client();
-    let shown = async |action: AlarmAction, kind: AlarmType| {
+    let gauges_after = async |action: AlarmAction, kind: AlarmType| {
         let request = AlarmRequest { action: action.into(), member_id: 4711, alarm: kind.into() };
         client.alarm(request).await.unwrap();
-        let page = Page::of(&server.client_address());
+        let page = MetricsPage::scrape(&server.client_address());
         let count = |kind: &str| {
             let labels = format!("{{alarm_type=\"{kind}\",server_id=\"1267\"}}");
             page.samples.get(&format!("etcd_debugging_server_alarms{labels}")).copied()
@@ -258,19 +260,19 @@ async fn an_alarm_that_was_taken_back_is_shown_as_none() {
         (count("NOSPACE"), count("CORRUPT"))
     };
     let (full, corrupt) = (AlarmType::Nospace, AlarmType::Corrupt);
-    assert_eq!(shown(Get, full).await, (None, None));
-    assert_eq!(shown(Deactivate, full).await, (None, None));
-    assert_eq!(shown(Activate, full).await, (Some(1.0), None));
-    assert_eq!(shown(Activate, full).await, (Some(2.0), None));
-    assert_eq!(shown(Activate, corrupt).await, (Some(2.0), Some(1.0)));
-    assert_eq!(shown(Deactivate, corrupt).await, (Some(2.0), Some(0.0)));
-    assert_eq!(shown(Deactivate, full).await, (Some(1.0), Some(0.0)));
-    assert_eq!(shown(Deactivate, full).await, (Some(1.0), Some(0.0)));
-    assert_eq!(shown(Activate, AlarmType::None).await, (Some(1.0), Some(0.0)));
+    assert_eq!(gauges_after(Get, full).await, (None, None));
+    assert_eq!(gauges_after(Deactivate, full).await, (None, None));
+    assert_eq!(gauges_after(Activate, full).await, (Some(1.0), None));
+    assert_eq!(gauges_after(Activate, full).await, (Some(2.0), None));
+    assert_eq!(gauges_after(Activate, corrupt).await, (Some(2.0), Some(1.0)));
+    assert_eq!(gauges_after(Deactivate, corrupt).await, (Some(2.0), Some(0.0)));
+    assert_eq!(gauges_after(Deactivate, full).await, (Some(1.0), Some(0.0)));
+    assert_eq!(gauges_after(Deactivate, full).await, (Some(1.0), Some(0.0)));
+    assert_eq!(gauges_after(Activate, AlarmType::None).await, (Some(1.0), Some(0.0)));
 }
 
 #[tokio::test]
-async fn what_the_dashboard_shows_of_three_members_moves() {
+async fn peer_dashboard_metrics_track_traffic_and_failures() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader().await;
     let clients = cluster.clients();
@@ -282,7 +284,7 @@ async fn what_the_dashboard_shows_of_three_members_moves() {
     for (at, address) in addresses.iter().enumerate() {
         // etcd checks its probes only every 30 seconds.
         until("traffic, and round trips", Duration::from_secs(60), || {
-            let page = Page::of(address);
+            let page = MetricsPage::scrape(address);
             // Followers exchange messages only with the leader.
             let is_peer = |other: usize| other != at && (at == leader || other == leader);
             let peers = ids.iter().enumerate().filter(|(other, _)| is_peer(*other));
@@ -298,7 +300,8 @@ async fn what_the_dashboard_shows_of_three_members_moves() {
             (is_live && known == 3.0).then_some(())
         });
     }
-    let bounds = &Page::of(&addresses[0]).bounds["etcd_network_peer_round_trip_time_seconds"];
+    let bounds =
+        &MetricsPage::scrape(&addresses[0]).bounds["etcd_network_peer_round_trip_time_seconds"];
     assert_eq!((bounds.len(), bounds[0].as_str(), bounds[15].as_str()), (17, "0.0001", "3.2768"));
     let lost = (leader + 1) % 3;
     cluster.servers[lost].kill();
@@ -306,7 +309,7 @@ async fn what_the_dashboard_shows_of_three_members_moves() {
     let to = format!("To=\"{}\"", ids[lost]);
     until_async("the metrics to show the lost member", Duration::from_secs(30), async || {
         clients[leader].put(req::put("a", "1")).await.unwrap();
-        let page = Page::of(&addresses[leader]);
+        let page = MetricsPage::scrape(&addresses[leader]);
         let is_gone = page.sum("etcd_network_active_peers", &[&remote]) == 0.0
             && page.sum("etcd_network_disconnected_peers_total", &[&remote]) > 0.0
             && page.sum("etcd_network_peer_sent_failures_total", &[&to]) > 0.0;
@@ -316,7 +319,7 @@ async fn what_the_dashboard_shows_of_three_members_moves() {
 }
 
 /// Whether the alert for a lost connection fires for this page.
-fn is_cut_off(page: &Page, remote: &str) -> bool {
+fn peer_alert_fires(page: &MetricsPage, remote: &str) -> bool {
     let alerts = include_str!("../../docs/monitoring/alerts.yml");
     let query = "expr: etcd_network_active_peers == 0 and on (job, instance, Local, Remote) etcd_network_known_peers > 0\n";
     assert!(alerts.contains(query), "this function no longer matches the alert's query");
@@ -325,7 +328,7 @@ fn is_cut_off(page: &Page, remote: &str) -> bool {
 }
 
 #[tokio::test]
-async fn a_removed_member_is_not_missed() {
+async fn peer_alert_clears_when_member_is_removed() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader().await;
     let clients = cluster.clients();
@@ -333,12 +336,19 @@ async fn a_removed_member_is_not_missed() {
     let id = clients[lost].status().await.unwrap().header.unwrap().member_id;
     let (remote, address) =
         (format!("Remote=\"{id:x}\""), cluster.servers[leader].client_address());
-    let limit = Duration::from_secs(60);
-    until("a connection", limit, || (!is_cut_off(&Page::of(&address), &remote)).then_some(()));
+    let timeout = Duration::from_secs(60);
+    until("a connection", timeout, || {
+        (!peer_alert_fires(&MetricsPage::scrape(&address), &remote)).then_some(())
+    });
     cluster.servers[lost].kill();
-    until("the alert", limit, || is_cut_off(&Page::of(&address), &remote).then_some(()));
-    until_async("the removal", limit, async || clients[leader].member_remove(id).await.ok()).await;
-    until("its end", limit, || (!is_cut_off(&Page::of(&address), &remote)).then_some(()));
+    until("the alert", timeout, || {
+        peer_alert_fires(&MetricsPage::scrape(&address), &remote).then_some(())
+    });
+    until_async("the removal", timeout, async || clients[leader].member_remove(id).await.ok())
+        .await;
+    until("its end", timeout, || {
+        (!peer_alert_fires(&MetricsPage::scrape(&address), &remote)).then_some(())
+    });
 }
 
 /// Ids of these members, as the page writes them.

@@ -7,32 +7,38 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use norn_tests::cluster::initial_cluster;
-use norn_tests::command::{finish, nornctl_path, run, server_path, tool};
+use norn_tests::command::{find_tool, finish, nornctl_path, run, server_path};
 use norn_tests::http::get;
-use norn_tests::poll::{end_within, until};
-use norn_tests::{Cluster, Server, Setup, req};
+use norn_tests::poll::{exit_within, until};
+use norn_tests::{Cluster, Server, ServerSetup, req};
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Replaces the oldest member with one that runs `program`. The command is only given the client
 /// URL of the member at index `endpoint`.
-async fn replace(cluster: &mut Cluster, name: &str, program: PathBuf, asked: usize) {
-    let setup = Setup { name: name.to_owned(), existing: true, ..Setup::of(program) };
+async fn migrate_oldest_member(
+    cluster: &mut Cluster,
+    name: &str,
+    program: PathBuf,
+    endpoint: usize,
+) {
+    let setup =
+        ServerSetup { name: name.to_owned(), existing: true, ..ServerSetup::with_binary(program) };
     let mut new = Server::prepare(setup);
     let old = cluster.servers[0].setup.name.clone();
     let mut child = Command::new(nornctl_path())
-        .arg(format!("--endpoints={}", cluster.servers[asked].client_address()))
+        .arg(format!("--endpoints={}", cluster.servers[endpoint].client_address()))
         .args(["migrate", &old, name, "--yes", "--wait=60s"])
         .arg(format!("--peer-urls={}", new.peer_port.url()))
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
         .expect("nornctl starts");
-    let mut said = BufReader::new(child.stdout.take().expect("stdout is piped"));
+    let mut stdout = BufReader::new(child.stdout.take().expect("stdout is piped"));
     let mut line = String::new();
     while !line.contains("Start it now") {
         line.clear();
-        let length = said.read_line(&mut line).expect("text");
+        let length = stdout.read_line(&mut line).expect("text");
         if length == 0 {
             let mut why = String::new();
             let mut stderr = child.stderr.take().expect("stderr is piped");
@@ -45,17 +51,17 @@ async fn replace(cluster: &mut Cluster, name: &str, program: PathBuf, asked: usi
     new.launch();
     let mut old = cluster.servers.remove(0);
     let mut rest = String::new();
-    while said.read_line(&mut rest).expect("text") > 0 {
+    while stdout.read_line(&mut rest).expect("text") > 0 {
         if rest.lines().last().is_some_and(|line| line.starts_with("Stop ")) {
             old.terminate();
         }
     }
-    let status = end_within(LIMIT, &mut child).expect("it ends");
+    let status = exit_within(TIMEOUT, &mut child).expect("it ends");
     assert!(status.success() && rest.contains("All members have the same data"), "{rest}");
     if cluster.servers.is_empty() {
         // The last old member is removed while it runs, because without it there is no quorum.
         assert!(rest.contains("Switch it off") && !rest.contains("Stop "), "{rest}");
-        old.wait_exit(LIMIT);
+        old.wait_exit(TIMEOUT);
     } else {
         assert!(rest.contains("Leave it off"), "{rest}");
     }
@@ -64,7 +70,7 @@ async fn replace(cluster: &mut Cluster, name: &str, program: PathBuf, asked: usi
 }
 
 fn wait_version(server: &Server, version: &str) {
-    until(version, LIMIT, || {
+    until(version, TIMEOUT, || {
         let found = get(&server.client_address(), "/version").json();
         (found["etcdcluster"] == version).then_some(())
     });
@@ -73,8 +79,8 @@ fn wait_version(server: &Server, version: &str) {
 /// Migrates under load from the official Go client. Its watch must receive every event exactly
 /// once.
 async fn move_to_norn_and_back(etcd: PathBuf, version: &str) {
-    let Some(client) = tool("NORN_TEST_GOLANG", "norn-golang") else { return };
-    let mut cluster = Cluster::start_with(3, &Setup::of(etcd.clone()));
+    let Some(client) = find_tool("NORN_TEST_GOLANG", "norn-golang") else { return };
+    let mut cluster = Cluster::start_with(3, &ServerSetup::with_binary(etcd.clone()));
     cluster.leader().await;
     let mut client = Command::new(client)
         .args([&*cluster.urls().join(","), "load"])
@@ -91,35 +97,36 @@ async fn move_to_norn_and_back(etcd: PathBuf, version: &str) {
             wait_version(&cluster.servers[0], "3.7.0");
             let mut command = Command::new(nornctl_path());
             command.arg(format!("--endpoints={}", cluster.servers[0].client_address()));
-            run(command.args(["downgrade", "enable", version]), LIMIT).ok();
+            run(command.args(["downgrade", "enable", version]), TIMEOUT).ok();
         }
-        for place in 0..3 {
-            replace(&mut cluster, &format!("r{round}m{place}"), program.clone(), 1).await;
+        for index in 0..3 {
+            migrate_oldest_member(&mut cluster, &format!("r{round}m{index}"), program.clone(), 1)
+                .await;
         }
     }
     let mut stdin = client.stdin.take().expect("stdin is piped");
     writeln!(stdin, "stop").expect("the client is there");
-    let said = finish(client, LIMIT, "the client").ok();
-    assert!(said.contains("passed: load"), "{said}");
+    let stdout = finish(client, TIMEOUT, "the client").ok();
+    assert!(stdout.contains("passed: load"), "{stdout}");
     // An etcd leader drops requests that arrive during a leadership transfer. A Norn leader
     // forwards them.
     let all_norn = all_norn.duration_since(UNIX_EPOCH).expect("after 1970").as_millis();
-    for line in said.lines().filter(|line| line.contains("failed at first")) {
+    for line in stdout.lines().filter(|line| line.contains("failed at first")) {
         let began = line.split(' ').next().and_then(|time| time.parse::<u128>().ok());
-        assert!(began.expect("a time") < all_norn, "a put failed while Norn led: {said}");
+        assert!(began.expect("a time") < all_norn, "a put failed while Norn led: {stdout}");
     }
-    println!("{said}");
+    println!("{stdout}");
 }
 
 #[tokio::test]
 async fn a_cluster_moves_from_etcd_to_norn_and_back_under_load() {
-    let Some(etcd) = tool("NORN_TEST_ETCD", "etcd") else { return };
+    let Some(etcd) = find_tool("NORN_TEST_ETCD", "etcd") else { return };
     move_to_norn_and_back(etcd, "3.7.0").await;
 }
 
 #[tokio::test]
 async fn a_cluster_of_etcd_3_6_moves_to_norn_and_back_under_load() {
-    let Some(etcd) = tool("NORN_TEST_ETCD_3_6", "etcd-3.6") else { return };
+    let Some(etcd) = find_tool("NORN_TEST_ETCD_3_6", "etcd-3.6") else { return };
     move_to_norn_and_back(etcd, "3.6.0").await;
 }
 
@@ -127,15 +134,15 @@ async fn a_cluster_of_etcd_3_6_moves_to_norn_and_back_under_load() {
 async fn the_old_member_may_be_the_only_endpoint() {
     let mut cluster = Cluster::start(3);
     cluster.leader().await;
-    replace(&mut cluster, "new", server_path().to_owned(), 0).await;
+    migrate_oldest_member(&mut cluster, "new", server_path().to_owned(), 0).await;
     cluster.leader().await;
 }
 
 #[tokio::test]
-async fn a_cluster_of_one_member_moves() {
+async fn single_member_cluster_migrates() {
     let mut cluster = Cluster::start(1);
     cluster.servers[0].client().put(req::put("k", "v")).await.unwrap();
-    replace(&mut cluster, "new", server_path().to_owned(), 0).await;
+    migrate_oldest_member(&mut cluster, "new", server_path().to_owned(), 0).await;
     let client = cluster.servers[0].client();
     assert_eq!(client.member_list().await.unwrap().members.len(), 1);
     assert_eq!(client.range(req::get("k")).await.unwrap().kvs[0].value, b"v"[..]);

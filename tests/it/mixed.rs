@@ -5,18 +5,18 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use norn_tests::cluster::initial_cluster;
-use norn_tests::command::{server_path, tool};
+use norn_tests::command::{find_tool, server_path};
 use norn_tests::mvccpb::KeyValue;
 use norn_tests::poll::until_async;
 use norn_tests::req::*;
-use norn_tests::{Client, Cluster, Server, Setup};
+use norn_tests::{Client, Cluster, Server, ServerSetup};
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Text in the log of both programs after a snapshot has replaced their state.
-const BY_SNAPSHOT: &str = "\"applied snapshot\"";
+const APPLIED_SNAPSHOT_LOG: &str = "\"applied snapshot\"";
 
-fn etcd() -> Option<PathBuf> {
-    tool("NORN_TEST_ETCD", "etcd")
+fn etcd_binary() -> Option<PathBuf> {
+    find_tool("NORN_TEST_ETCD", "etcd")
 }
 
 /// Writes keys several times, with a lease and a compaction.
@@ -36,7 +36,7 @@ async fn fill(client: &Client, count: usize) {
 }
 
 /// State of a server as clients see it: hash, compacted revision, keys, and number of leased keys.
-async fn content(client: &Client) -> (u32, i64, Vec<KeyValue>, usize) {
+async fn visible_state(client: &Client) -> (u32, i64, Vec<KeyValue>, usize) {
     let hash = client.hash_kv(0).await.unwrap();
     let kvs = client.range(all()).await.unwrap().kvs;
     let leased = client.lease_ttl(7, true).await.unwrap().keys.len();
@@ -47,17 +47,17 @@ async fn content(client: &Client) -> (u32, i64, Vec<KeyValue>, usize) {
 /// survives a later crash, too.
 #[tokio::test]
 async fn an_etcd_data_directory_is_taken_over() {
-    let Some(etcd) = etcd() else { return };
+    let Some(etcd) = etcd_binary() else { return };
     for (snapshot_count, is_killed) in [(100_000, true), (100_000, false), (70, true), (70, false)]
     {
-        let setup = Setup::of(etcd.clone()).quickly();
+        let setup = ServerSetup::with_binary(etcd.clone()).with_short_timeouts();
         let mut server =
             Server::start_with(setup.flag(format!("--snapshot-count={snapshot_count}")));
         let client = server.client();
         fill(&client, 250).await;
         client.compact(200).await.unwrap();
         client.put(put("last", "1")).await.unwrap();
-        let before = content(&client).await;
+        let before = visible_state(&client).await;
         let members = client.member_list().await.unwrap().members;
         if is_killed {
             server.kill();
@@ -69,7 +69,7 @@ async fn an_etcd_data_directory_is_taken_over() {
         server.wait_ready();
         for _ in 0..2 {
             let client = server.client();
-            assert_eq!(content(&client).await, before, "every {snapshot_count}, {is_killed}");
+            assert_eq!(visible_state(&client).await, before, "every {snapshot_count}, {is_killed}");
             assert_eq!(client.member_list().await.unwrap().members, members);
             server.crash_and_restart();
         }
@@ -84,8 +84,8 @@ async fn an_etcd_data_directory_is_taken_over() {
 
 /// A cluster of two members that run `initial`. A member that runs `late` is added after so many
 /// writes that it needs a snapshot.
-async fn grow(founders: PathBuf, late: PathBuf) -> Cluster {
-    let setup = Setup { binary: founders, ..Setup::default() }
+async fn grow_mixed_cluster(initial: PathBuf, late: PathBuf) -> Cluster {
+    let setup = ServerSetup { binary: initial, ..ServerSetup::default() }
         .flag("--snapshot-count=50")
         .flag("--snapshot-catchup-entries=10");
     let mut cluster = Cluster::start_with(2, &setup);
@@ -93,9 +93,13 @@ async fn grow(founders: PathBuf, late: PathBuf) -> Cluster {
     let client = cluster.servers[0].client();
     fill(&client, 250).await;
     client.compact(100).await.unwrap();
-    let mut third =
-        Server::prepare(Setup { name: "n3".into(), existing: true, binary: late, ..setup.clone() });
-    until_async("the new member to be accepted", LIMIT, async || {
+    let mut third = Server::prepare(ServerSetup {
+        name: "n3".into(),
+        existing: true,
+        binary: late,
+        ..setup.clone()
+    });
+    until_async("the new member to be accepted", TIMEOUT, async || {
         client.member_add(&third.peer_port.url(), false).await.ok()
     })
     .await;
@@ -103,20 +107,20 @@ async fn grow(founders: PathBuf, late: PathBuf) -> Cluster {
     third.setup.initial_cluster = Some(format!("{},n3={url}", initial_cluster(&cluster.servers)));
     third.launch();
     third.wait_ready();
-    third.wait_log(BY_SNAPSHOT);
+    third.wait_log(APPLIED_SNAPSHOT_LOG);
     cluster.servers.push(third);
     cluster
 }
 
 /// Transfers leadership to each member in turn. Each accepts writes as leader and as follower.
-async fn leadership_goes_round(cluster: &mut Cluster) {
+async fn rotate_leadership(cluster: &mut Cluster) {
     for target in [2, 0, 2, 1] {
         let leader = cluster.leader().await;
         if leader != target {
             let id =
                 cluster.servers[target].client().status().await.unwrap().header.unwrap().member_id;
             let client = cluster.servers[leader].client();
-            until_async("the transfer", LIMIT, async || client.move_leader(id).await.ok()).await;
+            until_async("the transfer", TIMEOUT, async || client.move_leader(id).await.ok()).await;
         }
         assert_eq!(cluster.leader().await, target);
         for (i, client) in cluster.clients().into_iter().enumerate() {
@@ -128,54 +132,54 @@ async fn leadership_goes_round(cluster: &mut Cluster) {
 
 /// Stops a member until the leader's log does not reach back far enough, and checks that it gets a
 /// snapshot. A leader that has just sent one keeps its log for a while, and then needs none.
-async fn lag_and_return(cluster: &mut Cluster, behind: usize, leader: usize, by_snapshot: bool) {
+async fn lag_and_catch_up(cluster: &mut Cluster, lagging: usize, leader: usize, by_snapshot: bool) {
     let at = cluster.leader().await;
     if at != leader {
         let id = cluster.servers[leader].client().status().await.unwrap().header.unwrap().member_id;
         let client = cluster.servers[at].client();
-        until_async("the transfer", LIMIT, async || client.move_leader(id).await.ok()).await;
+        until_async("the transfer", TIMEOUT, async || client.move_leader(id).await.ok()).await;
     }
-    cluster.servers[behind].kill();
+    cluster.servers[lagging].kill();
     let client = cluster.servers[leader].client();
     for i in 0..200 {
-        until_async("a write by two", LIMIT, async || {
+        until_async("a write by two", TIMEOUT, async || {
             client.put(put(&format!("while{i}"), "v")).await.ok()
         })
         .await;
     }
-    cluster.servers[behind].launch();
-    cluster.servers[behind].wait_ready();
+    cluster.servers[lagging].launch();
+    cluster.servers[lagging].wait_ready();
     cluster.leader().await;
     cluster.assert_same_hash().await;
     if by_snapshot {
-        cluster.servers[behind].wait_log(BY_SNAPSHOT);
+        cluster.servers[lagging].wait_log(APPLIED_SNAPSHOT_LOG);
     }
-    let read = cluster.servers[behind].client().range(prefix("while")).await.unwrap();
+    let read = cluster.servers[lagging].client().range(prefix("while")).await.unwrap();
     assert_eq!(read.count, 200);
     assert_eq!(
-        cluster.servers[behind].client().lease_ttl(7, true).await.unwrap().granted_ttl,
+        cluster.servers[lagging].client().lease_ttl(7, true).await.unwrap().granted_ttl,
         3600
     );
 }
 
 /// Checks that each member leads, falls behind and catches up.
-async fn works_together(mut cluster: Cluster) {
+async fn assert_interoperates(mut cluster: Cluster) {
     cluster.leader().await;
     cluster.assert_same_hash().await;
-    leadership_goes_round(&mut cluster).await;
-    lag_and_return(&mut cluster, 2, 0, false).await;
-    lag_and_return(&mut cluster, 1, 2, true).await;
+    rotate_leadership(&mut cluster).await;
+    lag_and_catch_up(&mut cluster, 2, 0, false).await;
+    lag_and_catch_up(&mut cluster, 1, 2, true).await;
     cluster.servers.iter_mut().for_each(Server::assert_alive);
 }
 
 #[tokio::test]
 async fn a_norn_member_joins_two_of_etcd() {
-    let Some(etcd) = etcd() else { return };
-    works_together(grow(etcd, server_path().to_owned()).await).await;
+    let Some(etcd) = etcd_binary() else { return };
+    assert_interoperates(grow_mixed_cluster(etcd, server_path().to_owned()).await).await;
 }
 
 #[tokio::test]
 async fn an_etcd_member_joins_two_of_norn() {
-    let Some(etcd) = etcd() else { return };
-    works_together(grow(server_path().to_owned(), etcd).await).await;
+    let Some(etcd) = etcd_binary() else { return };
+    assert_interoperates(grow_mixed_cluster(server_path().to_owned(), etcd).await).await;
 }

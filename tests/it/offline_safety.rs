@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 
 use norn_tests::cluster::initial_cluster;
 use norn_tests::req::*;
-use norn_tests::{Cluster, Server, Setup};
+use norn_tests::{Cluster, Server, ServerSetup};
 
-use crate::offline::{assert_full, fill, nornutl};
-use crate::salvage::{contents, text};
+use crate::offline::{assert_has_keys, fill, nornutl};
+use crate::salvage::{path_str, read_tree};
 
-async fn save(server: &Server) -> PathBuf {
+async fn save_snapshot(server: &Server) -> PathBuf {
     let parts = server.client().snapshot().await.unwrap();
     let file = server.dir().join("backup.db");
     fs::write(&file, parts.iter().flat_map(|part| part.blob.to_vec()).collect::<Vec<u8>>())
@@ -21,29 +21,29 @@ async fn save(server: &Server) -> PathBuf {
 }
 
 async fn stopped_server() -> (Server, PathBuf) {
-    let mut server = Server::start_with(Setup::quick());
+    let mut server = Server::start_with(ServerSetup::single_member());
     fill(&server.client(), 3).await;
-    let backup = save(&server).await;
+    let backup = save_snapshot(&server).await;
     server.terminate();
     (server, backup)
 }
 
 fn restore(backup: &Path, to: &Path, flags: &[&str]) -> String {
-    let words = ["snapshot", "restore", text(backup), "--data-dir", text(to)];
-    let output = nornutl(&[&words[..], flags].concat());
+    let args = ["snapshot", "restore", path_str(backup), "--data-dir", path_str(to)];
+    let output = nornutl(&[&args[..], flags].concat());
     assert!(output.status.success(), "{output:?}");
     output.stderr
 }
 
 #[tokio::test]
 async fn recover_keeps_the_name_and_the_lease_ttls_of_the_only_member() {
-    let mut server = Server::start_with(Setup::quick());
+    let mut server = Server::start_with(ServerSetup::single_member());
     let client = server.client();
     fill(&client, 3).await;
     server.terminate();
     // With the store of this moment, the lease is granted by nornutl's replay of the WAL.
     let store = server.data_dir().join("member/rev");
-    let before_grant = contents(&store);
+    let before_grant = read_tree(&store);
     server.launch();
     server.wait_ready();
     server.client().lease_grant(7, 600).await.unwrap();
@@ -51,7 +51,7 @@ async fn recover_keeps_the_name_and_the_lease_ttls_of_the_only_member() {
     for (file, bytes) in before_grant {
         fs::write(file, bytes).unwrap();
     }
-    let printed = nornutl(&["recover", text(&server.data_dir()), "--yes"]).ok();
+    let printed = nornutl(&["recover", path_str(&server.data_dir()), "--yes"]).ok();
     assert!(printed.contains("has one member, n1 ("), "{printed}");
     server.launch();
     server.wait_ready();
@@ -61,43 +61,43 @@ async fn recover_keeps_the_name_and_the_lease_ttls_of_the_only_member() {
 #[tokio::test]
 async fn every_command_verifies_the_checksum_of_a_snapshot() {
     let (server, backup) = stopped_server().await;
-    let sound = fs::read(&backup).unwrap();
-    let mut flipped = sound.clone();
-    flipped[sound.windows(7).position(|found| found == b"value 1").unwrap()] ^= 0x20;
+    let intact = fs::read(&backup).unwrap();
+    let mut flipped = intact.clone();
+    flipped[intact.windows(7).position(|found| found == b"value 1").unwrap()] ^= 0x20;
     let new = server.dir().join("new");
-    for damaged in [&flipped[..], &sound[..sound.len() - 1]] {
+    for damaged in [&flipped[..], &intact[..intact.len() - 1]] {
         fs::write(&backup, damaged).unwrap();
-        for words in [
+        for args in [
             &["snapshot", "status"][..],
             &["hashkv"],
-            &["recover", "--yes", "--data-dir", text(&new)],
+            &["recover", "--yes", "--data-dir", path_str(&new)],
         ] {
-            let output = nornutl(&[words, &[text(&backup)]].concat());
+            let output = nornutl(&[args, &[path_str(&backup)]].concat());
             let printed = format!("{}{}", output.stdout, output.stderr);
             assert!(printed.contains("is damaged"), "{output:?}");
-            assert_eq!(output.status.success(), words == ["hashkv"], "{output:?}");
+            assert_eq!(output.status.success(), args == ["hashkv"], "{output:?}");
         }
     }
 }
 
 #[tokio::test]
-async fn the_placeholder_for_etcds_database_stands_for_the_data_directory() {
+async fn db_placeholder_path_resolves_to_data_dir() {
     let (server, _) = stopped_server().await;
     let (dir, copy) = (server.data_dir(), server.dir().join("copy.db"));
     let db = dir.join("member/snap/db");
-    let hash = nornutl(&["hashkv", text(&dir)]).ok();
+    let hash = nornutl(&["hashkv", path_str(&dir)]).ok();
     fs::copy(&db, &copy).unwrap();
     for is_file in [false, true] {
         fs::remove_dir(&db).or_else(|_| fs::remove_file(&db)).unwrap();
         if is_file { fs::copy(&copy, &db).map(drop) } else { fs::create_dir(&db) }.unwrap();
-        assert_eq!(nornutl(&["hashkv", text(&db)]).ok(), hash);
-        assert!(nornutl(&["snapshot", "status", text(&db)]).ok().contains(", 4, 3, "));
+        assert_eq!(nornutl(&["hashkv", path_str(&db)]).ok(), hash);
+        assert!(nornutl(&["snapshot", "status", path_str(&db)]).ok().contains(", 4, 3, "));
         restore(&db, &server.dir().join(format!("new-{is_file}")), &["--skip-hash-check"]);
-        let migrated = nornutl(&["migrate", "--data-dir", text(&dir), "--target-version=3.6"]);
+        let migrated = nornutl(&["migrate", "--data-dir", path_str(&dir), "--target-version=3.6"]);
         assert!(migrated.stderr.contains("this is a Norn data directory"), "{migrated:?}");
-        nornutl(&["defrag", "--data-dir", text(&db)]).ok();
+        nornutl(&["defrag", "--data-dir", path_str(&db)]).ok();
     }
-    let refused = nornutl(&["snapshot", "status", text(&copy)]);
+    let refused = nornutl(&["snapshot", "status", path_str(&copy)]);
     assert!(
         !refused.status.success() && refused.stderr.contains("nornctl snapshot save"),
         "{refused:?}"
@@ -105,33 +105,33 @@ async fn the_placeholder_for_etcds_database_stands_for_the_data_directory() {
 }
 
 #[tokio::test]
-async fn files_with_the_names_of_temporary_ones_and_replaced_files_are_kept() {
+async fn nornutl_keeps_replaced_files_and_files_with_temp_names() {
     let (server, backup) = stopped_server().await;
     let (new, wal) = (server.dir().join("new"), server.dir().join("wal"));
-    let mut planted = Vec::new();
-    let mut plant = |file: PathBuf| {
+    let mut decoys = Vec::new();
+    let mut add_decoy = |file: PathBuf| {
         fs::create_dir_all(file.parent().unwrap()).unwrap();
         fs::write(&file, "precious").unwrap();
-        planted.push(file);
+        decoys.push(file);
     };
-    plant(server.dir().join("wal.new/file"));
-    restore(&backup, &new, &["--wal-dir", text(&wal)]);
+    add_decoy(server.dir().join("wal.new/file"));
+    restore(&backup, &new, &["--wal-dir", path_str(&wal)]);
 
     // A restored directory has etcd's layout until a server starts on it.
     let db = new.join("member/snap/db");
-    plant(new.join("member/snap/db.tmp"));
+    add_decoy(new.join("member/snap/db.tmp"));
     for (command, flags) in [("defrag", &[][..]), ("migrate", &["--target-version=3.6", "--force"])]
     {
         let old = fs::read(&db).unwrap();
-        let output = nornutl(&[&[command, "--data-dir", text(&new)], flags].concat());
+        let output = nornutl(&[&[command, "--data-dir", path_str(&new)], flags].concat());
         let kept = new.join(format!("member/snap/db.before-{command}"));
-        assert!(output.status.success() && output.stderr.contains(text(&kept)), "{output:?}");
+        assert!(output.status.success() && output.stderr.contains(path_str(&kept)), "{output:?}");
         assert!(fs::read(kept).unwrap() == old, "{command} has changed the old database");
     }
 
-    plant(server.data_dir().join("recovered/member.new/snap/db"));
-    nornutl(&["recover", text(&server.data_dir()), "--yes"]).ok();
-    for file in planted {
+    add_decoy(server.data_dir().join("recovered/member.new/snap/db"));
+    nornutl(&["recover", path_str(&server.data_dir()), "--yes"]).ok();
+    for file in decoys {
         assert_eq!(fs::read_to_string(&file).ok().as_deref(), Some("precious"), "{file:?}");
     }
 }
@@ -150,11 +150,11 @@ async fn new_files_belong_to_the_owner_of_the_directory() {
     fs::create_dir(&home).unwrap();
     chown(&home, Some(user), None).unwrap();
     let data = home.join("lib/data");
-    restore(&backup, &home.join("other"), &["--wal-dir", text(&home.join("wal"))]);
-    nornutl(&["export", "--data-dir", text(&server.data_dir()), "--to", text(&data)]).ok();
-    nornutl(&["defrag", "--data-dir", text(&data)]).ok();
-    nornutl(&["recover", text(&data), "--yes"]).ok();
-    for file in contents(&home).keys() {
+    restore(&backup, &home.join("other"), &["--wal-dir", path_str(&home.join("wal"))]);
+    nornutl(&["export", "--data-dir", path_str(&server.data_dir()), "--to", path_str(&data)]).ok();
+    nornutl(&["defrag", "--data-dir", path_str(&data)]).ok();
+    nornutl(&["recover", path_str(&data), "--yes"]).ok();
+    for file in read_tree(&home).keys() {
         for path in file.ancestors().take_while(|path| *path != home) {
             assert_eq!(path.metadata().unwrap().uid(), user, "{path:?}");
         }
@@ -167,7 +167,7 @@ async fn a_member_from_before_a_restore_is_refused() {
     cluster.leader().await;
     let (client, old) = (cluster.servers[0].client(), cluster.servers[2].client());
     fill(&client, 3).await;
-    let backup = save(&cluster.servers[0]).await;
+    let backup = save_snapshot(&cluster.servers[0]).await;
     let before = old.put(put("k000", "after the backup")).await.unwrap().header.unwrap();
     let members = format!("--initial-cluster={}", initial_cluster(&cluster.servers));
     cluster.servers.iter_mut().for_each(Server::kill);
@@ -181,7 +181,7 @@ async fn a_member_from_before_a_restore_is_refused() {
     }
     cluster.servers[0].wait_ready();
     let client = cluster.servers[0].client();
-    assert_full(&client, 3).await;
+    assert_has_keys(&client, 3).await;
     assert_ne!(client.status().await.unwrap().header.unwrap().cluster_id, before.cluster_id);
 
     let server = &mut cluster.servers[2];
@@ -190,6 +190,6 @@ async fn a_member_from_before_a_restore_is_refused() {
     assert!(server.wait_log("request cluster ID mismatch").contains("old data directory"));
     server.wait_ready();
     let old =
-        norn_tests::Client::with_limit(&server.client_url(), std::time::Duration::from_secs(1));
+        norn_tests::Client::with_timeout(&server.client_url(), std::time::Duration::from_secs(1));
     assert!(old.range(get("k000")).await.is_err(), "the old member serves a linearizable read");
 }

@@ -9,8 +9,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use norn_tests::command::{nornctl_path, run};
-use norn_tests::files::{self, Image};
-use norn_tests::{Server, Setup};
+use norn_tests::files::{self, DirImage};
+use norn_tests::{Server, ServerSetup};
 
 const ROOT: &str = "root:secret";
 
@@ -36,10 +36,10 @@ fn assert_complete(server: &Server, hash: u32) {
 }
 
 /// `has_db_directory`: that version made an empty directory `snap/db`, which git does not keep.
-fn opens_completely(name: &str, hash: u32, has_db_directory: bool) {
-    let mut server = Server::prepare(Setup::quick());
+fn assert_opens_with_all_data(name: &str, hash: u32, has_db_directory: bool) {
+    let mut server = Server::prepare(ServerSetup::single_member());
     let dir = server.data_dir();
-    Image::read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("data").join(name)).write(&dir);
+    DirImage::read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("data").join(name)).write(&dir);
     if has_db_directory {
         std::fs::create_dir(dir.join("member/snap/db")).unwrap();
     }
@@ -51,15 +51,15 @@ fn opens_completely(name: &str, hash: u32, has_db_directory: bool) {
     assert_complete(&server, hash);
     assert_eq!(nornctl(&server, ROOT, "get new"), "new\nvalue\n");
     // A rebuild from the WAL would hide that the store was not understood.
-    assert!(files::list(&dir.join("member/quarantine")).is_empty(), "{}", server.tail());
+    assert!(files::list(&dir.join("member/quarantine")).is_empty(), "{}", server.log_tail());
 }
 
 #[test]
-fn a_directory_of_28dc56e() {
-    opens_completely("norn-28dc56e", 1_901_128_739, true);
+fn data_dir_of_version_28dc56e_opens() {
+    assert_opens_with_all_data("norn-28dc56e", 1_901_128_739, true);
 }
 
 #[test]
-fn a_directory_of_f75548c() {
-    opens_completely("norn-f75548c", 3_464_149_910, false);
+fn data_dir_of_version_f75548c_opens() {
+    assert_opens_with_all_data("norn-f75548c", 3_464_149_910, false);
 }

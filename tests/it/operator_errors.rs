@@ -11,13 +11,13 @@ use std::time::Duration;
 use norn_proto::authpb::UserAddOptions;
 use norn_tests::cluster::initial_cluster;
 use norn_tests::command::{nornctl_path, nornutl_path, run};
-use norn_tests::files::{self, Image, Sparse};
+use norn_tests::files::{self, DirImage, SparseFile};
 use norn_tests::pb::{AuthUserAddRequest, AuthUserListRequest, CompactionRequest};
 use norn_tests::pb::{PutRequest, RangeRequest};
 use norn_tests::poll::until_async;
 use norn_tests::port::Port;
 use norn_tests::req::{all, del, op_put, put, txn};
-use norn_tests::{Client, Cluster, Server, Setup, mvccpb};
+use norn_tests::{Client, Cluster, Server, ServerSetup, mvccpb};
 use tonic::Status;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -49,7 +49,7 @@ const REMEDIES: [&str; 7] = [
 
 /// Everything that clients have stored. The hash covers the values and the history.
 #[derive(Debug, PartialEq)]
-pub struct Contents {
+pub struct StoreContents {
     keys: Vec<mvccpb::KeyValue>,
     revision: i64,
     hash: u32,
@@ -57,12 +57,12 @@ pub struct Contents {
     users: Vec<String>,
 }
 
-impl Contents {
-    async fn read(client: &Client) -> Result<Contents, Status> {
+impl StoreContents {
+    async fn read(client: &Client) -> Result<StoreContents, Status> {
         let range = client.range(RangeRequest { keys_only: true, ..all() }).await?;
         let mut leases: Vec<i64> = client.leases().await?.leases.iter().map(|l| l.id).collect();
         leases.sort_unstable();
-        Ok(Contents {
+        Ok(StoreContents {
             revision: crate::revision(&range.header),
             keys: range.kvs,
             hash: client.hash_kv(0).await?.hash,
@@ -71,8 +71,8 @@ impl Contents {
         })
     }
 
-    pub async fn of(server: &Server) -> Contents {
-        Contents::read(&server.client()).await.expect("a member that is ready serves")
+    pub async fn from_server(server: &Server) -> StoreContents {
+        StoreContents::read(&server.client()).await.expect("a member that is ready serves")
     }
 }
 
@@ -99,22 +99,25 @@ pub async fn fill(server: &Server, round: i64, value: &str) {
 }
 
 /// Kills a member, and copies its data directory.
-fn image_of(server: &mut Server) -> Image {
+fn kill_and_copy_data_dir(server: &mut Server) -> DirImage {
     server.kill();
-    Image::read(&server.data_dir())
+    DirImage::read(&server.data_dir())
 }
 
 /// Bootstraps a single-member cluster in an empty directory. Returns copies of it after each of two
 /// rounds.
-async fn found(server: &mut Server, value: &str) -> (Image, Image, Contents) {
+async fn bootstrap_and_fill(
+    server: &mut Server,
+    value: &str,
+) -> (DirImage, DirImage, StoreContents) {
     files::remove(&server.data_dir());
     server.try_start().unwrap();
     fill(server, 1, value).await;
-    let older = image_of(server);
+    let older = kill_and_copy_data_dir(server);
     server.try_start().unwrap();
     fill(server, 2, value).await;
-    let contents = Contents::of(server).await;
-    (older, image_of(server), contents)
+    let contents = StoreContents::from_server(server).await;
+    (older, kill_and_copy_data_dir(server), contents)
 }
 
 fn save_backup(server: &Server, file: &Path) {
@@ -133,7 +136,7 @@ fn restore(backup: &Path, server: &Server) {
 
 /// A mistake with one file or directory.
 #[derive(Clone, Copy)]
-enum Mistake<'a> {
+enum FileMistake<'a> {
     Missing,
     Empty,
     /// A file loses half of its used bytes. A directory loses half of its entries.
@@ -143,41 +146,41 @@ enum Mistake<'a> {
     /// A link to a disk that is not mounted.
     Dangling,
     /// The copy has the same path, or else is the newest file of the same kind.
-    From(&'static str, &'a Image),
+    From(&'static str, &'a DirImage),
 }
 
-impl Mistake<'_> {
+impl FileMistake<'_> {
     fn name(&self) -> &'static str {
         match self {
-            Mistake::Missing => "missing",
-            Mistake::Empty => "empty",
-            Mistake::Truncated => "truncated",
-            Mistake::Unreadable => "unreadable",
-            Mistake::Dangling => "a dangling link",
-            Mistake::From(name, _) => name,
+            FileMistake::Missing => "missing",
+            FileMistake::Empty => "empty",
+            FileMistake::Truncated => "truncated",
+            FileMistake::Unreadable => "unreadable",
+            FileMistake::Dangling => "a dangling link",
+            FileMistake::From(name, _) => name,
         }
     }
 
     /// Puts the wrong thing at `path` in `dir`. The right one has been moved to `original`.
-    fn make(&self, dir: &Path, path: &Path, original: &Path) {
+    fn apply(&self, dir: &Path, path: &Path, original: &Path) {
         let to = dir.join(path);
         match self {
-            Mistake::Missing => {}
-            Mistake::Empty if original.is_dir() => fs::create_dir(to).unwrap(),
-            Mistake::Empty => fs::write(to, "").unwrap(),
-            Mistake::Truncated if original.is_dir() => {
-                let Image(entries) = Image::read(original);
+            FileMistake::Missing => {}
+            FileMistake::Empty if original.is_dir() => fs::create_dir(to).unwrap(),
+            FileMistake::Empty => fs::write(to, "").unwrap(),
+            FileMistake::Truncated if original.is_dir() => {
+                let DirImage(entries) = DirImage::read(original);
                 let half = entries.len() / 2;
-                Image(entries.into_iter().take(half).collect()).write(&to);
+                DirImage(entries.into_iter().take(half).collect()).write(&to);
             }
-            Mistake::Truncated => {
-                let mut file = Sparse::read(original).unwrap();
-                file.len = file.used() / 2;
+            FileMistake::Truncated => {
+                let mut file = SparseFile::read(original).unwrap();
+                file.len = file.used_len() / 2;
                 file.write(&to);
             }
-            Mistake::Unreadable => symlink(&to, &to).unwrap(),
-            Mistake::Dangling => symlink(dir.join("unmounted/disk"), to).unwrap(),
-            Mistake::From(name, image) => {
+            FileMistake::Unreadable => symlink(&to, &to).unwrap(),
+            FileMistake::Dangling => symlink(dir.join("unmounted/disk"), to).unwrap(),
+            FileMistake::From(name, image) => {
                 let paths = || image.0.keys().filter(|other| other.parent() == path.parent());
                 let same_kind = || paths().rfind(|other| files::kind(other) == files::kind(path));
                 let part = paths().find(|other| *other == path).or_else(same_kind);
@@ -189,7 +192,7 @@ impl Mistake<'_> {
 
 /// The outcome of a start.
 #[derive(Debug, PartialEq)]
-enum Outcome {
+enum StartOutcome {
     ServesAll,
     ServesOtherData,
     Refuses(String),
@@ -197,22 +200,22 @@ enum Outcome {
 }
 
 /// A stopped member on which mistakes are made, one after the other.
-struct Trial<'a> {
+struct MistakeTrial<'a> {
     server: &'a mut Server,
-    expected: Contents,
+    expected: StoreContents,
     /// The directory with which each case begins. `None` for a member with peers, which must not
     /// go back in time.
-    image: Option<Image>,
+    image: Option<DirImage>,
     /// The log of all starts with a mistake.
     log: Vec<String>,
     failures: Vec<String>,
 }
 
-impl<'a> Trial<'a> {
-    fn new(server: &'a mut Server, expected: Contents, image: Option<Image>) -> Self {
+impl<'a> MistakeTrial<'a> {
+    fn new(server: &'a mut Server, expected: StoreContents, image: Option<DirImage>) -> Self {
         // Without --data-dir, a member uses the working directory.
         server.setup.dir = Some(server.dir().to_owned());
-        Trial { server, expected, image, log: Vec::new(), failures: Vec::new() }
+        MistakeTrial { server, expected, image, log: Vec::new(), failures: Vec::new() }
     }
 
     fn reset(&self) {
@@ -225,62 +228,62 @@ impl<'a> Trial<'a> {
     }
 
     /// Starts the member, reads its data, and kills it.
-    async fn start(&mut self) -> Outcome {
-        let before = files::stamps(self.server.dir());
+    async fn start(&mut self) -> StartOutcome {
+        let before = files::file_stamps(self.server.dir());
         let Err(end) = self.server.try_start() else {
             let (client, server) = (self.server.client(), &mut *self.server);
             // A member with peers may have to wait for an election.
             let contents = until_async("data or an exit", TIMEOUT, async || {
-                let contents = Contents::read(&client).await.ok();
+                let contents = StoreContents::read(&client).await.ok();
                 (contents.is_some() || !server.is_running()).then_some(contents)
             })
             .await;
             self.server.kill();
             return match contents {
-                Some(contents) if contents == self.expected => Outcome::ServesAll,
-                Some(_) => Outcome::ServesOtherData,
-                None => Outcome::Fails(format!("ready, then {}", self.server.exit_reason())),
+                Some(contents) if contents == self.expected => StartOutcome::ServesAll,
+                Some(_) => StartOutcome::ServesOtherData,
+                None => StartOutcome::Fails(format!("ready, then {}", self.server.exit_reason())),
             };
         };
-        let after = files::stamps(self.server.dir());
+        let after = files::file_stamps(self.server.dir());
         let mut changed: Vec<_> = before.keys().chain(after.keys()).collect();
         changed.retain(|file| before.get(*file) != after.get(*file));
         if end.status.and_then(|status| status.code()) != Some(1) {
-            Outcome::Fails(format!("no orderly exit: {end:?}"))
+            StartOutcome::Fails(format!("no orderly exit: {end:?}"))
         } else if !changed.is_empty() {
-            Outcome::Fails(format!("a refusal has changed {changed:?}: {}", end.reason))
+            StartOutcome::Fails(format!("a refusal has changed {changed:?}: {}", end.reason))
         } else if !REMEDIES.iter().any(|remedy| end.reason.contains(remedy)) {
-            Outcome::Fails(format!("a refusal without a remedy: {}", end.reason))
+            StartOutcome::Fails(format!("a refusal without a remedy: {}", end.reason))
         } else {
-            Outcome::Refuses(end.reason)
+            StartOutcome::Refuses(end.reason)
         }
     }
 
     /// Checks the start after a mistake, undoes the mistake, and checks the next start.
-    async fn judge(&mut self, case: &str, undo: impl FnOnce(&mut Server)) -> Outcome {
+    async fn check_and_undo(&mut self, case: &str, undo: impl FnOnce(&mut Server)) -> StartOutcome {
         let outcome = self.start().await;
         println!("{case}: {outcome:?}");
         self.log.extend(self.server.lines());
         let is_undetectable = self.image.is_some() && UNDETECTABLE.contains(&case);
         match (&outcome, is_undetectable) {
-            (Outcome::ServesAll | Outcome::Refuses(_), false) => {}
-            (Outcome::ServesOtherData, true) => {}
+            (StartOutcome::ServesAll | StartOutcome::Refuses(_), false) => {}
+            (StartOutcome::ServesOtherData, true) => {}
             _ => self.failures.push(format!("{case}: {outcome:?}")),
         }
         undo(self.server);
         match self.start().await {
-            Outcome::ServesAll => {}
+            StartOutcome::ServesAll => {}
             other => self.failures.push(format!("{case}, undone: {other:?}")),
         }
         outcome
     }
 
-    async fn file(&mut self, path: &Path, mistake: Mistake<'_>) -> Outcome {
+    async fn try_file_mistake(&mut self, path: &Path, mistake: FileMistake<'_>) -> StartOutcome {
         self.reset();
         let (dir, original) = (self.server.data_dir(), self.server.dir().join("original"));
         fs::rename(dir.join(path), &original).unwrap();
-        mistake.make(&dir, path, &original);
-        self.judge(&format!("{}: {}", path.display(), mistake.name()), |_| {
+        mistake.apply(&dir, path, &original);
+        self.check_and_undo(&format!("{}: {}", path.display(), mistake.name()), |_| {
             files::remove(&dir.join(path));
             fs::rename(&original, dir.join(path)).unwrap();
         })
@@ -288,18 +291,23 @@ impl<'a> Trial<'a> {
     }
 
     /// Starts with a flag set to `value`, or without it.
-    async fn flag(&mut self, name: &str, how: &str, value: Option<&str>) -> Outcome {
+    async fn try_flag_mistake(
+        &mut self,
+        name: &str,
+        how: &str,
+        value: Option<&str>,
+    ) -> StartOutcome {
         self.reset();
         let right = self.server.setup.clone();
         let setup = &mut self.server.setup;
         setup.omitted.push(name.to_owned());
         setup.flags.retain(|flag| !flag.starts_with(&format!("{name}=")));
         setup.flags.extend(value.map(|value| format!("{name}={value}")));
-        self.judge(&format!("{name}: {how}"), |server| server.setup = right).await
+        self.check_and_undo(&format!("{name}: {how}"), |server| server.setup = right).await
     }
 
     /// Adds, changes and drops each flag that determines the member's identity.
-    async fn identity_flags(&mut self, other_url: &str) {
+    async fn try_identity_flag_mistakes(&mut self, other_url: &str) {
         let other_cluster = format!("{}={other_url}", self.server.setup.name);
         for (name, value) in [
             ("--name", "other"),
@@ -308,10 +316,10 @@ impl<'a> Trial<'a> {
             ("--initial-cluster-token", "other"),
             ("--initial-advertise-peer-urls", other_url),
         ] {
-            self.flag(name, "added or changed", Some(value)).await;
+            self.try_flag_mistake(name, "added or changed", Some(value)).await;
             // Peers would learn the default URL, whose port this test does not own.
             if self.image.is_some() || name != "--initial-advertise-peer-urls" {
-                self.flag(name, "dropped", None).await;
+                self.try_flag_mistake(name, "dropped", None).await;
             }
         }
     }
@@ -323,12 +331,14 @@ impl<'a> Trial<'a> {
 
 /// Runs every mistake on those entries of a member without peers that `is_chosen` accepts.
 /// `is_large`: the member gets a second WAL segment and an index image, which slow every start.
-async fn matrix(is_large: bool, is_chosen: fn(&Path) -> bool) {
-    let (mut server, mut stranger) =
-        (Server::prepare(Setup::quick()), Server::prepare(Setup::quick()));
-    let (_, mut foreign, _) = found(&mut stranger, "them").await;
-    let (_, mut twin, _) = found(&mut server, "twin").await;
-    let (mut older, mut image, mut contents) = found(&mut server, "ours").await;
+async fn run_file_mistake_matrix(is_large: bool, is_chosen: fn(&Path) -> bool) {
+    let (mut server, mut stranger) = (
+        Server::prepare(ServerSetup::single_member()),
+        Server::prepare(ServerSetup::single_member()),
+    );
+    let (_, mut foreign, _) = bootstrap_and_fill(&mut stranger, "them").await;
+    let (_, mut twin, _) = bootstrap_and_fill(&mut server, "twin").await;
+    let (mut older, mut image, mut contents) = bootstrap_and_fill(&mut server, "ours").await;
     if is_large {
         // The small directories have no index image to offer.
         foreign = enlarge(&mut stranger, "them").await;
@@ -340,8 +350,8 @@ async fn matrix(is_large: bool, is_chosen: fn(&Path) -> bool) {
         older.0.extend(image.0.into_iter().filter(|(path, _)| path.starts_with("member/wal")));
         server.try_start().unwrap();
         server.client().put(put("last", "ours")).await.unwrap();
-        contents = Contents::of(&server).await;
-        image = image_of(&mut server);
+        contents = StoreContents::from_server(&server).await;
+        image = kill_and_copy_data_dir(&mut server);
     }
     let paths: Vec<PathBuf> = image.0.keys().cloned().collect();
     let count = |kind| paths.iter().filter(|path| files::kind(path) == kind).count();
@@ -352,19 +362,19 @@ async fn matrix(is_large: bool, is_chosen: fn(&Path) -> bool) {
     assert!(count("snap") > 1, "{paths:?}");
     assert!(!is_large || (count("idx") > 0 && count("wal") > 2), "{paths:?}");
 
-    let mut trial = Trial::new(&mut server, contents, Some(image));
+    let mut trial = MistakeTrial::new(&mut server, contents, Some(image));
     for path in paths.iter().filter(|path| is_chosen(path)) {
         for mistake in [
-            Mistake::Missing,
-            Mistake::Empty,
-            Mistake::Truncated,
-            Mistake::Unreadable,
-            Mistake::Dangling,
-            Mistake::From("older", &older),
-            Mistake::From("from another cluster", &foreign),
-            Mistake::From("from a cluster with the same ids", &twin),
+            FileMistake::Missing,
+            FileMistake::Empty,
+            FileMistake::Truncated,
+            FileMistake::Unreadable,
+            FileMistake::Dangling,
+            FileMistake::From("older", &older),
+            FileMistake::From("from another cluster", &foreign),
+            FileMistake::From("from a cluster with the same ids", &twin),
         ] {
-            trial.file(path, mistake).await;
+            trial.try_file_mistake(path, mistake).await;
         }
     }
     trial.finish();
@@ -372,7 +382,7 @@ async fn matrix(is_large: bool, is_chosen: fn(&Path) -> bool) {
 
 /// Fills the first WAL segment, and stores enough for an index image. The values are zeros, so
 /// that copies stay small.
-async fn enlarge(server: &mut Server, value: &str) -> Image {
+async fn enlarge(server: &mut Server, value: &str) -> DirImage {
     server.try_start().unwrap();
     let (client, zeros) = (server.client(), "\0".repeat(1_400_000));
     for n in 0..25 {
@@ -385,42 +395,48 @@ async fn enlarge(server: &mut Server, value: &str) -> Image {
         client.txn(txn(vec![], vec![], vec![op_put(put("never", &zeros))])).await.unwrap();
     }
     client.put(put("small", value)).await.unwrap();
-    image_of(server)
+    kill_and_copy_data_dir(server)
 }
 
 #[tokio::test]
-async fn each_file_of_the_store() {
-    matrix(false, |path| path.starts_with("member/rev")).await;
+async fn mistakes_with_store_files_lose_no_data() {
+    run_file_mistake_matrix(false, |path| path.starts_with("member/rev")).await;
 }
 
 #[tokio::test]
-async fn each_other_file() {
-    matrix(false, |path| !path.starts_with("member/rev")).await;
+async fn mistakes_with_other_files_lose_no_data() {
+    run_file_mistake_matrix(false, |path| !path.starts_with("member/rev")).await;
 }
 
 #[tokio::test]
-async fn each_segment_of_a_longer_wal_and_the_index_image() {
-    matrix(true, |path| path.extension().is_some_and(|kind| kind == "wal" || kind == "idx")).await;
+async fn mistakes_with_wal_segments_and_index_image_lose_no_data() {
+    run_file_mistake_matrix(true, |path| {
+        path.extension().is_some_and(|kind| kind == "wal" || kind == "idx")
+    })
+    .await;
 }
 
 #[tokio::test]
-async fn each_flag() {
-    let mut server = Server::prepare(Setup::quick().flag("--initial-cluster-token=ours"));
-    let (_, image, contents) = found(&mut server, "ours").await;
-    let (top, other_port) = (server.dir().display().to_string(), Port::take().unwrap());
-    let mut trial = Trial::new(&mut server, contents, Some(image));
-    trial.identity_flags(&other_port.url()).await;
-    trial.flag("--data-dir", "dropped", None).await;
-    trial.flag("--data-dir", "changed", Some(&format!("{top}/other"))).await;
-    trial.flag("--data-dir", "one level too deep", Some(&format!("{top}/data/member"))).await;
+async fn flag_mistakes_lose_no_data() {
+    let mut server =
+        Server::prepare(ServerSetup::single_member().flag("--initial-cluster-token=ours"));
+    let (_, image, contents) = bootstrap_and_fill(&mut server, "ours").await;
+    let (top, other_port) = (server.dir().display().to_string(), Port::reserve().unwrap());
+    let mut trial = MistakeTrial::new(&mut server, contents, Some(image));
+    trial.try_identity_flag_mistakes(&other_port.url()).await;
+    trial.try_flag_mistake("--data-dir", "dropped", None).await;
+    trial.try_flag_mistake("--data-dir", "changed", Some(&format!("{top}/other"))).await;
+    trial
+        .try_flag_mistake("--data-dir", "one level too deep", Some(&format!("{top}/data/member")))
+        .await;
     trial.log.clear();
-    trial.flag("--data-dir", "one level too high", Some(&top)).await;
+    trial.try_flag_mistake("--data-dir", "one level too high", Some(&top)).await;
     let warning = trial.log.iter().find(|line| line.contains("files that are not used"));
     assert!(warning.is_some_and(|line| line.contains(r#""files":"data""#)), "{warning:?}");
-    trial.flag("--wal-dir", "added", Some(&format!("{top}/wal"))).await;
+    trial.try_flag_mistake("--wal-dir", "added", Some(&format!("{top}/wal"))).await;
     for (how, dir) in [("data", "data"), ("member", "data/member"), ("store", "data/member/rev")] {
         trial
-            .flag(
+            .try_flag_mistake(
                 "--wal-dir",
                 &format!("added, the {how} directory"),
                 Some(&format!("{top}/{dir}")),
@@ -429,43 +445,43 @@ async fn each_flag() {
     }
     let default = format!("{top}/data/member/wal");
     assert_eq!(
-        trial.flag("--wal-dir", "added, the default", Some(&default)).await,
-        Outcome::ServesAll
+        trial.try_flag_mistake("--wal-dir", "added, the default", Some(&default)).await,
+        StartOutcome::ServesAll
     );
     trial.finish();
 }
 
 #[tokio::test]
-async fn each_flag_of_a_member_with_a_wal_dir() {
-    let mut server = Server::prepare(Setup::quick());
+async fn flag_mistakes_with_wal_dir_lose_no_data() {
+    let mut server = Server::prepare(ServerSetup::single_member());
     let top = server.dir().display().to_string();
     server.setup.flags.push(format!("--wal-dir={top}/wal"));
     server.try_start().unwrap();
     fill(&server, 1, "ours").await;
-    let contents = Contents::of(&server).await;
+    let contents = StoreContents::from_server(&server).await;
     server.kill();
     // The WAL or the store remains as evidence, so no mistake is undetectable.
-    let mut trial = Trial::new(&mut server, contents, None);
+    let mut trial = MistakeTrial::new(&mut server, contents, None);
     for name in ["--wal-dir", "--data-dir"] {
-        trial.flag(name, "dropped", None).await;
-        trial.flag(name, "changed", Some(&format!("{top}/other{name}"))).await;
+        trial.try_flag_mistake(name, "dropped", None).await;
+        trial.try_flag_mistake(name, "changed", Some(&format!("{top}/other{name}"))).await;
         // A supervisor starts the member again with the same mistake.
-        trial.flag(name, "changed, again", Some(&format!("{top}/other{name}"))).await;
+        trial.try_flag_mistake(name, "changed, again", Some(&format!("{top}/other{name}"))).await;
     }
     trial.finish();
 }
 
 #[tokio::test]
-async fn data_that_an_operator_put_there_is_not_ignored() {
+async fn stray_backups_and_stores_are_reported_and_kept() {
     let mut server = Server::start();
     let backups = tempfile::tempdir().unwrap();
     let backup = backups.path().join("backup.db");
     fill(&server, 1, "ours").await;
     save_backup(&server, &backup);
     fill(&server, 2, "ours").await;
-    let contents = Contents::of(&server).await;
-    let (image, dir) = (image_of(&mut server), server.data_dir());
-    let mut trial = Trial::new(&mut server, contents, Some(image));
+    let contents = StoreContents::from_server(&server).await;
+    let (image, dir) = (kill_and_copy_data_dir(&mut server), server.data_dir());
+    let mut trial = MistakeTrial::new(&mut server, contents, Some(image));
     let size = fs::metadata(&backup).unwrap().len();
     for place in [
         "member/snap/db",
@@ -483,8 +499,8 @@ async fn data_that_an_operator_put_there_is_not_ignored() {
         fs::create_dir_all(file.parent().unwrap()).unwrap();
         fs::copy(&backup, &file).unwrap();
         trial
-            .judge(&format!("a backup as {place}"), |_| {
-                let is_kept = files::stamps(&dir).values().any(|(_, len, _)| *len == size);
+            .check_and_undo(&format!("a backup as {place}"), |_| {
+                let is_kept = files::file_stamps(&dir).values().any(|(_, len, _)| *len == size);
                 assert!(is_kept, "the backup at {place} is gone");
                 if file.metadata().is_ok_and(|file| file.len() == size) {
                     files::remove(&file);
@@ -501,11 +517,12 @@ async fn data_that_an_operator_put_there_is_not_ignored() {
         trial.reset();
         let (rev, moved) = (dir.join("member/rev"), dir.join("member").join(name));
         fs::rename(&rev, &moved).unwrap();
-        let inode = files::stamps(&moved)[Path::new("checkpoint")].0;
+        let inode = files::file_stamps(&moved)[Path::new("checkpoint")].0;
         trial
-            .judge(&format!("mv rev {name}"), |_| {
+            .check_and_undo(&format!("mv rev {name}"), |_| {
                 // The start may have moved it to the quarantine.
-                let found = files::stamps(&dir).into_iter().find(|(_, stamp)| stamp.0 == inode);
+                let found =
+                    files::file_stamps(&dir).into_iter().find(|(_, stamp)| stamp.0 == inode);
                 let kept = dir.join(found.expect("the moved store is kept").0.parent().unwrap());
                 assert_ne!(kept, rev, "the moved store is gone");
                 files::remove(&rev);
@@ -518,24 +535,29 @@ async fn data_that_an_operator_put_there_is_not_ignored() {
 
 #[tokio::test]
 async fn the_printed_remedies_work() {
-    let (mut server, mut stranger) =
-        (Server::prepare(Setup::quick()), Server::prepare(Setup::quick()));
-    let (_, foreign, _) = found(&mut stranger, "them").await;
-    let (_, image, contents) = found(&mut server, "ours").await;
+    let (mut server, mut stranger) = (
+        Server::prepare(ServerSetup::single_member()),
+        Server::prepare(ServerSetup::single_member()),
+    );
+    let (_, foreign, _) = bootstrap_and_fill(&mut stranger, "them").await;
+    let (_, image, contents) = bootstrap_and_fill(&mut server, "ours").await;
     let (dir, backup) = (server.data_dir(), stranger.dir().join("backup.db"));
     server.try_start().unwrap();
     save_backup(&server, &backup);
     server.kill();
-    let mut trial = Trial::new(&mut server, contents, Some(image));
+    let mut trial = MistakeTrial::new(&mut server, contents, Some(image));
     let assert_advises = |outcome, advice: &str| {
-        assert!(matches!(&outcome, Outcome::Refuses(line) if line.contains(advice)), "{outcome:?}");
+        assert!(
+            matches!(&outcome, StartOutcome::Refuses(line) if line.contains(advice)),
+            "{outcome:?}"
+        );
     };
 
     trial.reset();
     foreign.write_part(Path::new("member/rev"), &dir.join("member/rev"));
     assert_advises(trial.start().await, "move member/rev away");
     fs::rename(dir.join("member/rev"), trial.server.dir().join("away")).unwrap();
-    assert_eq!(trial.start().await, Outcome::ServesAll);
+    assert_eq!(trial.start().await, StartOutcome::ServesAll);
 
     files::remove(&dir);
     fs::create_dir_all(dir.join("member/snap")).unwrap();
@@ -543,49 +565,50 @@ async fn the_printed_remedies_work() {
     assert_advises(trial.start().await, "restore it into an empty directory");
     fs::rename(&dir, trial.server.dir().join("refused")).unwrap();
     restore(&trial.server.dir().join("refused/member/snap/db"), trial.server);
-    assert_eq!(trial.start().await, Outcome::ServesAll);
+    assert_eq!(trial.start().await, StartOutcome::ServesAll);
 }
 
 /// Three members with data, of which the last is stopped. Returns an older copy of that one, a
 /// copy of another one, and the data.
-async fn three(cluster: &mut Cluster) -> (Image, Image, Contents) {
+async fn fill_three_members(cluster: &mut Cluster) -> (DirImage, DirImage, StoreContents) {
     // The cluster needs no election when the last member is killed.
     let leader = cluster.leader().await;
     cluster.servers.swap(0, leader);
     fill(&cluster.servers[2], 11, "ours").await;
-    let older = image_of(&mut cluster.servers[2]);
+    let older = kill_and_copy_data_dir(&mut cluster.servers[2]);
     cluster.servers[2].try_start().unwrap();
     fill(&cluster.servers[2], 12, "ours").await;
-    let other = image_of(&mut cluster.servers[1]);
+    let other = kill_and_copy_data_dir(&mut cluster.servers[1]);
     cluster.servers[1].try_start().unwrap();
-    let contents = Contents::of(&cluster.servers[2]).await;
+    let contents = StoreContents::from_server(&cluster.servers[2]).await;
     cluster.servers[2].kill();
     (older, other, contents)
 }
 
-pub fn setup_of_three() -> Setup {
-    Setup::default().flag("--heartbeat-interval=25").flag("--election-timeout=500")
+pub fn setup_of_three() -> ServerSetup {
+    ServerSetup::default().flag("--heartbeat-interval=25").flag("--election-timeout=500")
 }
 
 #[tokio::test]
-async fn the_wal_and_the_flags_of_one_member_of_three() {
+async fn wal_and_flag_mistakes_on_one_of_three_lose_no_data() {
     let mut cluster = Cluster::start_with(3, &setup_of_three());
-    let (older, other, contents) = three(&mut cluster).await;
-    let (top, other_port) = (cluster.servers[2].dir().display().to_string(), Port::take().unwrap());
-    let mut trial = Trial::new(&mut cluster.servers[2], contents, None);
+    let (older, other, contents) = fill_three_members(&mut cluster).await;
+    let (top, other_port) =
+        (cluster.servers[2].dir().display().to_string(), Port::reserve().unwrap());
+    let mut trial = MistakeTrial::new(&mut cluster.servers[2], contents, None);
     let (older, other) =
-        (Mistake::From("older", &older), Mistake::From("from another member", &other));
-    for mistake in [Mistake::Missing, Mistake::Empty, older, other] {
-        trial.file(Path::new("member/wal"), mistake).await;
+        (FileMistake::From("older", &older), FileMistake::From("from another member", &other));
+    for mistake in [FileMistake::Missing, FileMistake::Empty, older, other] {
+        trial.try_file_mistake(Path::new("member/wal"), mistake).await;
     }
     // `wal_safety` has the older copy of the whole directory.
-    for mistake in [Mistake::Missing, other] {
-        trial.file(Path::new("member"), mistake).await;
+    for mistake in [FileMistake::Missing, other] {
+        trial.try_file_mistake(Path::new("member"), mistake).await;
     }
-    trial.file(Path::new("member/snap"), other).await;
-    trial.identity_flags(&other_port.url()).await;
-    trial.flag("--wal-dir", "added", Some(&format!("{top}/wal"))).await;
-    trial.flag("--data-dir", "changed", Some(&format!("{top}/other"))).await;
+    trial.try_file_mistake(Path::new("member/snap"), other).await;
+    trial.try_identity_flag_mistakes(&other_port.url()).await;
+    trial.try_flag_mistake("--wal-dir", "added", Some(&format!("{top}/wal"))).await;
+    trial.try_flag_mistake("--data-dir", "changed", Some(&format!("{top}/other"))).await;
     trial.finish();
     cluster.servers[2].try_start().unwrap();
     cluster.assert_same_hash().await;
@@ -593,35 +616,35 @@ async fn the_wal_and_the_flags_of_one_member_of_three() {
 
 /// The WAL of a restored member lacks the data of the backup, so only a peer can provide a store.
 #[tokio::test]
-async fn the_store_of_one_member_of_a_restored_cluster() {
+async fn store_mistakes_in_restored_cluster_lose_no_data() {
     let mut source = Server::start();
     fill(&source, 1, "backup").await;
     let backup = source.dir().join("backup.db");
     save_backup(&source, &backup);
     source.kill();
-    let named = |n| Server::prepare(Setup { name: format!("n{n}"), ..setup_of_three() });
+    let named = |n| Server::prepare(ServerSetup { name: format!("n{n}"), ..setup_of_three() });
     let mut servers: Vec<Server> = (1..=3).map(named).collect();
     let members = initial_cluster(&servers);
     for server in &mut servers {
         server.setup.initial_cluster = Some(members.clone());
         restore(&backup, server);
     }
-    let mut cluster = Cluster::found(servers);
-    let (older, other, contents) = three(&mut cluster).await;
+    let mut cluster = Cluster::bootstrap(servers);
+    let (older, other, contents) = fill_three_members(&mut cluster).await;
     let dir = cluster.servers[2].data_dir();
-    let mut trial = Trial::new(&mut cluster.servers[2], contents, None);
+    let mut trial = MistakeTrial::new(&mut cluster.servers[2], contents, None);
     let (older, other) =
-        (Mistake::From("older", &older), Mistake::From("from another member", &other));
+        (FileMistake::From("older", &older), FileMistake::From("from another member", &other));
     let rev = Path::new("member/rev");
-    assert_eq!(trial.file(rev, Mistake::Missing).await, Outcome::ServesAll);
+    assert_eq!(trial.try_file_mistake(rev, FileMistake::Missing).await, StartOutcome::ServesAll);
     assert!(trial.log.iter().any(|line| line.contains("from a peer's snapshot")));
-    for mistake in [Mistake::Empty, older, other] {
-        trial.file(rev, mistake).await;
+    for mistake in [FileMistake::Empty, older, other] {
+        trial.try_file_mistake(rev, mistake).await;
     }
     for kind in ["checkpoint", "seg"] {
-        for mistake in [Mistake::Missing, Mistake::Truncated, older, other] {
+        for mistake in [FileMistake::Missing, FileMistake::Truncated, older, other] {
             let file = files::newest(&dir.join(rev), kind);
-            trial.file(file.strip_prefix(&dir).unwrap(), mistake).await;
+            trial.try_file_mistake(file.strip_prefix(&dir).unwrap(), mistake).await;
         }
     }
     trial.finish();

@@ -7,42 +7,42 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderName, HeaderValue};
-use norn_client::method::Repeat;
+use norn_client::method::Idempotency;
 use norn_client::{Code, RelayedCall};
 use norn_tests::command::{finish, server_is_etcd, server_path};
-use norn_tests::{Cluster, Server, Setup};
+use norn_tests::{Cluster, Server, ServerSetup};
 
 use crate::forwarding::Forwarder;
-use crate::keepalive::Wire;
+use crate::keepalive::RawH2Connection;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// More than the 24,576 names that fit into a `HeaderMap`.
 const TOO_MANY_NAMES: usize = 25_000;
 
 #[test]
-fn a_request_with_too_many_header_names_fails_alone() {
+fn too_many_header_names_reset_only_that_stream() {
     if server_is_etcd() {
         return; // Go's maps have no such limit.
     }
-    let mut cluster = Cluster::start_with(1, &Setup::quick());
+    let mut cluster = Cluster::start_with(1, &ServerSetup::single_member());
     let proxy = Forwarder::proxy(&cluster, &[]);
     for address in [cluster.servers[0].client_address(), proxy.port.address()] {
         let stream = TcpStream::connect(address).unwrap();
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-        let mut wire = Wire::begin(stream);
+        let mut wire = RawH2Connection::handshake(stream);
         wire.get_with_header_names(1, TOO_MANY_NAMES);
-        assert!(!wire.is_answered(1), "the stream is reset");
+        assert!(!wire.gets_response(1), "the stream is reset");
         wire.get_with_header_names(3, 1_000);
-        assert!(wire.is_answered(3), "the connection still works");
+        assert!(wire.gets_response(3), "the connection still works");
     }
     cluster.servers[0].assert_alive();
 }
 
 #[tokio::test]
-async fn the_client_library_takes_extreme_headers_and_timeouts() {
+async fn client_handles_extreme_headers_and_timeouts() {
     let server = Server::start();
     let client = norn_client::Client::new(server.client_url().as_str()).unwrap();
-    client.within(Duration::MAX).put("a", "1").await.unwrap();
+    client.with_timeout(Duration::MAX).put("a", "1").await.unwrap();
 
     let mut headers = HeaderMap::new();
     for number in 0..TOO_MANY_NAMES {
@@ -52,7 +52,7 @@ async fn the_client_library_takes_extreme_headers_and_timeouts() {
         }
     }
     let path = "/etcdserverpb.Maintenance/Status".parse().unwrap();
-    let error = client.relay(&RelayedCall { path, headers, repeat: Repeat::Read }, &[]).await;
+    let error = client.relay(&RelayedCall { path, headers, repeat: Idempotency::Read }, &[]).await;
     assert_eq!(error.unwrap_err().status().unwrap().code, Code::ResourceExhausted);
 }
 

@@ -10,23 +10,24 @@ use norn_tests::http::{exchange, exchange_with};
 use norn_tests::pb::MemberPromoteRequest;
 use norn_tests::poll::until_async;
 use norn_tests::req::put;
-use norn_tests::{Cluster, Setup};
+use norn_tests::{Cluster, ServerSetup};
 use tonic::Code;
 
 use crate::assert_refused;
-use crate::auth::{guard, token, with};
+use crate::auth::{authenticate, enable_auth, with_metadata};
 
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of connections to a member: four for pipelined messages, two streams, and those
 /// that probe its health and version.
 const CONNECTIONS_MAX: usize = 10;
 /// Time after which an unresponsive connection is abandoned.
-const PATIENCE: Duration = Duration::from_secs(5);
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The silent member accepts every connection and never responds, like a machine whose disk hangs.
 #[tokio::test]
-async fn a_silent_member_is_called_a_few_times_and_not_for_every_message() {
-    let mut cluster = Cluster::start_with(3, &Setup::default().flag("--heartbeat-interval=20"));
+async fn connections_to_silent_peer_are_bounded() {
+    let mut cluster =
+        Cluster::start_with(3, &ServerSetup::default().flag("--heartbeat-interval=20"));
     let leader = cluster.leader().await;
     let silent = (leader + 1) % 3;
     cluster.servers[silent].kill();
@@ -46,7 +47,7 @@ async fn a_silent_member_is_called_a_few_times_and_not_for_every_message() {
     for i in 0..300 {
         client.put(put("a", &i.to_string())).await.expect("a write by the other two");
     }
-    let rounds = 1 + (start.elapsed().as_secs() / PATIENCE.as_secs()) as usize;
+    let rounds = 1 + (start.elapsed().as_secs() / CONNECTION_TIMEOUT.as_secs()) as usize;
     // The follower opens connections to it, too.
     let calls = calls.load(Ordering::Relaxed);
     assert!(calls <= 2 * CONNECTIONS_MAX * rounds, "{calls} in {:?}", start.elapsed());
@@ -55,7 +56,7 @@ async fn a_silent_member_is_called_a_few_times_and_not_for_every_message() {
 /// etcd ignores the status of a response without a version header, so a removed etcd member would
 /// never learn of its removal.
 #[tokio::test]
-async fn whoever_is_refused_a_stream_learns_why_and_by_which_version() {
+async fn rejected_raft_stream_has_status_and_version_header() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader().await;
     let client = cluster.servers[leader].client();
@@ -64,12 +65,13 @@ async fn whoever_is_refused_a_stream_learns_why_and_by_which_version() {
         ids.push(client.status().await.unwrap().header.unwrap().member_id);
     }
     let removed = (leader + 1) % 3;
-    until_async("the removal", LIMIT, async || client.member_remove(ids[removed]).await.ok()).await;
-    cluster.servers[removed].wait_exit(LIMIT);
+    until_async("the removal", TIMEOUT, async || client.member_remove(ids[removed]).await.ok())
+        .await;
+    cluster.servers[removed].wait_exit(TIMEOUT);
 
     let cluster_id = client.status().await.unwrap().header.unwrap().cluster_id;
     let address = cluster.servers[leader].peer_address();
-    let ask = |from: u64, cluster: u64, path: &str| {
+    let send = |from: u64, cluster: u64, path: &str| {
         let (from, cluster) = (format!("{from:x}"), format!("{cluster:x}"));
         let to = format!("{:x}", ids[leader]);
         let headers = [
@@ -88,41 +90,41 @@ async fn whoever_is_refused_a_stream_learns_why_and_by_which_version() {
         ("/raft/stream/msgapp/1", cluster_id + 1, 412),
         ("/raft/stream/nothing/1", cluster_id, 404),
     ] {
-        let answer = ask(ids[removed], cluster_id, path);
-        assert_eq!(answer.status, status, "{path}: {}", answer.text());
-        assert_eq!(answer.header("x-server-version"), Some("3.7.1"), "{path}");
+        let response = send(ids[removed], cluster_id, path);
+        assert_eq!(response.status, status, "{path}: {}", response.text());
+        assert_eq!(response.header("x-server-version"), Some("3.7.1"), "{path}");
     }
 }
 
 /// A follower forwards a promotion to the leader with its client's token. The peer port must check
 /// permissions, too.
 #[tokio::test]
-async fn a_promotion_needs_roots_token_at_every_port() {
-    let mut cluster = Cluster::start_with(3, &Setup::default().flag("--bcrypt-cost=4"));
+async fn promotion_requires_root_on_client_and_peer_ports() {
+    let mut cluster = Cluster::start_with(3, &ServerSetup::default().flag("--bcrypt-cost=4"));
     let leader = cluster.leader().await;
     let client = cluster.servers[leader].client();
     let id = client.status().await.unwrap().header.unwrap().member_id;
-    guard(&client).await;
+    enable_auth(&client).await;
     let (alice, root) = (
-        token(&client, "alice", "wonder").await.expect("alice's token"),
-        token(&client, "root", "secret").await.expect("root's token"),
+        authenticate(&client, "alice", "wonder").await.expect("alice's token"),
+        authenticate(&client, "root", "secret").await.expect("root's token"),
     );
 
     let address = cluster.servers[leader].peer_address();
     let path = format!("/members/promote/{id}");
     let nobody = exchange(&address, "POST", &path, b"");
     assert!(nobody.status != 200 && nobody.text().contains("user name is empty"), "{nobody:?}");
-    let ask =
+    let send =
         |token: &str| exchange_with(&address, "POST", &path, &[("Authorization", token)], b"");
-    let denied = ask(&alice);
+    let denied = send(&alice);
     assert!(denied.text().contains("permission denied"), "{denied:?}");
     let voter = "can only promote a learner member";
-    let allowed = ask(&root);
+    let allowed = send(&root);
     assert!(allowed.status == 412 && allowed.text().contains(voter), "{allowed:?}");
 
     let follower = cluster.servers[(leader + 1) % 3].client();
     let promote = async |token: &str| {
-        let request = with("token", token, MemberPromoteRequest { id });
+        let request = with_metadata("token", token, MemberPromoteRequest { id });
         follower.cluster.clone().member_promote(request).await
     };
     let denied = promote(&alice).await;

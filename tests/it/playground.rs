@@ -7,29 +7,29 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use norn_tests::poll::until;
-use norn_tests::websocket::{Said, WebSocket};
+use norn_tests::websocket::{ServerMessage, WebSocket};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/wasm/playground.html");
 /// Index of the leader with the highest term. -1: there is none.
-const LEADER: &str = r#"(() => {
+const LEADER_JS: &str = r#"(() => {
     const leaders = shown.members.map((m, i) => [m.role === "Leader" ? m.term : 0, i]);
     const [term, place] = leaders.reduce((a, b) => a[0] >= b[0] ? a : b);
     return term ? place : -1;
 })()"#;
 
 /// A browser page, controlled through the Chrome DevTools Protocol.
-struct Page {
+struct BrowserPage {
     browser: Child,
     tab: WebSocket,
-    asked: u64,
+    last_id: u64,
     _profile: TempDir,
 }
 
-impl Page {
-    fn open(chromium: &PathBuf, url: &str) -> Page {
+impl BrowserPage {
+    fn open(chromium: &PathBuf, url: &str) -> BrowserPage {
         let profile = tempfile::tempdir().expect("a folder");
         let mut command = Command::new(chromium);
         if rustix::process::geteuid().is_root() {
@@ -54,37 +54,39 @@ impl Page {
         let address = address.split('/').next().expect("an address").to_owned();
         // The rest of the output must be read, because a full pipe would block the browser.
         std::thread::spawn(move || lines.for_each(drop));
-        let tab = until("a page", LIMIT, || {
-            let tabs = WebSocket::ask(&address, "GET", "/json", &[]).1.json();
+        let tab = until("a page", TIMEOUT, || {
+            let tabs = WebSocket::request(&address, "GET", "/json", &[]).1.json();
             let page = tabs.as_array()?.iter().find(|tab| tab["type"] == "page")?;
             Some(page["webSocketDebuggerUrl"].as_str()?.to_owned())
         });
         let path =
             tab.strip_prefix(&format!("ws://{address}")).expect("the same browser").to_owned();
-        let (tab, answer) = WebSocket::open(&address, &path, &[]);
-        assert_eq!(answer.status, 101);
-        Page { browser, tab, asked: 0, _profile: profile }
+        let (tab, response) = WebSocket::open(&address, &path, &[]);
+        assert_eq!(response.status, 101);
+        BrowserPage { browser, tab, last_id: 0, _profile: profile }
     }
 
-    fn ask(&mut self, method: &str, params: Value) -> Value {
-        self.asked += 1;
-        self.tab.text(&json!({ "id": self.asked, "method": method, "params": params }).to_string());
+    fn send_command(&mut self, method: &str, params: Value) -> Value {
+        self.last_id += 1;
+        self.tab.send_text(
+            &json!({ "id": self.last_id, "method": method, "params": params }).to_string(),
+        );
         loop {
-            let Said::Text(text) = self.tab.hear() else { panic!("chromium hung up") };
-            let answer: Value = serde_json::from_str(&text).expect("JSON");
-            if answer["id"] == self.asked {
-                return answer["result"].clone();
+            let ServerMessage::Text(text) = self.tab.receive() else { panic!("chromium hung up") };
+            let response: Value = serde_json::from_str(&text).expect("JSON");
+            if response["id"] == self.last_id {
+                return response["result"].clone();
             }
         }
     }
 
-    fn value(&mut self, expression: &str) -> Value {
-        let asked = json!({ "expression": expression, "returnByValue": true });
-        self.ask("Runtime.evaluate", asked)["result"]["value"].clone()
+    fn evaluate(&mut self, expression: &str) -> Value {
+        let params = json!({ "expression": expression, "returnByValue": true });
+        self.send_command("Runtime.evaluate", params)["result"]["value"].clone()
     }
 
-    fn wait(&mut self, expression: &str) {
-        until(expression, LIMIT, || (self.value(expression) == true).then_some(()));
+    fn wait_until(&mut self, expression: &str) {
+        until(expression, TIMEOUT, || (self.evaluate(expression) == true).then_some(()));
     }
 
     /// Clicks in the middle of an element.
@@ -93,16 +95,16 @@ impl Page {
             "(() => {{ const r = document.getElementById('{id}').getBoundingClientRect();
                 return [r.x + r.width / 2, r.y + r.height / 2]; }})()"
         );
-        let at = self.value(&middle);
+        let at = self.evaluate(&middle);
         for kind in ["mousePressed", "mouseReleased"] {
             let event =
                 json!({ "type": kind, "x": at[0], "y": at[1], "button": "left", "clickCount": 1 });
-            self.ask("Input.dispatchMouseEvent", event);
+            self.send_command("Input.dispatchMouseEvent", event);
         }
     }
 }
 
-impl Drop for Page {
+impl Drop for BrowserPage {
     fn drop(&mut self) {
         let _ = self.browser.kill();
         let _ = self.browser.wait();
@@ -110,7 +112,7 @@ impl Drop for Page {
 }
 
 /// Path of Chromium. `None`: the page or Chromium is missing, which is printed.
-fn chromium() -> Option<PathBuf> {
+fn find_chromium() -> Option<PathBuf> {
     if !PathBuf::from(PAGE).exists() {
         norn_tests::skip::skip(&format!("{PAGE} is missing: run .ci/playground"));
         return None;
@@ -126,34 +128,34 @@ fn chromium() -> Option<PathBuf> {
 }
 
 #[test]
-fn a_leader_is_cut_off_with_the_mouse_and_the_link_brings_it_back() {
-    let Some(chromium) = chromium() else { return };
-    let mut page = Page::open(&chromium, &format!("file://{PAGE}#seed=7&members=3"));
-    page.wait("document.body.dataset.ready === 'yes'");
-    page.value("document.getElementById('speed').value = '5'");
-    page.wait(&format!("{LEADER} >= 0"));
-    let first = page.value(LEADER).as_u64().expect("a leader");
+fn clicks_partition_leader_and_link_restores_state() {
+    let Some(chromium) = find_chromium() else { return };
+    let mut page = BrowserPage::open(&chromium, &format!("file://{PAGE}#seed=7&members=3"));
+    page.wait_until("document.body.dataset.ready === 'yes'");
+    page.evaluate("document.getElementById('speed').value = '5'");
+    page.wait_until(&format!("{LEADER_JS} >= 0"));
+    let first = page.evaluate(LEADER_JS).as_u64().expect("a leader");
     for other in (0..3).filter(|other| *other != first) {
         page.click(&format!("hit-{}-{}", first.min(other), first.max(other)));
     }
-    assert_eq!(page.value("shown.cut.length"), 2);
-    page.wait(&format!("{LEADER} >= 0 && {LEADER} !== {first}"));
+    assert_eq!(page.evaluate("shown.cut.length"), 2);
+    page.wait_until(&format!("{LEADER_JS} >= 0 && {LEADER_JS} !== {first}"));
 
     page.click("go");
-    assert_eq!(page.value("goes"), false);
-    let moment = page.value("JSON.stringify(read())");
-    let link = page.value("location.href");
+    assert_eq!(page.evaluate("goes"), false);
+    let moment = page.evaluate("JSON.stringify(read())");
+    let link = page.evaluate("location.href");
     let link = link.as_str().expect("a link").to_owned();
     drop(page);
     assert!(link.contains("cut-"), "{link}");
-    let mut page = Page::open(&chromium, &link);
-    page.wait("document.body.dataset.ready === 'yes'");
+    let mut page = BrowserPage::open(&chromium, &link);
+    page.wait_until("document.body.dataset.ready === 'yes'");
     let again =
-        page.value("begin(new URLSearchParams(location.hash.slice(1))), JSON.stringify(shown)");
+        page.evaluate("begin(new URLSearchParams(location.hash.slice(1))), JSON.stringify(shown)");
     assert_eq!(moment, again);
     assert!(
         !page
-            .value("document.getElementById('checks').className === 'broken'")
+            .evaluate("document.getElementById('checks').className === 'broken'")
             .as_bool()
             .expect("a boolean")
     );

@@ -9,14 +9,14 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use norn_tests::command::{nornbench_path, nornctl_path, nornutl_path, run, server_path};
-use norn_tests::poll::{end_within, until};
-use norn_tests::{Server, Setup};
+use norn_tests::poll::{exit_within, until};
+use norn_tests::{Server, ServerSetup};
 
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[test]
 fn the_help_names_the_program_and_all_its_commands() {
-    let help = run(Command::new(server_path()).arg("--help"), LIMIT).ok();
+    let help = run(Command::new(server_path()).arg("--help"), TIMEOUT).ok();
     let usage = help.split("Flags:").next().unwrap();
     for line in
         ["nornd [flags]", "nornd gateway start", "nornd grpc-proxy start", "nornd --version"]
@@ -27,8 +27,8 @@ fn the_help_names_the_program_and_all_its_commands() {
 }
 
 #[test]
-fn output_that_nobody_reads_ends_a_program_without_a_word() {
-    for (program, words) in [
+fn closed_stdout_exits_silently_with_141() {
+    for (program, args) in [
         (server_path(), &["--help"][..]),
         (server_path(), &["--version"]),
         (nornctl_path(), &["completion", "bash"]),
@@ -39,19 +39,19 @@ fn output_that_nobody_reads_ends_a_program_without_a_word() {
         let (reader, writer) = std::io::pipe().expect("a pipe");
         drop(reader);
         let mut command = Command::new(program);
-        let mut child = command.args(words).stdout(writer).stderr(Stdio::piped()).spawn().unwrap();
-        let status = end_within(LIMIT, &mut child).expect("it ends");
-        let mut said = String::new();
-        child.stderr.take().unwrap().read_to_string(&mut said).unwrap();
+        let mut child = command.args(args).stdout(writer).stderr(Stdio::piped()).spawn().unwrap();
+        let status = exit_within(TIMEOUT, &mut child).expect("it ends");
+        let mut received = String::new();
+        child.stderr.take().unwrap().read_to_string(&mut received).unwrap();
         // A shell reports the same status for a process killed by SIGPIPE.
-        assert_eq!((status.code(), said.as_str()), (Some(141), ""), "{command:?}");
+        assert_eq!((status.code(), received.as_str()), (Some(141), ""), "{command:?}");
     }
 }
 
 /// Lines for systemd's journal begin with their priority. Elsewhere, lines are the same as etcd's.
 #[test]
-fn lines_for_the_journal_have_their_priority() {
-    let server = Server::prepare(Setup::quick());
+fn journal_log_lines_have_priority_prefix() {
+    let server = Server::prepare(ServerSetup::single_member());
     let path = server.dir().join("journal");
     for is_journal in [true, false] {
         let file = File::create(&path).unwrap();
@@ -60,7 +60,7 @@ fn lines_for_the_journal_have_their_priority() {
         let mut command = server.command();
         command.env("JOURNAL_STREAM", format!("{}:{inode}", metadata.dev()));
         let mut child = command.stderr(file).spawn().unwrap();
-        let log = until("the end of the start", LIMIT, || {
+        let log = until("the end of the start", TIMEOUT, || {
             let log = std::fs::read_to_string(&path).unwrap();
             log.contains("ready to serve client requests").then_some(log)
         });
@@ -79,8 +79,8 @@ fn lines_for_the_journal_have_their_priority() {
 }
 
 #[test]
-fn a_service_manager_is_told_or_the_log_says_why_not() {
-    let mut server = Server::prepare(Setup::quick());
+fn systemd_is_notified_or_failure_is_logged() {
+    let mut server = Server::prepare(ServerSetup::single_member());
     let path = server.dir().join("notify");
     let variable = ("NOTIFY_SOCKET".to_owned(), path.display().to_string());
     server.setup.variables.push(variable);
@@ -91,10 +91,10 @@ fn a_service_manager_is_told_or_the_log_says_why_not() {
     assert!(!server.lines().iter().any(|line| line.contains("successfully notified")));
 
     let socket = UnixDatagram::bind(&path).unwrap();
-    socket.set_read_timeout(Some(LIMIT)).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     server.launch();
     server.wait_log("successfully notified init daemon");
-    let mut said = [0; 64];
-    let length = socket.recv(&mut said).unwrap();
-    assert_eq!(&said[..length], b"READY=1");
+    let mut received = [0; 64];
+    let length = socket.recv(&mut received).unwrap();
+    assert_eq!(&received[..length], b"READY=1");
 }

@@ -12,22 +12,22 @@ use tonic::{Code, Status, Streaming};
 
 use crate::{assert_refused, revision};
 
-const LIMIT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 const NO_LEASE: &str = "etcdserver: requested lease not found";
 
 async fn lock(client: &Client, name: &str, lease: i64) -> Result<LockResponse, Status> {
     let request = LockRequest { name: bytes(name), lease };
-    client.lock.clone().lock(request).await.map(|answer| answer.into_inner())
+    client.lock.clone().lock(request).await.map(|response| response.into_inner())
 }
 
 async fn unlock(client: &Client, key: &str) -> Result<UnlockResponse, Status> {
     let request = UnlockRequest { key: bytes(key) };
-    client.lock.clone().unlock(request).await.map(|answer| answer.into_inner())
+    client.lock.clone().unlock(request).await.map(|response| response.into_inner())
 }
 
 async fn campaign(client: &Client, lease: i64, value: &str) -> Result<CampaignResponse, Status> {
     let request = CampaignRequest { name: bytes("e"), lease, value: bytes(value) };
-    client.election.clone().campaign(request).await.map(|answer| answer.into_inner())
+    client.election.clone().campaign(request).await.map(|response| response.into_inner())
 }
 
 async fn proclaim(
@@ -36,38 +36,38 @@ async fn proclaim(
     value: &str,
 ) -> Result<ProclaimResponse, Status> {
     let request = ProclaimRequest { leader, value: bytes(value) };
-    client.election.clone().proclaim(request).await.map(|answer| answer.into_inner())
+    client.election.clone().proclaim(request).await.map(|response| response.into_inner())
 }
 
 async fn resign(client: &Client, leader: Option<LeaderKey>) -> Result<ResignResponse, Status> {
     let request = ResignRequest { leader };
-    client.election.clone().resign(request).await.map(|answer| answer.into_inner())
+    client.election.clone().resign(request).await.map(|response| response.into_inner())
 }
 
 async fn leader(client: &Client) -> Result<LeaderResponse, Status> {
     let request = LeaderRequest { name: bytes("e") };
-    client.election.clone().leader(request).await.map(|answer| answer.into_inner())
+    client.election.clone().leader(request).await.map(|response| response.into_inner())
 }
 
-async fn leases(client: &Client, ids: &[i64]) {
+async fn grant_leases(client: &Client, ids: &[i64]) {
     for id in ids {
         client.lease_grant(*id, 600).await.unwrap();
     }
 }
 
 /// Waits until a queue has `count` keys.
-async fn queued(client: &Client, name: &str, count: i64) {
+async fn wait_for_queue_len(client: &Client, name: &str, count: i64) {
     let request = prefix(&format!("{name}/"));
     let what = format!("{count} keys under {name}");
-    until_async(&what, LIMIT, async || {
+    until_async(&what, TIMEOUT, async || {
         (client.range(request.clone()).await.unwrap().count == count).then_some(())
     })
     .await;
 }
 
 /// The next response to an observer: revision in the header, key and value.
-async fn told(observer: &mut Streaming<LeaderResponse>) -> (i64, String, String) {
-    let next = timeout(LIMIT, observer.message()).await.expect("in time");
+async fn next_leader(observer: &mut Streaming<LeaderResponse>) -> (i64, String, String) {
+    let next = timeout(TIMEOUT, observer.message()).await.expect("in time");
     let response = next.unwrap().expect("the stream goes on");
     let kv = response.kv.unwrap();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -75,10 +75,10 @@ async fn told(observer: &mut Streaming<LeaderResponse>) -> (i64, String, String)
 }
 
 #[tokio::test]
-async fn a_lock_is_a_key_that_lives_with_its_lease() {
+async fn lock_is_a_key_attached_to_its_lease() {
     let server = Server::start();
     let client = server.client();
-    leases(&client, &[0x1f, -0x1f]).await;
+    grant_leases(&client, &[0x1f, -0x1f]).await;
     let held = lock(&client, "l", 0x1f).await.unwrap();
     assert_eq!((&held.key[..], revision(&held.header)), (&b"l/1f"[..], 2));
     let kv = client.range(get("l/1f")).await.unwrap().kvs.remove(0);
@@ -97,7 +97,7 @@ async fn a_lock_is_a_key_that_lives_with_its_lease() {
 }
 
 #[tokio::test]
-async fn who_brings_no_lease_gets_one_for_a_minute() {
+async fn lock_without_lease_gets_60s_lease() {
     let server = Server::start();
     let client = server.client();
     let held = lock(&client, "l", 0).await.unwrap();
@@ -116,20 +116,20 @@ fn kv_text(key: &[u8]) -> String {
 }
 
 #[tokio::test]
-async fn a_lock_goes_from_one_to_the_next_in_order() {
+async fn lock_is_handed_over_in_fifo_order() {
     let server = Server::start();
     let client = server.client();
-    leases(&client, &[1, 2, 3, 4]).await;
+    grant_leases(&client, &[1, 2, 3, 4]).await;
     lock(&client, "l", 1).await.unwrap();
     let mut waiting = Vec::new();
     for lease in [2, 3, 4] {
         let client = client.clone();
         waiting.push(tokio::spawn(async move { lock(&client, "l", lease).await }));
-        queued(&server.client(), "l", lease).await;
+        wait_for_queue_len(&server.client(), "l", lease).await;
     }
     // The third client cancels its call, and its key is deleted.
     waiting.remove(1).abort();
-    queued(&client, "l", 3).await;
+    wait_for_queue_len(&client, "l", 3).await;
     assert!(client.range(get("l/3")).await.unwrap().kvs.is_empty());
     let last = waiting.remove(1);
     let freed = unlock(&client, "l/1").await.unwrap();
@@ -140,27 +140,27 @@ async fn a_lock_goes_from_one_to_the_next_in_order() {
     // Revoking the lease releases the lock too.
     client.lease_revoke(2).await.unwrap();
     assert_eq!(&last.await.unwrap().unwrap().key[..], b"l/4");
-    queued(&client, "l", 1).await;
+    wait_for_queue_len(&client, "l", 1).await;
 }
 
 #[tokio::test]
-async fn who_loses_the_key_while_waiting_is_told() {
+async fn waiter_whose_key_is_deleted_gets_session_expired() {
     let server = Server::start();
     let client = server.client();
-    leases(&client, &[1, 2]).await;
+    grant_leases(&client, &[1, 2]).await;
     lock(&client, "l", 1).await.unwrap();
     let waiting = tokio::spawn({
         let client = client.clone();
         async move { lock(&client, "l", 2).await }
     });
-    queued(&client, "l", 2).await;
+    wait_for_queue_len(&client, "l", 2).await;
     client.delete(del("l/2")).await.unwrap();
     unlock(&client, "l/1").await.unwrap();
     assert_refused(waiting.await.unwrap(), Code::Unknown, "mutex: session is expired");
 }
 
 #[tokio::test]
-async fn refusals_within_a_recipe_keep_their_text_and_lose_their_code() {
+async fn recipe_errors_keep_message_but_have_code_unknown() {
     let server = Server::start();
     let client = server.client();
     assert_refused(lock(&client, "l", 77).await, Code::Unknown, NO_LEASE);
@@ -177,10 +177,10 @@ async fn refusals_within_a_recipe_keep_their_text_and_lose_their_code() {
 }
 
 #[tokio::test]
-async fn a_leader_proclaims_resigns_and_is_followed() {
+async fn leader_proclaims_resigns_and_is_succeeded() {
     let server = Server::start();
     let client = server.client();
-    leases(&client, &[0xa, 0xb]).await;
+    grant_leases(&client, &[0xa, 0xb]).await;
     let won = campaign(&client, 0xa, "first").await.unwrap();
     let first = won.leader.unwrap();
     assert_eq!(
@@ -198,9 +198,9 @@ async fn a_leader_proclaims_resigns_and_is_followed() {
         let client = client.clone();
         async move { campaign(&client, 0xb, "second").await }
     });
-    queued(&client, "e", 2).await;
-    let said = proclaim(&client, Some(first.clone()), "newer").await.unwrap();
-    assert_eq!(revision(&said.header), 5);
+    wait_for_queue_len(&client, "e", 2).await;
+    let proclaimed = proclaim(&client, Some(first.clone()), "newer").await.unwrap();
+    assert_eq!(revision(&proclaimed.header), 5);
     assert!(!waiting.is_finished());
     let resigned = resign(&client, Some(first.clone())).await.unwrap();
     assert_eq!(revision(&resigned.header), 6);
@@ -216,27 +216,27 @@ async fn a_leader_proclaims_resigns_and_is_followed() {
 }
 
 #[tokio::test]
-async fn a_candidate_that_goes_away_does_not_stand_in_the_way() {
+async fn cancelled_campaign_leaves_the_queue() {
     let server = Server::start();
     let client = server.client();
-    leases(&client, &[0xa, 0xb]).await;
+    grant_leases(&client, &[0xa, 0xb]).await;
     let first = campaign(&client, 0xa, "first").await.unwrap().leader;
     let waiting = tokio::spawn({
         let client = client.clone();
         async move { campaign(&client, 0xb, "second").await }
     });
-    queued(&client, "e", 2).await;
+    wait_for_queue_len(&client, "e", 2).await;
     waiting.abort();
-    queued(&client, "e", 1).await;
+    wait_for_queue_len(&client, "e", 1).await;
     resign(&client, first).await.unwrap();
     assert_refused(leader(&client).await, Code::Unknown, "election: no leader");
 }
 
 #[tokio::test]
-async fn an_observer_is_told_of_every_leader() {
+async fn observer_sees_every_leader() {
     let server = Server::start();
     let client = server.client();
-    leases(&client, &[0xa, 0xb]).await;
+    grant_leases(&client, &[0xa, 0xb]).await;
     let request = LeaderRequest { name: bytes("e") };
     // etcd sends nothing, not even headers, before there is a leader.
     let mut election = client.election.clone();
@@ -246,26 +246,26 @@ async fn an_observer_is_told_of_every_leader() {
     });
     let first = campaign(&client, 0xa, "1").await.unwrap().leader;
     let mut early = early.await.unwrap();
-    assert_eq!(told(&mut early).await, (2, "e/a".into(), "1".into()));
+    assert_eq!(next_leader(&mut early).await, (2, "e/a".into(), "1".into()));
     proclaim(&client, first.clone(), "2").await.unwrap();
-    assert_eq!(told(&mut early).await, (3, "e/a".into(), "2".into()));
+    assert_eq!(next_leader(&mut early).await, (3, "e/a".into(), "2".into()));
     let mut late = client.election.clone().observe(request).await.unwrap().into_inner();
-    assert_eq!(told(&mut late).await, (3, "e/a".into(), "2".into()));
+    assert_eq!(next_leader(&mut late).await, (3, "e/a".into(), "2".into()));
     let waiting = tokio::spawn({
         let client = client.clone();
         async move { campaign(&client, 0xb, "3").await }
     });
-    queued(&client, "e", 2).await;
+    wait_for_queue_len(&client, "e", 2).await;
     resign(&client, first).await.unwrap();
     waiting.await.unwrap().unwrap();
     for observer in [&mut early, &mut late] {
-        assert_eq!(told(observer).await, (5, "e/b".into(), "3".into()));
+        assert_eq!(next_leader(observer).await, (5, "e/b".into(), "3".into()));
     }
     // For a while there is no leader, and then a new one.
     client.lease_revoke(0xb).await.unwrap();
     client.put(put("unrelated", "1")).await.unwrap();
     campaign(&client, 0xa, "4").await.unwrap();
     for observer in [&mut early, &mut late] {
-        assert_eq!(told(observer).await, (8, "e/a".into(), "4".into()));
+        assert_eq!(next_leader(observer).await, (8, "e/a".into(), "4".into()));
     }
 }

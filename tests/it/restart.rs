@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use norn_tests::poll::until_async;
 use norn_tests::req::*;
-use norn_tests::server::ended_by;
+use norn_tests::server::terminating_signal;
 use norn_tests::{Client, Cluster, Server};
 use tonic::Code;
 
@@ -41,13 +41,14 @@ async fn every_acknowledged_write_survives_a_kill() {
 async fn a_kill_in_the_middle_of_writes_loses_no_acknowledged_one() {
     let mut server = Server::start();
     let stop = Arc::new(AtomicBool::new(false));
-    let writers: Vec<_> =
-        (0..8).map(|w| tokio::spawn(write(server.client(), w, stop.clone()))).collect();
+    let writers: Vec<_> = (0..8)
+        .map(|w| tokio::spawn(write_until_stopped(server.client(), w, stop.clone())))
+        .collect();
     let watcher = server.client();
     until_async("some writes", Duration::from_secs(20), async || {
-        let answer =
+        let response =
             watcher.range(norn_tests::pb::RangeRequest { count_only: true, ..all() }).await;
-        (answer.unwrap().count > 200).then_some(())
+        (response.unwrap().count > 200).then_some(())
     })
     .await;
     server.kill();
@@ -67,12 +68,16 @@ async fn a_kill_in_the_middle_of_writes_loses_no_acknowledged_one() {
 
 /// Writes new keys until `stop` is set or a write fails. Returns the acknowledged ones with their
 /// revisions.
-async fn write(client: Client, writer: usize, stop: Arc<AtomicBool>) -> Vec<(String, i64)> {
+async fn write_until_stopped(
+    client: Client,
+    writer: usize,
+    stop: Arc<AtomicBool>,
+) -> Vec<(String, i64)> {
     let mut acknowledged = Vec::new();
     for i in 0.. {
         let key = format!("w{writer}-{i}");
         match client.put(put(&key, "v")).await {
-            Ok(answer) => acknowledged.push((key, revision(&answer.header))),
+            Ok(response) => acknowledged.push((key, revision(&response.header))),
             Err(_) => break,
         }
         if stop.load(Ordering::Relaxed) {
@@ -88,7 +93,7 @@ async fn sigterm_ends_the_process_by_that_signal_and_keeps_the_data() {
     server.client().put(put("a", "1")).await.unwrap();
     let before = server.client().hash_kv(0).await.unwrap().hash;
     let status = server.terminate();
-    assert_eq!(ended_by(status), Some(15), "{status:?}\n{}", server.tail());
+    assert_eq!(terminating_signal(status), Some(15), "{status:?}\n{}", server.log_tail());
     server.launch();
     server.wait_ready();
     assert_eq!(server.client().hash_kv(0).await.unwrap().hash, before);
@@ -99,7 +104,7 @@ async fn sigint_ends_the_process_by_that_signal() {
     let mut server = Server::start();
     server.signal(rustix::process::Signal::INT);
     let status = server.wait_exit(Duration::from_secs(20));
-    assert_eq!(ended_by(status), Some(2), "{status:?}");
+    assert_eq!(terminating_signal(status), Some(2), "{status:?}");
 }
 
 #[tokio::test]
@@ -141,7 +146,7 @@ async fn a_cluster_restarted_one_by_one_serves_writes_all_the_time() {
             cluster.servers[i].crash_and_restart();
         } else {
             let status = cluster.servers[i].terminate();
-            assert_eq!(ended_by(status), Some(15), "{status:?}");
+            assert_eq!(terminating_signal(status), Some(15), "{status:?}");
             cluster.servers[i].launch();
             cluster.servers[i].wait_ready();
         }
@@ -171,7 +176,7 @@ async fn keep_writing(clients: Vec<Client>, stop: Arc<AtomicBool>) -> Vec<(Strin
         let key = format!("w{i}");
         let call = clients[at].put(put(&key, "v"));
         match tokio::time::timeout(Duration::from_secs(2), call).await {
-            Ok(Ok(answer)) => acknowledged.push((key, revision(&answer.header))),
+            Ok(Ok(response)) => acknowledged.push((key, revision(&response.header))),
             _ => at = (at + 1) % clients.len(),
         }
     }
@@ -199,7 +204,7 @@ async fn a_whole_cluster_killed_at_once_comes_back() {
 }
 
 #[tokio::test]
-async fn a_restarted_server_is_ready_only_when_it_has_caught_up() {
+async fn restarted_server_is_ready_only_after_catching_up() {
     let mut server = Server::start();
     for round in 1..=20 {
         let client = server.client();
@@ -215,18 +220,18 @@ async fn a_restarted_server_is_ready_only_when_it_has_caught_up() {
 }
 
 #[tokio::test]
-async fn a_member_that_is_sent_a_snapshot_while_it_runs_keeps_what_follows() {
-    let setup = norn_tests::Setup::default()
+async fn writes_after_live_snapshot_install_survive_restart() {
+    let setup = norn_tests::ServerSetup::default()
         .flag("--snapshot-count=20")
         .flag("--snapshot-catchup-entries=10");
     let mut cluster = Cluster::start_with(3, &setup);
-    let behind = (cluster.leader().await + 1) % 3;
+    let lagging = (cluster.leader().await + 1) % 3;
     // The sockets of a paused member buffer an unknown number of messages, so the log may be enough
     // to catch up. Repeat until a snapshot is sent.
     let start = std::time::Instant::now();
-    while !cluster.servers[behind].lines().iter().any(|l| l.contains("applied snapshot")) {
+    while !cluster.servers[lagging].lines().iter().any(|l| l.contains("applied snapshot")) {
         assert!(start.elapsed() < Duration::from_secs(90), "no snapshot was ever sent");
-        leave_behind(&mut cluster, behind).await;
+        make_member_lag(&mut cluster, lagging).await;
         cluster.assert_same_hash().await;
     }
     let leader = cluster.leader().await;
@@ -235,25 +240,25 @@ async fn a_member_that_is_sent_a_snapshot_while_it_runs_keeps_what_follows() {
         client.put(put(&format!("after{i}"), &"v".repeat(1000))).await.unwrap();
     }
     let hash = cluster.assert_same_hash().await;
-    let read = cluster.servers[behind].client().range(prefix("after")).await.unwrap();
+    let read = cluster.servers[lagging].client().range(prefix("after")).await.unwrap();
     assert_eq!(read.count, 300);
-    cluster.servers[behind].assert_alive();
-    cluster.servers[behind].crash_and_restart();
+    cluster.servers[lagging].assert_alive();
+    cluster.servers[lagging].crash_and_restart();
     cluster.leader().await;
     assert_eq!(cluster.assert_same_hash().await, hash);
-    cluster.servers[behind].assert_alive();
+    cluster.servers[lagging].assert_alive();
 }
 
 /// Pauses a member, fills its connection until the leader marks it inactive, writes more than the
 /// log retains, and resumes the member. Unlike a killed member, it keeps its files open.
-async fn leave_behind(cluster: &mut Cluster, behind: usize) {
-    let others: Vec<Client> = (1..3).map(|i| cluster.servers[(behind + i) % 3].client()).collect();
+async fn make_member_lag(cluster: &mut Cluster, lagging: usize) {
+    let others: Vec<Client> = (1..3).map(|i| cluster.servers[(lagging + i) % 3].client()).collect();
     let given_up = |cluster: &Cluster| {
-        let lines = (1..3).flat_map(|i| cluster.servers[(behind + i) % 3].lines());
+        let lines = (1..3).flat_map(|i| cluster.servers[(lagging + i) % 3].lines());
         lines.filter(|l| l.contains("peer became inactive")).count()
     };
     let before = given_up(cluster);
-    cluster.servers[behind].signal(rustix::process::Signal::STOP);
+    cluster.servers[lagging].signal(rustix::process::Signal::STOP);
     let write = async |key: String, value: &str| {
         until_async("a write by the other two", Duration::from_secs(30), async || {
             others[0].put(put(&key, value)).await.ok()
@@ -271,6 +276,6 @@ async fn leave_behind(cluster: &mut Cluster, behind: usize) {
     for i in 0..300 {
         write(format!("then{i}"), "v").await;
     }
-    cluster.servers[behind].signal(rustix::process::Signal::CONT);
+    cluster.servers[lagging].signal(rustix::process::Signal::CONT);
     cluster.leader().await;
 }

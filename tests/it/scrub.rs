@@ -6,16 +6,16 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use norn_tests::command::{Output, nornctl_path, run, tool};
-use norn_tests::files::{self, Sparse};
+use norn_tests::command::{Output, find_tool, nornctl_path, run};
+use norn_tests::files::{self, SparseFile};
 use norn_tests::poll::until;
 use norn_tests::req::{get, put};
-use norn_tests::{Server, Setup};
+use norn_tests::{Server, ServerSetup};
 use rustix::process::Signal;
 
-use crate::auth::guard;
+use crate::auth::enable_auth;
 use crate::damage::pretend_takeover;
-use crate::operator_errors::{Contents, fill};
+use crate::operator_errors::{StoreContents, fill};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -26,12 +26,12 @@ pub fn scrub(server: &Server, args: &[&str]) -> Output {
 }
 
 /// Changes the first byte of `text` in a file.
-pub fn damage(file: &Path, text: &str) {
-    let at = Sparse::read(file).unwrap().find(text).expect("the text is in the file");
+pub fn corrupt_text(file: &Path, text: &str) {
+    let at = SparseFile::read(file).unwrap().find(text).expect("the text is in the file");
     OpenOptions::new().write(true).open(file).unwrap().write_all_at(b"#", at).unwrap();
 }
 
-fn failure(output: Output) -> String {
+fn stderr_of_failure(output: Output) -> String {
     assert_eq!(output.status.code(), Some(1), "{output:#?}");
     output.stderr
 }
@@ -41,7 +41,7 @@ fn failure(output: Output) -> String {
 async fn damage_in_each_kind_of_file_is_found_and_repaired() {
     let mut server = Server::start();
     fill(&server, 1, "v").await;
-    let contents = Contents::of(&server).await;
+    let contents = StoreContents::from_server(&server).await;
     let kinds = [
         ("rev", "checkpoint"),
         ("rev", "identity"),
@@ -60,18 +60,18 @@ async fn damage_in_each_kind_of_file_is_found_and_repaired() {
         assert!(!stdout.contains("Damage"), "{name}: {stdout}");
     }
     server.crash_and_restart();
-    assert_eq!(Contents::of(&server).await, contents);
+    assert_eq!(StoreContents::from_server(&server).await, contents);
 }
 
 #[tokio::test]
 async fn only_root_may_scrub() {
-    let mut server = Server::start_with(Setup::quick().flag("--bcrypt-cost=4"));
+    let mut server = Server::start_with(ServerSetup::single_member().flag("--bcrypt-cost=4"));
     server.client().put(put("a", "precious")).await.unwrap();
-    guard(&server.client()).await;
+    enable_auth(&server.client()).await;
     for (args, error) in
         [(&[][..], "user name is empty"), (&["--user=alice:wonder"], "permission denied")]
     {
-        let stderr = failure(scrub(&server, args));
+        let stderr = stderr_of_failure(scrub(&server, args));
         assert!(stderr.contains(error), "{stderr}");
     }
     assert!(!server.lines().iter().any(|line| line.contains("scrub started")));
@@ -79,10 +79,10 @@ async fn only_root_may_scrub() {
     assert!(stdout.starts_with("Finished scrubbing"), "{stdout}");
 
     // The restart for a repair invalidates the token, and the command must continue with a new one.
-    damage(&files::newest(&server.data_dir().join("member/rev"), "seg"), "precious");
+    corrupt_text(&files::newest(&server.data_dir().join("member/rev"), "seg"), "precious");
     let stdout = scrub(&server, &["--user=root:secret"]).ok();
     assert!(stdout.contains("restarts to rebuild") && stdout.contains("Finished"), "{stdout}");
-    assert!(failure(scrub(&server, &[])).contains("user name is empty"));
+    assert!(stderr_of_failure(scrub(&server, &[])).contains("user name is empty"));
     server.assert_alive();
 }
 
@@ -92,15 +92,17 @@ async fn put_and_damage(server: &Server) {
     // Until the write of a value has completed, it is read from memory. Writes complete in order.
     for value in ["precious", "intact"] {
         server.client().put(put(&value[..1], value)).await.unwrap();
-        until("the value in the file", TIMEOUT, || Sparse::read(&segment()).unwrap().find(value));
+        until("the value in the file", TIMEOUT, || {
+            SparseFile::read(&segment()).unwrap().find(value)
+        });
     }
-    damage(&segment(), "precious");
+    corrupt_text(&segment(), "precious");
 }
 
 /// A peer that requests a snapshot triggers the same export, which must not stop this member
 /// either.
 #[tokio::test]
-async fn a_snapshot_that_meets_damage_fails_and_starts_a_scrub() {
+async fn snapshot_of_damaged_store_fails_and_starts_scrub() {
     let mut server = Server::start();
     pretend_takeover(&server);
     put_and_damage(&server).await;
@@ -125,9 +127,9 @@ async fn a_signal_during_the_restart_of_a_repair_ends_the_process() {
 }
 
 #[test]
-fn an_etcd_is_named_as_the_reason() {
-    let Some(etcd) = tool("NORN_TEST_ETCD", "etcd") else { return };
-    let server = Server::start_with(Setup::of(etcd).quickly());
-    let stderr = failure(scrub(&server, &[]));
+fn scrub_against_etcd_reports_unsupported() {
+    let Some(etcd) = find_tool("NORN_TEST_ETCD", "etcd") else { return };
+    let server = Server::start_with(ServerSetup::with_binary(etcd).with_short_timeouts());
+    let stderr = stderr_of_failure(scrub(&server, &[]));
     assert!(stderr.contains(&server.client_url()) && stderr.contains("it runs etcd"), "{stderr}");
 }

@@ -7,93 +7,94 @@ use std::time::Duration;
 use norn_tests::cluster::initial_cluster;
 use norn_tests::poll::{until, until_async};
 use norn_tests::req::*;
-use norn_tests::{Cluster, Server, Setup};
+use norn_tests::{Cluster, Server, ServerSetup};
 
-use crate::exchange::copy;
+use crate::etcd_data_compat::copy_dir;
 
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const FATAL: &str = "\"level\":\"fatal\"";
 
 /// Starts a server that must fail, and returns its fatal error.
-fn refusal(server: &mut Server) -> String {
+fn startup_error(server: &mut Server) -> String {
     server.launch();
     let line = server.wait_log(FATAL);
-    assert!(!server.wait_exit(LIMIT).success());
+    assert!(!server.wait_exit(TIMEOUT).success());
     line
 }
 
 /// A cluster with a write that only the first member still has: the second was down, and the third
 /// has lost its disk.
-async fn with_a_wiped_member() -> Cluster {
+async fn cluster_with_wiped_member() -> Cluster {
     let mut cluster = Cluster::start(3);
     cluster.leader().await;
     cluster.servers[1].kill();
     let client = cluster.servers[0].client();
-    until_async("the write", LIMIT, async || client.put(put("precious", "data")).await.ok()).await;
+    until_async("the write", TIMEOUT, async || client.put(put("precious", "data")).await.ok())
+        .await;
     cluster.servers[0].kill();
     cluster.servers[2].kill();
     cluster.servers[2].wipe();
     cluster
 }
 
-async fn assert_precious(server: &Server) {
+async fn assert_write_survived(server: &Server) {
     let client = server.client();
-    let read = until_async("a read", LIMIT, async || client.range(get("precious")).await.ok());
+    let read = until_async("a read", TIMEOUT, async || client.range(get("precious")).await.ok());
     assert_eq!(read.await.kvs.first().map(|kv| &kv.value[..]), Some(&b"data"[..]));
 }
 
 #[tokio::test]
 async fn a_member_without_its_disk_is_refused_when_it_joins() {
-    let mut cluster = with_a_wiped_member().await;
+    let mut cluster = cluster_with_wiped_member().await;
     cluster.servers[1].launch();
     norn_tests::server::wait_listening(&cluster.servers[1].peer_address());
     cluster.servers[2].setup.existing = true;
-    let why = refusal(&mut cluster.servers[2]);
+    let why = startup_error(&mut cluster.servers[2]);
     assert!(why.contains("already been bootstrapped") && why.contains("member remove"), "{why}");
     cluster.servers[0].launch();
     cluster.servers[0].wait_ready();
-    assert_precious(&cluster.servers[0]).await;
-    assert_precious(&cluster.servers[1]).await;
+    assert_write_survived(&cluster.servers[0]).await;
+    assert_write_survived(&cluster.servers[1]).await;
 }
 
 /// All members start at once with their original flags, as after a power failure. No member is
 /// running yet that could tell the wiped one that it was bootstrapped before.
 #[tokio::test]
-async fn a_founder_without_its_disk_votes_for_nobody() {
-    let mut cluster = with_a_wiped_member().await;
+async fn wiped_initial_member_does_not_vote() {
+    let mut cluster = cluster_with_wiped_member().await;
     cluster.servers[2].launch();
     cluster.servers[1].launch();
     let why = cluster.servers[2].wait_log(FATAL);
     assert!(why.contains("already been bootstrapped"), "{why}");
-    cluster.servers[2].wait_exit(LIMIT);
+    cluster.servers[2].wait_exit(TIMEOUT);
     // The member also refuses to start on the files that it has just created.
-    let why = refusal(&mut cluster.servers[2]);
+    let why = startup_error(&mut cluster.servers[2]);
     assert!(why.contains("already been bootstrapped"), "{why}");
     cluster.servers[0].launch();
     cluster.servers[0].wait_ready();
-    assert_precious(&cluster.servers[1]).await;
+    assert_write_survived(&cluster.servers[1]).await;
 }
 
 #[tokio::test]
-async fn removed_and_added_it_is_a_member_again() {
-    let mut cluster = with_a_wiped_member().await;
-    for place in 0..2 {
-        cluster.servers[place].launch();
+async fn wiped_member_rejoins_after_remove_and_add() {
+    let mut cluster = cluster_with_wiped_member().await;
+    for slot in 0..2 {
+        cluster.servers[slot].launch();
     }
-    for place in 0..2 {
-        cluster.servers[place].wait_ready();
+    for slot in 0..2 {
+        cluster.servers[slot].wait_ready();
     }
     let client = cluster.servers[0].client();
     let members = client.member_list().await.unwrap().members;
     let id = members.iter().find(|member| member.name == "n3").unwrap().id;
-    until_async("the removal", LIMIT, async || client.member_remove(id).await.ok()).await;
+    until_async("the removal", TIMEOUT, async || client.member_remove(id).await.ok()).await;
     let url = cluster.servers[2].peer_port.url();
-    until_async("the addition", LIMIT, async || client.member_add(&url, false).await.ok()).await;
+    until_async("the addition", TIMEOUT, async || client.member_add(&url, false).await.ok()).await;
     let server = &mut cluster.servers[2];
     server.setup.existing = true;
     server.launch();
     server.wait_ready();
-    assert_precious(server).await;
+    assert_write_survived(server).await;
     // Once it has data, the member starts whatever its cluster flags are.
     server.crash_and_restart();
     cluster.assert_same_hash().await;
@@ -106,8 +107,8 @@ async fn the_directory_of_another_member_is_refused() {
     cluster.servers[1].kill();
     cluster.servers[0].kill();
     cluster.servers[1].wipe();
-    copy(&cluster.servers[0].data_dir(), &cluster.servers[1].data_dir());
-    let why = refusal(&mut cluster.servers[1]);
+    copy_dir(&cluster.servers[0].data_dir(), &cluster.servers[1].data_dir());
+    let why = startup_error(&mut cluster.servers[1]);
     assert!(why.contains("belongs to member") && why.contains("(n1)"), "{why}");
     // A member that is renamed keeps its identity.
     cluster.servers[0].setup.name = "renamed".to_owned();
@@ -121,42 +122,43 @@ async fn the_directory_of_another_member_is_refused() {
 /// on an old copy of its directory. The first member's log shows the divergence, or its data does
 /// if both sides went through the same terms.
 #[tokio::test]
-async fn a_majority_that_has_forgotten_a_write_does_not_go_unnoticed() {
+async fn majority_that_lost_a_committed_write_is_detected() {
     let mut cluster = Cluster::start(3);
     cluster.leader().await;
     for server in &mut cluster.servers {
         server.kill();
     }
     let kept = cluster.servers[2].dir().join("kept");
-    copy(&cluster.servers[2].data_dir(), &kept);
+    copy_dir(&cluster.servers[2].data_dir(), &kept);
     cluster.servers[0].launch();
     cluster.servers[2].launch();
     cluster.servers[0].wait_ready();
     let client = cluster.servers[0].client();
-    until_async("the write", LIMIT, async || client.put(put("precious", "data")).await.ok()).await;
+    until_async("the write", TIMEOUT, async || client.put(put("precious", "data")).await.ok())
+        .await;
     cluster.servers[0].kill();
     cluster.servers[2].kill();
     cluster.servers[2].wipe();
-    copy(&kept, &cluster.servers[2].data_dir());
+    copy_dir(&kept, &cluster.servers[2].data_dir());
     cluster.servers[1].launch();
     cluster.servers[2].launch();
     cluster.servers[1].wait_ready();
     let client = cluster.servers[1].client();
-    until_async("the write", LIMIT, async || client.put(put("other", "data")).await.ok()).await;
+    until_async("the write", TIMEOUT, async || client.put(put("other", "data")).await.ok()).await;
     cluster.servers[0].launch();
     let texts = ["is committed here with term", "members hold different data"];
-    let is_told = |line: &String| texts.iter().any(|text| line.contains(text));
-    until("a member to report it", LIMIT, || {
-        cluster.servers.iter().flat_map(Server::lines).find(is_told).map(drop)
+    let is_reported = |line: &String| texts.iter().any(|text| line.contains(text));
+    until("a member to report it", TIMEOUT, || {
+        cluster.servers.iter().flat_map(Server::lines).find(is_reported).map(drop)
     });
 }
 
 /// Both members have entries with the same terms and indexes, but different values. Only their data
 /// shows the divergence.
 #[tokio::test]
-async fn members_with_other_data_under_the_same_revision_are_reported() {
+async fn divergent_data_at_same_revision_is_reported() {
     let mut cluster = Cluster::start(1);
-    let mut second = Server::prepare(Setup { name: "n2".into(), ..Setup::default() });
+    let mut second = Server::prepare(ServerSetup { name: "n2".into(), ..ServerSetup::default() });
     cluster.servers[0].kill();
     cluster.servers[0].wipe();
     let members = format!("{},n2={}", initial_cluster(&cluster.servers), second.peer_port.url());
@@ -175,7 +177,7 @@ async fn members_with_other_data_under_the_same_revision_are_reported() {
         }
         let client = cluster.servers[0].client();
         client.put(put("k", value)).await.unwrap();
-        let status = until_async("both to have it", LIMIT, async || {
+        let status = until_async("both to have it", TIMEOUT, async || {
             let statuses =
                 [client.status().await.ok()?, cluster.servers[1].client().status().await.ok()?];
             let [a, b] = statuses;
@@ -186,22 +188,22 @@ async fn members_with_other_data_under_the_same_revision_are_reported() {
         for server in &mut cluster.servers {
             server.kill();
         }
-        let place = format!("{}-{}", status.0, status.1);
-        if shapes.contains(&place) {
+        let slot = format!("{}-{}", status.0, status.1);
+        if shapes.contains(&slot) {
             cluster.servers[1].wipe();
-            copy(&kept.join(&place), &cluster.servers[1].data_dir());
+            copy_dir(&kept.join(&slot), &cluster.servers[1].data_dir());
             for server in &mut cluster.servers {
                 server.launch();
             }
-            let found = until_async("the report", LIMIT, async || {
+            let found = until_async("the report", TIMEOUT, async || {
                 let mut lines = cluster.servers.iter().flat_map(Server::lines);
                 lines.find(|line| line.contains("members hold different data"))
             });
             assert!(found.await.contains("\"level\":\"error\""));
             return;
         }
-        copy(&cluster.servers[1].data_dir(), &kept.join(&place));
-        shapes.push(place);
+        copy_dir(&cluster.servers[1].data_dir(), &kept.join(&slot));
+        shapes.push(slot);
         for server in &mut cluster.servers {
             server.wipe();
         }
@@ -215,27 +217,27 @@ async fn members_with_other_data_under_the_same_revision_are_reported() {
 async fn a_new_cluster_starts_in_place_of_an_old_one() {
     let mut cluster = Cluster::start(3);
     cluster.leader().await;
-    for place in 0..2 {
-        let server = &mut cluster.servers[place];
+    for slot in 0..2 {
+        let server = &mut cluster.servers[slot];
         server.kill();
         server.wipe();
         server.setup.flags.push("--initial-cluster-token=another".to_owned());
         server.launch();
     }
-    for place in 0..2 {
-        cluster.servers[place].wait_ready();
+    for slot in 0..2 {
+        cluster.servers[slot].wait_ready();
     }
     let client = cluster.servers[0].client();
-    until_async("a write", LIMIT, async || client.put(put("a", "1")).await.ok()).await;
+    until_async("a write", TIMEOUT, async || client.put(put("a", "1")).await.ok()).await;
 }
 
 /// `tests/data/norn-1` was written by the first released version, with a checkpoint, a compaction
 /// and a lease, and the server was then killed.
 #[tokio::test]
-async fn data_of_the_first_format_opens_complete() {
-    let mut server = Server::prepare(Setup::quick());
+async fn first_data_format_opens_with_all_data() {
+    let mut server = Server::prepare(ServerSetup::single_member());
     let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/norn-1");
-    copy(&data, &server.data_dir());
+    copy_dir(&data, &server.data_dir());
     server.launch();
     server.wait_ready();
     let client = server.client();

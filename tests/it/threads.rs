@@ -6,13 +6,13 @@ use std::time::Duration;
 use norn_tests::command::nornbench_path;
 use norn_tests::pb::RangeRequest;
 use norn_tests::req::{get, prefix, put, watch_prefix};
-use norn_tests::{Server, Setup, poll};
+use norn_tests::{Server, ServerSetup, poll};
 use tonic::Code;
 
 use crate::assert_refused;
-use crate::auth::guard;
+use crate::auth::enable_auth;
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Number of writes after the connection has moved.
 const WRITES: usize = 500;
 
@@ -20,20 +20,20 @@ const WRITES: usize = 500;
 const READS: usize = 200;
 
 /// Name of the threads as Linux shows it: fifteen characters at most.
-const THREAD: &str = "norn-connection";
+const THREAD_NAME: &str = "norn-connection";
 
-struct Load(Child);
+struct ReadLoad(Child);
 
-impl Load {
-    fn on(server: &Server) -> Load {
+impl ReadLoad {
+    fn start(server: &Server) -> ReadLoad {
         let mut command = Command::new(nornbench_path());
         command.args(["range", "--endpoints", &server.client_url(), "--duration=60s"]);
         command.args(["--clients=200", "--conns=20"]).stdout(Stdio::null());
-        Load(command.spawn().expect("nornbench runs"))
+        ReadLoad(command.spawn().expect("nornbench runs"))
     }
 }
 
-impl Drop for Load {
+impl Drop for ReadLoad {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -41,25 +41,26 @@ impl Drop for Load {
 }
 
 /// Whether a connection thread has been started.
-fn is_shared(server: &Server) -> bool {
+fn has_connection_thread(server: &Server) -> bool {
     let threads =
         std::fs::read_dir(format!("/proc/{}/task", server.pid())).expect("the server runs");
     threads.flatten().any(|thread| {
         let name = std::fs::read_to_string(thread.path().join("comm")).unwrap_or_default();
-        name.trim_end() == THREAD
+        name.trim_end() == THREAD_NAME
     })
 }
 
 #[tokio::test]
-async fn calls_go_on_while_connections_move() {
-    let mut server = Server::start_with(Setup::quick().flag("--connection-threads=3"));
+async fn calls_continue_while_connections_migrate() {
+    let mut server =
+        Server::start_with(ServerSetup::single_member().flag("--connection-threads=3"));
     let client = server.client();
     let mut watch = client.watch(watch_prefix("k")).await;
-    let load = Load::on(&server);
-    poll::until_async("a thread for connections", LIMIT, async || {
+    let load = ReadLoad::start(&server);
+    poll::until_async("a thread for connections", TIMEOUT, async || {
         // This connection is active, so that it moves, too.
         client.range(get("k")).await.expect("a read");
-        is_shared(&server).then_some(())
+        has_connection_thread(&server).then_some(())
     })
     .await;
     let large = "v".repeat(100_000);
@@ -79,23 +80,23 @@ async fn calls_go_on_while_connections_move() {
     drop(load);
     let all = client.range(prefix("k")).await.expect("a list");
     assert_eq!(all.count as usize, WRITES);
-    assert_eq!(norn_tests::server::ended_by(server.terminate()), Some(15));
+    assert_eq!(norn_tests::server::terminating_signal(server.terminate()), Some(15));
 }
 
 /// A thread that serves reads by itself must reject what the node rejects.
 #[tokio::test]
 async fn reads_on_other_threads_follow_the_same_rules() {
-    let setup = Setup::quick().flag("--connection-threads=3").flag("--bcrypt-cost=4");
+    let setup = ServerSetup::single_member().flag("--connection-threads=3").flag("--bcrypt-cost=4");
     let server = Server::start_with(setup);
     let client = server.client();
-    let load = Load::on(&server);
+    let load = ReadLoad::start(&server);
     for _ in 0..3 {
         client.put(put("a", "v")).await.expect("a write");
     }
     let now = client.compact(3).await.expect("a compaction").header.expect("a header").revision;
-    poll::until_async("a thread for connections", LIMIT, async || {
+    poll::until_async("a thread for connections", TIMEOUT, async || {
         client.range(get("a")).await.expect("a read");
-        is_shared(&server).then_some(())
+        has_connection_thread(&server).then_some(())
     })
     .await;
     for _ in 0..READS {
@@ -116,7 +117,7 @@ async fn reads_on_other_threads_follow_the_same_rules() {
         assert_refused(empty, Code::InvalidArgument, "etcdserver: key is not provided");
         assert_eq!(client.range(at(now)).await.expect("a read").kvs[0].version, 3);
     }
-    guard(&client).await;
+    enable_auth(&client).await;
     for _ in 0..READS {
         let nobody = client.range(get("a")).await;
         assert_refused(nobody, Code::InvalidArgument, "etcdserver: user name is empty");
@@ -125,14 +126,14 @@ async fn reads_on_other_threads_follow_the_same_rules() {
 }
 
 #[test]
-fn one_thread_is_possible() {
-    let server = Server::start_with(Setup::quick().flag("--connection-threads=1"));
-    let _load = Load::on(&server);
-    poll::until("some load", LIMIT, || {
+fn single_connection_thread_spawns_no_others() {
+    let server = Server::start_with(ServerSetup::single_member().flag("--connection-threads=1"));
+    let _load = ReadLoad::start(&server);
+    poll::until("some load", TIMEOUT, || {
         let stat = std::fs::read_to_string(format!("/proc/{}/stat", server.pid())).ok()?;
         // Processor time of the process, in hundredths of a second.
         let time: u64 = stat.rsplit_once(')')?.1.split(' ').nth(12)?.parse().ok()?;
         (time > 100).then_some(())
     });
-    assert!(!is_shared(&server));
+    assert!(!has_connection_thread(&server));
 }

@@ -8,22 +8,22 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use norn_tests::authority::{Authority, Pair};
+use norn_tests::authority::{CertAndKey, TestCa};
 use norn_tests::command::{Output, etcdctl, nornctl_path, run};
 use norn_tests::req::*;
-use norn_tests::{Cluster, Server, Setup, pb, poll};
+use norn_tests::{Cluster, Server, ServerSetup, pb, poll};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
-use crate::keepalive::Wire;
+use crate::keepalive::RawH2Connection;
 
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const REJECTED: &str = "rejected connection on client endpoint";
 
 /// A member that serves clients over TLS. It is not started yet.
-pub fn secure(flags: impl IntoIterator<Item = String>) -> Server {
-    let mut server = Server::prepare(Setup::quick());
+pub fn prepare_tls_server(flags: impl IntoIterator<Item = String>) -> Server {
+    let mut server = Server::prepare(ServerSetup::single_member());
     let url = format!("https://{}", server.client_address());
     server.setup.flags.push(format!("--listen-client-urls={url}"));
     server.setup.flags.push(format!("--advertise-client-urls={url}"));
@@ -31,17 +31,17 @@ pub fn secure(flags: impl IntoIterator<Item = String>) -> Server {
     server
 }
 
-pub fn shows(pair: &Pair) -> [String; 2] {
+pub fn cert_flags(pair: &CertAndKey) -> [String; 2] {
     [format!("--cert-file={}", pair.cert), format!("--key-file={}", pair.key)]
 }
 
 /// Runs nornctl or etcdctl with a trusted CA, and with the client certificate in `own`, if any.
-pub fn ctl(
+pub fn run_ctl(
     program: &Path,
     server: &Server,
     ca: &str,
-    own: Option<&Pair>,
-    words: &[&str],
+    own: Option<&CertAndKey>,
+    args: &[&str],
 ) -> Output {
     let mut command = Command::new(program);
     command.arg(format!("--endpoints=https://{}", server.client_address()));
@@ -50,17 +50,17 @@ pub fn ctl(
     if let Some(pair) = own {
         command.arg(format!("--cert={}", pair.cert)).arg(format!("--key={}", pair.key));
     }
-    run(command.args(words), LIMIT)
+    run(command.args(args), TIMEOUT)
 }
 
-fn get_ok(server: &Server, ca: &str, own: Option<&Pair>) -> bool {
-    ctl(nornctl_path(), server, ca, own, &["get", "a"]).status.success()
+fn can_get(server: &Server, ca: &str, own: Option<&CertAndKey>) -> bool {
+    run_ctl(nornctl_path(), server, ca, own, &["get", "a"]).status.success()
 }
 
 fn connect(
     address: &str,
     ca: &str,
-    own: Option<&Pair>,
+    own: Option<&CertAndKey>,
 ) -> io::Result<StreamOwned<ClientConnection, TcpStream>> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(ca).unwrap()).unwrap();
@@ -71,7 +71,7 @@ fn connect(
         .with_root_certificates(roots);
     let config = match own {
         None => config.with_no_client_auth(),
-        Some(Pair { cert, key }) => {
+        Some(CertAndKey { cert, key }) => {
             let cert = CertificateDer::from_pem_file(cert).unwrap();
             let key = PrivateKeyDer::from_pem_file(key).unwrap();
             config.with_client_auth_cert(vec![cert], key).unwrap()
@@ -79,36 +79,37 @@ fn connect(
     };
     let session = ClientConnection::new(Arc::new(config), "localhost".try_into().unwrap()).unwrap();
     let stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(LIMIT))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     Ok(StreamOwned::new(session, stream))
 }
 
 /// Fetches a page over HTTP/1.1 and TLS. Fails if one side rejected the other's certificate, or the
 /// response was truncated.
-fn page(address: &str, ca: &str, own: Option<&Pair>, path: &str) -> io::Result<String> {
+fn https_get(address: &str, ca: &str, own: Option<&CertAndKey>, path: &str) -> io::Result<String> {
     let mut stream = connect(address, ca, own)?;
     let request = format!("GET {path} HTTP/1.1\r\nHost: norn\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes())?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    Ok(answer)
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    Ok(response)
 }
 
 #[test]
 fn clients_with_a_certificate_are_served_and_others_are_not() {
     let dir = tempfile::tempdir().unwrap();
-    let (ours, other) = (Authority::new(dir.path(), "ours"), Authority::new(dir.path(), "other"));
+    let (ours, other) = (TestCa::new(dir.path(), "ours"), TestCa::new(dir.path(), "other"));
     let (client, stranger) = (ours.issue("client"), other.issue("stranger"));
     let trusts = format!("--trusted-ca-file={}", ours.file);
-    let flags = shows(&ours.issue("server")).into_iter().chain([trusts]);
-    let mut server = secure(flags.chain(["--client-cert-auth".to_owned()]));
+    let flags = cert_flags(&ours.issue("server")).into_iter().chain([trusts]);
+    let mut server = prepare_tls_server(flags.chain(["--client-cert-auth".to_owned()]));
     server.launch();
     server.wait_ready();
     server.wait_log("serving client traffic securely");
     let programs = [Some(nornctl_path().to_owned()), etcdctl()];
     for program in programs.into_iter().flatten() {
-        let ctl =
-            |ca: &str, own: Option<&Pair>, words: &[&str]| ctl(&program, &server, ca, own, words);
+        let ctl = |ca: &str, own: Option<&CertAndKey>, args: &[&str]| {
+            run_ctl(&program, &server, ca, own, args)
+        };
         let large = "v".repeat(100_000);
         assert_eq!(ctl(&ours.file, Some(&client), &["put", "a", &large]).ok(), "OK\n");
         assert_eq!(ctl(&ours.file, Some(&client), &["get", "a"]).ok(), format!("a\n{large}\n"));
@@ -135,16 +136,16 @@ fn clients_with_a_certificate_are_served_and_others_are_not() {
 /// In etcd, Go's HTTP server handles TLS connections, and does not count pings. Without TLS, the
 /// fourth ping closes the connection.
 #[test]
-fn with_tls_a_client_pings_as_often_as_it_likes() {
+fn tls_connections_have_no_ping_limit() {
     let dir = tempfile::tempdir().unwrap();
-    let ours = Authority::new(dir.path(), "ours");
-    let mut server = secure(shows(&ours.issue("server")));
+    let ours = TestCa::new(dir.path(), "ours");
+    let mut server = prepare_tls_server(cert_flags(&ours.issue("server")));
     server.launch();
     server.wait_ready();
     let stream = connect(&server.client_address(), &ours.file, None).expect("a handshake");
-    let mut wire = Wire::begin(stream);
+    let mut wire = RawH2Connection::handshake(stream);
     for _ in 0..20 {
-        wire.ping_is_fine();
+        wire.assert_ping_acked();
     }
 }
 
@@ -152,37 +153,38 @@ fn with_tls_a_client_pings_as_often_as_it_likes() {
 #[test]
 fn one_port_serves_with_tls_and_without() {
     let dir = tempfile::tempdir().unwrap();
-    let ours = Authority::new(dir.path(), "ours");
-    let mut server = Server::prepare(Setup::quick());
+    let ours = TestCa::new(dir.path(), "ours");
+    let mut server = Server::prepare(ServerSetup::single_member());
     let address = server.client_address();
     let urls = format!("http://{address},https://{address}");
     server.setup.flags.push(format!("--listen-client-urls={urls}"));
     server.setup.flags.push(format!("--advertise-client-urls={urls}"));
-    server.setup.flags.extend(shows(&ours.issue("server")));
+    server.setup.flags.extend(cert_flags(&ours.issue("server")));
     server.launch();
     server.wait_ready();
     let plain = format!("--endpoints=http://{address}");
     assert_eq!(
-        run(Command::new(nornctl_path()).args([&plain, "put", "a", "1"]), LIMIT).ok(),
+        run(Command::new(nornctl_path()).args([&plain, "put", "a", "1"]), TIMEOUT).ok(),
         "OK\n"
     );
-    assert_eq!(ctl(nornctl_path(), &server, &ours.file, None, &["get", "a"]).ok(), "a\n1\n");
+    assert_eq!(run_ctl(nornctl_path(), &server, &ours.file, None, &["get", "a"]).ok(), "a\n1\n");
 }
 
 /// With only `--client-cert-auth`, the Common Name of the client's certificate is the user.
 #[test]
-fn the_name_in_a_certificate_is_who_asks() {
+fn client_cert_common_name_is_the_user() {
     let dir = tempfile::tempdir().unwrap();
-    let ours = Authority::new(dir.path(), "ours");
+    let ours = TestCa::new(dir.path(), "ours");
     let (root, alice) = (ours.issue("root"), ours.issue("alice"));
     let trusts = format!("--trusted-ca-file={}", ours.file);
-    let flags = shows(&ours.issue("server")).into_iter().chain([trusts]);
-    let mut server = secure(flags.chain(["--client-cert-auth".to_owned()]));
+    let flags = cert_flags(&ours.issue("server")).into_iter().chain([trusts]);
+    let mut server = prepare_tls_server(flags.chain(["--client-cert-auth".to_owned()]));
     server.launch();
     server.wait_ready();
-    let ctl =
-        |own: &Pair, words: &[&str]| ctl(nornctl_path(), &server, &ours.file, Some(own), words);
-    for words in [
+    let ctl = |own: &CertAndKey, args: &[&str]| {
+        run_ctl(nornctl_path(), &server, &ours.file, Some(own), args)
+    };
+    for args in [
         &["user", "add", "root", "--no-password"][..],
         &["user", "add", "alice", "--no-password"],
         &["role", "add", "reader"],
@@ -190,7 +192,7 @@ fn the_name_in_a_certificate_is_who_asks() {
         &["user", "grant-role", "alice", "reader"],
         &["auth", "enable"],
     ] {
-        ctl(&alice, words).ok();
+        ctl(&alice, args).ok();
     }
     assert_eq!(ctl(&root, &["put", "a", "1"]).ok(), "OK\n");
     assert_eq!(ctl(&alice, &["get", "a"]).ok(), "a\n1\n");
@@ -199,50 +201,53 @@ fn the_name_in_a_certificate_is_who_asks() {
 }
 
 #[test]
-fn renewed_files_count_from_the_next_connection_on() {
+fn renewed_certs_take_effect_on_next_connection() {
     let dir = tempfile::tempdir().unwrap();
-    let (old, new) = (Authority::new(dir.path(), "old"), Authority::new(dir.path(), "new"));
+    let (old, new) = (TestCa::new(dir.path(), "old"), TestCa::new(dir.path(), "new"));
     let pair = old.issue("server");
-    let mut server = secure(shows(&pair));
+    let mut server = prepare_tls_server(cert_flags(&pair));
     server.launch();
     server.wait_ready();
-    assert!(get_ok(&server, &old.file, None) && !get_ok(&server, &new.file, None));
+    assert!(can_get(&server, &old.file, None) && !can_get(&server, &new.file, None));
     // The new certificate has the same file names.
     new.issue("server");
-    assert!(get_ok(&server, &new.file, None) && !get_ok(&server, &old.file, None));
+    assert!(can_get(&server, &new.file, None) && !can_get(&server, &old.file, None));
     let key = std::fs::read(&pair.key).unwrap();
     std::fs::write(&pair.key, "nonsense").unwrap();
-    assert!(!get_ok(&server, &new.file, None));
+    assert!(!can_get(&server, &new.file, None));
     server.wait_log("tls: failed to find any PEM data in key input");
     std::fs::write(&pair.key, key).unwrap();
-    assert!(get_ok(&server, &new.file, None));
+    assert!(can_get(&server, &new.file, None));
     server.assert_alive();
 }
 
 #[test]
-fn pages_are_served_on_the_same_port_and_plain_text_harms_nobody() {
+fn tls_port_serves_http_and_survives_plaintext() {
     let dir = tempfile::tempdir().unwrap();
-    let ours = Authority::new(dir.path(), "ours");
-    let flags = shows(&ours.issue("server")).into_iter();
-    let mut server = secure(flags.chain(["--host-whitelist=elsewhere".to_owned()]));
+    let ours = TestCa::new(dir.path(), "ours");
+    let flags = cert_flags(&ours.issue("server")).into_iter();
+    let mut server = prepare_tls_server(flags.chain(["--host-whitelist=elsewhere".to_owned()]));
     server.launch();
     server.wait_ready();
     let silent = TcpStream::connect(server.client_address()).unwrap();
     let mut plain = TcpStream::connect(server.client_address()).unwrap();
-    plain.set_read_timeout(Some(LIMIT)).unwrap();
+    plain.set_read_timeout(Some(TIMEOUT)).unwrap();
     plain.write_all(b"GET /health HTTP/1.1\r\nHost: norn\r\n\r\n").unwrap();
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     // The server may send a TLS alert, or reset the connection.
-    let _ = plain.read_to_end(&mut answer);
-    assert!(!String::from_utf8_lossy(&answer).contains("health"), "{answer:?}");
+    let _ = plain.read_to_end(&mut response);
+    assert!(!String::from_utf8_lossy(&response).contains("health"), "{response:?}");
     server.wait_log("first record does not look like a TLS handshake");
     for (path, text) in [
         ("/health", "{\"health\":\"true\",\"reason\":\"\"}"),
         ("/version", "\"etcdserver\":\"3.7.1\""),
         ("/metrics", "etcd_server_has_leader 1"),
     ] {
-        let answer = page(&server.client_address(), &ours.file, None, path).unwrap();
-        assert!(answer.starts_with("HTTP/1.1 200 OK\r\n") && answer.contains(text), "{answer}");
+        let response = https_get(&server.client_address(), &ours.file, None, path).unwrap();
+        assert!(
+            response.starts_with("HTTP/1.1 200 OK\r\n") && response.contains(text),
+            "{response}"
+        );
     }
     drop(silent);
     server.assert_alive();
@@ -251,7 +256,7 @@ fn pages_are_served_on_the_same_port_and_plain_text_harms_nobody() {
 #[test]
 fn revoked_certificates_and_those_for_other_names_are_refused() {
     let dir = tempfile::tempdir().unwrap();
-    let ours = Authority::new(dir.path(), "ours");
+    let ours = TestCa::new(dir.path(), "ours");
     let good = ours.issue_for("good", 5, &["client.example"]);
     let elsewhere = ours.issue_for("elsewhere", 6, &["else.example"]);
     let list = ours.revoke(&[7]);
@@ -260,25 +265,25 @@ fn revoked_certificates_and_those_for_other_names_are_refused() {
         format!("--client-crl-file={list}"),
         "--client-cert-allowed-hostname=client.example,third.example".to_owned(),
     ];
-    let mut server = secure(shows(&ours.issue("server")).into_iter().chain(more));
+    let mut server = prepare_tls_server(cert_flags(&ours.issue("server")).into_iter().chain(more));
     server.launch();
     server.wait_ready();
-    assert!(get_ok(&server, &ours.file, Some(&good)));
-    assert!(!get_ok(&server, &ours.file, Some(&elsewhere)));
+    assert!(can_get(&server, &ours.file, Some(&good)));
+    assert!(!can_get(&server, &ours.file, Some(&elsewhere)));
     server.wait_log("client certificate authentication failed");
     ours.revoke(&[7, 5]);
-    assert!(!get_ok(&server, &ours.file, Some(&good)));
+    assert!(!can_get(&server, &ours.file, Some(&good)));
     server.wait_log("transport: certificate serial 05 revoked");
     ours.revoke(&[7]);
-    assert!(get_ok(&server, &ours.file, Some(&good)));
+    assert!(can_get(&server, &ours.file, Some(&good)));
 }
 
 /// Members that use TLS between each other, but not for their clients. They are not started yet.
-pub fn members(count: usize, setup: &Setup) -> Cluster {
+pub fn prepare_tls_peers(count: usize, setup: &ServerSetup) -> Cluster {
     let mut servers: Vec<Server> = (1..=count)
-        .map(|i| Server::prepare(Setup { name: format!("n{i}"), ..setup.clone() }))
+        .map(|i| Server::prepare(ServerSetup { name: format!("n{i}"), ..setup.clone() }))
         .collect();
-    let members: Vec<String> = servers.iter().map(member).collect();
+    let members: Vec<String> = servers.iter().map(initial_cluster_entry).collect();
     for server in &mut servers {
         server.setup.initial_cluster = Some(members.join(","));
         let url = format!("https://{}", server.peer_address());
@@ -288,21 +293,21 @@ pub fn members(count: usize, setup: &Setup) -> Cluster {
     Cluster { servers }
 }
 
-fn member(server: &Server) -> String {
+fn initial_cluster_entry(server: &Server) -> String {
     format!("{}=https://{}", server.setup.name, server.peer_address())
 }
 
-pub fn start(cluster: &mut Cluster) {
+pub fn start_all(cluster: &mut Cluster) {
     cluster.servers.iter_mut().for_each(Server::launch);
     cluster.servers.iter_mut().for_each(Server::wait_ready);
 }
 
 #[tokio::test]
-async fn members_elect_replicate_send_databases_and_join() {
+async fn peer_tls_supports_replication_snapshots_and_joins() {
     let dir = tempfile::tempdir().unwrap();
-    let (ours, other) = (Authority::new(dir.path(), "ours"), Authority::new(dir.path(), "other"));
+    let (ours, other) = (TestCa::new(dir.path(), "ours"), TestCa::new(dir.path(), "other"));
     let pair = ours.issue("member");
-    let setup = Setup::default()
+    let setup = ServerSetup::default()
         .flag(format!("--peer-cert-file={}", pair.cert))
         .flag(format!("--peer-key-file={}", pair.key))
         .flag(format!("--peer-trusted-ca-file={}", ours.file))
@@ -310,35 +315,42 @@ async fn members_elect_replicate_send_databases_and_join() {
         .flag("--peer-cert-allowed-cn=member")
         .flag("--snapshot-count=20")
         .flag("--snapshot-catchup-entries=5");
-    let mut cluster = members(3, &setup);
-    start(&mut cluster);
+    let mut cluster = prepare_tls_peers(3, &setup);
+    start_all(&mut cluster);
     let leader = cluster.leader().await;
     cluster.assert_same_hash().await;
-    let behind = (leader + 1) % 3;
-    cluster.servers[behind].kill();
+    let lagging = (leader + 1) % 3;
+    cluster.servers[lagging].kill();
     let client = cluster.servers[leader].client();
     for i in 0..200 {
         client.put(put(&format!("k{i}"), "v")).await.unwrap();
     }
-    cluster.servers[behind].launch();
-    cluster.servers[behind].wait_ready();
+    cluster.servers[lagging].launch();
+    cluster.servers[lagging].wait_ready();
     cluster.leader().await;
     cluster.assert_same_hash().await;
     let sent =
         |server: &Server| server.lines().iter().any(|l| l.contains("sent database snapshot"));
-    poll::until("a snapshot over TLS", LIMIT, || cluster.servers.iter().any(sent).then_some(()));
+    poll::until("a snapshot over TLS", TIMEOUT, || cluster.servers.iter().any(sent).then_some(()));
 
     // A joining member must fetch the membership from the others, also over TLS.
-    let mut joining =
-        members(1, &Setup { name: "n1".to_owned(), ..setup.clone() }).servers.remove(0);
+    let mut joining = prepare_tls_peers(1, &ServerSetup { name: "n1".to_owned(), ..setup.clone() })
+        .servers
+        .remove(0);
     joining.setup.name = "n4".to_owned();
     joining.setup.existing = true;
-    let all = cluster.servers.iter().chain([&joining]).map(member).collect::<Vec<_>>().join(",");
+    let all = cluster
+        .servers
+        .iter()
+        .chain([&joining])
+        .map(initial_cluster_entry)
+        .collect::<Vec<_>>()
+        .join(",");
     joining.setup.initial_cluster = Some(all);
     let peer_ur_ls = vec![format!("https://{}", joining.peer_address())];
     let request = pb::MemberAddRequest { peer_ur_ls, is_learner: false };
     let added = async || client.member_add_with(request.clone()).await.ok();
-    poll::until_async("a healthy cluster", LIMIT, added).await;
+    poll::until_async("a healthy cluster", TIMEOUT, added).await;
     joining.launch();
     joining.wait_ready();
     cluster.servers.push(joining);
@@ -347,9 +359,9 @@ async fn members_elect_replicate_send_databases_and_join() {
     // A client without a certificate, or with one from another CA, gets no response.
     let address = cluster.servers[leader].peer_address();
     let stranger = other.issue("member2");
-    let ask = |own| page(&address, &ours.file, own, "/version");
-    assert!(ask(Some(&pair)).unwrap().contains("\"etcdserver\":\"3.7.1\""));
-    assert!(ask(None).is_err() && ask(Some(&stranger)).is_err());
+    let fetch = |own| https_get(&address, &ours.file, own, "/version");
+    assert!(fetch(Some(&pair)).unwrap().contains("\"etcdserver\":\"3.7.1\""));
+    assert!(fetch(None).is_err() && fetch(Some(&stranger)).is_err());
     for text in ["tls: client didn't provide a certificate", "signed by unknown authority"] {
         let line = cluster.servers[leader].wait_log(text);
         assert!(line.contains("rejected connection on peer endpoint"), "{line}");
@@ -360,20 +372,21 @@ async fn members_elect_replicate_send_databases_and_join() {
 }
 
 #[tokio::test]
-async fn certificates_of_their_own_making_are_kept() {
-    let mut cluster = members(3, &Setup::default().flag("--peer-auto-tls").flag("--auto-tls"));
+async fn auto_tls_certs_are_reused_after_restart() {
+    let mut cluster =
+        prepare_tls_peers(3, &ServerSetup::default().flag("--peer-auto-tls").flag("--auto-tls"));
     for server in &mut cluster.servers {
         let url = format!("https://{}", server.client_address());
         server.setup.flags.push(format!("--listen-client-urls={url}"));
         server.setup.flags.push(format!("--advertise-client-urls={url}"));
     }
-    start(&mut cluster);
+    start_all(&mut cluster);
     let server = &mut cluster.servers[0];
     let get = |server: &Server| {
         let mut command = Command::new(nornctl_path());
         command.arg(format!("--endpoints=https://{}", server.client_address()));
         command.args(["--insecure-skip-tls-verify", "put", "a", "1"]);
-        run(&mut command, LIMIT).ok()
+        run(&mut command, TIMEOUT).ok()
     };
     assert_eq!(get(server), "OK\n");
     let file = |server: &Server, name: &str| server.data_dir().join("fixtures").join(name);
@@ -388,9 +401,9 @@ async fn certificates_of_their_own_making_are_kept() {
 }
 
 #[test]
-fn halves_and_contradictions_are_refused_in_etcds_words() {
+fn invalid_tls_flags_fail_with_etcd_messages() {
     let dir = tempfile::tempdir().unwrap();
-    let ours = Authority::new(dir.path(), "ours");
+    let ours = TestCa::new(dir.path(), "ours");
     let (pair, other) = (ours.issue("server"), ours.issue("other"));
     let cert = format!("--cert-file={}", pair.cert);
     let key = |path: &str| format!("--key-file={path}");
@@ -410,18 +423,18 @@ fn halves_and_contradictions_are_refused_in_etcds_words() {
             "unexpected TLS cipher suite \\\"foo\\\"".into(),
         ),
     ] {
-        let output = run(&mut secure(flags).command(), LIMIT);
+        let output = run(&mut prepare_tls_server(flags).command(), TIMEOUT);
         assert_eq!(output.status.code(), Some(1), "{output:#?}");
         assert!(output.stderr.contains(&text), "no {text} in {output:#?}");
     }
 }
 
 #[test]
-fn a_file_says_the_same() {
+fn config_file_sets_tls_options() {
     let dir = tempfile::tempdir().unwrap();
-    let ours = Authority::new(dir.path(), "ours");
+    let ours = TestCa::new(dir.path(), "ours");
     let (own, client) = (ours.issue("server"), ours.issue("client"));
-    let mut server = Server::prepare(Setup::quick());
+    let mut server = Server::prepare(ServerSetup::single_member());
     let (clients, peers) = (server.client_address(), server.peer_address());
     let yaml = format!(
         "name: n1
@@ -444,5 +457,5 @@ peer-transport-security: {{cert-file: {cert}, key-file: {key}, trusted-ca-file: 
     server.setup.flags.push(format!("--config-file={}", path.display()));
     server.launch();
     server.wait_ready();
-    assert!(get_ok(&server, &ours.file, Some(&client)) && !get_ok(&server, &ours.file, None));
+    assert!(can_get(&server, &ours.file, Some(&client)) && !can_get(&server, &ours.file, None));
 }

@@ -9,16 +9,16 @@ use h2::server::SendResponse;
 use http::{HeaderMap, HeaderValue, Request, Response};
 use norn_tests::command::server_is_etcd;
 use norn_tests::req::*;
-use norn_tests::{Server, Setup};
+use norn_tests::{Server, ServerSetup};
 use prost::Message;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 // OTLP messages, with only the fields that the tests need.
 #[derive(Clone, PartialEq, Message)]
-struct Export {
+struct ExportRequest {
     #[prost(message, repeated, tag = "1")]
     resource_spans: Vec<ResourceSpans>,
 }
@@ -50,27 +50,27 @@ struct Span {
     end: u64,
 }
 
-async fn take(
+async fn handle_export(
     request: Request<h2::RecvStream>,
     mut respond: SendResponse<Bytes>,
-    exports: mpsc::UnboundedSender<(HeaderMap, Export)>,
+    exports: mpsc::UnboundedSender<(HeaderMap, ExportRequest)>,
 ) {
     let headers = request.headers().clone();
     let path = request.uri().path().to_owned();
     assert_eq!(path, "/opentelemetry.proto.collector.trace.v1.TraceService/Export");
     let mut body = request.into_body();
     let mut bytes = BytesMut::new();
-    while let Some(piece) = body.data().await {
-        let piece = piece.unwrap();
-        body.flow_control().release_capacity(piece.len()).unwrap();
-        bytes.extend_from_slice(&piece);
+    while let Some(chunk) = body.data().await {
+        let chunk = chunk.unwrap();
+        body.flow_control().release_capacity(chunk.len()).unwrap();
+        bytes.extend_from_slice(&chunk);
     }
     let message = bytes.split_off(5);
     let message = match bytes[0] {
         0 => message.to_vec(),
-        _ => unpacked(&message),
+        _ => gunzip(&message),
     };
-    exports.send((headers, Export::decode(&message[..]).unwrap())).unwrap();
+    exports.send((headers, ExportRequest::decode(&message[..]).unwrap())).unwrap();
     let response = Response::builder().header("content-type", "application/grpc").body(()).unwrap();
     let mut out = respond.send_response(response, false).unwrap();
     // These five bytes are an empty gRPC message.
@@ -81,7 +81,7 @@ async fn take(
 }
 
 /// Starts a collector. Returns its address, and the exports that it receives.
-async fn collector() -> (String, mpsc::UnboundedReceiver<(HeaderMap, Export)>) {
+async fn start_collector() -> (String, mpsc::UnboundedReceiver<(HeaderMap, ExportRequest)>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let (exports, received) = mpsc::unbounded_channel();
@@ -91,7 +91,7 @@ async fn collector() -> (String, mpsc::UnboundedReceiver<(HeaderMap, Export)>) {
             tokio::spawn(async move {
                 let mut connection = h2::server::handshake(stream).await.unwrap();
                 while let Some(Ok((request, respond))) = connection.accept().await {
-                    tokio::spawn(take(request, respond, exports.clone()));
+                    tokio::spawn(handle_export(request, respond, exports.clone()));
                 }
             });
         }
@@ -100,12 +100,12 @@ async fn collector() -> (String, mpsc::UnboundedReceiver<(HeaderMap, Export)>) {
 }
 
 #[tokio::test]
-async fn a_span_shows_where_the_time_of_a_put_went() {
+async fn put_span_has_a_child_for_each_phase() {
     if server_is_etcd() {
         return; // etcd's spans have different children.
     }
-    let (address, mut exports) = collector().await;
-    let setup = Setup::quick()
+    let (address, mut exports) = start_collector().await;
+    let setup = ServerSetup::single_member()
         .flag("--enable-distributed-tracing=true")
         .flag(format!("--distributed-tracing-address={address}"))
         .flag("--distributed-tracing-service-name=store")
@@ -114,7 +114,7 @@ async fn a_span_shows_where_the_time_of_a_put_went() {
     let server = Server::start_with(setup);
     server.client().put(put("k", "v")).await.unwrap();
     let (resource, spans) = loop {
-        let export = tokio::time::timeout(LIMIT, exports.recv()).await.expect("spans in time");
+        let export = tokio::time::timeout(TIMEOUT, exports.recv()).await.expect("spans in time");
         let group = export.unwrap().1.resource_spans.remove(0);
         let spans = group.scope_spans[0].spans.clone();
         if spans.iter().any(|span| span.name == "etcdserverpb.KV/Put") {
@@ -136,7 +136,7 @@ async fn a_span_shows_where_the_time_of_a_put_went() {
     assert_eq!(parts.last().unwrap().end, whole.end);
 }
 
-fn unpacked(message: &[u8]) -> Vec<u8> {
+fn gunzip(message: &[u8]) -> Vec<u8> {
     let mut all = Vec::new();
     GzDecoder::new(message).read_to_end(&mut all).expect("gzip");
     all
@@ -145,9 +145,9 @@ fn unpacked(message: &[u8]) -> Vec<u8> {
 /// Environment variables of OpenTelemetry's specification, as etcd's exporter reads them. Flags
 /// take precedence.
 #[tokio::test]
-async fn a_collector_gets_what_the_variables_say() {
-    let (address, mut exports) = collector().await;
-    let mut setup = Setup::quick()
+async fn otel_env_vars_configure_the_exporter() {
+    let (address, mut exports) = start_collector().await;
+    let mut setup = ServerSetup::single_member()
         .flag("--enable-distributed-tracing=true")
         .flag(format!("--distributed-tracing-address={address}"))
         .flag("--distributed-tracing-service-name=store")
@@ -162,13 +162,13 @@ async fn a_collector_gets_what_the_variables_say() {
     .to_vec();
     let server = Server::start_with(setup);
     server.client().put(put("k", "v")).await.unwrap();
-    let export = tokio::time::timeout(LIMIT, exports.recv()).await.expect("spans in time");
+    let export = tokio::time::timeout(TIMEOUT, exports.recv()).await.expect("spans in time");
     let (headers, export) = export.unwrap();
     for (name, value) in [("x-api-key", "a secret"), ("tenant", "t"), ("grpc-encoding", "gzip")] {
         assert_eq!(headers[name], value);
     }
     let resource = &export.resource_spans[0].resource;
-    let says = |text: &str| resource.windows(text.len()).any(|part| part == text.as_bytes());
-    assert!(says("deployment.environment") && says("production"));
-    assert!(says("store") && !says("other"));
+    let contains = |text: &str| resource.windows(text.len()).any(|part| part == text.as_bytes());
+    assert!(contains("deployment.environment") && contains("production"));
+    assert!(contains("store") && !contains("other"));
 }

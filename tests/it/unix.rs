@@ -6,26 +6,26 @@ use std::time::Duration;
 
 use norn_tests::command::run;
 use norn_tests::http::get;
-use norn_tests::{Server, Setup};
+use norn_tests::{Server, ServerSetup};
 
-use crate::keepalive::Wire;
+use crate::keepalive::RawH2Connection;
 
-const LIMIT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Reads a page over HTTP/1.1.
-fn ask(path: &std::path::Path, page: &str) -> String {
+fn http_get(path: &std::path::Path, page: &str) -> String {
     let mut stream = UnixStream::connect(path).unwrap();
-    stream.set_read_timeout(Some(LIMIT)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     let request = format!("GET {page} HTTP/1.1\r\nHost: norn\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    response
 }
 
 #[test]
-fn clients_are_served_on_a_file_whatever_was_there_before() {
-    let mut server = Server::prepare(Setup::quick());
+fn client_socket_replaces_stale_file() {
+    let mut server = Server::prepare(ServerSetup::single_member());
     let path = server.dir().join("clients:0");
     // A killed server leaves such a file.
     drop(UnixListener::bind(&path).unwrap());
@@ -35,13 +35,15 @@ fn clients_are_served_on_a_file_whatever_was_there_before() {
     server.setup.flags.push(urls);
     server.launch();
     server.wait_ready();
-    norn_tests::poll::until("the file", LIMIT, || UnixStream::connect(&path).is_ok().then_some(()));
-    let answer = ask(&path, "/version");
-    assert!(answer.starts_with("HTTP/1.1 200 OK\r\n"), "{answer}");
-    assert!(answer.contains("\"etcdserver\":\"3.7.1\""), "{answer}");
+    norn_tests::poll::until("the file", TIMEOUT, || {
+        UnixStream::connect(&path).is_ok().then_some(())
+    });
+    let response = http_get(&path, "/version");
+    assert!(response.starts_with("HTTP/1.1 200 OK\r\n"), "{response}");
+    assert!(response.contains("\"etcdserver\":\"3.7.1\""), "{response}");
     let stream = UnixStream::connect(&path).unwrap();
-    stream.set_read_timeout(Some(LIMIT)).unwrap();
-    Wire::begin(stream).ping_is_fine();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    RawH2Connection::handshake(stream).assert_ping_acked();
     assert_eq!(get(&server.client_address(), "/health").status, 200, "and the other URL");
     server.terminate();
     assert!(!path.exists(), "a graceful shutdown removes the file");
@@ -50,10 +52,10 @@ fn clients_are_served_on_a_file_whatever_was_there_before() {
 /// The path of a member's socket is the host of its URL, relative to the working directory, so all
 /// members share one directory here.
 #[test]
-fn members_meet_on_files() {
+fn peers_connect_over_unix_sockets() {
     let dir = tempfile::tempdir().unwrap();
     let mut servers: Vec<Server> = (1..=3)
-        .map(|i| Server::prepare(Setup { name: format!("n{i}"), ..Setup::default() }))
+        .map(|i| Server::prepare(ServerSetup { name: format!("n{i}"), ..ServerSetup::default() }))
         .collect();
     let url = |name: &str| format!("unix://{name}:0");
     let members: Vec<String> =
@@ -75,8 +77,8 @@ fn members_meet_on_files() {
 /// etcd needs a key for `unixs` URLs only on client sockets. Between members, it uses them without
 /// TLS if there is no key.
 #[test]
-fn a_members_unixs_url_is_listened_on_without_a_key_and_https_is_not() {
-    let mut server = Server::prepare(Setup::quick());
+fn peer_unixs_url_needs_no_key_but_https_does() {
+    let mut server = Server::prepare(ServerSetup::single_member());
     let url = "unixs://n1:0";
     server.setup.dir = Some(server.dir().to_owned());
     server.setup.initial_cluster = Some(format!("n1={url}"));
@@ -84,13 +86,13 @@ fn a_members_unixs_url_is_listened_on_without_a_key_and_https_is_not() {
     server.setup.flags.push(format!("--initial-advertise-peer-urls={url}"));
     server.launch();
     server.wait_ready();
-    let answer = ask(&server.dir().join("n1:0"), "/version");
-    assert!(answer.starts_with("HTTP/1.1 200 OK\r\n"), "{answer}");
+    let response = http_get(&server.dir().join("n1:0"), "/version");
+    assert!(response.starts_with("HTTP/1.1 200 OK\r\n"), "{response}");
 
-    let other = Server::prepare(Setup::quick());
+    let other = Server::prepare(ServerSetup::single_member());
     let mut command = other.command();
     command.arg(format!("--listen-peer-urls=https://{}", other.peer_address()));
-    let output = run(&mut command, LIMIT);
+    let output = run(&mut command, TIMEOUT);
     assert_eq!(output.status.code(), Some(1), "{output:#?}");
     let text = format!(
         "cannot listen on TLS for {}: KeyFile and CertFile are not presented",
@@ -100,12 +102,12 @@ fn a_members_unixs_url_is_listened_on_without_a_key_and_https_is_not() {
 }
 
 #[test]
-fn what_cannot_be_a_socket_is_refused_in_the_systems_words() {
-    let server = Server::prepare(Setup::quick());
+fn invalid_socket_path_fails_with_os_error() {
+    let server = Server::prepare(ServerSetup::single_member());
     let refused = |url: &str| {
         let mut command = server.command();
         command.arg(format!("--listen-client-urls={url}"));
-        let output = run(&mut command, LIMIT);
+        let output = run(&mut command, TIMEOUT);
         assert_eq!(output.status.code(), Some(1), "{output:#?}");
         output.stderr
     };

@@ -5,23 +5,23 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Duration;
 
-use norn_tests::command::tool;
-use norn_tests::files::{self, Image, Sparse};
+use norn_tests::command::find_tool;
+use norn_tests::files::{self, DirImage, SparseFile};
 use norn_tests::poll::until;
 use norn_tests::req::put;
-use norn_tests::{Cluster, Server, Setup};
+use norn_tests::{Cluster, Server, ServerSetup};
 
-use crate::operator_errors::{Contents, fill, setup_of_three};
+use crate::operator_errors::{StoreContents, fill, setup_of_three};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 const SECTOR: usize = 512;
 
 /// Starts a server that must refuse to start and change no file. Returns the reason.
-fn refusal(server: &mut Server) -> String {
-    let before = files::stamps(server.dir());
+fn startup_error(server: &mut Server) -> String {
+    let before = files::file_stamps(server.dir());
     let end = server.try_start().expect_err("a refusal");
     assert_eq!(end.status.and_then(|status| status.code()), Some(1), "{end:?}");
-    assert_eq!(files::stamps(server.dir()), before, "{end:?}");
+    assert_eq!(files::file_stamps(server.dir()), before, "{end:?}");
     end.reason
 }
 
@@ -42,11 +42,11 @@ fn record_at_sector(wal: &[u8], from: usize) -> Option<usize> {
 }
 
 #[tokio::test]
-async fn a_zeroed_sector_amid_the_wal_is_not_taken_for_its_end() {
+async fn zeroed_sector_inside_wal_is_not_mistaken_for_its_end() {
     let mut server = Server::start();
     let (dir, client) = (server.data_dir(), server.client());
     server.kill();
-    let before_the_writes = Image::read(&dir);
+    let before_the_writes = DirImage::read(&dir);
     server.try_start().unwrap();
     let file = files::newest(&dir.join("member/wal"), "wal");
     let mut found = None;
@@ -62,20 +62,20 @@ async fn a_zeroed_sector_amid_the_wal_is_not_taken_for_its_end() {
         fs::File::open(&file).unwrap().read_exact_at(&mut head, 0).unwrap();
         found = record_at_sector(&head, 2 * SECTOR);
     }
-    let contents = Contents::of(&server).await;
+    let contents = StoreContents::from_server(&server).await;
     server.kill();
-    let intact = Sparse::read(&file).unwrap();
+    let intact = SparseFile::read(&file).unwrap();
     for has_power_failed in [false, true] {
         if has_power_failed {
             before_the_writes.write_part(Path::new("member/rev"), &dir.join("member/rev"));
         }
         let handle = OpenOptions::new().write(true).open(&file).unwrap();
         handle.write_all_at(&[0; SECTOR], found.unwrap() as u64).unwrap();
-        let line = refusal(&mut server);
+        let line = startup_error(&mut server);
         assert!(line.contains(".wal") && line.contains("nornctl member replace"), "{line}");
         intact.write(&file);
         server.try_start().unwrap();
-        assert_eq!(Contents::of(&server).await, contents);
+        assert_eq!(StoreContents::from_server(&server).await, contents);
         server.kill();
     }
 }
@@ -84,18 +84,18 @@ async fn a_zeroed_sector_amid_the_wal_is_not_taken_for_its_end() {
 async fn a_wal_dir_added_to_all_members_erases_nothing() {
     let mut cluster = Cluster::start_with(3, &setup_of_three());
     fill(&cluster.servers[0], 1, "v").await;
-    let contents = Contents::of(&cluster.servers[0]).await;
+    let contents = StoreContents::from_server(&cluster.servers[0]).await;
     cluster.servers.iter_mut().for_each(Server::kill);
     for server in &mut cluster.servers {
         server.setup.flags.push(format!("--wal-dir={}/wal", server.dir().display()));
-        let line = refusal(server);
+        let line = startup_error(server);
         assert!(line.contains("--wal-dir"), "{line}");
         server.setup.flags.pop();
     }
     cluster.servers.iter_mut().for_each(Server::launch);
     for server in &mut cluster.servers {
         server.wait_ready();
-        assert_eq!(Contents::of(server).await, contents);
+        assert_eq!(StoreContents::from_server(server).await, contents);
     }
 }
 
@@ -103,35 +103,35 @@ async fn a_wal_dir_added_to_all_members_erases_nothing() {
 async fn the_printed_command_moves_the_wal() {
     let mut server = Server::start();
     fill(&server, 1, "v").await;
-    let contents = Contents::of(&server).await;
+    let contents = StoreContents::from_server(&server).await;
     server.kill();
     let wal_dir = server.dir().join("wal");
     server.setup.flags.push(format!("--wal-dir={}", wal_dir.display()));
-    let line = refusal(&mut server);
+    let line = startup_error(&mut server);
     assert!(!wal_dir.exists());
     let command = line[line.find("mkdir").expect(&line)..].split('"').next().unwrap();
     let command = command.replace("\\u0026", "&");
     assert!(std::process::Command::new("sh").args(["-c", &command]).status().unwrap().success());
     server.try_start().unwrap();
-    assert_eq!(Contents::of(&server).await, contents);
+    assert_eq!(StoreContents::from_server(&server).await, contents);
 }
 
 #[tokio::test]
 async fn a_wal_dir_forgotten_at_a_takeover_erases_nothing() {
-    let Some(etcd) = tool("NORN_TEST_ETCD", "etcd") else { return };
-    let mut server = Server::prepare(Setup::of(etcd).quickly());
+    let Some(etcd) = find_tool("NORN_TEST_ETCD", "etcd") else { return };
+    let mut server = Server::prepare(ServerSetup::with_binary(etcd).with_short_timeouts());
     let flag = format!("--wal-dir={}/wal", server.dir().display());
     server.setup.flags.push(flag.clone());
     server.try_start().unwrap();
     fill(&server, 1, "v").await;
-    let contents = Contents::of(&server).await;
+    let contents = StoreContents::from_server(&server).await;
     server.terminate();
-    server.setup = Setup::quick();
-    let line = refusal(&mut server);
+    server.setup = ServerSetup::single_member();
+    let line = startup_error(&mut server);
     assert!(line.contains("--wal-dir"), "{line}");
     server.setup.flags.push(flag);
     server.try_start().unwrap();
-    assert_eq!(Contents::of(&server).await, contents);
+    assert_eq!(StoreContents::from_server(&server).await, contents);
 }
 
 /// A rename between the data directory and `/dev/shm` fails, so a repair must not need one.
@@ -141,23 +141,24 @@ async fn a_wal_dir_on_another_file_system_keeps_its_other_files() {
     fs::create_dir(disk.path().join("lost+found")).unwrap();
     let others = ["notes.txt", "notes.tmp", "lost+found/#12"].map(|name| disk.path().join(name));
     others.iter().for_each(|file| fs::write(file, "not Norn's").unwrap());
-    let mut server =
-        Server::start_with(Setup::quick().flag(format!("--wal-dir={}", disk.path().display())));
+    let mut server = Server::start_with(
+        ServerSetup::single_member().flag(format!("--wal-dir={}", disk.path().display())),
+    );
     fill(&server, 1, "precious").await;
-    let contents = Contents::of(&server).await;
+    let contents = StoreContents::from_server(&server).await;
 
-    crate::scrub::damage(&files::newest(disk.path(), "wal"), "precious");
+    crate::scrub::corrupt_text(&files::newest(disk.path(), "wal"), "precious");
     let stdout = crate::scrub::scrub(&server, &[]).ok();
     assert!(stdout.contains("repaired from memory"), "{stdout}");
     server.kill();
     // A torn record, which the start copies before it truncates the segment.
     let file = files::newest(disk.path(), "wal");
-    let end = Sparse::read(&file).unwrap().used().next_multiple_of(8);
+    let end = SparseFile::read(&file).unwrap().used_len().next_multiple_of(8);
     let handle = OpenOptions::new().write(true).open(&file).unwrap();
     handle.write_all_at(&[0, 8, 0, 0, 0, 0, 0, 0, 8, 2], end).unwrap();
     server.try_start().unwrap();
     server.wait_log("truncated the write-ahead log");
-    assert_eq!(Contents::of(&server).await, contents);
+    assert_eq!(StoreContents::from_server(&server).await, contents);
     for file in others {
         assert_eq!(fs::read_to_string(&file).ok().as_deref(), Some("not Norn's"), "{file:?}");
     }
@@ -173,9 +174,9 @@ async fn a_segment_removed_under_a_running_member_is_written_again() {
     server.client().put(put("before the repair", "v")).await.unwrap();
     server.wait_log("repaired a file from memory");
     server.client().put(put("after the repair", "v")).await.unwrap();
-    let contents = Contents::of(&server).await;
+    let contents = StoreContents::from_server(&server).await;
     server.crash_and_restart();
-    assert_eq!(Contents::of(&server).await, contents);
+    assert_eq!(StoreContents::from_server(&server).await, contents);
 }
 
 #[tokio::test]
@@ -201,18 +202,18 @@ fn a_member_with_data_has_a_file_where_etcd_has_its_database() {
 }
 
 #[tokio::test]
-async fn a_member_that_went_back_in_time_never_starts_again() {
+async fn member_with_rolled_back_data_dir_refuses_to_start() {
     let mut cluster = Cluster::start_with(3, &setup_of_three());
     let follower = (cluster.leader().await + 1) % 3;
     let server = &mut cluster.servers[follower];
     fill(server, 1, "v").await;
     server.kill();
-    let older = Image::read(&server.data_dir());
+    let older = DirImage::read(&server.data_dir());
     server.try_start().unwrap();
     fill(server, 2, "v").await;
-    let contents = Contents::of(server).await;
+    let contents = StoreContents::from_server(server).await;
     server.kill();
-    let current = Image::read(&server.data_dir());
+    let current = DirImage::read(&server.data_dir());
 
     older.write(&server.data_dir());
     let end = server.try_start().expect_err("the leader knows what it has acknowledged");
@@ -221,7 +222,7 @@ async fn a_member_that_went_back_in_time_never_starts_again() {
     cluster.servers.iter_mut().for_each(Server::kill);
     let server = &mut cluster.servers[follower];
     for _ in 0..2 {
-        let line = refusal(server);
+        let line = startup_error(server);
         assert!(
             line.contains("lost entries") && line.contains("put the current one back"),
             "{line}"
@@ -230,5 +231,5 @@ async fn a_member_that_went_back_in_time_never_starts_again() {
     current.write(&server.data_dir());
     cluster.servers.iter_mut().for_each(Server::launch);
     cluster.servers.iter_mut().for_each(Server::wait_ready);
-    assert_eq!(Contents::of(&cluster.servers[follower]).await, contents);
+    assert_eq!(StoreContents::from_server(&cluster.servers[follower]).await, contents);
 }

@@ -7,7 +7,7 @@ use norn_tests::{Client, Server, WatchStream};
 
 use crate::revision;
 
-async fn written(pairs: &[(&str, &str)]) -> (Server, Client) {
+async fn server_with(pairs: &[(&str, &str)]) -> (Server, Client) {
     let server = Server::start();
     let client = server.client();
     for (key, value) in pairs {
@@ -16,14 +16,14 @@ async fn written(pairs: &[(&str, &str)]) -> (Server, Client) {
     (server, client)
 }
 
-fn from(start_revision: i64, create: WatchCreateRequest) -> WatchCreateRequest {
+fn from_revision(start_revision: i64, create: WatchCreateRequest) -> WatchCreateRequest {
     WatchCreateRequest { start_revision, ..create }
 }
 
 #[tokio::test]
-async fn history_comes_first_and_the_present_follows() {
-    let (_server, client) = written(&[("a", "1"), ("b", "2"), ("a", "3")]).await;
-    let mut watch = client.watch(from(1, watch_prefix(""))).await;
+async fn historical_events_precede_live_events() {
+    let (_server, client) = server_with(&[("a", "1"), ("b", "2"), ("a", "3")]).await;
+    let mut watch = client.watch(from_revision(1, watch_prefix(""))).await;
     assert_eq!(watch.events(3).await, ["PUT a=1@2", "PUT b=2@3", "PUT a=3@4"]);
     client.delete(del("a")).await.unwrap();
     client.put(put("c", "4")).await.unwrap();
@@ -31,8 +31,8 @@ async fn history_comes_first_and_the_present_follows() {
 }
 
 #[tokio::test]
-async fn a_watch_without_a_revision_starts_after_the_present() {
-    let (_server, client) = written(&[("a", "1")]).await;
+async fn watch_without_revision_starts_at_next_revision() {
+    let (_server, client) = server_with(&[("a", "1")]).await;
     let mut stream = client.open_watch();
     let created = stream.create(watch("a")).await;
     assert_eq!((created.created, created.watch_id, revision(&created.header)), (true, 0, 2));
@@ -43,7 +43,7 @@ async fn a_watch_without_a_revision_starts_after_the_present() {
 
 #[tokio::test]
 async fn a_deletion_shows_only_key_and_revision() {
-    let (_server, client) = written(&[("a", "1")]).await;
+    let (_server, client) = server_with(&[("a", "1")]).await;
     let mut watch = client.watch(watch("a")).await;
     client.delete(del("a")).await.unwrap();
     let event = watch.next().await.events.remove(0);
@@ -54,14 +54,14 @@ async fn a_deletion_shows_only_key_and_revision() {
 }
 
 #[tokio::test]
-async fn previous_values_come_along_when_asked_for() {
-    let (_server, client) = written(&[("a", "1")]).await;
-    let asked = WatchCreateRequest { prev_kv: true, ..watch("a") };
-    let mut live = client.watch(asked.clone()).await;
+async fn events_include_prev_kv_when_requested() {
+    let (_server, client) = server_with(&[("a", "1")]).await;
+    let with_prev_kv = WatchCreateRequest { prev_kv: true, ..watch("a") };
+    let mut live = client.watch(with_prev_kv.clone()).await;
     client.put(put("a", "2")).await.unwrap();
     client.delete(del("a")).await.unwrap();
     client.put(put("a", "3")).await.unwrap();
-    let mut past = client.watch(from(3, asked)).await;
+    let mut past = client.watch(from_revision(3, with_prev_kv)).await;
     for watch in [&mut live, &mut past] {
         let mut previous = Vec::new();
         while previous.len() < 3 {
@@ -73,15 +73,16 @@ async fn previous_values_come_along_when_asked_for() {
 }
 
 #[tokio::test]
-async fn the_previous_value_at_the_compaction_revision_is_there() {
-    let (_server, client) = written(&[("a", "1"), ("a", "2"), ("a", "3")]).await;
+async fn prev_kv_at_compact_revision_is_available() {
+    let (_server, client) = server_with(&[("a", "1"), ("a", "2"), ("a", "3")]).await;
     client.compact(3).await.unwrap();
-    let create = WatchCreateRequest { prev_kv: true, ..from(4, watch("a")) };
+    let create = WatchCreateRequest { prev_kv: true, ..from_revision(4, watch("a")) };
     let mut watch = client.watch(create).await;
     let event = watch.next().await.events.remove(0);
     assert_eq!(event.prev_kv.unwrap().value, bytes("2"));
     // For an event at the compacted revision itself, the previous value is gone.
-    let create = WatchCreateRequest { prev_kv: true, ..from(3, norn_tests::req::watch("a")) };
+    let create =
+        WatchCreateRequest { prev_kv: true, ..from_revision(3, norn_tests::req::watch("a")) };
     let mut watch = client.watch(create).await;
     let event = watch.next().await.events.remove(0);
     assert_eq!((event.kv.unwrap().value, event.prev_kv), (bytes("2"), None));
@@ -89,7 +90,7 @@ async fn the_previous_value_at_the_compaction_revision_is_there() {
 
 #[tokio::test]
 async fn filters_leave_events_out() {
-    let (_server, client) = written(&[]).await;
+    let (_server, client) = server_with(&[]).await;
     let filter = |f: FilterType| WatchCreateRequest { filters: vec![f.into()], ..watch("a") };
     let mut no_puts = client.watch(filter(FilterType::Noput)).await;
     let mut no_deletes = client.watch(filter(FilterType::Nodelete)).await;
@@ -101,29 +102,29 @@ async fn filters_leave_events_out() {
 }
 
 #[tokio::test]
-async fn all_events_of_a_revision_come_in_one_answer_in_order() {
-    let (_server, client) = written(&[("z", "0")]).await;
+async fn events_of_one_revision_arrive_in_one_response_in_order() {
+    let (_server, client) = server_with(&[("z", "0")]).await;
     let mut live = client.watch(watch_prefix("")).await;
     let ops = vec![op_put(put("b", "1")), op_put(put("a", "1")), op_del(del("z"))];
     client.txn(txn(vec![], ops, vec![])).await.unwrap();
-    let mut past = client.watch(from(3, watch_prefix(""))).await;
+    let mut past = client.watch(from_revision(3, watch_prefix(""))).await;
     for watch in [&mut live, &mut past] {
-        let answer = watch.next().await;
+        let response = watch.next().await;
         let events: Vec<String> =
-            answer.events.iter().map(norn_tests::client::show_event).collect();
+            response.events.iter().map(norn_tests::client::format_event).collect();
         assert_eq!(events, ["PUT b=1@3", "PUT a=1@3", "DELETE z@3"]);
-        assert_eq!(revision(&answer.header), 3);
+        assert_eq!(revision(&response.header), 3);
     }
 }
 
 #[tokio::test]
 async fn many_revisions_arrive_in_order_without_gaps() {
-    let (_server, client) = written(&[]).await;
+    let (_server, client) = server_with(&[]).await;
     let mut live = client.watch(watch("k")).await;
     for i in 0..300 {
         client.put(put("k", &i.to_string())).await.unwrap();
     }
-    let mut past = client.watch(from(2, watch("k"))).await;
+    let mut past = client.watch(from_revision(2, watch("k"))).await;
     let expected: Vec<String> = (0..300).map(|i| format!("PUT k={i}@{}", i + 2)).collect();
     assert_eq!(live.events(300).await, expected);
     assert_eq!(past.events(300).await, expected);
@@ -131,8 +132,8 @@ async fn many_revisions_arrive_in_order_without_gaps() {
 
 #[tokio::test]
 async fn a_future_revision_waits_silently() {
-    let (_server, client) = written(&[("a", "1")]).await;
-    let mut watch = client.watch(from(4, watch("a"))).await;
+    let (_server, client) = server_with(&[("a", "1")]).await;
+    let mut watch = client.watch(from_revision(4, watch("a"))).await;
     client.put(put("a", "2")).await.unwrap();
     client.put(put("a", "3")).await.unwrap();
     assert_eq!(watch.events(1).await, ["PUT a=3@4"]);
@@ -140,30 +141,30 @@ async fn a_future_revision_waits_silently() {
 
 #[tokio::test]
 async fn a_compacted_start_is_created_and_then_canceled() {
-    let (_server, client) = written(&[("a", "1"), ("a", "2"), ("a", "3")]).await;
+    let (_server, client) = server_with(&[("a", "1"), ("a", "2"), ("a", "3")]).await;
     client.compact(4).await.unwrap();
-    let mut watch = client.watch(from(2, watch("a"))).await;
+    let mut watch = client.watch(from_revision(2, watch("a"))).await;
     let canceled = watch.next().await;
     assert!(canceled.canceled && !canceled.created, "{canceled:?}");
     assert_eq!((canceled.watch_id, canceled.compact_revision), (0, 4));
     assert_eq!((canceled.cancel_reason.as_str(), revision(&canceled.header)), ("", 0));
-    let mut watch = client.watch(from(4, norn_tests::req::watch("a"))).await;
+    let mut watch = client.watch(from_revision(4, norn_tests::req::watch("a"))).await;
     assert_eq!(watch.events(1).await, ["PUT a=3@4"]);
 }
 
 /// Checks that a watch was created and cancelled at once, with ID -1.
-fn assert_refused_create(answer: &WatchResponse, reason: &str) {
-    assert!(answer.created && answer.canceled, "{answer:?}");
-    assert_eq!((answer.watch_id, answer.compact_revision), (-1, 0));
-    assert_eq!(answer.cancel_reason, reason);
+fn assert_refused_create(response: &WatchResponse, reason: &str) {
+    assert!(response.created && response.canceled, "{response:?}");
+    assert_eq!((response.watch_id, response.compact_revision), (-1, 0));
+    assert_eq!(response.cancel_reason, reason);
 }
 
 #[tokio::test]
 async fn bad_creates_are_refused_and_the_stream_lives_on() {
-    let (_server, client) = written(&[("a", "1")]).await;
+    let (_server, client) = server_with(&[("a", "1")]).await;
     let mut stream = client.open_watch();
     let compacted = "etcdserver: mvcc: required revision has been compacted";
-    assert_refused_create(&stream.create(from(-1, watch("a"))).await, compacted);
+    assert_refused_create(&stream.create(from_revision(-1, watch("a"))).await, compacted);
     let backwards = WatchCreateRequest { range_end: bytes("a"), ..watch("b") };
     assert_refused_create(&stream.create(backwards).await, "mvcc: watcher range is empty");
     let five = WatchCreateRequest { watch_id: 5, ..watch("a") };
@@ -176,7 +177,7 @@ async fn bad_creates_are_refused_and_the_stream_lives_on() {
 
 #[tokio::test]
 async fn ids_are_counted_per_stream_and_may_be_chosen() {
-    let (_server, client) = written(&[]).await;
+    let (_server, client) = server_with(&[]).await;
     let mut stream = client.open_watch();
     let mut ids = Vec::new();
     for watch_id in [0, 0, -7, 3, 0] {
@@ -188,8 +189,8 @@ async fn ids_are_counted_per_stream_and_may_be_chosen() {
 }
 
 #[tokio::test]
-async fn an_empty_key_watches_from_the_first() {
-    let (_server, client) = written(&[]).await;
+async fn empty_key_with_open_end_watches_all_keys() {
+    let (_server, client) = server_with(&[]).await;
     let open = WatchCreateRequest { range_end: bytes("\0"), ..watch("") };
     let mut watch = client.watch(open).await;
     client.put(put("a", "1")).await.unwrap();
@@ -197,8 +198,8 @@ async fn an_empty_key_watches_from_the_first() {
 }
 
 #[tokio::test]
-async fn a_cancel_is_answered_and_ends_the_events() {
-    let (_server, client) = written(&[]).await;
+async fn cancel_is_acknowledged_and_stops_events() {
+    let (_server, client) = server_with(&[]).await;
     let mut stream = client.open_watch();
     stream.create(watch("a")).await;
     stream.create(watch("a")).await;
@@ -216,13 +217,13 @@ async fn a_cancel_is_answered_and_ends_the_events() {
 }
 
 #[tokio::test]
-async fn a_progress_request_is_answered_for_the_whole_stream() {
-    let (_server, client) = written(&[("a", "1")]).await;
+async fn progress_request_covers_the_whole_stream() {
+    let (_server, client) = server_with(&[("a", "1")]).await;
     let mut stream = client.open_watch();
     stream.create(watch("x")).await;
     stream.create(watch("y")).await;
     client.put(put("a", "2")).await.unwrap();
-    stream.ask_progress().await;
+    stream.request_progress().await;
     let progress = stream.next().await;
     assert_eq!((progress.watch_id, progress.events.len()), (-1, 0));
     assert_eq!(revision(&progress.header), 3);
@@ -231,25 +232,26 @@ async fn a_progress_request_is_answered_for_the_whole_stream() {
 /// A watcher that starts at a future revision delays the response to a progress request until that
 /// revision.
 #[tokio::test]
-async fn a_watcher_of_the_future_holds_progress_back() {
-    let (_server, client) = written(&[]).await;
+async fn future_revision_watcher_delays_progress() {
+    let (_server, client) = server_with(&[]).await;
     let mut stream = client.open_watch();
-    stream.create(from(3, watch("x"))).await;
+    stream.create(from_revision(3, watch("x"))).await;
     client.put(put("elsewhere", "1")).await.unwrap();
-    stream.ask_progress().await;
+    stream.request_progress().await;
     // Requests on a stream are handled in order, so the progress request was handled before this
     // response.
-    let refused = stream.create(from(-1, watch("x"))).await;
+    let refused = stream.create(from_revision(-1, watch("x"))).await;
     assert!(refused.created && refused.canceled, "{refused:?}");
     client.put(put("elsewhere", "2")).await.unwrap();
-    stream.ask_progress().await;
+    stream.request_progress().await;
     let progress = stream.next().await;
     assert_eq!((progress.watch_id, revision(&progress.header)), (-1, 3));
 }
 
 #[tokio::test]
-async fn progress_is_announced_at_the_interval_given() {
-    let setup = norn_tests::Setup::quick().flag("--watch-progress-notify-interval=100ms");
+async fn progress_notify_uses_configured_interval() {
+    let setup =
+        norn_tests::ServerSetup::single_member().flag("--watch-progress-notify-interval=100ms");
     let server = Server::start_with(setup);
     let client = server.client();
     client.put(put("a", "1")).await.unwrap();
@@ -261,31 +263,31 @@ async fn progress_is_announced_at_the_interval_given() {
 }
 
 #[tokio::test]
-async fn a_large_answer_comes_in_fragments_when_asked_for() {
-    let server = Server::start_with(norn_tests::Setup::quick());
+async fn large_response_is_fragmented_when_requested() {
+    let server = Server::start_with(norn_tests::ServerSetup::single_member());
     let client = server.client();
     let value = "v".repeat(400_000);
     let mut stream = client.open_watch();
     for i in 0..8 {
         client.put(put(&format!("k{i}"), &value)).await.unwrap();
     }
-    let create = WatchCreateRequest { fragment: true, ..from(2, watch_prefix("k")) };
+    let create = WatchCreateRequest { fragment: true, ..from_revision(2, watch_prefix("k")) };
     assert!(stream.create(create).await.created);
     let (mut events, mut fragments) = (0, 0);
     while events < 8 {
-        let answer = stream.next().await;
-        events += answer.events.len();
-        fragments += usize::from(answer.fragment);
-        assert_eq!(answer.fragment, events < 8, "after {events} events");
+        let response = stream.next().await;
+        events += response.events.len();
+        fragments += usize::from(response.fragment);
+        assert_eq!(response.fragment, events < 8, "after {events} events");
     }
     assert!(fragments > 0);
-    let whole = client.watch(from(2, watch_prefix("k"))).await.next().await;
+    let whole = client.watch(from_revision(2, watch_prefix("k"))).await.next().await;
     assert_eq!((whole.events.len(), whole.fragment), (8, false));
 }
 
 #[tokio::test]
 async fn streams_do_not_disturb_each_other_and_a_slow_reader_misses_nothing() {
-    let (_server, client) = written(&[]).await;
+    let (_server, client) = server_with(&[]).await;
     let mut slow = client.watch(watch_prefix("k")).await;
     let mut quick = client.watch(watch_prefix("k")).await;
     // These events exceed the buffers between server and client, while the test does not read
@@ -312,8 +314,8 @@ async fn streams_do_not_disturb_each_other_and_a_slow_reader_misses_nothing() {
 async fn drain(watch: &mut WatchStream, index: usize) {
     let goal = index as i64 + 2;
     loop {
-        let answer = watch.next().await;
-        let last = answer.events.last().and_then(|e| e.kv.as_ref()).map(|kv| kv.mod_revision);
+        let response = watch.next().await;
+        let last = response.events.last().and_then(|e| e.kv.as_ref()).map(|kv| kv.mod_revision);
         if last.is_some_and(|r| r >= goal) {
             return;
         }
@@ -321,8 +323,8 @@ async fn drain(watch: &mut WatchStream, index: usize) {
 }
 
 #[tokio::test]
-async fn a_closed_request_side_does_not_end_the_events() {
-    let (_server, client) = written(&[]).await;
+async fn half_closed_stream_keeps_receiving_events() {
+    let (_server, client) = server_with(&[]).await;
     let mut watch = client.watch(watch("a")).await;
     watch.half_close();
     client.put(put("a", "1")).await.unwrap();
@@ -331,22 +333,22 @@ async fn a_closed_request_side_does_not_end_the_events() {
 
 #[tokio::test]
 async fn a_restarted_server_serves_the_same_history() {
-    let (mut server, client) = written(&[("a", "1"), ("b", "2")]).await;
+    let (mut server, client) = server_with(&[("a", "1"), ("b", "2")]).await;
     client.delete(del("a")).await.unwrap();
     let expected = ["PUT a=1@2", "PUT b=2@3", "DELETE a@4"];
-    assert_eq!(client.watch(from(1, watch_prefix(""))).await.events(3).await, expected);
+    assert_eq!(client.watch(from_revision(1, watch_prefix(""))).await.events(3).await, expected);
     server.crash_and_restart();
     let client = server.client();
-    assert_eq!(client.watch(from(1, watch_prefix(""))).await.events(3).await, expected);
+    assert_eq!(client.watch(from_revision(1, watch_prefix(""))).await.events(3).await, expected);
 }
 
 /// If a client does not read the responses to its create requests, the server stops reading from it
 /// instead of using more memory.
 // Two threads are needed, because the flood of requests must continue while this one makes others.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_creates_and_never_reads_is_held_back() {
+async fn unread_create_responses_cause_backpressure() {
     const CREATES: usize = 40_000;
-    let (mut server, client) = written(&[("a", "1")]).await;
+    let (mut server, client) = server_with(&[("a", "1")]).await;
     // With a small window, only a few hundred responses fit in the connection, and the others wait
     // in the server.
     let endpoint = tonic::transport::Endpoint::from_shared(server.client_url()).unwrap();
@@ -368,7 +370,7 @@ async fn a_client_that_creates_and_never_reads_is_held_back() {
         requests.closed().await;
     });
     let requests = tokio_stream::wrappers::ReceiverStream::new(receiver);
-    let mut answers = flood.watch(requests).await.unwrap().into_inner();
+    let mut responses = flood.watch(requests).await.unwrap().into_inner();
     // Time is measured in puts of another client, because those must keep succeeding.
     let mut before = 0;
     loop {
@@ -385,8 +387,8 @@ async fn a_client_that_creates_and_never_reads_is_held_back() {
     server.assert_alive();
     // No response is lost: the client can still read all of them.
     for i in 0..CREATES {
-        let answer = answers.message().await.unwrap().expect("an answer");
-        assert!(answer.created, "{answer:?}");
-        assert_eq!(answer.watch_id, i as i64);
+        let response = responses.message().await.unwrap().expect("an answer");
+        assert!(response.created, "{response:?}");
+        assert_eq!(response.watch_id, i as i64);
     }
 }

@@ -19,31 +19,31 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Status, Streaming};
 
-use crate::endpoints::{Endpoint, Shared};
+use crate::endpoints::{FailoverClient, RunState};
 
 /// The page size of a list, as in the client libraries.
-const PAGE: i64 = 500;
+const PAGE_SIZE: i64 = 500;
 /// Interval between readers. `PROGRESS_RETRY` is how long a reader waits before the cache requests
 /// progress again.
-const READER_EVERY: Duration = Duration::from_millis(250);
-const ASK_AGAIN: Duration = Duration::from_millis(100);
+const READER_INTERVAL: Duration = Duration::from_millis(250);
+const PROGRESS_RETRY: Duration = Duration::from_millis(100);
 /// Time between two comparisons of the cache with lists.
-const COMPARE_EVERY: Duration = Duration::from_secs(5);
+const COMPARE_INTERVAL: Duration = Duration::from_secs(5);
 /// Timeout for the first response on a watch stream.
-const OPEN_LIMIT: Duration = Duration::from_secs(5);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Error for a compacted revision. kube-apiserver searches for this text.
 const COMPACTED: &str = "mvcc: required revision has been compacted";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Heard {
+pub enum ObservedEvent {
     Put(String),
     Delete,
 }
 
-pub struct Log {
+pub struct CacheLog {
     pub name: String,
     pub resource: &'static str,
-    pub events: BTreeMap<(i64, String), Heard>,
+    pub events: BTreeMap<(i64, String), ObservedEvent>,
     /// Revisions that were covered by a list, so that the cache received no events for them.
     listed: Vec<RangeInclusive<i64>>,
     pub problems: Vec<String>,
@@ -55,59 +55,59 @@ pub struct Log {
     pub compared: usize,
 }
 
-impl Log {
-    pub fn was_listed_over(&self, revision: i64) -> bool {
+impl CacheLog {
+    pub fn is_covered_by_list(&self, revision: i64) -> bool {
         self.listed.iter().any(|range| range.contains(&revision))
     }
 }
 
 struct Cacher {
     prefix: String,
-    shared: Arc<Shared>,
-    endpoint: Endpoint,
+    shared: Arc<RunState>,
+    endpoint: FailoverClient,
     cache: BTreeMap<String, KeyValue>,
     /// Revision of the cache: it has all changes up to here.
     revision: i64,
     /// Revision in the last progress response. No older event may follow.
-    promised: i64,
+    progress_revision: i64,
     lists: usize,
-    log: Log,
+    log: CacheLog,
 }
 
 /// Reason why a watch ended.
-enum End {
+enum WatchEnd {
     /// All writes have ended, and the cache has all of them.
     Finished,
     Broken,
     Compacted,
 }
 
-struct Reader {
-    wants: i64,
+struct WaitingReader {
+    wanted_revision: i64,
     since: Instant,
-    asked: Instant,
+    progress_requested_at: Instant,
     /// Number of faults when the reader came.
     faults: u64,
 }
 
-pub async fn run(apiserver: usize, resource: &'static str, shared: Arc<Shared>) -> Log {
+pub async fn run(apiserver: usize, resource: &'static str, shared: Arc<RunState>) -> CacheLog {
     let mut cacher = Cacher::new(apiserver, resource, shared);
     while !cacher.list().await {
-        cacher.endpoint.fail().await;
+        cacher.endpoint.fail_over().await;
     }
     loop {
         match cacher.watch().await {
-            End::Finished => {
+            WatchEnd::Finished => {
                 cacher.compare(cacher.revision).await;
                 return cacher.log;
             }
-            End::Broken => {
+            WatchEnd::Broken => {
                 cacher.log.breaks += 1;
-                cacher.endpoint.fail().await;
+                cacher.endpoint.fail_over().await;
             }
-            End::Compacted => {
+            WatchEnd::Compacted => {
                 while !cacher.list().await {
-                    cacher.endpoint.fail().await;
+                    cacher.endpoint.fail_over().await;
                 }
             }
         }
@@ -115,16 +115,16 @@ pub async fn run(apiserver: usize, resource: &'static str, shared: Arc<Shared>) 
 }
 
 impl Cacher {
-    fn new(apiserver: usize, resource: &'static str, shared: Arc<Shared>) -> Cacher {
+    fn new(apiserver: usize, resource: &'static str, shared: Arc<RunState>) -> Cacher {
         Cacher {
             prefix: format!("/registry/{resource}/"),
-            endpoint: Endpoint::new(&shared, apiserver + 1),
+            endpoint: FailoverClient::new(&shared, apiserver + 1),
             shared,
             cache: BTreeMap::new(),
             revision: 0,
-            promised: 0,
+            progress_revision: 0,
             lists: apiserver,
-            log: Log {
+            log: CacheLog {
                 name: format!("cache {apiserver} of {resource}"),
                 resource,
                 events: BTreeMap::new(),
@@ -141,8 +141,8 @@ impl Cacher {
     async fn list(&mut self) -> bool {
         self.lists += 1;
         let found = match self.lists % 2 {
-            0 => self.streamed(0).await,
-            _ => self.pages(0).await,
+            0 => self.list_streamed(0).await,
+            _ => self.list_paginated(0).await,
         };
         let (revision, kvs) = match found {
             Ok(found) => found,
@@ -150,7 +150,7 @@ impl Cacher {
         };
         if revision < self.revision {
             // A client refuses lists that are older than what it knows.
-            self.problem(format!("a list at {revision}, after {}", self.revision));
+            self.record_problem(format!("a list at {revision}, after {}", self.revision));
             return true;
         }
         self.log.listed.push(self.revision + 1..=revision);
@@ -160,32 +160,32 @@ impl Cacher {
     }
 
     /// Reads a list in pages, all at the same revision. 0: that of the first page.
-    async fn pages(&mut self, revision: i64) -> Result<(i64, Vec<KeyValue>), Status> {
+    async fn list_paginated(&mut self, revision: i64) -> Result<(i64, Vec<KeyValue>), Status> {
         let mut all = Vec::new();
-        let mut request = RangeRequest { limit: PAGE, revision, ..prefix(&self.prefix) };
+        let mut request = RangeRequest { limit: PAGE_SIZE, revision, ..prefix(&self.prefix) };
         let mut at = revision;
         loop {
-            let answer = self.endpoint.client().range(request.clone()).await?;
+            let response = self.endpoint.client().range(request.clone()).await?;
             if at == 0 {
-                at = answer.header.map_or(0, |header| header.revision);
+                at = response.header.map_or(0, |header| header.revision);
             }
-            let has_more = (answer.kvs.len() as i64) < answer.count;
-            if has_more != answer.more {
-                self.problem(format!(
+            let has_more = (response.kvs.len() as i64) < response.count;
+            if has_more != response.more {
+                self.record_problem(format!(
                     "a page of {} of {} says more: {}",
-                    answer.kvs.len(),
-                    answer.count,
-                    answer.more
+                    response.kvs.len(),
+                    response.count,
+                    response.more
                 ));
             }
-            all.extend(answer.kvs);
+            all.extend(response.kvs);
             let Some(last) = all.last().filter(|_| has_more) else { return Ok((at, all)) };
             request.key = bytes([&last.key[..], b"\0"].concat());
             request.revision = at;
         }
     }
 
-    async fn streamed(&mut self, revision: i64) -> Result<(i64, Vec<KeyValue>), Status> {
+    async fn list_streamed(&mut self, revision: i64) -> Result<(i64, Vec<KeyValue>), Status> {
         let request = RangeRequest { revision, ..prefix(&self.prefix) };
         let (chunks, status) = self.endpoint.client().range_stream(request).await;
         if let Some(status) = status {
@@ -193,25 +193,25 @@ impl Cacher {
         }
         let count = chunks.len();
         let mut all = Vec::new();
-        let mut told = (0, 0);
+        let mut reported = (0, 0);
         for (i, chunk) in chunks.into_iter().enumerate() {
             let Some(part) = chunk.range_response else { continue };
             if i + 1 == count {
-                told = (part.header.map_or(0, |header| header.revision), part.count);
+                reported = (part.header.map_or(0, |header| header.revision), part.count);
             } else if part.header.is_some() || part.count != 0 {
-                self.problem("a header before the last chunk".to_owned());
+                self.record_problem("a header before the last chunk".to_owned());
             }
             all.extend(part.kvs);
         }
-        if told.1 != all.len() as i64 {
-            self.problem(format!("a stream of {} keys that says {}", all.len(), told.1));
+        if reported.1 != all.len() as i64 {
+            self.record_problem(format!("a stream of {} keys that says {}", all.len(), reported.1));
         }
         // With an explicit revision, the header has the revision at which the response began.
-        Ok((if revision == 0 { told.0 } else { revision }, all))
+        Ok((if revision == 0 { reported.0 } else { revision }, all))
     }
 
     /// Watches until the stream breaks, or all writes are known.
-    async fn watch(&mut self) -> End {
+    async fn watch(&mut self) -> WatchEnd {
         let (requests, receiver) = mpsc::channel(16);
         let create = WatchCreateRequest {
             start_revision: self.revision + 1,
@@ -224,125 +224,136 @@ impl Cacher {
         let mut request = Request::new(ReceiverStream::new(receiver));
         request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
         let mut watch = self.endpoint.client().watch;
-        let opened = tokio::time::timeout(OPEN_LIMIT, watch.watch(request)).await;
-        let Ok(Ok(opened)) = opened else { return End::Broken };
+        let opened = tokio::time::timeout(OPEN_TIMEOUT, watch.watch(request)).await;
+        let Ok(Ok(opened)) = opened else { return WatchEnd::Broken };
         self.follow(opened.into_inner(), &requests).await
     }
 
     async fn follow(
         &mut self,
-        mut answers: Streaming<WatchResponse>,
+        mut responses: Streaming<WatchResponse>,
         requests: &mpsc::Sender<WatchRequest>,
-    ) -> End {
-        let mut reader: Option<Reader> = None;
+    ) -> WatchEnd {
+        let mut reader: Option<WaitingReader> = None;
         let mut next_reader = Instant::now();
-        let mut next_compare = Instant::now() + COMPARE_EVERY;
+        let mut next_compare = Instant::now() + COMPARE_INTERVAL;
         loop {
             let wake = match &reader {
-                Some(reader) => reader.asked + ASK_AGAIN,
+                Some(reader) => reader.progress_requested_at + PROGRESS_RETRY,
                 None => next_reader,
             };
             tokio::select! {
-                answer = answers.message() => {
-                    let Ok(Some(answer)) = answer else { return End::Broken };
-                    if answer.canceled {
-                        let is_compacted = answer.compact_revision > 0;
-                        if is_compacted && answer.cancel_reason != COMPACTED {
-                            self.problem(format!("compacted, but with an unexpected reason: {answer:?}"));
+                response = responses.message() => {
+                    let Ok(Some(response)) = response else { return WatchEnd::Broken };
+                    if response.canceled {
+                        let is_compacted = response.compact_revision > 0;
+                        if is_compacted && response.cancel_reason != COMPACTED {
+                            self.record_problem(format!("compacted, but with an unexpected reason: {response:?}"));
                         }
-                        return if is_compacted { End::Compacted } else { End::Broken };
+                        return if is_compacted { WatchEnd::Compacted } else { WatchEnd::Broken };
                     }
-                    self.take(answer);
+                    self.handle_response(response);
                 }
                 () = tokio::time::sleep_until(wake.into()) => match &mut reader {
                     Some(reader) => {
-                        reader.asked = Instant::now();
-                        if !ask(requests).await {
-                            return End::Broken;
+                        reader.progress_requested_at = Instant::now();
+                        if !request_progress(requests).await {
+                            return WatchEnd::Broken;
                         }
                     }
                     None => {
-                        reader = self.reader().await;
-                        if reader.is_none() || !ask(requests).await {
-                            return End::Broken;
+                        reader = self.new_reader().await;
+                        if reader.is_none() || !request_progress(requests).await {
+                            return WatchEnd::Broken;
                         }
                     }
                 },
             }
-            if let Some(done) = reader.take_if(|reader| reader.wants <= self.revision) {
+            if let Some(done) = reader.take_if(|reader| reader.wanted_revision <= self.revision) {
                 let faults = self.shared.faults.load(Ordering::SeqCst);
                 if faults == done.faults && faults.is_multiple_of(2) {
                     self.log.waits.push(done.since.elapsed());
                 }
-                next_reader = Instant::now() + READER_EVERY;
+                next_reader = Instant::now() + READER_INTERVAL;
                 let last = self.shared.last_revision.load(Ordering::SeqCst);
                 if last != 0 && self.revision >= last {
-                    return End::Finished;
+                    return WatchEnd::Finished;
                 }
             }
             if next_compare < Instant::now() {
                 self.compare(self.revision).await;
-                next_compare = Instant::now() + COMPARE_EVERY;
+                next_compare = Instant::now() + COMPARE_INTERVAL;
             }
         }
     }
 
     /// Creates a reader that needs the latest state. Like kube-apiserver, it first asks the store
     /// for the current revision.
-    async fn reader(&self) -> Option<Reader> {
+    async fn new_reader(&self) -> Option<WaitingReader> {
         let request = RangeRequest { limit: 1, ..norn_tests::req::get(&self.prefix) };
-        let answer = self.endpoint.client().range(request).await.ok()?;
+        let response = self.endpoint.client().range(request).await.ok()?;
         let now = Instant::now();
         let faults = self.shared.faults.load(Ordering::SeqCst);
-        let wants = answer.header?.revision;
-        Some(Reader { wants, since: now, asked: now, faults })
+        let wants = response.header?.revision;
+        Some(WaitingReader {
+            wanted_revision: wants,
+            since: now,
+            progress_requested_at: now,
+            faults,
+        })
     }
 
-    fn take(&mut self, answer: WatchResponse) {
-        let header = answer.header.map_or(0, |header| header.revision);
+    fn handle_response(&mut self, response: WatchResponse) {
+        let header = response.header.map_or(0, |header| header.revision);
         // The `created` response does not count as progress, because it may come from a lagging
         // member.
-        let is_progress = answer.events.is_empty() && !answer.created;
-        for event in answer.events {
-            self.event(event);
+        let is_progress = response.events.is_empty() && !response.created;
+        for event in response.events {
+            self.handle_event(event);
         }
-        if !answer.created && header < self.revision {
-            self.problem(format!("a response at {header}, after {}", self.revision));
+        if !response.created && header < self.revision {
+            self.record_problem(format!("a response at {header}, after {}", self.revision));
         }
         // A response with events does not guarantee that no more events of its header's revision
         // follow.
         if is_progress {
-            self.promised = header;
+            self.progress_revision = header;
             self.revision = self.revision.max(header);
         }
     }
 
-    fn event(&mut self, event: Event) {
+    fn handle_event(&mut self, event: Event) {
         let is_put = event.r#type() == EventType::Put;
-        let Some(kv) = event.kv else { return self.problem("an event of nothing".to_owned()) };
+        let Some(kv) = event.kv else {
+            return self.record_problem("an event of nothing".to_owned());
+        };
         let (key, revision) = (text(&kv.key), kv.mod_revision);
         let before = self.cache.get(&key);
         if is_put && kv.create_revision == kv.mod_revision {
             if before.is_some() || event.prev_kv.is_some() {
                 let text = format!("{key} was created at {revision}, and was there: {before:?}");
-                self.problem(text);
+                self.record_problem(text);
             }
         } else if event.prev_kv.as_ref() != before {
             let text = format!("{key} at {revision}: {:?} before, not {before:?}", event.prev_kv);
-            self.problem(text);
+            self.record_problem(text);
         }
-        let heard = if is_put { Heard::Put(text(&kv.value)) } else { Heard::Delete };
-        if revision <= self.promised {
-            self.problem(format!("{key} at {revision}, after progress of {}", self.promised));
+        let observed =
+            if is_put { ObservedEvent::Put(text(&kv.value)) } else { ObservedEvent::Delete };
+        if revision <= self.progress_revision {
+            self.record_problem(format!(
+                "{key} at {revision}, after progress of {}",
+                self.progress_revision
+            ));
         }
         if self.log.events.range((revision + 1, String::new())..).next().is_some() {
-            self.problem(format!("{key} at {revision}, after a later one"));
+            self.record_problem(format!("{key} at {revision}, after a later one"));
         }
-        if self.log.was_listed_over(revision) {
-            self.problem(format!("{key} at {revision} was known by the list already"));
+        if self.log.is_covered_by_list(revision) {
+            self.record_problem(format!("{key} at {revision} was known by the list already"));
         }
-        if self.log.events.insert((revision, key.clone()), heard).is_some() {
-            self.problem(format!("{key} at {revision} came twice"));
+        if self.log.events.insert((revision, key.clone()), observed).is_some() {
+            self.record_problem(format!("{key} at {revision} came twice"));
         }
         match is_put {
             true => self.cache.insert(key, kv),
@@ -354,7 +365,7 @@ impl Cacher {
     /// Compares the cache with the store's own lists at a revision, in pages and streamed.
     async fn compare(&mut self, revision: i64) {
         let cached: Vec<KeyValue> = self.cache.values().cloned().collect();
-        for found in [self.pages(revision).await, self.streamed(revision).await] {
+        for found in [self.list_paginated(revision).await, self.list_streamed(revision).await] {
             match found {
                 Ok((_, kvs)) if kvs == cached => self.log.compared += 1,
                 Ok((_, kvs)) => {
@@ -365,7 +376,7 @@ impl Cacher {
                         kvs.len(),
                         cached.len()
                     );
-                    self.problem(text);
+                    self.record_problem(text);
                 }
                 // A member has failed, or the revision was compacted.
                 Err(_) => {}
@@ -373,7 +384,7 @@ impl Cacher {
         }
     }
 
-    fn problem(&mut self, text: String) {
+    fn record_problem(&mut self, text: String) {
         // One bug causes many follow-up problems, so keep only the first few.
         if self.log.problems.len() < 5 {
             self.log.problems.push(text.chars().take(600).collect());
@@ -381,9 +392,9 @@ impl Cacher {
     }
 }
 
-async fn ask(requests: &mpsc::Sender<WatchRequest>) -> bool {
-    let ask = RequestUnion::ProgressRequest(WatchProgressRequest {});
-    requests.send(WatchRequest { request_union: Some(ask) }).await.is_ok()
+async fn request_progress(requests: &mpsc::Sender<WatchRequest>) -> bool {
+    let progress_request = RequestUnion::ProgressRequest(WatchProgressRequest {});
+    requests.send(WatchRequest { request_union: Some(progress_request) }).await.is_ok()
 }
 
 fn text(bytes: &[u8]) -> String {
@@ -395,7 +406,7 @@ mod tests {
     use norn_tests::pb::ResponseHeader;
 
     use super::*;
-    use crate::truth::{Change, Truth, Written};
+    use crate::truth::{Change, WriteHistory, WriterLog};
 
     fn key_value(key: &str, value: &str, created: i64, revision: i64) -> KeyValue {
         KeyValue {
@@ -411,16 +422,16 @@ mod tests {
         Event { r#type: EventType::Put.into(), kv: Some(kv), prev_kv }
     }
 
-    fn answer(revision: i64, events: Vec<Event>) -> WatchResponse {
+    fn watch_response(revision: i64, events: Vec<Event>) -> WatchResponse {
         let header = Some(ResponseHeader { revision, ..ResponseHeader::default() });
         WatchResponse { header, events, ..WatchResponse::default() }
     }
 
     /// The log of a cache that receives these responses.
-    async fn heard(answers: Vec<WatchResponse>) -> Log {
-        let shared = Shared::new(vec!["http://127.0.0.1:1".to_owned()]);
+    async fn log_after(responses: Vec<WatchResponse>) -> CacheLog {
+        let shared = RunState::new(vec!["http://127.0.0.1:1".to_owned()]);
         let mut cacher = Cacher::new(0, "pods", Arc::new(shared));
-        answers.into_iter().for_each(|answer| cacher.take(answer));
+        responses.into_iter().for_each(|response| cacher.handle_response(response));
         cacher.log
     }
 
@@ -429,52 +440,55 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_good_history_is_no_problem() {
+    async fn valid_history_has_no_problems() {
         let second = key_value("a", "2", 2, 3);
         let gone = Event {
             r#type: EventType::Delete.into(),
             kv: Some(key_value("a", "", 0, 4)),
             prev_kv: Some(second.clone()),
         };
-        let log = heard(vec![
-            answer(2, vec![put(first(), None)]),
-            answer(4, vec![put(second, Some(first())), gone]),
-            answer(4, vec![]),
+        let log = log_after(vec![
+            watch_response(2, vec![put(first(), None)]),
+            watch_response(4, vec![put(second, Some(first())), gone]),
+            watch_response(4, vec![]),
         ])
         .await;
         assert_eq!(log.problems, Vec::<String>::new());
     }
 
     #[tokio::test]
-    async fn what_breaks_an_apiserver_is_a_problem() {
-        let begin = || answer(2, vec![put(first(), None)]);
+    async fn invalid_events_are_reported() {
+        let begin = || watch_response(2, vec![put(first(), None)]);
         let second = || key_value("a", "2", 2, 3);
         for (what, bad) in [
-            ("no previous value", answer(3, vec![put(second(), None)])),
+            ("no previous value", watch_response(3, vec![put(second(), None)])),
             ("twice", begin()),
-            ("a wrong previous value", answer(3, vec![put(second(), Some(second()))])),
-            ("a create of what is there", answer(3, vec![put(key_value("a", "2", 3, 3), None)])),
-            ("late", answer(2, vec![put(key_value("b", "1", 1, 1), None)])),
+            ("a wrong previous value", watch_response(3, vec![put(second(), Some(second()))])),
+            (
+                "a create of what is there",
+                watch_response(3, vec![put(key_value("a", "2", 3, 3), None)]),
+            ),
+            ("late", watch_response(2, vec![put(key_value("b", "1", 1, 1), None)])),
         ] {
-            assert!(!heard(vec![begin(), bad]).await.problems.is_empty(), "{what}");
+            assert!(!log_after(vec![begin(), bad]).await.problems.is_empty(), "{what}");
         }
-        let late = answer(5, vec![put(second(), Some(first()))]);
-        let log = heard(vec![begin(), answer(4, vec![]), late]).await;
+        let late = watch_response(5, vec![put(second(), Some(first()))]);
+        let log = log_after(vec![begin(), watch_response(4, vec![]), late]).await;
         assert!(!log.problems.is_empty(), "after the progress that it belonged before");
     }
 
     #[tokio::test]
-    async fn a_write_that_nobody_heard_of_is_a_problem() {
-        let problems = |log: Log, revision: i64, change: Change| {
-            let mut written = Written::new("pods");
-            written.done(revision, "a", change);
-            let mut truth = Truth::default();
-            truth.take(written);
+    async fn unobserved_write_is_reported() {
+        let problems = |log: CacheLog, revision: i64, change: Change| {
+            let mut written = WriterLog::new("pods");
+            written.record_acknowledged(revision, "a", change);
+            let mut truth = WriteHistory::default();
+            truth.merge(written);
             let mut problems = Vec::new();
             truth.check(&[log], &mut problems);
             problems.len()
         };
-        let begin = || heard(vec![answer(2, vec![put(first(), None)])]);
+        let begin = || log_after(vec![watch_response(2, vec![put(first(), None)])]);
         assert_eq!(problems(begin().await, 2, Change::Put("1".to_owned())), 0);
         assert_ne!(problems(begin().await, 2, Change::Put("2".to_owned())), 0);
         assert_ne!(problems(begin().await, 3, Change::Put("1".to_owned())), 0);

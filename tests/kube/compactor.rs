@@ -8,16 +8,16 @@ use std::time::{Duration, Instant};
 use norn_tests::pb::compare::{CompareResult, TargetUnion};
 use norn_tests::req::{compare, get, op_get, op_put, put, txn};
 
-use crate::endpoints::{Endpoint, Shared};
+use crate::endpoints::{FailoverClient, RunState};
 
-const EVERY: Duration = Duration::from_secs(20);
+const COMPACTION_INTERVAL: Duration = Duration::from_secs(20);
 const KEY: &str = "compact_rev_key";
 
 /// Runs the compactor. Returns the number of compactions.
-pub async fn run(shared: Arc<Shared>) -> usize {
-    let mut endpoint = Endpoint::new(&shared, 0);
+pub async fn run(shared: Arc<RunState>) -> usize {
+    let mut endpoint = FailoverClient::new(&shared, 0);
     let (mut version, mut revision, mut done) = (0, 0, 0);
-    let mut next = Instant::now() + EVERY;
+    let mut next = Instant::now() + COMPACTION_INTERVAL;
     loop {
         while Instant::now() < next {
             if shared.stop_writing.load(Ordering::Relaxed) {
@@ -30,25 +30,27 @@ pub async fn run(shared: Arc<Shared>) -> usize {
             vec![op_put(put(KEY, &revision.to_string()))],
             vec![op_get(get(KEY))],
         );
-        let Ok(answer) = endpoint.client().txn(request).await else {
-            endpoint.fail().await;
+        let Ok(response) = endpoint.client().txn(request).await else {
+            endpoint.fail_over().await;
             // The counter may have changed. Read it and retry immediately, or else a fault every 20
             // seconds could hit every attempt.
-            if let Ok(answer) = endpoint.client().range(get(KEY)).await {
-                version = answer.kvs.first().map_or(0, |kv| kv.version);
+            if let Ok(response) = endpoint.client().range(get(KEY)).await {
+                version = response.kvs.first().map_or(0, |kv| kv.version);
             }
             continue;
         };
-        next += EVERY;
+        next += COMPACTION_INTERVAL;
         version += 1;
-        let now = answer.header.map_or(0, |header| header.revision);
-        if revision > 0 && endpoint.client().compact_with(request_of(revision)).await.is_ok() {
+        let now = response.header.map_or(0, |header| header.revision);
+        if revision > 0
+            && endpoint.client().compact_with(compaction_request(revision)).await.is_ok()
+        {
             done += 1;
         }
         revision = now;
     }
 }
 
-fn request_of(revision: i64) -> norn_tests::pb::CompactionRequest {
+fn compaction_request(revision: i64) -> norn_tests::pb::CompactionRequest {
     norn_tests::pb::CompactionRequest { revision, physical: false }
 }

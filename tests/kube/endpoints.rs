@@ -7,11 +7,11 @@ use norn_tests::req::get;
 use norn_tests::{Client, poll};
 
 /// Timeout of a call. Without a response by then, its outcome is unknown.
-const CALL_LIMIT: Duration = Duration::from_secs(3);
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Pause before a client tries the next member.
-const RETRY: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
-pub struct Shared {
+pub struct RunState {
     urls: Vec<String>,
     pub stop_writing: AtomicBool,
     /// Last revision of the run. 0: writes have not ended.
@@ -20,9 +20,9 @@ pub struct Shared {
     pub faults: AtomicU64,
 }
 
-impl Shared {
-    pub fn new(urls: Vec<String>) -> Shared {
-        Shared {
+impl RunState {
+    pub fn new(urls: Vec<String>) -> RunState {
+        RunState {
             urls,
             stop_writing: AtomicBool::new(false),
             last_revision: AtomicI64::new(0),
@@ -34,8 +34,8 @@ impl Shared {
     pub async fn finish(&self, client: Client) {
         let limit = Duration::from_secs(60);
         let revision = poll::until_async("the last revision", limit, async || {
-            let answer = client.range(get("no such key")).await.ok()?;
-            answer.header.map(|header| header.revision)
+            let response = client.range(get("no such key")).await.ok()?;
+            response.header.map(|header| header.revision)
         })
         .await;
         self.last_revision.store(revision, Ordering::SeqCst);
@@ -43,16 +43,16 @@ impl Shared {
 }
 
 /// A client that stays with one member until a call fails.
-pub struct Endpoint {
+pub struct FailoverClient {
     clients: Vec<Client>,
     at: usize,
 }
 
-impl Endpoint {
-    pub fn new(shared: &Shared, first: usize) -> Endpoint {
+impl FailoverClient {
+    pub fn new(shared: &RunState, first: usize) -> FailoverClient {
         let clients: Vec<Client> =
-            shared.urls.iter().map(|url| Client::with_limit(url, CALL_LIMIT)).collect();
-        Endpoint { at: first % clients.len(), clients }
+            shared.urls.iter().map(|url| Client::with_timeout(url, CALL_TIMEOUT)).collect();
+        FailoverClient { at: first % clients.len(), clients }
     }
 
     pub fn client(&self) -> Client {
@@ -61,8 +61,8 @@ impl Endpoint {
 
     /// Moves to the next member after a delay, which prevents a busy loop when all members are
     /// failing.
-    pub async fn fail(&mut self) {
+    pub async fn fail_over(&mut self) {
         self.at = (self.at + 1) % self.clients.len();
-        tokio::time::sleep(RETRY).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }

@@ -27,12 +27,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use norn_tests::program::{self, Words};
+use norn_tests::program::{self, Args};
 use norn_tests::rng::Rng;
-use norn_tests::{Cluster, Setup};
+use norn_tests::{Cluster, ServerSetup};
 
-use endpoints::Shared;
-use truth::Truth;
+use endpoints::RunState;
+use truth::WriteHistory;
 
 struct Options {
     server: PathBuf,
@@ -48,20 +48,20 @@ const USAGE: &str =
 const MEMBERS: usize = 3;
 pub const RESOURCES: [&str; 3] = ["leases", "pods", "events"];
 /// Time for which a killed member stays down.
-const AWAY: Duration = Duration::from_secs(5);
+const DOWNTIME: Duration = Duration::from_secs(5);
 /// Time after a fault in which latency does not count.
 const RECOVERY: Duration = Duration::from_secs(10);
 /// Limit for the 99th percentile of readers' waiting times.
-const PROGRESS_LIMIT: Duration = Duration::from_millis(50);
+const PROGRESS_P99_MAX: Duration = Duration::from_millis(50);
 
 fn main() -> ExitCode {
-    let options = program::options(USAGE, read);
-    program::end(&program::runtime().block_on(run(&options)))
+    let options = program::parse_options(USAGE, parse_options);
+    program::report_problems(&program::runtime().block_on(run(&options)))
 }
 
 async fn run(options: &Options) -> Vec<String> {
-    let mut cluster = Cluster::start_with(MEMBERS, &Setup::of(&options.server));
-    let shared = Arc::new(Shared::new(cluster.urls()));
+    let mut cluster = Cluster::start_with(MEMBERS, &ServerSetup::with_binary(&options.server));
+    let shared = Arc::new(RunState::new(cluster.urls()));
     let mut cachers = Vec::new();
     let mut writers = Vec::new();
     for apiserver in 0..options.apiservers {
@@ -93,9 +93,9 @@ async fn run(options: &Options) -> Vec<String> {
     tokio::time::sleep_until((start + whole).into()).await;
 
     shared.stop_writing.store(true, Ordering::Relaxed);
-    let mut truth = Truth::default();
+    let mut truth = WriteHistory::default();
     for writer in writers {
-        truth.take(writer.await.expect("a writer does not panic"));
+        truth.merge(writer.await.expect("a writer does not panic"));
     }
     let compactions = compactor.await.expect("the compactor does not panic");
     shared.finish(cluster.servers[0].client()).await;
@@ -112,16 +112,16 @@ async fn run(options: &Options) -> Vec<String> {
     let p99 = at(99);
     if waits.len() < 100 {
         problems.push(format!("only {} readers waited", waits.len()));
-    } else if p99 > PROGRESS_LIMIT {
-        problems.push(format!("progress: 99 of 100 within {p99:?}, not {PROGRESS_LIMIT:?}"));
+    } else if p99 > PROGRESS_P99_MAX {
+        problems.push(format!("progress: 99 of 100 within {p99:?}, not {PROGRESS_P99_MAX:?}"));
     }
-    let sum = |f: fn(&cacher::Log) -> usize| logs.iter().map(f).sum::<usize>();
+    let sum = |f: fn(&cacher::CacheLog) -> usize| logs.iter().map(f).sum::<usize>();
     println!(
         "norn-kube: seed {}, {} s: {} writes, {} without response, {} events in {} caches, {} breaks, {} lists compared, \
          {compactions} compactions, {} waits for progress: p50 {:?}, p99 {p99:?}, longest {:?}, {} problems",
         options.seed,
         options.seconds,
-        truth.written(),
+        truth.acknowledged_count(),
         truth.unknown,
         sum(|log| log.events.len()),
         logs.len(),
@@ -135,11 +135,11 @@ async fn run(options: &Options) -> Vec<String> {
     problems
 }
 
-async fn kill(cluster: &mut Cluster, victim: usize, shared: &Shared) {
+async fn kill(cluster: &mut Cluster, victim: usize, shared: &RunState) {
     println!("  kill {}", cluster.servers[victim].setup.name);
     shared.faults.fetch_add(1, Ordering::SeqCst);
     cluster.servers[victim].kill();
-    tokio::time::sleep(AWAY).await;
+    tokio::time::sleep(DOWNTIME).await;
     let server = &mut cluster.servers[victim];
     server.launch();
     tokio::task::block_in_place(|| server.wait_ready());
@@ -148,12 +148,12 @@ async fn kill(cluster: &mut Cluster, victim: usize, shared: &Shared) {
     shared.faults.fetch_add(1, Ordering::SeqCst);
 }
 
-fn read(words: &mut Words) -> Result<Options, String> {
+fn parse_options(args: &mut Args) -> Result<Options, String> {
     Ok(Options {
-        seconds: words.number("--seconds", 60)?,
-        seed: words.number("--seed", 1)?,
-        apiservers: words.number("--apiservers", 2)?,
-        pace: words.number("--pace", 20)?,
-        server: words.server()?,
+        seconds: args.number("--seconds", 60)?,
+        seed: args.number("--seed", 1)?,
+        apiservers: args.number("--apiservers", 2)?,
+        pace: args.number("--pace", 20)?,
+        server: args.server()?,
     })
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::cacher::{Heard, Log};
+use crate::cacher::{CacheLog, ObservedEvent};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Change {
@@ -11,28 +11,28 @@ pub enum Change {
 }
 
 /// Writes of one writer.
-pub struct Written {
+pub struct WriterLog {
     resource: &'static str,
     done: Vec<(i64, String, Change)>,
     unknown: Vec<(String, Change)>,
 }
 
-impl Written {
-    pub fn new(resource: &'static str) -> Written {
-        Written { resource, done: Vec::new(), unknown: Vec::new() }
+impl WriterLog {
+    pub fn new(resource: &'static str) -> WriterLog {
+        WriterLog { resource, done: Vec::new(), unknown: Vec::new() }
     }
 
-    pub fn done(&mut self, revision: i64, key: &str, change: Change) {
+    pub fn record_acknowledged(&mut self, revision: i64, key: &str, change: Change) {
         self.done.push((revision, key.to_owned(), change));
     }
 
-    pub fn unknown(&mut self, key: &str, change: Change) {
+    pub fn record_unknown(&mut self, key: &str, change: Change) {
         self.unknown.push((key.to_owned(), change));
     }
 }
 
 #[derive(Default)]
-pub struct Truth {
+pub struct WriteHistory {
     /// Acknowledged writes by resource and revision. Each write changes a single key.
     done: BTreeMap<&'static str, BTreeMap<i64, (String, Change)>>,
     values: BTreeSet<String>,
@@ -40,8 +40,8 @@ pub struct Truth {
     problems: Vec<String>,
 }
 
-impl Truth {
-    pub fn take(&mut self, written: Written) {
+impl WriteHistory {
+    pub fn merge(&mut self, written: WriterLog) {
         let of_resource = self.done.entry(written.resource).or_default();
         for (revision, key, change) in written.done {
             if let Change::Put(value) = &change {
@@ -59,15 +59,15 @@ impl Truth {
         }
     }
 
-    pub fn written(&self) -> usize {
+    pub fn acknowledged_count(&self) -> usize {
         self.done.values().map(BTreeMap::len).sum()
     }
 
-    pub fn check(&self, logs: &[Log], problems: &mut Vec<String>) {
+    pub fn check(&self, logs: &[CacheLog], problems: &mut Vec<String>) {
         problems.extend(self.problems.iter().cloned());
         for log in logs {
             problems.extend(log.problems.iter().map(|problem| format!("{}: {problem}", log.name)));
-            self.all_heard(log, problems);
+            self.check_cache(log, problems);
         }
         // All caches of a resource must have the same events, except where one of them got a list
         // instead.
@@ -76,11 +76,11 @@ impl Truth {
             let Some(first) = of_resource.next() else { continue };
             for other in of_resource {
                 for (a, b) in [(first, other), (other, first)] {
-                    let missing = a.events.iter().find(|(at, heard)| {
-                        !b.was_listed_over(at.0) && b.events.get(*at) != Some(*heard)
+                    let missing = a.events.iter().find(|(at, observed)| {
+                        !b.is_covered_by_list(at.0) && b.events.get(*at) != Some(*observed)
                     });
-                    if let Some((at, heard)) = missing {
-                        let text = format!("{} heard {at:?} {heard:?}, {} not", a.name, b.name);
+                    if let Some((at, observed)) = missing {
+                        let text = format!("{} heard {at:?} {observed:?}, {} not", a.name, b.name);
                         problems.push(text);
                     }
                 }
@@ -90,25 +90,25 @@ impl Truth {
 
     /// Checks that a cache got every acknowledged write, unless a list came instead, and only
     /// values that were written.
-    fn all_heard(&self, log: &Log, problems: &mut Vec<String>) {
+    fn check_cache(&self, log: &CacheLog, problems: &mut Vec<String>) {
         let Some(done) = self.done.get(log.resource) else { return };
         for (revision, (key, change)) in done {
-            if log.was_listed_over(*revision) {
+            if log.is_covered_by_list(*revision) {
                 continue;
             }
-            let heard = log.events.get(&(*revision, key.clone()));
-            let is_same = match (heard, change) {
-                (Some(Heard::Put(heard)), Change::Put(value)) => heard == value,
-                (Some(Heard::Delete), Change::Delete) => true,
+            let observed = log.events.get(&(*revision, key.clone()));
+            let is_same = match (observed, change) {
+                (Some(ObservedEvent::Put(observed)), Change::Put(value)) => observed == value,
+                (Some(ObservedEvent::Delete), Change::Delete) => true,
                 _ => false,
             };
             if !is_same {
-                problems.push(format!("{}: {key} at {revision}: heard {heard:?}", log.name));
+                problems.push(format!("{}: {key} at {revision}: heard {observed:?}", log.name));
                 return;
             }
         }
-        for ((revision, key), heard) in &log.events {
-            if let Heard::Put(value) = heard
+        for ((revision, key), observed) in &log.events {
+            if let ObservedEvent::Put(value) = observed
                 && !self.values.contains(value)
             {
                 problems.push(format!("{}: nobody wrote {key} at {revision}", log.name));

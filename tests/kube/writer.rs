@@ -12,8 +12,8 @@ use norn_tests::pb::{PutRequest, TxnRequest};
 use norn_tests::req::{compare, del, get, op_del, op_get, op_put, put, txn};
 use norn_tests::rng::Rng;
 
-use crate::endpoints::{Endpoint, Shared};
-use crate::truth::{Change, Written};
+use crate::endpoints::{FailoverClient, RunState};
+use crate::truth::{Change, WriterLog};
 
 /// Number of objects of one writer.
 const OBJECTS: u64 = 200;
@@ -25,7 +25,7 @@ const LEASE_TTL_SECONDS: i64 = 30;
 
 struct Writer {
     prefix: String,
-    endpoint: Endpoint,
+    endpoint: FailoverClient,
     rng: Rng,
     serial: u64,
     /// Revision of each object, as far as the writer knows. 0: it does not exist. No entry: the
@@ -35,7 +35,7 @@ struct Writer {
     lease: (i64, usize),
     /// Whether objects have leases.
     expires: bool,
-    written: Written,
+    written: WriterLog,
 }
 
 pub async fn run(
@@ -43,17 +43,17 @@ pub async fn run(
     resource: &'static str,
     seed: u64,
     pace: Duration,
-    shared: Arc<Shared>,
-) -> Written {
+    shared: Arc<RunState>,
+) -> WriterLog {
     let mut writer = Writer {
         prefix: format!("/registry/{resource}/ns{apiserver}"),
-        endpoint: Endpoint::new(&shared, apiserver),
+        endpoint: FailoverClient::new(&shared, apiserver),
         rng: Rng::new(seed),
         serial: 0,
         known: BTreeMap::new(),
         lease: (0, 0),
         expires: resource == "events",
-        written: Written::new(resource),
+        written: WriterLog::new(resource),
     };
     let mut beat = tokio::time::interval(pace);
     while !shared.stop_writing.load(Ordering::Relaxed) {
@@ -68,64 +68,67 @@ impl Writer {
         let object = self.rng.below(OBJECTS);
         let key = format!("{}/object-{object}", self.prefix);
         match self.known.get(&key).copied() {
-            None => self.look(&key).await,
+            None => self.refresh_revision(&key).await,
             Some(0) => {
                 // A create request does not read the present object when it fails.
-                self.lease().await;
-                let value = self.value(&key);
+                self.ensure_lease().await;
+                let value = self.unique_value(&key);
                 let put = PutRequest { lease: self.lease.0, ..put(&key, &value) };
-                let request = txn(self.unchanged(&key, 0), vec![op_put(put)], vec![]);
+                let request = txn(self.mod_revision_is(&key, 0), vec![op_put(put)], vec![]);
                 self.send(&key, request, Change::Put(value)).await;
             }
             Some(revision) if self.rng.chance(20) => {
                 let request = txn(
-                    self.unchanged(&key, revision),
+                    self.mod_revision_is(&key, revision),
                     vec![op_del(del(&key))],
                     vec![op_get(get(&key))],
                 );
                 self.send(&key, request, Change::Delete).await;
             }
             Some(revision) => {
-                self.lease().await;
-                let value = self.value(&key);
+                self.ensure_lease().await;
+                let value = self.unique_value(&key);
                 let put = PutRequest { lease: self.lease.0, ..put(&key, &value) };
-                let request =
-                    txn(self.unchanged(&key, revision), vec![op_put(put)], vec![op_get(get(&key))]);
+                let request = txn(
+                    self.mod_revision_is(&key, revision),
+                    vec![op_put(put)],
+                    vec![op_get(get(&key))],
+                );
                 self.send(&key, request, Change::Put(value)).await;
             }
         }
     }
 
-    fn unchanged(&self, key: &str, revision: i64) -> Vec<norn_tests::pb::Compare> {
+    fn mod_revision_is(&self, key: &str, revision: i64) -> Vec<norn_tests::pb::Compare> {
         vec![compare(key, CompareResult::Equal, TargetUnion::ModRevision(revision))]
     }
 
     /// A unique value.
-    fn value(&mut self, key: &str) -> String {
+    fn unique_value(&mut self, key: &str) -> String {
         self.serial += 1;
         let mut value = format!("{key} {} ", self.serial);
         value.extend(std::iter::repeat_n('x', VALUE_BYTES));
         value
     }
 
-    async fn look(&mut self, key: &str) {
+    async fn refresh_revision(&mut self, key: &str) {
         let request = norn_tests::pb::RangeRequest { limit: 1, ..get(key) };
         match self.endpoint.client().range(request).await {
-            Ok(answer) => {
-                let revision = answer.kvs.first().map_or(0, |kv| kv.mod_revision);
+            Ok(response) => {
+                let revision = response.kvs.first().map_or(0, |kv| kv.mod_revision);
                 self.known.insert(key.to_owned(), revision);
             }
-            Err(_) => self.endpoint.fail().await,
+            Err(_) => self.endpoint.fail_over().await,
         }
     }
 
-    async fn lease(&mut self) {
+    async fn ensure_lease(&mut self) {
         if !self.expires || (self.lease.0 != 0 && self.lease.1 < OBJECTS_PER_LEASE) {
             self.lease.1 += 1;
             return;
         }
         match self.endpoint.client().lease_grant(0, LEASE_TTL_SECONDS).await {
-            Ok(answer) => self.lease = (answer.id, 1),
+            Ok(response) => self.lease = (response.id, 1),
             Err(_) => self.lease = (0, 0),
         }
     }
@@ -139,9 +142,9 @@ impl Writer {
                     self.lease = (0, 0);
                     return;
                 }
-                self.written.unknown(key, change);
+                self.written.record_unknown(key, change);
                 self.known.remove(key);
-                self.endpoint.fail().await;
+                self.endpoint.fail_over().await;
                 return;
             }
         };
@@ -149,7 +152,7 @@ impl Writer {
         if answer.succeeded {
             let is_delete = matches!(change, Change::Delete);
             self.known.insert(key.to_owned(), if is_delete { 0 } else { revision });
-            self.written.done(revision, key, change);
+            self.written.record_acknowledged(revision, key, change);
             return;
         }
         // Only a lease expiry or an earlier write with an unknown outcome can cause this, because

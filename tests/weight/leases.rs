@@ -13,9 +13,9 @@ const TTL_SECONDS: i64 = 120;
 const GRANTERS: usize = 64;
 /// Share of leases that have a key: one in this many.
 const KEY_EVERY: usize = 10;
-const PUT_LIMIT: Duration = Duration::from_millis(100);
+const PUT_LATENCY_MAX: Duration = Duration::from_millis(100);
 
-pub async fn crowd(server: &Server, count: usize) -> Option<String> {
+pub async fn mass_expiry(server: &Server, count: usize) -> Option<String> {
     let client = server.client();
     let next = Arc::new(AtomicUsize::new(0));
     let start = Instant::now();
@@ -47,40 +47,40 @@ pub async fn crowd(server: &Server, count: usize) -> Option<String> {
         server.rss_kib()
     );
 
-    let mut waits: Vec<Duration> = Vec::new();
-    let mut looked = Instant::now();
+    let mut latencies: Vec<Duration> = Vec::new();
+    let mut last_check = Instant::now();
     loop {
         let begun = Instant::now();
         client.put(put("written meanwhile", "value")).await.expect("a put");
-        waits.push(begun.elapsed());
+        latencies.push(begun.elapsed());
         // A thousand puts per second are enough to notice all delays.
         tokio::time::sleep(Duration::from_millis(1)).await;
-        if looked.elapsed() > Duration::from_secs(1) {
-            looked = Instant::now();
-            if revoked(server) >= count {
+        if last_check.elapsed() > Duration::from_secs(1) {
+            last_check = Instant::now();
+            if revoked_count(server) >= count {
                 break;
             }
         }
     }
     println!("norn-weight: syncs of the log that took over 64 ms: {}", slow_syncs(server));
     let left = client.leases().await.expect("the leases").leases.len();
-    waits.sort();
-    let longest = waits.last().copied().unwrap_or_default();
+    latencies.sort();
+    let longest = latencies.last().copied().unwrap_or_default();
     println!(
         "norn-weight: all of them ended after {:?}; {} puts meanwhile: p50 {:?}, p99 {:?}, longest {longest:?}",
         start.elapsed(),
-        waits.len(),
-        waits[waits.len() / 2],
-        waits[waits.len() * 99 / 100],
+        latencies.len(),
+        latencies[latencies.len() / 2],
+        latencies[latencies.len() * 99 / 100],
     );
     if left != 0 {
         return Some(format!("{left} leases are left"));
     }
-    (longest > PUT_LIMIT).then(|| format!("a put waited {longest:?}"))
+    (longest > PUT_LATENCY_MAX).then(|| format!("a put waited {longest:?}"))
 }
 
 /// The number of revoked leases according to the server's metrics.
-fn revoked(server: &Server) -> usize {
+fn revoked_count(server: &Server) -> usize {
     metric(server, "etcd_debugging_lease_revoked_total ")
 }
 

@@ -16,8 +16,8 @@ mod watchers;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use norn_tests::program::{self, Words};
-use norn_tests::{Server, Setup};
+use norn_tests::program::{self, Args};
+use norn_tests::{Server, ServerSetup};
 
 struct Options {
     server: PathBuf,
@@ -27,20 +27,22 @@ struct Options {
 const USAGE: &str = "usage: norn-weight [--server PATH] [--leases N]";
 
 fn main() -> ExitCode {
-    let options = program::options(USAGE, read);
+    let options = program::parse_options(USAGE, parse_options);
     let mut problems = Vec::new();
     program::runtime().block_on(async {
-        problems.extend(watchers::idle(&start(&options)).await);
-        problems.extend(watchers::stalled(&start(&options)).await);
-        problems.extend(leases::crowd(&start(&options), options.leases).await);
+        problems.extend(watchers::measure_idle_watchers(&start(&options)).await);
+        problems.extend(watchers::measure_stalled_watcher(&start(&options)).await);
+        problems.extend(leases::mass_expiry(&start(&options), options.leases).await);
     });
-    program::end(&problems)
+    program::report_problems(&problems)
 }
 
 fn start(options: &Options) -> Server {
-    Server::start_with(Setup::of(&options.server).flag("--quota-backend-bytes=8589934592"))
+    Server::start_with(
+        ServerSetup::with_binary(&options.server).flag("--quota-backend-bytes=8589934592"),
+    )
 }
 
-fn read(words: &mut Words) -> Result<Options, String> {
+fn parse_options(words: &mut Args) -> Result<Options, String> {
     Ok(Options { leases: words.number("--leases", 20_000)?, server: words.server()? })
 }

@@ -18,7 +18,7 @@ const EVENT_BYTES: usize = 10_000;
 /// Number of keys, which are written again and again.
 const KEYS: usize = 16;
 
-pub async fn idle(server: &Server) -> Option<String> {
+pub async fn measure_idle_watchers(server: &Server) -> Option<String> {
     let clients: Vec<_> = (0..CONNECTIONS).map(|_| server.client()).collect();
     // Open the connections and their first streams up front, so that their memory is not measured.
     let mut streams: Vec<WatchStream> = Vec::new();
@@ -38,7 +38,7 @@ pub async fn idle(server: &Server) -> Option<String> {
     (each > BYTES_PER_WATCHER).then(|| format!("an idle watcher costs {each} bytes"))
 }
 
-pub async fn stalled(server: &Server) -> Option<String> {
+pub async fn measure_stalled_watcher(server: &Server) -> Option<String> {
     let value = "v".repeat(EVENT_BYTES);
     let writer = server.client();
     let write = async |n: usize| {
@@ -49,7 +49,7 @@ pub async fn stalled(server: &Server) -> Option<String> {
         write(n).await;
     }
     let mut listening = server.client().watch(watch_prefix("key-")).await;
-    let deaf = server.client().watch(watch_prefix("key-")).await;
+    let stalled = server.client().watch(watch_prefix("key-")).await;
     let before = server.rss_kib();
     let start = Instant::now();
     let mut longest = Duration::ZERO;
@@ -62,7 +62,7 @@ pub async fn stalled(server: &Server) -> Option<String> {
     }
     let took = start.elapsed();
     let more = (server.rss_kib().saturating_sub(before)) * 1024;
-    drop(deaf);
+    drop(stalled);
     println!(
         "norn-weight: {} MB of events past a watcher that does not read: {} KB more, the other received all, \
          the longest put {longest:?}, {took:?} in all",

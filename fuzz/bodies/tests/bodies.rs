@@ -5,7 +5,7 @@ use std::fs;
 use std::panic::catch_unwind;
 use std::path::{Path, PathBuf};
 
-use norn_fuzz::{TARGETS, Target};
+use norn_fuzz::{FuzzTarget, TARGETS};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 
@@ -13,7 +13,7 @@ fn fuzz_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("bodies is inside fuzz").to_owned()
 }
 
-fn names(dir: &Path) -> Vec<String> {
+fn sorted_file_names(dir: &Path) -> Vec<String> {
     let entries = fs::read_dir(dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
     let names = entries.map(|entry| entry.expect("an entry").file_name());
     let mut names: Vec<_> = names.map(|name| name.into_string().expect("UTF-8")).collect();
@@ -23,7 +23,7 @@ fn names(dir: &Path) -> Vec<String> {
 
 /// Runs a body over random inputs, which are the same in every run. A failure prints the smallest
 /// input that still fails.
-fn random(target: &Target) {
+fn run_random_inputs(target: &FuzzTarget) {
     let config = Config { cases: target.cases, failure_persistence: None, ..Config::default() };
     let rng = TestRng::from_seed(RngAlgorithm::ChaCha, &[7; 32]);
     let mut runner = TestRunner::new_with_rng(config, rng);
@@ -35,9 +35,9 @@ fn random(target: &Target) {
     result.unwrap_or_else(|error| panic!("{}: {error}", target.name));
 }
 
-fn corpus(target: &Target) {
+fn run_corpus(target: &FuzzTarget) {
     let dir = fuzz_dir().join("corpus").join(target.name);
-    let names = names(&dir);
+    let names = sorted_file_names(&dir);
     assert!(!names.is_empty(), "{}: an empty corpus", target.name);
     for name in names {
         let bytes = fs::read(dir.join(&name)).expect("a corpus file");
@@ -53,8 +53,8 @@ macro_rules! targets {
         fn $name() {
             let target = TARGETS.iter().find(|target| target.name == stringify!($name));
             let target = target.expect("a target of this name");
-            corpus(target);
-            random(target);
+            run_corpus(target);
+            run_random_inputs(target);
         })*
 
         const TESTED: &[&str] = &[$(stringify!($name)),*];
@@ -80,7 +80,7 @@ targets! {
 }
 
 #[test]
-fn the_canary_sings() {
+fn canary_fails_on_its_trigger() {
     let canary = &TARGETS[0];
     assert_eq!(canary.name, "canary");
     (canary.body)(b"another bird");
@@ -94,7 +94,7 @@ fn every_target_is_tested_and_has_its_fuzzer() {
     assert_eq!(tested, listed);
     let mut files: Vec<_> = listed.iter().map(|name| format!("{name}.rs")).collect();
     files.sort();
-    assert_eq!(names(&fuzz_dir().join("targets")), files);
+    assert_eq!(sorted_file_names(&fuzz_dir().join("targets")), files);
     let manifest = fs::read_to_string(fuzz_dir().join("Cargo.toml")).expect("fuzz/Cargo.toml");
     for name in listed {
         assert!(manifest.contains(&format!("name = \"{name}\"")), "{name} is not in the manifest");

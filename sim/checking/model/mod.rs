@@ -14,8 +14,8 @@ use norn_proto::mvccpb::KeyValue;
 use norn_raft::{Entry, EntryKind};
 use pb::alarm_request::AlarmAction;
 use pb::request_op::Request;
-use users::Users;
-use view::View;
+use users::AuthModel;
+use view::ModelView;
 
 /// Maximum TTL of a lease, in seconds. Longer ones are rejected.
 const TTL_MAX: i64 = 9_000_000_000;
@@ -30,17 +30,17 @@ pub struct Model {
     /// Active alarms, as (kind, member).
     pub alarms: BTreeSet<(i32, u64)>,
     /// The lifetime of every lease that ever existed.
-    pub lives: BTreeMap<i64, Life>,
+    pub lives: BTreeMap<i64, LeaseLifetime>,
     /// By revision: the changes, in order. `version` 0 is a delete.
     pub events: BTreeMap<i64, Vec<KeyValue>>,
     /// By key: its states by revision.
     states: BTreeMap<Bytes, BTreeMap<i64, KeyValue>>,
-    pub users: Users,
+    pub users: AuthModel,
     /// Token invalidations: the log index, and the user whose tokens were invalidated (`None`: all
     /// users).
     pub token_ends: Vec<(u64, Option<String>)>,
     /// The auth state after each change, by log index.
-    pub users_at: BTreeMap<u64, Users>,
+    pub users_at: BTreeMap<u64, AuthModel>,
     /// The cluster version after each change, by log index.
     pub version_at: BTreeMap<u64, String>,
     /// The revision and compacted revision after each log index.
@@ -49,7 +49,7 @@ pub struct Model {
 
 /// A lease's lifetime, as the log indexes of its grant and its revocation.
 #[derive(Clone, Copy, Debug)]
-pub struct Life {
+pub struct LeaseLifetime {
     pub granted: u64,
     pub ended: Option<u64>,
     /// The lease was granted again after it ended, because its client retried the request.
@@ -58,7 +58,7 @@ pub struct Life {
 
 impl Model {
     pub fn new() -> Model {
-        let users_at = BTreeMap::from([(0, Users::default())]);
+        let users_at = BTreeMap::from([(0, AuthModel::default())]);
         Model { revision: 1, compacted: -1, users_at, ..Model::default() }
     }
 
@@ -79,12 +79,12 @@ impl Model {
             return self.get_at(key, revision).into_iter().collect();
         }
         let from = self.states.range(Bytes::copy_from_slice(key)..);
-        from.take_while(|(name, _)| view::contains(key, end, name))
+        from.take_while(|(name, _)| view::range_contains(key, end, name))
             .filter_map(|(_, states)| newest_value(states.range(..=revision).next_back()))
             .collect()
     }
 
-    pub fn take(&mut self, index: u64, entry: &Entry) {
+    pub fn apply_entry(&mut self, index: u64, entry: &Entry) {
         assert_eq!(index, self.applied + 1, "entries are applied without gaps");
         self.applied = index;
         if entry.kind == EntryKind::Normal
@@ -97,13 +97,13 @@ impl Model {
     }
 
     fn apply(&mut self, header: &CommandHeader, command: Command) {
-        let is_refused = self.is_spoilt()
+        let is_refused = self.has_corrupt_alarm()
             && !matches!(command, Command::Auth(_) | Command::Alarm(_))
-            || self.is_full() && grows(&command);
-        if is_refused || !self.admits(header, &command) {
+            || self.has_nospace_alarm() && needs_space(&command);
+        if is_refused || !self.is_authorized(header, &command) {
             return;
         }
-        let mut view = View::now(self);
+        let mut view = ModelView::now(self);
         let is_accepted = match &command {
             Command::Put(r) => view.put(r).is_ok(),
             Command::DeleteRange(r) => {
@@ -126,7 +126,7 @@ impl Model {
             Command::LeaseGrant(r) if r.id != 0 && r.ttl <= TTL_MAX => {
                 let is_new = !self.leases.contains_key(&r.id);
                 self.leases.entry(r.id).or_default();
-                let life = Life { granted: self.applied, ended: None, is_again: false };
+                let life = LeaseLifetime { granted: self.applied, ended: None, is_again: false };
                 let lives = self.lives.entry(r.id);
                 lives.and_modify(|life| life.is_again |= is_new).or_insert(life);
             }
@@ -146,19 +146,19 @@ impl Model {
     }
 
     /// Whether the user who sent a command has the permissions for it.
-    fn admits(&self, header: &CommandHeader, command: &Command) -> bool {
+    fn is_authorized(&self, header: &CommandHeader, command: &Command) -> bool {
         let (name, revision, none) = (&header.username, header.auth_revision, BTreeSet::new());
         let attached = |lease: i64| self.leases.get(&lease).unwrap_or(&none);
         let needs = match command {
-            Command::Put(r) => users::to_put(r, attached(r.lease)),
-            Command::DeleteRange(r) => users::to_delete(r),
-            Command::Txn(r) => users::to_transact(r, &self.leases),
+            Command::Put(r) => users::needed_for_put(r, attached(r.lease)),
+            Command::DeleteRange(r) => users::needed_for_delete(r),
+            Command::Txn(r) => users::needed_for_txn(r, &self.leases),
             Command::LeaseRevoke(r) => {
-                return self.users.admit_revoke(name, revision, attached(r.id));
+                return self.users.may_revoke(name, revision, attached(r.id));
             }
             _ => return true,
         };
-        self.users.admit(name, revision, &needs)
+        self.users.may_apply(name, revision, &needs)
     }
 
     fn change_users(&mut self, by: &str, request: &AuthRequest) {
@@ -179,7 +179,7 @@ impl Model {
 
     /// Every auth state between two log indexes: the one at `from`, and all later ones up to
     /// `until`.
-    pub fn users_between(&self, from: u64, until: u64) -> impl Iterator<Item = &Users> {
+    pub fn users_between(&self, from: u64, until: u64) -> impl Iterator<Item = &AuthModel> {
         let first = self.users_at.range(..=from).next_back().map(|(_, users)| users);
         first
             .into_iter()
@@ -187,12 +187,12 @@ impl Model {
     }
 
     /// Whether a CORRUPT alarm is active, so that requests are rejected.
-    fn is_spoilt(&self) -> bool {
+    fn has_corrupt_alarm(&self) -> bool {
         self.alarms.iter().any(|(kind, _)| *kind == i32::from(pb::AlarmType::Corrupt))
     }
 
     /// Whether a NOSPACE alarm is active, so that requests that need space are rejected.
-    fn is_full(&self) -> bool {
+    fn has_nospace_alarm(&self) -> bool {
         self.alarms.iter().any(|(kind, _)| *kind == i32::from(pb::AlarmType::Nospace))
     }
 
@@ -225,7 +225,7 @@ impl Model {
 }
 
 /// Whether a command needs space in any of its branches.
-fn grows(command: &Command) -> bool {
+fn needs_space(command: &Command) -> bool {
     fn txn_grows(r: &pb::TxnRequest) -> bool {
         r.success.iter().chain(&r.failure).any(|op| match &op.request {
             Some(Request::RequestPut(_)) => true,

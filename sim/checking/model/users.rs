@@ -9,7 +9,7 @@ use norn_proto::authpb::{Permission, permission};
 use norn_proto::etcdserverpb as pb;
 use pb::request_op::Request;
 
-use super::view::contains;
+use super::view::range_contains;
 
 const ROOT: &str = "root";
 
@@ -20,10 +20,10 @@ pub enum Access {
 }
 
 /// A permission that a request needs: access to a key or a range, in the request's encoding.
-pub type Need = (Access, Bytes, Bytes);
+pub type RequiredPermission = (Access, Bytes, Bytes);
 
 #[derive(Clone, Debug)]
-pub struct Users {
+pub struct AuthModel {
     pub is_enabled: bool,
     /// The auth revision. Every change increments it.
     pub revision: u64,
@@ -32,20 +32,20 @@ pub struct Users {
     pub roles: BTreeMap<String, Vec<Permission>>,
 }
 
-impl Default for Users {
-    fn default() -> Users {
+impl Default for AuthModel {
+    fn default() -> AuthModel {
         let (users, roles) = (BTreeMap::new(), BTreeMap::new());
-        Users { is_enabled: false, revision: 1, users, roles }
+        AuthModel { is_enabled: false, revision: 1, users, roles }
     }
 }
 
-impl Users {
+impl AuthModel {
     fn is_root(&self, name: &str) -> bool {
         self.users.get(name).is_some_and(|roles| roles.contains(ROOT))
     }
 
     /// Whether a user has a permission now, regardless of when the request was made.
-    pub fn allow(&self, name: &str, (access, key, end): &Need) -> bool {
+    pub fn is_permitted(&self, name: &str, (access, key, end): &RequiredPermission) -> bool {
         if !self.is_enabled || self.is_root(name) {
             return true;
         }
@@ -65,8 +65,10 @@ impl Users {
             let behind = [&p.key[..], &[0]].concat().into();
             [p.key.clone(), p.range_end.clone(), behind]
         });
-        let mut places = borders.chain([key.clone()]).filter(|place| contains(key, end, place));
-        let is_given = |place: &Bytes| given.iter().any(|p| contains(&p.key, &p.range_end, place));
+        let mut places =
+            borders.chain([key.clone()]).filter(|place| range_contains(key, end, place));
+        let is_given =
+            |place: &Bytes| given.iter().any(|p| range_contains(&p.key, &p.range_end, place));
         let all_given = places.all(|place| is_given(&place));
         // An unbounded range also covers the keys after the last boundary.
         let is_endless = |end: &Bytes| end[..] == [0];
@@ -75,16 +77,16 @@ impl Users {
 
     /// Whether a user's log entry may be applied. A request authenticated before the last auth
     /// change is rejected, and its client must retry.
-    pub fn admit(&self, name: &str, revision: u64, needs: &[Need]) -> bool {
+    pub fn may_apply(&self, name: &str, revision: u64, needs: &[RequiredPermission]) -> bool {
         let is_late = revision == 0 || revision < self.revision;
-        !self.is_enabled || needs.iter().all(|need| !is_late && self.allow(name, need))
+        !self.is_enabled || needs.iter().all(|need| !is_late && self.is_permitted(name, need))
     }
 
     /// Whether a user may revoke a lease with these keys. The server revokes leases, too, as root,
     /// at any time.
-    pub fn admit_revoke(&self, name: &str, revision: u64, keys: &BTreeSet<Bytes>) -> bool {
-        let needs: Vec<Need> = keys.iter().map(written).collect();
-        self.is_root(name) || self.admit(name, revision, &needs)
+    pub fn may_revoke(&self, name: &str, revision: u64, keys: &BTreeSet<Bytes>) -> bool {
+        let needs: Vec<RequiredPermission> = keys.iter().map(needed_to_write).collect();
+        self.is_root(name) || self.may_apply(name, revision, &needs)
     }
 
     /// Applies a request. True if it has changed something.
@@ -176,34 +178,43 @@ fn grant(all: &mut Vec<Permission>, new: &Permission) {
     }
 }
 
-fn written(key: &Bytes) -> Need {
+fn needed_to_write(key: &Bytes) -> RequiredPermission {
     (Access::Write, key.clone(), Bytes::new())
 }
 
-pub fn to_read(r: &pb::RangeRequest) -> Need {
+pub fn needed_for_range(r: &pb::RangeRequest) -> RequiredPermission {
     (Access::Read, r.key.clone(), r.range_end.clone())
 }
 
 /// Permissions for a put. `attached`: the keys of its lease. The user must be able to write them
 /// all, because revoking the lease deletes them.
-pub fn to_put(r: &pb::PutRequest, attached: &BTreeSet<Bytes>) -> Vec<Need> {
+pub fn needed_for_put(r: &pb::PutRequest, attached: &BTreeSet<Bytes>) -> Vec<RequiredPermission> {
     let read = r.prev_kv.then(|| (Access::Read, r.key.clone(), Bytes::new()));
-    [written(&r.key)].into_iter().chain(read).chain(attached.iter().map(written)).collect()
+    [needed_to_write(&r.key)]
+        .into_iter()
+        .chain(read)
+        .chain(attached.iter().map(needed_to_write))
+        .collect()
 }
 
-pub fn to_delete(r: &pb::DeleteRangeRequest) -> Vec<Need> {
+pub fn needed_for_delete(r: &pb::DeleteRangeRequest) -> Vec<RequiredPermission> {
     let of = |access| (access, r.key.clone(), r.range_end.clone());
     [of(Access::Write)].into_iter().chain(r.prev_kv.then(|| of(Access::Read))).collect()
 }
 
 /// Permissions for everything in a transaction, in both of its branches.
-pub fn to_transact(r: &pb::TxnRequest, leases: &BTreeMap<i64, BTreeSet<Bytes>>) -> Vec<Need> {
+pub fn needed_for_txn(
+    r: &pb::TxnRequest,
+    leases: &BTreeMap<i64, BTreeSet<Bytes>>,
+) -> Vec<RequiredPermission> {
     let compared = r.compare.iter().map(|c| (Access::Read, c.key.clone(), c.range_end.clone()));
     let ops = r.success.iter().chain(&r.failure).flat_map(|op| match &op.request {
-        Some(Request::RequestRange(r)) => vec![to_read(r)],
-        Some(Request::RequestPut(r)) => to_put(r, leases.get(&r.lease).unwrap_or(&BTreeSet::new())),
-        Some(Request::RequestDeleteRange(r)) => to_delete(r),
-        Some(Request::RequestTxn(r)) => to_transact(r, leases),
+        Some(Request::RequestRange(r)) => vec![needed_for_range(r)],
+        Some(Request::RequestPut(r)) => {
+            needed_for_put(r, leases.get(&r.lease).unwrap_or(&BTreeSet::new()))
+        }
+        Some(Request::RequestDeleteRange(r)) => needed_for_delete(r),
+        Some(Request::RequestTxn(r)) => needed_for_txn(r, leases),
         None => vec![],
     });
     compared.chain(ops).collect()

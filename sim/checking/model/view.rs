@@ -13,18 +13,18 @@ use pb::request_op::Request;
 use pb::response_op::Response;
 
 use super::Model;
-pub use crate::tracing::span::contains;
+pub use crate::tracing::watch_history::range_contains;
 
 /// Why the model rejects a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum Rejection {
     LeaseNotFound,
     KeyNotFound,
     Compacted,
     Future,
 }
 
-pub struct View<'a> {
+pub struct ModelView<'a> {
     model: &'a Model,
     base: i64,
     /// Keys that the request has written so far. `None`: deleted.
@@ -33,19 +33,19 @@ pub struct View<'a> {
     pub changes: Vec<KeyValue>,
     /// Whether leases and revisions can cause a rejection. False when replaying a request that was
     /// accepted.
-    may_refuse: bool,
+    may_reject: bool,
 }
 
-impl<'a> View<'a> {
+impl<'a> ModelView<'a> {
     /// The state that the next log entry is applied to.
-    pub fn now(model: &'a Model) -> View<'a> {
-        View { may_refuse: true, ..View::at(model, model.revision) }
+    pub fn now(model: &'a Model) -> ModelView<'a> {
+        ModelView { may_reject: true, ..ModelView::at(model, model.revision) }
     }
 
     /// The state at an earlier revision, for replaying a request that was accepted then.
-    pub fn at(model: &'a Model, base: i64) -> View<'a> {
+    pub fn at(model: &'a Model, base: i64) -> ModelView<'a> {
         let (written, changes) = (BTreeMap::new(), Vec::new());
-        View { model, base, written, changes, may_refuse: false }
+        ModelView { model, base, written, changes, may_reject: false }
     }
 
     fn get(&self, key: &Bytes) -> Option<KeyValue> {
@@ -55,11 +55,11 @@ impl<'a> View<'a> {
         }
     }
 
-    fn all(&self, key: &[u8], end: &[u8]) -> Vec<KeyValue> {
+    fn keys_in(&self, key: &[u8], end: &[u8]) -> Vec<KeyValue> {
         let before = self.model.in_range(key, end, self.base);
         let mut found: BTreeMap<Bytes, KeyValue> =
             before.into_iter().map(|kv| (kv.key.clone(), kv)).collect();
-        for (name, kv) in self.written.iter().filter(|(name, _)| contains(key, end, name)) {
+        for (name, kv) in self.written.iter().filter(|(name, _)| range_contains(key, end, name)) {
             match kv {
                 Some(kv) => found.insert(name.clone(), kv.clone()),
                 None => found.remove(name),
@@ -71,7 +71,7 @@ impl<'a> View<'a> {
     /// Evaluates a range request.
     pub fn range(&self, r: &pb::RangeRequest) -> pb::RangeResponse {
         let mut kvs = match r.revision {
-            0 => self.all(&r.key, &r.range_end),
+            0 => self.keys_in(&r.key, &r.range_end),
             at => self.model.in_range(&r.key, &r.range_end, at),
         };
         let count = kvs.len() as i64;
@@ -121,8 +121,8 @@ impl<'a> View<'a> {
         pb::RangeResponse { header: None, kvs, more, count }
     }
 
-    pub fn put(&mut self, r: &pb::PutRequest) -> Result<pb::PutResponse, Refusal> {
-        self.may_put(r)?;
+    pub fn put(&mut self, r: &pb::PutRequest) -> Result<pb::PutResponse, Rejection> {
+        self.check_put(r)?;
         let revision = self.base + 1;
         let old = self.get(&r.key);
         let kv = KeyValue {
@@ -145,7 +145,7 @@ impl<'a> View<'a> {
     }
 
     pub fn delete(&mut self, r: &pb::DeleteRangeRequest) -> pb::DeleteRangeResponse {
-        let gone = self.all(&r.key, &r.range_end);
+        let gone = self.keys_in(&r.key, &r.range_end);
         for kv in &gone {
             self.written.insert(kv.key.clone(), None);
             self.changes.push(KeyValue {
@@ -161,57 +161,59 @@ impl<'a> View<'a> {
 
     /// Runs a transaction, or rejects it as a whole. Every compare, including nested ones, sees the
     /// state before the transaction.
-    pub fn txn(&mut self, r: &pb::TxnRequest) -> Result<pb::TxnResponse, Refusal> {
+    pub fn txn(&mut self, r: &pb::TxnRequest) -> Result<pb::TxnResponse, Rejection> {
         let mut held = Vec::new();
-        self.decide(r, &mut held);
-        self.may_txn(r, &mut held.iter())?;
+        self.evaluate_compares(r, &mut held);
+        self.check_txn(r, &mut held.iter())?;
         Ok(self.run(r, &mut held.into_iter()))
     }
 
     /// Results of the compares in this transaction and in the nested ones on the chosen path, in
     /// order of execution.
-    fn decide(&self, r: &pb::TxnRequest, held: &mut Vec<bool>) {
-        let holds = r.compare.iter().all(|c| self.holds(c));
+    fn evaluate_compares(&self, r: &pb::TxnRequest, held: &mut Vec<bool>) {
+        let holds = r.compare.iter().all(|c| self.compare_holds(c));
         held.push(holds);
         for op in if holds { &r.success } else { &r.failure } {
             if let Some(Request::RequestTxn(inner)) = &op.request {
-                self.decide(inner, held);
+                self.evaluate_compares(inner, held);
             }
         }
     }
 
-    fn may_put(&self, r: &pb::PutRequest) -> Result<(), Refusal> {
-        if !self.may_refuse {
+    fn check_put(&self, r: &pb::PutRequest) -> Result<(), Rejection> {
+        if !self.may_reject {
             return Ok(());
         }
         if r.lease != 0 && !self.model.leases.contains_key(&r.lease) {
-            return Err(Refusal::LeaseNotFound);
+            return Err(Rejection::LeaseNotFound);
         }
         match (r.ignore_value || r.ignore_lease) && self.get(&r.key).is_none() {
-            true => Err(Refusal::KeyNotFound),
+            true => Err(Rejection::KeyNotFound),
             false => Ok(()),
         }
     }
 
-    fn may_range(&self, r: &pb::RangeRequest) -> Result<(), Refusal> {
+    fn check_range(&self, r: &pb::RangeRequest) -> Result<(), Rejection> {
         match r.revision {
-            at if at > self.base && self.may_refuse => Err(Refusal::Future),
-            at if at > 0 && at < self.model.compacted && self.may_refuse => Err(Refusal::Compacted),
+            at if at > self.base && self.may_reject => Err(Rejection::Future),
+            at if at > 0 && at < self.model.compacted && self.may_reject => {
+                Err(Rejection::Compacted)
+            }
             _ => Ok(()),
         }
     }
 
-    fn may_txn<'h>(
+    fn check_txn<'h>(
         &self,
         r: &pb::TxnRequest,
         held: &mut impl Iterator<Item = &'h bool>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let holds = *held.next().expect("one for each transaction");
         for op in if holds { &r.success } else { &r.failure } {
             match &op.request {
-                Some(Request::RequestRange(r)) => self.may_range(r)?,
-                Some(Request::RequestPut(put)) => self.may_put(put)?,
-                Some(Request::RequestTxn(inner)) => self.may_txn(inner, held)?,
+                Some(Request::RequestRange(r)) => self.check_range(r)?,
+                Some(Request::RequestPut(put)) => self.check_put(put)?,
+                Some(Request::RequestTxn(inner)) => self.check_txn(inner, held)?,
                 _ => {}
             }
         }
@@ -239,16 +241,20 @@ impl<'a> View<'a> {
         pb::TxnResponse { header: None, succeeded, responses }
     }
 
-    fn holds(&self, c: &pb::Compare) -> bool {
+    fn compare_holds(&self, c: &pb::Compare) -> bool {
         if c.range_end.is_empty() {
-            return holds(c, self.model.get_at(&c.key, self.base).as_ref());
+            return compare_holds_for_key(c, self.model.get_at(&c.key, self.base).as_ref());
         }
         let all = self.model.in_range(&c.key, &c.range_end, self.base);
-        if all.is_empty() { holds(c, None) } else { all.iter().all(|kv| holds(c, Some(kv))) }
+        if all.is_empty() {
+            compare_holds_for_key(c, None)
+        } else {
+            all.iter().all(|kv| compare_holds_for_key(c, Some(kv)))
+        }
     }
 }
 
-fn holds(c: &pb::Compare, kv: Option<&KeyValue>) -> bool {
+fn compare_holds_for_key(c: &pb::Compare, kv: Option<&KeyValue>) -> bool {
     let none = KeyValue::default();
     let stored = kv.unwrap_or(&none);
     // A compare without an operand uses 0 or the empty string.

@@ -3,14 +3,14 @@
 use std::path::Path;
 use std::process::Command;
 
-use super::commit;
-use crate::flight::{Summary, Window, replay};
+use super::git_commit;
+use crate::flight::{Summary, TimeWindow, replay};
 use crate::hunting::args::Args;
 use crate::hunting::launch::Launcher;
 use crate::tracing::page;
-use crate::tracing::report::{Exit, exit_of, shorten};
+use crate::tracing::report::{RunStatus, collapse_padding, exit_status_for};
 
-pub fn flight(args: &Args) -> Result<Exit, String> {
+pub fn flight(args: &Args) -> Result<RunStatus, String> {
     let plant = args.cases.first().and_then(|case| case.plant);
     if plant.is_some() && !norn_planted::is_switchable() {
         return with_mistakes();
@@ -18,43 +18,43 @@ pub fn flight(args: &Args) -> Result<Exit, String> {
     if plant.is_some() {
         norn_planted::only(plant);
     }
-    let members = args.dirs.iter().map(|dir| norn_flight::members(Path::new(dir)));
+    let members = args.dirs.iter().map(|dir| norn_flight::member_dirs(Path::new(dir)));
     let dirs = members.collect::<Result<Vec<_>, _>>()?.concat();
     let us = |seconds: f64| (seconds * 1e6) as u64;
-    let window = Window { from_us: us(args.from_s), until_us: us(args.until_s) };
+    let window = TimeWindow { from_us: us(args.from_s), until_us: us(args.until_s) };
     let summary = replay(&dirs, window)?;
     if let Some(to) = &args.trace {
         summary.recording.write_lines(to)?;
     }
     if let Some(to) = &args.out {
-        let head = page::Head {
+        let head = page::PageHeader {
             title: format!("recorded: {}", args.dirs.join(", ")),
-            commit: commit(),
+            commit: git_commit(),
             replay: format!("norn-sim flight {}", args.dirs.join(" ")),
         };
-        let text = page::draw(&summary.recording, &head);
+        let text = page::render(&summary.recording, &head);
         std::fs::write(to, &text).map_err(|error| format!("{to}: {error}"))?;
         println!("{to}: {} events, {} kB", summary.recording.records.len(), text.len() / 1000);
     }
-    print!("{}", told(&summary));
+    print!("{}", format_summary(&summary));
     Ok(match &summary.failure {
-        Some(failure) => exit_of(failure),
-        None if !summary.differences.is_empty() => Exit::Difference,
-        None => Exit::Pass,
+        Some(failure) => exit_status_for(failure),
+        None if !summary.differences.is_empty() => RunStatus::Difference,
+        None => RunStatus::Pass,
     })
 }
 
 /// Runs the same command in a build with planted bugs, for a recording of a member that had one.
-fn with_mistakes() -> Result<Exit, String> {
+fn with_mistakes() -> Result<RunStatus, String> {
     let program = Launcher::build_planted_core()?;
     let name = program.program().display();
     let mut command = Command::new(program.program());
     let status = command.args(std::env::args_os().skip(1)).status();
     let status = status.map_err(|error| format!("{name}: {error}"))?;
-    Ok(status.code().map_or(Exit::Harness, Exit::of))
+    Ok(status.code().map_or(RunStatus::Harness, RunStatus::from_code))
 }
 
-fn told(summary: &Summary) -> String {
+fn format_summary(summary: &Summary) -> String {
     let mut text = String::new();
     for (at, member) in summary.members.iter().enumerate() {
         let (name, id, build) = (&member.name, member.id, &member.build);
@@ -88,7 +88,7 @@ fn told(summary: &Summary) -> String {
         summary.calls, summary.judged, summary.hashes_compared
     );
     text += &match &summary.failure {
-        Some(failure) => format!("FAILED: {}\n{}\n", failure.promise, shorten(&failure.detail)),
+        Some(failure) => format!("FAILED: {}\n{}\n", failure.promise, collapse_padding(&failure.detail)),
         None if !summary.differences.is_empty() => {
             "invariants were not checked: a diverged member still receives the replies to its recorded messages\n".to_owned()
         }

@@ -11,14 +11,14 @@ mod tla;
 
 use crate::hunting::args::{Args, Command};
 use crate::hunting::mutants;
-use crate::hunting::runner::Ran;
+use crate::hunting::runner::CaseResult;
 use crate::planning::case::Case;
-use crate::tracing::report::Exit;
+use crate::tracing::report::RunStatus;
 
-pub use one::say;
+pub use one::print_result;
 
 /// Runs a command. An error means that the simulator itself could not run it.
-pub fn obey(args: &Args) -> Result<Exit, String> {
+pub fn execute(args: &Args) -> Result<RunStatus, String> {
     if let Some(folder) = &args.tla {
         return tla::write(args, folder);
     }
@@ -27,16 +27,16 @@ pub fn obey(args: &Args) -> Result<Exit, String> {
         Command::Sweep | Command::Bugs => sweep::sweep(args),
         Command::Shrink => shrink::shrink(args),
         Command::Replay => replay::replay(args),
-        Command::Report => page::page(args),
+        Command::Report => page::write_report(args),
         Command::Mutants => mutants::exam(args),
         Command::Hunt => mutants::hunt(args),
         Command::Flight => flight::flight(args),
-        Command::One => one::one(args),
+        Command::One => one::run_one(args),
     }
 }
 
 /// Commit of the source that this program was built from, as git describes it.
-pub fn commit() -> String {
+pub fn git_commit() -> String {
     let asked = std::process::Command::new("git")
         .args(["-C", env!("CARGO_MANIFEST_DIR"), "describe", "--always", "--dirty"])
         .output();
@@ -45,11 +45,11 @@ pub fn commit() -> String {
 }
 
 /// The output of a run. If it failed, its options and the command that reproduces it are added.
-fn told(case: &Case, ran: &Ran) -> String {
+fn format_result(case: &Case, ran: &CaseResult) -> String {
     let mut text = ran.text.clone();
-    if ran.exit != Exit::Pass {
-        text += &format!("commit {}, {:?}\n", commit(), case.options());
-        text += &format!("replay: {}\n", case.line());
+    if ran.exit != RunStatus::Pass {
+        text += &format!("commit {}, {:?}\n", git_commit(), case.options());
+        text += &format!("replay: {}\n", case.command_line());
     }
     text
 }

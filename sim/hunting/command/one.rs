@@ -2,10 +2,10 @@
 //! statistics.
 
 use crate::hunting::args::Args;
-use crate::hunting::runner::{self, Ran};
-use crate::tracing::report::Exit;
+use crate::hunting::runner::{self, CaseResult};
+use crate::tracing::report::RunStatus;
 
-pub fn one(args: &Args) -> Result<Exit, String> {
+pub fn run_one(args: &Args) -> Result<RunStatus, String> {
     let case = args.cases.first().ok_or("no case")?;
     if case.plant.is_some() && !norn_planted::is_switchable() {
         return Err("this build has no planted bugs to turn on".to_owned());
@@ -13,16 +13,16 @@ pub fn one(args: &Args) -> Result<Exit, String> {
     if case.plant.is_some() {
         norn_planted::only(case.plant);
     }
-    let (ran, recording) = runner::core(case, args.recording.is_some());
+    let (ran, recording) = runner::run_core(case, args.recording.is_some());
     if let (Some(file), Some(recording)) = (&args.recording, recording) {
         recording.write(file.as_ref())?;
     }
-    Ok(say(&ran))
+    Ok(print_result(&ran))
 }
 
 /// Prints the result for [`crate::hunting::launch::Launcher`].
-pub fn say(ran: &Ran) -> Exit {
+pub fn print_result(ran: &CaseResult) -> RunStatus {
     print!("{}", ran.text);
-    println!("{}\n{}", ran.stats.line(), ran.tally.line());
+    println!("{}\n{}", ran.stats.to_line(), ran.tally.to_line());
     ran.exit
 }

@@ -2,32 +2,34 @@
 
 use std::path::Path;
 
-use super::{commit, told};
+use super::{format_result, git_commit};
 use crate::hunting::args::Args;
-use crate::hunting::failure_file::Kept;
+use crate::hunting::failure_file::SavedFailure;
 use crate::hunting::runner::Runner;
 use crate::planning::case::Case;
 use crate::tracing::page;
-use crate::tracing::report::Exit;
+use crate::tracing::report::RunStatus;
 
-pub fn page(args: &Args) -> Result<Exit, String> {
+pub fn write_report(args: &Args) -> Result<RunStatus, String> {
     let (case, replay) = match &args.file {
-        Some(file) => (Kept::read(Path::new(file))?.case()?, format!("cargo sim replay {file}")),
+        Some(file) => {
+            (SavedFailure::read(Path::new(file))?.case()?, format!("cargo sim replay {file}"))
+        }
         None => {
             let case: &Case = args.cases.first().ok_or("no case")?;
-            (case.clone(), case.line())
+            (case.clone(), case.command_line())
         }
     };
     let (ran, recording) = Runner::new([&case])?.record(&case)?;
-    print!("{}", told(&case, &ran));
-    let head = page::Head {
+    print!("{}", format_result(&case, &ran));
+    let head = page::PageHeader {
         title: format!("{}, seed {}", case.tier.name(), case.seed),
-        commit: commit(),
+        commit: git_commit(),
         replay,
     };
-    let text = page::draw(&recording, &head);
+    let text = page::render(&recording, &head);
     let out = args.out.as_ref().ok_or("no output file")?;
     std::fs::write(out, &text).map_err(|error| format!("{out}: {error}"))?;
     println!("{out}: {} events, {} kB", recording.records.len(), text.len() / 1000);
-    Ok(Exit::Pass)
+    Ok(RunStatus::Pass)
 }

@@ -3,18 +3,23 @@
 
 use std::path::Path;
 
-use super::{commit, told};
+use super::{format_result, git_commit};
 use crate::hunting::args::Args;
-use crate::hunting::failure_file::Kept;
+use crate::hunting::failure_file::SavedFailure;
 use crate::hunting::runner::Runner;
-use crate::tracing::report::Exit;
+use crate::tracing::report::RunStatus;
 
-pub fn replay(args: &Args) -> Result<Exit, String> {
+pub fn replay(args: &Args) -> Result<RunStatus, String> {
     let file = args.file.as_ref().ok_or("no file")?;
-    let kept = Kept::read(Path::new(file))?;
+    let kept = SavedFailure::read(Path::new(file))?;
     let case = kept.case().map_err(|error| format!("{file}: {error}"))?;
     let runner = Runner::new([&case])?;
-    println!("{file}: {}\nsaved at commit {}, this is {}", case.line(), kept.commit, commit());
+    println!(
+        "{file}: {}\nsaved at commit {}, this is {}",
+        case.command_line(),
+        kept.commit,
+        git_commit()
+    );
     let ran = match &args.trace {
         None => runner.run(&case)?,
         Some(to) => {
@@ -23,7 +28,7 @@ pub fn replay(args: &Args) -> Result<Exit, String> {
             ran
         }
     };
-    print!("{}", told(&case, &ran));
+    print!("{}", format_result(&case, &ran));
     if ran.stats.hash == kept.hash && ran.promise == kept.promise {
         println!("the same run as the saved one: trace {:016x}", ran.stats.hash);
         return Ok(ran.exit);
@@ -35,8 +40,8 @@ pub fn replay(args: &Args) -> Result<Exit, String> {
         ran.stats.hash,
         ran.promise.as_deref().unwrap_or("passed"),
     );
-    if kept.commit != commit() {
+    if kept.commit != git_commit() {
         println!("Another commit may behave differently: try the one that it was saved at.");
     }
-    Ok(Exit::Difference)
+    Ok(RunStatus::Difference)
 }

@@ -1,18 +1,18 @@
 //! `norn-sim run`: one seed, with all details.
 
-use super::{commit, told};
+use super::{format_result, git_commit};
 use crate::hunting::args::Args;
 use crate::hunting::runner::Runner;
-use crate::planning::words::Words;
-use crate::tracing::report::Exit;
+use crate::planning::description::CaseDescription;
+use crate::tracing::report::RunStatus;
 
-pub fn run(args: &Args) -> Result<Exit, String> {
+pub fn run(args: &Args) -> Result<RunStatus, String> {
     let case = args.cases.first().ok_or("no case")?;
     let runner = Runner::new([case])?;
-    println!("commit {}, profile {:?}, seed {}", commit(), case.profile, case.seed);
+    println!("commit {}, profile {:?}, seed {}", git_commit(), case.profile, case.seed);
     match (args.is_quiet, args.has_details) {
         (true, _) => {}
-        (false, false) => print!("{}", Words(case)),
+        (false, false) => print!("{}", CaseDescription(case)),
         (false, true) => println!("{:#?}", case.options()),
     }
     let ran = match &args.trace {
@@ -23,6 +23,6 @@ pub fn run(args: &Args) -> Result<Exit, String> {
             ran
         }
     };
-    print!("{}", told(case, &ran));
+    print!("{}", format_result(case, &ran));
     Ok(ran.exit)
 }

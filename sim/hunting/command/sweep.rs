@@ -6,42 +6,42 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Instant;
 
-use super::{commit, told};
+use super::{format_result, git_commit};
 use crate::hunting::args::{Args, Command};
-use crate::hunting::failure_file::Kept;
+use crate::hunting::failure_file::SavedFailure;
 use crate::hunting::progress::Progress;
-use crate::hunting::runner::{Ran, Runner};
+use crate::hunting::runner::{CaseResult, Runner};
 use crate::planning::case::{Case, Tier};
-use crate::tracing::report::{Exit, Stats};
-use crate::tracing::tally::Tally;
+use crate::tracing::report::{RunStatus, Stats};
+use crate::tracing::tally::EventCounts;
 
 /// One seed in this many is rerun in another process, to check determinism.
-const TWICE_EVERY: usize = 10;
+const RERUN_ONE_IN: usize = 10;
 /// The same share for the core tier, whose runs are cheaper than a process.
-const CORE_TWICE_EVERY: usize = 50;
+const CORE_RERUN_ONE_IN: usize = 50;
 
 /// Number of seeds after which every kind of fault and message should have occurred.
-const MANY: usize = 100;
+const FULL_COVERAGE_SEEDS: usize = 100;
 
 #[derive(Default)]
-struct Sum {
+struct SweepTotals {
     stats: Stats,
-    tally: Tally,
+    tally: EventCounts,
     ran: usize,
     passed: usize,
     twice: usize,
-    exit: Option<Exit>,
+    exit: Option<RunStatus>,
     error: Option<String>,
 }
 
-pub fn sweep(args: &Args) -> Result<Exit, String> {
+pub fn sweep(args: &Args) -> Result<RunStatus, String> {
     let runner = Runner::new(&args.cases)?;
     let (first, last) = (args.cases.first(), args.cases.last());
     let (first, last) = first.zip(last).ok_or("no seeds to run")?;
     let count = args.cases.len();
     println!(
         "commit {}, profile {:?}, {count} seeds from {} to {}",
-        commit(),
+        git_commit(),
         first.profile,
         first.seed,
         last.seed
@@ -50,7 +50,7 @@ pub fn sweep(args: &Args) -> Result<Exit, String> {
         std::fs::create_dir_all(dir).map_err(|error| format!("{dir}: {error}"))?;
     }
     let (started, next, stop) = (Instant::now(), AtomicUsize::new(0), AtomicBool::new(false));
-    let sum = Mutex::new(Sum::default());
+    let sum = Mutex::new(SweepTotals::default());
     let progress = Progress::new(count);
     let is_late = || args.time.is_some_and(|time| started.elapsed() >= time);
     std::thread::scope(|scope| {
@@ -59,14 +59,14 @@ pub fn sweep(args: &Args) -> Result<Exit, String> {
                 while !stop.load(Ordering::Relaxed) && !is_late() {
                     let at = next.fetch_add(1, Ordering::Relaxed);
                     let Some(case) = args.cases.get(at) else { break };
-                    let done = one(&runner, case, at);
+                    let done = run_case(&runner, case, at);
                     let mut sum = sum.lock().expect("no holder panics");
                     let told = done.and_then(|(ran, is_twice)| {
                         sum.twice += usize::from(is_twice);
                         sum.add(&ran);
                         progress.clear();
-                        show(args, case, &ran)?;
-                        Ok(ran.exit == Exit::Pass || args.keeps_going)
+                        report_case(args, case, &ran)?;
+                        Ok(ran.exit == RunStatus::Pass || args.keeps_going)
                     });
                     match told {
                         Ok(goes_on) => stop.fetch_or(!goes_on, Ordering::Relaxed),
@@ -75,7 +75,7 @@ pub fn sweep(args: &Args) -> Result<Exit, String> {
                             stop.swap(true, Ordering::Relaxed)
                         }
                     };
-                    progress.tell(sum.ran, sum.ran - sum.passed);
+                    progress.report(sum.ran, sum.ran - sum.passed);
                 }
             });
         }
@@ -85,24 +85,24 @@ pub fn sweep(args: &Args) -> Result<Exit, String> {
     if let Some(error) = sum.error {
         return Err(error);
     }
-    sum.show(args, started.elapsed().as_secs_f64());
+    sum.print(args, started.elapsed().as_secs_f64());
     if sum.ran < count {
         println!("{} of {count} seeds were not started", count - sum.ran);
     }
     println!("passed {} of {}", sum.passed, sum.ran);
     // A sweep whose time ended before any run has shown nothing, and must not pass.
-    Ok(sum.exit.unwrap_or(if sum.ran > 0 { Exit::Pass } else { Exit::Harness }))
+    Ok(sum.exit.unwrap_or(if sum.ran > 0 { RunStatus::Pass } else { RunStatus::Harness }))
 }
 
 /// Runs a case. The flag says whether it was run twice.
-fn one(runner: &Runner, case: &Case, at: usize) -> Result<(Ran, bool), String> {
+fn run_case(runner: &Runner, case: &Case, at: usize) -> Result<(CaseResult, bool), String> {
     let mut ran = runner.run(case)?;
-    let every = if case.tier == Tier::Core { CORE_TWICE_EVERY } else { TWICE_EVERY };
+    let every = if case.tier == Tier::Core { CORE_RERUN_ONE_IN } else { RERUN_ONE_IN };
     let is_twice = at.is_multiple_of(every);
     if is_twice {
-        let again = runner.again(case)?;
+        let again = runner.run_in_subprocess(case)?;
         if again.stats.hash != ran.stats.hash || again.promise != ran.promise {
-            ran.exit = Exit::Difference;
+            ran.exit = RunStatus::Difference;
             ran.text += &format!(
                 "FAILED seed {}: The same seed is the same run.\ntrace {:016x}, then, in another process, {:016x}\n",
                 case.seed, ran.stats.hash, again.stats.hash
@@ -112,34 +112,34 @@ fn one(runner: &Runner, case: &Case, at: usize) -> Result<(Ran, bool), String> {
     Ok((ran, is_twice))
 }
 
-fn show(args: &Args, case: &Case, ran: &Ran) -> Result<(), String> {
-    let has_failed = ran.exit != Exit::Pass;
+fn report_case(args: &Args, case: &Case, ran: &CaseResult) -> Result<(), String> {
+    let has_failed = ran.exit != RunStatus::Pass;
     if !args.is_quiet || has_failed {
-        print!("{}", told(case, ran));
+        print!("{}", format_result(case, ran));
     }
     if args.command == Command::Bugs && has_failed {
         println!("(seed {} of the {} tier had failed before)", case.seed, case.tier.name());
     }
     if let (Some(dir), true) = (&args.keep, has_failed) {
         let file = Path::new(dir).join(format!("{}.case", case.name()));
-        Kept::new(case, ran, &commit()).write(&file)?;
+        SavedFailure::new(case, ran, &git_commit()).write(&file)?;
         println!("kept: {}", file.display());
     }
     Ok(())
 }
 
-impl Sum {
-    fn add(&mut self, ran: &Ran) {
+impl SweepTotals {
+    fn add(&mut self, ran: &CaseResult) {
         self.stats.add(&ran.stats);
         self.tally.add(&ran.tally);
         self.ran += 1;
         match ran.exit {
-            Exit::Pass => self.passed += 1,
+            RunStatus::Pass => self.passed += 1,
             exit => self.exit = self.exit.max(Some(exit)),
         }
     }
 
-    fn show(&self, args: &Args, seconds: f64) {
+    fn print(&self, args: &Args, seconds: f64) {
         let stats = &self.stats;
         let cpu = (stats.cpu_us as f64 / 1e6).max(1e-6);
         println!(
@@ -158,10 +158,10 @@ impl Sum {
         );
         println!("run twice, in two processes, with the same trace: {}", self.twice);
         let is_cluster = args.cases.iter().any(|case| case.tier == Tier::Cluster);
-        print!("{}", self.tally.show(is_cluster));
+        print!("{}", self.tally.summary(is_cluster));
         let missing = self.tally.missing(is_cluster);
         // A sweep of few seeds naturally misses kinds.
-        if !missing.is_empty() && self.ran >= MANY {
+        if !missing.is_empty() && self.ran >= FULL_COVERAGE_SEEDS {
             println!("never seen: {}", missing.join(", "));
         }
     }

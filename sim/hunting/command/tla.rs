@@ -7,7 +7,7 @@ use std::process::Command;
 use crate::hunting::args::Args;
 use crate::hunting::launch::Launcher;
 use crate::planning::case::Tier;
-use crate::tracing::report::Exit;
+use crate::tracing::report::RunStatus;
 
 /// Limit for the events in one trace. The time to check a trace grows with the square of its
 /// length, so many short traces are better.
@@ -15,11 +15,11 @@ use crate::tracing::report::Exit;
 const EVENTS_MAX: usize = 300;
 /// Faults that the specification does not model, in the syntax of `--less`.
 #[cfg(feature = "raft-trace")]
-const UNKNOWN_THERE: &str = "off=pre-votes,duplicates,late-replies";
+const UNMODELED_FAULTS: &str = "off=pre-votes,duplicates,late-replies";
 
 /// # Errors
 /// The build that writes traces cannot be made, or a file cannot be written.
-pub fn write(args: &Args, folder: &str) -> Result<Exit, String> {
+pub fn write(args: &Args, folder: &str) -> Result<RunStatus, String> {
     if args.cases.iter().any(|case| case.tier != Tier::Core) {
         return Err("--tla is for the core tier".to_owned());
     }
@@ -29,26 +29,26 @@ pub fn write(args: &Args, folder: &str) -> Result<Exit, String> {
         let status = Command::new(launcher.program()).args(std::env::args_os().skip(1)).status();
         let status =
             status.map_err(|error| format!("{}: {error}", launcher.program().display()))?;
-        return Ok(status.code().map_or(Exit::Harness, Exit::of));
+        return Ok(status.code().map_or(RunStatus::Harness, RunStatus::from_code));
     }
     std::fs::create_dir_all(folder).map_err(|error| format!("{folder}: {error}"))?;
     write_all(args, Path::new(folder))
 }
 
 #[cfg(not(feature = "raft-trace"))]
-fn write_all(_: &Args, _: &Path) -> Result<Exit, String> {
+fn write_all(_: &Args, _: &Path) -> Result<RunStatus, String> {
     unreachable!("another build does it")
 }
 
 #[cfg(feature = "raft-trace")]
-fn write_all(args: &Args, folder: &Path) -> Result<Exit, String> {
-    use crate::planning::less::Less;
+fn write_all(args: &Args, folder: &Path) -> Result<RunStatus, String> {
+    use crate::planning::reductions::Reductions;
     use crate::running::world::World;
 
     let mut events = 0;
     for case in &args.cases {
         let mut options = case.options();
-        Less::parse(UNKNOWN_THERE)?.apply(&mut options);
+        Less::parse(UNMODELED_FAULTS)?.apply(&mut options);
         let until = options.safety_us;
         norn_raft::trace::start(EVENTS_MAX);
         let mut world = World::new(options, false);
@@ -62,5 +62,5 @@ fn write_all(args: &Args, folder: &Path) -> Result<Exit, String> {
             .map_err(|error| format!("{}: {error}", file.display()))?;
     }
     println!("{} traces with {events} events in {}", args.cases.len(), folder.display());
-    Ok(Exit::Pass)
+    Ok(RunStatus::Pass)
 }

@@ -2,139 +2,140 @@
 //! no later fault can mask its consequences.
 
 use bytes::Bytes;
-use norn_node::{Input, Method, Token};
+use norn_node::{CallId, Input, Method};
 use norn_proto::etcdserverpb as pb;
 use norn_storage::DiskOp;
 use prost::Message as _;
 
-use super::{CallFor, Waiting, World};
+use super::{CallPurpose, PendingCall, World};
 use crate::rng::mix;
-use crate::tracing::history::{Ask, Failure, Outcome};
+use crate::tracing::history::{Failure, OpRequest, Outcome};
 use crate::workload;
-use crate::workload::inspection::{Question, encode};
+use crate::workload::inspection::{InspectorRequest, encode};
 
 /// Share of seeds that have a given drill: one in this many.
 const SEEDS_PER_DRILL: u64 = 4;
 /// Time allowed for the cluster to recover from a drill.
-const PATIENCE_US: u64 = 30_000_000;
+const RECOVERY_TIMEOUT_US: u64 = 30_000_000;
 /// Time between two checks.
-const LOOK_EVERY_US: u64 = 200_000;
+const POLL_INTERVAL_US: u64 = 200_000;
 /// Writes while a member is down. With the settings that this drill requires, the leader's log does
 /// not reach back that far.
-const MISSED: u64 = 200;
+const MISSED_WRITES: u64 = 200;
 /// Number of compactions during garbage collection, writes to the key before each one, and the
 /// sequence number of the first write.
 const ROUNDS: u64 = 8;
-const OVERWRITTEN: u64 = 6;
-const FIRST_OVERWRITTEN: u64 = 1_000_000;
+const OVERWRITES_PER_ROUND: u64 = 6;
+const FIRST_OVERWRITE: u64 = 1_000_000;
 /// Duration of a garbage collection, in multiples of the disk latency.
-const COLLECTS_FOR: u64 = 40;
+const GC_DISK_DELAYS: u64 = 40;
 /// Time allowed for a write through an undisturbed leader.
-const WRITES_WITHIN_US: u64 = 3_000_000;
+const WRITE_TIMEOUT_US: u64 = 3_000_000;
 /// ID of the lease in these drills. `LONG_TTL_S` is its TTL when it is granted for the second time,
 /// in seconds.
-const TWICE: i64 = 77;
-const LONG_S: u64 = 20;
+const LEASE_ID: i64 = 77;
+const LONG_TTL_S: u64 = 20;
 /// Election timeouts within which a leader notices that it has no quorum: two, plus one for a slow
 /// clock.
-const STEPS_DOWN_WITHIN: u64 = 3;
+const STEP_DOWN_TIMEOUTS: u64 = 3;
 /// Total size of the writes that hit a full disk. WAL segments are preallocated, so the drill needs
 /// segments smaller than this.
 const OVERFLOWING_BYTES: u64 = 6_000;
 /// Length of each value. A record that spans many sectors nearly always ends up torn.
 const VALUE_BYTES: usize = 300;
 /// Time within which a member retries a write that hit a full disk.
-const WRITES_AGAIN_US: u64 = 800_000;
+const WRITE_RETRY_US: u64 = 800_000;
 /// Number of writes while the disk is stalled, and the length of their values.
 const STALLED_WRITES: usize = 25;
 const STALLED_VALUE_BYTES: usize = 4_000;
 /// Number of points during a removal at which `--force-new-cluster` is tried on a copy.
-const RESCUES: usize = 3;
+const RECOVERY_ATTEMPTS: usize = 3;
 /// Delay of late messages: longer than the half second after which a ReadIndex request is retried.
 const LAG_US: u64 = 700_000;
 
 impl World {
-    pub fn drill(&mut self) {
+    pub fn run_drills(&mut self) {
         if !self.options.has_drills {
             return;
         }
         if mix(self.options.seed ^ 0x4c61_7465).is_multiple_of(SEEDS_PER_DRILL) {
-            self.compact_while_collecting();
+            self.compact_during_gc();
         }
         if mix(self.options.seed ^ 0x4875_6e67).is_multiple_of(SEEDS_PER_DRILL) {
-            self.renew_beside_a_hung_disk();
+            self.renew_with_hung_leader_disk();
         }
         match mix(self.options.seed ^ 0x526f_6f6d) % SEEDS_PER_DRILL {
-            0 => self.cut_off_with_learners(),
+            0 => self.isolate_leader_with_learners(),
             _ if self.options.full_every_us > 0
                 && self.options.wal_segment_bytes < OVERFLOWING_BYTES =>
             {
-                self.lose_power_when_room_returns();
+                self.lose_power_during_write_retry();
             }
             _ if self.options.quota_bytes > 0 => self.exceed_one_quota(),
-            _ => self.read_behind_a_late_answer(),
+            _ => self.read_after_late_read_index(),
         }
         if self.failure.is_some() {
             return;
         }
         match self.options.seed % SEEDS_PER_DRILL {
-            1 => self.move_to_a_sleeper(),
+            1 => self.transfer_to_paused_member(),
             2 if self.options.snapshot_count <= 60 && self.options.catch_up_entries <= 20 => {
-                self.leave_behind();
+                self.force_snapshot_catch_up();
             }
-            2 => self.shrink(),
-            3 => self.grant_again(),
-            _ => self.renew_late(),
+            2 => self.shrink_to_one_member(),
+            3 => self.regrant_lease_id(),
+            _ => self.renew_expired_lease(),
         }
     }
 
     /// The leader and another voter. `None` for clusters with fewer than three running voters.
-    pub(super) fn pair(&self) -> Option<(usize, usize)> {
+    pub(super) fn leader_and_follower(&self) -> Option<(usize, usize)> {
         let leader = self.leader()?;
-        let voters = self.counted().filter(|(_, votes)| *votes).map(|(node, _)| node);
+        let voters = self.current_members().filter(|(_, votes)| *votes).map(|(node, _)| node);
         let runs = |node: &usize| *node != leader && self.members[*node].host.is_some();
         let others: Vec<usize> = voters.filter(runs).collect();
         // Without the other voter, the rest must still be a majority.
         (others.len() > 1).then(|| (leader, others[0]))
     }
 
-    fn write(&mut self, node: usize, number: u64) {
+    fn put_numbered(&mut self, node: usize, number: u64) {
         self.put(node, format!("drill-{number}"));
     }
 
     pub(super) fn put(&mut self, node: usize, value: String) {
         let value = Bytes::from(value);
         let body = workload::put(&Bytes::from_static(b"probe"), &value, 0).encode_to_vec();
-        self.call(node, CallFor::Probe, Method::Put, body.into());
+        self.call(node, CallPurpose::Probe, Method::Put, body.into());
     }
 
     /// Transfers leadership to a paused member. The leader must keep serving.
-    fn move_to_a_sleeper(&mut self) {
-        let Some((leader, other)) = self.pair() else { return };
-        let members: Vec<_> = self.counted().collect();
-        let question = Question::Move { to: self.members[other].id };
-        self.pause(other, PATIENCE_US * 2);
+    fn transfer_to_paused_member(&mut self) {
+        let Some((leader, other)) = self.leader_and_follower() else { return };
+        let members: Vec<_> = self.current_members().collect();
+        let request = InspectorRequest::Move { to: self.members[other].id };
+        self.pause(other, RECOVERY_TIMEOUT_US * 2);
         self.next_token += 1;
         let token = self.next_token;
-        let (method, body) = encode(&question);
-        self.waiting.insert(token, (leader, Waiting::Inspector { question: Box::new(question) }));
-        let by = self.regular();
-        self.turn(leader, Input::Call { token: Token(token), method, body, by });
+        let (method, body) = encode(&request);
+        self.waiting
+            .insert(token, (leader, PendingCall::Inspector { question: Box::new(request) }));
+        let by = self.root_credentials();
+        self.turn(leader, Input::Call { token: CallId(token), method, body, by });
         self.run_until(self.now + 3 * self.options.election_us());
         let from = self.now;
         self.served[leader] = false;
         let mut number = 0;
         // An in-flight membership change may remove a member that the drill needs.
-        let is_whole = |world: &World| world.counted().eq(members.iter().copied());
-        while !self.served[leader] && self.failure.is_none() && is_whole(self) {
-            if self.now - from > PATIENCE_US {
+        let is_intact = |world: &World| world.current_members().eq(members.iter().copied());
+        while !self.served[leader] && self.failure.is_none() && is_intact(self) {
+            if self.now - from > RECOVERY_TIMEOUT_US {
                 let detail =
                     format!("n{} leads, n{} is the paused transfer target", leader + 1, other + 1);
                 return self.fail(Failure::new("A leader that cannot hand over goes on.", detail));
             }
-            self.write(leader, number);
+            self.put_numbered(leader, number);
             number += 1;
-            self.run_until(self.now + LOOK_EVERY_US);
+            self.run_until(self.now + POLL_INTERVAL_US);
         }
         self.members[other].paused_until = self.now;
         self.resume(other);
@@ -142,28 +143,30 @@ impl World {
 
     /// Partitions the leader and the learners from all other voters. Responses from learners must
     /// not count towards a quorum.
-    fn cut_off_with_learners(&mut self) {
-        let Some((leader, _)) = self.pair() else { return };
-        if self.counted().all(|(_, votes)| votes) {
+    fn isolate_leader_with_learners(&mut self) {
+        let Some((leader, _)) = self.leader_and_follower() else { return };
+        if self.current_members().all(|(_, votes)| votes) {
             let add = self.new_machine(true).encode_to_vec();
             // The other members' quotas have been raised since they started.
             let (new, quota) = (self.members.len() - 1, self.members[leader].config.quota_bytes);
             self.members[new].config.quota_bytes = quota;
-            self.call(leader, CallFor::Change, Method::MemberAdd, add.into());
-            self.run_until(self.now + WRITES_WITHIN_US);
+            self.call(leader, CallPurpose::Change, Method::MemberAdd, add.into());
+            self.run_until(self.now + WRITE_TIMEOUT_US);
         }
-        let Some((leader, _)) = self.pair() else { return };
-        let learners = self.counted().filter(|(_, votes)| !votes).map(|(node, _)| node);
+        let Some((leader, _)) = self.leader_and_follower() else { return };
+        let learners = self.current_members().filter(|(_, votes)| !votes).map(|(node, _)| node);
         let side: Vec<usize> = learners.chain([leader]).collect();
         let others = (0..self.members.len()).filter(|node| !side.contains(node));
         let links = others.flat_map(|a| side.iter().flat_map(move |b| [(a, *b), (*b, a)]));
-        let for_us = STEPS_DOWN_WITHIN * self.options.election_us() + LOOK_EVERY_US;
-        self.cut(links.collect(), for_us + 1);
+        let for_us = STEP_DOWN_TIMEOUTS * self.options.election_us() + POLL_INTERVAL_US;
+        self.partition(links.collect(), for_us + 1);
         let key = Bytes::from_static(b"probe");
         let value = Bytes::from_static(b"among learners");
-        let asks =
-            [Ask::Get { key: key.clone(), serializable: false }, Ask::Put { key, value, lease: 0 }];
-        let ops = asks.map(|ask| self.ask(leader, &ask));
+        let requests = [
+            OpRequest::Get { key: key.clone(), serializable: false },
+            OpRequest::Put { key, value, lease: 0 },
+        ];
+        let ops = requests.map(|request| self.submit_op(leader, &request));
         self.run_until(self.now + for_us);
         let done = ops
             .map(|op| &self.ops[op])
@@ -174,77 +177,78 @@ impl World {
             let detail = format!("n{}: is leader: {leads}, completed: {done:?}", leader + 1);
             return self.fail(Failure::new("Learners are no quorum.", detail));
         }
-        self.settle();
+        self.run_until_converged();
     }
 
     /// Fills a member's disk in the middle of a write, then cuts the power while the member retries
     /// that write.
-    fn lose_power_when_room_returns(&mut self) {
+    fn lose_power_during_write_retry(&mut self) {
         for round in 0..ROUNDS / 2 {
-            let Some((leader, other)) = self.pair() else { break };
-            let room_bytes = self.rng.below(OVERFLOWING_BYTES / 4);
+            let Some((leader, other)) = self.leader_and_follower() else { break };
+            let free_bytes = self.rng.below(OVERFLOWING_BYTES / 4);
             let disk = &self.members[other].disk.inner;
-            disk.limit_bytes(Some(disk.used_bytes() + room_bytes));
+            disk.limit_bytes(Some(disk.used_bytes() + free_bytes));
             for number in 0..OVERFLOWING_BYTES / VALUE_BYTES as u64 {
                 self.put(leader, format!("{round}-{number:.<VALUE_BYTES$}"));
             }
-            self.run_until(self.now + LOOK_EVERY_US);
+            self.run_until(self.now + POLL_INTERVAL_US);
             let member = &mut self.members[other];
             member.disk.inner.limit_bytes(None);
             member.disk.inner.freeze_at_sync(1 + round % 2);
             member.may_fail = true;
-            self.run_until(self.now + WRITES_AGAIN_US);
+            self.run_until(self.now + WRITE_RETRY_US);
             // The member has not reached that sync.
             if self.members[other].may_fail {
-                self.crash(other, true, LOOK_EVERY_US);
+                self.crash(other, true, POLL_INTERVAL_US);
             }
-            self.settle();
+            self.run_until_converged();
         }
     }
 
     /// Runs until all members follow the same leader, have the same applied index, and have no
     /// alarm.
-    fn settle(&mut self) {
+    fn run_until_converged(&mut self) {
         let from = self.now;
         while self.failure.is_none() {
-            self.run_until(self.now + LOOK_EVERY_US);
-            let place = |(node, _): (usize, bool)| {
+            self.run_until(self.now + POLL_INTERVAL_US);
+            let state = |(node, _): (usize, bool)| {
                 let node = self.members[node].host.as_ref()?.node();
                 let is_well = node.has_leader() && node.alarms().next().is_none();
                 is_well.then(|| (node.raft().leader(), node.applied()))
             };
-            let places: Vec<_> = self.counted().map(place).collect();
-            if places.iter().all(|place| place.is_some() && *place == places[0]) {
+            let states: Vec<_> = self.current_members().map(state).collect();
+            if states.iter().all(|state| state.is_some() && *state == states[0]) {
                 return;
             }
-            if self.now - from > 2 * PATIENCE_US {
-                self.fail(Failure::new("Who was away catches up.", format!("{places:?}")));
+            if self.now - from > 2 * RECOVERY_TIMEOUT_US {
+                self.fail(Failure::new("Who was away catches up.", format!("{states:?}")));
             }
         }
     }
 
     /// Compacts while the garbage of earlier compactions is being collected. What the new
     /// compactions remove must be gone too.
-    fn compact_while_collecting(&mut self) {
+    fn compact_during_gc(&mut self) {
         let Some(leader) = self.leader() else { return };
         for round in 0..ROUNDS {
-            for number in 0..OVERWRITTEN {
-                self.write(leader, FIRST_OVERWRITTEN + round * OVERWRITTEN + number);
+            for number in 0..OVERWRITES_PER_ROUND {
+                self.put_numbered(leader, FIRST_OVERWRITE + round * OVERWRITES_PER_ROUND + number);
             }
-            self.run_until(self.now + LOOK_EVERY_US);
-            self.call(leader, CallFor::Change, Method::Defragment, Bytes::new());
+            self.run_until(self.now + POLL_INTERVAL_US);
+            self.call(leader, CallPurpose::Change, Method::Defragment, Bytes::new());
             let latest =
-                self.now + self.rng.below(LOOK_EVERY_US + COLLECTS_FOR * self.options.disk_us);
-            while self.now < latest && self.failure.is_none() && !self.replaces_segment(leader) {
+                self.now + self.rng.below(POLL_INTERVAL_US + GC_DISK_DELAYS * self.options.disk_us);
+            while self.now < latest && self.failure.is_none() && !self.is_replacing_segment(leader)
+            {
                 self.run_until(self.now + self.options.disk_us.div_ceil(4));
             }
-            self.stalled = Some((leader, self.now + LOOK_EVERY_US));
+            self.stalled = Some((leader, self.now + POLL_INTERVAL_US));
             let revision = self.raft.model.revision;
             let compact = pb::CompactionRequest { revision, physical: false }.encode_to_vec();
-            self.call(leader, CallFor::Change, Method::Compact, compact.into());
-            self.run_until(self.now + LOOK_EVERY_US);
+            self.call(leader, CallPurpose::Change, Method::Compact, compact.into());
+            self.run_until(self.now + POLL_INTERVAL_US);
         }
-        self.compare();
+        self.compare_members();
         if self.options.limits.unwritten_bytes < STALLED_WRITES * STALLED_VALUE_BYTES {
             self.write_to_a_stalled_disk(leader);
         }
@@ -253,60 +257,60 @@ impl World {
     /// Writes more than a member may buffer in memory while its disk is stalled.
     fn write_to_a_stalled_disk(&mut self, leader: usize) {
         for number in 0..STALLED_WRITES {
-            self.stalled = Some((leader, self.now + LOOK_EVERY_US));
+            self.stalled = Some((leader, self.now + POLL_INTERVAL_US));
             self.put(leader, format!("{number:.<STALLED_VALUE_BYTES$}"));
-            self.run_until(self.now + LOOK_EVERY_US / 4);
+            self.run_until(self.now + POLL_INTERVAL_US / 4);
         }
-        self.settle();
+        self.run_until_converged();
     }
 
     /// Whether the last step of a garbage collection is in flight on a member's disk.
-    fn replaces_segment(&self, node: usize) -> bool {
+    fn is_replacing_segment(&self, node: usize) -> bool {
         let batches =
-            self.members[node].host.iter().flat_map(|host| host.node().writes_under_way());
+            self.members[node].host.iter().flat_map(|host| host.node().writes_in_flight());
         let mut ops = batches.flat_map(|batch| &batch.ops);
         ops.any(|op| matches!(op, DiskOp::Rename { to, .. } if to.as_str().ends_with(".seg")))
     }
 
     /// Delays a ReadIndex response until the member retries. The first response is too stale for a
     /// read that arrived in the meantime.
-    fn read_behind_a_late_answer(&mut self) {
-        let Some((leader, other)) = self.pair() else { return };
+    fn read_after_late_read_index(&mut self) {
+        let Some((leader, other)) = self.leader_and_follower() else { return };
         self.lagging = Some((other, LAG_US));
         let key = Bytes::from_static(b"late");
-        let get = Ask::Get { key: key.clone(), serializable: false };
-        let put = Ask::Put { key, value: Bytes::from_static(b"between two reads"), lease: 0 };
-        for (node, ask) in [(other, &get), (leader, &put), (other, &get)] {
-            self.ask(node, ask);
-            self.run_until(self.now + LOOK_EVERY_US);
+        let get = OpRequest::Get { key: key.clone(), serializable: false };
+        let put = OpRequest::Put { key, value: Bytes::from_static(b"between two reads"), lease: 0 };
+        for (node, request) in [(other, &get), (leader, &put), (other, &get)] {
+            self.submit_op(node, request);
+            self.run_until(self.now + POLL_INTERVAL_US);
         }
         self.run_until(self.now + LAG_US);
         self.lagging = None;
-        self.settle();
+        self.run_until_converged();
     }
 
     /// Makes a write that fits the quota of all members but one. That member must apply it too.
     fn exceed_one_quota(&mut self) {
-        let Some((leader, other)) = self.pair() else { return };
+        let Some((leader, other)) = self.leader_and_follower() else { return };
         for quota in [1, -1] {
             self.members[other].config.quota_bytes = quota;
             self.crash(other, false, 1_000);
             self.put(leader, format!("beside a quota of {quota}"));
-            self.run_until(self.now + 2 * LOOK_EVERY_US);
+            self.run_until(self.now + 2 * POLL_INTERVAL_US);
         }
-        self.settle();
+        self.run_until_converged();
     }
 
     /// Removes all members but the leader, one by one. The final write arrives during the last
     /// removal, and nothing follows it. The quorum that it needs shrinks while it is in flight.
-    fn shrink(&mut self) {
+    fn shrink_to_one_member(&mut self) {
         let Some(leader) = self.leader() else { return };
         let others = |world: &World| -> Vec<usize> {
-            world.counted().map(|(node, _)| node).filter(|node| *node != leader).collect()
+            world.current_members().map(|(node, _)| node).filter(|node| *node != leader).collect()
         };
         while others(self).len() > 1 {
             let before = others(self);
-            self.remove(leader, before[0]);
+            self.remove_member(leader, before[0]);
             self.run_until(self.now + 2 * self.options.election_us());
             // Removals are rejected if a member has only just reconnected.
             if others(self).len() == before.len() || self.leader() != Some(leader) {
@@ -314,19 +318,22 @@ impl World {
             }
         }
         let Some(last) = others(self).first().copied() else { return };
-        self.remove(leader, last);
+        self.remove_member(leader, last);
         let pause = self.rng.below(2 * self.options.latency_us);
         self.run_until(self.now + pause);
         let value = Bytes::from_static(b"the last one");
-        let op = self.ask(leader, &Ask::Put { key: Bytes::from_static(b"probe"), value, lease: 0 });
+        let op = self.submit_op(
+            leader,
+            &OpRequest::Put { key: Bytes::from_static(b"probe"), value, lease: 0 },
+        );
         // Either of the two could be the last survivor, with a removal at the end of its log.
-        for _ in 0..RESCUES {
+        for _ in 0..RECOVERY_ATTEMPTS {
             self.run_until(self.now + self.options.disk_us + self.options.latency_us);
-            if let Err(failure) = self.rescue() {
+            if let Err(failure) = self.check_disaster_recovery() {
                 return self.fail(failure);
             }
         }
-        self.run_until(self.now + WRITES_WITHIN_US);
+        self.run_until(self.now + WRITE_TIMEOUT_US);
         let is_alone = others(self).is_empty() && self.leader() == Some(leader);
         let is_done = matches!(self.ops[op].outcome, Outcome::Ok { .. });
         if is_alone && !is_done && self.failure.is_none() {
@@ -335,38 +342,38 @@ impl World {
         }
     }
 
-    fn remove(&mut self, leader: usize, node: usize) {
+    fn remove_member(&mut self, leader: usize, node: usize) {
         let body = pb::MemberRemoveRequest { id: self.members[node].id }.encode_to_vec();
-        self.call(leader, CallFor::Change, Method::MemberRemove, body.into());
+        self.call(leader, CallPurpose::Change, Method::MemberRemove, body.into());
     }
 
-    pub(super) fn ask(&mut self, node: usize, ask: &Ask) -> usize {
-        let (method, body) = workload::encode(ask);
+    pub(super) fn submit_op(&mut self, node: usize, request: &OpRequest) -> usize {
+        let (method, body) = workload::encode(request);
         let op = self.ops.len();
-        self.asked(self.clients.len(), node, ask.clone());
-        self.call(node, CallFor::Aside(op), method, body);
+        self.record_op(self.clients.len(), node, request.clone());
+        self.call(node, CallPurpose::Aside(op), method, body);
         op
     }
 
     /// Revokes a lease and grants another with the same ID. The second lease must not expire at the
     /// first one's deadline.
-    fn grant_again(&mut self) {
+    fn regrant_lease_id(&mut self) {
         let Some(leader) = self.leader() else { return };
         let short = 2 * self.options.election_us() / 1_000_000 + 2;
-        for ask in [
-            Ask::Grant { id: TWICE, ttl: short.cast_signed() },
-            Ask::Revoke { id: TWICE },
-            Ask::Grant { id: TWICE, ttl: LONG_S.cast_signed() },
+        for request in [
+            OpRequest::Grant { id: LEASE_ID, ttl: short.cast_signed() },
+            OpRequest::Revoke { id: LEASE_ID },
+            OpRequest::Grant { id: LEASE_ID, ttl: LONG_TTL_S.cast_signed() },
         ] {
-            self.ask(leader, &ask);
-            self.run_until(self.now + LOOK_EVERY_US);
+            self.submit_op(leader, &request);
+            self.run_until(self.now + POLL_INTERVAL_US);
         }
-        if !self.raft.model.leases.contains_key(&TWICE) {
+        if !self.raft.model.leases.contains_key(&LEASE_ID) {
             return;
         }
         self.run_until(self.now + (short + 3) * 1_000_000);
-        if self.failure.is_none() && !self.raft.model.leases.contains_key(&TWICE) {
-            let detail = format!("granted for {LONG_S} s, after one of {short} s");
+        if self.failure.is_none() && !self.raft.model.leases.contains_key(&LEASE_ID) {
+            let detail = format!("granted for {LONG_TTL_S} s, after one of {short} s");
             self.fail(Failure::new(
                 "A lease does not end with an older one of its number.",
                 detail,
@@ -376,18 +383,18 @@ impl World {
 
     /// Renews a lease that expired while the leader had no quorum to revoke it. Then another member
     /// is elected.
-    fn renew_late(&mut self) {
-        let Some((leader, _)) = self.pair() else { return };
-        self.ask(leader, &Ask::Grant { id: TWICE, ttl: 1 });
-        self.run_until(self.now + LOOK_EVERY_US);
+    fn renew_expired_lease(&mut self) {
+        let Some((leader, _)) = self.leader_and_follower() else { return };
+        self.submit_op(leader, &OpRequest::Grant { id: LEASE_ID, ttl: 1 });
+        self.run_until(self.now + POLL_INTERVAL_US);
         let others: Vec<usize> = (0..self.members.len()).filter(|node| *node != leader).collect();
         let election_us = self.options.election_us();
         // A leader without followers steps down after an election timeout, so the others are paused
         // only half a timeout before the expiry.
-        self.run_until_due(leader, election_us / 2);
-        others.iter().for_each(|node| self.pause(*node, PATIENCE_US));
-        self.run_until_due(leader, 0);
-        let op = self.ask(leader, &Ask::KeepAlive { id: TWICE });
+        self.run_until_lease_expiry(leader, election_us / 2);
+        others.iter().for_each(|node| self.pause(*node, RECOVERY_TIMEOUT_US));
+        self.run_until_lease_expiry(leader, 0);
+        let op = self.submit_op(leader, &OpRequest::KeepAlive { id: LEASE_ID });
         self.pause(leader, 3 * election_us);
         for node in others {
             self.members[node].paused_until = self.now;
@@ -395,21 +402,21 @@ impl World {
         }
         let from = self.now;
         while self.ops[op].returned.is_none() && self.failure.is_none() {
-            if self.now - from > PATIENCE_US {
+            if self.now - from > RECOVERY_TIMEOUT_US {
                 let detail = format!("n{}: {:?}", leader + 1, self.ops[op]);
                 return self.fail(Failure::new("A late renewal is answered.", detail));
             }
-            self.run_until(self.now + LOOK_EVERY_US);
+            self.run_until(self.now + POLL_INTERVAL_US);
         }
     }
 
     /// Runs until `margin_us` before the next lease expires.
-    fn run_until_due(&mut self, leader: usize, less_us: u64) {
+    fn run_until_lease_expiry(&mut self, leader: usize, margin_us: u64) {
         let is_due = |world: &World| {
             let host = world.members[leader].host.as_ref();
             host.is_none_or(|host| {
                 let (node, now) =
-                    (host.node(), world.members[leader].clock.at(world.now + less_us));
+                    (host.node(), world.members[leader].clock.time_at(world.now + margin_us));
                 node.lessor().next_due().is_none_or(|due| due < now)
             })
         };
@@ -420,11 +427,11 @@ impl World {
 
     /// Makes a member miss more entries than the leader's log retains. The first snapshot sent to
     /// it is lost.
-    fn leave_behind(&mut self) {
-        let Some((leader, other)) = self.pair() else { return };
-        self.crash(other, false, PATIENCE_US * 2);
-        for number in 0..MISSED {
-            self.write(leader, number);
+    fn force_snapshot_catch_up(&mut self) {
+        let Some((leader, other)) = self.leader_and_follower() else { return };
+        self.crash(other, false, RECOVERY_TIMEOUT_US * 2);
+        for number in 0..MISSED_WRITES {
+            self.put_numbered(leader, number);
             self.run_until(self.now + 10_000);
         }
         self.loses_next_snapshot = true;
@@ -434,14 +441,14 @@ impl World {
             world.members[node].host.as_ref().map_or(0, |host| host.node().applied())
         };
         let wanted = applied(self, leader);
-        let is_whole =
+        let is_intact =
             |world: &World| world.members[leader].is_member && world.members[other].is_member;
-        while applied(self, other) < wanted && self.failure.is_none() && is_whole(self) {
-            if self.now - from > PATIENCE_US {
+        while applied(self, other) < wanted && self.failure.is_none() && is_intact(self) {
+            if self.now - from > RECOVERY_TIMEOUT_US {
                 let detail = format!("n{}: {} of {wanted}", other + 1, applied(self, other));
                 return self.fail(Failure::new("Who was away catches up.", detail));
             }
-            self.run_until(self.now + LOOK_EVERY_US);
+            self.run_until(self.now + POLL_INTERVAL_US);
         }
         self.loses_next_snapshot = false;
     }

@@ -4,26 +4,26 @@ use norn_node::{Input, Method};
 use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
 
-use super::{CallFor, Event, World};
-use crate::checking::promises::versions::NEWEST;
-use crate::planning::fault::{Act, Fault};
+use super::{CallPurpose, ScheduledEvent, World};
+use crate::checking::invariants::versions::NEWEST;
+use crate::planning::fault::{Fault, TargetedFault};
 use crate::rng::{Rng, mix};
 use crate::running::member::CrashPoint;
 use crate::running::network::Network;
-use crate::tracing::record::What;
+use crate::tracing::record::EventKind;
 
 /// Interval at which the operator checks for alarms.
-const TIDY_EVERY_US: u64 = 700_000;
+const ALARM_CHECK_INTERVAL_US: u64 = 700_000;
 /// One in this many pauses hangs the disk instead of the process.
 const PAUSES_PER_HANG: u64 = 4;
 
 impl World {
-    pub(super) fn strike(&mut self, fault: Fault) {
-        let what = What::Fault { kind: fault.kind(), node: fault.node() };
-        self.trace.tell(self.now, what, || format!("{fault:?}"));
+    pub(super) fn inject(&mut self, fault: Fault) {
+        let kind = EventKind::Fault { kind: fault.kind(), node: fault.node() };
+        self.trace.record_with_detail(self.now, kind, || format!("{fault:?}"));
         match fault {
             Fault::Crash { node, power, in_batches, sends, down_us, boot_syncs } => {
-                let node = self.victim(node);
+                let node = self.fault_target(node);
                 if self.members[node].host.is_none() {
                     return;
                 }
@@ -46,21 +46,25 @@ impl World {
                 let leader = self.leader();
                 let mut rng = Rng::new(draw);
                 let links = Network::draw_partition(&mut rng, self.members.len(), leader);
-                self.cut(links, for_us);
+                self.partition(links, for_us);
             }
-            Fault::Pause { node, for_us } => self.pause_or_hang(self.victim(node), for_us),
+            Fault::Pause { node, for_us } => self.pause_or_hang(self.fault_target(node), for_us),
             Fault::FailSync { node, nth } => {
-                let node = self.victim(node);
+                let node = self.fault_target(node);
                 if self.members[node].host.is_some() {
                     self.members[node].disk.inner.fail_sync(nth);
                     self.members[node].may_fail = true;
                 }
             }
-            Fault::Rot { node, draw, down_us } => self.rot(self.victim(node), draw, down_us),
-            Fault::Unreadable { node, nth, at_start, down_us } => {
-                self.unreadable(self.victim(node), nth, at_start, down_us);
+            Fault::Rot { node, draw, down_us } => {
+                self.corrupt_disk(self.fault_target(node), draw, down_us)
             }
-            Fault::Stray { node, nth, draw } => self.stray(self.victim(node), nth, draw),
+            Fault::Unreadable { node, nth, at_start, down_us } => {
+                self.inject_read_error(self.fault_target(node), nth, at_start, down_us);
+            }
+            Fault::Stray { node, nth, draw } => {
+                self.misdirect_write(self.fault_target(node), nth, draw)
+            }
             Fault::Upgrade { node, down_us } => {
                 self.members[node].version = NEWEST;
                 if self.members[node].host.is_some() {
@@ -68,21 +72,27 @@ impl World {
                 }
             }
             Fault::Full { node, room_bytes, for_us } => {
-                let node = self.victim(node);
+                let node = self.fault_target(node);
                 let disk = &self.members[node].disk.inner;
                 disk.limit_bytes(Some(disk.used_bytes() + room_bytes));
                 self.counts.full_disks += 1;
-                self.after(for_us, Event::Room { node });
+                self.schedule(for_us, ScheduledEvent::FreeDiskSpace { node });
             }
-            Fault::Transfer { node } => self.turn(self.victim(node), Input::TransferLeadership),
+            Fault::Transfer { node } => {
+                self.turn(self.fault_target(node), Input::TransferLeadership)
+            }
             Fault::AtElection { act, after_us, for_us } => {
                 self.at_election = Some((act, after_us, for_us));
             }
             Fault::Upon { node, act, for_us } => match act {
-                Act::Pause => self.pause(node, for_us),
-                Act::Crash if self.members[node].host.is_some() => self.crash(node, true, for_us),
-                Act::Crash => {}
-                Act::Isolate(way) => self.cut(way.links(node, self.members.len()), for_us),
+                TargetedFault::Pause => self.pause(node, for_us),
+                TargetedFault::Crash if self.members[node].host.is_some() => {
+                    self.crash(node, true, for_us)
+                }
+                TargetedFault::Crash => {}
+                TargetedFault::Isolate(way) => {
+                    self.partition(way.links(node, self.members.len()), for_us)
+                }
             },
             Fault::PauseLeader { for_us } => {
                 if let Some(node) = self.leader() {
@@ -101,24 +111,24 @@ impl World {
     }
 
     /// Schedules the fault that is waiting for a leader election.
-    pub(super) fn elected(&mut self, node: usize) {
+    pub(super) fn on_elected(&mut self, node: usize) {
         let Some((act, after_us, for_us)) = self.at_election.take() else { return };
         if self.options.member_every_us > 0 {
             // The former leader may have left a membership change unfinished. This one then
             // overlaps with it.
-            self.after(after_us / 2, Event::Change { node });
+            self.schedule(after_us / 2, ScheduledEvent::Change { node });
         }
         let fault = Fault::Upon { node, act, for_us };
-        self.after(after_us, Event::Fault { fault });
+        self.schedule(after_us, ScheduledEvent::Fault { fault });
     }
 
     /// Pauses a member and queues its inputs. After the pause, client calls may be handled before
     /// peer messages, because they use different connections.
     pub(super) fn pause(&mut self, node: usize, for_us: u64) {
-        self.trace.note(self.now, What::Pause { node, for_us });
+        self.trace.record(self.now, EventKind::Pause { node, for_us });
         self.members[node].paused_until = self.now + for_us;
         self.members[node].calls_first = for_us.is_multiple_of(2);
-        self.after(for_us, Event::Resume { node });
+        self.schedule(for_us, ScheduledEvent::Resume { node });
     }
 
     pub(super) fn resume(&mut self, node: usize) {
@@ -129,7 +139,7 @@ impl World {
         let mut inputs = std::mem::take(&mut member.inbox);
         if std::mem::take(&mut member.calls_first) {
             member.is_waking = true;
-            self.renew_aside(node);
+            self.renew_lease_after_pause(node);
             let is_call = |input: &mut Input| matches!(input, Input::Call { .. });
             let calls = inputs.extract_if(.., is_call).collect();
             self.turns(node, calls);
@@ -141,34 +151,34 @@ impl World {
         self.turns(node, inputs);
     }
 
-    pub(super) fn cut(&mut self, links: Vec<(usize, usize)>, for_us: u64) {
+    pub(super) fn partition(&mut self, links: Vec<(usize, usize)>, for_us: u64) {
         for (a, b) in &links {
-            self.trace.note(self.now, What::Cut { from: *a, to: *b });
+            self.trace.record(self.now, EventKind::Cut { from: *a, to: *b });
             let id = self.members[*b].id;
-            self.tell_later(*a, Input::PeerActive { id, active: false });
+            self.deliver_input_later(*a, Input::PeerActive { id, active: false });
         }
         self.network.cut(links);
         self.counts.partitions += 1;
         self.partitions += 1;
-        self.after(for_us, Event::Mend { count: self.partitions });
+        self.schedule(for_us, ScheduledEvent::RestoreLinks { count: self.partitions });
     }
 
     /// Ends all faults. From now on, the cluster has to recover.
     pub fn heal(&mut self) {
         (self.is_healed, self.hung) = (true, None);
-        self.trace.note(self.now, What::Heal);
+        self.trace.record(self.now, EventKind::Heal);
         self.partitions += 1;
         self.network.heal();
-        self.mend();
+        self.restore_links();
         for node in 0..self.members.len() {
             self.members[node].crash_in = None;
             self.members[node].paused_until = 0;
             self.members[node].disk.inner.limit_bytes(None);
-            self.members[node].disk.inner.mend();
+            self.members[node].disk.inner.clear_media_faults();
             self.members[node].disk_armed = [false; 2];
-            self.arm_disk(node);
-            self.after(0, Event::Resume { node });
-            self.after(1, Event::Start { node });
+            self.schedule_disk_completions(node);
+            self.schedule(0, ScheduledEvent::Resume { node });
+            self.schedule(1, ScheduledEvent::Start { node });
         }
         if self.options.quota_bytes > 0 {
             self.raise_quotas();
@@ -178,7 +188,7 @@ impl World {
     /// Pauses the leader once more, after the cluster has recovered and the clients have finished.
     /// If it wrongly renews leases because it does not know that it was deposed, no later renewal
     /// or election masks that.
-    pub fn pause_leader_at_last(&mut self) {
+    pub fn final_leader_pause(&mut self) {
         let for_us = self.options.last_pause_us;
         let Some(node) = self.leader().filter(|_| for_us > 0) else { return };
         // An even duration makes the member handle client calls first.
@@ -197,8 +207,8 @@ impl World {
     }
 
     /// Compacts the history and disarms alarms, so that there is space again.
-    pub(super) fn tidy_up(&mut self) {
-        self.after(TIDY_EVERY_US, Event::Tidy);
+    pub(super) fn clear_alarms(&mut self) {
+        self.schedule(ALARM_CHECK_INTERVAL_US, ScheduledEvent::ClearAlarms);
         // A learner would reject these calls.
         let full = |node: &usize| {
             let host = self.members[*node].host.as_ref();
@@ -210,11 +220,11 @@ impl World {
         let revision = host.node().store().current();
         let alarms: Vec<(u64, i32)> = host.node().alarms().collect();
         let body = pb::CompactionRequest { revision, physical: false }.encode_to_vec();
-        self.call(node, CallFor::Change, Method::Compact, body.into());
+        self.call(node, CallPurpose::Change, Method::Compact, body.into());
         for (member_id, alarm) in alarms {
             let action = pb::alarm_request::AlarmAction::Deactivate.into();
             let body = pb::AlarmRequest { action, member_id, alarm }.encode_to_vec();
-            self.call(node, CallFor::Change, Method::Alarm, body.into());
+            self.call(node, CallPurpose::Change, Method::Alarm, body.into());
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Hung disks: writes neither complete nor fail, while the process keeps running.
 
 use super::World;
-use crate::tracing::history::{Ask, Failure};
-use crate::tracing::record::What;
+use crate::tracing::history::{Failure, OpRequest};
+use crate::tracing::record::EventKind;
 
 /// ID of the lease that is renewed while the leader's disk hangs.
 const LEASE: i64 = 78;
@@ -15,25 +15,30 @@ const HANGS_FOR_TTLS: u64 = 2;
 
 impl World {
     pub(super) fn hang_disk(&mut self, node: usize, for_us: u64) {
-        self.trace.tell(self.now, What::Log { node }, || format!("disk hangs for {for_us} us"));
+        self.trace.record_with_detail(self.now, EventKind::Log { node }, || {
+            format!("disk hangs for {for_us} us")
+        });
         self.hung = Some((node, self.now + for_us));
     }
 
     /// Hangs the leader's disk. The other members are a healthy majority, so they must make
     /// progress: a renewed lease stays alive, and a write is acknowledged.
-    pub(super) fn renew_beside_a_hung_disk(&mut self) {
-        let Some((leader, other)) = self.pair() else { return };
-        let members: Vec<_> = self.counted().collect();
+    pub(super) fn renew_with_hung_leader_disk(&mut self) {
+        let Some((leader, other)) = self.leader_and_follower() else { return };
+        let members: Vec<_> = self.current_members().collect();
         // An in-flight membership change may remove a member that the drill needs.
-        let is_whole = |world: &World| {
-            world.counted().eq(members.iter().copied())
+        let is_intact = |world: &World| {
+            world.current_members().eq(members.iter().copied())
                 && members.iter().all(|(node, _)| world.members[*node].host.is_some())
         };
         let ttl_us =
             (LEASE_TIMEOUTS * self.options.election_us()).next_multiple_of(1_000_000) + 2_000_000;
-        self.ask(leader, &Ask::Grant { id: LEASE, ttl: (ttl_us / 1_000_000).cast_signed() });
+        self.submit_op(
+            leader,
+            &OpRequest::Grant { id: LEASE, ttl: (ttl_us / 1_000_000).cast_signed() },
+        );
         self.run_until(self.now + ttl_us / RENEWALS_PER_TTL);
-        if !self.raft.model.leases.contains_key(&LEASE) || !is_whole(self) {
+        if !self.raft.model.leases.contains_key(&LEASE) || !is_intact(self) {
             return;
         }
         self.hang_disk(leader, HANGS_FOR_TTLS * ttl_us);
@@ -45,12 +50,12 @@ impl World {
             let host = self.members[other].host.as_ref();
             let known = host.and_then(|host| self.by_id.get(&host.node().raft().leader().0));
             if let Some(leader) = known.copied() {
-                self.ask(leader, &Ask::KeepAlive { id: LEASE });
+                self.submit_op(leader, &OpRequest::KeepAlive { id: LEASE });
             }
             self.run_until(self.now + ttl_us / RENEWALS_PER_TTL);
         }
         let is_alive = self.raft.model.leases.contains_key(&LEASE);
-        if is_whole(self) && !(is_alive && self.served[other]) {
+        if is_intact(self) && !(is_alive && self.served[other]) {
             let detail = format!(
                 "the disk of n{} hangs; lease alive: {is_alive}; write through n{}: {}",
                 leader + 1,
@@ -62,7 +67,7 @@ impl World {
                 detail,
             ));
         }
-        self.ask(other, &Ask::Revoke { id: LEASE });
+        self.submit_op(other, &OpRequest::Revoke { id: LEASE });
         self.run_until(self.now + ttl_us / RENEWALS_PER_TTL);
     }
 }

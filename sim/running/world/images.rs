@@ -15,7 +15,7 @@ use crate::tracing::history::Failure;
 const IMAGES_MAX: u64 = 500;
 
 impl World {
-    pub(super) fn go_on_from_image(&mut self, node: usize) {
+    pub(super) fn resume_from_image(&mut self, node: usize) {
         self.counts.turns += 1;
         let every = self.options.image_every_turns;
         let is_due = every > 0 && self.counts.turns.is_multiple_of(every);
@@ -26,29 +26,29 @@ impl World {
         let Some(host) = member.host.as_ref().filter(|host| host.node().can_be_imaged()) else {
             return;
         };
-        let image = written(host.node());
-        let told = |why: &str| {
+        let image = serialize_image(host.node());
+        let image_failure = |why: &str| {
             Failure::new("A member goes on from its image.", format!("n{}: {why}", node + 1))
         };
         let failure = match Node::resume(member.disk.clone(), image.clone()) {
             // Clients that are reading a large range response would have to switch to the copy.
             Ok((_, readers)) if !readers.is_empty() => return,
-            Ok((resumed, _)) if written(&resumed) == image => {
+            Ok((resumed, _)) if serialize_image(&resumed) == image => {
                 member.host = Some(Host::new(resumed, member.disk.clone()).with_long_ranges());
                 self.counts.images += 1;
                 return;
             }
-            Ok(_) => told("the copy serializes differently"),
-            Err(error) => told(&error.to_string()),
+            Ok(_) => image_failure("the copy serializes differently"),
+            Err(error) => image_failure(&error.to_string()),
         };
         self.fail(failure);
     }
 }
 
-fn written(node: &Node<SimDisk>) -> Bytes {
+fn serialize_image(node: &Node<SimDisk>) -> Bytes {
     let mut bytes = Vec::new();
-    let Ok(()) = node.image().write(|piece| {
-        bytes.extend_from_slice(piece);
+    let Ok(()) = node.image().write(|chunk| {
+        bytes.extend_from_slice(chunk);
         Ok::<(), Infallible>(())
     });
     bytes.into()

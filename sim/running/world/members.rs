@@ -6,31 +6,31 @@ use norn_node::{Config, Error, Host, Input, Inspection, Method, Node, NodeEvent,
 use norn_storage::{DiskRead, FileName};
 
 use super::long_ranges::LongRange;
-use super::{Event, QUEUES, Waiting, World};
-use crate::checking::promises::bounds;
-use crate::checking::promises::versions::NEWEST;
-use crate::planning::fault::{Act, Fault};
-use crate::planning::options::{Bug, Options, rest_between_checkpoints, watch_limits};
+use super::{PendingCall, QUEUES, ScheduledEvent, World};
+use crate::checking::invariants::bounds;
+use crate::checking::invariants::versions::NEWEST;
+use crate::planning::fault::{Fault, TargetedFault};
+use crate::planning::options::{HarnessMutant, Options, checkpoint_interval_ms, watch_limits};
 use crate::rng::{Rng, mix};
 use crate::running::disk::SimDisk;
-use crate::running::member::{Clock, CrashPoint, Member, Seen};
+use crate::running::member::{Clock, CrashPoint, Member, TurnOutputs};
 use crate::running::panics;
-use crate::tracing::heard;
+use crate::tracing::api_coverage;
 use crate::tracing::history::{Failure, Outcome};
-use crate::tracing::record::{Place, What};
-use crate::workload::attempts::Failed;
+use crate::tracing::record::{EventKind, NodeStatus};
+use crate::workload::retries::AttemptError;
 
 /// How long a member keeps running after it learns of its removal.
-const REMOVED_STOPS_US: u64 = 1_000_000;
+const STOP_AFTER_REMOVAL_US: u64 = 1_000_000;
 
 /// Maximum request size in runs with large values. It fits a hundred values of 4 kB.
 const LONG_REQUEST_BYTES: usize = 450_000;
 
 /// Time from the restart after a failed sync to a power loss. Enough for elections and a few
 /// hundred writes.
-const POWER_LASTS_US: u64 = 1_000_000;
+const POWER_LOSS_DELAY_US: u64 = 1_000_000;
 /// Number of alternative power losses that are tried on copies of a disk.
-const OTHER_LOSSES: u64 = 24;
+const ALTERNATIVE_POWER_LOSSES: u64 = 24;
 
 impl World {
     pub(super) fn start(&mut self, node: usize) {
@@ -59,7 +59,7 @@ impl World {
         member.disk.inner.defer(false);
         let mut disk = member.disk.clone();
         let (config, clock) = (member.config.clone(), member.clock);
-        let (reader, now) = (disk.clone(), clock.at(self.now));
+        let (reader, now) = (disk.clone(), clock.time_at(self.now));
         let ops_before = disk.inner.ops();
         let open = || {
             let inspection = Inspection::new(reader, &config)?;
@@ -70,24 +70,30 @@ impl World {
             }
             inspection.open(&mut disk, config, now).map(Some)
         };
-        let opened = catch_unwind(AssertUnwindSafe(|| panics::watched(open)));
+        let opened = catch_unwind(AssertUnwindSafe(|| panics::capture(open)));
         match opened {
             Ok(Ok(None)) => return self.fetch_state(node),
-            Err(_) => return self.panicked(node, "during startup"),
+            Err(_) => return self.on_panic(node, "during startup"),
             Ok(Err(error)) if member.disk.inner.is_frozen() => {
                 self.counts.boot_crashes += 1;
-                self.trace.tell(self.now, What::StartCut { node }, || error.to_string());
+                self.trace.record_with_detail(self.now, EventKind::StartCut { node }, || {
+                    error.to_string()
+                });
                 return self.crash(node, true, 100_000);
             }
             Ok(Err(error)) if member.disk.inner.unreadable().is_some() => {
-                self.trace.tell(self.now, What::StartCut { node }, || error.to_string());
-                return self.unread(node, &error.to_string());
+                self.trace.record_with_detail(self.now, EventKind::StartCut { node }, || {
+                    error.to_string()
+                });
+                return self.on_read_error(node, &error.to_string());
             }
             // There is no space for crash recovery. The operator frees some and retries.
             Ok(Err(error)) if member.disk.inner.is_limited() => {
                 self.counts.boot_crashes += 1;
-                self.trace.tell(self.now, What::StartCut { node }, || error.to_string());
-                return self.after(500_000, Event::Start { node });
+                self.trace.record_with_detail(self.now, EventKind::StartCut { node }, || {
+                    error.to_string()
+                });
+                return self.schedule(500_000, ScheduledEvent::Start { node });
             }
             Ok(Err(error)) if self.damaged_wals.contains(&node) => {
                 if member.disk.inner.ops() != ops_before {
@@ -95,8 +101,10 @@ impl World {
                     return self.fail(Failure::new("A refused start changes nothing.", detail));
                 }
                 self.counts.refused += 1;
-                self.trace.tell(self.now, What::StartCut { node }, || error.to_string());
-                return self.replace(node);
+                self.trace.record_with_detail(self.now, EventKind::StartCut { node }, || {
+                    error.to_string()
+                });
+                return self.replace_member(node);
             }
             Ok(Err(error)) => {
                 let disk = &member.disk;
@@ -118,39 +126,39 @@ impl World {
                 member.host = Some(Host::new(opened, disk).with_long_ranges());
             }
         }
-        self.raft.restarted(self.members[node].id);
-        let life = self.members[node].incarnation;
-        self.trace.note(self.now, What::Start { node, life });
+        self.raft.on_restart(self.members[node].id);
+        let incarnation_number = self.members[node].incarnation;
+        self.trace.record(self.now, EventKind::Start { node, life: incarnation_number });
         let mut inputs = vec![Input::Wake];
-        inputs.extend(self.introduce(node));
+        inputs.extend(self.connect_peers(node));
         self.turns(node, inputs);
     }
 
-    pub(super) fn tell_later(&mut self, node: usize, input: Input) {
+    pub(super) fn deliver_input_later(&mut self, node: usize, input: Input) {
         let delay = self.network.delay();
         let incarnation = self.members[node].incarnation;
-        self.after(delay, Event::Input { node, incarnation, input });
+        self.schedule(delay, ScheduledEvent::Input { node, incarnation, input });
     }
 
     pub fn crash(&mut self, node: usize, power: bool, down_us: u64) {
         let seed = self.rng.next();
         let member = &mut self.members[node];
-        if self.options.bug == Some(Bug::DiskForgotten) {
+        if self.options.bug == Some(HarnessMutant::DiskForgotten) {
             member.disk = SimDisk::new(false);
         } else if power {
             member.disk.inner.crash(seed);
         } else {
             member.disk.inner.kill(seed);
         }
-        member.disk.forget_foreign();
+        member.disk.clear_sim_batches();
         self.counts.crashes += 1;
-        self.trace.note(self.now, What::Crash { node, power });
-        self.gone(node);
-        self.after(down_us, Event::Start { node });
+        self.trace.record(self.now, EventKind::Crash { node, power });
+        self.on_process_exit(node);
+        self.schedule(down_us, ScheduledEvent::Start { node });
     }
 
     /// Handles the exit of a process: its clients, watchers and peers notice it.
-    pub(super) fn gone(&mut self, node: usize) {
+    pub(super) fn on_process_exit(&mut self, node: usize) {
         let member = &mut self.members[node];
         member.host = None;
         member.incarnation += 1;
@@ -163,28 +171,28 @@ impl World {
             .map(|(token, _)| *token)
             .collect();
         for token in lost {
-            if let Some((_, Waiting::Op { op })) = self.waiting.remove(&token)
-                && !self.is_sent_again(op, &Failed::Broken)
+            if let Some((_, PendingCall::Op { op })) = self.waiting.remove(&token)
+                && !self.try_retry(op, &AttemptError::Broken)
             {
-                self.answered(op, Outcome::Unknown);
+                self.complete_op(op, Outcome::Unknown);
             }
         }
         for watcher in 0..self.watchers.len() {
             if self.watchers[watcher].on.is_some_and(|(on, _)| on == node) {
                 self.watchers[watcher].on = None;
-                self.trace.note(self.now, What::Unwatch { watcher });
-                let delay = self.rng.heavy(200_000);
-                self.after(delay, Event::Watch { watcher });
+                self.trace.record(self.now, EventKind::Unwatch { watcher });
+                let delay = self.rng.heavy_tailed(200_000);
+                self.schedule(delay, ScheduledEvent::Watch { watcher });
             }
         }
         let cut: Vec<u64> =
             self.transfers.iter().filter(|(_, t)| t.to == node).map(|(n, _)| *n).collect();
         for number in cut {
-            self.transfer_ends(number, false);
+            self.finish_transfer(number, false);
         }
         let id = self.members[node].id;
         for other in (0..self.members.len()).filter(|other| *other != node) {
-            self.tell_later(other, Input::PeerActive { id, active: false });
+            self.deliver_input_later(other, Input::PeerActive { id, active: false });
         }
     }
 
@@ -193,38 +201,38 @@ impl World {
     }
 
     pub(super) fn turns(&mut self, node: usize, inputs: Vec<Input>) {
-        heard::inputs(&inputs);
+        api_coverage::record_inputs(&inputs);
         let member = &mut self.members[node];
         let Some(host) = &mut member.host else { return };
         if member.paused_until > self.now {
             member.inbox.extend(inputs);
             return;
         }
-        let now = member.clock.at(self.now);
+        let now = member.clock.time_at(self.now);
         member.applied_before = host.node().applied();
         let queued = |disk: &SimDisk| QUEUES.iter().map(|q| disk.inner.waiting(*q)).sum::<usize>();
         let before = queued(&member.disk);
         let could_read = member.disk.inner.unreadable().is_none();
         let is_export = |input: &Input| matches!(input, Input::Call { method: Method::Export, .. });
-        let had_exports = host.node().exports() > 0 || inputs.iter().any(is_export);
-        let mut seen = Seen::default();
+        let had_exports = host.node().export_count() > 0 || inputs.iter().any(is_export);
+        let mut outputs = TurnOutputs::default();
         let result = catch_unwind(AssertUnwindSafe(|| {
-            panics::watched(|| host.turn(now, inputs, &mut seen))
+            panics::capture(|| host.turn(now, inputs, &mut outputs))
         }));
         let Ok(deadline) = result else {
-            return self.panicked(node, "in a turn");
+            return self.on_panic(node, "in a turn");
         };
         let has_failed = host.node().has_failed();
         if let (true, false, Some(file)) = (could_read, has_failed, member.disk.inner.unreadable())
         {
             // Only an export may fail without stopping the member. The real server then scrubs;
             // here the disk is repaired.
-            let error = seen.replies.iter().find_map(|(_, result)| match result {
+            let error = outputs.replies.iter().find_map(|(_, result)| match result {
                 Err(Error::Storage(reason)) if had_exports => Some(reason.clone()),
                 _ => None,
             });
             if let Some(reason) = error {
-                return self.unread(node, &reason);
+                return self.on_read_error(node, &reason);
             }
             let detail = format!("n{} could not read {file}, but kept running", node + 1);
             return self.fail(Failure::new("Who cannot read its disk stops.", detail));
@@ -233,27 +241,31 @@ impl World {
         // know yet which clients are gone.
         let calls = || self.waiting.values().filter(|(at, _)| *at == node).count();
         let is_excused = has_failed || member.is_waking || !member.inbox.is_empty();
-        let waiting = if is_excused { Ok(()) } else { bounds::waiting(host.node(), calls) };
+        let waiting =
+            if is_excused { Ok(()) } else { bounds::check_abandoned_calls(host.node(), calls) };
         if let Err(failure) = waiting.and_then(|()| self.raft.observe(host.node())) {
             self.fail(failure);
             return;
         }
         self.times.observe(self.now, self.raft.model.applied);
-        self.trace.place(self.now, node, Place::of(host.node()));
-        let stored = member.disk.stored();
+        self.trace.record_status(self.now, node, NodeStatus::from_node(host.node()));
+        let stored = member.disk.take_snapshot_completions();
         let submitted = queued(&member.disk).saturating_sub(before) as u64;
         let incarnation = member.incarnation;
-        let wake_at = member.clock.when(deadline).max(self.now + 60);
+        let wake_at = member.clock.sim_time_of(deadline).max(self.now + 60);
         if wake_at < member.wake_at || member.wake_at <= self.now {
             member.wake_at = wake_at;
-            self.after(wake_at - self.now, Event::Wake { node, incarnation, at: wake_at });
+            self.schedule(
+                wake_at - self.now,
+                ScheduledEvent::Wake { node, incarnation, at: wake_at },
+            );
         }
         for (number, result) in stored {
-            self.after(0, Event::Stored { number, result });
+            self.schedule(0, ScheduledEvent::Stored { number, result });
         }
         let crash = self.crash_point(node, submitted);
         if crash.is_none_or(|point| point.sends) {
-            self.obey(node, seen);
+            self.dispatch_outputs(node, outputs);
         }
         if self.members[node].incarnation != incarnation || self.failure.is_some() {
             return;
@@ -261,8 +273,8 @@ impl World {
         if let Some(point) = crash {
             return self.crash(node, point.power, point.down_us);
         }
-        self.arm_disk(node);
-        self.go_on_from_image(node);
+        self.schedule_disk_completions(node);
+        self.resume_from_image(node);
     }
 
     pub(super) fn crash_point(&mut self, node: usize, submitted: u64) -> Option<CrashPoint> {
@@ -274,23 +286,23 @@ impl World {
         self.members[node].crash_in.take()
     }
 
-    pub(super) fn arm_disk(&mut self, node: usize) {
+    pub(super) fn schedule_disk_completions(&mut self, node: usize) {
         for (at, queue) in QUEUES.iter().enumerate() {
             let member = &self.members[node];
             if member.disk_armed[at] || member.disk.inner.waiting(*queue) == 0 {
                 continue;
             }
             let mut delay = self.rng.between(self.options.disk_us / 4, self.options.disk_us * 2);
-            if self.rng.permille(self.options.slow_disk_permille) && !self.is_healed {
-                delay += self.rng.heavy(300_000);
+            if self.rng.chance_permille(self.options.slow_disk_permille) && !self.is_healed {
+                delay += self.rng.heavy_tailed(300_000);
             }
             self.members[node].disk_armed[at] = true;
             let incarnation = self.members[node].incarnation;
-            self.after(delay, Event::DiskDone { node, incarnation, queue: at });
+            self.schedule(delay, ScheduledEvent::DiskDone { node, incarnation, queue: at });
         }
     }
 
-    pub(super) fn disk_done(&mut self, node: usize, incarnation: u64, queue: usize) {
+    pub(super) fn on_disk_completion(&mut self, node: usize, incarnation: u64, queue: usize) {
         let member = &mut self.members[node];
         if member.incarnation != incarnation {
             return;
@@ -299,73 +311,81 @@ impl World {
             self.stalled.filter(|(of, until)| *of == node && *until > self.now)
             && QUEUES[queue] == norn_storage::DiskQueue::Bulk
         {
-            return self.after(until - self.now, Event::DiskDone { node, incarnation, queue });
+            return self
+                .schedule(until - self.now, ScheduledEvent::DiskDone { node, incarnation, queue });
         }
         if let Some((_, until)) = self.hung.filter(|(of, until)| *of == node && *until > self.now) {
-            return self.after(until - self.now, Event::DiskDone { node, incarnation, queue });
+            return self
+                .schedule(until - self.now, ScheduledEvent::DiskDone { node, incarnation, queue });
         }
         member.disk_armed[queue] = false;
         member.disk.inner.complete_next(QUEUES[queue]);
-        self.tell_strayed(node);
+        self.record_misdirected_write(node);
         self.turn(node, Input::Wake);
         if self.members[node].incarnation == incarnation {
-            self.arm_disk(node);
+            self.schedule_disk_completions(node);
         }
     }
 
     /// Carries out the outputs of a node, in order.
-    pub(super) fn obey(&mut self, node: usize, seen: Seen) {
-        for message in seen.sent {
+    pub(super) fn dispatch_outputs(&mut self, node: usize, outputs: TurnOutputs) {
+        for message in outputs.sent {
             self.send(node, message);
         }
-        for (token, result) in seen.replies {
-            self.reply(node, token, result);
+        for (token, result) in outputs.replies {
+            self.on_reply(node, token, result);
         }
-        for (token, pieces) in seen.ranges {
-            self.read_on(node, LongRange { token, pieces, read: Vec::new() });
+        for (token, pieces) in outputs.ranges {
+            self.schedule_range_chunk(node, LongRange { token, chunks: pieces, read: Vec::new() });
         }
-        for (stream, response) in seen.watch {
-            self.watched(node, stream, response);
+        for (stream, response) in outputs.watch {
+            self.on_watch_response(node, stream, response);
         }
-        for event in seen.events {
-            self.event(node, event);
+        for event in outputs.events {
+            self.on_node_event(node, event);
         }
     }
 
-    pub(super) fn event(&mut self, node: usize, event: NodeEvent) {
+    pub(super) fn on_node_event(&mut self, node: usize, event: NodeEvent) {
         match event {
             NodeEvent::Raft(line) => {
-                self.trace.tell(self.now, What::Log { node }, || line.text.clone());
+                self.trace
+                    .record_with_detail(self.now, EventKind::Log { node }, || line.text.clone());
             }
             NodeEvent::Log { text, fields, .. } => {
-                self.trace.tell(self.now, What::Log { node }, || format!("{text} {fields:?}"));
+                self.trace.record_with_detail(self.now, EventKind::Log { node }, || {
+                    format!("{text} {fields:?}")
+                });
             }
             NodeEvent::Proposed { .. } => {}
             NodeEvent::LeaderChanged { leader } => {
-                self.trace.tell(self.now, What::Leader { node }, || format!("{:x}", leader.0));
+                self.trace.record_with_detail(self.now, EventKind::Leader { node }, || {
+                    format!("{:x}", leader.0)
+                });
                 if leader.0 == self.members[node].id {
-                    self.elected(node);
+                    self.on_elected(node);
                 }
             }
             NodeEvent::Serving => {}
-            NodeEvent::MembersChanged => self.members_changed(node),
+            NodeEvent::MembersChanged => self.on_members_changed(node),
             NodeEvent::SendSnapshot { message, file } => self.send_snapshot(node, message, file),
             NodeEvent::Removed if !self.membership.has(self.members[node].id) => {
-                self.after(REMOVED_STOPS_US, Event::Retire { node });
+                self.schedule(STOP_AFTER_REMOVAL_US, ScheduledEvent::Retire { node });
             }
             NodeEvent::Removed => {
                 let detail = format!("n{}", node + 1);
                 self.fail(Failure::new("Nobody is removed unasked.", detail));
             }
             NodeEvent::Failed { reason } => {
-                self.trace.tell(self.now, What::Failed { node }, || reason.clone());
+                self.trace
+                    .record_with_detail(self.now, EventKind::Failed { node }, || reason.clone());
                 let member = &self.members[node];
                 // A full disk is one of the reasons: a member stops if it has no space for the
                 // snapshot that a leader sent.
                 let has_damage =
                     member.host.as_ref().is_some_and(|host| host.node().store_damage().is_some());
                 if member.disk.inner.unreadable().is_some() {
-                    self.unread(node, &reason);
+                    self.on_read_error(node, &reason);
                 } else if member.is_rotten && has_damage {
                     self.restart_to_repair(node, false);
                 } else if member.may_fail {
@@ -387,28 +407,28 @@ impl World {
     /// acted on that data.
     fn restart_after_failed_sync(&mut self, node: usize) {
         if self.is_healed && self.members[node].disk.inner.is_frozen() {
-            self.open_after_other_losses(node);
+            self.check_alternative_power_losses(node);
         }
         let power = mix(self.now).is_multiple_of(2);
         self.crash(node, power, 100_000);
         if !power {
-            let fault = Fault::Upon { node, act: Act::Crash, for_us: 100_000 };
-            self.after(POWER_LASTS_US, Event::Fault { fault });
+            let fault = Fault::Upon { node, act: TargetedFault::Crash, for_us: 100_000 };
+            self.schedule(POWER_LOSS_DELAY_US, ScheduledEvent::Fault { fault });
         }
     }
 
     /// Opens copies of a disk that a drill has frozen, each after a different power loss. This
     /// state is rare, and few of the ways to tear its writes are harmful.
-    fn open_after_other_losses(&mut self, node: usize) {
+    fn check_alternative_power_losses(&mut self, node: usize) {
         let member = &self.members[node];
         if member.is_rotten {
             return;
         }
-        let error = (0..OTHER_LOSSES).find_map(|number| {
+        let error = (0..ALTERNATIVE_POWER_LOSSES).find_map(|number| {
             let mut disk = member.disk.inner.snapshot_image();
             disk.crash(mix(self.now + number));
-            let (config, now) = (member.config.clone(), member.clock.at(self.now));
-            let disk = SimDisk::holding(disk);
+            let (config, now) = (member.config.clone(), member.clock.time_at(self.now));
+            let disk = SimDisk::wrapping(disk);
             Node::open(&mut disk.clone(), disk, config, now).err()
         });
         if let Some(error) = error {
@@ -417,10 +437,10 @@ impl World {
         }
     }
 
-    pub(super) fn panicked(&mut self, node: usize, when: &str) {
+    pub(super) fn on_panic(&mut self, node: usize, when: &str) {
         // After a panic, no code of the host may run, not even to drop it.
         std::mem::forget(self.members[node].host.take());
-        let detail = format!("n{} {when}: {}", node + 1, panics::take());
+        let detail = format!("n{} {when}: {}", node + 1, panics::take_message());
         self.fail(Failure::new("A node never panics.", detail));
     }
 
@@ -430,11 +450,11 @@ impl World {
 }
 
 /// Draws settings that may differ between the members of a cluster.
-fn differ(config: &mut Config, rng: &mut Rng) {
-    config.pre_vote = rng.permille(500);
-    config.lease_checkpoint = rng.permille(500);
+fn randomize_member_config(config: &mut Config, rng: &mut Rng) {
+    config.pre_vote = rng.chance_permille(500);
+    config.lease_checkpoint = rng.chance_permille(500);
     config.snapshot_count = *rng.pick(&[10, 25, 60, 200, 2000]);
-    config.checkpoint_interval_ms = rest_between_checkpoints(config.snapshot_count);
+    config.checkpoint_interval_ms = checkpoint_interval_ms(config.snapshot_count);
     config.catch_up_entries = *rng.pick(&[10, 20, 100, 1000]);
     config.memory_entries = *rng.pick(&[100, 20, 5]);
     config.message_bytes_max = *rng.pick(&[1 << 20, 200, 1]);
@@ -449,28 +469,28 @@ fn differ(config: &mut Config, rng: &mut Rng) {
 }
 
 /// Peer URL of a machine. `number` counts from 0.
-pub(super) fn url(number: usize) -> String {
+pub(super) fn peer_url(number: usize) -> String {
     format!("http://n{}:2380", number + 1)
 }
 
 /// Creates the initial members. None of them is running yet.
-pub(super) fn found(options: &Options, rng: &mut Rng) -> Vec<Member> {
+pub(super) fn initial_members(options: &Options, rng: &mut Rng) -> Vec<Member> {
     let name = |i: usize| format!("n{}", i + 1);
-    let founders: Vec<norn_node::Member> = (0..options.nodes)
-        .map(|i| norn_node::Member::new(&name(i), vec![url(i)], "sim", None))
+    let initial_members: Vec<norn_node::Member> = (0..options.nodes)
+        .map(|i| norn_node::Member::new(&name(i), vec![peer_url(i)], "sim", None))
         .collect();
-    let member = |(number, founder): (usize, &norn_node::Member)| {
-        let mut member = machine(options, number, rng);
-        (member.id, member.is_founder, member.is_member) = (founder.id, true, true);
-        member.config.start = Start::New { members: founders.clone(), token: "sim".into() };
+    let member = |(number, initial_member): (usize, &norn_node::Member)| {
+        let mut member = empty_machine(options, number, rng);
+        (member.id, member.is_founder, member.is_member) = (initial_member.id, true, true);
+        member.config.start = Start::New { members: initial_members.clone(), token: "sim".into() };
         member
     };
-    founders.iter().enumerate().map(member).collect()
+    initial_members.iter().enumerate().map(member).collect()
 }
 
 /// A new machine with an empty disk.
-pub(super) fn machine(options: &Options, number: usize, rng: &mut Rng) -> Member {
-    let mut config = Config::new(&format!("n{}", number + 1), &url(number));
+pub(super) fn empty_machine(options: &Options, number: usize, rng: &mut Rng) -> Member {
+    let mut config = Config::new(&format!("n{}", number + 1), &peer_url(number));
     config.seed = rng.next();
     config.unix_ms_at_zero = 1_700_000_000_000;
     config.tick_ms = options.tick_ms;
@@ -478,7 +498,7 @@ pub(super) fn machine(options: &Options, number: usize, rng: &mut Rng) -> Member
     config.pre_vote = options.pre_vote;
     config.strict_reconfig_check = options.strict_reconfig;
     config.snapshot_count = options.snapshot_count;
-    config.checkpoint_interval_ms = rest_between_checkpoints(options.snapshot_count);
+    config.checkpoint_interval_ms = checkpoint_interval_ms(options.snapshot_count);
     config.catch_up_entries = options.catch_up_entries;
     config.wal_segment_bytes = options.wal_segment_bytes;
     config.wal_spare_pieces = options.wal_spare_pieces;
@@ -500,7 +520,10 @@ pub(super) fn machine(options: &Options, number: usize, rng: &mut Rng) -> Member
     }
     config.watch_progress_interval_ms = options.watch_progress_ms;
     if options.is_mixed {
-        differ(&mut config, &mut Rng::new(options.seed ^ (number as u64 + 1) << 32));
+        randomize_member_config(
+            &mut config,
+            &mut Rng::new(options.seed ^ (number as u64 + 1) << 32),
+        );
     }
     let ppm = rng.below(2 * options.drift_ppm + 1).cast_signed() - options.drift_ppm.cast_signed();
     Member {
@@ -514,7 +537,7 @@ pub(super) fn machine(options: &Options, number: usize, rng: &mut Rng) -> Member
         is_retired: false,
         config,
         version: NEWEST,
-        disk: SimDisk::new(options.bug == Some(Bug::SyncIgnored)),
+        disk: SimDisk::new(options.bug == Some(HarnessMutant::SyncIgnored)),
         clock: Clock { offset_ms: 1 + rng.below(3_600_000), ppm },
         host: None,
         applied_before: 0,

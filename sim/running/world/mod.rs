@@ -1,21 +1,21 @@
 //! The simulated world of the core tier: the cluster, its clients and its faults, driven by one
 //! event queue ordered by (time, sequence number).
 
+mod actions;
 mod clients;
 mod comparison;
-mod deeds;
+mod disk_corruption;
 mod drills;
 mod faults;
-mod garble;
 mod guests;
 mod hung_disk;
 mod images;
 mod inspector;
 mod long_ranges;
 mod members;
+mod message_corruption;
 mod operator;
 mod repair;
-mod rot;
 mod traffic;
 mod unreadable;
 mod versions;
@@ -29,38 +29,38 @@ use norn_proto::mvccpb;
 use norn_raft::Message;
 use norn_storage::{DiskError, DiskQueue, FileName};
 
-use self::guests::Guests;
-use self::inspector::{Inspector, Streamed};
+use self::guests::GuestClients;
+use self::inspector::{Inspector, StreamedRange};
 use self::long_ranges::LongRange;
 use self::operator::Membership;
-use crate::checking::promises::hash::HashCheck;
-use crate::checking::promises::lease::Times;
-use crate::checking::promises::raft::RaftCheck;
-use crate::checking::promises::versions::OLDER;
+use crate::checking::invariants::hash::HashCheck;
+use crate::checking::invariants::lease::ApplyTimes;
+use crate::checking::invariants::raft::RaftCheck;
+use crate::checking::invariants::versions::OLDER;
 use crate::planning::fault;
-use crate::planning::fault::{Act, Fault};
-use crate::planning::less::Less;
+use crate::planning::fault::{Fault, TargetedFault};
 use crate::planning::options::Options;
+use crate::planning::reductions::Reductions;
 use crate::rng::Rng;
+use crate::running::disaster_recovery;
 use crate::running::member::Member;
 use crate::running::network::Network;
-use crate::running::rescue;
-use crate::tracing::history::{Failure, Op, Verdict};
-use crate::tracing::record::What;
-use crate::tracing::span::Span;
+use crate::tracing::history::{CheckResult, Failure, Op};
+use crate::tracing::record::EventKind;
 use crate::tracing::trace::Trace;
+use crate::tracing::watch_history::WatchHistory;
 use crate::workload::Client;
-use crate::workload::inspection::Question;
+use crate::workload::inspection::InspectorRequest;
 
 const QUEUES: [DiskQueue; 2] = [DiskQueue::Log, DiskQueue::Bulk];
 /// Time between two comparisons of all members.
-const COMPARE_EVERY_US: u64 = 700_000;
+const COMPARE_INTERVAL_US: u64 = 700_000;
 /// Maximum number of events in a run: twenty times as many as in the longest run that passed.
 /// Beyond that, messages are probably triggering each other endlessly.
 const EVENTS_MAX: u64 = 40_000_000;
 const SLOW_THINK_US: u64 = 400_000;
 
-enum Event {
+enum ScheduledEvent {
     Start {
         node: usize,
     },
@@ -89,7 +89,7 @@ enum Event {
     Chunk {
         node: usize,
         incarnation: u64,
-        streamed: Box<Streamed>,
+        streamed: Box<StreamedRange>,
     },
     Inspect,
     DiskDone {
@@ -101,7 +101,7 @@ enum Event {
         client: usize,
     },
     /// The next attempt of an operation.
-    Again {
+    Retry {
         op: usize,
     },
     Deadline {
@@ -110,7 +110,7 @@ enum Event {
     Fault {
         fault: Fault,
     },
-    Mend {
+    RestoreLinks {
         count: u64,
     },
     Resume {
@@ -131,14 +131,14 @@ enum Event {
         watcher: usize,
     },
     Compare,
-    Steward,
-    Visit {
+    AdminRequest,
+    GuestRequest {
         guest: usize,
     },
     Operator,
     Version,
-    Tidy,
-    Room {
+    ClearAlarms,
+    FreeDiskSpace {
         node: usize,
     },
     Replace {
@@ -150,17 +150,17 @@ enum Event {
     Scrub {
         node: usize,
     },
-    ScrubSome,
+    ScrubRandomMember,
 }
 
 /// Who is waiting for a reply.
 #[derive(Debug)]
-enum Waiting {
+enum PendingCall {
     Op {
         op: usize,
     },
     /// An operation that belongs to no client.
-    Aside {
+    BackgroundOp {
         op: usize,
     },
     Hash,
@@ -180,10 +180,10 @@ enum Waiting {
         guest: usize,
     },
     Inspector {
-        question: Box<Question>,
+        question: Box<InspectorRequest>,
     },
     /// An operation of a guest.
-    Visit {
+    GuestOp {
         visit: usize,
         op: usize,
     },
@@ -191,13 +191,13 @@ enum Waiting {
 
 /// Retry state of an operation that has no response yet.
 #[derive(Clone, Copy, Debug, Default)]
-struct Asking {
+struct InFlightOp {
     attempts: usize,
     /// Token of the current attempt.
     token: u64,
 }
 
-struct Transfer {
+struct SnapshotTransfer {
     id: u64,
     from: (usize, u64),
     to: usize,
@@ -214,8 +214,8 @@ struct Watcher {
     span: Option<usize>,
     /// Events of an incomplete fragmented response, and the revision that all of its fragments
     /// share.
-    pieces: Vec<mvccpb::Event>,
-    pieces_of: i64,
+    fragments: Vec<mvccpb::Event>,
+    fragment_revision: i64,
 }
 
 /// Ids of the watches on a stream.
@@ -223,7 +223,7 @@ struct Watcher {
 struct WatchIds {
     used: BTreeSet<i64>,
     /// Watchers whose ID the server chooses and has not sent yet.
-    unnamed: VecDeque<usize>,
+    awaiting_id: VecDeque<usize>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -255,7 +255,7 @@ pub struct World {
     pub options: Options,
     pub now: u64,
     number: u64,
-    queue: BTreeMap<(u64, u64), Event>,
+    queue: BTreeMap<(u64, u64), ScheduledEvent>,
     rng: Rng,
     pub members: Vec<Member>,
     by_id: BTreeMap<u64, usize>,
@@ -264,21 +264,21 @@ pub struct World {
     partitions: u64,
     /// Fault for the next leader: its kind, the time after the election, and the duration, in
     /// microseconds.
-    at_election: Option<(Act, u64, u64)>,
+    at_election: Option<(TargetedFault, u64, u64)>,
     clients: Vec<Client>,
     pub ops: Vec<Op>,
     /// One more than the highest operation number that a client drew, whether or not the operation
     /// was sent.
     pub drawn: usize,
     next_token: u64,
-    waiting: BTreeMap<u64, (usize, Waiting)>,
+    waiting: BTreeMap<u64, (usize, PendingCall)>,
     /// Client operations that have no response yet, by index.
-    asking: BTreeMap<usize, Asking>,
+    in_flight: BTreeMap<usize, InFlightOp>,
     watchers: Vec<Watcher>,
-    pub spans: Vec<Span>,
+    pub spans: Vec<WatchHistory>,
     by_stream: BTreeMap<(StreamId, i64), usize>,
     watch_ids: BTreeMap<StreamId, WatchIds>,
-    transfers: BTreeMap<u64, Transfer>,
+    transfers: BTreeMap<u64, SnapshotTransfer>,
     /// Whether the next snapshot that a leader sends is lost.
     loses_next_snapshot: bool,
     /// A member that receives all messages but heartbeats late, and the delay in microseconds.
@@ -289,11 +289,11 @@ pub struct World {
     hung: Option<(usize, u64)>,
     /// Members whose WAL was damaged. Only they may refuse to start.
     damaged_wals: BTreeSet<usize>,
-    garbling: Rng,
-    guests: Guests,
+    corruption_rng: Rng,
+    guests: GuestClients,
     inspector: Inspector,
     pub raft: RaftCheck,
-    pub times: Times,
+    pub times: ApplyTimes,
     pub hashes: HashCheck,
     pub served: Vec<bool>,
     pub is_healed: bool,
@@ -309,9 +309,9 @@ impl World {
         let mut rng = Rng::new(options.seed ^ 0x0057_6f72_6c64);
         let network = Network::new(&options, rng.fork(1));
         let mut fault_rng = rng.fork(2);
-        let whole = options.drawn();
+        let whole = options.unreduced();
         let clients = (0..options.clients).map(|i| Client::new(i, &options, rng.fork(3))).collect();
-        let members = members::found(&options, &mut rng);
+        let members = members::initial_members(&options, &mut rng);
         let by_id = members.iter().enumerate().map(|(i, m)| (m.id, i)).collect();
         let watchers = (0..options.watchers)
             .map(|_| Watcher {
@@ -319,8 +319,8 @@ impl World {
                 id: 0,
                 on: None,
                 span: None,
-                pieces: Vec::new(),
-                pieces_of: 0,
+                fragments: Vec::new(),
+                fragment_revision: 0,
             })
             .collect();
         let mut world = World {
@@ -339,7 +339,7 @@ impl World {
             drawn: 0,
             next_token: 0,
             waiting: BTreeMap::new(),
-            asking: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             watchers,
             spans: Vec::new(),
             by_stream: BTreeMap::new(),
@@ -350,11 +350,11 @@ impl World {
             stalled: None,
             hung: None,
             damaged_wals: BTreeSet::new(),
-            garbling: Rng::new(options.seed ^ 0x6761_7262_6c65),
-            guests: Guests::new(Rng::new(options.seed ^ 0x0047_7565_7374)),
+            corruption_rng: Rng::new(options.seed ^ 0x6761_7262_6c65),
+            guests: GuestClients::new(Rng::new(options.seed ^ 0x0047_7565_7374)),
             inspector: Inspector::new(Rng::new(options.seed ^ 0x496e_7370_6563)),
             raft: RaftCheck::new(),
-            times: Times::default(),
+            times: ApplyTimes::default(),
             hashes: HashCheck::default(),
             served: vec![false; options.nodes],
             is_healed: false,
@@ -366,62 +366,63 @@ impl World {
         };
         for node in 0..world.options.nodes {
             let after = world.rng.below(50_000);
-            world.after(after, Event::Start { node });
+            world.schedule(after, ScheduledEvent::Start { node });
         }
         for client in 0..world.options.clients {
             let after = world.rng.below(2_000_000);
             if world.options.less.keeps_client(client) {
-                world.after(after, Event::Client { client });
+                world.schedule(after, ScheduledEvent::Client { client });
             }
         }
         for watcher in 0..world.options.watchers {
             let after = world.rng.below(5_000_000);
             if world.options.less.keeps_watcher(watcher) {
-                world.after(after, Event::Watch { watcher });
+                world.schedule(after, ScheduledEvent::Watch { watcher });
             }
         }
         let faults = fault::draw(&whole, &mut fault_rng);
         world.counts.faults = faults.len();
-        for (at, fault) in Less::kept(&world.options, faults, Fault::node) {
+        for (at, fault) in Reductions::filter_faults(&world.options, faults, Fault::node) {
             if let Fault::Upgrade { node, .. } = fault {
                 world.members[node].version = OLDER;
             }
-            world.after(at, Event::Fault { fault });
+            world.schedule(at, ScheduledEvent::Fault { fault });
         }
         if world.options.guests > 0 {
-            world.after(0, Event::Steward);
-            (0..world.options.guests).for_each(|guest| world.after(0, Event::Visit { guest }));
+            world.schedule(0, ScheduledEvent::AdminRequest);
+            (0..world.options.guests)
+                .for_each(|guest| world.schedule(0, ScheduledEvent::GuestRequest { guest }));
         }
         if world.options.has_inspector {
-            world.after(COMPARE_EVERY_US, Event::Inspect);
+            world.schedule(COMPARE_INTERVAL_US, ScheduledEvent::Inspect);
         }
-        world.after(COMPARE_EVERY_US, Event::Compare);
-        world.after(repair::SCRUB_EVERY_US, Event::ScrubSome);
+        world.schedule(COMPARE_INTERVAL_US, ScheduledEvent::Compare);
+        world.schedule(repair::SCRUB_INTERVAL_US, ScheduledEvent::ScrubRandomMember);
         if world.options.quota_bytes > 0 || world.options.full_every_us > 0 {
-            world.after(COMPARE_EVERY_US, Event::Tidy);
+            world.schedule(COMPARE_INTERVAL_US, ScheduledEvent::ClearAlarms);
         }
         if world.options.goes_back {
-            world.after(COMPARE_EVERY_US, Event::Version);
+            world.schedule(COMPARE_INTERVAL_US, ScheduledEvent::Version);
         }
         if world.options.member_every_us > 0 {
-            world.after(world.options.member_every_us, Event::Operator);
+            world.schedule(world.options.member_every_us, ScheduledEvent::Operator);
         }
         world
     }
 
     /// Indexes of the machines that belong to the cluster, and whether each is a voter.
-    pub fn counted(&self) -> impl Iterator<Item = (usize, bool)> {
+    pub fn current_members(&self) -> impl Iterator<Item = (usize, bool)> {
         let members = self.members.iter().enumerate().filter(|(_, member)| member.is_member);
         members.map(|(node, member)| (node, !self.membership.is_learner(member.id)))
     }
 
     /// Runs the disaster recovery drill, for the case that only one member survives. It works on a
     /// copy.
-    pub fn rescue(&self) -> Verdict {
-        rescue::drill(self.options.seed, self.now, &self.members, &self.raft)
+    pub fn check_disaster_recovery(&self) -> CheckResult {
+        disaster_recovery::drill(self.options.seed, self.now, &self.members, &self.raft)
     }
 
-    fn after(&mut self, us: u64, event: Event) {
+    fn schedule(&mut self, us: u64, event: ScheduledEvent) {
         self.number += 1;
         self.queue.insert((self.now + us, self.number), event);
     }
@@ -440,81 +441,85 @@ impl World {
                 let detail = format!("at {} s of simulated time", self.now / 1_000_000);
                 return self.fail(Failure::new("A run comes to an end.", detail));
             }
-            self.happen(event);
+            self.handle_event(event);
         }
         self.now = self.now.max(until);
     }
 
-    fn happen(&mut self, event: Event) {
+    fn handle_event(&mut self, event: ScheduledEvent) {
         match event {
-            Event::Start { node } => self.start(node),
-            Event::Wake { node, incarnation, at } => {
+            ScheduledEvent::Start { node } => self.start(node),
+            ScheduledEvent::Wake { node, incarnation, at } => {
                 let member = &mut self.members[node];
                 if member.incarnation == incarnation && member.wake_at == at {
                     member.wake_at = u64::MAX;
                     self.turn(node, Input::Wake);
                 }
             }
-            Event::Deliver { to, id, message } => {
-                let what = match self.members[to].host {
-                    Some(_) => What::Arrive { id, to },
-                    None => What::Drop { id, is_cut: false },
+            ScheduledEvent::Deliver { to, id, message } => {
+                let kind = match self.members[to].host {
+                    Some(_) => EventKind::Arrive { id, to },
+                    None => EventKind::Drop { id, is_cut: false },
                 };
-                self.trace.note(self.now, what);
+                self.trace.record(self.now, kind);
                 self.turn(to, Input::Peer(message));
             }
-            Event::Input { node, incarnation, input } => {
+            ScheduledEvent::Input { node, incarnation, input } => {
                 if self.members[node].incarnation == incarnation {
                     self.turn(node, input);
                 }
             }
-            Event::Read { node, incarnation, range } => {
+            ScheduledEvent::Read { node, incarnation, range } => {
                 if self.members[node].incarnation == incarnation {
-                    self.read_piece(node, *range);
+                    self.read_range_chunk(node, *range);
                 }
             }
-            Event::Chunk { node, incarnation, streamed } => {
+            ScheduledEvent::Chunk { node, incarnation, streamed } => {
                 if self.members[node].incarnation == incarnation {
                     self.next_chunk(node, *streamed);
                 }
             }
-            Event::Inspect => self.inspect(),
-            Event::DiskDone { node, incarnation, queue } => {
-                self.disk_done(node, incarnation, queue);
+            ScheduledEvent::Inspect => self.send_inspector_request(),
+            ScheduledEvent::DiskDone { node, incarnation, queue } => {
+                self.on_disk_completion(node, incarnation, queue);
             }
-            Event::Client { client } => self.client_asks(client),
-            Event::Again { op } => self.attempt(op),
-            Event::Deadline { op } => self.deadline(op),
-            Event::Fault { fault } if !self.is_healed => self.strike(fault),
-            Event::Fault { .. } => {}
-            Event::Mend { count } if count == self.partitions => self.mend(),
-            Event::Mend { .. } => {}
-            Event::Resume { node } => self.resume(node),
-            Event::Change { node } if !self.is_healed => self.change_members(node),
-            Event::Change { .. } => {}
-            Event::Snapshot { number, body } => self.snapshot_arrives(number, body),
-            Event::Stored { number, result } => self.snapshot_stored(number, &result),
-            Event::Watch { watcher } => self.open_watch(watcher),
-            Event::Replace { node } => self.replace(node),
-            Event::Scrub { node } => self.scrub(node),
-            Event::ScrubSome => self.scrub_some(),
-            Event::Tidy => self.tidy_up(),
-            Event::Room { node } => self.members[node].disk.inner.limit_bytes(None),
-            Event::Steward => self.steward(),
-            Event::Visit { guest } => self.visit(guest),
-            Event::Operator => self.operate(),
-            Event::Version => self.decide_version(),
-            Event::Retire { node } => self.retire(node),
-            Event::Compare => {
-                self.compare();
-                self.after(COMPARE_EVERY_US, Event::Compare);
+            ScheduledEvent::Client { client } => self.start_client_op(client),
+            ScheduledEvent::Retry { op } => self.attempt(op),
+            ScheduledEvent::Deadline { op } => self.on_deadline(op),
+            ScheduledEvent::Fault { fault } if !self.is_healed => self.inject(fault),
+            ScheduledEvent::Fault { .. } => {}
+            ScheduledEvent::RestoreLinks { count } if count == self.partitions => {
+                self.restore_links()
+            }
+            ScheduledEvent::RestoreLinks { .. } => {}
+            ScheduledEvent::Resume { node } => self.resume(node),
+            ScheduledEvent::Change { node } if !self.is_healed => self.change_members(node),
+            ScheduledEvent::Change { .. } => {}
+            ScheduledEvent::Snapshot { number, body } => self.on_snapshot_received(number, body),
+            ScheduledEvent::Stored { number, result } => self.on_snapshot_stored(number, &result),
+            ScheduledEvent::Watch { watcher } => self.open_watch(watcher),
+            ScheduledEvent::Replace { node } => self.replace_member(node),
+            ScheduledEvent::Scrub { node } => self.scrub(node),
+            ScheduledEvent::ScrubRandomMember => self.scrub_random_member(),
+            ScheduledEvent::ClearAlarms => self.clear_alarms(),
+            ScheduledEvent::FreeDiskSpace { node } => {
+                self.members[node].disk.inner.limit_bytes(None)
+            }
+            ScheduledEvent::AdminRequest => self.send_admin_request(),
+            ScheduledEvent::GuestRequest { guest } => self.send_guest_request(guest),
+            ScheduledEvent::Operator => self.run_operator_step(),
+            ScheduledEvent::Version => self.toggle_downgrade(),
+            ScheduledEvent::Retire { node } => self.retire(node),
+            ScheduledEvent::Compare => {
+                self.compare_members();
+                self.schedule(COMPARE_INTERVAL_US, ScheduledEvent::Compare);
             }
         }
     }
 }
 
 #[derive(Clone, Copy, Debug)]
-pub enum CallFor {
+pub enum CallPurpose {
     Op(usize),
     Aside(usize),
     Hash,

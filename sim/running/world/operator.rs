@@ -6,9 +6,9 @@ use norn_node::{Input, Method, Start};
 use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
 
-use super::{CallFor, Event, World, members};
+use super::{CallPurpose, ScheduledEvent, World, members};
 use crate::rng::Rng;
-use crate::tracing::record::What;
+use crate::tracing::record::EventKind;
 
 /// Largest number of members.
 const MEMBERS_MAX: usize = 6;
@@ -16,7 +16,7 @@ const MEMBERS_MAX: usize = 6;
 const ADDED_MAX: usize = 12;
 
 /// Interval at which to recheck whether a machine may be switched off.
-const RETIRE_AGAIN_US: u64 = 500_000;
+const RETIRE_RETRY_US: u64 = 500_000;
 
 /// The membership, as the member with the highest applied index knows it.
 pub(super) struct Membership {
@@ -50,13 +50,13 @@ impl Membership {
 
 impl World {
     /// Makes the operator's next change, without waiting for the response to the previous one.
-    pub(super) fn operate(&mut self) {
+    pub(super) fn run_operator_step(&mut self) {
         if self.is_healed {
             return;
         }
         let mean = self.options.member_every_us;
         let after = self.membership.rng.between(mean / 4, mean * 7 / 4);
-        self.after(after, Event::Operator);
+        self.schedule(after, ScheduledEvent::Operator);
         let running: Vec<usize> =
             (0..self.members.len()).filter(|node| self.members[*node].host.is_some()).collect();
         if running.is_empty() {
@@ -73,7 +73,7 @@ impl World {
         let learner = membership.members.iter().find(|m| m.is_learner).map(|m| m.id);
         let (method, body) = match (membership.rng.below(10), learner) {
             (0..4, _) if size < MEMBERS_MAX && membership.added < ADDED_MAX => {
-                let is_learner = membership.rng.permille(600);
+                let is_learner = membership.rng.chance_permille(600);
                 (Method::MemberAdd, self.new_machine(is_learner).encode_to_vec())
             }
             (4..7, Some(id)) => {
@@ -92,8 +92,9 @@ impl World {
             }
             _ => return,
         };
-        self.trace.tell(self.now, What::Operate { node }, || format!("{method:?}"));
-        self.call(node, CallFor::Change, method, Bytes::from(body));
+        self.trace
+            .record_with_detail(self.now, EventKind::Operate { node }, || format!("{method:?}"));
+        self.call(node, CallPurpose::Change, method, Bytes::from(body));
     }
 
     /// Adds a machine that is not a member yet. It starts once the cluster has accepted it.
@@ -101,13 +102,13 @@ impl World {
         self.membership.added += 1;
         let number = self.members.len();
         let rng = &mut self.membership.rng;
-        self.members.push(members::machine(&self.options, number, rng));
+        self.members.push(members::empty_machine(&self.options, number, rng));
         self.served.push(false);
-        pb::MemberAddRequest { peer_ur_ls: vec![members::url(number)], is_learner }
+        pb::MemberAddRequest { peer_ur_ls: vec![members::peer_url(number)], is_learner }
     }
 
     /// Records a membership change that a member has applied.
-    pub(super) fn members_changed(&mut self, node: usize) {
+    pub(super) fn on_members_changed(&mut self, node: usize) {
         let Some(host) = &self.members[node].host else { return };
         let (applied, known) = (host.node().applied(), &mut self.membership);
         if applied <= known.applied {
@@ -117,15 +118,16 @@ impl World {
         known.members = host.node().members().iter().cloned().collect();
         for member in known.members.clone() {
             let url = member.peer_urls.first().cloned().unwrap_or_default();
-            let Some(slot) = (0..self.members.len()).find(|slot| members::url(*slot) == url) else {
+            let Some(slot) = (0..self.members.len()).find(|slot| members::peer_url(*slot) == url)
+            else {
                 continue;
             };
             if !self.members[slot].is_member && !self.members[slot].is_retired {
                 (self.members[slot].id, self.members[slot].is_member) = (member.id, true);
                 self.by_id.insert(member.id, slot);
                 self.counts.joins += 1;
-                let after = self.membership.rng.heavy(200_000);
-                self.after(after, Event::Start { node: slot });
+                let after = self.membership.rng.heavy_tailed(200_000);
+                self.schedule(after, ScheduledEvent::Start { node: slot });
             }
         }
         for slot in 0..self.members.len() {
@@ -134,8 +136,8 @@ impl World {
                 self.members[slot].is_retired = true;
                 self.members[slot].is_leaving = true;
                 self.counts.leaves += 1;
-                let after = self.membership.rng.heavy(400_000);
-                self.after(after, Event::Retire { node: slot });
+                let after = self.membership.rng.heavy_tailed(400_000);
+                self.schedule(after, ScheduledEvent::Retire { node: slot });
             }
         }
     }
@@ -156,14 +158,14 @@ impl World {
             })
         };
         let voters: Vec<usize> =
-            self.counted().filter(|(_, votes)| *votes).map(|(other, _)| other).collect();
+            self.current_members().filter(|(_, votes)| *votes).map(|(other, _)| other).collect();
         if voters.iter().filter(|other| knows(**other)).count() <= voters.len() / 2 {
-            return self.after(RETIRE_AGAIN_US, Event::Retire { node });
+            return self.schedule(RETIRE_RETRY_US, ScheduledEvent::Retire { node });
         }
         self.members[node].is_leaving = false;
         if self.members[node].host.is_some() {
-            self.trace.note(self.now, What::Retire { node });
-            self.gone(node);
+            self.trace.record(self.now, EventKind::Retire { node });
+            self.on_process_exit(node);
         }
         self.by_id.remove(&self.members[node].id);
     }
@@ -178,18 +180,18 @@ impl World {
 
     /// Whether a member rejects a message because its sender was removed. The rejection informs the
     /// sender of its removal.
-    pub(super) fn refuses(&mut self, from: usize, to: usize) -> bool {
+    pub(super) fn rejects_removed_sender(&mut self, from: usize, to: usize) -> bool {
         let id = self.members[from].id;
         let knows = |node: &norn_node::Node<_>| node.members().is_removed(id);
         let refused = self.members[to].host.as_ref().is_some_and(|host| knows(host.node()));
         if refused && self.members[from].is_retired {
-            self.after(1_000, Event::Retire { node: from });
+            self.schedule(1_000, ScheduledEvent::Retire { node: from });
         }
         refused
     }
 
     /// The member that a fault targets. `drawn` is any number.
-    pub(super) fn victim(&self, drawn: usize) -> usize {
+    pub(super) fn fault_target(&self, drawn: usize) -> usize {
         let members: Vec<usize> =
             (0..self.members.len()).filter(|slot| self.members[*slot].is_member).collect();
         if members.is_empty() { drawn } else { members[drawn % members.len()] }
@@ -197,7 +199,7 @@ impl World {
 
     /// Notifies the other members that a newly started member is connected. Returns the
     /// corresponding inputs for that member.
-    pub(super) fn introduce(&mut self, node: usize) -> Vec<Input> {
+    pub(super) fn connect_peers(&mut self, node: usize) -> Vec<Input> {
         let own = self.members[node].id;
         let mut inputs = Vec::new();
         for other in (0..self.members.len()).filter(|other| *other != node) {
@@ -208,10 +210,10 @@ impl World {
             inputs.push(Input::PeerVersion { id, version: Some(self.members[other].version) });
             if self.members[other].host.is_some() && !self.network.is_cut(node, other) {
                 inputs.push(Input::PeerActive { id, active: true });
-                self.tell_later(other, Input::PeerActive { id: own, active: true });
+                self.deliver_input_later(other, Input::PeerActive { id: own, active: true });
                 if !self.members[node].is_founder || self.options.is_mixed {
                     let version = Some(self.members[node].version);
-                    self.tell_later(other, Input::PeerVersion { id: own, version });
+                    self.deliver_input_later(other, Input::PeerVersion { id: own, version });
                 }
             }
         }

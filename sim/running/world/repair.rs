@@ -2,20 +2,20 @@
 //! a peer's state. The cluster tier runs the server's real code for this.
 
 use bytes::Bytes;
-use norn_node::{Credentials, Error, Host, Input, Method, Token};
+use norn_node::{CallId, Credentials, Error, Host, Input, Method};
 use norn_storage::scrub::ScrubTarget;
 use norn_storage::{Disk, DiskOp, DiskRead, FileName};
 
-use super::{Event, Waiting, World};
+use super::{PendingCall, ScheduledEvent, World};
 use crate::rng::{Rng, mix};
 use crate::running::member::CrashPoint;
 use crate::tracing::history::Failure;
-use crate::tracing::record::What;
+use crate::tracing::record::EventKind;
 
 /// Time between two scrubs of some member.
-pub(super) const SCRUB_EVERY_US: u64 = 1_900_000;
+pub(super) const SCRUB_INTERVAL_US: u64 = 1_900_000;
 /// Time until a member without state tries the next peer.
-const FETCH_AGAIN_US: u64 = 1_000_000;
+const FETCH_RETRY_US: u64 = 1_000_000;
 const RESTART_US: u64 = 50_000;
 /// Share of the scrubs after which an intact file is rewritten. That must be harmless, and
 /// exercises rewrites far more often than real damage does.
@@ -25,9 +25,9 @@ const CRASH_PERMILLE: u64 = 400;
 
 impl World {
     /// Scrubs one member, and schedules the next scrub.
-    pub(super) fn scrub_some(&mut self) {
+    pub(super) fn scrub_random_member(&mut self) {
         if !self.is_healed {
-            self.after(SCRUB_EVERY_US, Event::ScrubSome);
+            self.schedule(SCRUB_INTERVAL_US, ScheduledEvent::ScrubRandomMember);
             self.scrub(mix(self.options.seed ^ self.now) as usize % self.members.len());
         }
     }
@@ -51,7 +51,7 @@ impl World {
         if rewrites.iter().any(|target| target.verify_live_revisions(&disk).is_err()) {
             return self.restart_to_repair(node, true);
         }
-        if has_faults && !targets.is_empty() && rng.permille(NEEDLESS_REWRITE_PERMILLE) {
+        if has_faults && !targets.is_empty() && rng.chance_permille(NEEDLESS_REWRITE_PERMILLE) {
             rewrites.push(rng.pick(&targets));
         }
         if rewrites.is_empty() {
@@ -62,13 +62,15 @@ impl World {
             return;
         };
         for target in rewrites {
-            self.trace.tell(self.now, What::Log { node }, || format!("rewrites {}", target.file()));
+            self.trace.record_with_detail(self.now, EventKind::Log { node }, || {
+                format!("rewrites {}", target.file())
+            });
             rewriting.rewrite(target);
         }
         let member = &mut self.members[node];
         member.host = Some(Host::new(rewriting, disk));
-        if has_faults && rng.permille(CRASH_PERMILLE) {
-            let (batches, sends) = (rng.between(1, 8), rng.permille(500));
+        if has_faults && rng.chance_permille(CRASH_PERMILLE) {
+            let (batches, sends) = (rng.between(1, 8), rng.chance_permille(500));
             member.crash_in = Some(CrashPoint { batches, power: true, sends, down_us: RESTART_US });
         }
         self.turn(node, Input::Wake);
@@ -88,28 +90,37 @@ impl World {
 
     /// Requests the state of a random peer, which may be down, partitioned, lagging or damaged.
     pub(super) fn fetch_state(&mut self, node: usize) {
-        self.after(FETCH_AGAIN_US, Event::Start { node });
+        self.schedule(FETCH_RETRY_US, ScheduledEvent::Start { node });
         let (id, donor) =
             (self.members[node].id, self.rng.below(self.members.len() as u64) as usize);
         let host = self.members[donor].host.as_ref();
         let knows_it = host.is_some_and(|host| host.node().members().member(id).is_some());
         if knows_it && !self.network.is_cut(donor, node) {
             self.next_token += 1;
-            self.waiting.insert(self.next_token, (donor, Waiting::Donor { to: node }));
-            let (token, by) = (Token(self.next_token), Credentials::Server);
+            self.waiting.insert(self.next_token, (donor, PendingCall::Donor { to: node }));
+            let (token, by) = (CallId(self.next_token), Credentials::Server);
             self.turn(donor, Input::Call { token, method: Method::Export, body: Bytes::new(), by });
         }
     }
 
     /// Stores a donor's export on the disk of the member that requested it.
-    pub(super) fn state_fetched(&mut self, donor: usize, to: usize, result: Result<Bytes, Error>) {
+    pub(super) fn on_state_fetched(
+        &mut self,
+        donor: usize,
+        to: usize,
+        result: Result<Bytes, Error>,
+    ) {
         let Ok(name) = result else { return };
         let export = FileName::new(String::from_utf8_lossy(&name));
         let data = self.members[donor].disk.inner.snapshot_image().read_at(&export, 0, usize::MAX);
         let incarnation = self.members[donor].incarnation;
-        self.after(
+        self.schedule(
             0,
-            Event::Input { node: donor, incarnation, input: Input::ExportDone { file: export } },
+            ScheduledEvent::Input {
+                node: donor,
+                incarnation,
+                input: Input::ExportDone { file: export },
+            },
         );
         let member = &mut self.members[to];
         let Some(data) = data.ok().filter(|_| member.host.is_none()) else { return };
@@ -123,13 +134,13 @@ impl World {
             DiskOp::SyncDir { dir },
         ];
         if ops.iter().try_for_each(|op| member.disk.execute(op)).is_ok() {
-            if self.rng.permille(CRASH_PERMILLE) {
+            if self.rng.chance_permille(CRASH_PERMILLE) {
                 member.boot_syncs = self.rng.between(1, 40);
             }
-            self.trace.tell(self.now, What::Log { node: to }, || {
+            self.trace.record_with_detail(self.now, EventKind::Log { node: to }, || {
                 format!("fetched the state of n{}", donor + 1)
             });
-            self.after(0, Event::Start { node: to });
+            self.schedule(0, ScheduledEvent::Start { node: to });
         }
     }
 }

@@ -5,10 +5,10 @@ use norn_node::Input;
 use norn_raft::Message;
 use norn_storage::{DiskError, DiskRead, FileName};
 
-use super::{Event, Transfer, World};
+use super::{ScheduledEvent, SnapshotTransfer, World};
 use crate::running::member::CrashPoint;
 use crate::tracing::history::Failure;
-use crate::tracing::record::What;
+use crate::tracing::record::EventKind;
 
 impl World {
     pub(super) fn send(&mut self, from: usize, message: Message) {
@@ -16,42 +16,43 @@ impl World {
         self.counts.messages += 1;
         let id = self.counts.messages;
         let is_cut = self.network.is_cut(from, to);
-        let is_there = self.members[to].host.is_some();
-        let is_blocked = is_cut || !is_there || self.refuses(from, to);
+        let is_running = self.members[to].host.is_some();
+        let is_blocked = is_cut || !is_running || self.rejects_removed_sender(from, to);
         let mut delays = if is_blocked { Vec::new() } else { self.network.delays(&message) };
-        if !delays.is_empty() && self.garbles(from, &message) {
+        if !delays.is_empty() && self.maybe_corrupt_message(from, &message) {
             delays.clear();
         }
         let copies = if is_blocked { 1 } else { delays.len() as u8 };
-        let what = What::sent(id, from, to, &message, copies);
-        self.trace.tell(
-            self.now,
-            what,
-            || if message.reject { "no".into() } else { String::new() },
-        );
+        let kind = EventKind::sent(id, from, to, &message, copies);
+        self.trace.record_with_detail(self.now, kind, || {
+            if message.reject { "no".into() } else { String::new() }
+        });
         if is_blocked {
-            self.trace.note(self.now, What::Drop { id, is_cut });
-            if self.rng.permille(200) {
+            self.trace.record(self.now, EventKind::Drop { id, is_cut });
+            if self.rng.chance_permille(200) {
                 let id = self.members[to].id;
-                self.tell_later(from, Input::Unreachable { id });
+                self.deliver_input_later(from, Input::Unreachable { id });
             }
         }
         let is_heartbeat = message.kind == norn_raft::MessageKind::Heartbeat;
         let lag =
             self.lagging.filter(|(node, _)| *node == to && !is_heartbeat).map_or(0, |(_, us)| us);
         for delay in delays {
-            self.after(delay + lag, Event::Deliver { to, id, message: message.clone() });
+            self.schedule(
+                delay + lag,
+                ScheduledEvent::Deliver { to, id, message: message.clone() },
+            );
         }
     }
 
-    pub(super) fn mend(&mut self) {
-        self.network.mend();
-        self.trace.note(self.now, What::Mend);
+    pub(super) fn restore_links(&mut self) {
+        self.network.restore_links();
+        self.trace.record(self.now, EventKind::Mend);
         for a in 0..self.members.len() {
             for b in (0..self.members.len()).filter(|b| *b != a) {
                 if self.members[b].host.is_some() {
                     let id = self.members[b].id;
-                    self.tell_later(a, Input::PeerActive { id, active: true });
+                    self.deliver_input_later(a, Input::PeerActive { id, active: true });
                 }
             }
         }
@@ -76,41 +77,41 @@ impl World {
         let ok = ok && !std::mem::take(&mut self.loses_next_snapshot);
         self.counts.messages += 1;
         let id = self.counts.messages;
-        self.trace.note(self.now, What::sent(id, from, to, &message, ok.into()));
-        let transfer = Transfer { id, from: (from, incarnation), to, message, file };
+        self.trace.record(self.now, EventKind::sent(id, from, to, &message, ok.into()));
+        let transfer = SnapshotTransfer { id, from: (from, incarnation), to, message, file };
         self.transfers.insert(number, transfer);
         let body = if ok { whole } else { Bytes::new() };
-        self.after(delay, Event::Snapshot { number, body });
+        self.schedule(delay, ScheduledEvent::Snapshot { number, body });
     }
 
-    pub(super) fn snapshot_arrives(&mut self, number: u64, body: Bytes) {
+    pub(super) fn on_snapshot_received(&mut self, number: u64, body: Bytes) {
         let Some(transfer) = self.transfers.get(&number) else { return };
         let to = transfer.to;
         let index = transfer.message.snapshot.as_ref().map_or(0, |s| s.index.0);
         if body.is_empty() || self.members[to].host.is_none() {
-            return self.transfer_ends(number, false);
+            return self.finish_transfer(number, false);
         }
-        self.trace.note(self.now, What::Snapshot { node: to, index });
+        self.trace.record(self.now, EventKind::Snapshot { node: to, index });
         let file = FileName::new(format!("member/snap/{index:016x}.snap.db"));
-        self.members[to].disk.store(number, &file, body);
-        self.arm_disk(to);
+        self.members[to].disk.store_snapshot(number, &file, body);
+        self.schedule_disk_completions(to);
     }
 
-    pub(super) fn snapshot_stored(&mut self, number: u64, result: &Result<(), DiskError>) {
+    pub(super) fn on_snapshot_stored(&mut self, number: u64, result: &Result<(), DiskError>) {
         let ok = result.is_ok();
         if let (true, Some(transfer)) = (ok, self.transfers.get(&number)) {
             self.counts.snapshots += 1;
             let (to, message) = (transfer.to, transfer.message.clone());
-            self.trace.note(self.now, What::Arrive { id: transfer.id, to });
-            self.crash_soon(to);
+            self.trace.record(self.now, EventKind::Arrive { id: transfer.id, to });
+            self.maybe_crash_during_install(to);
             let index = message.snapshot.as_ref().map_or(0, |s| s.index.0);
             let file = FileName::new(format!("member/snap/{index:016x}.snap.db"));
             self.turn(to, Input::SnapshotReceived { message, file });
         }
         let to = self.transfers.get(&number).map(|transfer| transfer.to);
         let lost = self.options.lost_answer_permille;
-        let is_lost = lost > 0 && !self.is_healed && self.rng.permille(lost);
-        self.transfer_ends(number, ok && !is_lost);
+        let is_lost = lost > 0 && !self.is_healed && self.rng.chance_permille(lost);
+        self.finish_transfer(number, ok && !is_lost);
         let is_latched = !matches!(result, Ok(()) | Err(DiskError::NoSpace { .. }));
         if let (true, Some(to)) = (is_latched, to) {
             // The failed sync was in the simulator's own batch. The disk now rejects all writes,
@@ -121,22 +122,28 @@ impl World {
     }
 
     /// Occasionally schedules a power loss while a received snapshot is being installed.
-    fn crash_soon(&mut self, node: usize) {
+    fn maybe_crash_during_install(&mut self, node: usize) {
         let permille = self.options.snapshot_crash_permille;
-        if permille > 0 && !self.is_healed && self.rng.permille(permille) {
+        if permille > 0 && !self.is_healed && self.rng.chance_permille(permille) {
             let batches = self.rng.between(1, 4);
-            let sends = self.rng.permille(500);
+            let sends = self.rng.chance_permille(500);
             self.members[node].crash_in =
                 Some(CrashPoint { batches, power: true, sends, down_us: 50_000 });
         }
     }
 
-    pub(super) fn transfer_ends(&mut self, number: u64, ok: bool) {
+    pub(super) fn finish_transfer(&mut self, number: u64, ok: bool) {
         let Some(transfer) = self.transfers.remove(&number) else { return };
         let (node, incarnation) = transfer.from;
         let to = self.members[transfer.to].id;
         let file = transfer.file;
-        self.after(0, Event::Input { node, incarnation, input: Input::ExportDone { file } });
-        self.after(0, Event::Input { node, incarnation, input: Input::SnapshotSent { to, ok } });
+        self.schedule(
+            0,
+            ScheduledEvent::Input { node, incarnation, input: Input::ExportDone { file } },
+        );
+        self.schedule(
+            0,
+            ScheduledEvent::Input { node, incarnation, input: Input::SnapshotSent { to, ok } },
+        );
     }
 }

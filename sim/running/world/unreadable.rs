@@ -5,10 +5,16 @@ use super::World;
 use crate::tracing::history::Failure;
 
 /// Time until the machine is back.
-const MENDED_US: u64 = 100_000;
+const REPAIR_DOWNTIME_US: u64 = 100_000;
 
 impl World {
-    pub(super) fn unreadable(&mut self, node: usize, nth: u64, at_start: bool, down_us: u64) {
+    pub(super) fn inject_read_error(
+        &mut self,
+        node: usize,
+        nth: u64,
+        at_start: bool,
+        down_us: u64,
+    ) {
         if self.members[node].host.is_none() {
             return;
         }
@@ -22,16 +28,16 @@ impl World {
 
     /// Handles the error of a member that could not read its disk, and checks that it names the
     /// file.
-    pub(super) fn unread(&mut self, node: usize, reason: &str) {
+    pub(super) fn on_read_error(&mut self, node: usize, reason: &str) {
         self.counts.unread += 1;
         let (member, disk) = (&self.members[node], &self.members[node].disk.inner);
         let file = disk.unreadable().map(|file| file.to_string()).unwrap_or_default();
         // The member may have failed for another reason first.
-        let is_else = member.is_rotten || member.may_fail || disk.is_limited();
-        if !is_else && !reason.contains(&file) {
+        let has_other_cause = member.is_rotten || member.may_fail || disk.is_limited();
+        if !has_other_cause && !reason.contains(&file) {
             let detail = format!("n{}, of {file}: {reason}", node + 1);
             return self.fail(Failure::new("An error of the disk names the file.", detail));
         }
-        self.crash(node, true, MENDED_US);
+        self.crash(node, true, REPAIR_DOWNTIME_US);
     }
 }

@@ -6,45 +6,46 @@ use norn_proto::etcdserverpb as pb;
 use pb::downgrade_request::DowngradeAction;
 use prost::Message as _;
 
-use super::{CallFor, Event, World};
-use crate::checking::promises::versions::{self, OLDER};
+use super::{CallPurpose, ScheduledEvent, World};
+use crate::checking::invariants::versions::{self, OLDER};
 
-const DECIDES_EVERY_US: u64 = 1_500_000;
+const TOGGLE_INTERVAL_US: u64 = 1_500_000;
 /// Time allowed for the cluster to reach the new version. The leader checks the members' versions
 /// every four seconds, and there may be an election first.
-const RETURNS_WITHIN_US: u64 = 30_000_000;
+const RECOVERY_TIMEOUT_US: u64 = 30_000_000;
 
-fn wish(action: DowngradeAction) -> Bytes {
+fn downgrade_request(action: DowngradeAction) -> Bytes {
     let version = format!("{}.{}.0", OLDER.0, OLDER.1);
     pb::DowngradeRequest { action: action.into(), version }.encode_to_vec().into()
 }
 
 impl World {
-    pub(super) fn decide_version(&mut self) {
+    pub(super) fn toggle_downgrade(&mut self) {
         if self.is_healed {
             return;
         }
-        let pause = self.rng.heavy(DECIDES_EVERY_US);
-        self.after(pause, Event::Version);
+        let pause = self.rng.heavy_tailed(TOGGLE_INTERVAL_US);
+        self.schedule(pause, ScheduledEvent::Version);
         let node = self.rng.below(self.members.len() as u64) as usize;
         let Some(host) = &self.members[node].host else { return };
         let action = match host.node().downgrade_target() {
             Some(_) => DowngradeAction::Cancel,
             None => DowngradeAction::Enable,
         };
-        self.call(node, CallFor::Change, Method::Downgrade, wish(action));
+        self.call(node, CallPurpose::Change, Method::Downgrade, downgrade_request(action));
     }
 
     /// Cancels all downgrades, and checks that the cluster reaches the version that all members
     /// run.
-    pub fn versions_return(&mut self) {
+    pub fn check_version_recovers(&mut self) {
         let from = self.now;
         // Real servers poll each other's versions periodically.
         for node in 0..self.members.len() {
             let others = self.members.iter().filter(|other| other.is_member);
-            let told = others.map(|other| (other.id, Some(other.version)));
-            let told = told.map(|(id, version)| Input::PeerVersion { id, version }).collect();
-            self.turns(node, told);
+            let versions_known = others.map(|other| (other.id, Some(other.version)));
+            let versions_known =
+                versions_known.map(|(id, version)| Input::PeerVersion { id, version }).collect();
+            self.turns(node, versions_known);
         }
         while self.failure.is_none() {
             let running = self.members.iter().enumerate().filter(|(_, member)| member.is_member);
@@ -53,19 +54,19 @@ impl World {
             let (mut behind, mut leader) = (None, None);
             for (at, node) in running {
                 if !versions::is_newest(node.cluster_version()) {
-                    behind = Some(versions::stays_behind(at, node.cluster_version()));
+                    behind = Some(versions::stale_version_failure(at, node.cluster_version()));
                 }
                 if node.is_leader() && node.downgrade_target().is_some() {
                     leader = Some(at);
                 }
             }
             let Some(behind) = behind else { return };
-            if self.now > from + RETURNS_WITHIN_US {
+            if self.now > from + RECOVERY_TIMEOUT_US {
                 return self.fail(behind);
             }
             if let Some(leader) = leader {
-                let body = wish(DowngradeAction::Cancel);
-                self.call(leader, CallFor::Change, Method::Downgrade, body);
+                let body = downgrade_request(DowngradeAction::Cancel);
+                self.call(leader, CallPurpose::Change, Method::Downgrade, body);
             }
             self.run_until(self.now + 500_000);
         }

@@ -5,12 +5,12 @@ use norn_node::{Input, StreamId};
 use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
 
-use super::{Event, Watcher, World};
-use crate::planning::options::{Bug, MANY_WATCHERS};
+use super::{ScheduledEvent, Watcher, World};
+use crate::planning::options::{HarnessMutant, MANY_WATCHERS};
 use crate::rng::mix;
 use crate::tracing::history::Failure;
-use crate::tracing::record::What;
-use crate::tracing::span::Span;
+use crate::tracing::record::EventKind;
+use crate::tracing::watch_history::WatchHistory;
 use crate::workload;
 
 /// Share of watches that use the stream of another: one in this many.
@@ -29,78 +29,89 @@ impl World {
         }
         let mut node = self.rng.below(self.members.len() as u64) as usize;
         // Watch ranges only enclose one another if many watchers share a member.
-        if self.is_crowded() && !watcher.is_multiple_of(4) {
+        if self.has_many_watchers() && !watcher.is_multiple_of(4) {
             node = self.options.seed as usize / 16 % self.members.len();
         }
         if self.members[node].host.is_none() {
-            let delay = self.rng.heavy(100_000);
-            return self.after(delay, Event::Watch { watcher });
+            let delay = self.rng.heavy_tailed(100_000);
+            return self.schedule(delay, ScheduledEvent::Watch { watcher });
         }
         // Not drawn from the world's RNG, so that later draws from it stay the same.
-        let spice = mix(self.options.seed ^ self.spans.len() as u64);
+        let bits = mix(self.options.seed ^ self.spans.len() as u64);
         // Some watchers start over with another range. The others resume where they were.
-        let begins = self.is_crowded() && spice & 0x8000 == 0;
-        let before = self.watchers[watcher].span.filter(|_| !begins).map(|span| &self.spans[span]);
+        let starts_fresh = self.has_many_watchers() && bits & 0x8000 == 0;
+        let before =
+            self.watchers[watcher].span.filter(|_| !starts_fresh).map(|span| &self.spans[span]);
         let (mut key, mut end) = (None, Bytes::new());
         let (mut no_put, mut no_delete) = (false, false);
         let mut start;
         if let Some(before) = before {
-            (key, end, start) = (before.key.clone(), before.end.clone(), before.next());
+            (key, end, start) = (before.key.clone(), before.end.clone(), before.resume_revision());
             (no_put, no_delete) = (before.no_put, before.no_delete);
         } else {
             let number = self.rng.below(self.options.keys);
-            if self.rng.permille(500) {
+            if self.rng.chance_permille(500) {
                 key = Some(Bytes::from(format!("k{number}")));
             }
-            if spice & 0x3000 != 0 {
-                end = Bytes::from(format!("k{}", number + 1 + (spice >> 16) % 8));
+            if bits & 0x3000 != 0 {
+                end = Bytes::from(format!("k{}", number + 1 + (bits >> 16) % 8));
             }
             start = *self.rng.pick(&[0, 1, 1, 5]);
         }
         // Some watches do not resume, but start at a special revision: the first uncompacted one,
         // or one in the future.
         let model = &self.raft.model;
-        let fresh = match spice % 8 {
+        let fresh = match bits % 8 {
             0 => Some(model.compacted.max(1)),
-            1 => Some(model.revision + 1 + (spice >> 8).cast_signed().rem_euclid(60)),
+            1 => Some(model.revision + 1 + (bits >> 8).cast_signed().rem_euclid(60)),
             _ => None,
         };
         if let Some(fresh) = fresh {
             start = fresh;
-            key = key.filter(|_| spice & 64 == 0);
-            (no_put, no_delete) = (spice & 0x300 == 0x100, spice & 0x300 == 0x200);
+            key = key.filter(|_| bits & 64 == 0);
+            (no_put, no_delete) = (bits & 0x300 == 0x100, bits & 0x300 == 0x200);
         }
         // A range that ends before it starts would be rejected.
         end = if key.as_ref().is_some_and(|key| *key < end) { end } else { Bytes::new() };
         let incarnation = self.members[node].incarnation;
-        let shared = (spice >> 20).is_multiple_of(SHARED_ONE_IN);
+        let shared = (bits >> 20).is_multiple_of(SHARED_ONE_IN);
         let on = Some((node, incarnation));
         let host = self.watchers.iter().find(|other| shared && other.on == on);
         let shared = host.map(|other| other.stream);
         self.next_token += 1;
         let stream = shared.unwrap_or(StreamId(self.next_token));
-        let id = self.choose_id(stream, watcher, spice >> 30);
+        let id = self.choose_id(stream, watcher, bits >> 30);
         let span = self.spans.len();
         let (responses, moments) = (Vec::new(), Vec::new());
-        let wish =
-            Span { node, incarnation, key, end, start, no_put, no_delete, responses, moments };
-        let may_split = spice & 0x4000 == 0;
-        let body = workload::watch(&wish, self.rng.permille(500), id, may_split);
-        self.spans.push(wish);
-        self.trace.note(self.now, What::Watch { watcher, node, start });
-        let (pieces, pieces_of) = (Vec::new(), 0);
-        self.watchers[watcher] = Watcher { stream, id, on, span: Some(span), pieces, pieces_of };
+        let history = WatchHistory {
+            node,
+            incarnation,
+            key,
+            end,
+            start,
+            no_put,
+            no_delete,
+            responses,
+            moments,
+        };
+        let may_split = bits & 0x4000 == 0;
+        let body = workload::watch(&history, self.rng.chance_permille(500), id, may_split);
+        self.spans.push(history);
+        self.trace.record(self.now, EventKind::Watch { watcher, node, start });
+        let (fragments, fragment_revision) = (Vec::new(), 0);
+        self.watchers[watcher] =
+            Watcher { stream, id, on, span: Some(span), fragments, fragment_revision };
         let mut inputs = Vec::new();
         if shared.is_none() {
-            inputs.push(Input::WatchOpen { stream, by: self.regular() });
+            inputs.push(Input::WatchOpen { stream, by: self.root_credentials() });
         }
         inputs.push(Input::WatchRequest { stream, body });
         self.turns(node, inputs);
     }
 
-    pub(super) fn watched(&mut self, node: usize, stream: StreamId, response: Bytes) {
+    pub(super) fn on_watch_response(&mut self, node: usize, stream: StreamId, response: Bytes) {
         let response = pb::WatchResponse::decode(response).expect("a watch response");
-        if self.guest_watched(node, stream, &response) {
+        if self.on_guest_watch_response(node, stream, &response) {
             return;
         }
         let incarnation = self.members[node].incarnation;
@@ -109,7 +120,7 @@ impl World {
         };
         let listens = self.watchers.iter().any(has_stream);
         if response.created && !response.canceled {
-            self.name_watch(stream, response.watch_id);
+            self.assign_watch_id(stream, response.watch_id);
         }
         let known = self.by_stream.get(&(stream, response.watch_id)).copied();
         if known.is_none() && listens && !response.events.is_empty() {
@@ -131,52 +142,54 @@ impl World {
             return;
         }
         let mut drain = 100;
-        if self.rng.permille(self.options.slow_watcher_permille) && !self.is_healed {
-            drain = self.rng.heavy(400_000).min(DRAIN_MAX_US);
+        if self.rng.chance_permille(self.options.slow_watcher_permille) && !self.is_healed {
+            drain = self.rng.heavy_tailed(400_000).min(DRAIN_MAX_US);
         }
         let input = Input::WatchDrained { stream, count: 1 };
-        self.after(drain, Event::Input { node, incarnation, input });
-        if !response.events.is_empty() && self.rng.permille(100) {
+        self.schedule(drain, ScheduledEvent::Input { node, incarnation, input });
+        if !response.events.is_empty() && self.rng.chance_permille(100) {
             let input = Input::WatchRequest { stream, body: workload::watch_progress() };
-            self.after(drain, Event::Input { node, incarnation, input });
+            self.schedule(drain, ScheduledEvent::Input { node, incarnation, input });
         }
-        if self.options.bug == Some(Bug::WatchResponseLost) && self.rng.permille(20) {
+        if self.options.bug == Some(HarnessMutant::WatchResponseLost)
+            && self.rng.chance_permille(20)
+        {
             return;
         }
         for watcher in all {
-            self.tell_watcher(node, watcher, response.clone());
+            self.deliver_to_watcher(node, watcher, response.clone());
         }
     }
 
     /// Chooses the ID of a new watch on its stream. 0 lets the server choose.
     fn choose_id(&mut self, stream: StreamId, watcher: usize, draw: u64) -> i64 {
-        let numbers = self.watch_ids.entry(stream).or_default();
+        let ids = self.watch_ids.entry(stream).or_default();
         // Use small IDs, which the server might choose too. As in etcd, the IDs of cancelled
         // watches are not reused.
-        let id = (1..).find(|id| !numbers.used.contains(id)).unwrap_or(0) + (draw % 2) as i64;
-        if numbers.unnamed.is_empty() && draw % 4 < 2 && !numbers.used.contains(&id) {
-            numbers.used.insert(id);
+        let id = (1..).find(|id| !ids.used.contains(id)).unwrap_or(0) + (draw % 2) as i64;
+        if ids.awaiting_id.is_empty() && draw % 4 < 2 && !ids.used.contains(&id) {
+            ids.used.insert(id);
             self.by_stream.insert((stream, id), watcher);
             return id;
         }
-        numbers.unnamed.push_back(watcher);
+        ids.awaiting_id.push_back(watcher);
         0
     }
 
     /// Records the ID of a watch that the server has created. If no client chose it, it belongs to
     /// the watcher that has waited longest for an ID.
-    fn name_watch(&mut self, stream: StreamId, id: i64) {
-        let Some(numbers) = self.watch_ids.get_mut(&stream) else { return };
-        numbers.used.insert(id);
+    fn assign_watch_id(&mut self, stream: StreamId, id: i64) {
+        let Some(ids) = self.watch_ids.get_mut(&stream) else { return };
+        ids.used.insert(id);
         if !self.by_stream.contains_key(&(stream, id))
-            && let Some(watcher) = numbers.unnamed.pop_front()
+            && let Some(watcher) = ids.awaiting_id.pop_front()
         {
             self.by_stream.insert((stream, id), watcher);
             self.watchers[watcher].id = id;
         }
     }
 
-    fn is_crowded(&self) -> bool {
+    fn has_many_watchers(&self) -> bool {
         self.watchers.len() > MANY_WATCHERS
     }
 
@@ -185,43 +198,44 @@ impl World {
         span.is_some_and(|span| span.responses.iter().any(|response| response.created))
     }
 
-    fn tell_watcher(&mut self, node: usize, watcher: usize, mut response: pb::WatchResponse) {
+    fn deliver_to_watcher(&mut self, node: usize, watcher: usize, mut response: pb::WatchResponse) {
         let w = &mut self.watchers[watcher];
         let (stream, id, Some(span)) = (w.stream, w.id, w.span) else { return };
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
-        if !w.pieces.is_empty() && w.pieces_of != revision {
-            let detail = format!("a fragment of revision {}, then {response:?}", w.pieces_of);
+        if !w.fragments.is_empty() && w.fragment_revision != revision {
+            let detail =
+                format!("a fragment of revision {}, then {response:?}", w.fragment_revision);
             return self.fail(Failure::new("The pieces of a response are complete.", detail));
         }
         if response.fragment {
-            w.pieces_of = revision;
-            return w.pieces.append(&mut response.events);
+            w.fragment_revision = revision;
+            return w.fragments.append(&mut response.events);
         }
-        if !w.pieces.is_empty() {
+        if !w.fragments.is_empty() {
             self.counts.pieces += 1;
-            let rest = std::mem::replace(&mut response.events, std::mem::take(&mut w.pieces));
+            let rest = std::mem::replace(&mut response.events, std::mem::take(&mut w.fragments));
             response.events.extend(rest);
         }
-        let told = What::Told { watcher, node, revision, events: response.events.len() };
-        self.trace.tell(self.now, told, || format!("{response:?}"));
-        let one_in = if self.is_crowded() { CANCELLED_ONE_IN / 5 } else { CANCELLED_ONE_IN };
+        let kind = EventKind::Told { watcher, node, revision, events: response.events.len() };
+        self.trace.record_with_detail(self.now, kind, || format!("{response:?}"));
+        let one_in = if self.has_many_watchers() { CANCELLED_ONE_IN / 5 } else { CANCELLED_ONE_IN };
         let (is_over, has_events) = (response.canceled, !response.events.is_empty());
         self.number += 1;
-        self.spans[span].tell((self.now, self.number), response);
+        self.spans[span].record((self.now, self.number), response);
         if is_over {
-            self.trace.note(self.now, What::Unwatch { watcher });
+            self.trace.record(self.now, EventKind::Unwatch { watcher });
             self.watchers[watcher].on = None;
             self.by_stream.remove(&(stream, id));
-            self.after(10_000, Event::Watch { watcher });
+            self.schedule(10_000, ScheduledEvent::Watch { watcher });
         } else if has_events && !self.is_healed && mix(self.number).is_multiple_of(one_in) {
             let incarnation = self.members[node].incarnation;
             let input = Input::WatchRequest { stream, body: workload::watch_cancel(id) };
-            self.after(100, Event::Input { node, incarnation, input });
+            self.schedule(100, ScheduledEvent::Input { node, incarnation, input });
         }
     }
 
     /// Indexes of the watch histories whose watch is still open.
-    pub fn open_spans(&self) -> Vec<usize> {
+    pub fn open_watches(&self) -> Vec<usize> {
         self.watchers.iter().filter(|w| w.on.is_some()).filter_map(|w| w.span).collect()
     }
 }

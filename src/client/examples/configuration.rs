@@ -25,9 +25,9 @@ async fn main() -> Result<(), Error> {
             values.insert(kv.key_text(), kv.value_text());
         }
         println!("{values:?}");
-        let mut watch = client.watch(prefix(PREFIX)).from(found.revision + 1).await?;
-        while let Some(told) = watch.next().await {
-            let changes = match told {
+        let mut watch = client.watch(prefix(PREFIX)).start_revision(found.revision + 1).await?;
+        while let Some(next) = watch.next().await {
+            let changes = match next {
                 Ok(changes) => changes,
                 // The events since our revision are compacted: read everything again.
                 Err(Error::Compacted { .. }) => break,

@@ -16,14 +16,14 @@ use norn_client::{Client, Compare, Error, KeyValue, Session, SortBy, prefix};
 const ITEMS: &str = "queue/items/";
 const CLAIMS: &str = "queue/claims/";
 /// How long the items of a dead consumer stay claimed.
-const SESSION: Duration = Duration::from_secs(10);
+const SESSION_TTL: Duration = Duration::from_secs(10);
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Error> {
     let endpoints = std::env::var("ENDPOINTS").unwrap_or("127.0.0.1:2379".to_owned());
     let client = Client::new(endpoints)?;
-    let words: Vec<String> = std::env::args().skip(1).collect();
-    match &words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    match &args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["add", texts @ ..] if !texts.is_empty() => {
             for text in texts {
                 add(&client, text).await?;
@@ -31,7 +31,7 @@ async fn main() -> Result<(), Error> {
             Ok(())
         }
         ["work"] => loop {
-            let session = client.session(SESSION).await?;
+            let session = client.session(SESSION_TTL).await?;
             match work(&session).await {
                 // Another consumer may have our item now.
                 Err(Error::SessionLost) => println!("lost the session, beginning anew"),
@@ -50,7 +50,7 @@ async fn add(client: &Client, text: &str) -> Result<(), Error> {
     let key = format!("{ITEMS}{}-{}", now.as_nanos(), std::process::id());
     // The key is chosen up front, so a retry does not add the item twice.
     let add = client.txn().when(Compare::missing(&key)).then(client.put(&key, text));
-    add.repeatable().await?;
+    add.idempotent().await?;
     Ok(())
 }
 
@@ -63,7 +63,7 @@ async fn work(session: &Session) -> Result<(), Error> {
         }
         let client = session.client();
         let done = client.txn().then(client.delete(&item.key)).then(client.delete(claim));
-        done.repeatable().await?;
+        done.idempotent().await?;
     }
 }
 
@@ -86,9 +86,9 @@ async fn next_item(session: &Session) -> Result<(KeyValue, String), Error> {
             }
         }
         // Wait for a new item or a released claim.
-        let mut watch = client.watch(prefix("queue/")).from(items.revision + 1).await?;
+        let mut watch = client.watch(prefix("queue/")).start_revision(items.revision + 1).await?;
         tokio::select! {
-            told = watch.next() => match told {
+            next = watch.next() => match next {
                 Some(Err(error)) if !matches!(error, Error::Compacted { .. }) => return Err(error),
                 _ => {}
             },

@@ -13,9 +13,9 @@ use norn_client::{Client, Compare, Error, EventKind, Leadership, Session, prefix
 const WORKERS: &str = "pool/workers/";
 const JOBS: &str = "pool/jobs/";
 /// `pool/given/WORKER/JOB`
-const GIVEN: &str = "pool/given/";
+const ASSIGNED: &str = "pool/given/";
 /// How long a dead worker's jobs wait for reassignment.
-const SESSION: Duration = Duration::from_secs(10);
+const SESSION_TTL: Duration = Duration::from_secs(10);
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Error> {
@@ -23,7 +23,7 @@ async fn main() -> Result<(), Error> {
     let name = std::env::args().nth(1).unwrap_or_else(|| format!("w{}", std::process::id()));
     let client = Client::new(endpoints)?;
     loop {
-        let session = client.session(SESSION).await?;
+        let session = client.session(SESSION_TTL).await?;
         let here = client.put(format!("{WORKERS}{name}"), "").lease(session.lease());
         here.await?;
         let ended = tokio::select! {
@@ -49,13 +49,13 @@ async fn lead(session: &Session, name: &str) -> Result<(), Error> {
         let below = |prefix| keys.iter().filter_map(move |key: &String| key.strip_prefix(prefix));
         let mut load: BTreeMap<&str, usize> = below(WORKERS).map(|worker| (worker, 0)).collect();
         let mut waiting: Vec<&str> = below(JOBS).collect();
-        for (worker, job) in below(GIVEN).filter_map(|given| given.split_once('/')) {
+        for (worker, job) in below(ASSIGNED).filter_map(|assigned| assigned.split_once('/')) {
             match load.get_mut(worker) {
                 Some(jobs) => {
                     *jobs += 1;
                     waiting.retain(|other| *other != job);
                 }
-                None => take_back(client, &leadership, &format!("{GIVEN}{worker}/{job}")).await?,
+                None => unassign(client, &leadership, &format!("{ASSIGNED}{worker}/{job}")).await?,
             }
         }
         for job in waiting {
@@ -64,15 +64,15 @@ async fn lead(session: &Session, name: &str) -> Result<(), Error> {
                 break;
             };
             *jobs += 1;
-            let give = client.put(format!("{GIVEN}{worker}/{job}"), "");
+            let give = client.put(format!("{ASSIGNED}{worker}/{job}"), "");
             // Fencing: a deposed leader that has not noticed yet must not change anything.
-            let still = Compare::create_revision(leadership.key()).is(leadership.fence());
+            let still = Compare::create_revision(leadership.key()).is(leadership.fencing_token());
             let job = Compare::exists(format!("{JOBS}{job}"));
-            client.txn().when(still).when(job).then(give).repeatable().await?;
+            client.txn().when(still).when(job).then(give).idempotent().await?;
         }
-        let mut watch = client.watch(prefix("pool/")).from(pool.revision + 1).await?;
+        let mut watch = client.watch(prefix("pool/")).start_revision(pool.revision + 1).await?;
         tokio::select! {
-            told = watch.next() => match told {
+            next = watch.next() => match next {
                 Some(Err(error)) if !matches!(error, Error::Compacted { .. }) => return Err(error),
                 _ => {}
             },
@@ -81,22 +81,22 @@ async fn lead(session: &Session, name: &str) -> Result<(), Error> {
     }
 }
 
-async fn take_back(client: &Client, leadership: &Leadership, given: &str) -> Result<(), Error> {
-    let still = Compare::create_revision(leadership.key()).is(leadership.fence());
-    client.txn().when(still).then(client.delete(given)).repeatable().await.map(drop)
+async fn unassign(client: &Client, leadership: &Leadership, assigned: &str) -> Result<(), Error> {
+    let still = Compare::create_revision(leadership.key()).is(leadership.fencing_token());
+    client.txn().when(still).then(client.delete(assigned)).idempotent().await.map(drop)
 }
 
 /// Runs the jobs that are assigned to this worker.
 async fn work(client: &Client, name: &str) -> Result<(), Error> {
-    let own = format!("{GIVEN}{name}/");
+    let own = format!("{ASSIGNED}{name}/");
     loop {
-        let given = client.range(prefix(&own)).await?;
-        for kv in given.kvs {
+        let assigned = client.range(prefix(&own)).await?;
+        for kv in assigned.kvs {
             do_job(client, name, &kv.key_text()).await?;
         }
-        let mut watch = client.watch(prefix(&own)).from(given.revision + 1).await?;
-        while let Some(told) = watch.next().await {
-            let changes = match told {
+        let mut watch = client.watch(prefix(&own)).start_revision(assigned.revision + 1).await?;
+        while let Some(next) = watch.next().await {
+            let changes = match next {
                 Ok(changes) => changes,
                 Err(Error::Compacted { .. }) => break,
                 Err(error) => return Err(error),
@@ -108,10 +108,16 @@ async fn work(client: &Client, name: &str) -> Result<(), Error> {
     }
 }
 
-async fn do_job(client: &Client, name: &str, given: &str) -> Result<(), Error> {
-    let job = format!("{JOBS}{}", given.rsplit('/').next().unwrap_or_default());
+async fn do_job(client: &Client, name: &str, assigned: &str) -> Result<(), Error> {
+    let job = format!("{JOBS}{}", assigned.rsplit('/').next().unwrap_or_default());
     if let Some(text) = client.get(&job).await? {
         println!("{name}: {}", text.value_text());
     }
-    client.txn().then(client.delete(&job)).then(client.delete(given)).repeatable().await.map(drop)
+    client
+        .txn()
+        .then(client.delete(&job))
+        .then(client.delete(assigned))
+        .idempotent()
+        .await
+        .map(drop)
 }

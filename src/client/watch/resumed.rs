@@ -8,14 +8,14 @@ use norn_proto::etcdserverpb as pb;
 use pb::watch_request::RequestUnion;
 use prost::Message;
 
-use crate::call::{Opened, Question, Tries};
+use crate::call::{EncodedRequest, OpenedStream, RetryState};
 use crate::client::Client;
-use crate::connection::Length;
-use crate::error::{Error, Failure};
-use crate::frames::framed;
-use crate::method::{Repeat, WATCH};
+use crate::connection::CallKind;
+use crate::error::{AttemptError, Error};
+use crate::frames::encode_frame;
+use crate::method::{Idempotency, WATCH};
+use crate::runtime::BoxFuture;
 use crate::status::{Code, Status};
-use crate::world::Boxed;
 
 /// A watch on a dedicated stream. Nothing is buffered here: HTTP/2 flow control applies
 /// backpressure to the server while the caller does not read.
@@ -25,20 +25,20 @@ pub struct ResumedWatch {
     /// from.
     request: pb::WatchCreateRequest,
     /// The last revision whose events were delivered. 0: none.
-    told_revision: i64,
+    delivered_revision: i64,
     /// The highest header revision delivered, which keeps headers monotonic.
-    shown_revision: i64,
-    ends_without_leader: bool,
+    header_revision: i64,
+    fail_without_leader: bool,
     /// Whether progress notifications are delivered to the caller.
-    tells_progress: bool,
+    delivers_progress: bool,
     last_message: pb::WatchResponse,
-    state: State,
+    state: StreamState,
 }
 
-enum State {
-    Open(Box<Opened>),
-    Opening(Boxed<Result<(Opened, pb::WatchResponse), Error>>),
-    Over,
+enum StreamState {
+    Open(Box<OpenedStream>),
+    Opening(BoxFuture<Result<(OpenedStream, pb::WatchResponse), Error>>),
+    Closed,
 }
 
 impl ResumedWatch {
@@ -50,7 +50,7 @@ impl ResumedWatch {
         client: &Client,
         request: pb::WatchCreateRequest,
     ) -> Result<ResumedWatch, Error> {
-        ResumedWatch::begin(client, request, false).await
+        ResumedWatch::create(client, request, false).await
     }
 
     /// Opens a watch that fails with "etcdserver: no leader" when no member has a leader, as
@@ -62,10 +62,10 @@ impl ResumedWatch {
         client: &Client,
         request: pb::WatchCreateRequest,
     ) -> Result<ResumedWatch, Error> {
-        ResumedWatch::begin(client, request, true).await
+        ResumedWatch::create(client, request, true).await
     }
 
-    async fn begin(
+    async fn create(
         client: &Client,
         mut request: pb::WatchCreateRequest,
         ends_without_leader: bool,
@@ -74,11 +74,11 @@ impl ResumedWatch {
         // Always request progress notifications. Otherwise an idle watch would resume from a
         // revision that may be compacted by then.
         request.progress_notify = true;
-        let question = question(client, &request)?;
-        let mut tries = Tries::new(Repeat::Read);
-        tries.ends_without_leader = ends_without_leader;
-        let opened = client.open(&question, client.limit, &mut tries).await?;
-        let created = read(&opened.first)?;
+        let question = encode_create_request(client, &request)?;
+        let mut tries = RetryState::new(Idempotency::Read);
+        tries.fail_without_leader = ends_without_leader;
+        let opened = client.open(&question, client.timeout, &mut tries).await?;
+        let created = decode_response(&opened.first)?;
         let revision = created.header.as_ref().map_or(0, |header| header.revision);
         if request.start_revision == 0 {
             request.start_revision = revision.saturating_add(1);
@@ -87,15 +87,15 @@ impl ResumedWatch {
         let mut watch = ResumedWatch {
             client: client.clone(),
             request,
-            told_revision,
-            shown_revision: 0,
-            ends_without_leader,
-            tells_progress,
+            delivered_revision: told_revision,
+            header_revision: 0,
+            fail_without_leader: ends_without_leader,
+            delivers_progress: tells_progress,
             last_message: created.clone(),
-            state: State::Open(Box::new(opened)),
+            state: StreamState::Open(Box::new(opened)),
         };
         if created.canceled {
-            watch.cancelled(&created)?;
+            watch.handle_cancellation(&created)?;
         }
         Ok(watch)
     }
@@ -113,30 +113,30 @@ impl ResumedWatch {
     ) -> Poll<Option<Result<pb::WatchResponse, Error>>> {
         loop {
             let told = match &mut self.state {
-                State::Over => return Poll::Ready(None),
-                State::Opening(opening) => match ready!(opening.as_mut().poll(cx)) {
+                StreamState::Closed => return Poll::Ready(None),
+                StreamState::Opening(opening) => match ready!(opening.as_mut().poll(cx)) {
                     Ok((opened, created)) => {
-                        self.state = State::Open(Box::new(opened));
+                        self.state = StreamState::Open(Box::new(opened));
                         Ok(created)
                     }
                     Err(error) => Err(error),
                 },
-                State::Open(opened) => match ready!(opened.exchange.poll_next(cx)) {
-                    Ok(Some(message)) => read(&message),
+                StreamState::Open(opened) => match ready!(opened.exchange.poll_next(cx)) {
+                    Ok(Some(message)) => decode_response(&message),
                     end => {
-                        let over = || Failure::lost("the server ended the watch");
+                        let over = || AttemptError::lost("the server ended the watch");
                         let failure = end.err().unwrap_or_else(over);
-                        self.client.core.pool.leave(&opened.connection);
+                        self.client.inner.pool.abandon(&opened.connection);
                         self.reopen(failure);
                         continue;
                     }
                 },
             };
-            match told.and_then(|reply| self.take(reply)) {
+            match told.and_then(|reply| self.process_response(reply)) {
                 Ok(Some(reply)) => return Poll::Ready(Some(Ok(reply))),
                 Ok(None) => {}
                 Err(error) => {
-                    self.state = State::Over;
+                    self.state = StreamState::Closed;
                     return Poll::Ready(Some(Err(error)));
                 }
             }
@@ -144,16 +144,19 @@ impl ResumedWatch {
     }
 
     /// Drops events that were already delivered. Returns `None` if nothing is left to deliver.
-    fn take(&mut self, mut reply: pb::WatchResponse) -> Result<Option<pb::WatchResponse>, Error> {
+    fn process_response(
+        &mut self,
+        mut reply: pb::WatchResponse,
+    ) -> Result<Option<pb::WatchResponse>, Error> {
         if reply.canceled {
-            let ended = self.cancelled(&reply);
+            let ended = self.handle_cancellation(&reply);
             self.last_message = reply;
             return ended.map(|()| None);
         }
         if reply.created {
             return Ok(None);
         }
-        let told = self.told_revision;
+        let told = self.delivered_revision;
         let revision =
             |event: &norn_proto::mvccpb::Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
         let now = reply.header.as_ref().map_or(0, |header| header.revision);
@@ -162,47 +165,47 @@ impl ResumedWatch {
             // notification before the revision's events.
             self.request.start_revision = self.request.start_revision.max(now);
             // After a failover, the new member may lag behind the previous one.
-            let is_news = now >= self.shown_revision;
-            self.shown_revision = self.shown_revision.max(now);
-            return Ok((is_news && self.tells_progress).then_some(reply));
+            let is_news = now >= self.header_revision;
+            self.header_revision = self.header_revision.max(now);
+            return Ok((is_news && self.delivers_progress).then_some(reply));
         }
         reply.events.retain(|event| revision(event) > told);
         let Some(last) = reply.events.last() else { return Ok(None) };
-        self.told_revision = revision(last);
-        self.request.start_revision = self.told_revision.saturating_add(1);
-        self.shown_revision = self.shown_revision.max(now);
+        self.delivered_revision = revision(last);
+        self.request.start_revision = self.delivered_revision.saturating_add(1);
+        self.header_revision = self.header_revision.max(now);
         if let Some(header) = &mut reply.header {
-            header.revision = self.shown_revision;
+            header.revision = self.header_revision;
         }
         Ok(Some(reply))
     }
 
     /// # Errors
     /// The watch cannot be resumed.
-    fn cancelled(&mut self, reply: &pb::WatchResponse) -> Result<(), Error> {
+    fn handle_cancellation(&mut self, reply: &pb::WatchResponse) -> Result<(), Error> {
         if reply.compact_revision != 0 {
             return Err(Error::Compacted { revision: reply.compact_revision });
         }
         let reason = &reply.cancel_reason;
         let reason = reason.split_once("desc = ").map_or(reason.as_str(), |(_, reason)| reason);
-        let failure = Failure::answered(Status::new(Code::FailedPrecondition, reason));
-        if failure.wants_token(self.client.core.tokens.credentials.is_some()) {
+        let failure = AttemptError::responded(Status::new(Code::FailedPrecondition, reason));
+        if failure.needs_new_token(self.client.inner.tokens.credentials.is_some()) {
             self.reopen(failure);
             return Ok(());
         }
         Err(Error::Refused(failure.status))
     }
 
-    fn reopen(&mut self, failure: Failure) {
+    fn reopen(&mut self, failure: AttemptError) {
         let (client, request) = (self.client.clone(), self.request.clone());
-        let ends_without_leader = self.ends_without_leader;
-        self.state = State::Opening(Box::pin(async move {
-            let question = question(&client, &request)?;
-            let mut tries = Tries::new(Repeat::Read);
-            tries.ends_without_leader = ends_without_leader;
-            tries.failed(&client.core, question.path.as_str(), failure).await?;
-            let opened = tries.run(&client.core, &question, None).await?;
-            let created = read(&opened.first)?;
+        let ends_without_leader = self.fail_without_leader;
+        self.state = StreamState::Opening(Box::pin(async move {
+            let question = encode_create_request(&client, &request)?;
+            let mut tries = RetryState::new(Idempotency::Read);
+            tries.fail_without_leader = ends_without_leader;
+            tries.on_failure(&client.inner, question.path.as_str(), failure).await?;
+            let opened = tries.run(&client.inner, &question, None).await?;
+            let created = decode_response(&opened.first)?;
             Ok((opened, created))
         }));
     }
@@ -219,22 +222,26 @@ impl ResumedWatch {
     /// # Errors
     /// The connection is broken. The watch still resumes.
     pub fn request_progress(&mut self) -> Result<(), Error> {
-        self.tells_progress = true;
-        let State::Open(opened) = &mut self.state else { return Ok(()) };
+        self.delivers_progress = true;
+        let StreamState::Open(opened) = &mut self.state else { return Ok(()) };
         let union = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
         let message = pb::WatchRequest { request_union: Some(union) };
-        let framed = framed(&message, self.client.core.send_bytes_max).map_err(Error::Refused)?;
-        opened.exchange.say(framed, false).map_err(Error::from)
+        let framed =
+            encode_frame(&message, self.client.inner.send_bytes_max).map_err(Error::Refused)?;
+        opened.exchange.send(framed, false).map_err(Error::from)
     }
 }
 
-fn question(client: &Client, request: &pb::WatchCreateRequest) -> Result<Question, Error> {
+fn encode_create_request(
+    client: &Client,
+    request: &pb::WatchCreateRequest,
+) -> Result<EncodedRequest, Error> {
     let union = RequestUnion::CreateRequest(request.clone());
     let message = pb::WatchRequest { request_union: Some(union) };
-    Question::new(&WATCH, Length::Stream, &message, client.core.send_bytes_max)
+    EncodedRequest::new(&WATCH, CallKind::Stream, &message, client.inner.send_bytes_max)
 }
 
-fn read(message: &bytes::Bytes) -> Result<pb::WatchResponse, Error> {
+fn decode_response(message: &bytes::Bytes) -> Result<pb::WatchResponse, Error> {
     pb::WatchResponse::decode(message.clone()).map_err(|error| {
         Error::Refused(Status::new(Code::Internal, format!("cannot decode the response: {error}")))
     })

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use norn_ctl::tls::Files;
+use norn_ctl::tls::TlsFiles;
 
-use crate::options::{Kind, Options};
-use crate::process::{Servers, rss_sum};
-use crate::run::{Report, block_on, workload};
+use crate::options::{Options, WorkloadKind};
+use crate::process::{LocalCluster, rss_sum};
+use crate::run::{Report, block_on, run_workload};
 use crate::table::{Budget, Table};
 use crate::{lease, whole_store};
 
@@ -23,16 +23,16 @@ pub struct Plan {
 }
 
 /// Results of a comparison: resource costs, and throughput and latency.
-pub struct Figures {
+pub struct ComparisonResults {
     pub costs: Table,
-    pub paces: Table,
+    pub speeds: Table,
 }
 
 /// Number of leases that expire together.
 const EXPIRING: u64 = 5_000;
 const EXPIRING_TTL_SECONDS: i64 = 10;
 /// Pause after a large fill, before memory is measured.
-const SETTLE: Duration = Duration::from_secs(2);
+const SETTLE_TIME: Duration = Duration::from_secs(2);
 
 const PUT: &str = "put";
 const PUT_MANY: &str = "put, 1000 clients on 100 connections";
@@ -71,21 +71,22 @@ pub fn budget(row: &str) -> Option<Budget> {
     Some(Budget { etcd, must, goal })
 }
 
-pub fn run(plan: &Plan) -> Result<Figures, String> {
+pub fn run(plan: &Plan) -> Result<ComparisonResults, String> {
     let names: Vec<String> = plan.binaries.iter().map(|(name, _)| name.clone()).collect();
-    let mut figures = Figures { costs: Table::new(names.clone()), paces: Table::new(names) };
+    let mut figures =
+        ComparisonResults { costs: Table::new(names.clone()), speeds: Table::new(names) };
     for round in 0..plan.rounds {
         for (server, (name, binary)) in plan.binaries.iter().enumerate() {
             eprintln!("round {} of {}: {name}", round + 1, plan.rounds);
             let dir = format!("nornbench-{}-{round}-{server}", std::process::id());
             let dir = std::env::temp_dir().join(dir);
-            let mut side = Side { figures: &mut figures, server, base: &plan.base };
-            side.small(binary, &dir)?;
+            let mut side = ServerRound { figures: &mut figures, server, base: &plan.base };
+            side.measure_small_store(binary, &dir)?;
             if plan.big_keys > 0 {
-                side.big(binary, &dir, plan.big_keys)?;
+                side.measure_large_store(binary, &dir, plan.big_keys)?;
             }
             if plan.nodes > 1 {
-                side.cluster(binary, &dir, plan.nodes)?;
+                side.measure_cluster(binary, &dir, plan.nodes)?;
             }
         }
     }
@@ -93,25 +94,26 @@ pub fn run(plan: &Plan) -> Result<Figures, String> {
 }
 
 /// One server in one round of the comparison.
-struct Side<'a> {
-    figures: &'a mut Figures,
+struct ServerRound<'a> {
+    figures: &'a mut ComparisonResults,
     server: usize,
     base: &'a Options,
 }
 
-impl Side<'_> {
-    fn cost(&mut self, name: &str, unit: &'static str, value: f64) {
+impl ServerRound<'_> {
+    fn add_cost(&mut self, name: &str, unit: &'static str, value: f64) {
         self.figures.costs.add(self.server, name, unit, value);
     }
 
     fn measure(&mut self, name: &str, options: &Options) -> Result<Report, String> {
-        let report = block_on(workload(options))?;
-        let (p50, p99) = (report.latency.micros(0.5), report.latency.micros(0.99));
+        let report = block_on(run_workload(options))?;
+        let (p50, p99) =
+            (report.latency.quantile_micros(0.5), report.latency.quantile_micros(0.99));
         eprintln!(
             "  {name}: {:.0}/s, server {:.2} us, loader {:.2} us, p50 {p50:.0} us, p99 {p99:.0} us, errors {:?}",
             report.per_second(),
-            report.server_micros(),
-            report.own_micros(),
+            report.server_cpu_us_per_op(),
+            report.own_cpu_us_per_op(),
             report.errors
         );
         // An older server may lack this call. Its row stays empty.
@@ -123,18 +125,18 @@ impl Side<'_> {
         if report.operations == 0 {
             return Err(format!("{name}: nothing succeeded: {:?}", report.errors));
         }
-        let paces = &mut self.figures.paces;
+        let paces = &mut self.figures.speeds;
         paces.add(self.server, &format!("{name}: rate"), "op/s", report.per_second());
         paces.add(self.server, &format!("{name}: p50"), "us", p50);
         paces.add(self.server, &format!("{name}: p99"), "us", p99);
-        let busiest = report.busiest_micros();
+        let busiest = report.busiest_thread_us_per_op();
         paces.add(self.server, &format!("{name}: busiest thread"), "us", busiest);
-        self.figures.costs.add(self.server, name, "us", report.server_micros());
+        self.figures.costs.add(self.server, name, "us", report.server_cpu_us_per_op());
         Ok(report)
     }
 
     /// Default options for all rows.
-    fn options(&self, servers: &Servers) -> Options {
+    fn options(&self, servers: &LocalCluster) -> Options {
         Options {
             endpoints: servers.endpoints(),
             pids: servers.pids(),
@@ -146,59 +148,66 @@ impl Side<'_> {
     }
 
     /// Measures one node with 10,000 keys.
-    fn small(&mut self, binary: &Path, dir: &Path) -> Result<(), String> {
-        let servers = Servers::start(binary, dir, 1)?;
+    fn measure_small_store(&mut self, binary: &Path, dir: &Path) -> Result<(), String> {
+        let servers = LocalCluster::start(binary, dir, 1)?;
         let base = self.options(&servers);
         block_on(whole_store::fill(&base))?;
         let of = |kind| Options { kind, ..base.clone() };
-        let list = Options { limit: 1000, clients: 10, ..of(Kind::List) };
-        let few = Options { clients: 10, ..of(Kind::Watch) };
+        let list = Options { limit: 1000, clients: 10, ..of(WorkloadKind::List) };
+        let few = Options { clients: 10, ..of(WorkloadKind::Watch) };
 
-        let one = Options { clients: 1, conns: 1, ..of(Kind::Put) };
+        let one = Options { clients: 1, conns: 1, ..of(WorkloadKind::Put) };
         let one = self.measure("put, one client", &one)?;
-        self.cost(PUT_ONE, "us", one.latency.micros(0.5));
-        self.measure(PUT, &of(Kind::Put))?;
-        self.measure(PUT_MANY, &Options { clients: 1000, conns: 100, ..of(Kind::Put) })?;
-        self.measure("overwrite of one key", &of(Kind::Overwrite))?;
-        self.measure(RANGE, &of(Kind::Range))?;
-        self.measure(RANGE_LOCAL, &Options { serializable: true, ..of(Kind::Range) })?;
+        self.add_cost(PUT_ONE, "us", one.latency.quantile_micros(0.5));
+        self.measure(PUT, &of(WorkloadKind::Put))?;
+        self.measure(PUT_MANY, &Options { clients: 1000, conns: 100, ..of(WorkloadKind::Put) })?;
+        self.measure("overwrite of one key", &of(WorkloadKind::Overwrite))?;
+        self.measure(RANGE, &of(WorkloadKind::Range))?;
+        self.measure(RANGE_LOCAL, &Options { serializable: true, ..of(WorkloadKind::Range) })?;
         self.measure(LIST, &list)?;
         self.measure(
             "RangeStream, limit 1000 of 10 k keys",
-            &Options { kind: Kind::Stream, ..list.clone() },
+            &Options { kind: WorkloadKind::Stream, ..list.clone() },
         )?;
         self.measure("count of 10 k keys", &Options { count_only: true, ..list.clone() })?;
         self.measure("keys only, limit 1000 of 10 k keys", &Options { keys_only: true, ..list })?;
-        self.measure(TXN, &of(Kind::Txn))?;
-        self.measure("as kube-apiserver, with its watches", &of(Kind::Kube))?;
-        self.measure(KEEP_ALIVE, &of(Kind::KeepAlive))?;
-        self.measure("lease grant", &Options { ttl: 3600, ..of(Kind::Grant) })?;
+        self.measure(TXN, &of(WorkloadKind::Txn))?;
+        self.measure("as kube-apiserver, with its watches", &of(WorkloadKind::Kube))?;
+        self.measure(KEEP_ALIVE, &of(WorkloadKind::KeepAlive))?;
+        self.measure("lease grant", &Options { ttl: 3600, ..of(WorkloadKind::Grant) })?;
         self.measure(FAN_OUT, &Options { watchers: 1000, streams: 10, ..few.clone() })?;
         let own = Options { watchers: 1000, streams: 10, watched_keys: 1000, ..few };
         self.measure("1000 keys watched once each, per event", &own)?;
 
-        let tls = Files { skip_verify: true, ..Files::default() }.load()?;
+        let tls = TlsFiles { skip_verify: true, ..TlsFiles::default() }.load()?;
         let secure = Options {
             endpoints: servers.secure_endpoints(),
             tls: Some(Arc::new(tls)),
             ..base.clone()
         };
-        let list = Options { kind: Kind::List, limit: 1000, clients: 10, ..secure.clone() };
-        self.measure("put over TLS", &Options { kind: Kind::Put, ..secure.clone() })?;
-        self.measure("range of one key over TLS", &Options { kind: Kind::Range, ..secure })?;
+        let list = Options { kind: WorkloadKind::List, limit: 1000, clients: 10, ..secure.clone() };
+        self.measure("put over TLS", &Options { kind: WorkloadKind::Put, ..secure.clone() })?;
+        self.measure(
+            "range of one key over TLS",
+            &Options { kind: WorkloadKind::Range, ..secure },
+        )?;
         self.measure("range, limit 1000 of 10 k keys, over TLS", &list)?;
 
         let expiring = Options { ttl: EXPIRING_TTL_SECONDS, ..base };
-        let expired = block_on(lease::expire(&expiring, EXPIRING))?;
+        let expired = block_on(lease::measure_expiry(&expiring, EXPIRING))?;
         let micros = expired.server_cpu.as_secs_f64() * 1e6 / EXPIRING as f64;
-        self.cost("lease with a key that runs out (beside 1000 puts/s)", "us", micros);
-        self.cost("longest wait of a put meanwhile", "ms", expired.puts.micros(1.0) / 1e3);
+        self.add_cost("lease with a key that runs out (beside 1000 puts/s)", "us", micros);
+        self.add_cost(
+            "longest wait of a put meanwhile",
+            "ms",
+            expired.puts.quantile_micros(1.0) / 1e3,
+        );
         Ok(())
     }
 
     /// Measures one node with very many keys.
-    fn big(&mut self, binary: &Path, dir: &Path, keys: u64) -> Result<(), String> {
-        let mut servers = Servers::start(binary, dir, 1)?;
+    fn measure_large_store(&mut self, binary: &Path, dir: &Path, keys: u64) -> Result<(), String> {
+        let mut servers = LocalCluster::start(binary, dir, 1)?;
         let big = Options {
             endpoints: servers.endpoints(),
             pids: servers.pids(),
@@ -208,34 +217,37 @@ impl Side<'_> {
             ..self.base.clone()
         };
         let took = block_on(whole_store::fill(&big))?;
-        self.cost("fill with all keys", "s", took.as_secs_f64());
-        std::thread::sleep(SETTLE);
-        self.cost(RESIDENT, "MB", rss_sum(&big.pids) as f64 / 1e6);
-        self.measure(LIST_BIG, &Options { kind: Kind::List, limit: 1000, ..big.clone() })?;
-        let saved = block_on(whole_store::snapshot(&big))?;
+        self.add_cost("fill with all keys", "s", took.as_secs_f64());
+        std::thread::sleep(SETTLE_TIME);
+        self.add_cost(RESIDENT, "MB", rss_sum(&big.pids) as f64 / 1e6);
+        self.measure(LIST_BIG, &Options { kind: WorkloadKind::List, limit: 1000, ..big.clone() })?;
+        let saved = block_on(whole_store::download_snapshot(&big))?;
         let megabytes = saved.bytes as f64 / 1e6;
-        self.cost("snapshot of all keys", "s", saved.took.as_secs_f64());
+        self.add_cost("snapshot of all keys", "s", saved.took.as_secs_f64());
         let cpu = saved.server_cpu.as_secs_f64() * 1e3 / megabytes;
-        self.cost("snapshot, per MB", "ms", cpu);
+        self.add_cost("snapshot, per MB", "ms", cpu);
         let puts = block_on(whole_store::defragment(&big))?;
-        self.cost(DEFRAGMENT, "ms", puts.micros(1.0) / 1e3);
+        self.add_cost(DEFRAGMENT, "ms", puts.quantile_micros(1.0) / 1e3);
         servers.stop();
         let start = Instant::now();
-        servers.run()?;
-        block_on(whole_store::first_read(&big))?;
-        self.cost(RESTART, "s", start.elapsed().as_secs_f64());
-        self.cost("resident after the restart", "MB", rss_sum(&servers.pids()) as f64 / 1e6);
+        servers.start_members()?;
+        block_on(whole_store::wait_for_first_read(&big))?;
+        self.add_cost(RESTART, "s", start.elapsed().as_secs_f64());
+        self.add_cost("resident after the restart", "MB", rss_sum(&servers.pids()) as f64 / 1e6);
         Ok(())
     }
 
-    fn cluster(&mut self, binary: &Path, dir: &Path, nodes: usize) -> Result<(), String> {
-        let servers = Servers::start(binary, dir, nodes)?;
+    fn measure_cluster(&mut self, binary: &Path, dir: &Path, nodes: usize) -> Result<(), String> {
+        let servers = LocalCluster::start(binary, dir, nodes)?;
         let base = self.options(&servers);
-        block_on(whole_store::first_read(&base))?;
-        self.measure(PUT_THREE, &Options { kind: Kind::Put, ..base.clone() })?;
-        let range = Options { kind: Kind::Range, ..base.clone() };
+        block_on(whole_store::wait_for_first_read(&base))?;
+        self.measure(PUT_THREE, &Options { kind: WorkloadKind::Put, ..base.clone() })?;
+        let range = Options { kind: WorkloadKind::Range, ..base.clone() };
         self.measure("range of one key, three nodes, sum", &range)?;
-        self.measure("as kube-apiserver, three nodes, sum", &Options { kind: Kind::Kube, ..base })?;
+        self.measure(
+            "as kube-apiserver, three nodes, sum",
+            &Options { kind: WorkloadKind::Kube, ..base },
+        )?;
         Ok(())
     }
 }

@@ -9,54 +9,54 @@ use norn_proto::etcdserverpb as pb;
 use tokio::sync::Notify;
 
 use crate::requests::{self, PUT, WATCH};
-use crate::shared::Shared;
+use crate::shared::RunState;
 use crate::unary::call;
-use crate::wire::{Event, Wire};
+use crate::wire::{GrpcConnection, StreamEvent};
 
 /// Number of messages that all watches received, and the task that waits for them.
 #[derive(Default)]
-struct Received {
+struct MessageCounter {
     count: Cell<u64>,
     more: Notify,
 }
 
 /// Runs the workload. The latency is the time from a put to the last of its events.
-pub async fn run(shared: Rc<Shared>) -> io::Result<()> {
+pub async fn run(shared: Rc<RunState>) -> io::Result<()> {
     let o = &shared.options;
-    let received = Rc::new(Received::default());
+    let received = Rc::new(MessageCounter::default());
     let mut readers = Vec::new();
     for conn in 0..o.conns {
-        let wire = open(&shared, conn).await?;
+        let wire = open_watches(&shared, conn).await?;
         let (received, shared) = (Rc::clone(&received), Rc::clone(&shared));
-        readers.push(tokio::task::spawn_local(read(shared, wire, received)));
+        readers.push(tokio::task::spawn_local(read_events(shared, wire, received)));
     }
     let mut writer = shared.connect(0).await?;
     // The first messages are the responses to the watch creations.
     let mut expected = o.watchers as u64;
-    received.until(expected).await;
+    received.wait_for(expected).await;
     let mut message = Vec::new();
     for n in 0.. {
         if shared.stop.get() {
             break;
         }
         let key = n % o.watched_keys;
-        requests::put(&mut message, &shared.key(key), &shared.value);
+        requests::encode_put(&mut message, &shared.key(key), &shared.value);
         let start = Instant::now();
         if let Err(failure) = call(&mut writer, PUT, &message).await? {
-            shared.fail(failure);
+            shared.record_failure(failure);
             continue;
         }
-        let events = watchers_of(&shared, key);
+        let events = watcher_count(&shared, key);
         expected += events;
-        received.until(expected).await;
-        shared.done_at_once(events, start.elapsed());
+        received.wait_for(expected).await;
+        shared.record_successes(events, start.elapsed());
     }
     readers.iter().for_each(|reader| reader.abort());
     Ok(())
 }
 
-impl Received {
-    async fn until(&self, count: u64) {
+impl MessageCounter {
+    async fn wait_for(&self, count: u64) {
         while self.count.get() < count {
             self.more.notified().await;
         }
@@ -64,23 +64,24 @@ impl Received {
 }
 
 /// Number of watchers of a key. Watcher `n` watches key `n` modulo the number of keys.
-fn watchers_of(shared: &Shared, key: u64) -> u64 {
+fn watcher_count(shared: &RunState, key: u64) -> u64 {
     let o = &shared.options;
     let (all, keys) = (o.watchers as u64, o.watched_keys);
     all / keys + u64::from(key < all % keys)
 }
 
 /// Opens the streams of one connection, with their watches.
-async fn open(shared: &Shared, conn: usize) -> io::Result<Wire> {
+async fn open_watches(shared: &RunState, conn: usize) -> io::Result<GrpcConnection> {
     let o = &shared.options;
     let mut wire = shared.connect(conn).await?;
     for stream in (conn..o.streams).step_by(o.conns) {
         let mut opened = None;
         for watcher in (stream..o.watchers).step_by(o.streams) {
             let key = shared.key(watcher as u64 % o.watched_keys).into();
-            let message = requests::watch(pb::WatchCreateRequest { key, ..Default::default() });
+            let message =
+                requests::encode_watch_create(pb::WatchCreateRequest { key, ..Default::default() });
             match opened {
-                None => opened = Some(wire.open(WATCH, &message, false)),
+                None => opened = Some(wire.open_stream(WATCH, &message, false)),
                 Some(stream) => wire.send(stream, &message, false),
             }
         }
@@ -88,16 +89,16 @@ async fn open(shared: &Shared, conn: usize) -> io::Result<Wire> {
     Ok(wire)
 }
 
-async fn read(shared: Rc<Shared>, mut wire: Wire, received: Rc<Received>) {
+async fn read_events(shared: Rc<RunState>, mut wire: GrpcConnection, received: Rc<MessageCounter>) {
     let mut events = Vec::new();
-    while wire.turn(&mut events).await.is_ok() {
+    while wire.exchange(&mut events).await.is_ok() {
         for event in events.drain(..) {
             match event {
-                Event::Messages { count, .. } => {
+                StreamEvent::Messages { count, .. } => {
                     received.count.set(received.count.get() + u64::from(count));
                 }
-                Event::End { outcome: Err(failure), .. } => shared.fail(failure),
-                Event::End { .. } => {}
+                StreamEvent::End { outcome: Err(failure), .. } => shared.record_failure(failure),
+                StreamEvent::End { .. } => {}
             }
         }
         received.more.notify_one();

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use crate::chart::Curve;
-use crate::options::{Kind, Options};
-use crate::process::{Servers, rss_sum};
-use crate::run::{block_on, workload};
+use crate::options::{Options, WorkloadKind};
+use crate::process::{LocalCluster, rss_sum};
+use crate::run::{block_on, run_workload};
 use crate::whole_store;
 
 pub struct Plan {
@@ -21,7 +21,7 @@ pub struct Plan {
 const REVISED_KEYS: u64 = 100;
 
 /// A chart with one curve per server.
-pub struct Growth {
+pub struct GrowthChart {
     pub title: &'static str,
     pub file: &'static str,
     pub x_name: &'static str,
@@ -41,14 +41,14 @@ const BY_REVISIONS: [(&str, &str, &str); 2] = [
     ("CPU of a range of one key, by revisions that it has", "range-by-revisions", "us"),
 ];
 
-pub fn run(plan: &Plan) -> Result<Vec<Growth>, String> {
-    let mut all: Vec<Growth> = Vec::new();
+pub fn run(plan: &Plan) -> Result<Vec<GrowthChart>, String> {
+    let mut all: Vec<GrowthChart> = Vec::new();
     for (x_name, titles) in [("keys", &BY_KEYS[..]), ("revisions of each key", &BY_REVISIONS)] {
         for (title, file, unit) in titles {
             let curve =
                 |(name, _): &(String, PathBuf)| Curve { name: name.clone(), points: Vec::new() };
             let curves = plan.binaries.iter().map(curve).collect();
-            all.push(Growth { title, file, x_name, unit, curves });
+            all.push(GrowthChart { title, file, x_name, unit, curves });
         }
     }
     for (server, (name, binary)) in plan.binaries.iter().enumerate() {
@@ -59,44 +59,45 @@ pub fn run(plan: &Plan) -> Result<Vec<Growth>, String> {
         };
         for (n, keys) in plan.keys.iter().enumerate() {
             let dir = format!("nornbench-{}-keys-{server}-{n}", std::process::id());
-            let mut servers = Servers::start(binary, &std::env::temp_dir().join(dir), 1)?;
+            let mut servers = LocalCluster::start(binary, &std::env::temp_dir().join(dir), 1)?;
             let base = options(plan, &servers, *keys);
             block_on(whole_store::fill(&base))?;
             add("memory-by-keys", *keys, rss_sum(&base.pids) as f64 / *keys as f64);
             for (file, kind, clients) in [
-                ("put-by-keys", Kind::Put, 100),
-                ("range-by-keys", Kind::Range, 100),
-                ("list-by-keys", Kind::List, 10),
+                ("put-by-keys", WorkloadKind::Put, 100),
+                ("range-by-keys", WorkloadKind::Range, 100),
+                ("list-by-keys", WorkloadKind::List, 10),
             ] {
-                let report = block_on(workload(&Options { kind, clients, ..base.clone() }))?;
-                add(file, *keys, report.server_micros());
+                let report = block_on(run_workload(&Options { kind, clients, ..base.clone() }))?;
+                add(file, *keys, report.server_cpu_us_per_op());
             }
             servers.stop();
             let start = Instant::now();
-            servers.run()?;
-            block_on(whole_store::first_read(&base))?;
+            servers.start_members()?;
+            block_on(whole_store::wait_for_first_read(&base))?;
             add("restart-by-keys", *keys, start.elapsed().as_secs_f64());
         }
         for (n, revisions) in plan.revisions.iter().enumerate() {
             let dir = format!("nornbench-{}-revisions-{server}-{n}", std::process::id());
-            let servers = Servers::start(binary, &std::env::temp_dir().join(dir), 1)?;
+            let servers = LocalCluster::start(binary, &std::env::temp_dir().join(dir), 1)?;
             let base = options(plan, &servers, REVISED_KEYS);
             for _ in 0..*revisions {
                 block_on(whole_store::fill(&base))?;
             }
             // Reads come first, because puts add revisions.
-            for (file, kind) in
-                [("range-by-revisions", Kind::Range), ("put-by-revisions", Kind::Put)]
-            {
-                let report = block_on(workload(&Options { kind, ..base.clone() }))?;
-                add(file, *revisions, report.server_micros());
+            for (file, kind) in [
+                ("range-by-revisions", WorkloadKind::Range),
+                ("put-by-revisions", WorkloadKind::Put),
+            ] {
+                let report = block_on(run_workload(&Options { kind, ..base.clone() }))?;
+                add(file, *revisions, report.server_cpu_us_per_op());
             }
         }
     }
     Ok(all)
 }
 
-fn options(plan: &Plan, servers: &Servers, keys: u64) -> Options {
+fn options(plan: &Plan, servers: &LocalCluster, keys: u64) -> Options {
     Options {
         endpoints: servers.endpoints(),
         pids: servers.pids(),

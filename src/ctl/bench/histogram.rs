@@ -28,7 +28,7 @@ fn bucket(nanos: u64) -> usize {
 }
 
 /// The largest value of a bucket.
-fn upper(bucket: usize) -> u64 {
+fn bucket_upper_bound(bucket: usize) -> u64 {
     let bucket = bucket as u64;
     if bucket < STEPS {
         return bucket;
@@ -50,13 +50,13 @@ impl Histogram {
     }
 
     /// The latency at a quantile, in microseconds. `quantile` is from 0 to 1.
-    pub fn micros(&self, quantile: f64) -> f64 {
+    pub fn quantile_micros(&self, quantile: f64) -> f64 {
         let rank = ((self.total as f64 * quantile).ceil() as u64).max(1);
         let mut seen = 0;
         for (i, count) in self.counts.iter().enumerate() {
             seen += count;
             if seen >= rank {
-                return upper(i).min(self.max_nanos) as f64 / 1e3;
+                return bucket_upper_bound(i).min(self.max_nanos) as f64 / 1e3;
             }
         }
         self.max_nanos as f64 / 1e3
@@ -70,7 +70,7 @@ mod tests {
     #[test]
     fn buckets_are_contiguous_and_narrow() {
         for nanos in (0..100_000).chain([1 << 40, (1 << 40) + 12_345]) {
-            let top = upper(bucket(nanos));
+            let top = bucket_upper_bound(bucket(nanos));
             assert!(top >= nanos && (top - nanos) as f64 <= nanos as f64 / 60.0, "{nanos} {top}");
             assert_eq!(bucket(top), bucket(nanos));
             assert_eq!(bucket(top + 1), bucket(nanos) + 1);
@@ -78,10 +78,10 @@ mod tests {
     }
 
     #[test]
-    fn quantiles() {
+    fn quantiles_are_accurate() {
         let mut h = Histogram::default();
         (1..=1000).for_each(|i| h.record(Duration::from_micros(i)));
-        assert!((h.micros(0.5) - 500.0).abs() < 10.0);
-        assert_eq!(h.micros(1.0), 1000.0);
+        assert!((h.quantile_micros(0.5) - 500.0).abs() < 10.0);
+        assert_eq!(h.quantile_micros(1.0), 1000.0);
     }
 }

@@ -11,21 +11,21 @@ use norn_proto::etcdserverpb::response_op::Response;
 use prost::Message as _;
 
 use crate::requests::{self, COMPACT, RANGE, TXN, WATCH};
-use crate::shared::Shared;
+use crate::shared::RunState;
 use crate::unary::call;
-use crate::wire::{Event, Wire};
+use crate::wire::{GrpcConnection, StreamEvent};
 
 /// Bytes of a node's lease object. A pod has `--value-bytes`.
 const LEASE_BYTES: usize = 400;
 /// Number of objects per page of a list, as in kube-apiserver's caches.
 const PAGE: i64 = 500;
-pub const COMPACT_EVERY: Duration = Duration::from_secs(5);
+pub const COMPACT_INTERVAL: Duration = Duration::from_secs(5);
 const PODS: &str = "/registry/pods/";
 const LEASES: &str = "/registry/leases/";
 
 /// The next request of a client. The numbers are percentages.
 #[derive(Clone, Copy)]
-enum Step {
+enum RequestKind {
     /// 70: renews the lease of its node.
     Renew,
     /// 20: updates one of its pods.
@@ -43,48 +43,49 @@ struct Client {
     /// Revisions of the lease and of the pod. 0: the object does not exist.
     revisions: [i64; 2],
     stream: u32,
-    step: Step,
+    step: RequestKind,
     start: Instant,
 }
 
 /// Runs all clients of one connection, and a cache that watches their changes.
-pub async fn connection(shared: Rc<Shared>, index: usize, clients: usize) -> io::Result<()> {
+pub async fn run_connection(shared: Rc<RunState>, index: usize, clients: usize) -> io::Result<()> {
     let mut wire = shared.connect(index).await?;
     wire.keeps_messages = true;
     let watches: Vec<u32> = [PODS, LEASES].map(|prefix| open_watch(&mut wire, prefix)).to_vec();
-    let lease_value = shared.letters(LEASE_BYTES);
+    let lease_value = shared.random_letters(LEASE_BYTES);
     let mut all: Vec<Client> = Vec::new();
     for n in 0..clients {
         let name = format!("node-{index}-{n}");
         let start = Instant::now();
-        let mut client = Client { name, revisions: [0; 2], stream: 0, step: Step::Renew, start };
-        client.next(&shared, &mut wire, &lease_value);
+        let mut client =
+            Client { name, revisions: [0; 2], stream: 0, step: RequestKind::Renew, start };
+        client.send_next(&shared, &mut wire, &lease_value);
         all.push(client);
     }
     let mut events = Vec::new();
     while !shared.stop.get() {
-        wire.turn(&mut events).await?;
+        wire.exchange(&mut events).await?;
         let now = Instant::now();
         for event in events.drain(..) {
             match event {
-                Event::Messages { stream, count, .. } if watches.contains(&stream) => {
-                    shared.heard(u64::from(count));
+                StreamEvent::Messages { stream, count, .. } if watches.contains(&stream) => {
+                    shared.record_events(u64::from(count));
                 }
-                Event::Messages { stream, count, last } if count > 0 => {
+                StreamEvent::Messages { stream, count, last } if count > 0 => {
                     if let Some(client) = all.iter_mut().find(|client| client.stream == stream) {
-                        client.learn(&last);
+                        client.record_revision(&last);
                     }
                 }
-                Event::Messages { .. } => {}
-                Event::End { stream, outcome } => {
+                StreamEvent::Messages { .. } => {}
+                StreamEvent::End { stream, outcome } => {
                     let Some(client) = all.iter_mut().find(|client| client.stream == stream) else {
                         continue;
                     };
                     match outcome {
-                        Ok(()) => shared.done(now.duration_since(client.start)),
-                        Err(failure) => shared.fail(failure),
+                        Ok(()) => shared.record_success(now.duration_since(client.start)),
+                        Err(failure) => shared.record_failure(failure),
                     }
-                    client.next(&shared, &mut wire, &lease_value);
+                    client.send_next(&shared, &mut wire, &lease_value);
                 }
             }
         }
@@ -93,53 +94,53 @@ pub async fn connection(shared: Rc<Shared>, index: usize, clients: usize) -> io:
 }
 
 impl Client {
-    fn next(&mut self, shared: &Shared, wire: &mut Wire, lease_value: &[u8]) {
+    fn send_next(&mut self, shared: &RunState, wire: &mut GrpcConnection, lease_value: &[u8]) {
         self.step = match shared.random() % 100 {
-            0..70 => Step::Renew,
-            70..90 => Step::Update,
-            90..97 => Step::Get,
-            _ => Step::List,
+            0..70 => RequestKind::Renew,
+            70..90 => RequestKind::Update,
+            90..97 => RequestKind::Get,
+            _ => RequestKind::List,
         };
         let mut message = Vec::new();
         let path = match self.step {
-            Step::Renew => {
+            RequestKind::Renew => {
                 let key = format!("{LEASES}{}", self.name);
-                requests::encode(&mut message, &update(&key, self.revisions[0], lease_value));
+                requests::encode(&mut message, &update_txn(&key, self.revisions[0], lease_value));
                 TXN
             }
-            Step::Update => {
+            RequestKind::Update => {
                 let key = format!("{PODS}{}", self.name);
-                requests::encode(&mut message, &update(&key, self.revisions[1], &shared.value));
+                requests::encode(&mut message, &update_txn(&key, self.revisions[1], &shared.value));
                 TXN
             }
-            Step::Get => {
+            RequestKind::Get => {
                 let key = format!("{PODS}{}", self.name).into();
                 requests::encode(&mut message, &pb::RangeRequest { key, ..Default::default() });
                 RANGE
             }
-            Step::List => {
-                let (key, range_end) = prefix(PODS);
+            RequestKind::List => {
+                let (key, range_end) = prefix_range(PODS);
                 let list = pb::RangeRequest { key, range_end, limit: PAGE, ..Default::default() };
                 requests::encode(&mut message, &list);
                 RANGE
             }
         };
         self.start = Instant::now();
-        self.stream = wire.open(path, &message, true);
+        self.stream = wire.open_stream(path, &message, true);
     }
 
     /// Records the object's revision from the response to an update.
-    fn learn(&mut self, answer: &[u8]) {
+    fn record_revision(&mut self, response: &[u8]) {
         let revision = match self.step {
-            Step::Renew => &mut self.revisions[0],
-            Step::Update => &mut self.revisions[1],
-            Step::Get | Step::List => return,
+            RequestKind::Renew => &mut self.revisions[0],
+            RequestKind::Update => &mut self.revisions[1],
+            RequestKind::Get | RequestKind::List => return,
         };
-        let Ok(answer) = pb::TxnResponse::decode(answer) else { return };
-        if answer.succeeded {
-            *revision = answer.header.map_or(0, |header| header.revision);
+        let Ok(response) = pb::TxnResponse::decode(response) else { return };
+        if response.succeeded {
+            *revision = response.header.map_or(0, |header| header.revision);
         } else if let Some(Response::ResponseRange(found)) =
-            answer.responses.first().and_then(|op| op.response.as_ref())
+            response.responses.first().and_then(|op| op.response.as_ref())
         {
             *revision = found.kvs.first().map_or(0, |kv| kv.mod_revision);
         }
@@ -148,7 +149,7 @@ impl Client {
 
 /// The transaction for every update. It succeeds if the object is unchanged, and otherwise returns
 /// the current object.
-fn update(key: &str, revision: i64, value: &[u8]) -> pb::TxnRequest {
+fn update_txn(key: &str, revision: i64, value: &[u8]) -> pb::TxnRequest {
     let key = key.as_bytes();
     pb::TxnRequest {
         compare: vec![requests::compare_mod(key, CompareResult::Equal, revision)],
@@ -157,26 +158,26 @@ fn update(key: &str, revision: i64, value: &[u8]) -> pb::TxnRequest {
     }
 }
 
-fn prefix(name: &str) -> (bytes::Bytes, bytes::Bytes) {
+fn prefix_range(name: &str) -> (bytes::Bytes, bytes::Bytes) {
     // `0` is the character after `/`, so it ends the range.
     let end = format!("{}0", name.trim_end_matches('/'));
     (name.to_owned().into(), end.into())
 }
 
-pub fn open_watch(wire: &mut Wire, name: &str) -> u32 {
-    let (key, range_end) = prefix(name);
-    let message = requests::watch(pb::WatchCreateRequest {
+pub fn open_watch(wire: &mut GrpcConnection, name: &str) -> u32 {
+    let (key, range_end) = prefix_range(name);
+    let message = requests::encode_watch_create(pb::WatchCreateRequest {
         key,
         range_end,
         prev_kv: true,
         progress_notify: true,
         ..Default::default()
     });
-    wire.open(WATCH, &message, false)
+    wire.open_stream(WATCH, &message, false)
 }
 
 /// Compacts periodically, each time at the revision of one interval ago.
-pub async fn compact(shared: Rc<Shared>, every: Duration) -> io::Result<()> {
+pub async fn compact_periodically(shared: Rc<RunState>, every: Duration) -> io::Result<()> {
     let mut before = 0;
     let mut message = Vec::new();
     while !shared.stop.get() {
@@ -188,14 +189,14 @@ pub async fn compact(shared: Rc<Shared>, every: Duration) -> io::Result<()> {
             let compact = pb::CompactionRequest { revision: before, physical: false };
             requests::encode(&mut message, &compact);
             if let Err(failure) = call(&mut wire, COMPACT, &message).await? {
-                shared.fail(failure);
+                shared.record_failure(failure);
             }
         }
-        let look = pb::RangeRequest { key: "compact_rev_key".into(), ..Default::default() };
-        requests::encode(&mut message, &look);
-        if let Ok(answer) = call(&mut wire, RANGE, &message).await? {
-            let answer = pb::RangeResponse::decode(&*answer).unwrap_or_default();
-            before = answer.header.map_or(0, |header| header.revision);
+        let probe = pb::RangeRequest { key: "compact_rev_key".into(), ..Default::default() };
+        requests::encode(&mut message, &probe);
+        if let Ok(response) = call(&mut wire, RANGE, &message).await? {
+            let response = pb::RangeResponse::decode(&*response).unwrap_or_default();
+            before = response.header.map_or(0, |header| header.revision);
         }
     }
     Ok(())

@@ -11,9 +11,9 @@ use crate::histogram::Histogram;
 use crate::options::Options;
 use crate::process;
 use crate::requests::{self, GRANT, KEEP_ALIVE, PUT, RANGE};
-use crate::shared::Shared;
+use crate::shared::RunState;
 use crate::unary::{call, pipeline};
-use crate::wire::Event;
+use crate::wire::StreamEvent;
 
 /// First lease ID. The client chooses the IDs, so the responses are not needed. A lease that
 /// already exists can be reused.
@@ -21,11 +21,11 @@ const FIRST_ID: i64 = 0x6e6f_726e_0000_0000;
 /// First ID of the leases that are never renewed, and so expire.
 const FIRST_EXPIRING: i64 = FIRST_ID + (1 << 32);
 /// Interval for checking how many expiring leases are left.
-const EXPIRY_LOOK: Duration = Duration::from_millis(100);
-const PUT_EVERY: Duration = Duration::from_millis(1);
+const EXPIRY_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const PUT_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Grants a lease to every client.
-pub async fn grant(shared: &Shared) -> io::Result<()> {
+pub async fn grant(shared: &RunState) -> io::Result<()> {
     let mut wire = shared.connect(0).await?;
     let mut message = Vec::new();
     for i in 0..shared.options.clients as i64 {
@@ -38,40 +38,40 @@ pub async fn grant(shared: &Shared) -> io::Result<()> {
 }
 
 /// Opens a stream for each client. Each renews its lease as soon as the previous renewal completes.
-pub async fn keep_alive(shared: Rc<Shared>, index: usize, clients: usize) -> io::Result<()> {
+pub async fn keep_alive(shared: Rc<RunState>, index: usize, clients: usize) -> io::Result<()> {
     let mut wire = shared.connect(index).await?;
     let leases = shared.leases.borrow().clone();
     let message = |client: usize| {
         let id = leases[(index * clients + client) % leases.len()];
         pb::LeaseKeepAliveRequest { id }.encode_to_vec()
     };
-    let mut flights: Vec<(u32, Instant, Vec<u8>)> = (0..clients)
+    let mut in_flight: Vec<(u32, Instant, Vec<u8>)> = (0..clients)
         .map(|i| {
             let message = message(i);
-            (wire.open(KEEP_ALIVE, &message, false), Instant::now(), message)
+            (wire.open_stream(KEEP_ALIVE, &message, false), Instant::now(), message)
         })
         .collect();
     let mut events = Vec::new();
     while !shared.stop.get() {
-        wire.turn(&mut events).await?;
+        wire.exchange(&mut events).await?;
         let now = Instant::now();
         for event in events.drain(..) {
             match event {
-                Event::Messages { stream, count, .. } if count > 0 => {
-                    let Some(f) = flights.iter_mut().find(|f| f.0 == stream) else { continue };
-                    shared.done(now.duration_since(f.1));
+                StreamEvent::Messages { stream, count, .. } if count > 0 => {
+                    let Some(f) = in_flight.iter_mut().find(|f| f.0 == stream) else { continue };
+                    shared.record_success(now.duration_since(f.1));
                     f.1 = now;
                     wire.send(stream, &f.2, false);
                 }
-                Event::End { outcome: Err(failure), .. } => shared.fail(failure),
-                Event::Messages { .. } | Event::End { .. } => {}
+                StreamEvent::End { outcome: Err(failure), .. } => shared.record_failure(failure),
+                StreamEvent::Messages { .. } | StreamEvent::End { .. } => {}
             }
         }
     }
     Ok(())
 }
 
-pub struct Expiry {
+pub struct ExpiryReport {
     /// Time from the moment when the first lease was due until the last key was gone.
     pub took: Duration,
     pub server_cpu: Duration,
@@ -80,8 +80,8 @@ pub struct Expiry {
 }
 
 /// Measures the expiry of `count` leases that expire together. Each has one key.
-pub async fn expire(options: &Options, count: u64) -> Result<Expiry, String> {
-    let shared = Shared::new(options);
+pub async fn measure_expiry(options: &Options, count: u64) -> Result<ExpiryReport, String> {
+    let shared = RunState::new(options);
     let text = |e: io::Error| e.to_string();
     let mut wire = shared.connect(0).await.map_err(text)?;
     let ids = || (0..count).map(|i| FIRST_EXPIRING + i as i64);
@@ -112,23 +112,24 @@ pub async fn expire(options: &Options, count: u64) -> Result<Expiry, String> {
     };
     let left = left.encode_to_vec();
     let mut message = Vec::new();
-    requests::put(&mut message, b"written meanwhile", &shared.value);
-    let (mut latencies, mut looked) = (Histogram::default(), due);
+    requests::encode_put(&mut message, b"written meanwhile", &shared.value);
+    let (mut latencies, mut last_poll) = (Histogram::default(), due);
     wire.keeps_messages = true;
     loop {
         let start = Instant::now();
         call(&mut wire, PUT, &message).await.map_err(text)?.map_err(|failure| failure.message)?;
         latencies.record(start.elapsed());
-        if looked.elapsed() > EXPIRY_LOOK {
-            looked = Instant::now();
-            let answer = call(&mut wire, RANGE, &left).await.map_err(text)?;
-            let answer = pb::RangeResponse::decode(&*answer.map_err(|failure| failure.message)?);
-            if answer.map_err(|e| e.to_string())?.count == 0 {
+        if last_poll.elapsed() > EXPIRY_POLL_INTERVAL {
+            last_poll = Instant::now();
+            let response = call(&mut wire, RANGE, &left).await.map_err(text)?;
+            let response =
+                pb::RangeResponse::decode(&*response.map_err(|failure| failure.message)?);
+            if response.map_err(|e| e.to_string())?.count == 0 {
                 break;
             }
         }
-        tokio::time::sleep(PUT_EVERY).await;
+        tokio::time::sleep(PUT_INTERVAL).await;
     }
     let server_cpu = process::cpu_sum(&options.pids) - cpu;
-    Ok(Expiry { took: due.elapsed(), server_cpu, puts: latencies })
+    Ok(ExpiryReport { took: due.elapsed(), server_cpu, puts: latencies })
 }

@@ -6,20 +6,20 @@ use std::time::{Duration, Instant};
 
 /// Shortest gap that counts as a thread stall. Shorter ones come from caches and from the kernel's
 /// own work.
-const HELD_MIN: Duration = Duration::from_millis(1);
+const STALL_MIN: Duration = Duration::from_millis(1);
 
 /// Column of the steal time in the first line of `/proc/stat`.
 const STOLEN_COLUMN: usize = 8;
 
 /// Thread stalls that no server caused.
-pub struct Held {
+pub struct SchedulerStalls {
     /// Fraction of the time that threads were stalled, from 0 to 1.
     pub share: f64,
     pub longest: Duration,
 }
 
 /// Measures stalls for `duration`, with one thread per core that only reads the clock.
-pub fn held(duration: Duration) -> Held {
+pub fn measure_stalls(duration: Duration) -> SchedulerStalls {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let watch = || {
         let begin = Instant::now();
@@ -27,7 +27,7 @@ pub fn held(duration: Duration) -> Held {
         while last - begin < duration {
             let now = Instant::now();
             let gap = now - last;
-            if gap >= HELD_MIN {
+            if gap >= STALL_MIN {
                 sum += gap;
                 longest = longest.max(gap);
             }
@@ -41,12 +41,12 @@ pub fn held(duration: Duration) -> Held {
     });
     let sum: Duration = seen.iter().map(|(sum, _)| *sum).sum();
     let longest = seen.iter().map(|(_, longest)| *longest).max().unwrap_or_default();
-    Held { share: sum.div_duration_f64(duration * cores as u32), longest }
+    SchedulerStalls { share: sum.div_duration_f64(duration * cores as u32), longest }
 }
 
 /// CPU steal time since boot, summed over all processors. Only a virtual machine reports it. It may
 /// decrease after a migration to another host.
-pub fn stolen() -> Duration {
+pub fn steal_time() -> Duration {
     let ticks = std::fs::read_to_string("/proc/stat").ok().and_then(|text| {
         let line = text.lines().next()?;
         line.split_whitespace().nth(STOLEN_COLUMN)?.parse::<u64>().ok()
@@ -54,34 +54,35 @@ pub fn stolen() -> Duration {
     Duration::from_secs(ticks.unwrap_or(0)) / rustix::param::clock_ticks_per_second() as u32
 }
 
-fn line_of(file: &str, key: &str) -> Option<String> {
+fn read_proc_field(file: &str, key: &str) -> Option<String> {
     let text = std::fs::read_to_string(file).ok()?;
     let line = text.lines().find(|line| line.starts_with(key))?;
     Some(line.split_once(':')?.1.trim().to_owned())
 }
 
-fn said(program: &Path, words: &[&str]) -> Option<String> {
-    let output = Command::new(program).args(words).output().ok()?;
+fn first_output_line(program: &Path, args: &[&str]) -> Option<String> {
+    let output = Command::new(program).args(args).output().ok()?;
     let text = String::from_utf8(output.stdout).ok()?;
     Some(text.lines().next()?.trim().to_owned()).filter(|line| !line.is_empty())
 }
 
 pub fn description() -> String {
-    let cpu = line_of("/proc/cpuinfo", "model name").unwrap_or_else(|| "unknown".to_owned());
+    let cpu =
+        read_proc_field("/proc/cpuinfo", "model name").unwrap_or_else(|| "unknown".to_owned());
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    let memory = line_of("/proc/meminfo", "MemTotal").unwrap_or_default();
+    let memory = read_proc_field("/proc/meminfo", "MemTotal").unwrap_or_default();
     let kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     format!("{cores} cores of {cpu}, {memory}, Linux {}", kernel.trim())
 }
 
 /// Name and version of a server, such as `etcd 3.7.1`.
-pub fn name(kind: &str, binary: &Path) -> String {
-    let version = said(binary, &["--version"]);
+pub fn server_name(kind: &str, binary: &Path) -> String {
+    let version = first_output_line(binary, &["--version"]);
     let version = version.as_deref().and_then(|line| line.rsplit(' ').next());
     format!("{kind} {}", version.unwrap_or("of unknown version"))
 }
 
 /// Git commit of the working directory, or `None` if it is not under version control.
 pub fn commit() -> Option<String> {
-    said(Path::new("git"), &["rev-parse", "--short", "HEAD"])
+    first_output_line(Path::new("git"), &["rev-parse", "--short", "HEAD"])
 }

@@ -1,12 +1,12 @@
 //! `nornbench`: a load generator for any etcd-compatible endpoint. It reports what the load costs
 //! the server, and itself uses only a fraction of that.
 
-mod beside;
 mod chart;
 mod compare;
 mod fan_out;
 mod growth;
 mod histogram;
+mod interference;
 mod kube;
 mod lease;
 mod machine;
@@ -19,7 +19,7 @@ mod requests;
 mod run;
 mod shared;
 mod status;
-mod strain;
+mod stress;
 mod table;
 mod unary;
 mod whole_store;
@@ -28,11 +28,11 @@ mod wire;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use norn_command::exit::{self, Exit, Outcome, bad_args, failed};
-use norn_command::flags::Kind::{Bool, Int, List, Text, Time};
-use norn_command::flags::{Flag, Grammar, Line, Parsed, Spec, flag};
+use norn_command::exit::{self, CommandError, CommandResult, bad_args, failed};
+use norn_command::flags::FlagKind::{Bool, Int, List, Text, Time};
+use norn_command::flags::{CliSpec, CommandLine, CommandSpec, Flag, ParseOutcome, flag};
 use norn_ctl::tls;
-use options::{Kind, Options};
+use options::{Options, WorkloadKind};
 use run::block_on;
 
 const LOAD: &str = "Workloads";
@@ -43,8 +43,8 @@ const fn spec(
     name: &'static str,
     about: &'static str,
     flags: &'static [Flag],
-) -> Spec {
-    Spec { name, usage: "", about, group, flags, subs: &[] }
+) -> CommandSpec {
+    CommandSpec { name, usage: "", about, group, flags, subs: &[] }
 }
 
 static GLOBALS: &[Flag] = &[
@@ -86,7 +86,7 @@ const ETCD: Flag = flag("etcd", List, "", "path of etcd, or of several");
 const REPORT: Flag =
     flag("report", Text, "", "directory for the report and its charts (default: print the report)");
 
-static COMMANDS: &[Spec] = &[
+static COMMANDS: &[CommandSpec] = &[
     spec(
         OTHER,
         "beside",
@@ -182,21 +182,21 @@ static COMMANDS: &[Spec] = &[
 ];
 
 fn main() {
-    norn_go::end_when_unread();
-    let started = norn_go::arguments().map_err(|e| Exit::new(exit::BAD_ARGS, e));
-    if let Err(e) = started.and_then(|words| start(&words[1..])) {
+    norn_go::exit_on_broken_pipe();
+    let started = norn_go::arguments().map_err(|e| CommandError::new(exit::BAD_ARGS, e));
+    if let Err(e) = started.and_then(|args| run_command(&args[1..])) {
         eprintln!("Error: {}\n{}", e.message, e.after);
         std::process::exit(e.code);
     }
 }
 
-fn options(line: &Line, kind: Kind) -> Outcome<Options> {
+fn parse_options(line: &CommandLine, kind: WorkloadKind) -> CommandResult<Options> {
     let count = |name: &str| usize::try_from(line.int(name)).unwrap_or(0);
     let text = |name: &str| line.text(name).to_owned();
     // `pidof` separates IDs with spaces.
-    let pids = given(line, "pid").join(" ");
+    let pids = non_empty_values(line, "pid").join(" ");
     let pids: Result<Vec<u32>, _> = pids.split_whitespace().map(str::parse).collect();
-    let files = tls::Files {
+    let files = tls::TlsFiles {
         cert: text("cert"),
         key: text("key"),
         cacert: text("cacert"),
@@ -217,8 +217,8 @@ fn options(line: &Line, kind: Kind) -> Outcome<Options> {
         serializable: line.bool("serializable"),
         count_only: line.bool("count-only"),
         keys_only: line.bool("keys-only"),
-        duration: line.time("duration"),
-        warmup: line.time("warmup"),
+        duration: line.duration("duration"),
+        warmup: line.duration("warmup"),
         rate: count("rate") as u64,
         seed: line.int("seed") as u64,
         pids: pids.or_else(|e| bad_args(format!("bad --pid: {e}")))?,
@@ -237,15 +237,15 @@ fn options(line: &Line, kind: Kind) -> Outcome<Options> {
 }
 
 /// The non-empty elements of a list flag.
-fn given(line: &Line, name: &str) -> Vec<String> {
+fn non_empty_values(line: &CommandLine, name: &str) -> Vec<String> {
     line.list(name).into_iter().filter(|element| !element.is_empty()).collect()
 }
 
 /// Names and binaries of the servers to compare. Norn is the last.
-fn binaries(line: &Line) -> Outcome<Vec<(String, PathBuf)>> {
+fn binaries(line: &CommandLine) -> CommandResult<Vec<(String, PathBuf)>> {
     let mut all: Vec<(String, PathBuf)> = Vec::new();
-    for path in given(line, "etcd") {
-        all.push((machine::name("etcd", Path::new(&path)), path.into()));
+    for path in non_empty_values(line, "etcd") {
+        all.push((machine::server_name("etcd", Path::new(&path)), path.into()));
     }
     match line.text("norn") {
         "" => return bad_args("--norn is required"),
@@ -254,51 +254,52 @@ fn binaries(line: &Line) -> Outcome<Vec<(String, PathBuf)>> {
     Ok(all)
 }
 
-fn numbers(line: &Line, name: &str) -> Outcome<Vec<u64>> {
-    let all: Result<Vec<u64>, _> = given(line, name).iter().map(|text| text.parse()).collect();
+fn parse_numbers(line: &CommandLine, name: &str) -> CommandResult<Vec<u64>> {
+    let all: Result<Vec<u64>, _> =
+        non_empty_values(line, name).iter().map(|text| text.parse()).collect();
     all.or_else(|e| bad_args(format!("bad --{name}: {e}")))
 }
 
-fn start(words: &[String]) -> Outcome {
-    let grammar = Grammar {
+fn run_command(args: &[String]) -> CommandResult {
+    let grammar = CliSpec {
         program: "nornbench".into(),
         commands: COMMANDS,
         globals: GLOBALS,
         env_prefix: "NORNBENCH_",
         groups: &[LOAD, OTHER],
     };
-    let line = match grammar.parse(words, &[])? {
-        Parsed::Help(text) => {
-            print!("{text}\n{}", grammar.options());
+    let line = match grammar.parse(args, &[])? {
+        ParseOutcome::Help(text) => {
+            print!("{text}\n{}", grammar.global_options_help());
             return Ok(());
         }
-        Parsed::Run(line) => line,
+        ParseOutcome::Run(line) => line,
     };
     let name = line.path[0];
     let kind = match name {
-        "overwrite" => Kind::Overwrite,
-        "list" => Kind::List,
-        "stream" => Kind::Stream,
-        "range" => Kind::Range,
-        "txn" => Kind::Txn,
-        "mixed" => Kind::Mixed,
-        "kube" if line.int("nodes") > 0 => Kind::Nodes,
-        "kube" => Kind::Kube,
-        "grant" => Kind::Grant,
-        "keepalive" => Kind::KeepAlive,
-        "watch" => Kind::Watch,
-        _ => Kind::Put,
+        "overwrite" => WorkloadKind::Overwrite,
+        "list" => WorkloadKind::List,
+        "stream" => WorkloadKind::Stream,
+        "range" => WorkloadKind::Range,
+        "txn" => WorkloadKind::Txn,
+        "mixed" => WorkloadKind::Mixed,
+        "kube" if line.int("nodes") > 0 => WorkloadKind::Nodes,
+        "kube" => WorkloadKind::Kube,
+        "grant" => WorkloadKind::Grant,
+        "keepalive" => WorkloadKind::KeepAlive,
+        "watch" => WorkloadKind::Watch,
+        _ => WorkloadKind::Put,
     };
-    let options = options(&line, kind)?;
+    let options = parse_options(&line, kind)?;
     match name {
-        "beside" | "compare" | "growth" | "strain" => side_by_side(name, &line, words, options),
+        "beside" | "compare" | "growth" | "strain" => run_comparison(name, &line, args, options),
         "fill" | "read-all" | "snapshot" | "defrag" | "expire" => {
-            let text = block_on(once(name, &line, &options)).map_err(fail)?;
+            let text = block_on(run_one_shot(name, &line, &options)).map_err(error_exit)?;
             print!("{text}");
             Ok(())
         }
         _ => {
-            let report = block_on(run::workload(&options)).map_err(fail)?;
+            let report = block_on(run::run_workload(&options)).map_err(error_exit)?;
             if line.bool("json") {
                 println!("{}", report::json(name, &options, &report));
             } else {
@@ -312,12 +313,12 @@ fn start(words: &[String]) -> Outcome {
     }
 }
 
-fn fail(problem: String) -> Exit {
-    Exit::new(exit::ERROR, problem)
+fn error_exit(problem: String) -> CommandError {
+    CommandError::new(exit::ERROR, problem)
 }
 
 /// Runs a command that finishes by itself, such as filling a store.
-async fn once(name: &str, line: &Line, options: &Options) -> Result<String, String> {
+async fn run_one_shot(name: &str, line: &CommandLine, options: &Options) -> Result<String, String> {
     Ok(match name {
         "fill" => {
             let took = whole_store::fill(options).await?.as_secs_f64();
@@ -330,21 +331,23 @@ async fn once(name: &str, line: &Line, options: &Options) -> Result<String, Stri
             format!("all keys in {:.2} s\n", began.elapsed().as_secs_f64())
         }
         "snapshot" => {
-            let saved = whole_store::snapshot(options).await?;
+            let saved = whole_store::download_snapshot(options).await?;
             let (megabytes, took) = (saved.bytes as f64 / 1e6, saved.took.as_secs_f64());
             let cpu = saved.server_cpu.as_secs_f64() * 1e3 / megabytes;
             format!("{megabytes:.1} MB in {took:.2} s, server CPU {cpu:.2} ms per MB\n")
         }
         "defrag" => {
             let puts = whole_store::defragment(options).await?;
-            let (count, p50, max) = (puts.count(), puts.micros(0.5), puts.micros(1.0));
+            let (count, p50, max) =
+                (puts.count(), puts.quantile_micros(0.5), puts.quantile_micros(1.0));
             format!("{count} puts meanwhile: p50 {p50:.0} us, max {max:.0} us\n")
         }
         _ => {
             let leases = line.int("leases").max(1) as u64;
-            let expired = lease::expire(options, leases).await?;
+            let expired = lease::measure_expiry(options, leases).await?;
             let cpu = expired.server_cpu.as_secs_f64() * 1e6 / leases as f64;
-            let (p99, max) = (expired.puts.micros(0.99), expired.puts.micros(1.0));
+            let (p99, max) =
+                (expired.puts.quantile_micros(0.99), expired.puts.quantile_micros(1.0));
             format!(
                 "{leases} leases expired {:.2} s after they were due, server CPU {cpu:.1} us each; puts meanwhile: p99 {p99:.0} us, \
                  max {max:.0} us\n",
@@ -354,7 +357,7 @@ async fn once(name: &str, line: &Line, options: &Options) -> Result<String, Stri
     })
 }
 
-fn side_by_side(name: &str, line: &Line, words: &[String], base: Options) -> Outcome {
+fn run_comparison(name: &str, line: &CommandLine, args: &[String], base: Options) -> CommandResult {
     let binaries = binaries(line)?;
     if binaries.len() < 2 && name == "compare" {
         return bad_args("--etcd is required");
@@ -368,37 +371,43 @@ fn side_by_side(name: &str, line: &Line, words: &[String], base: Options) -> Out
                 big_keys: line.int("big-keys").max(0) as u64,
                 base,
             };
-            publish::comparison(&compare::run(&plan).map_err(fail)?, words)
+            publish::comparison_report(&compare::run(&plan).map_err(error_exit)?, args)
         }
         "beside" => {
             let nodes = line.int("nodes").max(1) as usize;
-            let plan = beside::Plan {
+            let plan = interference::Plan {
                 binaries,
                 base,
                 nodes,
                 rounds: line.int("rounds").max(1) as usize,
-                only: given(line, "only"),
+                only: non_empty_values(line, "only"),
             };
-            publish::beside(&beside::run(&plan).map_err(fail)?, words)
+            publish::interference_report(&interference::run(&plan).map_err(error_exit)?, args)
         }
         "growth" => {
             let plan = growth::Plan {
                 binaries,
-                keys: numbers(line, "key-counts")?,
-                revisions: numbers(line, "revision-counts")?,
+                keys: parse_numbers(line, "key-counts")?,
+                revisions: parse_numbers(line, "revision-counts")?,
                 base,
             };
-            publish::growth(&growth::run(&plan).map_err(fail)?, words)
+            publish::growth_report(&growth::run(&plan).map_err(error_exit)?, args)
         }
         _ => {
-            let plan =
-                strain::Plan { binaries, keys: base.keys, overload: line.time("overload"), base };
-            publish::strain(&strain::run(&plan).map_err(fail)?, words)
+            let plan = stress::Plan {
+                binaries,
+                keys: base.keys,
+                overload: line.duration("overload"),
+                base,
+            };
+            publish::stress_report(&stress::run(&plan).map_err(error_exit)?, args)
         }
     };
     match line.text("report") {
         "" => print!("{}", pages.text),
-        folder => pages.write(Path::new(folder)).map_err(|e| fail(format!("{folder}: {e}")))?,
+        folder => {
+            pages.write(Path::new(folder)).map_err(|e| error_exit(format!("{folder}: {e}")))?
+        }
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use norn_ctl::tls::Tls;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Kind {
+pub enum WorkloadKind {
     /// Puts of random keys.
     Put,
     /// Puts of a single key.
@@ -30,7 +30,7 @@ pub enum Kind {
 
 #[derive(Clone, Debug)]
 pub struct Options {
-    pub kind: Kind,
+    pub kind: WorkloadKind,
     pub endpoints: Vec<String>,
     pub tls: Option<Arc<Tls>>,
     pub clients: usize,

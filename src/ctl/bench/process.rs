@@ -12,11 +12,11 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 
 /// User and system time that a process has used so far.
-pub fn cpu(pid: u32) -> Option<Duration> {
-    used(&format!("/proc/{pid}/stat"))
+pub fn cpu_time(pid: u32) -> Option<Duration> {
+    read_cpu_time(&format!("/proc/{pid}/stat"))
 }
 
-fn used(file: &str) -> Option<Duration> {
+fn read_cpu_time(file: &str) -> Option<Duration> {
     let stat = std::fs::read_to_string(file).ok()?;
     // Count fields 14 and 15 from after the name, which is in parentheses and may contain anything.
     let rest = stat.rsplit_once(')')?.1;
@@ -31,13 +31,13 @@ pub fn thread_cpu(pids: &[u32]) -> BTreeMap<u32, Duration> {
     let tasks = pids.iter().filter_map(|pid| std::fs::read_dir(format!("/proc/{pid}/task")).ok());
     let each = tasks.flatten().flatten().filter_map(|task| {
         let number = task.file_name().to_str()?.parse().ok()?;
-        Some((number, used(task.path().join("stat").to_str()?)?))
+        Some((number, read_cpu_time(task.path().join("stat").to_str()?)?))
     });
     each.collect()
 }
 
 /// CPU time of the busiest thread since `before`.
-pub fn busiest(pids: &[u32], before: &BTreeMap<u32, Duration>) -> Duration {
+pub fn busiest_thread_cpu(pids: &[u32], before: &BTreeMap<u32, Duration>) -> Duration {
     let since = |(number, now): (u32, Duration)| {
         now.saturating_sub(before.get(&number).copied().unwrap_or_default())
     };
@@ -45,7 +45,7 @@ pub fn busiest(pids: &[u32], before: &BTreeMap<u32, Duration>) -> Duration {
 }
 
 pub fn cpu_sum(pids: &[u32]) -> Duration {
-    pids.iter().filter_map(|&pid| cpu(pid)).sum()
+    pids.iter().filter_map(|&pid| cpu_time(pid)).sum()
 }
 
 /// Resident memory of a process in bytes.
@@ -60,13 +60,13 @@ pub fn rss_sum(pids: &[u32]) -> u64 {
 }
 
 /// Bytes that a process has caused to be written to disk.
-fn written(pid: u32) -> Option<u64> {
+fn written_bytes(pid: u32) -> Option<u64> {
     let io = std::fs::read_to_string(format!("/proc/{pid}/io")).ok()?;
     io.lines().find_map(|line| line.strip_prefix("write_bytes: "))?.parse().ok()
 }
 
 pub fn written_sum(pids: &[u32]) -> u64 {
-    pids.iter().filter_map(|&pid| written(pid)).sum()
+    pids.iter().filter_map(|&pid| written_bytes(pid)).sum()
 }
 
 /// A local URL with a port that is free at the moment.
@@ -87,19 +87,19 @@ pub fn metrics(endpoint: &str) -> std::io::Result<String> {
 }
 
 /// Metrics that count missed heartbeats and lost leaders.
-const MISSED: [&str; 2] =
+const INSTABILITY_METRICS: [&str; 2] =
     ["etcd_server_leader_changes_seen_total", "etcd_server_heartbeat_send_failures_total"];
 
 /// Line in the metrics of a leader.
-const LEADS: &str = "etcd_server_is_leader 1";
+const IS_LEADER_LINE: &str = "etcd_server_is_leader 1";
 
 /// Number of times that servers lost a leader or failed to send a heartbeat.
-pub fn missed(endpoints: &[String]) -> Result<f64, String> {
+pub fn count_leader_instability(endpoints: &[String]) -> Result<f64, String> {
     let mut sum = 0.0;
     for endpoint in endpoints {
         let page = metrics(endpoint).map_err(|e| format!("{endpoint}: {e}"))?;
         let values = page.lines().filter_map(|line| line.split_once(' '));
-        let missed = values.filter(|(name, _)| MISSED.contains(name));
+        let missed = values.filter(|(name, _)| INSTABILITY_METRICS.contains(name));
         sum += missed.filter_map(|(_, value)| value.parse::<f64>().ok()).sum::<f64>();
     }
     Ok(sum)
@@ -107,7 +107,7 @@ pub fn missed(endpoints: &[String]) -> Result<f64, String> {
 
 /// An etcd-compatible server or cluster, with temporary data directories. Dropping it kills all
 /// members.
-pub struct Servers {
+pub struct LocalCluster {
     binary: PathBuf,
     dir: PathBuf,
     members: Vec<Member>,
@@ -137,16 +137,16 @@ impl Member {
 /// Store quota in bytes: the highest that etcd recommends. Five million keys do not fit in etcd's
 /// default of 2 GB.
 const QUOTA_BYTES: &str = "8589934592";
-const READY_WITHIN: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
-impl Servers {
+impl LocalCluster {
     pub fn start(binary: &Path, dir: &Path, nodes: usize) -> Result<Self, String> {
         let mut members = Vec::new();
         for i in 0..nodes {
             members.push(Member::new(&format!("n{i}"))?);
         }
         let mut servers = Self { binary: binary.to_owned(), dir: dir.to_owned(), members };
-        servers.run()?;
+        servers.start_members()?;
         Ok(servers)
     }
 
@@ -160,15 +160,15 @@ impl Servers {
         let member = Member::new(name)?;
         add(&member.peer)?;
         self.members.push(member);
-        self.run()
+        self.start_members()
     }
 
     /// Starts all members that are not running, and waits until they serve clients.
-    pub fn run(&mut self) -> Result<(), String> {
+    pub fn start_members(&mut self) -> Result<(), String> {
         let cluster: Vec<String> =
             self.members.iter().map(|m| format!("{}={}", m.name, m.peer)).collect();
         let cluster = cluster.join(",");
-        let (tell, ready) = mpsc::channel();
+        let (ready_tx, ready) = mpsc::channel();
         let is_new = self.members.iter().all(|member| member.child.is_none());
         let stopped = self.members.iter_mut().filter(|member| member.child.is_none());
         let mut started = 0;
@@ -200,26 +200,27 @@ impl Servers {
                 .map_err(|e| format!("{}: {e}", self.binary.display()))?;
             let stderr = child.stderr.take().expect("stderr is piped");
             member.child = Some(child);
-            let (tell, name) = (tell.clone(), member.name.clone());
+            let (ready_tx, name) = (ready_tx.clone(), member.name.clone());
             // Read the log to its end, because a full pipe would block the server.
             std::thread::spawn(move || {
-                let mut told = false;
+                let mut is_ready = false;
                 let mut last = String::new();
                 for line in BufReader::new(stderr).lines().map_while(Result::ok) {
-                    if !told && line.contains("ready to serve client requests") {
-                        told = true;
-                        let _ = tell.send(Ok(()));
+                    if !is_ready && line.contains("ready to serve client requests") {
+                        is_ready = true;
+                        let _ = ready_tx.send(Ok(()));
                     }
                     last = line;
                 }
-                if !told {
-                    let _ = tell.send(Err(format!("{name} exited before it was ready: {last}")));
+                if !is_ready {
+                    let _ =
+                        ready_tx.send(Err(format!("{name} exited before it was ready: {last}")));
                 }
             });
         }
-        let limit = Instant::now() + READY_WITHIN;
+        let deadline = Instant::now() + READY_TIMEOUT;
         for _ in 0..started {
-            let left = limit.saturating_duration_since(Instant::now());
+            let left = deadline.saturating_duration_since(Instant::now());
             ready.recv_timeout(left).map_err(|_| "server is not ready in time".to_owned())??;
         }
         Ok(())
@@ -230,12 +231,12 @@ impl Servers {
     }
 
     /// Puts the leader first in the list of members.
-    pub fn order_by_lead(&mut self) -> Result<(), String> {
-        for place in 0..self.members.len() {
-            let endpoint = &self.members[place].client;
+    pub fn move_leader_first(&mut self) -> Result<(), String> {
+        for index in 0..self.members.len() {
+            let endpoint = &self.members[index].client;
             let page = metrics(endpoint).map_err(|e| format!("{endpoint}: {e}"))?;
-            if page.lines().any(|line| line == LEADS) {
-                self.members.swap(0, place);
+            if page.lines().any(|line| line == IS_LEADER_LINE) {
+                self.members.swap(0, index);
                 return Ok(());
             }
         }
@@ -258,9 +259,9 @@ impl Servers {
             let _ = kill_process(Pid::from_child(child), Signal::TERM);
         }
         for mut child in self.members.iter_mut().filter_map(|m| m.child.take()) {
-            let limit = Instant::now() + Duration::from_secs(10);
+            let deadline = Instant::now() + Duration::from_secs(10);
             while matches!(child.try_wait(), Ok(None)) {
-                if Instant::now() > limit {
+                if Instant::now() > deadline {
                     let _ = child.kill();
                 }
                 std::thread::sleep(Duration::from_millis(10));
@@ -269,7 +270,7 @@ impl Servers {
     }
 }
 
-impl Drop for Servers {
+impl Drop for LocalCluster {
     fn drop(&mut self) {
         self.stop();
         let _ = std::fs::remove_dir_all(&self.dir);

@@ -2,23 +2,23 @@
 
 use std::path::Path;
 
-use crate::compare::{Figures, budget};
-use crate::growth::Growth;
+use crate::compare::{ComparisonResults, budget};
+use crate::growth::GrowthChart;
 use crate::table::Table;
 use crate::{chart, machine};
 
-pub struct Pages {
+pub struct MarkdownReport {
     file: &'static str,
     pub text: String,
     /// File names and SVG sources of the charts.
-    pictures: Vec<(String, String)>,
+    charts: Vec<(String, String)>,
 }
 
-impl Pages {
+impl MarkdownReport {
     pub fn write(&self, folder: &Path) -> std::io::Result<()> {
         std::fs::create_dir_all(folder)?;
         std::fs::write(folder.join(self.file), &self.text)?;
-        for (name, svg) in &self.pictures {
+        for (name, svg) in &self.charts {
             std::fs::write(folder.join(name), svg)?;
         }
         Ok(())
@@ -26,23 +26,23 @@ impl Pages {
 }
 
 /// The command line without its paths: they mean nothing to readers, and may be private.
-fn command(words: &[String]) -> String {
-    let name = |word: &str| word.rsplit('/').next().unwrap_or_default().to_owned();
-    let shown = words.iter().map(|word| match word.split_once('=') {
+fn redacted_command(args: &[String]) -> String {
+    let name = |arg: &str| arg.rsplit('/').next().unwrap_or_default().to_owned();
+    let shown = args.iter().map(|arg| match arg.split_once('=') {
         Some((flag, value)) => {
             format!("{flag}={}", value.split(',').map(name).collect::<Vec<_>>().join(","))
         }
-        None => word.split(',').map(name).collect::<Vec<_>>().join(","),
+        None => arg.split(',').map(name).collect::<Vec<_>>().join(","),
     });
     format!("nornbench {}", shown.collect::<Vec<_>>().join(" "))
 }
 
-fn made_by(words: &[String]) -> String {
+fn provenance(args: &[String]) -> String {
     let commit = machine::commit().map_or_else(String::new, |commit| format!(", commit {commit}"));
-    format!("`{}`{commit}, on {}.\n", command(words), machine::description())
+    format!("`{}`{commit}, on {}.\n", redacted_command(args), machine::description())
 }
 
-pub fn comparison(figures: &Figures, words: &[String]) -> Pages {
+pub fn comparison_report(figures: &ComparisonResults, args: &[String]) -> MarkdownReport {
     let last = figures.costs.servers.len() - 1;
     let (first, norn) = (&figures.costs.servers[0], &figures.costs.servers[last]);
     let ratios: Vec<(String, f64)> = figures
@@ -60,17 +60,17 @@ pub fn comparison(figures: &Figures, words: &[String]) -> Pages {
          (lists and watches: 10). Means of the rounds, ± half their spread. `must` and `goal` are the project's budgets on the machine they \
          were written on, and in brackets the ratio to etcd 3.7.1 that they were there: on another machine that is what to compare.\n\n\
          ![{title}](ratios.svg)\n\n{}\n## Throughput and latency\n\nClosed loops; the load generator shares the machine. For a rate, a ratio below 1 means that Norn is faster.\n\n{}",
-        made_by(words),
+        provenance(args),
         figures.costs.markdown(budget),
-        figures.paces.markdown(|_| None),
+        figures.speeds.markdown(|_| None),
     );
-    let pictures = vec![("ratios.svg".to_owned(), chart::bars(&title, &ratios))];
-    Pages { file: "REPORT.md", text, pictures }
+    let charts = vec![("ratios.svg".to_owned(), chart::bar_chart(&title, &ratios))];
+    MarkdownReport { file: "REPORT.md", text, charts }
 }
 
-pub fn growth(all: &[Growth], words: &[String]) -> Pages {
-    let mut text = format!("# How costs grow\n\nMade by {}", made_by(words));
-    let mut pictures = Vec::new();
+pub fn growth_report(all: &[GrowthChart], args: &[String]) -> MarkdownReport {
+    let mut text = format!("# How costs grow\n\nMade by {}", provenance(args));
+    let mut charts = Vec::new();
     for growth in all {
         let file = format!("{}.svg", growth.file);
         text += &format!(
@@ -90,13 +90,13 @@ pub fn growth(all: &[Growth], words: &[String]) -> Pages {
             }
             text.push('\n');
         }
-        let picture = chart::curves(growth.title, growth.x_name, growth.unit, &growth.curves);
-        pictures.push((file, picture));
+        let svg_text = chart::line_chart(growth.title, growth.x_name, growth.unit, &growth.curves);
+        charts.push((file, svg_text));
     }
-    Pages { file: "GROWTH.md", text, pictures }
+    MarkdownReport { file: "GROWTH.md", text, charts }
 }
 
-pub fn beside(table: &Table, words: &[String]) -> Pages {
+pub fn interference_report(table: &Table, args: &[String]) -> MarkdownReport {
     let text = format!(
         "# Put latency during long operations\n\n\
          Made by {}\n\
@@ -104,13 +104,13 @@ pub fn beside(table: &Table, words: &[String]) -> Pages {
          factor does the latency grow? The load generator shares the machine with the server, so the same puts also go to a second server that \
          is otherwise idle: the growth there is what the machine adds. Ratios are medians of \
          the rounds with the least CPU steal time.\n\n{}",
-        made_by(words),
+        provenance(args),
         table.markdown(|_| None),
     );
-    Pages { file: "BESIDE.md", text, pictures: Vec::new() }
+    MarkdownReport { file: "BESIDE.md", text, charts: Vec::new() }
 }
 
-pub fn strain(table: &Table, words: &[String]) -> Pages {
+pub fn stress_report(table: &Table, args: &[String]) -> MarkdownReport {
     let text = format!(
         "# Under load\n\n\
          Made by {}\n\
@@ -119,10 +119,10 @@ pub fn strain(table: &Table, words: &[String]) -> Pages {
          snapshot of a store that is written to. At the end 5000 clients on 100 connections offer twice the peak rate. All members and \
          the load generator share the machine. Its own scheduling stalls (over 1 ms each) are listed first, because no \
          server can do better.\n\n{}",
-        made_by(words),
+        provenance(args),
         table.markdown(|_| None),
     );
-    Pages { file: "STRAIN.md", text, pictures: Vec::new() }
+    MarkdownReport { file: "STRAIN.md", text, charts: Vec::new() }
 }
 
 #[cfg(test)]
@@ -130,10 +130,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_command_is_shown_without_the_paths_of_its_machine() {
-        let words = ["compare", "--etcd", "/a/etcd,/b/old/etcd", "--norn=/c/nornd", "--rounds=2"];
-        let words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
+    fn command_line_is_shown_without_paths() {
+        let args = ["compare", "--etcd", "/a/etcd,/b/old/etcd", "--norn=/c/nornd", "--rounds=2"];
+        let args: Vec<String> = args.iter().map(|arg| (*arg).to_owned()).collect();
         let shown = "nornbench compare --etcd etcd,etcd --norn=nornd --rounds=2";
-        assert_eq!(command(&words), shown);
+        assert_eq!(redacted_command(&args), shown);
     }
 }

@@ -17,7 +17,7 @@ pub fn text(r: &Report, with_server: bool) -> String {
         row("events/s", format!("{:.0}", r.events as f64 / r.elapsed.as_secs_f64()));
     }
     for (name, quantile) in QUANTILES {
-        row(&format!("latency {name}"), format!("{:.1} us", r.latency.micros(quantile)));
+        row(&format!("latency {name}"), format!("{:.1} us", r.latency.quantile_micros(quantile)));
     }
     if r.unanswered > 0 {
         row("never answered", r.unanswered.to_string());
@@ -26,18 +26,20 @@ pub fn text(r: &Report, with_server: bool) -> String {
         row("errors", format!("{count} {error}"));
     }
     if with_server {
-        row("server CPU/op", format!("{:.2} us", r.server_micros()));
-        row("busiest thread/op", format!("{:.2} us", r.busiest_micros()));
+        row("server CPU/op", format!("{:.2} us", r.server_cpu_us_per_op()));
+        row("busiest thread/op", format!("{:.2} us", r.busiest_thread_us_per_op()));
         row("server resident", format!("{:.1} MB", r.rss_bytes as f64 / 1e6));
-        row("server writes/op", format!("{:.0} B", r.written()));
+        row("server writes/op", format!("{:.0} B", r.written_bytes_per_op()));
     }
-    row("loader CPU/op", format!("{:.2} us", r.own_micros()));
+    row("loader CPU/op", format!("{:.2} us", r.own_cpu_us_per_op()));
     out
 }
 
 pub fn json(name: &str, o: &Options, r: &Report) -> Value {
-    let latency: Map<String, Value> =
-        QUANTILES.iter().map(|(n, q)| ((*n).to_owned(), r.latency.micros(*q).into())).collect();
+    let latency: Map<String, Value> = QUANTILES
+        .iter()
+        .map(|(n, q)| ((*n).to_owned(), r.latency.quantile_micros(*q).into()))
+        .collect();
     json!({
         "workload": name,
         "clients": o.clients,
@@ -49,11 +51,11 @@ pub fn json(name: &str, o: &Options, r: &Report) -> Value {
         "latency_us": latency,
         "errors": r.errors,
         "unanswered": r.unanswered,
-        "server_cpu_us_per_op": r.server_micros(),
-        "server_busiest_thread_us_per_op": r.busiest_micros(),
+        "server_cpu_us_per_op": r.server_cpu_us_per_op(),
+        "server_busiest_thread_us_per_op": r.busiest_thread_us_per_op(),
         "server_rss_bytes": r.rss_bytes,
         "server_rss_max_bytes": r.rss_max_bytes,
-        "server_written_bytes_per_op": r.written(),
-        "loader_cpu_us_per_op": r.own_micros(),
+        "server_written_bytes_per_op": r.written_bytes_per_op(),
+        "loader_cpu_us_per_op": r.own_cpu_us_per_op(),
     })
 }

@@ -25,16 +25,16 @@ pub fn key(index: u64, bytes: usize) -> Vec<u8> {
 }
 
 /// Appends a bytes field of a protobuf message.
-pub fn field(out: &mut Vec<u8>, number: u8, bytes: &[u8]) {
+pub fn append_bytes_field(out: &mut Vec<u8>, number: u8, bytes: &[u8]) {
     out.push(number << 3 | 2);
     prost::encoding::encode_varint(bytes.len() as u64, out);
     out.extend_from_slice(bytes);
 }
 
-pub fn put(out: &mut Vec<u8>, key: &[u8], value: &[u8]) {
+pub fn encode_put(out: &mut Vec<u8>, key: &[u8], value: &[u8]) {
     out.clear();
-    field(out, 1, key);
-    field(out, 2, value);
+    append_bytes_field(out, 1, key);
+    append_bytes_field(out, 2, value);
 }
 
 pub fn encode(out: &mut Vec<u8>, message: &impl prost::Message) {
@@ -66,7 +66,7 @@ pub fn compare_mod(key: &[u8], result: CompareResult, revision: i64) -> pb::Comp
     }
 }
 
-pub fn watch(create: pb::WatchCreateRequest) -> Vec<u8> {
+pub fn encode_watch_create(create: pb::WatchCreateRequest) -> Vec<u8> {
     let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
     pb::WatchRequest { request_union }.encode_to_vec()
 }

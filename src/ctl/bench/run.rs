@@ -11,14 +11,14 @@ use std::time::{Duration, Instant};
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
 
 use crate::histogram::Histogram;
-use crate::options::{Kind, Options};
-use crate::shared::Shared;
+use crate::options::{Options, WorkloadKind};
+use crate::shared::RunState;
 use crate::{fan_out, kube, lease, nodes, process, unary};
 
 /// Time allowed for calls that are still in flight when the run ends.
-const END_WITHIN: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time between two measurements of the servers' memory.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const MEMORY_SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 
 pub struct Report {
     pub latency: Histogram,
@@ -48,21 +48,21 @@ impl Report {
     }
 
     /// CPU time of the servers per operation, in microseconds.
-    pub fn server_micros(&self) -> f64 {
+    pub fn server_cpu_us_per_op(&self) -> f64 {
         self.per_operation(self.server_cpu.as_secs_f64() * 1e6)
     }
 
     /// CPU time of the busiest thread per operation, in microseconds. It limits the rate of a machine with many cores.
-    pub fn busiest_micros(&self) -> f64 {
+    pub fn busiest_thread_us_per_op(&self) -> f64 {
         self.per_operation(self.busiest_cpu.as_secs_f64() * 1e6)
     }
 
-    pub fn own_micros(&self) -> f64 {
+    pub fn own_cpu_us_per_op(&self) -> f64 {
         self.per_operation(self.own_cpu.as_secs_f64() * 1e6)
     }
 
     /// Bytes per operation that the servers wrote to the disk.
-    pub fn written(&self) -> f64 {
+    pub fn written_bytes_per_op(&self) -> f64 {
         self.per_operation(self.written_bytes as f64)
     }
 
@@ -79,46 +79,52 @@ pub fn block_on<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, S
 
 /// Runs a load, and concurrently a function on another thread. The flag is set when the load has
 /// finished.
-pub fn beside<T: Send>(
+pub fn run_with_background<T: Send>(
     load: &Options,
-    happens: impl FnOnce(&AtomicBool) -> Result<T, String> + Send,
+    background: impl FnOnce(&AtomicBool) -> Result<T, String> + Send,
 ) -> Result<(Report, T), String> {
-    let over = AtomicBool::new(false);
+    let is_done = AtomicBool::new(false);
     std::thread::scope(|scope| {
-        let thread = scope.spawn(|| happens(&over));
-        let report = block_on(workload(load));
-        over.store(true, Ordering::Relaxed);
-        let happened =
+        let thread = scope.spawn(|| background(&is_done));
+        let report = block_on(run_workload(load));
+        is_done.store(true, Ordering::Relaxed);
+        let result =
             thread.join().map_err(|_| "a thread of the load generator panicked".to_owned())?;
-        Ok((report?, happened?))
+        Ok((report?, result?))
     })
 }
 
-pub async fn workload(options: &Options) -> Result<Report, String> {
-    let shared = Rc::new(Shared::new(options));
+pub async fn run_workload(options: &Options) -> Result<Report, String> {
+    let shared = Rc::new(RunState::new(options));
     let mut tasks = Vec::new();
-    let mut behind: Option<JoinHandle<io::Result<()>>> = None;
+    let mut compactor: Option<JoinHandle<io::Result<()>>> = None;
     match options.kind {
-        Kind::Watch => tasks.push(spawn_local(fan_out::run(Rc::clone(&shared)))),
-        Kind::KeepAlive => {
+        WorkloadKind::Watch => tasks.push(spawn_local(fan_out::run(Rc::clone(&shared)))),
+        WorkloadKind::KeepAlive => {
             lease::grant(&shared).await.map_err(|e| e.to_string())?;
-            tasks = per_connection(&shared, lease::keep_alive);
+            tasks = spawn_per_connection(&shared, lease::keep_alive);
         }
-        Kind::Kube => {
-            behind = Some(spawn_local(kube::compact(Rc::clone(&shared), kube::COMPACT_EVERY)));
-            tasks = per_connection(&shared, kube::connection);
+        WorkloadKind::Kube => {
+            compactor = Some(spawn_local(kube::compact_periodically(
+                Rc::clone(&shared),
+                kube::COMPACT_INTERVAL,
+            )));
+            tasks = spawn_per_connection(&shared, kube::run_connection);
         }
-        Kind::Nodes => {
+        WorkloadKind::Nodes => {
             let apiservers = nodes::fill(&shared).await.map_err(|e| e.to_string())?;
-            behind = Some(spawn_local(kube::compact(Rc::clone(&shared), nodes::COMPACT_EVERY)));
+            compactor = Some(spawn_local(kube::compact_periodically(
+                Rc::clone(&shared),
+                nodes::COMPACT_INTERVAL,
+            )));
             tasks.extend(nodes::watches(&shared).map(spawn_local));
             tasks.extend(apiservers.into_iter().map(|apiserver| spawn_local(apiserver.run())));
         }
-        _ => tasks = per_connection(&shared, unary::connection),
+        _ => tasks = spawn_per_connection(&shared, unary::run_connection),
     }
     let pids = &options.pids;
     let rss_max = Rc::new(Cell::new(0));
-    let looks = spawn_local(look_at_memory(pids.clone(), Rc::clone(&rss_max)));
+    let sampler = spawn_local(sample_peak_memory(pids.clone(), Rc::clone(&rss_max)));
     tokio::time::sleep(options.warmup).await;
     let own = [std::process::id()];
     let (start, server, loader) = (Instant::now(), process::cpu_sum(pids), process::cpu_sum(&own));
@@ -126,7 +132,7 @@ pub async fn workload(options: &Options) -> Result<Report, String> {
     shared.measuring.set(true);
     tokio::time::sleep(options.duration).await;
     shared.measuring.set(false);
-    looks.abort();
+    sampler.abort();
     let rss_bytes = process::rss_sum(pids);
     let mut report = Report {
         latency: shared.latency.borrow().clone(),
@@ -136,7 +142,7 @@ pub async fn workload(options: &Options) -> Result<Report, String> {
         errors: shared.errors.borrow().clone(),
         unimplemented: shared.unimplemented.get(),
         server_cpu: process::cpu_sum(pids) - server,
-        busiest_cpu: process::busiest(pids, &threads),
+        busiest_cpu: process::busiest_thread_cpu(pids, &threads),
         own_cpu: process::cpu_sum(&own) - loader,
         rss_bytes,
         rss_max_bytes: rss_bytes.max(rss_max.get()),
@@ -144,35 +150,35 @@ pub async fn workload(options: &Options) -> Result<Report, String> {
         written_bytes: process::written_sum(pids) - written,
     };
     shared.stop.set(true);
-    match behind {
+    match compactor {
         // The task has failed. A run without compactions would look better than it is.
-        Some(behind) if behind.is_finished() => tasks.push(behind),
-        Some(behind) => behind.abort(),
+        Some(compactor) if compactor.is_finished() => tasks.push(compactor),
+        Some(compactor) => compactor.abort(),
         None => {}
     }
     for task in tasks {
-        match tokio::time::timeout(END_WITHIN, task).await {
+        match tokio::time::timeout(DRAIN_TIMEOUT, task).await {
             Ok(Ok(Err(e))) => return Err(format!("connection: {e}")),
             Ok(Err(e)) => return Err(e.to_string()),
             _ => {}
         }
     }
-    report.unanswered = shared.open.get();
+    report.unanswered = shared.in_flight.get();
     Ok(report)
 }
 
 /// Samples the servers' peak memory until it is aborted.
-async fn look_at_memory(pids: Vec<u32>, most: Rc<Cell<u64>>) {
+async fn sample_peak_memory(pids: Vec<u32>, most: Rc<Cell<u64>>) {
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(MEMORY_SAMPLE_INTERVAL).await;
         most.set(most.get().max(process::rss_sum(&pids)));
     }
 }
 
 /// Starts a task for each connection, with its share of the clients.
-fn per_connection<F: Future<Output = io::Result<()>> + 'static>(
-    shared: &Rc<Shared>,
-    run: impl Fn(Rc<Shared>, usize, usize) -> F,
+fn spawn_per_connection<F: Future<Output = io::Result<()>> + 'static>(
+    shared: &Rc<RunState>,
+    run: impl Fn(Rc<RunState>, usize, usize) -> F,
 ) -> Vec<JoinHandle<io::Result<()>>> {
     let o = &shared.options;
     let clients = |i| o.clients / o.conns + usize::from(i < o.clients % o.conns);

@@ -7,10 +7,10 @@ use std::time::Duration;
 use crate::histogram::Histogram;
 use crate::options::Options;
 use crate::requests::key;
-use crate::status::Failure;
-use crate::wire::Wire;
+use crate::status::CallFailure;
+use crate::wire::GrpcConnection;
 
-pub struct Shared {
+pub struct RunState {
     pub options: Options,
     pub value: Vec<u8>,
     random: Cell<u64>,
@@ -21,16 +21,16 @@ pub struct Shared {
     /// Events of watches that do not count as operations.
     pub events: Cell<u64>,
     /// Number of calls in flight.
-    pub open: Cell<u64>,
+    pub in_flight: Cell<u64>,
     pub errors: RefCell<BTreeMap<String, u64>>,
     /// How many of the errors had the code `Unimplemented`.
     pub unimplemented: Cell<u64>,
     pub leases: RefCell<Vec<i64>>,
 }
 
-impl Shared {
-    pub fn new(options: &Options) -> Shared {
-        let mut shared = Shared {
+impl RunState {
+    pub fn new(options: &Options) -> RunState {
+        let mut shared = RunState {
             value: Vec::new(),
             random: Cell::new(options.seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1),
             measuring: Cell::new(false),
@@ -38,18 +38,18 @@ impl Shared {
             latency: RefCell::default(),
             operations: Cell::new(0),
             events: Cell::new(0),
-            open: Cell::new(0),
+            in_flight: Cell::new(0),
             errors: RefCell::default(),
             unimplemented: Cell::new(0),
             leases: RefCell::default(),
             options: options.clone(),
         };
-        shared.value = shared.letters(options.value_bytes);
+        shared.value = shared.random_letters(options.value_bytes);
         shared
     }
 
     /// A random value. It has only letters, so it can be printed anywhere.
-    pub fn letters(&self, len: usize) -> Vec<u8> {
+    pub fn random_letters(&self, len: usize) -> Vec<u8> {
         (0..len).map(|_| b'a' + (self.random() % 26) as u8).collect()
     }
 
@@ -63,7 +63,7 @@ impl Shared {
         x.wrapping_mul(0x2545_f491_4f6c_dd1d)
     }
 
-    pub fn fail(&self, failure: Failure) {
+    pub fn record_failure(&self, failure: CallFailure) {
         if self.measuring.get() {
             let is_unimplemented = failure.code == Some(norn_client::Code::Unimplemented);
             self.unimplemented.update(|count| count + u64::from(is_unimplemented));
@@ -71,19 +71,19 @@ impl Shared {
         }
     }
 
-    pub fn done(&self, latency: Duration) {
-        self.done_at_once(1, latency);
+    pub fn record_success(&self, latency: Duration) {
+        self.record_successes(1, latency);
     }
 
     /// Counts `count` operations that finished together, with one latency for all.
-    pub fn done_at_once(&self, count: u64, latency: Duration) {
+    pub fn record_successes(&self, count: u64, latency: Duration) {
         if self.measuring.get() {
             self.latency.borrow_mut().record(latency);
             self.operations.set(self.operations.get() + count);
         }
     }
 
-    pub fn heard(&self, events: u64) {
+    pub fn record_events(&self, events: u64) {
         if self.measuring.get() {
             self.events.set(self.events.get() + events);
         }
@@ -94,8 +94,9 @@ impl Shared {
     }
 
     /// Connects to the endpoint with this index. Connections are spread over all endpoints.
-    pub async fn connect(&self, index: usize) -> std::io::Result<Wire> {
+    pub async fn connect(&self, index: usize) -> std::io::Result<GrpcConnection> {
         let endpoints = &self.options.endpoints;
-        Wire::connect(&endpoints[index % endpoints.len()], self.options.tls.as_ref()).await
+        GrpcConnection::connect(&endpoints[index % endpoints.len()], self.options.tls.as_ref())
+            .await
     }
 }

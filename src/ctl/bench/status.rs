@@ -6,59 +6,59 @@ use norn_client::Code;
 
 /// An error for the error table: the name of the code, and the start of the message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Failure {
+pub struct CallFailure {
     pub message: String,
     /// `None` if the server sent no gRPC status.
     pub code: Option<Code>,
 }
 
-impl Failure {
-    pub fn new(message: String) -> Failure {
-        Failure { message, code: None }
+impl CallFailure {
+    pub fn new(message: String) -> CallFailure {
+        CallFailure { message, code: None }
     }
 
-    fn from_status(code: Code, message: &str) -> Failure {
-        Failure { message: format!("{code:?}: {message}"), code: Some(code) }
+    fn from_status(code: Code, message: &str) -> CallFailure {
+        CallFailure { message: format!("{code:?}: {message}"), code: Some(code) }
     }
 }
 
-type Ended = Result<(), Failure>;
+type CallResult = Result<(), CallFailure>;
 
 /// Number of characters that are kept of an error message.
 const TEXT_CHARS_MAX: usize = 80;
 /// Number of cached blocks: response headers, success trailers, and repeated errors.
-const KNOWN_MAX: usize = 16;
+const CACHED_BLOCKS_MAX: usize = 16;
 
-pub struct Statuses {
+pub struct StatusDecoder {
     decoder: Decoder<'static>,
     /// Blocks read since the table last changed, with their meaning.
-    known: Vec<(Vec<u8>, Option<Ended>)>,
+    known: Vec<(Vec<u8>, Option<CallResult>)>,
 }
 
-impl Default for Statuses {
-    fn default() -> Statuses {
-        Statuses { decoder: Decoder::new(), known: Vec::new() }
+impl Default for StatusDecoder {
+    fn default() -> StatusDecoder {
+        StatusDecoder { decoder: Decoder::new(), known: Vec::new() }
     }
 }
 
-impl Statuses {
+impl StatusDecoder {
     /// Reads a header block, and returns its status if it has one. It must be given all blocks of
     /// the connection in order, because they change the table.
-    pub fn read(&mut self, block: &[u8]) -> Option<Ended> {
-        if let Some((_, ended)) = self.known.iter().find(|(known, _)| known == block) {
-            return ended.clone();
+    pub fn read(&mut self, block: &[u8]) -> Option<CallResult> {
+        if let Some((_, result)) = self.known.iter().find(|(known, _)| known == block) {
+            return result.clone();
         }
-        let ended = self.decode(block);
-        if !is_references(block) || self.known.len() == KNOWN_MAX {
+        let result = self.decode(block);
+        if !is_fully_indexed(block) || self.known.len() == CACHED_BLOCKS_MAX {
             self.known.clear();
         }
-        if is_references(block) {
-            self.known.push((block.to_vec(), ended.clone()));
+        if is_fully_indexed(block) {
+            self.known.push((block.to_vec(), result.clone()));
         }
-        ended
+        result
     }
 
-    fn decode(&mut self, block: &[u8]) -> Option<Ended> {
+    fn decode(&mut self, block: &[u8]) -> Option<CallResult> {
         let (mut code, mut text, mut http) = (None, String::new(), None);
         let read = self.decoder.decode_with_cb(block, |name, value| match &*name {
             b"grpc-status" => code = std::str::from_utf8(&value).ok().and_then(|v| v.parse().ok()),
@@ -67,15 +67,17 @@ impl Statuses {
             _ => {}
         });
         if read.is_err() {
-            return Some(Err(Failure::new("invalid headers".to_owned())));
+            return Some(Err(CallFailure::new("invalid headers".to_owned())));
         }
         match (code, http) {
             (Some(0), _) => Some(Ok(())),
             (Some(code), _) => {
                 let text: String = text.chars().take(TEXT_CHARS_MAX).collect();
-                Some(Err(Failure::from_status(Code::from_number(code), &text)))
+                Some(Err(CallFailure::from_status(Code::from_number(code), &text)))
             }
-            (None, Some(http)) if http != "200" => Some(Err(Failure::new(format!("HTTP {http}")))),
+            (None, Some(http)) if http != "200" => {
+                Some(Err(CallFailure::new(format!("HTTP {http}"))))
+            }
             (None, _) => None,
         }
     }
@@ -83,7 +85,7 @@ impl Statuses {
 
 /// Whether a block consists only of one-byte table references. Its meaning stays the same until
 /// another block changes the table.
-fn is_references(block: &[u8]) -> bool {
+fn is_fully_indexed(block: &[u8]) -> bool {
     block.iter().all(|byte| *byte > 0x80 && *byte < 0xff)
 }
 
@@ -100,8 +102,8 @@ mod tests {
     }
 
     #[test]
-    fn what_was_spelled_out_once_is_known_by_its_reference() {
-        let mut statuses = Statuses::default();
+    fn status_is_decoded_from_indexed_headers() {
+        let mut statuses = StatusDecoder::default();
         let mut good = Vec::new();
         field(&mut good, "grpc-status", "0");
         assert_eq!(statuses.read(&[0x88]), None);
@@ -111,7 +113,8 @@ mod tests {
         let mut bad = Vec::new();
         field(&mut bad, "grpc-status", "14");
         field(&mut bad, "grpc-message", "etcdserver: no leader");
-        let failure = Some(Err(Failure::from_status(Code::Unavailable, "etcdserver: no leader")));
+        let failure =
+            Some(Err(CallFailure::from_status(Code::Unavailable, "etcdserver: no leader")));
         assert_eq!(statuses.read(&bad), failure);
         assert_eq!(statuses.read(&[0xbf, 0xbe]), failure);
         assert_eq!(statuses.read(&[0xc0]), Some(Ok(())));

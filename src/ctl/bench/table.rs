@@ -49,7 +49,7 @@ impl Table {
         out.push('\n');
         for row in &self.rows {
             let _ = write!(out, "| {} | {} |", row.name, row.unit);
-            row.values.iter().for_each(|values| _ = write!(out, " {} |", cell(values)));
+            row.values.iter().for_each(|values| _ = write!(out, " {} |", format_cell(values)));
             for server in 0..others {
                 let _ = match row.ratio(server) {
                     Some(ratio) => write!(out, " {ratio:.1} |"),
@@ -82,7 +82,7 @@ pub fn mean(values: &[f64]) -> f64 {
 }
 
 /// The mean, and half of the spread if there are several values.
-fn cell(values: &[f64]) -> String {
+fn format_cell(values: &[f64]) -> String {
     let (low, high) = values.iter().fold((f64::MAX, 0f64), |(l, h), &v| (l.min(v), h.max(v)));
     let digits = if mean(values) < 10.0 { 2 } else { 0 };
     match values.len() {
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_row_has_means_spread_ratios_and_its_budget() {
+    fn row_shows_mean_spread_ratio_and_budget() {
         let mut table = Table::new(vec!["etcd".to_owned(), "norn".to_owned()]);
         table.add(0, "put", "us", 48.0);
         table.add(1, "put", "us", 3.0);

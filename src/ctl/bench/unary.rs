@@ -8,35 +8,36 @@ use std::time::{Duration, Instant};
 use norn_proto::etcdserverpb as pb;
 use pb::compare::CompareResult;
 
-use crate::options::Kind;
+use crate::options::WorkloadKind;
 use crate::requests::{
-    GRANT, PUT, RANGE, RANGE_STREAM, TXN, compare_mod, encode, field, op_put, put,
+    GRANT, PUT, RANGE, RANGE_STREAM, TXN, append_bytes_field, compare_mod, encode, encode_put,
+    op_put,
 };
-use crate::shared::Shared;
-use crate::status::Failure;
-use crate::wire::{Event, Wire};
+use crate::shared::RunState;
+use crate::status::CallFailure;
+use crate::wire::{GrpcConnection, StreamEvent};
 
-struct Flight {
+struct InFlightCall {
     stream: u32,
     /// When the call was sent. At a fixed rate, if outstanding calls held it back, this is when it
     /// was due, so a stalled server is charged for the calls that it delayed. A late timer in the
     /// load generator is not charged to the server.
     start: Instant,
-    over: bool,
+    is_done: bool,
 }
 
 /// Runs all clients of one connection until the run ends.
-pub async fn connection(shared: Rc<Shared>, index: usize, clients: usize) -> io::Result<()> {
+pub async fn run_connection(shared: Rc<RunState>, index: usize, clients: usize) -> io::Result<()> {
     let o = &shared.options;
     let mut wire = shared.connect(index).await?;
-    let mut flights: VecDeque<Flight> = VecDeque::new();
+    let mut calls: VecDeque<InFlightCall> = VecDeque::new();
     let mut in_flight = 0;
     let mut events = Vec::new();
     let mut message = Vec::new();
     let begin = Instant::now();
     let per_second = o.rate as f64 / o.conns as f64;
     let mut started = 0u64;
-    let mut is_held = false;
+    let mut is_backlogged = false;
     loop {
         let mut now = Instant::now();
         while !shared.stop.get() {
@@ -44,21 +45,21 @@ pub async fn connection(shared: Rc<Shared>, index: usize, clients: usize) -> io:
             if o.rate > 0 {
                 let due = begin + Duration::from_secs_f64(started as f64 / per_second);
                 if due > now {
-                    is_held = false;
+                    is_backlogged = false;
                     break;
                 }
-                if is_held {
+                if is_backlogged {
                     start = due;
                 }
             }
             if in_flight == clients || !wire.has_window(o.value_bytes + o.key_bytes * 4 + 128) {
-                is_held = true;
+                is_backlogged = true;
                 break;
             }
-            let path = next(&shared, &mut message);
-            let stream = wire.open(path, &message, true);
-            flights.push_back(Flight { stream, start, over: false });
-            shared.open.set(shared.open.get() + 1);
+            let path = next_call(&shared, &mut message);
+            let stream = wire.open_stream(path, &message, true);
+            calls.push_back(InFlightCall { stream, start, is_done: false });
+            shared.in_flight.set(shared.in_flight.get() + 1);
             in_flight += 1;
             started += 1;
         }
@@ -68,26 +69,26 @@ pub async fn connection(shared: Rc<Shared>, index: usize, clients: usize) -> io:
         if o.rate > 0 {
             wire.flush().await?;
             // Once everything is sent, the read can safely be cancelled.
-            let _ = tokio::time::timeout(Duration::from_millis(1), wire.turn(&mut events))
+            let _ = tokio::time::timeout(Duration::from_millis(1), wire.exchange(&mut events))
                 .await
                 .unwrap_or(Ok(()));
         } else {
-            wire.turn(&mut events).await?;
+            wire.exchange(&mut events).await?;
         }
         now = Instant::now();
         for event in events.drain(..) {
-            let Event::End { stream, outcome } = event else { continue };
-            let Ok(i) = flights.binary_search_by_key(&stream, |f| f.stream) else { continue };
-            flights[i].over = true;
-            shared.open.set(shared.open.get() - 1);
+            let StreamEvent::End { stream, outcome } = event else { continue };
+            let Ok(i) = calls.binary_search_by_key(&stream, |f| f.stream) else { continue };
+            calls[i].is_done = true;
+            shared.in_flight.set(shared.in_flight.get() - 1);
             in_flight -= 1;
             match outcome {
-                Ok(()) => shared.done(now.duration_since(flights[i].start)),
-                Err(failure) => shared.fail(failure),
+                Ok(()) => shared.record_success(now.duration_since(calls[i].start)),
+                Err(failure) => shared.record_failure(failure),
             }
         }
-        while flights.front().is_some_and(|f| f.over) {
-            flights.pop_front();
+        while calls.front().is_some_and(|f| f.is_done) {
+            calls.pop_front();
         }
     }
 }
@@ -95,21 +96,21 @@ pub async fn connection(shared: Rc<Shared>, index: usize, clients: usize) -> io:
 /// Makes a call and waits for it to finish. Returns the last response message if the connection
 /// keeps messages.
 pub async fn call(
-    wire: &mut Wire,
+    wire: &mut GrpcConnection,
     path: &'static str,
     message: &[u8],
-) -> io::Result<Result<Vec<u8>, Failure>> {
-    let ours = wire.open(path, message, true);
-    let (mut events, mut answer) = (Vec::new(), Vec::new());
+) -> io::Result<Result<Vec<u8>, CallFailure>> {
+    let ours = wire.open_stream(path, message, true);
+    let (mut events, mut response) = (Vec::new(), Vec::new());
     loop {
-        wire.turn(&mut events).await?;
+        wire.exchange(&mut events).await?;
         for event in events.drain(..) {
             match event {
-                Event::Messages { stream, count, last } if stream == ours && count > 0 => {
-                    answer = last;
+                StreamEvent::Messages { stream, count, last } if stream == ours && count > 0 => {
+                    response = last;
                 }
-                Event::End { stream, outcome } if stream == ours => {
-                    return Ok(outcome.map(|()| answer));
+                StreamEvent::End { stream, outcome } if stream == ours => {
+                    return Ok(outcome.map(|()| response));
                 }
                 _ => {}
             }
@@ -122,7 +123,7 @@ const IN_FLIGHT: usize = 16;
 
 /// Makes all calls, a few at a time.
 pub async fn pipeline(
-    wire: &mut Wire,
+    wire: &mut GrpcConnection,
     calls: impl Iterator<Item = (&'static str, Vec<u8>)>,
 ) -> Result<(), String> {
     let mut calls = calls.peekable();
@@ -132,15 +133,15 @@ pub async fn pipeline(
         while in_flight < IN_FLIGHT
             && let Some((path, message)) = calls.next_if(|(_, m)| wire.has_window(m.len() + 5))
         {
-            wire.open(path, &message, true);
+            wire.open_stream(path, &message, true);
             in_flight += 1;
         }
         if in_flight == 0 && calls.peek().is_none() {
             return Ok(());
         }
-        wire.turn(&mut events).await.map_err(|e| e.to_string())?;
+        wire.exchange(&mut events).await.map_err(|e| e.to_string())?;
         for event in events.drain(..) {
-            if let Event::End { outcome, .. } = event {
+            if let StreamEvent::End { outcome, .. } = event {
                 outcome.map_err(|failure| failure.message)?;
                 in_flight -= 1;
             }
@@ -149,24 +150,24 @@ pub async fn pipeline(
 }
 
 /// Chooses the next call of a workload. Returns its path, and writes its message to `out`.
-fn next(shared: &Shared, out: &mut Vec<u8>) -> &'static str {
+fn next_call(shared: &RunState, out: &mut Vec<u8>) -> &'static str {
     let o = &shared.options;
     let key = shared.key(shared.random() % o.keys.max(1));
     let kind = match o.kind {
-        Kind::Mixed if shared.random().is_multiple_of(4) => Kind::Put,
-        Kind::Mixed => Kind::Range,
+        WorkloadKind::Mixed if shared.random().is_multiple_of(4) => WorkloadKind::Put,
+        WorkloadKind::Mixed => WorkloadKind::Range,
         kind => kind,
     };
     match kind {
-        Kind::Put => {
-            put(out, &key, &shared.value);
+        WorkloadKind::Put => {
+            encode_put(out, &key, &shared.value);
             PUT
         }
-        Kind::Overwrite => {
-            put(out, &shared.key(0), &shared.value);
+        WorkloadKind::Overwrite => {
+            encode_put(out, &shared.key(0), &shared.value);
             PUT
         }
-        Kind::Txn => {
+        WorkloadKind::Txn => {
             let request = pb::TxnRequest {
                 // This comparison is always true.
                 compare: vec![compare_mod(&key, CompareResult::Greater, -1)],
@@ -176,7 +177,7 @@ fn next(shared: &Shared, out: &mut Vec<u8>) -> &'static str {
             encode(out, &request);
             TXN
         }
-        Kind::List | Kind::Stream => {
+        WorkloadKind::List | WorkloadKind::Stream => {
             let start = shared.random() % o.keys.saturating_sub(o.limit as u64).max(1);
             let request = pb::RangeRequest {
                 key: shared.key(start).into(),
@@ -188,15 +189,20 @@ fn next(shared: &Shared, out: &mut Vec<u8>) -> &'static str {
                 ..Default::default()
             };
             encode(out, &request);
-            if kind == Kind::Stream { RANGE_STREAM } else { RANGE }
+            if kind == WorkloadKind::Stream { RANGE_STREAM } else { RANGE }
         }
-        Kind::Grant => {
+        WorkloadKind::Grant => {
             encode(out, &pb::LeaseGrantRequest { ttl: o.ttl, id: 0 });
             GRANT
         }
-        Kind::Range | Kind::Mixed | Kind::Kube | Kind::Nodes | Kind::KeepAlive | Kind::Watch => {
+        WorkloadKind::Range
+        | WorkloadKind::Mixed
+        | WorkloadKind::Kube
+        | WorkloadKind::Nodes
+        | WorkloadKind::KeepAlive
+        | WorkloadKind::Watch => {
             out.clear();
-            field(out, 1, &key);
+            append_bytes_field(out, 1, &key);
             if o.serializable {
                 out.extend_from_slice(&[7 << 3, 1]);
             }

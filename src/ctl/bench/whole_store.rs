@@ -10,9 +10,9 @@ use crate::histogram::Histogram;
 use crate::options::Options;
 use crate::process;
 use crate::requests::{self, RANGE, SNAPSHOT, TXN};
-use crate::shared::Shared;
+use crate::shared::RunState;
 use crate::unary::{call, pipeline};
-use crate::wire::{Event, Wire};
+use crate::wire::{GrpcConnection, StreamEvent};
 
 /// Size of a transaction. It fits in a server's initial 64 KiB window.
 const TXN_BYTES: usize = 48_000;
@@ -20,14 +20,14 @@ const TXN_PUTS_MAX: u64 = 100;
 /// Number of keys per page, as in kube-apiserver's caches.
 const PAGE: i64 = 10_000;
 /// Timeout for the first read after a start.
-const READ_WITHIN: Duration = Duration::from_secs(60);
-const READ_STEP: Duration = Duration::from_millis(5);
+const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(60);
+const READ_RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Writes keys `0..keys`, in large transactions.
 pub async fn fill(options: &Options) -> Result<Duration, String> {
     let puts = (TXN_BYTES / (options.key_bytes + options.value_bytes + 32)) as u64;
     let puts = puts.clamp(1, TXN_PUTS_MAX);
-    let shared = Shared::new(options);
+    let shared = RunState::new(options);
     let begin = Instant::now();
     let mut wire = shared.connect(0).await.map_err(|e| e.to_string())?;
     let txns = (0..options.keys).step_by(puts as usize).map(|first| {
@@ -40,19 +40,19 @@ pub async fn fill(options: &Options) -> Result<Duration, String> {
 }
 
 /// Waits until a linearizable read of one key succeeds.
-pub async fn first_read(options: &Options) -> Result<(), String> {
+pub async fn wait_for_first_read(options: &Options) -> Result<(), String> {
     let start = Instant::now();
     let message = pb::RangeRequest { key: "k".into(), ..Default::default() }.encode_to_vec();
     let endpoint = &options.endpoints[0];
-    while start.elapsed() < READ_WITHIN {
-        if let Ok(mut wire) = Wire::connect(endpoint, options.tls.as_ref()).await {
-            let answer = call(&mut wire, RANGE, &message);
-            let answer = tokio::time::timeout(Duration::from_secs(1), answer).await;
-            if matches!(answer, Ok(Ok(Ok(_)))) {
+    while start.elapsed() < FIRST_READ_TIMEOUT {
+        if let Ok(mut wire) = GrpcConnection::connect(endpoint, options.tls.as_ref()).await {
+            let response = call(&mut wire, RANGE, &message);
+            let response = tokio::time::timeout(Duration::from_secs(1), response).await;
+            if matches!(response, Ok(Ok(Ok(_)))) {
                 return Ok(());
             }
         }
-        tokio::time::sleep(READ_STEP).await;
+        tokio::time::sleep(READ_RETRY_INTERVAL).await;
     }
     Err("no linearizable read within a minute".to_owned())
 }
@@ -60,7 +60,7 @@ pub async fn first_read(options: &Options) -> Result<(), String> {
 /// Reads all keys as kube-apiserver does at startup: in one stream, or in pages if the server lacks
 /// `RangeStream`.
 pub async fn read_as_apiserver(options: &Options) -> Result<(), String> {
-    let shared = Shared::new(options);
+    let shared = RunState::new(options);
     let mut wire = shared.connect(0).await.map_err(|e| e.to_string())?;
     let range_end = bytes::Bytes::from_static(&[0]);
     let all = pb::RangeRequest { key: range_end.clone(), range_end, ..Default::default() };
@@ -73,13 +73,13 @@ pub async fn read_as_apiserver(options: &Options) -> Result<(), String> {
     wire.keeps_messages = true;
     let mut page = pb::RangeRequest { limit: PAGE, ..all };
     loop {
-        let answer = call(&mut wire, RANGE, &page.encode_to_vec()).await;
-        let answer = answer.map_err(|e| e.to_string())?.map_err(|failure| failure.message)?;
-        let answer = pb::RangeResponse::decode(&*answer).map_err(|e| e.to_string())?;
+        let response = call(&mut wire, RANGE, &page.encode_to_vec()).await;
+        let response = response.map_err(|e| e.to_string())?.map_err(|failure| failure.message)?;
+        let response = pb::RangeResponse::decode(&*response).map_err(|e| e.to_string())?;
         // All pages are read at the revision of the first one.
-        page.revision = page.revision.max(answer.header.map_or(0, |header| header.revision));
-        match answer.kvs.last() {
-            Some(last) if answer.more => page.key = [&last.key[..], &[0]].concat().into(),
+        page.revision = page.revision.max(response.header.map_or(0, |header| header.revision));
+        match response.kvs.last() {
+            Some(last) if response.more => page.key = [&last.key[..], &[0]].concat().into(),
             _ => return Ok(()),
         }
     }
@@ -87,14 +87,14 @@ pub async fn read_as_apiserver(options: &Options) -> Result<(), String> {
 
 /// Compacts all past revisions.
 pub async fn compact(options: &Options) -> Result<(), String> {
-    let shared = Shared::new(options);
+    let shared = RunState::new(options);
     let mut wire = shared.connect(0).await.map_err(|e| e.to_string())?;
     wire.keeps_messages = true;
-    let look = pb::RangeRequest { key: "k".into(), ..Default::default() }.encode_to_vec();
-    let answer = call(&mut wire, RANGE, &look).await.map_err(|e| e.to_string())?;
-    let answer =
-        pb::RangeResponse::decode(&*answer.map_err(|f| f.message)?).map_err(|e| e.to_string())?;
-    let revision = answer.header.map_or(0, |header| header.revision);
+    let probe = pb::RangeRequest { key: "k".into(), ..Default::default() }.encode_to_vec();
+    let response = call(&mut wire, RANGE, &probe).await.map_err(|e| e.to_string())?;
+    let response =
+        pb::RangeResponse::decode(&*response.map_err(|f| f.message)?).map_err(|e| e.to_string())?;
+    let revision = response.header.map_or(0, |header| header.revision);
     let compact = pb::CompactionRequest { revision, physical: false }.encode_to_vec();
     let compacted =
         call(&mut wire, requests::COMPACT, &compact).await.map_err(|e| e.to_string())?;
@@ -103,49 +103,49 @@ pub async fn compact(options: &Options) -> Result<(), String> {
 
 /// Adds a learner with the peer URL `peer`.
 pub async fn add_learner(options: &Options, peer: &str) -> Result<(), String> {
-    let shared = Shared::new(options);
+    let shared = RunState::new(options);
     let mut wire = shared.connect(0).await.map_err(|e| e.to_string())?;
     let add = pb::MemberAddRequest { peer_ur_ls: vec![peer.to_owned()], is_learner: true };
     let added = call(&mut wire, requests::MEMBER_ADD, &add.encode_to_vec()).await;
     added.map_err(|e| e.to_string())?.map(|_| ()).map_err(|failure| failure.message)
 }
 
-pub struct Snapshot {
+pub struct SnapshotReport {
     pub bytes: u64,
     pub took: Duration,
     pub server_cpu: Duration,
 }
 
 /// Downloads a snapshot from the server and discards it.
-pub async fn snapshot(options: &Options) -> Result<Snapshot, String> {
-    let shared = Shared::new(options);
+pub async fn download_snapshot(options: &Options) -> Result<SnapshotReport, String> {
+    let shared = RunState::new(options);
     let mut wire = shared.connect(0).await.map_err(|e| e.to_string())?;
     let (start, cpu) = (Instant::now(), process::cpu_sum(&options.pids));
     let before = wire.received_bytes();
-    wire.open(SNAPSHOT, &[], true);
+    wire.open_stream(SNAPSHOT, &[], true);
     let mut events = Vec::new();
     loop {
-        wire.turn(&mut events).await.map_err(|e| e.to_string())?;
+        wire.exchange(&mut events).await.map_err(|e| e.to_string())?;
         for event in events.drain(..) {
-            let Event::End { outcome, .. } = event else { continue };
+            let StreamEvent::End { outcome, .. } = event else { continue };
             outcome.map_err(|failure| failure.message)?;
             let bytes = wire.received_bytes() - before;
             let server_cpu = process::cpu_sum(&options.pids) - cpu;
-            return Ok(Snapshot { bytes, took: start.elapsed(), server_cpu });
+            return Ok(SnapshotReport { bytes, took: start.elapsed(), server_cpu });
         }
     }
 }
 
 /// Defragments while one client puts as fast as it can. Returns the latencies of the puts.
 pub async fn defragment(options: &Options) -> Result<Histogram, String> {
-    let shared = Shared::new(options);
+    let shared = RunState::new(options);
     let (mut writer, mut other) = (
         shared.connect(0).await.map_err(|e| e.to_string())?,
         shared.connect(0).await.map_err(|e| e.to_string())?,
     );
     let mut puts = Histogram::default();
     let mut message = Vec::new();
-    requests::put(&mut message, b"written meanwhile", &shared.value);
+    requests::encode_put(&mut message, b"written meanwhile", &shared.value);
     let defragment = call(&mut other, requests::DEFRAGMENT, &[]);
     let mut defragment = std::pin::pin!(defragment);
     loop {
@@ -154,7 +154,7 @@ pub async fn defragment(options: &Options) -> Result<Histogram, String> {
         let mut put = std::pin::pin!(put);
         tokio::select! {
             biased;
-            answer = &mut put => answer.map_err(|e| e.to_string())?.map_err(|f| f.message)?,
+            response = &mut put => response.map_err(|e| e.to_string())?.map_err(|f| f.message)?,
             ended = &mut defragment => {
                 ended.map_err(|e| e.to_string())?.map_err(|f| f.message)?;
                 put.await.map_err(|e| e.to_string())?.map_err(|f| f.message)?;

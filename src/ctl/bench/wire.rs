@@ -8,7 +8,7 @@ use std::sync::Arc;
 use norn_ctl::tls::{self, Socket, Tls};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use crate::status::{Failure, Statuses};
+use crate::status::{CallFailure, StatusDecoder};
 
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
@@ -22,21 +22,21 @@ const END_HEADERS: u8 = 4;
 const ACK: u8 = 1;
 const WINDOW_MAX: u32 = (1 << 31) - 1;
 /// Bytes received after which a window update is sent.
-const CREDIT_STEP: u32 = 1 << 28;
+const WINDOW_UPDATE_THRESHOLD: u32 = 1 << 28;
 const READ_BYTES: usize = 256 << 10;
 
 #[derive(Debug)]
-pub enum Event {
+pub enum StreamEvent {
     /// Complete messages that arrived on a stream. `count` is 0 if only part of one arrived. `last`
     /// holds the last of them if the connection keeps messages.
     Messages { stream: u32, count: u32, last: Vec<u8> },
     /// The last event of a stream.
-    End { stream: u32, outcome: Result<(), Failure> },
+    End { stream: u32, outcome: Result<(), CallFailure> },
 }
 
-pub struct Wire {
+pub struct GrpcConnection {
     socket: Box<dyn Socket>,
-    statuses: Statuses,
+    statuses: StatusDecoder,
     /// Whether messages are returned, and not only counted.
     pub keeps_messages: bool,
     input: Vec<u8>,
@@ -50,12 +50,12 @@ pub struct Wire {
     received: u32,
     received_sum: u64,
     /// Parser state for each open stream. Unary streams use only the first byte.
-    parts: Vec<(u32, Part)>,
+    parsers: Vec<(u32, MessageParser)>,
 }
 
 /// Parser state for a sequence of length-prefixed messages.
 #[derive(Default)]
-struct Part {
+struct MessageParser {
     head: [u8; 5],
     head_bytes: usize,
     left: usize,
@@ -66,7 +66,7 @@ struct Part {
     last: Vec<u8>,
 }
 
-impl Part {
+impl MessageParser {
     fn feed(&mut self, mut data: &[u8], keeps: bool) -> u32 {
         let mut complete = 0;
         while !data.is_empty() {
@@ -99,28 +99,28 @@ impl Part {
 
 /// Sends a window update for a stream, or for the whole connection (stream 0), when one is due.
 /// Without it, either would stall after 2 GiB.
-fn give_credit(output: &mut Vec<u8>, stream: u32, received: &mut u32, bytes: usize) {
+fn update_window(output: &mut Vec<u8>, stream: u32, received: &mut u32, bytes: usize) {
     *received += bytes as u32;
-    if *received > CREDIT_STEP {
-        frame_head(output, 4, WINDOW_UPDATE, 0, stream);
+    if *received > WINDOW_UPDATE_THRESHOLD {
+        write_frame_header(output, 4, WINDOW_UPDATE, 0, stream);
         output.extend_from_slice(&received.to_be_bytes());
         *received = 0;
     }
 }
 
-fn frame_head(out: &mut Vec<u8>, length: usize, kind: u8, flags: u8, stream: u32) {
+fn write_frame_header(out: &mut Vec<u8>, length: usize, kind: u8, flags: u8, stream: u32) {
     let length = (length as u32).to_be_bytes();
     out.extend_from_slice(&[length[1], length[2], length[3], kind, flags]);
     out.extend_from_slice(&stream.to_be_bytes());
 }
 
-fn literal(out: &mut Vec<u8>, text: &str) {
+fn write_hpack_literal(out: &mut Vec<u8>, text: &str) {
     assert!(text.len() < 127, "header text fits one length byte: {text}");
     out.push(text.len() as u8);
     out.extend_from_slice(text.as_bytes());
 }
 
-impl Wire {
+impl GrpcConnection {
     /// Connects to an endpoint, with TLS if its scheme is `https`.
     pub async fn connect(endpoint: &str, tls: Option<&Arc<Tls>>) -> io::Result<Self> {
         let (scheme, address) = endpoint.split_once("://").unwrap_or(("http", endpoint));
@@ -133,14 +133,14 @@ impl Wire {
         let socket = tls::connect(&authority, tls).await?;
         let mut output = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
         // No server push, and the largest windows.
-        frame_head(&mut output, 12, SETTINGS, 0, 0);
+        write_frame_header(&mut output, 12, SETTINGS, 0, 0);
         output.extend_from_slice(&[0, 2, 0, 0, 0, 0, 0, 4]);
         output.extend_from_slice(&WINDOW_MAX.to_be_bytes());
-        frame_head(&mut output, 4, WINDOW_UPDATE, 0, 0);
+        write_frame_header(&mut output, 4, WINDOW_UPDATE, 0, 0);
         output.extend_from_slice(&(WINDOW_MAX - 65_535).to_be_bytes());
         Ok(Self {
             socket,
-            statuses: Statuses::default(),
+            statuses: StatusDecoder::default(),
             keeps_messages: false,
             input: Vec::with_capacity(READ_BYTES),
             output,
@@ -150,7 +150,7 @@ impl Wire {
             send_window: 65_535,
             received: 0,
             received_sum: 0,
-            parts: Vec::new(),
+            parsers: Vec::new(),
         })
     }
 
@@ -165,7 +165,7 @@ impl Wire {
     }
 
     /// Opens a stream and sends its first message. `last` means that no other will follow.
-    pub fn open(&mut self, path: &'static str, message: &[u8], last: bool) -> u32 {
+    pub fn open_stream(&mut self, path: &'static str, message: &[u8], last: bool) -> u32 {
         let stream = self.next_stream;
         self.next_stream += 2;
         let mut block = Vec::with_capacity(128);
@@ -178,23 +178,23 @@ impl Wire {
             // every time.
             let first = self.indexed.is_none();
             block.extend_from_slice(&[0x83, 0x86, if first { 0x44 } else { 0x04 }]);
-            literal(&mut block, path);
+            write_hpack_literal(&mut block, path);
             if first {
                 self.indexed = Some(path);
                 block.push(0x41);
-                literal(&mut block, &self.authority);
+                write_hpack_literal(&mut block, &self.authority);
                 block.push(0x5f);
-                literal(&mut block, "application/grpc");
+                write_hpack_literal(&mut block, "application/grpc");
                 block.push(0x40);
-                literal(&mut block, "te");
-                literal(&mut block, "trailers");
+                write_hpack_literal(&mut block, "te");
+                write_hpack_literal(&mut block, "trailers");
             } else {
                 block.extend_from_slice(&[0xc0, 0xbf, 0xbe]);
             }
         }
-        frame_head(&mut self.output, block.len(), HEADERS, END_HEADERS, stream);
+        write_frame_header(&mut self.output, block.len(), HEADERS, END_HEADERS, stream);
         self.output.extend_from_slice(&block);
-        self.parts.push((stream, Part::default()));
+        self.parsers.push((stream, MessageParser::default()));
         self.send(stream, message, last);
         stream
     }
@@ -207,11 +207,17 @@ impl Wire {
         let mut rest = message;
         // HTTP/2 frames are limited to 16 KiB.
         loop {
-            let room = 16_384 - if head.is_some() { 5 } else { 0 };
-            let (now, later) = rest.split_at(rest.len().min(room));
+            let capacity = 16_384 - if head.is_some() { 5 } else { 0 };
+            let (now, later) = rest.split_at(rest.len().min(capacity));
             let end = later.is_empty() && last;
             let length = now.len() + if head.is_some() { 5 } else { 0 };
-            frame_head(&mut self.output, length, DATA, if end { END_STREAM } else { 0 }, stream);
+            write_frame_header(
+                &mut self.output,
+                length,
+                DATA,
+                if end { END_STREAM } else { 0 },
+                stream,
+            );
             if let Some(length) = head.take() {
                 self.output.push(0);
                 self.output.extend_from_slice(&length.to_be_bytes());
@@ -236,7 +242,7 @@ impl Wire {
 
     /// Sends what is queued, waits for data from the server, and appends the resulting events. Only
     /// cancel-safe while nothing is queued.
-    pub async fn turn(&mut self, events: &mut Vec<Event>) -> io::Result<()> {
+    pub async fn exchange(&mut self, events: &mut Vec<StreamEvent>) -> io::Result<()> {
         self.flush().await?;
         if self.input.capacity() - self.input.len() < READ_BYTES / 2 {
             self.input.reserve(READ_BYTES);
@@ -254,58 +260,58 @@ impl Wire {
             }
             let body = at + 9..at + 9 + length;
             at = body.end;
-            self.frame(kind, flags, stream, body, events)?;
+            self.handle_frame(kind, flags, stream, body, events)?;
         }
         self.input.drain(..at);
         Ok(())
     }
 
-    fn frame(
+    fn handle_frame(
         &mut self,
         kind: u8,
         flags: u8,
         stream: u32,
         body: std::ops::Range<usize>,
-        events: &mut Vec<Event>,
+        events: &mut Vec<StreamEvent>,
     ) -> io::Result<()> {
-        let Self { input, output, parts, statuses, keeps_messages, .. } = self;
+        let Self { input, output, parsers: parts, statuses, keeps_messages, .. } = self;
         let body = &input[body];
         match kind {
             DATA => {
                 self.received_sum += body.len() as u64;
-                give_credit(output, 0, &mut self.received, body.len());
+                update_window(output, 0, &mut self.received, body.len());
                 if let Ok(i) = parts.binary_search_by_key(&stream, |p| p.0) {
                     let part = &mut parts[i].1;
-                    give_credit(output, stream, &mut part.received, body.len());
+                    update_window(output, stream, &mut part.received, body.len());
                     let count = part.feed(body, *keeps_messages);
                     let last = std::mem::take(&mut part.last);
-                    events.push(Event::Messages { stream, count, last });
+                    events.push(StreamEvent::Messages { stream, count, last });
                 }
                 if flags & END_STREAM != 0 {
-                    let outcome = Err(Failure::new("stream ended without a status".to_owned()));
-                    self.end(stream, outcome, events);
+                    let outcome = Err(CallFailure::new("stream ended without a status".to_owned()));
+                    self.end_stream(stream, outcome, events);
                 }
             }
             HEADERS => {
-                let ended = statuses.read(body);
+                let status = statuses.read(body);
                 if flags & END_STREAM != 0 {
-                    let none = || Err(Failure::new("no status".to_owned()));
-                    self.end(stream, ended.unwrap_or_else(none), events);
+                    let none = || Err(CallFailure::new("no status".to_owned()));
+                    self.end_stream(stream, status.unwrap_or_else(none), events);
                 }
             }
             RST_STREAM => {
                 let code = body.last().copied().unwrap_or_default();
-                self.end(
+                self.end_stream(
                     stream,
-                    Err(Failure::new(format!("reset with HTTP/2 code {code}"))),
+                    Err(CallFailure::new(format!("reset with HTTP/2 code {code}"))),
                     events,
                 );
             }
             SETTINGS if flags & ACK == 0 => {
-                frame_head(output, 0, SETTINGS, ACK, 0);
+                write_frame_header(output, 0, SETTINGS, ACK, 0);
             }
             PING if flags & ACK == 0 => {
-                frame_head(output, 8, PING, ACK, 0);
+                write_frame_header(output, 8, PING, ACK, 0);
                 output.extend_from_slice(body);
             }
             WINDOW_UPDATE if stream == 0 => {
@@ -318,10 +324,15 @@ impl Wire {
         Ok(())
     }
 
-    fn end(&mut self, stream: u32, outcome: Result<(), Failure>, events: &mut Vec<Event>) {
-        if let Ok(i) = self.parts.binary_search_by_key(&stream, |p| p.0) {
-            self.parts.remove(i);
-            events.push(Event::End { stream, outcome });
+    fn end_stream(
+        &mut self,
+        stream: u32,
+        outcome: Result<(), CallFailure>,
+        events: &mut Vec<StreamEvent>,
+    ) {
+        if let Ok(i) = self.parsers.binary_search_by_key(&stream, |p| p.0) {
+            self.parsers.remove(i);
+            events.push(StreamEvent::End { stream, outcome });
         }
     }
 }
@@ -339,28 +350,28 @@ mod tests {
             bytes.resize(bytes.len() + length as usize, 7);
         }
         for cut in 0..bytes.len() {
-            let mut part = Part::default();
+            let mut part = MessageParser::default();
             let count = part.feed(&bytes[..cut], true) + part.feed(&bytes[cut..], true);
             assert_eq!((count, part.last), (3, vec![7; 10]), "cut at {cut}");
         }
     }
     /// The message is not complete, so no messages need to be counted.
     #[tokio::test]
-    async fn a_long_stream_gets_credit_back_and_so_does_its_connection() -> io::Result<()> {
+    async fn long_stream_triggers_stream_and_connection_window_updates() -> io::Result<()> {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
-        let mut wire = Wire::connect(&listener.local_addr()?.to_string(), None).await?;
-        let stream = wire.open("/long", &[], true);
+        let mut wire = GrpcConnection::connect(&listener.local_addr()?.to_string(), None).await?;
+        let stream = wire.open_stream("/long", &[], true);
         wire.output.clear();
         wire.input = vec![0xff; 1 << 24];
         let mut frames = 0;
         while wire.output.is_empty() {
-            wire.frame(DATA, 0, stream, 0..1 << 24, &mut Vec::new())?;
+            wire.handle_frame(DATA, 0, stream, 0..1 << 24, &mut Vec::new())?;
             frames += 1;
             assert!(frames < WINDOW_MAX >> 24, "the server's send window is exhausted");
         }
         let mut credit = Vec::new();
-        for place in [0, stream] {
-            frame_head(&mut credit, 4, WINDOW_UPDATE, 0, place);
+        for stream_id in [0, stream] {
+            write_frame_header(&mut credit, 4, WINDOW_UPDATE, 0, stream_id);
             credit.extend_from_slice(&(frames << 24).to_be_bytes());
         }
         assert_eq!(wire.output, credit);

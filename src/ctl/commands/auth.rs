@@ -3,7 +3,7 @@
 use std::io::BufRead as _;
 
 use bytes::Bytes;
-use norn_command::exit::{Exit, Outcome, bad_args};
+use norn_command::exit::{CommandError, CommandResult, bad_args};
 use norn_go as go;
 use norn_proto::authpb;
 use norn_proto::etcdserverpb as pb;
@@ -13,7 +13,7 @@ pub use crate::password_prompt::ask_password;
 use crate::print::{Reply, prefix_end};
 use norn_client::{EtcdError, method};
 
-pub async fn auth(c: &Context, action: &str) -> Outcome {
+pub async fn auth(c: &Context, action: &str) -> CommandResult {
     if !c.line.args.is_empty() {
         return bad_args(format!("auth {action} command does not accept any arguments"));
     }
@@ -59,7 +59,7 @@ pub async fn auth(c: &Context, action: &str) -> Outcome {
     Ok(())
 }
 
-pub async fn user(c: &Context, action: &str) -> Outcome {
+pub async fn user(c: &Context, action: &str) -> CommandResult {
     let args = &c.line.args[..];
     match (action, args) {
         ("list", []) => {
@@ -68,7 +68,7 @@ pub async fn user(c: &Context, action: &str) -> Outcome {
             c.printer.print(&Reply::UserList(&reply))
         }
         ("list", _) => bad_args("user list command requires no arguments"),
-        ("add", [word]) => user_add(c, word).await,
+        ("add", [arg]) => user_add(c, arg).await,
         ("delete", [name]) => {
             let client = c.client().await?;
             let request = pb::AuthUserDeleteRequest { name: name.clone() };
@@ -109,14 +109,14 @@ pub async fn user(c: &Context, action: &str) -> Outcome {
     }
 }
 
-fn new_password(c: &Context, name: &str) -> Outcome<String> {
+fn new_password(c: &Context, name: &str) -> CommandResult<String> {
     if !c.line.bool("interactive") {
         let mut line = String::new();
         std::io::stdin().lock().read_line(&mut line).or_else(bad_args)?;
         return Ok(line.split_whitespace().next().unwrap_or_default().to_owned());
     }
     let ask = |prompt: String| {
-        ask_password(&prompt).map_err(|e| Exit::new(norn_command::exit::BAD_ARGS, e))
+        ask_password(&prompt).map_err(|e| CommandError::new(norn_command::exit::BAD_ARGS, e))
     };
     let first = ask(format!("Password of {name}: "))?;
     if first.is_empty() {
@@ -128,14 +128,14 @@ fn new_password(c: &Context, name: &str) -> Outcome<String> {
     Ok(first)
 }
 
-async fn user_add(c: &Context, word: &str) -> Outcome {
+async fn user_add(c: &Context, arg: &str) -> CommandResult {
     let no_password = c.line.bool("no-password");
     let given = c.line.text("new-user-password");
-    let (name, password) = match word.split_once(':') {
-        _ if no_password => (word, String::new()),
-        _ if !given.is_empty() => (word, given.to_owned()),
+    let (name, password) = match arg.split_once(':') {
+        _ if no_password => (arg, String::new()),
+        _ if !given.is_empty() => (arg, given.to_owned()),
         Some((name, password)) => (name, password.to_owned()),
-        None => (word, new_password(c, word)?),
+        None => (arg, new_password(c, arg)?),
     };
     if name.is_empty() {
         return bad_args("empty user name is not allowed");
@@ -151,7 +151,7 @@ async fn user_add(c: &Context, word: &str) -> Outcome {
     c.printer.print(&Reply::UserAdd(name, &reply))
 }
 
-async fn user_get(c: &Context, name: &str) -> Outcome {
+async fn user_get(c: &Context, name: &str) -> CommandResult {
     let client = c.client().await?;
     let request = pb::AuthUserGetRequest { name: name.into() };
     let reply: pb::AuthUserGetResponse = client.call(&method::USER_GET, &request).await?;
@@ -168,7 +168,7 @@ async fn user_get(c: &Context, name: &str) -> Outcome {
     Ok(())
 }
 
-pub async fn role(c: &Context, action: &str) -> Outcome {
+pub async fn role(c: &Context, action: &str) -> CommandResult {
     let args = &c.line.args[..];
     match (action, args) {
         ("list", []) => {
@@ -223,7 +223,12 @@ pub async fn role(c: &Context, action: &str) -> Outcome {
                 range_end: range_end.clone(),
             };
             let reply = client.call(&method::ROLE_REVOKE_PERMISSION, &request).await?;
-            c.printer.print(&Reply::RoleRevoke(name, &go::bytes(&rest[0]), &range_end, &reply))
+            c.printer.print(&Reply::RoleRevoke(
+                name,
+                &go::unescape_bytes(&rest[0]),
+                &range_end,
+                &reply,
+            ))
         }
         ("revoke-permission", _) => bad_args(
             "role revoke-permission command requires role name and key [endkey] as its argument",
@@ -232,7 +237,7 @@ pub async fn role(c: &Context, action: &str) -> Outcome {
     }
 }
 
-fn permission_range(c: &Context, rest: &[String]) -> Outcome<(Bytes, Bytes)> {
+fn permission_range(c: &Context, rest: &[String]) -> CommandResult<(Bytes, Bytes)> {
     let (prefix, from_key) = (c.line.bool("prefix"), c.line.bool("from-key"));
     if prefix && from_key {
         return bad_args("--from-key and --prefix flags are mutually exclusive");
@@ -241,9 +246,9 @@ fn permission_range(c: &Context, rest: &[String]) -> Outcome<(Bytes, Bytes)> {
         let flag = if prefix { "prefix" } else { "from-key" };
         return bad_args(format!("unexpected endkey argument with --{flag} flag"));
     }
-    let mut key = go::bytes(&rest[0]);
+    let mut key = go::unescape_bytes(&rest[0]);
     let end = match rest.get(1) {
-        Some(end) => go::bytes(end),
+        Some(end) => go::unescape_bytes(end),
         None if from_key || (prefix && key.is_empty()) => vec![0],
         None if prefix => prefix_end(&key),
         None => Vec::new(),

@@ -4,21 +4,21 @@ use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use norn_command::exit::{self, Exit, Outcome, bad_args, failed};
+use norn_command::exit::{self, CommandError, CommandResult, bad_args, failed};
 use norn_proto::etcdserverpb as pb;
 
 use super::endpoint::endpoints;
-use crate::connect::{Client, Failure};
+use crate::connect::{CallFailure, Client};
 use crate::context::Context;
 use crate::print::prefix_end;
 use crate::progress::Progress;
-use norn_client::method::{self, Repeat};
+use norn_client::method::{self, Idempotency};
 
 const VALUE_BYTES: usize = 1024;
 /// Number of connections that the clients of a check share.
 const CONNECTIONS_MAX: usize = 16;
 
-struct Load {
+struct LoadPreset {
     names: [&'static str; 4],
     clients: usize,
     /// Writes per second in `perf`.
@@ -27,11 +27,16 @@ struct Load {
     keys: u64,
 }
 
-const LOADS: [Load; 4] = [
-    Load { names: ["s", "small", "", ""], clients: 50, rate: 150, keys: 10_000 },
-    Load { names: ["m", "medium", "", ""], clients: 200, rate: 1_000, keys: 100_000 },
-    Load { names: ["l", "large", "", ""], clients: 500, rate: 8_000, keys: 1_000_000 },
-    Load { names: ["xl", "xLarge", "xlarge", "XL"], clients: 1_000, rate: 15_000, keys: 3_000_000 },
+const LOADS: [LoadPreset; 4] = [
+    LoadPreset { names: ["s", "small", "", ""], clients: 50, rate: 150, keys: 10_000 },
+    LoadPreset { names: ["m", "medium", "", ""], clients: 200, rate: 1_000, keys: 100_000 },
+    LoadPreset { names: ["l", "large", "", ""], clients: 500, rate: 8_000, keys: 1_000_000 },
+    LoadPreset {
+        names: ["xl", "xLarge", "xlarge", "XL"],
+        clients: 1_000,
+        rate: 15_000,
+        keys: 3_000_000,
+    },
 ];
 
 const PERF_TIME: Duration = Duration::from_secs(60);
@@ -41,23 +46,23 @@ const RATE_SHARE: f64 = 0.9;
 const SLOWEST_MAX: Duration = Duration::from_millis(500);
 const DEVIATION_MAX: Duration = Duration::from_millis(100);
 
-fn load(c: &Context) -> Outcome<&'static Load> {
+fn load_preset(c: &Context) -> CommandResult<&'static LoadPreset> {
     let name = c.line.text("load");
     LOADS
         .iter()
         .find(|load| !name.is_empty() && load.names.contains(&name))
-        .ok_or_else(|| Exit::new(exit::BAD_FEATURE, format!("unknown load option {name}")))
+        .ok_or_else(|| CommandError::new(exit::BAD_FEATURE, format!("unknown load option {name}")))
 }
 
 /// Results of the writes of all clients.
 #[derive(Default)]
-struct Results {
+struct WriteResults {
     took: RefCell<Vec<f64>>,
     failures: Cell<u64>,
-    last_failure: RefCell<Option<Failure>>,
+    last_failure: RefCell<Option<CallFailure>>,
 }
 
-struct Writing<'a> {
+struct WriteLoad<'a> {
     prefix: &'a str,
     clients: usize,
     keys: u64,
@@ -65,9 +70,9 @@ struct Writing<'a> {
     rate: Option<u32>,
 }
 
-impl Writing<'_> {
-    async fn run(&self, connections: &[Client], what: &'static str) -> Results {
-        let (results, next, start) = (Results::default(), Cell::new(0), Instant::now());
+impl WriteLoad<'_> {
+    async fn run(&self, connections: &[Client], what: &'static str) -> WriteResults {
+        let (results, next, start) = (WriteResults::default(), Cell::new(0), Instant::now());
         let progress = RefCell::new(Progress::new(what));
         let value = Bytes::from(vec![b'x'; VALUE_BYTES]);
         let one = async |client: &Client| {
@@ -91,7 +96,7 @@ impl Writing<'_> {
                         *results.last_failure.borrow_mut() = Some(failure);
                     }
                 }
-                progress.borrow_mut().at(number, self.keys);
+                progress.borrow_mut().update(number, self.keys);
             }
         };
         let all = (0..self.clients).map(|n| one(&connections[n % connections.len()]));
@@ -101,7 +106,7 @@ impl Writing<'_> {
     }
 }
 
-async fn connect(c: &Context, clients: usize) -> Outcome<Vec<Client>> {
+async fn connect(c: &Context, clients: usize) -> CommandResult<Vec<Client>> {
     let mut connections = Vec::new();
     for _ in 0..clients.min(CONNECTIONS_MAX) {
         connections.push(c.client().await?);
@@ -110,7 +115,7 @@ async fn connect(c: &Context, clients: usize) -> Outcome<Vec<Client>> {
 }
 
 /// Checks that there are no keys with the prefix of the check.
-async fn check_free(client: &Client, prefix: &str) -> Outcome {
+async fn check_prefix_unused(client: &Client, prefix: &str) -> CommandResult {
     let request = pb::RangeRequest {
         key: prefix.to_owned().into(),
         range_end: prefix_end(prefix.as_bytes()).into(),
@@ -121,21 +126,21 @@ async fn check_free(client: &Client, prefix: &str) -> Outcome {
     if reply.kvs.is_empty() {
         return Ok(());
     }
-    Err(Exit::new(
+    Err(CommandError::new(
         exit::INVALID_INPUT,
         format!("prefix {prefix:?} has keys. Delete with 'etcdctl del --prefix {prefix}' first."),
     ))
 }
 
 /// Deletes the check's keys, then compacts and defragments if the flags request it.
-async fn clean_up(c: &Context, client: &Client, prefix: &str) -> Outcome {
+async fn clean_up(c: &Context, client: &Client, prefix: &str) -> CommandResult {
     let request = pb::DeleteRangeRequest {
         key: prefix.to_owned().into(),
         range_end: prefix_end(prefix.as_bytes()).into(),
         prev_kv: false,
     };
     let reply: pb::DeleteRangeResponse =
-        client.call(&method::DELETE.repeated(Repeat::Harmless), &request).await?;
+        client.call(&method::DELETE.with_idempotency(Idempotency::Harmless), &request).await?;
     if c.line.bool("auto-compact") {
         let revision = reply.header.map_or(0, |header| header.revision);
         println!("Compacting with revision {revision}");
@@ -154,19 +159,19 @@ async fn clean_up(c: &Context, client: &Client, prefix: &str) -> Outcome {
     Ok(())
 }
 
-pub async fn perf(c: &Context) -> Outcome {
+pub async fn perf(c: &Context) -> CommandResult {
     if !c.line.args.is_empty() {
         return bad_args("check perf command accepts no arguments");
     }
-    let load = load(c)?;
+    let load = load_preset(c)?;
     let prefix = c.line.text("prefix");
     let connections = connect(c, load.clients).await?;
-    check_free(&connections[0], prefix).await?;
+    check_prefix_unused(&connections[0], prefix).await?;
     let keys = u64::from(load.rate) * PERF_TIME.as_secs();
-    let writing = Writing { prefix, clients: load.clients, keys, rate: Some(load.rate) };
+    let writing = WriteLoad { prefix, clients: load.clients, keys, rate: Some(load.rate) };
     let start = Instant::now();
     let results = writing.run(&connections, "writing").await;
-    let judged = judge(&results.took.borrow(), start.elapsed(), load.rate);
+    let judged = evaluate_perf(&results.took.borrow(), start.elapsed(), load.rate);
     clean_up(c, &connections[0], prefix).await?;
     let has_failures = results.failures.get() > 0;
     if has_failures {
@@ -184,13 +189,13 @@ pub async fn perf(c: &Context) -> Outcome {
     Ok(())
 }
 
-struct Judged {
+struct PerfVerdict {
     passed: bool,
     lines: String,
 }
 
 /// Evaluates a run of `perf`. `took` holds the duration of each write in seconds.
-fn judge(took: &[f64], all: Duration, rate: u32) -> Judged {
+fn evaluate_perf(took: &[f64], all: Duration, rate: u32) -> PerfVerdict {
     let count = took.len().max(1) as f64;
     let throughput = took.len() as f64 / all.as_secs_f64().max(f64::MIN_POSITIVE);
     let mean = took.iter().sum::<f64>() / count;
@@ -214,7 +219,7 @@ fn judge(took: &[f64], all: Duration, rate: u32) -> Judged {
             format!("Stddev too high: {deviation:.6}s"),
         ),
     ];
-    Judged {
+    PerfVerdict {
         passed: rows.iter().all(|(passed, ..)| *passed),
         lines: rows
             .iter()
@@ -223,23 +228,23 @@ fn judge(took: &[f64], all: Duration, rate: u32) -> Judged {
     }
 }
 
-pub async fn datascale(c: &Context) -> Outcome {
+pub async fn datascale(c: &Context) -> CommandResult {
     if !c.line.args.is_empty() {
         return bad_args("check datascale command accepts no arguments");
     }
-    let load = load(c)?;
+    let load = load_preset(c)?;
     let prefix = c.line.text("prefix");
     let connections = connect(c, load.clients).await?;
     let client = &connections[0];
-    check_free(client, prefix).await?;
-    let before = memory(client).await?;
+    check_prefix_unused(client, prefix).await?;
+    let before = resident_memory(client).await?;
     println!(
         "Start data scale check for work load [{} key-value pairs, {VALUE_BYTES} bytes per key-value, {} concurrent clients].",
         load.keys, load.clients
     );
-    let writing = Writing { prefix, clients: load.clients, keys: load.keys, rate: None };
+    let writing = WriteLoad { prefix, clients: load.clients, keys: load.keys, rate: None };
     let results = writing.run(&connections, "writing").await;
-    let after = memory(client).await?;
+    let after = resident_memory(client).await?;
     clean_up(c, client, prefix).await?;
     if let Some(failure) = &*results.last_failure.borrow() {
         println!("FAIL: ERROR({failure}) -> {}", results.failures.get());
@@ -253,9 +258,9 @@ pub async fn datascale(c: &Context) -> Outcome {
 }
 
 /// Resident memory of the server's process in bytes, from its metrics.
-async fn memory(client: &Client) -> Outcome<f64> {
+async fn resident_memory(client: &Client) -> CommandResult<f64> {
     let unreadable =
-        |reason: String| Exit::new(exit::ERROR, format!("cannot read /metrics: {reason}"));
+        |reason: String| CommandError::new(exit::ERROR, format!("cannot read /metrics: {reason}"));
     let text = client.http_get("/metrics").await.map_err(|e| unreadable(e.to_string()))?;
     text.lines()
         .find_map(|line| line.strip_prefix("process_resident_memory_bytes "))
@@ -268,15 +273,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_passes_if_all_three_numbers_do() {
+    fn perf_passes_only_if_all_thresholds_are_met() {
         let took = vec![0.001; 9_001];
-        let good = judge(&took, Duration::from_secs(60), 150);
+        let good = evaluate_perf(&took, Duration::from_secs(60), 150);
         assert!(good.passed && good.lines.starts_with("PASS: Throughput is 150 writes/s\n"));
-        let slow = judge(&took, Duration::from_secs(67), 150);
+        let slow = evaluate_perf(&took, Duration::from_secs(67), 150);
         assert!(!slow.passed && slow.lines.starts_with("FAIL: Throughput too low: 134 writes/s\n"));
         let mut took = took;
         took[5] = 0.6;
-        let late = judge(&took, Duration::from_secs(60), 150);
+        let late = evaluate_perf(&took, Duration::from_secs(60), 150);
         assert!(!late.passed && late.lines.contains("Slowest request took too long: 0.600000s"));
     }
 }

@@ -3,23 +3,23 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use norn_command::exit::{self, Exit, Outcome, failed};
+use norn_command::exit::{self, CommandError, CommandResult, failed};
 use norn_proto::etcdserverpb as pb;
 
 use super::member::list_members;
-use crate::connect::{Client, Failure};
+use crate::connect::{CallFailure, Client};
 use crate::context::Context;
 use crate::print::{Format, Health, Reply};
 use norn_client::{EtcdError, method};
 
 /// The endpoints given, or with `--cluster` the client URLs of all members.
-pub async fn endpoints(c: &Context) -> Outcome<Vec<String>> {
+pub async fn endpoints(c: &Context) -> CommandResult<Vec<String>> {
     if !c.line.bool("cluster") {
         return Ok(c.config.endpoints.clone());
     }
     let client = c.client().await?;
     let members = list_members(&client, false).await.map_err(|e| {
-        Exit::new(
+        CommandError::new(
             exit::ERROR,
             format!("failed to fetch endpoints from etcd cluster member list: {e}"),
         )
@@ -27,15 +27,15 @@ pub async fn endpoints(c: &Context) -> Outcome<Vec<String>> {
     Ok(members.members.into_iter().flat_map(|m| m.client_ur_ls).collect())
 }
 
-async fn one(c: &Context, endpoint: &str) -> Outcome<Client> {
+async fn client_for(c: &Context, endpoint: &str) -> CommandResult<Client> {
     Client::with_endpoints(&c.config, vec![endpoint.to_owned()]).await
 }
 
-pub async fn health(c: &Context) -> Outcome {
+pub async fn health(c: &Context) -> CommandResult {
     let endpoints = endpoints(c).await?;
     // Probe all endpoints concurrently, so that a dead one does not delay the others. The output is
     // in the order of the flag.
-    let tasks: Vec<_> = endpoints.iter().map(|e| probe(c, e)).collect();
+    let tasks: Vec<_> = endpoints.iter().map(|e| probe_health(c, e)).collect();
     let all = join_all(tasks).await;
     c.printer.print(&Reply::Health(&all))?;
     if c.printer.format == Format::Simple {
@@ -46,12 +46,13 @@ pub async fn health(c: &Context) -> Outcome {
     if all.iter().all(|h| h.healthy) { Ok(()) } else { failed("unhealthy cluster") }
 }
 
-async fn probe(c: &Context, endpoint: &str) -> Health {
+async fn probe_health(c: &Context, endpoint: &str) -> Health {
     let start = Instant::now();
     let result = async {
-        let client = one(c, endpoint).await.map_err(|e| e.message)?;
+        let client = client_for(c, endpoint).await.map_err(|e| e.message)?;
         let request = pb::RangeRequest { key: Bytes::from_static(b"health"), ..Default::default() };
-        let get: Result<pb::RangeResponse, Failure> = client.call(&method::RANGE, &request).await;
+        let get: Result<pb::RangeResponse, CallFailure> =
+            client.call(&method::RANGE, &request).await;
         let took = start.elapsed();
         match get {
             // A permission error has gone through consensus too.
@@ -61,7 +62,7 @@ async fn probe(c: &Context, endpoint: &str) -> Health {
             _ => {}
         }
         let request = pb::AlarmRequest::default();
-        let alarms: Result<pb::AlarmResponse, Failure> =
+        let alarms: Result<pb::AlarmResponse, CallFailure> =
             client.call(&method::ALARM, &request).await;
         match alarms {
             Err(_) => Err("Unable to fetch the alarm list".to_owned()),
@@ -104,11 +105,11 @@ async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
     done.into_iter().flatten().collect()
 }
 
-pub async fn status(c: &Context) -> Outcome {
+pub async fn status(c: &Context) -> CommandResult {
     let mut all = Vec::new();
     let mut bad = false;
     for endpoint in endpoints(c).await? {
-        let client = one(c, &endpoint).await?;
+        let client = client_for(c, &endpoint).await?;
         match client.call(&method::STATUS, &pb::StatusRequest {}).await {
             Ok(reply) => all.push((endpoint, reply)),
             Err(e) => {
@@ -121,11 +122,11 @@ pub async fn status(c: &Context) -> Outcome {
     if bad { failed("") } else { Ok(()) }
 }
 
-pub async fn hash_kv(c: &Context) -> Outcome {
+pub async fn hash_kv(c: &Context) -> CommandResult {
     let mut all = Vec::new();
     let mut bad = None;
     for endpoint in endpoints(c).await? {
-        let client = one(c, &endpoint).await?;
+        let client = client_for(c, &endpoint).await?;
         let request = pb::HashKvRequest { revision: c.line.int("rev") };
         match client.call(&method::HASH_KV, &request).await {
             Ok(reply) => all.push((endpoint, reply)),

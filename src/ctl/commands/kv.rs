@@ -4,18 +4,18 @@ use std::io::Read as _;
 use std::time::Duration;
 
 use bytes::Bytes;
-use norn_command::exit::{self, Exit, Outcome, bad_args, failed};
-use norn_command::flags::Line;
+use norn_command::exit::{self, CommandError, CommandResult, bad_args, failed};
+use norn_command::flags::CommandLine;
 use norn_go as go;
 use norn_proto::etcdserverpb as pb;
 use pb::range_request::{SortOrder, SortTarget};
 
-use crate::connect::Failure;
+use crate::connect::CallFailure;
 use crate::context::Context;
 use crate::print::{Format, Reply, prefix_end};
 use norn_client::method;
 
-pub async fn get(c: &Context) -> Outcome {
+pub async fn get(c: &Context) -> CommandResult {
     let request = range_request(&c.line)?;
     if c.line.bool("count-only") && c.printer.format != Format::Fields {
         return bad_args("--count-only is only for `--write-out=fields`");
@@ -29,10 +29,10 @@ pub async fn get(c: &Context) -> Outcome {
     }
     let client = c.client().await?;
     let reply = if c.line.bool("stream") {
-        let answers = client.stream(&method::RANGE_STREAM, &request).await;
-        let mut answers = answers.map_err(Failure::from)?;
+        let responses = client.stream(&method::RANGE_STREAM, &request).await;
+        let mut responses = responses.map_err(CallFailure::from)?;
         let mut merged = pb::RangeResponse::default();
-        while let Some(chunk) = answers.next().await.map_err(Failure::from)? {
+        while let Some(chunk) = responses.next().await.map_err(CallFailure::from)? {
             let part = chunk.range_response.unwrap_or_default();
             merged.kvs.extend(part.kvs);
             merged.header = part.header.or(merged.header);
@@ -49,21 +49,21 @@ pub async fn get(c: &Context) -> Outcome {
 }
 
 /// The request of a `get` line, in a command or in a transaction.
-pub fn range_request(line: &Line) -> Outcome<pb::RangeRequest> {
+pub fn range_request(line: &CommandLine) -> CommandResult<pb::RangeRequest> {
     if line.args.is_empty() {
         return bad_args(
             "get command needs one argument as key and an optional argument as range_end",
         );
     }
-    exclusive_prefix(line)?;
+    check_prefix_conflict(line)?;
     if line.bool("keys-only") && line.bool("count-only") {
         return bad_args(
             "`--keys-only` and `--count-only` cannot be set at the same time, choose one",
         );
     }
-    let serializable = serializable(line)?;
+    let serializable = is_serializable(line)?;
     let (key, range_end) = key_range(line)?;
-    let feature = |text: String| Err(Exit::new(exit::BAD_FEATURE, text));
+    let feature = |text: String| Err(CommandError::new(exit::BAD_FEATURE, text));
     let order = line.text("order");
     let sort_by = line.text("sort-by");
     let mut sort_order = match order.to_uppercase().as_str() {
@@ -114,18 +114,18 @@ pub fn range_request(line: &Line) -> Outcome<pb::RangeRequest> {
     })
 }
 
-pub fn serializable(line: &Line) -> Outcome<bool> {
+pub fn is_serializable(line: &CommandLine) -> CommandResult<bool> {
     match line.text("consistency") {
         "l" => Ok(false),
         "s" => Ok(true),
-        other => Err(Exit::new(
+        other => Err(CommandError::new(
             exit::BAD_FEATURE,
             format!("unknown consistency flag {}", go::quote(other.as_bytes())),
         )),
     }
 }
 
-fn exclusive_prefix(line: &Line) -> Outcome {
+fn check_prefix_conflict(line: &CommandLine) -> CommandResult {
     if line.bool("prefix") && line.bool("from-key") {
         return bad_args("`--prefix` and `--from-key` cannot be set at the same time, choose one");
     }
@@ -133,9 +133,9 @@ fn exclusive_prefix(line: &Line) -> Outcome {
 }
 
 /// Reads the key and the end of the range from the arguments and from `--prefix` or `--from-key`.
-fn key_range(line: &Line) -> Outcome<(Bytes, Bytes)> {
+fn key_range(line: &CommandLine) -> CommandResult<(Bytes, Bytes)> {
     let (prefix, from_key) = (line.bool("prefix"), line.bool("from-key"));
-    let mut key = go::bytes(&line.args[0]);
+    let mut key = go::unescape_bytes(&line.args[0]);
     if prefix || from_key {
         if line.args.len() > 1 {
             return bad_args(
@@ -148,11 +148,11 @@ fn key_range(line: &Line) -> Outcome<(Bytes, Bytes)> {
         }
         return Ok((key.into(), end.into()));
     }
-    let end = line.args.get(1).map(|end| go::bytes(end)).unwrap_or_default();
+    let end = line.args.get(1).map(|end| go::unescape_bytes(end)).unwrap_or_default();
     Ok((key.into(), end.into()))
 }
 
-pub async fn put(c: &Context) -> Outcome {
+pub async fn put(c: &Context) -> CommandResult {
     let request = put_request(&c.line, true)?;
     let client = c.client().await?;
     let reply = client.call(&method::PUT, &request).await?;
@@ -160,7 +160,7 @@ pub async fn put(c: &Context) -> Outcome {
 }
 
 /// Parses a put request. If `stdin` is set, a missing value is read from stdin.
-pub fn put_request(line: &Line, stdin: bool) -> Outcome<pb::PutRequest> {
+pub fn put_request(line: &CommandLine, stdin: bool) -> CommandResult<pb::PutRequest> {
     let count = "put command needs 1 argument and input from stdin or 2 arguments";
     let Some(key) = line.args.first() else { return bad_args(count) };
     let ignore_value = line.bool("ignore-value");
@@ -169,17 +169,17 @@ pub fn put_request(line: &Line, stdin: bool) -> Outcome<pb::PutRequest> {
         return bad_args("put command needs only 1 argument when 'ignore-value' is set");
     }
     let lease = go::parse_i64(line.text("lease"), 16).map_err(|e| {
-        Exit::new(exit::BAD_ARGS, format!("bad lease ID ({e}), expecting ID in Hex"))
+        CommandError::new(exit::BAD_ARGS, format!("bad lease ID ({e}), expecting ID in Hex"))
     })?;
     let value = match line.args.get(1) {
-        Some(value) => go::bytes(value),
+        Some(value) => go::unescape_bytes(value),
         None if ignore_value => Vec::new(),
         None => {
             let mut value = Vec::new();
             if stdin {
                 std::io::stdin()
                     .read_to_end(&mut value)
-                    .map_err(|e| Exit::new(exit::BAD_ARGS, e))?;
+                    .map_err(|e| CommandError::new(exit::BAD_ARGS, e))?;
             }
             if value.is_empty() {
                 return bad_args(count);
@@ -188,7 +188,7 @@ pub fn put_request(line: &Line, stdin: bool) -> Outcome<pb::PutRequest> {
         }
     };
     Ok(pb::PutRequest {
-        key: go::bytes(key).into(),
+        key: go::unescape_bytes(key).into(),
         value: value.into(),
         lease,
         prev_kv: line.bool("prev-kv"),
@@ -197,7 +197,7 @@ pub fn put_request(line: &Line, stdin: bool) -> Outcome<pb::PutRequest> {
     })
 }
 
-pub async fn del(c: &Context) -> Outcome {
+pub async fn del(c: &Context) -> CommandResult {
     let request = delete_request(&c.line)?;
     let client = c.client().await?;
     if let [from, to] = &c.line.args[..]
@@ -205,8 +205,8 @@ pub async fn del(c: &Context) -> Outcome {
     {
         eprintln!(
             "Warning: Keys between {} and {} will be deleted. Please interrupt the command within next 2 seconds to cancel. You can provide `--range` flag to avoid the delay.",
-            go::quote(&go::bytes(from)),
-            go::quote(&go::bytes(to))
+            go::quote(&go::unescape_bytes(from)),
+            go::quote(&go::unescape_bytes(to))
         );
         tokio::time::sleep(Duration::from_secs(2)).await;
     }
@@ -214,18 +214,18 @@ pub async fn del(c: &Context) -> Outcome {
     c.printer.print(&Reply::Delete(&reply))
 }
 
-pub fn delete_request(line: &Line) -> Outcome<pb::DeleteRangeRequest> {
+pub fn delete_request(line: &CommandLine) -> CommandResult<pb::DeleteRangeRequest> {
     if !(1..=2).contains(&line.args.len()) {
         return bad_args(
             "del command needs one argument as key and an optional argument as range_end",
         );
     }
-    exclusive_prefix(line)?;
+    check_prefix_conflict(line)?;
     let (key, range_end) = key_range(line)?;
     Ok(pb::DeleteRangeRequest { key, range_end, prev_kv: line.bool("prev-kv") })
 }
 
-pub async fn compaction(c: &Context) -> Outcome {
+pub async fn compaction(c: &Context) -> CommandResult {
     let [revision] = &c.line.args[..] else {
         return bad_args("compaction command needs 1 argument");
     };

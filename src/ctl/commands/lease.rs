@@ -1,11 +1,11 @@
 //! `lease grant`, `revoke`, `timetolive`, `list` and `keep-alive`.
 
-use norn_client::{Error, KeptLease, method};
-use norn_command::exit::{self, Exit, Outcome, bad_args};
+use norn_client::{Error, LeaseKeepAlive, method};
+use norn_command::exit::{self, CommandError, CommandResult, bad_args};
 use norn_go as go;
 use norn_proto::etcdserverpb as pb;
 
-use crate::connect::Failure;
+use crate::connect::CallFailure;
 use crate::context::Context;
 use crate::print::Reply;
 
@@ -13,13 +13,13 @@ use crate::print::Reply;
 #[doc(hidden)]
 pub use crate::compat::old_client::renew;
 
-fn lease_id(text: &str) -> Outcome<i64> {
+fn parse_lease_id(text: &str) -> CommandResult<i64> {
     go::parse_i64(text, 16).map_err(|e| {
-        Exit::new(exit::BAD_ARGS, format!("bad lease ID arg ({e}), expecting ID in Hex"))
+        CommandError::new(exit::BAD_ARGS, format!("bad lease ID arg ({e}), expecting ID in Hex"))
     })
 }
 
-pub async fn grant(c: &Context) -> Outcome {
+pub async fn grant(c: &Context) -> CommandResult {
     let [ttl] = &c.line.args[..] else { return bad_args("lease grant command needs TTL argument") };
     let ttl = go::parse_i64(ttl, 10).or_else(|e| bad_args(format!("bad TTL ({e})")))?;
     let request = pb::LeaseGrantRequest { ttl, id: 0 };
@@ -27,27 +27,27 @@ pub async fn grant(c: &Context) -> Outcome {
     let reply = client
         .call(&method::LEASE_GRANT, &request)
         .await
-        .map_err(|e| Exit::new(exit::ERROR, format!("failed to grant lease ({e})")))?;
+        .map_err(|e| CommandError::new(exit::ERROR, format!("failed to grant lease ({e})")))?;
     c.printer.print(&Reply::LeaseGrant(&reply))
 }
 
-pub async fn revoke(c: &Context) -> Outcome {
+pub async fn revoke(c: &Context) -> CommandResult {
     let [id] = &c.line.args[..] else { return bad_args("lease revoke command needs 1 argument") };
-    let request = pb::LeaseRevokeRequest { id: lease_id(id)? };
+    let request = pb::LeaseRevokeRequest { id: parse_lease_id(id)? };
     let client = c.client().await?;
     let reply = client
         .call(&method::LEASE_REVOKE, &request)
         .await
-        .map_err(|e| Exit::new(exit::ERROR, format!("failed to revoke lease ({e})")))?;
+        .map_err(|e| CommandError::new(exit::ERROR, format!("failed to revoke lease ({e})")))?;
     c.printer.print(&Reply::LeaseRevoke(request.id, &reply))
 }
 
-pub async fn time_to_live(c: &Context) -> Outcome {
+pub async fn time_to_live(c: &Context) -> CommandResult {
     let [id] = &c.line.args[..] else {
         return bad_args("lease timetolive command needs lease ID as argument");
     };
     let keys = c.line.bool("keys");
-    let request = pb::LeaseTimeToLiveRequest { id: lease_id(id)?, keys };
+    let request = pb::LeaseTimeToLiveRequest { id: parse_lease_id(id)?, keys };
     let client = c.client().await?;
     let reply = client
         .call(&method::LEASE_TIME_TO_LIVE, &request)
@@ -56,7 +56,7 @@ pub async fn time_to_live(c: &Context) -> Outcome {
     c.printer.print(&Reply::TimeToLive(&reply, keys))
 }
 
-pub async fn list(c: &Context) -> Outcome {
+pub async fn list(c: &Context) -> CommandResult {
     let client = c.client().await?;
     let reply = client
         .call(&method::LEASE_LIST, &pb::LeaseLeasesRequest {})
@@ -65,11 +65,11 @@ pub async fn list(c: &Context) -> Outcome {
     c.printer.print(&Reply::Leases(&reply))
 }
 
-pub async fn keep_alive(c: &Context) -> Outcome {
+pub async fn keep_alive(c: &Context) -> CommandResult {
     let [id] = &c.line.args[..] else {
         return bad_args("lease keep-alive command needs lease ID as argument");
     };
-    let id = lease_id(id)?;
+    let id = parse_lease_id(id)?;
     let client = c.client().await?;
     if c.line.bool("once") {
         let request = pb::LeaseKeepAliveRequest { id };
@@ -77,13 +77,16 @@ pub async fn keep_alive(c: &Context) -> Outcome {
         let reply = reply.map_err(|e| e.exit(exit::BAD_CONNECTION))?;
         if reply.ttl <= 0 {
             let text = "etcdserver: requested lease not found";
-            return Err(Exit::new(exit::BAD_CONNECTION, text));
+            return Err(CommandError::new(exit::BAD_CONNECTION, text));
         }
         return c.printer.print(&Reply::KeepAlive(&reply));
     }
-    let mut kept = client.keep_alive(id);
-    while renewed(&mut kept).await.map_err(|e| Failure::from(e).exit(exit::BAD_CONNECTION))? {
-        c.printer.print(&Reply::KeepAlive(&kept.answer()))?;
+    let mut keep_alive = client.keep_alive(id);
+    while wait_for_renewal(&mut keep_alive)
+        .await
+        .map_err(|e| CallFailure::from(e).exit(exit::BAD_CONNECTION))?
+    {
+        c.printer.print(&Reply::KeepAlive(&keep_alive.response()))?;
     }
     println!("lease {id:016x} expired or revoked.");
     Ok(())
@@ -91,15 +94,15 @@ pub async fn keep_alive(c: &Context) -> Outcome {
 
 /// Waits for a renewal. Returns false if the lease has expired, or if no member has responded for a
 /// whole TTL.
-async fn renewed(kept: &mut KeptLease) -> Result<bool, Error> {
-    let doubt = kept.clone();
+async fn wait_for_renewal(keep_alive: &mut LeaseKeepAlive) -> Result<bool, Error> {
+    let watcher = keep_alive.clone();
     tokio::select! {
         biased;
-        renewed = kept.renewed() => match renewed {
+        renewed = keep_alive.renewed() => match renewed {
             Ok(_) => Ok(true),
             Err(Error::SessionLost) => Ok(false),
             Err(error) => Err(error),
         },
-        () = doubt.in_doubt() => Ok(false),
+        () = watcher.lost() => Ok(false),
     }
 }

@@ -8,34 +8,34 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use norn_client::{Error, Lock, Session, method};
-use norn_command::exit::{self, Exit, Outcome, bad_args, failed};
+use norn_command::exit::{self, CommandError, CommandResult, bad_args, failed};
 use norn_go as go;
 use norn_proto::etcdserverpb as pb;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::connect::{Client, Failure};
+use crate::connect::{CallFailure, Client};
 use crate::context::Context;
 use crate::print::Reply;
 
 /// TTL of a leader's session in seconds.
 const ELECTION_TTL: i64 = 60;
 
-pub async fn lock(c: &Context) -> Outcome {
+pub async fn lock(c: &Context) -> CommandResult {
     let Some((name, command)) = c.line.args.split_first() else {
         return bad_args("lock takes a lock name argument and an optional command to execute");
     };
     let client = c.client().await?;
-    let session = session(&client, c.line.int("ttl")).await?;
+    let session = open_session(&client, c.line.int("ttl")).await?;
     let lock = tokio::select! {
-        lock = session.lock(go::bytes(name)) => lock.map_err(|error| lost("", error))?,
-        () = interrupt() => {
+        lock = session.lock(go::unescape_bytes(name)) => lock.map_err(|error| session_error("", error))?,
+        () = wait_for_interrupt() => {
             let _ = session.close().await;
             return failed("context canceled");
         }
     };
     let outcome = match command {
-        [] => show_and_wait(c, &client, &lock).await,
-        [program, args @ ..] => run(program, args, &lock).await,
+        [] => print_lock_and_hold(c, &client, &lock).await,
+        [program, args @ ..] => run_under_lock(program, args, &lock).await,
     };
     let _ = lock.unlock().await;
     // If this fails, the lease expires by itself.
@@ -43,30 +43,30 @@ pub async fn lock(c: &Context) -> Outcome {
     outcome
 }
 
-async fn session(client: &Client, ttl: i64) -> Outcome<Session> {
+async fn open_session(client: &Client, ttl: i64) -> CommandResult<Session> {
     let time = Duration::from_secs(ttl.try_into().unwrap_or_default());
-    Ok(client.session(time).await.map_err(Failure::from)?)
+    Ok(client.session(time).await.map_err(CallFailure::from)?)
 }
 
-fn lost(command: &str, error: Error) -> Exit {
+fn session_error(command: &str, error: Error) -> CommandError {
     match error {
-        Error::SessionLost => Exit::new(exit::ERROR, format!("{command}session expired")),
-        error => Failure::from(error).into(),
+        Error::SessionLost => CommandError::new(exit::ERROR, format!("{command}session expired")),
+        error => CallFailure::from(error).into(),
     }
 }
 
 /// Returns on the first SIGINT or SIGTERM.
-async fn interrupt() {
+async fn wait_for_interrupt() {
     let caught = |kind| signal(kind).expect("the system lets programs catch these signals");
     let (mut int, mut term) = (caught(SignalKind::interrupt()), caught(SignalKind::terminate()));
     tokio::select! { _ = int.recv() => {}, _ = term.recv() => {} }
 }
 
 /// Runs the command that needs the lock, and waits for it to exit.
-async fn run(program: &str, args: &[String], lock: &Lock) -> Outcome {
-    let any = |word: &str| OsString::from_vec(go::bytes(word));
-    let started = tokio::process::Command::new(any(program))
-        .args(args.iter().map(|word| any(word)))
+async fn run_under_lock(program: &str, args: &[String], lock: &Lock) -> CommandResult {
+    let to_os_string = |arg: &str| OsString::from_vec(go::unescape_bytes(arg));
+    let started = tokio::process::Command::new(to_os_string(program))
+        .args(args.iter().map(|arg| to_os_string(arg)))
         .env("ETCD_LOCK_KEY", OsString::from_vec(lock.key().to_vec()))
         .env("ETCD_LOCK_REV", lock.revision().to_string())
         .spawn();
@@ -81,25 +81,25 @@ async fn run(program: &str, args: &[String], lock: &Lock) -> Outcome {
     };
     match status {
         Ok(status) if status.success() => Ok(()),
-        Ok(status) => Err(ended(status)),
+        Ok(status) => Err(child_exit_error(status)),
         Err(e) => failed(format!("exec: \"{program}\": {e}")),
     }
 }
 
 /// The error for a command that failed, worded as in Go's standard library.
-fn ended(status: ExitStatus) -> Exit {
+fn child_exit_error(status: ExitStatus) -> CommandError {
     /// Go's exit code -1, as the system reports it.
     const SIGNALED: i32 = 255;
     match status.signal() {
-        Some(signal) => Exit::new(SIGNALED, format!("signal: {}", go::signal(signal))),
+        Some(signal) => CommandError::new(SIGNALED, format!("signal: {}", go::signal_name(signal))),
         None => {
             let code = status.code().unwrap_or(exit::ERROR);
-            Exit::new(code, format!("exit status {code}"))
+            CommandError::new(code, format!("exit status {code}"))
         }
     }
 }
 
-async fn show_and_wait(c: &Context, client: &Client, lock: &Lock) -> Outcome {
+async fn print_lock_and_hold(c: &Context, client: &Client, lock: &Lock) -> CommandResult {
     let request = pb::RangeRequest { key: lock.key().clone(), ..Default::default() };
     let reply = client.call(&method::RANGE, &request).await?;
     if reply.kvs.is_empty() {
@@ -107,12 +107,12 @@ async fn show_and_wait(c: &Context, client: &Client, lock: &Lock) -> Outcome {
     }
     c.printer.print(&Reply::Get(&reply))?;
     tokio::select! {
-        () = interrupt() => Ok(()),
+        () = wait_for_interrupt() => Ok(()),
         () = lock.lost() => failed("session expired"),
     }
 }
 
-pub async fn elect(c: &Context) -> Outcome {
+pub async fn elect(c: &Context) -> CommandResult {
     let listen = c.line.bool("listen");
     let (name, proposal) = match &c.line.args[..] {
         [name] => (name, None),
@@ -131,27 +131,27 @@ pub async fn elect(c: &Context) -> Outcome {
     }
 }
 
-async fn observe(c: &Context, name: &str) -> Outcome {
+async fn observe(c: &Context, name: &str) -> CommandResult {
     let client = c.client().await?;
-    let mut leaders = client.observe(go::bytes(name));
+    let mut leaders = client.observe(go::unescape_bytes(name));
     loop {
         let next = tokio::select! {
             next = leaders.next() => next,
-            () = interrupt() => return Ok(()),
+            () = wait_for_interrupt() => return Ok(()),
         };
-        next.map_err(Failure::from)?;
-        c.printer.print(&Reply::Get(leaders.answer()))?;
+        next.map_err(CallFailure::from)?;
+        c.printer.print(&Reply::Get(leaders.response()))?;
     }
 }
 
-async fn campaign(c: &Context, name: &str, proposal: &str) -> Outcome {
+async fn campaign(c: &Context, name: &str, proposal: &str) -> CommandResult {
     let client = c.client().await?;
-    let session = session(&client, ELECTION_TTL).await?;
+    let session = open_session(&client, ELECTION_TTL).await?;
     let leadership = tokio::select! {
-        won = session.campaign(go::bytes(name), go::bytes(proposal)) => {
-            won.map_err(|error| lost("elect: ", error))?
+        won = session.campaign(go::unescape_bytes(name), go::unescape_bytes(proposal)) => {
+            won.map_err(|error| session_error("elect: ", error))?
         }
-        () = interrupt() => {
+        () = wait_for_interrupt() => {
             let _ = session.close().await;
             return failed("context canceled");
         }
@@ -160,7 +160,7 @@ async fn campaign(c: &Context, name: &str, proposal: &str) -> Outcome {
     let reply = client.call(&method::RANGE, &request).await?;
     c.printer.print(&Reply::Get(&reply))?;
     let outcome = tokio::select! {
-        () = interrupt() => Ok(()),
+        () = wait_for_interrupt() => Ok(()),
         () = leadership.lost() => failed("elect: session expired"),
     };
     let _ = leadership.resign().await;

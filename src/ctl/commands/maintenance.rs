@@ -2,25 +2,25 @@
 
 use std::time::Instant;
 
-use norn_command::exit::{Outcome, bad_args, failed};
+use norn_command::exit::{CommandResult, bad_args, failed};
 use norn_go as go;
 use norn_proto::etcdserverpb as pb;
 use pb::downgrade_request::DowngradeAction;
 
 use super::endpoint::endpoints;
-use crate::connect::{Client, Failure};
+use crate::connect::{CallFailure, Client};
 use crate::context::Context;
 use crate::print::Reply;
 use norn_client::method;
 
-pub async fn defrag(c: &Context) -> Outcome {
+pub async fn defrag(c: &Context) -> CommandResult {
     let mut failures = 0;
     for endpoint in endpoints(c).await? {
         let client = Client::with_endpoints(&c.config, vec![endpoint.clone()]).await?;
         let start = Instant::now();
-        let result: Result<pb::DefragmentResponse, Failure> =
+        let result: Result<pb::DefragmentResponse, CallFailure> =
             client.call(&method::DEFRAGMENT, &pb::DefragmentRequest {}).await;
-        let took = go::duration(start.elapsed());
+        let took = go::format_duration(start.elapsed());
         match result {
             Ok(_) => println!("Finished defragmenting etcd member[{endpoint}]. took {took}"),
             Err(e) => {
@@ -32,7 +32,7 @@ pub async fn defrag(c: &Context) -> Outcome {
     if failures > 0 { failed("") } else { Ok(()) }
 }
 
-pub async fn move_leader(c: &Context) -> Outcome {
+pub async fn move_leader(c: &Context) -> CommandResult {
     let [target] = &c.line.args[..] else {
         return bad_args("move-leader command needs 1 argument");
     };
@@ -56,7 +56,7 @@ pub async fn move_leader(c: &Context) -> Outcome {
     c.printer.print(&Reply::MoveLeader(leader, target_id, &reply))
 }
 
-pub async fn downgrade(c: &Context, action: &str) -> Outcome {
+pub async fn downgrade(c: &Context, action: &str) -> CommandResult {
     let (action, name) = match action {
         "validate" => (DowngradeAction::Validate, "validate"),
         "enable" => (DowngradeAction::Enable, "enable"),

@@ -2,32 +2,32 @@
 
 mod replace;
 
-use norn_command::exit::{self, Exit, Outcome, bad_args};
+use norn_command::exit::{self, CommandError, CommandResult, bad_args};
 use norn_go as go;
 use norn_proto::etcdserverpb as pb;
 
 pub(crate) use self::replace::replace;
-use super::kv::serializable;
-use crate::connect::{Client, Failure};
+use super::kv::is_serializable;
+use crate::connect::{CallFailure, Client};
 use crate::context::Context;
 use crate::print::{Format, Reply};
 use norn_client::method;
 
-fn member_id(c: &Context) -> Outcome<u64> {
+fn member_id(c: &Context) -> CommandResult<u64> {
     let [id] = &c.line.args[..] else { return bad_args("member ID is not provided") };
     parse_id(id)
 }
 
-fn parse_id(id: &str) -> Outcome<u64> {
+fn parse_id(id: &str) -> CommandResult<u64> {
     go::parse_u64(id, 16).map_err(|e| {
-        Exit::new(
+        CommandError::new(
             exit::BAD_ARGS,
             format!("bad member ID arg ({e}), expecting ID in Hex: member list shows the ids"),
         )
     })
 }
 
-fn peer_urls(c: &Context) -> Outcome<Vec<String>> {
+fn peer_urls(c: &Context) -> CommandResult<Vec<String>> {
     match c.line.text("peer-urls") {
         "" => bad_args("member peer urls not provided"),
         urls => Ok(urls.split(',').map(str::to_owned).collect()),
@@ -35,7 +35,7 @@ fn peer_urls(c: &Context) -> Outcome<Vec<String>> {
 }
 
 /// Validates URLs before a request is sent. The error matches that of etcd's parser.
-fn check_urls(urls: &[String]) -> Outcome {
+fn check_urls(urls: &[String]) -> CommandResult {
     for url in urls {
         let scheme = url.split_once("://").map(|(s, _)| s);
         if !matches!(scheme, Some("http" | "https" | "unix" | "unixs")) {
@@ -45,7 +45,7 @@ fn check_urls(urls: &[String]) -> Outcome {
     Ok(())
 }
 
-pub async fn add(c: &Context) -> Outcome {
+pub async fn add(c: &Context) -> CommandResult {
     let name = match &c.line.args[..] {
         [] => return bad_args("member name not provided"),
         [name] => name,
@@ -92,7 +92,7 @@ pub async fn add(c: &Context) -> Outcome {
 pub async fn list_members(
     client: &Client,
     serializable: bool,
-) -> Result<pb::MemberListResponse, Failure> {
+) -> Result<pb::MemberListResponse, CallFailure> {
     let request = pb::MemberListRequest { linearizable: !serializable };
     let method = match serializable {
         true => method::MEMBER_LIST.without_leader(),
@@ -101,16 +101,16 @@ pub async fn list_members(
     client.call(&method, &request).await
 }
 
-pub async fn list(c: &Context) -> Outcome {
+pub async fn list(c: &Context) -> CommandResult {
     // etcdctl names the default in this error, whatever value was given.
-    let serializable =
-        serializable(&c.line).map_err(|e| Exit::new(e.code, "unknown consistency flag \"l\""))?;
+    let serializable = is_serializable(&c.line)
+        .map_err(|e| CommandError::new(e.code, "unknown consistency flag \"l\""))?;
     let client = c.client().await?;
     let reply = list_members(&client, serializable).await?;
     c.printer.print(&Reply::MemberList(&reply))
 }
 
-pub async fn remove(c: &Context) -> Outcome {
+pub async fn remove(c: &Context) -> CommandResult {
     let id = member_id(c)?;
     let client = c.client().await?;
     let request = pb::MemberRemoveRequest { id };
@@ -118,7 +118,7 @@ pub async fn remove(c: &Context) -> Outcome {
     c.printer.print(&Reply::MemberRemove(id, &reply))
 }
 
-pub async fn update(c: &Context) -> Outcome {
+pub async fn update(c: &Context) -> CommandResult {
     let id = member_id(c)?;
     let urls = peer_urls(c)?;
     check_urls(&urls)?;
@@ -128,7 +128,7 @@ pub async fn update(c: &Context) -> Outcome {
     c.printer.print(&Reply::MemberUpdate(id, &reply))
 }
 
-pub async fn promote(c: &Context) -> Outcome {
+pub async fn promote(c: &Context) -> CommandResult {
     let id = member_id(c)?;
     let client = c.client().await?;
     let request = pb::MemberPromoteRequest { id };

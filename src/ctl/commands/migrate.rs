@@ -9,22 +9,22 @@ use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use http::Uri;
-use norn_command::exit::{Exit, Outcome, bad_args, failed};
+use norn_command::exit::{CommandError, CommandResult, bad_args, failed};
 use norn_go as go;
 use norn_proto::etcdserverpb as pb;
 use tokio::net::TcpStream;
 
 use crate::connect::Client;
 use crate::context::Context;
-use norn_client::method::{self, Repeat};
+use norn_client::method::{self, Idempotency};
 
 /// Interval between polls during a slow step.
-const LOOK_AGAIN: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// First version that uses this data hash. Older members compute it differently.
 const SAME_HASH_SINCE: (u32, u32) = (3, 6);
 
 /// A member and the status that it reports.
-struct Seen {
+struct MemberStatus {
     member: pb::Member,
     version: String,
     leader: u64,
@@ -37,10 +37,10 @@ struct Seen {
 struct Migration<'a> {
     c: &'a Context,
     client: Client,
-    patience: Duration,
+    step_timeout: Duration,
 }
 
-pub async fn migrate(c: &Context) -> Outcome {
+pub async fn migrate(c: &Context) -> CommandResult {
     let [old, name] = &c.line.args[..] else {
         return bad_args(
             "migrate needs the name or id of the old member, and the name of the new one",
@@ -50,10 +50,11 @@ pub async fn migrate(c: &Context) -> Outcome {
     if urls.iter().all(String::is_empty) {
         return bad_args("member peer urls not provided");
     }
-    let mut migration = Migration { c, client: c.client().await?, patience: c.line.time("wait") };
-    let before = migration.look().await?;
-    let old = migration.check(&before, old, name).await?;
-    println!("The cluster is healthy: {}.", list(&before));
+    let mut migration =
+        Migration { c, client: c.client().await?, step_timeout: c.line.duration("wait") };
+    let before = migration.fetch_statuses().await?;
+    let old = migration.check_preconditions(&before, old, name).await?;
+    println!("The cluster is healthy: {}.", format_members(&before));
     println!(
         "\nThis will\n  1. add {name} ({}) as a learner\n  2. wait until you have started it",
         urls.join(",")
@@ -66,33 +67,33 @@ pub async fn migrate(c: &Context) -> Outcome {
         false => format!("wait until you have stopped {old_name} ({old_id}), and remove it"),
     };
     println!("  5. {last}\n");
-    if !c.line.bool("yes") && !is_agreed()? {
+    if !c.line.bool("yes") && !confirm()? {
         return failed("nothing was changed");
     }
-    let downgrade = before.iter().find_map(|seen| seen.downgrade.clone());
+    let downgrade = before.iter().find_map(|peer| peer.downgrade.clone());
     if let Some(version) = &downgrade {
         println!("Waiting until the cluster has downgraded to version {version}.");
         migration.wait_for_version(version).await?;
     }
-    let new = migration.add(&urls).await?;
+    let new = migration.add_learner(&urls).await?;
     let undo = format!(
         "To roll back: nornctl member remove {new:x}, and switch {name} off. {} was not touched.",
         old.name
     );
-    let back = |exit: Exit| Exit { after: undo.clone(), ..exit };
+    let back = |exit: CommandError| CommandError { after: undo.clone(), ..exit };
     if downgrade.is_some() {
-        migration.end_downgrade().await.map_err(back)?;
+        migration.cancel_downgrade().await.map_err(back)?;
     }
     println!(
         "Added {name} as member {new:x}. Start it now, with an empty data directory and these flags (nornd and etcd have the same):\n"
     );
-    println!("{}\n", flags(&before, name, &urls));
+    println!("{}\n", start_flags(&before, name, &urls));
     migration.wait_for_start(new).await.map_err(back)?;
     println!("{name} runs. It is copying the data.");
     migration.promote(new).await.map_err(back)?;
     println!("{name} has all data, and votes.");
-    migration.compare().await.map_err(back)?;
-    migration.go_on_without(old.id).await.map_err(back)?;
+    migration.compare_hashes().await.map_err(back)?;
+    migration.exclude_member(old.id).await.map_err(back)?;
     migration.move_leader(old.id, new).await.map_err(back)?;
     let is_stopped = !needs_old_member(before.len()) && migration.wait_for_stop(&old).await;
     migration.remove(old.id).await.map_err(back)?;
@@ -116,27 +117,27 @@ fn short_id(id: u64) -> String {
     format!("{id:x}")
 }
 
-fn list(members: &[Seen]) -> String {
-    let each = members.iter().map(|seen| format!("{} ({})", seen.member.name, seen.version));
+fn format_members(members: &[MemberStatus]) -> String {
+    let each = members.iter().map(|peer| format!("{} ({})", peer.member.name, peer.version));
     each.collect::<Vec<_>>().join(", ")
 }
 
-fn is_agreed() -> Outcome<bool> {
-    let failed = |error: std::io::Error| Exit::new(norn_command::exit::ERROR, error);
+fn confirm() -> CommandResult<bool> {
+    let failed = |error: std::io::Error| CommandError::new(norn_command::exit::ERROR, error);
     print!("Type yes to do this: ");
     std::io::stdout().flush().map_err(failed)?;
-    let mut answer = String::new();
-    std::io::stdin().read_line(&mut answer).map_err(failed)?;
-    Ok(answer.trim() == "yes")
+    let mut response = String::new();
+    std::io::stdin().read_line(&mut response).map_err(failed)?;
+    Ok(response.trim() == "yes")
 }
 
 /// The flags that the new member needs. All others are the operator's choice.
-fn flags(members: &[Seen], name: &str, urls: &[String]) -> String {
+fn start_flags(members: &[MemberStatus], name: &str, urls: &[String]) -> String {
     let entry = |name: &str, urls: &[String]| {
         urls.iter().map(|url| format!("{name}={url}")).collect::<Vec<_>>().join(",")
     };
     let mut cluster: Vec<String> =
-        members.iter().map(|seen| entry(&seen.member.name, &seen.member.peer_ur_ls)).collect();
+        members.iter().map(|peer| entry(&peer.member.name, &peer.member.peer_ur_ls)).collect();
     cluster.push(entry(name, urls));
     format!(
         "  --name={name} --initial-advertise-peer-urls={} \\\n  --initial-cluster={} \\\n  --initial-cluster-state=existing",
@@ -147,37 +148,38 @@ fn flags(members: &[Seen], name: &str, urls: &[String]) -> String {
 
 /// Whether any address of this member accepts connections. The peer addresses come last, because a
 /// server closes them last.
-async fn is_reachable(member: &pb::Member, limit: Duration) -> bool {
+async fn is_reachable(member: &pb::Member, timeout: Duration) -> bool {
     for url in member.client_ur_ls.iter().chain(&member.peer_ur_ls) {
         let uri = url.parse::<Uri>().ok();
         let Some(address) = uri.as_ref().and_then(Uri::authority) else { continue };
-        if let Ok(Ok(_)) = tokio::time::timeout(limit, TcpStream::connect(address.as_str())).await {
+        if let Ok(Ok(_)) = tokio::time::timeout(timeout, TcpStream::connect(address.as_str())).await
+        {
             return true;
         }
     }
     false
 }
 
-fn minor(version: &str) -> Option<(u32, u32)> {
+fn parse_major_minor(version: &str) -> Option<(u32, u32)> {
     let mut parts = version.split('.').map(|part| part.parse().ok());
     Some((parts.next()??, parts.next()??))
 }
 
 impl Migration<'_> {
-    async fn members(&self) -> Outcome<Vec<pb::Member>> {
+    async fn members(&self) -> CommandResult<Vec<pb::Member>> {
         let request = pb::MemberListRequest { linearizable: true };
         let reply: pb::MemberListResponse =
             self.client.call(&method::MEMBER_LIST, &request).await?;
         Ok(reply.members)
     }
 
-    async fn of(&self, member: &pb::Member) -> Outcome<Client> {
+    async fn client_for(&self, member: &pb::Member) -> CommandResult<Client> {
         Client::with_endpoints(&self.c.config, member.client_ur_ls.clone()).await
     }
 
     /// Talks only to the other members from now on. All endpoints of the command line may belong to
     /// the old member, which is about to stop.
-    async fn go_on_without(&mut self, old: u64) -> Outcome {
+    async fn exclude_member(&mut self, old: u64) -> CommandResult {
         let others = self.members().await?.into_iter().filter(|member| member.id != old);
         let urls = others.flat_map(|member| member.client_ur_ls).collect();
         self.client = Client::with_endpoints(&self.c.config, urls).await?;
@@ -185,10 +187,10 @@ impl Migration<'_> {
     }
 
     /// Fetches the status of every member.
-    async fn look(&self) -> Outcome<Vec<Seen>> {
+    async fn fetch_statuses(&self) -> CommandResult<Vec<MemberStatus>> {
         let mut all = Vec::new();
         for member in self.members().await? {
-            let client = self.of(&member).await;
+            let client = self.client_for(&member).await;
             let status = match client {
                 Ok(client) => client
                     .call(&method::STATUS, &pb::StatusRequest {})
@@ -198,12 +200,12 @@ impl Migration<'_> {
             };
             let status = status.map_err(|error| {
                 let name = if member.name.is_empty() { short_id(member.id) } else { member.name.clone() };
-                Exit::new(
+                CommandError::new(
                     norn_command::exit::ERROR,
                     format!("member {name} does not respond ({error}): all members must be running during a migration"),
                 )
             })?;
-            all.push(Seen {
+            all.push(MemberStatus {
                 version: status.version,
                 leader: status.leader,
                 is_learner: status.is_learner,
@@ -219,23 +221,28 @@ impl Migration<'_> {
     }
 
     /// Checks that the cluster may be changed now. Returns the member to remove.
-    async fn check(&self, all: &[Seen], old: &str, name: &str) -> Outcome<pb::Member> {
+    async fn check_preconditions(
+        &self,
+        all: &[MemberStatus],
+        old: &str,
+        name: &str,
+    ) -> CommandResult<pb::Member> {
         let is_meant = |member: &pb::Member| member.name == old || short_id(member.id) == old;
-        let Some(meant) = all.iter().find(|seen| is_meant(&seen.member)) else {
-            return failed(format!("there is no member {old}: there are {}", list(all)));
+        let Some(target) = all.iter().find(|peer| is_meant(&peer.member)) else {
+            return failed(format!("there is no member {old}: there are {}", format_members(all)));
         };
-        if all.iter().any(|seen| seen.member.name == name) {
+        if all.iter().any(|peer| peer.member.name == name) {
             return failed(format!(
                 "there is a member {name} already: the new one needs another name"
             ));
         }
-        if let Some(learner) = all.iter().find(|seen| seen.is_learner) {
+        if let Some(learner) = all.iter().find(|peer| peer.is_learner) {
             return failed(format!(
                 "{} is a learner: promote or remove it first",
                 learner.member.name
             ));
         }
-        if let Some(lost) = all.iter().find(|seen| seen.leader == 0) {
+        if let Some(lost) = all.iter().find(|peer| peer.leader == 0) {
             return failed(format!("{} has no leader", lost.member.name));
         }
         let alarms: pb::AlarmResponse =
@@ -243,17 +250,17 @@ impl Migration<'_> {
         if !alarms.alarms.is_empty() {
             return failed("there are alarms (nornctl alarm list): clear them first");
         }
-        Ok(meant.member.clone())
+        Ok(target.member.clone())
     }
 
     /// Adds the new member as a learner. A cluster rejects that for a few seconds after its members
     /// have connected, so it is retried. If a response was lost, the member is already in the list.
-    async fn add(&self, urls: &[String]) -> Outcome<u64> {
+    async fn add_learner(&self, urls: &[String]) -> CommandResult<u64> {
         let request = pb::MemberAddRequest { peer_ur_ls: urls.to_vec(), is_learner: true };
-        self.until("adding the new member", async || {
+        self.retry("adding the new member", async || {
             let members = self.members().await.map_err(|exit| exit.message)?;
-            if let Some(there) = members.iter().find(|member| member.peer_ur_ls == urls) {
-                return Ok(there.id);
+            if let Some(existing) = members.iter().find(|member| member.peer_ur_ls == urls) {
+                return Ok(existing.id);
             }
             let reply = self.client.call(&method::MEMBER_ADD, &request);
             let reply = reply.await.map_err(|error| error.to_string())?;
@@ -266,28 +273,28 @@ impl Migration<'_> {
     /// member that is stopped gracefully lets its clients' calls finish, whereas an etcd that is
     /// removed while running aborts them.
     async fn wait_for_stop(&self, old: &pb::Member) -> bool {
-        let patience = self.c.line.time("stop-within");
-        if patience.is_zero() {
+        let timeout = self.c.line.duration("stop-within");
+        if timeout.is_zero() {
             return false;
         }
         println!(
             "Stop {} now (SIGTERM), so that it can finish its requests. If it is still running in {}, it is removed anyway.",
             old.name,
-            go::duration(patience)
+            go::format_duration(timeout)
         );
         let start = Instant::now();
-        while start.elapsed() < patience {
+        while start.elapsed() < timeout {
             if !is_reachable(old, self.c.config.dial_timeout).await {
                 return true;
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         false
     }
 
-    async fn remove(&self, id: u64) -> Outcome {
+    async fn remove(&self, id: u64) -> CommandResult {
         let request = pb::MemberRemoveRequest { id };
-        self.until("the removal", async || {
+        self.retry("the removal", async || {
             let members = self.members().await.map_err(|exit| exit.message)?;
             if members.iter().all(|member| member.id != id) {
                 return Ok(());
@@ -299,31 +306,31 @@ impl Migration<'_> {
     }
 
     /// Retries an attempt until it succeeds or `--wait` elapses.
-    async fn until<T>(
+    async fn retry<T>(
         &self,
         what: &str,
-        mut ask: impl AsyncFnMut() -> Result<T, String>,
-    ) -> Outcome<T> {
+        mut attempt: impl AsyncFnMut() -> Result<T, String>,
+    ) -> CommandResult<T> {
         let start = Instant::now();
         loop {
-            match ask().await {
+            match attempt().await {
                 Ok(found) => return Ok(found),
-                Err(error) if start.elapsed() > self.patience => {
+                Err(error) if start.elapsed() > self.step_timeout => {
                     return failed(format!("{what} took too long (--wait): {error}"));
                 }
-                Err(_) => tokio::time::sleep(LOOK_AGAIN).await,
+                Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
             }
         }
     }
 
     /// Waits until all members write data that `version` can read.
-    async fn wait_for_version(&self, version: &str) -> Outcome {
-        self.until("the downgrade", async || {
-            let all = self.look().await.map_err(|exit| exit.message)?;
-            match all.iter().find(|seen| seen.storage_version != version) {
+    async fn wait_for_version(&self, version: &str) -> CommandResult {
+        self.retry("the downgrade", async || {
+            let all = self.fetch_statuses().await.map_err(|exit| exit.message)?;
+            match all.iter().find(|peer| peer.storage_version != version) {
                 None => Ok(()),
-                Some(seen) => {
-                    Err(format!("{} is at version {}", seen.member.name, seen.storage_version))
+                Some(peer) => {
+                    Err(format!("{} is at version {}", peer.member.name, peer.storage_version))
                 }
             }
         })
@@ -333,19 +340,19 @@ impl Migration<'_> {
     /// Cancels the downgrade. While it is enabled, no member may join, not even one of the target
     /// version. The cluster still keeps its version: a leader does not raise it while a member runs
     /// the older version or has not reported its version.
-    async fn end_downgrade(&self) -> Outcome {
+    async fn cancel_downgrade(&self) -> CommandResult {
         let action = pb::downgrade_request::DowngradeAction::Cancel.into();
         let request = pb::DowngradeRequest { action, version: String::new() };
-        self.until("ending the downgrade", async || {
-            let method = method::DOWNGRADE.repeated(Repeat::Harmless);
+        self.retry("ending the downgrade", async || {
+            let method = method::DOWNGRADE.with_idempotency(Idempotency::Harmless);
             let reply = self.client.call(&method, &request).await;
             reply.map(drop).map_err(|error| error.to_string())
         })
         .await
     }
 
-    async fn wait_for_start(&self, id: u64) -> Outcome {
-        self.until("the start of the new member", async || {
+    async fn wait_for_start(&self, id: u64) -> CommandResult {
+        self.retry("the start of the new member", async || {
             let members = self.members().await.map_err(|exit| exit.message)?;
             let new = members.iter().find(|member| member.id == id);
             let new = new.ok_or("it has been removed")?;
@@ -358,9 +365,9 @@ impl Migration<'_> {
         .await
     }
 
-    async fn promote(&self, id: u64) -> Outcome {
+    async fn promote(&self, id: u64) -> CommandResult {
         let request = pb::MemberPromoteRequest { id };
-        self.until("copying the data", async || {
+        self.retry("copying the data", async || {
             let reply = self.client.call(&method::MEMBER_PROMOTE, &request);
             reply.await.map(drop).map_err(|error| error.to_string())
         })
@@ -368,23 +375,23 @@ impl Migration<'_> {
     }
 
     /// Checks that all members hold the same data at one revision.
-    async fn compare(&self) -> Outcome {
-        self.until("comparing the data", async || {
-            self.compare_once().await.map_err(|exit| exit.message)
+    async fn compare_hashes(&self) -> CommandResult {
+        self.retry("comparing the data", async || {
+            self.compare_hashes_once().await.map_err(|exit| exit.message)
         })
         .await
     }
 
-    async fn compare_once(&self) -> Outcome {
-        let all = self.look().await?;
-        if all.iter().any(|seen| minor(&seen.version) < Some(SAME_HASH_SINCE)) {
+    async fn compare_hashes_once(&self) -> CommandResult {
+        let all = self.fetch_statuses().await?;
+        if all.iter().any(|peer| parse_major_minor(&peer.version) < Some(SAME_HASH_SINCE)) {
             println!("Members before 3.6 hash their data differently: it was not compared.");
             return Ok(());
         }
         let mut revision = 0;
         let mut hashes = Vec::new();
-        for seen in &all {
-            let client = self.of(&seen.member).await?;
+        for peer in &all {
+            let client = self.client_for(&peer.member).await?;
             let request = pb::HashKvRequest { revision };
             let reply: pb::HashKvResponse = client.call(&method::HASH_KV, &request).await?;
             revision = reply.hash_revision;
@@ -396,7 +403,7 @@ impl Migration<'_> {
         }
         if hashes.iter().any(|(hash, _)| *hash != hashes[0].0) {
             let each = all.iter().zip(&hashes);
-            let each = each.map(|(seen, (hash, _))| format!("{} {hash}", seen.member.name));
+            let each = each.map(|(peer, (hash, _))| format!("{} {hash}", peer.member.name));
             let each: Vec<String> = each.collect();
             return failed(format!(
                 "members hold different data at revision {revision}: {}",
@@ -409,16 +416,16 @@ impl Migration<'_> {
 
     /// Transfers leadership from the old member to the new one, if the old one is the leader, so
     /// that clients do not have to wait for an election.
-    async fn move_leader(&self, old: u64, new: u64) -> Outcome {
-        self.until("transferring leadership", async || {
-            let all = self.look().await.map_err(|exit| exit.message)?;
-            let Some(leader) = all.iter().find(|seen| seen.member.id == seen.leader) else {
+    async fn move_leader(&self, old: u64, new: u64) -> CommandResult {
+        self.retry("transferring leadership", async || {
+            let all = self.fetch_statuses().await.map_err(|exit| exit.message)?;
+            let Some(leader) = all.iter().find(|peer| peer.member.id == peer.leader) else {
                 return Err("there is no leader".to_owned());
             };
             if leader.member.id != old {
                 return Ok(());
             }
-            let client = self.of(&leader.member).await.map_err(|exit| exit.message)?;
+            let client = self.client_for(&leader.member).await.map_err(|exit| exit.message)?;
             let request = pb::MoveLeaderRequest { target_id: new };
             client.call(&method::MOVE_LEADER, &request).await.map_err(|error| error.to_string())?;
             println!("Transferred leadership to the new member.");
@@ -433,7 +440,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_cluster_of_one_needs_its_old_member_to_the_end() {
+    fn only_single_member_cluster_needs_old_member_for_quorum() {
         let needing: Vec<usize> = (1..=9).filter(|members| needs_old_member(*members)).collect();
         assert_eq!(needing, [1]);
     }

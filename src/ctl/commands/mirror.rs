@@ -3,24 +3,24 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use norn_client::method::{self, Repeat};
+use norn_client::method::{self, Idempotency};
 use norn_client::{Client, Error, ResumedWatch};
-use norn_command::exit::{Exit, Outcome, bad_args};
+use norn_command::exit::{CommandError, CommandResult, bad_args};
 use norn_proto::{etcdserverpb as pb, mvccpb};
 use pb::request_op::Request;
 
-use crate::connect::{self, Config, Failure};
+use crate::connect::{self, CallFailure, Config};
 use crate::context::Context;
 use crate::password_prompt::ask_password;
 use crate::print::prefix_end;
-use crate::tls::Files;
+use crate::tls::TlsFiles;
 
 /// Number of keys that are read at a time.
 const PAGE: i64 = 1000;
 /// Time between two reports of the number of keys.
-const REPORT_EVERY: Duration = Duration::from_secs(30);
+const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
-pub async fn make_mirror(c: &Context) -> Outcome {
+pub async fn make_mirror(c: &Context) -> CommandResult {
     let [destination] = &c.line.args[..] else {
         return bad_args("make-mirror takes one destination argument");
     };
@@ -39,8 +39,10 @@ pub async fn make_mirror(c: &Context) -> Outcome {
     let batch_max = usize::try_from(c.line.int("max-txn-ops")).unwrap_or(0).max(1);
     let mirror = Mirror {
         // The clients have no timeout, because a mirror must survive any failure of either cluster.
-        source: c.client().await?.patient(),
-        destination: connect::Client::new(&destination_config(c, destination)?).await?.patient(),
+        source: c.client().await?.without_timeout(),
+        destination: connect::Client::new(&destination_config(c, destination)?)
+            .await?
+            .without_timeout(),
         prefix: prefix.to_owned().into(),
         new_prefix: new_prefix.to_owned().into(),
         batch_max,
@@ -48,11 +50,11 @@ pub async fn make_mirror(c: &Context) -> Outcome {
     };
     tokio::select! {
         result = mirror.run(c.line.int("rev")) => result,
-        never = mirror.report() => match never {},
+        never = mirror.report_progress() => match never {},
     }
 }
 
-fn destination_config(c: &Context, destination: &str) -> Outcome<Config> {
+fn destination_config(c: &Context, destination: &str) -> CommandResult<Config> {
     let text = |name: &str| c.line.text(name).to_owned();
     let user = match (c.line.text("dest-user"), c.line.text("dest-password")) {
         ("", _) => None,
@@ -60,7 +62,7 @@ fn destination_config(c: &Context, destination: &str) -> Outcome<Config> {
             Some((name, password)) => Some((name.to_owned(), password.to_owned())),
             None => {
                 let password = ask_password("Destination Password: ")
-                    .map_err(|error| Exit::new(norn_command::exit::ERROR, error))?;
+                    .map_err(|error| CommandError::new(norn_command::exit::ERROR, error))?;
                 Some((user.to_owned(), password))
             }
         },
@@ -68,7 +70,7 @@ fn destination_config(c: &Context, destination: &str) -> Outcome<Config> {
     };
     Ok(Config {
         endpoints: vec![destination.to_owned()],
-        tls: Files {
+        tls: TlsFiles {
             cert: text("dest-cert"),
             key: text("dest-key"),
             cacert: text("dest-cacert"),
@@ -91,17 +93,17 @@ struct Mirror {
 }
 
 impl Mirror {
-    async fn report(&self) -> std::convert::Infallible {
+    async fn report_progress(&self) -> std::convert::Infallible {
         loop {
-            tokio::time::sleep(REPORT_EVERY).await;
+            tokio::time::sleep(REPORT_INTERVAL).await;
             println!("{}", self.mirrored.get());
         }
     }
 
     /// Mirrors changes from `revision` on. If it is 0, copies all keys first.
-    async fn run(&self, revision: i64) -> Outcome {
-        let next = if revision > 0 { revision } else { self.copy().await? + 1 };
-        self.follow(next).await
+    async fn run(&self, revision: i64) -> CommandResult {
+        let next = if revision > 0 { revision } else { self.copy_all().await? + 1 };
+        self.follow_changes(next).await
     }
 
     /// The range of the mirrored keys.
@@ -113,7 +115,7 @@ impl Mirror {
     }
 
     /// Copies all keys as they are at one revision. Returns that revision.
-    async fn copy(&self) -> Outcome<i64> {
+    async fn copy_all(&self) -> CommandResult<i64> {
         let (mut key, range_end) = self.range();
         let mut revision = 0;
         loop {
@@ -124,11 +126,12 @@ impl Mirror {
                 revision,
                 ..Default::default()
             };
-            let reply = self.source.call(&method::RANGE, &request).await.map_err(Failure::from)?;
+            let reply =
+                self.source.call(&method::RANGE, &request).await.map_err(CallFailure::from)?;
             if revision == 0 {
                 revision = reply.header.map_or(0, |header| header.revision);
             }
-            let puts = reply.kvs.iter().map(|kv| self.put(kv)).collect();
+            let puts = reply.kvs.iter().map(|kv| self.put_op(kv)).collect();
             self.write(puts).await?;
             match reply.kvs.last() {
                 Some(last) if reply.more => key = [&last.key[..], b"\0"].concat().into(),
@@ -137,14 +140,14 @@ impl Mirror {
         }
     }
 
-    fn renamed(&self, key: &Bytes) -> Bytes {
+    fn destination_key(&self, key: &Bytes) -> Bytes {
         [&self.new_prefix[..], &key[self.prefix.len()..]].concat().into()
     }
 
-    fn put(&self, kv: &mvccpb::KeyValue) -> pb::RequestOp {
+    fn put_op(&self, kv: &mvccpb::KeyValue) -> pb::RequestOp {
         self.mirrored.set(self.mirrored.get() + 1);
         let request = pb::PutRequest {
-            key: self.renamed(&kv.key),
+            key: self.destination_key(&kv.key),
             value: kv.value.clone(),
             ..Default::default()
         };
@@ -152,33 +155,33 @@ impl Mirror {
     }
 
     /// Writes the operations in order, in batches. Batches are idempotent.
-    async fn write(&self, mut ops: Vec<pb::RequestOp>) -> Outcome {
+    async fn write(&self, mut ops: Vec<pb::RequestOp>) -> CommandResult {
         while !ops.is_empty() {
             let rest = ops.split_off(ops.len().min(self.batch_max));
             let request = pb::TxnRequest { success: ops, ..Default::default() };
-            let method = method::TXN.repeated(Repeat::Harmless);
-            self.destination.call(&method, &request).await.map_err(Failure::from)?;
+            let method = method::TXN.with_idempotency(Idempotency::Harmless);
+            self.destination.call(&method, &request).await.map_err(CallFailure::from)?;
             ops = rest;
         }
         Ok(())
     }
 
     /// Mirrors all changes from the revision `next` on.
-    async fn follow(&self, next: i64) -> Outcome {
+    async fn follow_changes(&self, next: i64) -> CommandResult {
         let (key, range_end) = self.range();
         let request =
             pb::WatchCreateRequest { key, range_end, start_revision: next, ..Default::default() };
         let failed = |error| match error {
             Error::Compacted { .. } => {
                 let text = "etcdserver: mvcc: required revision has been compacted";
-                Exit::new(norn_command::exit::ERROR, text)
+                CommandError::new(norn_command::exit::ERROR, text)
             }
-            error => Failure::from(error).into(),
+            error => CallFailure::from(error).into(),
         };
         let mut watch = ResumedWatch::open(&self.source, request).await.map_err(failed)?;
         // The changes of one revision are collected, so that a transaction is mirrored as one if it
         // fits.
-        let mut changed = Changed::default();
+        let mut changed = RevisionBatch::default();
         while let Some(reply) = watch.next().await {
             for event in reply.map_err(failed)?.events {
                 let Some(kv) = event.kv else { continue };
@@ -187,8 +190,8 @@ impl Mirror {
                     changed.revision = kv.mod_revision;
                 }
                 changed.ops.push(match event.r#type {
-                    1 => self.delete(&kv),
-                    _ => self.put(&kv),
+                    1 => self.delete_op(&kv),
+                    _ => self.put_op(&kv),
                 });
             }
             // A response never ends in the middle of a revision.
@@ -197,15 +200,16 @@ impl Mirror {
         Ok(())
     }
 
-    fn delete(&self, kv: &mvccpb::KeyValue) -> pb::RequestOp {
+    fn delete_op(&self, kv: &mvccpb::KeyValue) -> pb::RequestOp {
         self.mirrored.set(self.mirrored.get() + 1);
-        let request = pb::DeleteRangeRequest { key: self.renamed(&kv.key), ..Default::default() };
+        let request =
+            pb::DeleteRangeRequest { key: self.destination_key(&kv.key), ..Default::default() };
         pb::RequestOp { request: Some(Request::RequestDeleteRange(request)) }
     }
 }
 
 #[derive(Default)]
-struct Changed {
+struct RevisionBatch {
     revision: i64,
     ops: Vec<pb::RequestOp>,
 }

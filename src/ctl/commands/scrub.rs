@@ -3,14 +3,14 @@
 use std::time::{Duration, Instant};
 
 use norn_client::{Code, method};
-use norn_command::exit::{Outcome, bad_args, failed};
+use norn_command::exit::{CommandResult, bad_args, failed};
 use norn_go as go;
 use norn_proto::etcdserverpb as pb;
 use norn_proto::nornpb::damaged_file::Outcome as Repair;
 use norn_proto::nornpb::{ScrubRequest, ScrubResponse};
 
 use super::endpoint::endpoints;
-use crate::connect::{Client, Failure};
+use crate::connect::{CallFailure, Client};
 use crate::context::Context;
 
 /// Time for a member to come back with a rebuilt store. It imports a database of the largest quota
@@ -18,7 +18,7 @@ use crate::context::Context;
 const RESTART_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 const RESTART_POLL: Duration = Duration::from_millis(200);
 
-pub(super) async fn scrub(c: &Context) -> Outcome {
+pub(super) async fn scrub(c: &Context) -> CommandResult {
     if !c.line.args.is_empty() {
         return bad_args(
             "scrub takes no arguments: name the members with --endpoints or --cluster",
@@ -49,8 +49,8 @@ async fn scrub_member(c: &Context, endpoint: &str) -> Result<(), String> {
     if left > 0 {
         return Err(format!("{left} of {} files are not repaired", report.files));
     }
-    let (files, size) = (report.files, go::size(report.bytes));
-    let took = go::duration(start.elapsed());
+    let (files, size) = (report.files, go::format_size(report.bytes));
+    let took = go::format_duration(start.elapsed());
     println!("Finished scrubbing member[{endpoint}]: {files} files, {size}. took {took}");
     Ok(())
 }
@@ -62,7 +62,7 @@ async fn scrub_once(client: &Client, c: &Context, endpoint: &str) -> Result<Scru
         false => client.without_response_timeout(),
     };
     let report = client.call(&method::SCRUB, &ScrubRequest {}).await.map_err(|error| {
-        let failure = Failure::from(error);
+        let failure = CallFailure::from(error);
         match failure.0.code {
             Code::Unimplemented => "it runs etcd or an older Norn, or is a proxy".to_owned(),
             _ => failure.to_string(),
@@ -90,7 +90,7 @@ async fn wait_for_restart(client: &Client) -> Result<(), String> {
             Err(error) if start.elapsed() >= RESTART_TIMEOUT => {
                 return Err(format!(
                     "it has not come back from its restart: {}",
-                    Failure::from(error)
+                    CallFailure::from(error)
                 ));
             }
             Err(_) => {}

@@ -6,12 +6,12 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use norn_command::exit::{self, Exit, Outcome, bad_args};
+use norn_command::exit::{self, CommandError, CommandResult, bad_args};
 use norn_command::log;
 use norn_go as go;
 use sha2::{Digest as _, Sha256};
 
-use crate::connect::Failure;
+use crate::connect::CallFailure;
 use crate::context::Context;
 use crate::progress::Progress;
 
@@ -20,11 +20,11 @@ const HASH_BYTES: u64 = 32;
 /// would stall behind a single sync of gigabytes.
 const SYNC_BYTES: u64 = 8 << 20;
 
-fn interrupted(e: impl std::fmt::Display) -> Exit {
-    Exit::new(exit::INTERRUPTED, e)
+fn interrupted(e: impl std::fmt::Display) -> CommandError {
+    CommandError::new(exit::INTERRUPTED, e)
 }
 
-pub async fn save(c: &Context) -> Outcome {
+pub async fn save(c: &Context) -> CommandResult {
     let [path] = &c.line.args[..] else {
         return bad_args("snapshot save expects one argument <filename>");
     };
@@ -46,11 +46,11 @@ pub async fn save(c: &Context) -> Outcome {
         .open(&part)
         .map_err(|e| interrupted(format!("could not open {part} ({e})")))?;
     log::line("info", "", "created temporary db file", &[("path", &part)]);
-    let limit = match c.config.command_timeout_set {
+    let timeout = match c.config.command_timeout_set {
         true => c.config.command_timeout,
         false => Duration::from_secs(u64::from(u32::MAX)),
     };
-    let version = match tokio::time::timeout(limit, receive(c, &mut file)).await {
+    let version = match tokio::time::timeout(timeout, receive(c, &mut file)).await {
         Ok(result) => result,
         Err(_) => Err(interrupted("context deadline exceeded")),
     };
@@ -70,7 +70,7 @@ pub async fn save(c: &Context) -> Outcome {
             return Err(e);
         }
     };
-    let (size, took) = (go::size(size), go::duration(start.elapsed()));
+    let (size, took) = (go::format_size(size), go::format_duration(start.elapsed()));
     log::line(
         "info",
         "",
@@ -86,21 +86,21 @@ pub async fn save(c: &Context) -> Outcome {
 }
 
 /// Writes the stream to the file. Returns the server's version.
-async fn receive(c: &Context, file: &mut std::fs::File) -> Outcome<String> {
+async fn receive(c: &Context, file: &mut std::fs::File) -> CommandResult<String> {
     let client = c.client().await.map_err(|e| interrupted(e.message))?;
-    let broken = |error| interrupted(Failure::from(error));
-    let mut snapshot = client.snapshot().await.map_err(broken)?;
+    let stream_error = |error| interrupted(CallFailure::from(error));
+    let mut snapshot = client.snapshot().await.map_err(stream_error)?;
     log::line("info", "client", "opened snapshot stream; downloading", &[]);
     log::line("info", "", "fetching snapshot", &[("endpoint", &c.config.endpoints[0])]);
     let (mut progress, mut received) = (Progress::new("saving"), 0);
-    while let Some(piece) = snapshot.next().await.map_err(broken)? {
-        file.write_all(&piece).map_err(interrupted)?;
+    while let Some(chunk) = snapshot.next().await.map_err(stream_error)? {
+        file.write_all(&chunk).map_err(interrupted)?;
         let before = received;
-        received += piece.len() as u64;
+        received += chunk.len() as u64;
         if before / SYNC_BYTES < received / SYNC_BYTES {
             file.sync_data().map_err(interrupted)?;
         }
-        progress.at(received, received + snapshot.remaining());
+        progress.update(received, received + snapshot.remaining());
     }
     log::line("info", "client", "completed snapshot read; closing", &[]);
     Ok(snapshot.version().to_owned())
@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_changed_byte_is_noticed() {
+    fn verify_detects_corruption_and_missing_checksum() {
         let mut file = std::fs::OpenOptions::new()
             .read(true)
             .write(true)

@@ -2,7 +2,7 @@
 
 use std::io::BufRead;
 
-use norn_command::exit::{self, Exit, Outcome, bad_args};
+use norn_command::exit::{self, CommandError, CommandResult, bad_args};
 use norn_go as go;
 use norn_proto::etcdserverpb as pb;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -16,12 +16,12 @@ pub use crate::typed_line::split_words as words;
 use crate::typed_line::{self, quoted_prefix, split_words};
 use norn_client::method;
 
-pub async fn txn(c: &Context) -> Outcome {
+pub async fn txn(c: &Context) -> CommandResult {
     if !c.line.args.is_empty() {
         return bad_args("txn command does not accept argument");
     }
     let interactive = c.line.bool("interactive");
-    let request = read(&mut std::io::stdin().lock(), |prompt| {
+    let request = read_txn(&mut std::io::stdin().lock(), |prompt| {
         if interactive {
             println!("{prompt}");
         }
@@ -31,33 +31,36 @@ pub async fn txn(c: &Context) -> Outcome {
     c.printer.print(&Reply::Txn(&reply))
 }
 
-fn invalid(message: impl std::fmt::Display) -> Exit {
-    Exit::new(exit::INVALID_INPUT, message)
+fn invalid(message: impl std::fmt::Display) -> CommandError {
+    CommandError::new(exit::INVALID_INPUT, message)
 }
 
 /// Reads the three sections of a transaction. An empty line ends each; the end of the input may end
 /// the last.
-fn read(input: &mut dyn BufRead, mut ask: impl FnMut(&str)) -> Outcome<pb::TxnRequest> {
-    ask("compares:");
-    let input = &mut *typed_line::text(input).map_err(invalid)?;
+fn read_txn(
+    input: &mut dyn BufRead,
+    mut prompt_for: impl FnMut(&str),
+) -> CommandResult<pb::TxnRequest> {
+    prompt_for("compares:");
+    let input = &mut *typed_line::decode_to_utf8(input).map_err(invalid)?;
     let mut compare = Vec::new();
-    for line in section(input, false)? {
+    for line in read_section(input, false)? {
         compare.push(parse_compare(&line)?);
     }
-    ask("success requests (get, put, del):");
+    prompt_for("success requests (get, put, del):");
     let mut success = Vec::new();
-    for line in section(input, false)? {
+    for line in read_section(input, false)? {
         success.push(parse_request(&line)?);
     }
-    ask("failure requests (get, put, del):");
+    prompt_for("failure requests (get, put, del):");
     let mut failure = Vec::new();
-    for line in section(input, true)? {
+    for line in read_section(input, true)? {
         failure.push(parse_request(&line)?);
     }
     Ok(pb::TxnRequest { compare, success, failure })
 }
 
-fn section(input: &mut dyn BufRead, last: bool) -> Outcome<Vec<String>> {
+fn read_section(input: &mut dyn BufRead, last: bool) -> CommandResult<Vec<String>> {
     let mut lines = Vec::new();
     loop {
         let mut line = String::new();
@@ -74,10 +77,13 @@ fn section(input: &mut dyn BufRead, last: bool) -> Outcome<Vec<String>> {
 }
 
 /// Reads a comparison of the form `target("key") op "value"`.
-fn parse_compare(line: &str) -> Outcome<pb::Compare> {
+fn parse_compare(line: &str) -> CommandResult<pb::Compare> {
     let parts = split_compare(line);
     let Some((target, key, op, value)) = parts else {
-        return Err(invalid(format!("malformed comparison: {line}; got {}", Partial(line))));
+        return Err(invalid(format!(
+            "malformed comparison: {line}; got {}",
+            PartialComparison(line)
+        )));
     };
     let wrong = || invalid(format!("invalid txn compare request: {line}"));
     let number = || go::parse_i64(&String::from_utf8_lossy(&value), 10).map_err(|_| wrong());
@@ -124,9 +130,9 @@ fn split_compare(line: &str) -> Option<(&str, Vec<u8>, &str, Vec<u8>)> {
 }
 
 /// The parts of a comparison that could be read, for the error message.
-struct Partial<'a>(&'a str);
+struct PartialComparison<'a>(&'a str);
 
-impl std::fmt::Display for Partial<'_> {
+impl std::fmt::Display for PartialComparison<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let (target, rest) = self.0.split_once('(').unwrap_or((self.0, ""));
         let (key, rest) = quoted_prefix(rest).unwrap_or_default();
@@ -135,10 +141,10 @@ impl std::fmt::Display for Partial<'_> {
     }
 }
 
-fn parse_request(line: &str) -> Outcome<pb::RequestOp> {
+fn parse_request(line: &str) -> CommandResult<pb::RequestOp> {
     let wrong = || invalid(format!("invalid txn request: {line}"));
-    let words = split_words(line).ok_or_else(wrong)?;
-    let (verb, rest) = words.split_first().ok_or_else(wrong)?;
+    let args = split_words(line).ok_or_else(wrong)?;
+    let (verb, rest) = args.split_first().ok_or_else(wrong)?;
     let verb = match verb.as_str() {
         verb @ ("get" | "put" | "del") => verb,
         _ => return Err(wrong()),
@@ -156,12 +162,12 @@ fn parse_request(line: &str) -> Outcome<pb::RequestOp> {
 mod tests {
     use super::*;
 
-    fn parse(text: &str) -> Outcome<pb::TxnRequest> {
-        read(&mut text.as_bytes(), |_| {})
+    fn parse(text: &str) -> CommandResult<pb::TxnRequest> {
+        read_txn(&mut text.as_bytes(), |_| {})
     }
 
     #[test]
-    fn three_sections() {
+    fn txn_has_three_sections() {
         let t = parse("val(\"a\") = \"v\"\nver(\"b\") > \"0\"\n\nput 'c d' \"x\\ny\"\nget a --prefix\n\ndel d").unwrap();
         assert_eq!((t.compare.len(), t.success.len(), t.failure.len()), (2, 2, 1));
         assert_eq!(t.compare[1].target_union, Some(TargetUnion::Version(0)));
@@ -172,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_script_as_windows_saves_it() {
+    fn accepts_crlf_bom_and_utf16() {
         let script = "val(\"é\") = \"1\"\r\n\r\nput é 2\r\n\r\n";
         let plain = parse(script).unwrap();
         assert_eq!((plain.compare.len(), plain.success.len()), (1, 1));
@@ -182,14 +188,14 @@ mod tests {
         };
         let marked = format!("\u{feff}{script}").into_bytes();
         for bytes in [marked, utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
-            assert_eq!(read(&mut &bytes[..], |_| {}).unwrap(), plain);
+            assert_eq!(read_txn(&mut &bytes[..], |_| {}).unwrap(), plain);
         }
         let half = &utf16(u16::to_le_bytes)[..5];
-        assert_eq!(read(&mut &*half, |_| {}).unwrap_err().code, exit::INVALID_INPUT);
+        assert_eq!(read_txn(&mut &*half, |_| {}).unwrap_err().code, exit::INVALID_INPUT);
     }
 
     #[test]
-    fn errors() {
+    fn malformed_txn_is_rejected() {
         let message = |text: &str| parse(text).unwrap_err().message;
         assert_eq!(
             message("val(\"a\") = \"va3\n\n\n"),

@@ -8,13 +8,13 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use norn_client::{Error, ResumedWatch};
-use norn_command::exit::{self, Exit, Outcome, bad_args, failed};
-use norn_command::flags::Line;
+use norn_command::exit::{self, CommandError, CommandResult, bad_args, failed};
+use norn_command::flags::CommandLine;
 use norn_go as go;
 use norn_proto::{etcdserverpb as pb, mvccpb};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
-use crate::connect::{Client, Failure};
+use crate::connect::{CallFailure, Client};
 use crate::context::Context;
 use crate::flag_defaults::{grammar, spec};
 use crate::print::{Reply, prefix_end};
@@ -22,42 +22,50 @@ use crate::typed_line::split_words;
 
 /// The keys to watch, and the command to run for each event.
 #[derive(Debug, PartialEq)]
-struct Wish {
+struct WatchArgs {
     request: pb::WatchCreateRequest,
     command: Vec<String>,
 }
 
-pub async fn watch(c: &Context) -> Outcome {
+pub async fn watch(c: &Context) -> CommandResult {
     if c.line.bool("interactive") {
         return interactive(c).await;
     }
-    let wish = wish(&c.line)?;
+    let watch_args = parse_watch_args(&c.line)?;
     let client = c.client().await?;
-    let mut watch = open(&client, wish.request).await?;
+    let mut watch = open_watch(&client, watch_args.request).await?;
     loop {
-        let told = watch.next().await;
-        show(c, &watch, told, &wish.command).await?;
+        let item = watch.next().await;
+        handle_response(c, &watch, item, &watch_args.command).await?;
     }
 }
 
 /// Opens a watch. Servers are retried without a timeout, as etcd's client does.
-async fn open(client: &Client, request: pb::WatchCreateRequest) -> Outcome<ResumedWatch> {
-    match ResumedWatch::open_with_leader(&client.patient(), request).await {
+async fn open_watch(
+    client: &Client,
+    request: pb::WatchCreateRequest,
+) -> CommandResult<ResumedWatch> {
+    match ResumedWatch::open_with_leader(&client.without_timeout(), request).await {
         Ok(watch) => Ok(watch),
-        Err(error) => canceled(&Failure::from(error).to_string()),
+        Err(error) => canceled(&CallFailure::from(error).to_string()),
     }
 }
 
-fn canceled<T>(reason: &str) -> Outcome<T> {
+fn canceled<T>(reason: &str) -> CommandResult<T> {
     eprintln!("watch was canceled ({reason})");
-    Err(Exit::new(exit::INTERRUPTED, "watch is canceled by the server"))
+    Err(CommandError::new(exit::INTERRUPTED, "watch is canceled by the server"))
 }
 
-type Told = Option<Result<pb::WatchResponse, Error>>;
+type WatchItem = Option<Result<pb::WatchResponse, Error>>;
 
 /// Prints a response of a watch, and runs the command for its events.
-async fn show(c: &Context, watch: &ResumedWatch, told: Told, command: &[String]) -> Outcome {
-    let reply = match told {
+async fn handle_response(
+    c: &Context,
+    watch: &ResumedWatch,
+    item: WatchItem,
+    command: &[String],
+) -> CommandResult {
+    let reply = match item {
         Some(Ok(reply)) => reply,
         Some(Err(Error::Compacted { .. })) => {
             // Print the response too: programs that read the output take the first remaining
@@ -65,25 +73,30 @@ async fn show(c: &Context, watch: &ResumedWatch, told: Told, command: &[String])
             c.printer.print(&Reply::Watch(watch.last_message()))?;
             return canceled("etcdserver: mvcc: required revision has been compacted");
         }
-        Some(Err(error)) => return canceled(&Failure::from(error).to_string()),
+        Some(Err(error)) => return canceled(&CallFailure::from(error).to_string()),
         None => return canceled("stream closed"),
     };
     c.printer.print(&Reply::Watch(&reply))?;
     if let [program, args @ ..] = command {
         let revision = reply.header.map_or(0, |header| header.revision);
         for event in &reply.events {
-            run(program, args, revision, event).await?;
+            run_event_command(program, args, revision, event).await?;
         }
     }
     Ok(())
 }
 
-async fn run(program: &str, args: &[String], revision: i64, event: &mvccpb::Event) -> Outcome {
+async fn run_event_command(
+    program: &str,
+    args: &[String],
+    revision: i64,
+    event: &mvccpb::Event,
+) -> CommandResult {
     let kv = event.kv.clone().unwrap_or_default();
     let kind = event.r#type().as_str_name();
-    let any = |word: &str| OsString::from_vec(go::bytes(word));
-    let status = tokio::process::Command::new(any(program))
-        .args(args.iter().map(|word| any(word)))
+    let to_os_string = |arg: &str| OsString::from_vec(go::unescape_bytes(arg));
+    let status = tokio::process::Command::new(to_os_string(program))
+        .args(args.iter().map(|arg| to_os_string(arg)))
         .env("ETCD_WATCH_REVISION", revision.to_string())
         .env("ETCD_WATCH_EVENT_TYPE", go::quote(kind.as_bytes()))
         .env("ETCD_WATCH_KEY", go::quote(&kv.key))
@@ -95,22 +108,22 @@ async fn run(program: &str, args: &[String], revision: i64, event: &mvccpb::Even
         Ok(status) => format!("exit status {}", status.code().unwrap_or(-1)),
         Err(e) => e.to_string(),
     };
-    let words: Vec<&str> =
+    let tokens: Vec<&str> =
         std::iter::once(program).chain(args.iter().map(String::as_str)).collect();
-    eprintln!("command {:?} error ({why})", words);
+    eprintln!("command {:?} error ({why})", tokens);
     failed("")
 }
 
 /// Reads the keys to watch from the arguments. Without any, they come from the environment.
-fn wish(line: &Line) -> Outcome<Wish> {
+fn parse_watch_args(line: &CommandLine) -> CommandResult<WatchArgs> {
     let variable = |name: &str| std::env::var_os(name).unwrap_or_default().into_vec();
     let split = line.dash_at.unwrap_or(line.args.len());
-    let (words, command) = line.args.split_at(split);
+    let (tokens, command) = line.args.split_at(split);
     let env_key = variable("ETCDCTL_WATCH_KEY");
-    let (mut key, mut end) = match words {
+    let (mut key, mut end) = match tokens {
         [] if !env_key.is_empty() => (env_key, variable("ETCDCTL_WATCH_RANGE_END")),
-        [key] => (go::bytes(key), Vec::new()),
-        [key, end] => (go::bytes(key), go::bytes(end)),
+        [key] => (go::unescape_bytes(key), Vec::new()),
+        [key, end] => (go::unescape_bytes(key), go::unescape_bytes(end)),
         _ => return bad_args("bad number of arguments"),
     };
     if line.bool("prefix") {
@@ -122,7 +135,7 @@ fn wish(line: &Line) -> Outcome<Wish> {
             key = vec![0];
         }
     }
-    Ok(Wish {
+    Ok(WatchArgs {
         request: pb::WatchCreateRequest {
             key: Bytes::from(key),
             range_end: Bytes::from(end),
@@ -135,30 +148,30 @@ fn wish(line: &Line) -> Outcome<Wish> {
     })
 }
 
-async fn interactive(c: &Context) -> Outcome {
+async fn interactive(c: &Context) -> CommandResult {
     let client = c.client().await?;
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     let mut watches: Vec<(ResumedWatch, Vec<String>)> = Vec::new();
     loop {
-        let told = poll_fn(|cx| {
+        let item = poll_fn(|cx| {
             let mut all = watches.iter_mut().enumerate();
-            let told = all.find_map(|(place, (watch, _))| match watch.poll_next(cx) {
-                Poll::Ready(told) => Some((place, told)),
+            let item = all.find_map(|(index, (watch, _))| match watch.poll_next(cx) {
+                Poll::Ready(item) => Some((index, item)),
                 Poll::Pending => None,
             });
-            told.map_or(Poll::Pending, Poll::Ready)
+            item.map_or(Poll::Pending, Poll::Ready)
         });
         tokio::select! {
             biased;
             line = lines.next_line() => {
                 let Ok(Some(line)) = line else {
-                    return Err(Exit::new(exit::INVALID_INPUT, "error reading watch request line: EOF"));
+                    return Err(CommandError::new(exit::INVALID_INPUT, "error reading watch request line: EOF"));
                 };
-                match order(line.trim()) {
-                    Ok(Order::Watch(wish)) => {
-                        watches.push((open(&client, wish.request).await?, wish.command));
+                match parse_interactive_command(line.trim()) {
+                    Ok(InteractiveCommand::Watch(watch_args)) => {
+                        watches.push((open_watch(&client, watch_args.request).await?, watch_args.command));
                     }
-                    Ok(Order::Progress) => {
+                    Ok(InteractiveCommand::Progress) => {
                         for (watch, _) in &mut watches {
                             // An error means a broken connection. The watch notices that itself.
                             let _ = watch.request_progress();
@@ -167,37 +180,37 @@ async fn interactive(c: &Context) -> Outcome {
                     Err(message) => eprintln!("{message}"),
                 }
             }
-            (place, told) = told => {
-                let (watch, command) = &watches[place];
-                show(c, watch, told, command).await?;
+            (index, item) = item => {
+                let (watch, command) = &watches[index];
+                handle_response(c, watch, item, command).await?;
             }
         }
     }
 }
 
 #[derive(Debug, PartialEq)]
-enum Order {
-    Watch(Box<Wish>),
+enum InteractiveCommand {
+    Watch(Box<WatchArgs>),
     Progress,
 }
 
 /// Parses one line of an interactive watch.
-fn order(line: &str) -> Result<Order, String> {
+fn parse_interactive_command(line: &str) -> Result<InteractiveCommand, String> {
     let bad = |why: &str| format!("Invalid command {line} ({why})");
-    let words = split_words(line).unwrap_or_default();
-    match words.first().map(String::as_str) {
-        Some("progress") => return Ok(Order::Progress),
+    let tokens = split_words(line).unwrap_or_default();
+    match tokens.first().map(String::as_str) {
+        Some("progress") => return Ok(InteractiveCommand::Progress),
         Some("watch") => {}
         _ => return Err(bad("only support watch")),
     }
-    if words.len() < 2 {
+    if tokens.len() < 2 {
         return Err(bad("command type or key is not provided"));
     }
     let line = grammar("etcdctl")
-        .parse_command(spec("watch"), &words[1..])
+        .parse_command(spec("watch"), &tokens[1..])
         .map_err(|e| bad(&e.message))?;
-    let wish = wish(&line).map_err(|e| bad(&e.message))?;
-    Ok(Order::Watch(Box::new(wish)))
+    let watch_args = parse_watch_args(&line).map_err(|e| bad(&e.message))?;
+    Ok(InteractiveCommand::Watch(Box::new(watch_args)))
 }
 
 #[cfg(test)]
@@ -205,16 +218,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn orders() {
-        let Ok(Order::Watch(w)) = order("watch --rev 3 foo --prefix -- echo 'a b'") else {
+    fn interactive_commands_are_parsed() {
+        let Ok(InteractiveCommand::Watch(w)) =
+            parse_interactive_command("watch --rev 3 foo --prefix -- echo 'a b'")
+        else {
             panic!()
         };
         assert_eq!((&w.request.key[..], &w.request.range_end[..]), (&b"foo"[..], &b"fop"[..]));
         assert_eq!((w.request.start_revision, w.command.len()), (3, 2));
-        assert_eq!(order("progress"), Ok(Order::Progress));
-        assert_eq!(order("foo"), Err("Invalid command foo (only support watch)".into()));
+        assert_eq!(parse_interactive_command("progress"), Ok(InteractiveCommand::Progress));
         assert_eq!(
-            order("watch"),
+            parse_interactive_command("foo"),
+            Err("Invalid command foo (only support watch)".into())
+        );
+        assert_eq!(
+            parse_interactive_command("watch"),
             Err("Invalid command watch (command type or key is not provided)".into())
         );
     }

@@ -14,7 +14,7 @@ use norn_proto::etcdserverpb as pb;
 use prost::Message;
 use tokio::sync::oneshot;
 
-use crate::connect::{Client, Failure};
+use crate::connect::{CallFailure, Client};
 use crate::tls::{Socket, Tls};
 
 #[deprecated(note = "a `norn_client::method::Method` knows whether it is idempotent")]
@@ -31,14 +31,14 @@ pub fn rpc_error(status: &Status) -> String {
 
 fn relayed(path: &'static str, repeat: Repeat) -> RelayedCall {
     let repeat = match repeat {
-        Repeat::Yes => method::Repeat::Harmless,
-        Repeat::No => method::Repeat::Never,
+        Repeat::Yes => method::Idempotency::Harmless,
+        Repeat::No => method::Idempotency::Never,
     };
     RelayedCall { path: PathAndQuery::from_static(path), headers: HeaderMap::new(), repeat }
 }
 
-fn decode<R: Message + Default>(response: &[u8]) -> Result<R, Failure> {
-    R::decode(response).map_err(|error| Failure(Status::new(Code::Internal, error.to_string())))
+fn decode<R: Message + Default>(response: &[u8]) -> Result<R, CallFailure> {
+    R::decode(response).map_err(|error| CallFailure(Status::new(Code::Internal, error.to_string())))
 }
 
 impl Client {
@@ -54,14 +54,14 @@ impl Client {
         request: &Q,
         repeat: Repeat,
         deadline: Option<Instant>,
-    ) -> Result<R, Failure>
+    ) -> Result<R, CallFailure>
     where
         Q: Message + Clone + 'static,
         R: Message + Default + 'static,
     {
         let client = match deadline {
-            Some(deadline) => self.within(deadline.saturating_duration_since(Instant::now())),
-            None => self.patient(),
+            Some(deadline) => self.with_timeout(deadline.saturating_duration_since(Instant::now())),
+            None => self.without_timeout(),
         };
         decode(&client.relay(&relayed(path, repeat), &request.encode_to_vec()).await?)
     }
@@ -71,13 +71,13 @@ impl Client {
         &self,
         path: &'static str,
         request: Q,
-    ) -> Result<Streaming<R>, Failure>
+    ) -> Result<Streaming<R>, CallFailure>
     where
         Q: Message + 'static,
         R: Message + Default + 'static,
     {
         let mut stream = self.relay_stream(relayed(path, Repeat::No));
-        stream.say(&request.encode_to_vec(), true);
+        stream.send(&request.encode_to_vec(), true);
         Ok(Streaming { stream, requests: Box::pin(stream::pending()), response: PhantomData })
     }
 
@@ -87,7 +87,7 @@ impl Client {
         path: &'static str,
         requests: S,
         needs_leader: bool,
-    ) -> Result<Streaming<R>, Failure>
+    ) -> Result<Streaming<R>, CallFailure>
     where
         Q: Message + 'static,
         R: Message + Default + 'static,
@@ -117,9 +117,9 @@ impl<R: Message + Default> Streaming<R> {
     pub async fn message(&mut self) -> Result<Option<R>, Status> {
         loop {
             tokio::select! {
-                Some(request) = self.requests.next() => self.stream.say(&request, false),
+                Some(request) = self.requests.next() => self.stream.send(&request, false),
                 response = self.stream.next() => {
-                    let response = response.map_err(Failure::from);
+                    let response = response.map_err(CallFailure::from);
                     let decoded = response.and_then(|bytes| bytes.as_deref().map(decode).transpose());
                     return decoded.map_err(|failure| failure.0);
                 }
@@ -129,11 +129,11 @@ impl<R: Message + Default> Streaming<R> {
 }
 
 #[deprecated(note = "use `norn_client::Client::renew`")]
-pub async fn renew(client: &Client, id: i64) -> Result<pb::LeaseKeepAliveResponse, Failure> {
+pub async fn renew(client: &Client, id: i64) -> Result<pb::LeaseKeepAliveResponse, CallFailure> {
     let request = stream::iter([pb::LeaseKeepAliveRequest { id }]);
     let mut responses = client.duplex("/etcdserverpb.Lease/LeaseKeepAlive", request, true).await?;
     let ended = || Status::new(Code::Unavailable, "lease keep-alive stream ended");
-    responses.message().await.and_then(|response| response.ok_or_else(ended)).map_err(Failure)
+    responses.message().await.and_then(|response| response.ok_or_else(ended)).map_err(CallFailure)
 }
 
 #[deprecated(note = "use `norn_client::Session`")]
@@ -145,7 +145,7 @@ pub struct Session {
 }
 
 impl Session {
-    pub async fn new(client: Rc<Client>, ttl: i64) -> Result<Self, Failure> {
+    pub async fn new(client: Rc<Client>, ttl: i64) -> Result<Self, CallFailure> {
         let session = client.session(Duration::from_secs(ttl.try_into().unwrap_or(0))).await?;
         let (mut notify, lost) = oneshot::channel();
         let watched = session.clone();

@@ -8,12 +8,12 @@ use pb::response_op::Response;
 use super::simple::alarm_name;
 use super::{Reply, Unsupported, is_put};
 
-struct Lines<'a> {
+struct FieldWriter<'a> {
     out: &'a mut Vec<u8>,
     hex: bool,
 }
 
-impl Lines<'_> {
+impl FieldWriter<'_> {
     fn field(&mut self, name: &str, value: impl std::fmt::Display) {
         self.out.extend_from_slice(format!("\"{name}\" : {value}\n").as_bytes());
     }
@@ -40,7 +40,7 @@ impl Lines<'_> {
         self.field("RaftTerm", h.raft_term);
     }
 
-    fn pair(&mut self, prefix: &str, kv: &mvccpb::KeyValue) {
+    fn key_value(&mut self, prefix: &str, kv: &mvccpb::KeyValue) {
         self.quoted(&format!("{prefix}Key"), &kv.key);
         self.field(&format!("{prefix}CreateRevision"), kv.create_revision);
         self.field(&format!("{prefix}ModRevision"), kv.mod_revision);
@@ -49,7 +49,7 @@ impl Lines<'_> {
         self.lease(&format!("{prefix}Lease"), kv.lease);
     }
 
-    fn blank(&mut self) {
+    fn blank_line(&mut self) {
         self.out.push(b'\n');
     }
 
@@ -57,18 +57,18 @@ impl Lines<'_> {
         match reply {
             Reply::Get(r) => {
                 self.header(&r.header);
-                r.kvs.iter().for_each(|kv| self.pair("", kv));
+                r.kvs.iter().for_each(|kv| self.key_value("", kv));
                 self.field("More", r.more);
                 self.field("Count", r.count);
             }
             Reply::Put(r) => {
                 self.header(&r.header);
-                r.prev_kv.iter().for_each(|kv| self.pair("Prev", kv));
+                r.prev_kv.iter().for_each(|kv| self.key_value("Prev", kv));
             }
             Reply::Delete(r) => {
                 self.header(&r.header);
                 self.field("Deleted", r.deleted);
-                r.prev_kvs.iter().for_each(|kv| self.pair("Prev", kv));
+                r.prev_kvs.iter().for_each(|kv| self.key_value("Prev", kv));
             }
             Reply::Txn(r) => {
                 self.header(&r.header);
@@ -86,8 +86,8 @@ impl Lines<'_> {
                 self.header(&r.header);
                 for event in &r.events {
                     self.field("Type", if is_put(event) { "PUT" } else { "DELETE" });
-                    event.prev_kv.iter().for_each(|kv| self.pair("Prev", kv));
-                    self.pair("", &event.kv.clone().unwrap_or_default());
+                    event.prev_kv.iter().for_each(|kv| self.key_value("Prev", kv));
+                    self.key_value("", &event.kv.clone().unwrap_or_default());
                 }
             }
             Reply::LeaseGrant(r) => {
@@ -116,7 +116,7 @@ impl Lines<'_> {
                 for a in &r.alarms {
                     self.id("MemberID", a.member_id);
                     self.field("AlarmType", alarm_name(a.alarm));
-                    self.blank();
+                    self.blank_line();
                 }
             }
             Reply::MemberList(r) => {
@@ -127,16 +127,16 @@ impl Lines<'_> {
                     m.peer_ur_ls.iter().for_each(|u| self.quoted("PeerURL", u.as_bytes()));
                     m.client_ur_ls.iter().for_each(|u| self.quoted("ClientURL", u.as_bytes()));
                     self.field("IsLearner", m.is_learner);
-                    self.blank();
+                    self.blank_line();
                 }
             }
             Reply::Health(all) => {
                 for h in *all {
                     self.quoted("Endpoint", h.endpoint.as_bytes());
                     self.field("Health", h.healthy);
-                    self.field("Took", go::duration(h.took));
+                    self.field("Took", go::format_duration(h.took));
                     self.field("Error", &h.error);
-                    self.blank();
+                    self.blank_line();
                 }
             }
             Reply::Status(all) => all.iter().for_each(|(endpoint, s)| self.status(endpoint, s)),
@@ -146,7 +146,7 @@ impl Lines<'_> {
                     self.quoted("Endpoint", endpoint.as_bytes());
                     self.field("Hash", h.hash);
                     self.field("HashRevision", h.hash_revision);
-                    self.blank();
+                    self.blank_line();
                 }
             }
             Reply::RoleGet(_, r) => {
@@ -209,10 +209,10 @@ impl Lines<'_> {
         self.quoted("Endpoint", endpoint.as_bytes());
         self.quoted("DowngradeTargetVersion", downgrade.target_version.as_bytes());
         self.field("DowngradeEnabled", downgrade.enabled);
-        self.blank();
+        self.blank_line();
     }
 }
 
 pub(super) fn render(out: &mut Vec<u8>, reply: &Reply<'_>, hex: bool) -> Result<(), Unsupported> {
-    Lines { out, hex }.reply(reply)
+    FieldWriter { out, hex }.reply(reply)
 }

@@ -12,13 +12,13 @@ use super::{Health, Reply};
 
 /// A JSON object that is being built. Methods named `..._always` write a field even if it is 0; the
 /// others leave it out.
-struct Object {
+struct JsonObject {
     text: String,
     /// Whether ids are hexadecimal strings. That is `--hex`, for member commands only.
     hex: bool,
 }
 
-impl Object {
+impl JsonObject {
     fn new() -> Self {
         Self { text: "{".into(), hex: false }
     }
@@ -82,12 +82,12 @@ impl Object {
     fn header(self, header: &Option<pb::ResponseHeader>) -> Self {
         let hex = self.hex;
         let text = header.map(|h| {
-            Object { hex, ..Object::new() }
+            JsonObject { hex, ..JsonObject::new() }
                 .id("cluster_id", h.cluster_id)
                 .id("member_id", h.member_id)
                 .number("revision", h.revision)
                 .number("raft_term", h.raft_term)
-                .end()
+                .finish()
         });
         self.object("header", text)
     }
@@ -101,7 +101,7 @@ impl Object {
             .number("raft_term", h.raft_term)
     }
 
-    fn end(mut self) -> String {
+    fn finish(mut self) -> String {
         self.text.push('}');
         self.text
     }
@@ -115,58 +115,65 @@ fn array(items: Vec<String>) -> String {
     format!("[{}]", items.join(","))
 }
 
-fn pair(kv: &mvccpb::KeyValue) -> String {
-    Object::new()
+fn key_value(kv: &mvccpb::KeyValue) -> String {
+    JsonObject::new()
         .bytes("key", &kv.key)
         .number("create_revision", kv.create_revision)
         .number("mod_revision", kv.mod_revision)
         .number("version", kv.version)
         .bytes("value", &kv.value)
         .number("lease", kv.lease)
-        .end()
+        .finish()
 }
 
 fn range(r: &pb::RangeResponse) -> String {
-    Object::new()
+    JsonObject::new()
         .header(&r.header)
-        .list("kvs", r.kvs.iter().map(pair).collect())
+        .list("kvs", r.kvs.iter().map(key_value).collect())
         .bool("more", r.more)
         .number("count", r.count)
-        .end()
+        .finish()
 }
 
 fn put(r: &pb::PutResponse) -> String {
-    Object::new().header(&r.header).object("prev_kv", r.prev_kv.as_ref().map(pair)).end()
+    JsonObject::new()
+        .header(&r.header)
+        .object("prev_kv", r.prev_kv.as_ref().map(key_value))
+        .finish()
 }
 
 fn delete(r: &pb::DeleteRangeResponse) -> String {
-    Object::new()
+    JsonObject::new()
         .header(&r.header)
         .number("deleted", r.deleted)
-        .list("prev_kvs", r.prev_kvs.iter().map(pair).collect())
-        .end()
+        .list("prev_kvs", r.prev_kvs.iter().map(key_value).collect())
+        .finish()
 }
 
 fn txn(r: &pb::TxnResponse) -> String {
     let responses = r.responses.iter().map(|op| {
         let inner = match &op.response {
             Some(Response::ResponseRange(r)) => {
-                Object::new().raw("response_range", &range(r)).end()
+                JsonObject::new().raw("response_range", &range(r)).finish()
             }
-            Some(Response::ResponsePut(r)) => Object::new().raw("response_put", &put(r)).end(),
+            Some(Response::ResponsePut(r)) => {
+                JsonObject::new().raw("response_put", &put(r)).finish()
+            }
             Some(Response::ResponseDeleteRange(r)) => {
-                Object::new().raw("response_delete_range", &delete(r)).end()
+                JsonObject::new().raw("response_delete_range", &delete(r)).finish()
             }
-            Some(Response::ResponseTxn(r)) => Object::new().raw("response_txn", &txn(r)).end(),
+            Some(Response::ResponseTxn(r)) => {
+                JsonObject::new().raw("response_txn", &txn(r)).finish()
+            }
             None => "null".into(),
         };
-        Object::new().raw("Response", &inner).end()
+        JsonObject::new().raw("Response", &inner).finish()
     });
-    Object::new()
+    JsonObject::new()
         .header(&r.header)
         .bool("succeeded", r.succeeded)
         .list("responses", responses.collect())
-        .end()
+        .finish()
 }
 
 fn watch(r: &pb::WatchResponse) -> String {
@@ -174,53 +181,56 @@ fn watch(r: &pb::WatchResponse) -> String {
         .events
         .iter()
         .map(|e| {
-            Object::new()
+            JsonObject::new()
                 .number("type", e.r#type)
-                .object("kv", e.kv.as_ref().map(pair))
-                .object("prev_kv", e.prev_kv.as_ref().map(pair))
-                .end()
+                .object("kv", e.kv.as_ref().map(key_value))
+                .object("prev_kv", e.prev_kv.as_ref().map(key_value))
+                .finish()
         })
         .collect();
-    let header = Object::new().inline_header(&r.header).end();
-    Object::new()
+    let header = JsonObject::new().inline_header(&r.header).finish();
+    JsonObject::new()
         .raw("Header", &header)
         .raw("Events", &array(events))
         .number_always("CompactRevision", r.compact_revision)
         .raw("Canceled", &r.canceled.to_string())
         .raw("Created", &r.created.to_string())
         .raw("CancelReason", &go::json_string(&r.cancel_reason))
-        .end()
+        .finish()
 }
 
 fn member(m: &pb::Member, hex: bool) -> String {
-    Object { hex, ..Object::new() }
+    JsonObject { hex, ..JsonObject::new() }
         .id("ID", m.id)
         .string("name", &m.name)
         .strings("peerURLs", &m.peer_ur_ls)
         .strings("clientURLs", &m.client_ur_ls)
         .bool("isLearner", m.is_learner)
-        .end()
+        .finish()
 }
 
 fn members(header: &Option<pb::ResponseHeader>, all: &[pb::Member], hex: bool) -> String {
     let list = all.iter().map(|m| member(m, hex)).collect();
-    Object { hex, ..Object::new() }.header(header).list("members", list).end()
+    JsonObject { hex, ..JsonObject::new() }.header(header).list("members", list).finish()
 }
 
 fn health(h: &Health) -> String {
-    Object::new()
+    JsonObject::new()
         .raw("endpoint", &go::json_string(&h.endpoint))
         .raw("health", &h.healthy.to_string())
-        .raw("took", &go::json_string(&go::duration(h.took)))
+        .raw("took", &go::json_string(&go::format_duration(h.took)))
         .string("error", &h.error)
-        .end()
+        .finish()
 }
 
 fn status(endpoint: &str, s: &pb::StatusResponse) -> String {
     let downgrade = s.downgrade_info.as_ref().map(|d| {
-        Object::new().bool("enabled", d.enabled).string("targetVersion", &d.target_version).end()
+        JsonObject::new()
+            .bool("enabled", d.enabled)
+            .string("targetVersion", &d.target_version)
+            .finish()
     });
-    let inner = Object::new()
+    let inner = JsonObject::new()
         .header(&s.header)
         .string("version", &s.version)
         .number("dbSize", s.db_size)
@@ -234,18 +244,18 @@ fn status(endpoint: &str, s: &pb::StatusResponse) -> String {
         .string("storageVersion", &s.storage_version)
         .number("dbSizeQuota", s.db_size_quota)
         .object("downgradeInfo", downgrade)
-        .end();
-    Object::new().raw("Endpoint", &go::json_string(endpoint)).raw("Status", &inner).end()
+        .finish();
+    JsonObject::new().raw("Endpoint", &go::json_string(endpoint)).raw("Status", &inner).finish()
 }
 
 fn hash_kv(endpoint: &str, h: &pb::HashKvResponse) -> String {
-    let inner = Object::new()
+    let inner = JsonObject::new()
         .header(&h.header)
         .number("hash", h.hash)
         .number("compact_revision", h.compact_revision)
         .number("hash_revision", h.hash_revision)
-        .end();
-    Object::new().raw("Endpoint", &go::json_string(endpoint)).raw("HashKV", &inner).end()
+        .finish();
+    JsonObject::new().raw("Endpoint", &go::json_string(endpoint)).raw("HashKV", &inner).finish()
 }
 
 /// A list that is `null` when it is empty, like one that Go builds with `append`.
@@ -253,8 +263,8 @@ fn nullable(items: Vec<String>) -> String {
     if items.is_empty() { "null".into() } else { array(items) }
 }
 
-fn with_header(header: &Option<pb::ResponseHeader>) -> String {
-    Object::new().header(header).end()
+fn header_only(header: &Option<pb::ResponseHeader>) -> String {
+    JsonObject::new().header(header).finish()
 }
 
 pub(super) fn render(out: &mut Vec<u8>, reply: &Reply<'_>, hex: bool) {
@@ -264,54 +274,57 @@ pub(super) fn render(out: &mut Vec<u8>, reply: &Reply<'_>, hex: bool) {
         Reply::Delete(r) => delete(r),
         Reply::Txn(r) => txn(r),
         Reply::Watch(r) => watch(r),
-        Reply::LeaseGrant(r) => Object::new()
+        Reply::LeaseGrant(r) => JsonObject::new()
             .inline_header(&r.header)
             .number_always("ID", r.id)
             .number_always("TTL", r.ttl)
             .raw("Error", &go::json_string(&r.error))
-            .end(),
-        Reply::KeepAlive(r) => Object::new()
+            .finish(),
+        Reply::KeepAlive(r) => JsonObject::new()
             .inline_header(&r.header)
             .number_always("ID", r.id)
             .number_always("TTL", r.ttl)
-            .end(),
-        Reply::TimeToLive(r, _) => Object::new()
+            .finish(),
+        Reply::TimeToLive(r, _) => JsonObject::new()
             .inline_header(&r.header)
             .number_always("id", r.id)
             .number_always("ttl", r.ttl)
             .number_always("granted-ttl", r.granted_ttl)
             .raw("keys", &nullable(r.keys.iter().map(|k| base64(k)).collect()))
-            .end(),
-        Reply::Leases(r) => Object::new()
+            .finish(),
+        Reply::Leases(r) => JsonObject::new()
             .inline_header(&r.header)
             .raw(
                 "leases",
                 &array(
                     r.leases
                         .iter()
-                        .map(|l| Object::new().number_always("id", l.id).end())
+                        .map(|l| JsonObject::new().number_always("id", l.id).finish())
                         .collect(),
                 ),
             )
-            .end(),
-        Reply::LeaseRevoke(_, r) => with_header(&r.header),
-        Reply::Alarm(r) => Object::new()
+            .finish(),
+        Reply::LeaseRevoke(_, r) => header_only(&r.header),
+        Reply::Alarm(r) => JsonObject::new()
             .header(&r.header)
             .list(
                 "alarms",
                 r.alarms
                     .iter()
                     .map(|a| {
-                        Object::new().number("memberID", a.member_id).number("alarm", a.alarm).end()
+                        JsonObject::new()
+                            .number("memberID", a.member_id)
+                            .number("alarm", a.alarm)
+                            .finish()
                     })
                     .collect(),
             )
-            .end(),
-        Reply::MemberAdd(r) => Object { hex, ..Object::new() }
+            .finish(),
+        Reply::MemberAdd(r) => JsonObject { hex, ..JsonObject::new() }
             .header(&r.header)
             .object("member", r.member.as_ref().map(|m| member(m, hex)))
             .list("members", r.members.iter().map(|m| member(m, hex)).collect())
-            .end(),
+            .finish(),
         Reply::MemberRemove(_, r) => members(&r.header, &r.members, hex),
         Reply::MemberUpdate(_, r) => members(&r.header, &r.members, hex),
         Reply::MemberPromote(_, r) => members(&r.header, &r.members, hex),
@@ -319,37 +332,43 @@ pub(super) fn render(out: &mut Vec<u8>, reply: &Reply<'_>, hex: bool) {
         Reply::Health(all) => nullable(all.iter().map(health).collect()),
         Reply::Status(all) => nullable(all.iter().map(|(e, s)| status(e, s)).collect()),
         Reply::HashKv(all) => nullable(all.iter().map(|(e, h)| hash_kv(e, h)).collect()),
-        Reply::MoveLeader(_, _, r) => with_header(&r.header),
+        Reply::MoveLeader(_, _, r) => header_only(&r.header),
         Reply::Downgrade(_, r) => {
-            Object::new().header(&r.header).string("version", &r.version).end()
+            JsonObject::new().header(&r.header).string("version", &r.version).finish()
         }
-        Reply::AuthStatus(r) => Object::new()
+        Reply::AuthStatus(r) => JsonObject::new()
             .header(&r.header)
             .bool("enabled", r.enabled)
             .number("authRevision", r.auth_revision)
-            .end(),
+            .finish(),
         Reply::RoleGet(_, r) => {
             let perm = r.perm.iter().map(|p| {
-                Object::new()
+                JsonObject::new()
                     .number("permType", p.perm_type)
                     .bytes("key", &p.key)
                     .bytes("range_end", &p.range_end)
-                    .end()
+                    .finish()
             });
-            Object::new().header(&r.header).list("perm", perm.collect()).end()
+            JsonObject::new().header(&r.header).list("perm", perm.collect()).finish()
         }
-        Reply::RoleList(r) => Object::new().header(&r.header).strings("roles", &r.roles).end(),
-        Reply::UserGet(_, r) => Object::new().header(&r.header).strings("roles", &r.roles).end(),
-        Reply::UserList(r) => Object::new().header(&r.header).strings("users", &r.users).end(),
-        Reply::RoleAdd(_, r) => with_header(&r.header),
-        Reply::RoleDelete(_, r) => with_header(&r.header),
-        Reply::RoleGrant(_, r) => with_header(&r.header),
-        Reply::RoleRevoke(_, _, _, r) => with_header(&r.header),
-        Reply::UserAdd(_, r) => with_header(&r.header),
-        Reply::UserDelete(_, r) => with_header(&r.header),
-        Reply::UserPassword(r) => with_header(&r.header),
-        Reply::UserGrant(_, _, r) => with_header(&r.header),
-        Reply::UserRevoke(_, _, r) => with_header(&r.header),
+        Reply::RoleList(r) => {
+            JsonObject::new().header(&r.header).strings("roles", &r.roles).finish()
+        }
+        Reply::UserGet(_, r) => {
+            JsonObject::new().header(&r.header).strings("roles", &r.roles).finish()
+        }
+        Reply::UserList(r) => {
+            JsonObject::new().header(&r.header).strings("users", &r.users).finish()
+        }
+        Reply::RoleAdd(_, r) => header_only(&r.header),
+        Reply::RoleDelete(_, r) => header_only(&r.header),
+        Reply::RoleGrant(_, r) => header_only(&r.header),
+        Reply::RoleRevoke(_, _, _, r) => header_only(&r.header),
+        Reply::UserAdd(_, r) => header_only(&r.header),
+        Reply::UserDelete(_, r) => header_only(&r.header),
+        Reply::UserPassword(r) => header_only(&r.header),
+        Reply::UserGrant(_, _, r) => header_only(&r.header),
+        Reply::UserRevoke(_, _, r) => header_only(&r.header),
     };
     out.extend_from_slice(text.as_bytes());
     out.push(b'\n');

@@ -15,19 +15,19 @@ pub(super) fn render(out: &mut Vec<u8>, reply: &Reply<'_>, printer: &Printer) {
     match reply {
         Reply::Get(r) => {
             for kv in &r.kvs {
-                pair(out, kv, printer);
+                write_key_value(out, kv, printer);
             }
         }
         Reply::Put(r) => {
             line("OK".into());
             if let Some(kv) = &r.prev_kv {
-                pair(out, kv, printer);
+                write_key_value(out, kv, printer);
             }
         }
         Reply::Delete(r) => {
             line(r.deleted.to_string());
             for kv in &r.prev_kvs {
-                pair(out, kv, printer);
+                write_key_value(out, kv, printer);
             }
         }
         Reply::Txn(r) => {
@@ -55,9 +55,9 @@ pub(super) fn render(out: &mut Vec<u8>, reply: &Reply<'_>, printer: &Printer) {
             for event in &r.events {
                 out.extend_from_slice(if is_put(event) { b"PUT\n" } else { b"DELETE\n" });
                 if let Some(kv) = &event.prev_kv {
-                    pair(out, kv, printer);
+                    write_key_value(out, kv, printer);
                 }
-                pair(out, &event.kv.clone().unwrap_or_default(), printer);
+                write_key_value(out, &event.kv.clone().unwrap_or_default(), printer);
             }
         }
         Reply::LeaseGrant(r) => line(format!("lease {:016x} granted with TTL({}s)", r.id, r.ttl)),
@@ -107,7 +107,7 @@ pub(super) fn render(out: &mut Vec<u8>, reply: &Reply<'_>, printer: &Printer) {
                 line(format!(
                     "{} is healthy: successfully committed proposal: took = {}",
                     h.endpoint,
-                    go::duration(h.took)
+                    go::format_duration(h.took)
                 ));
             }
         }
@@ -167,7 +167,7 @@ fn member_line(out: &mut Vec<u8>, id: u64, what: &str, header: Option<pb::Respon
     out.extend_from_slice(format!("Member {id:>16x} {what} cluster {cluster:>16x}\n").as_bytes());
 }
 
-fn pair(out: &mut Vec<u8>, kv: &mvccpb::KeyValue, printer: &Printer) {
+fn write_key_value(out: &mut Vec<u8>, kv: &mvccpb::KeyValue, printer: &Printer) {
     if !printer.values_only {
         bytes_line(out, &kv.key, printer.hex);
     }

@@ -1,6 +1,6 @@
 //! The `table` format, for the few replies that support it.
 
-use norn_command::table::boxed;
+use norn_command::table;
 use norn_go as go;
 
 use super::{Reply, Unsupported, hash_rows, member_rows, status_rows};
@@ -17,7 +17,7 @@ pub(super) fn render(out: &mut Vec<u8>, reply: &Reply<'_>) -> Result<(), Unsuppo
                     vec![
                         h.endpoint.clone(),
                         h.healthy.to_string(),
-                        go::duration(h.took),
+                        go::format_duration(h.took),
                         h.error.clone(),
                     ]
                 })
@@ -47,6 +47,6 @@ pub(super) fn render(out: &mut Vec<u8>, reply: &Reply<'_>) -> Result<(), Unsuppo
         Reply::HashKv(all) => (&["ENDPOINT", "HASH", "HASH REVISION"], hash_rows(all)),
         _ => return Err(Unsupported),
     };
-    out.extend_from_slice(boxed(head, &rows).as_bytes());
+    out.extend_from_slice(table::render(head, &rows).as_bytes());
     Ok(())
 }

@@ -5,7 +5,7 @@ use norn_proto::authpb;
 
 use super::*;
 
-fn show(format: &str, hex: bool, reply: &Reply<'_>) -> String {
+fn render(format: &str, hex: bool, reply: &Reply<'_>) -> String {
     String::from_utf8(Printer::new(format, hex).unwrap().render(reply).unwrap()).unwrap()
 }
 
@@ -39,7 +39,7 @@ const HEAD: &str = r#""header":{"cluster_id":324952591200643719,"member_id":3319
 const FIELDS: &str = "\"ClusterID\" : 324952591200643719\n\"MemberID\" : 3319814642761637952\n\"Revision\" : 10\n\"RaftTerm\" : 2\n";
 
 #[test]
-fn get() {
+fn get_output_matches_etcdctl() {
     let r = pb::RangeResponse {
         header: header(10),
         kvs: vec![kv("a", "va3", 2, 8, 4)],
@@ -47,40 +47,40 @@ fn get() {
         count: 2,
     };
     let r = Reply::Get(&r);
-    assert_eq!(show("simple", false, &r), "a\nva3\n");
-    assert_eq!(show("simple", true, &r), "\\x61\n\\x76\\x61\\x33\n");
+    assert_eq!(render("simple", false, &r), "a\nva3\n");
+    assert_eq!(render("simple", true, &r), "\\x61\n\\x76\\x61\\x33\n");
     assert_eq!(
-        show("json", false, &r),
+        render("json", false, &r),
         format!(
             r#"{{{HEAD},"kvs":[{{"key":"YQ==","create_revision":2,"mod_revision":8,"version":4,"value":"dmEz"}}],"more":true,"count":2}}"#
         ) + "\n"
     );
     assert_eq!(
-        show("fields", false, &r),
+        render("fields", false, &r),
         format!(
             "{FIELDS}\"Key\" : \"a\"\n\"CreateRevision\" : 2\n\"ModRevision\" : 8\n\"Version\" : 4\n\"Value\" : \"va3\"\n\"Lease\" : 0\n\"More\" : true\n\"Count\" : 2\n"
         )
     );
     assert!(
-        show("fields", true, &r)
+        render("fields", true, &r)
             .starts_with("\"ClusterID\" : 48276a8f75b6a87\n\"MemberID\" : 2e1259d415f2a040\n")
     );
-    assert!(show("fields", true, &r).contains("\"Lease\" : 0000000000000000\n"));
+    assert!(render("fields", true, &r).contains("\"Lease\" : 0000000000000000\n"));
     assert_eq!(Printer::new("table", false).unwrap().render(&r), Err(Unsupported));
 }
 
 #[test]
-fn writes() {
+fn put_and_delete_output_matches_etcdctl() {
     let r = pb::PutResponse { header: header(10), prev_kv: Some(kv("a", "va2", 2, 5, 3)) };
-    assert_eq!(show("simple", false, &Reply::Put(&r)), "OK\na\nva2\n");
+    assert_eq!(render("simple", false, &Reply::Put(&r)), "OK\na\nva2\n");
     let r = pb::DeleteRangeResponse {
         header: header(10),
         deleted: 1,
         prev_kvs: vec![kv("b", "vb", 7, 7, 1)],
     };
-    assert_eq!(show("simple", false, &Reply::Delete(&r)), "1\nb\nvb\n");
+    assert_eq!(render("simple", false, &Reply::Delete(&r)), "1\nb\nvb\n");
     assert_eq!(
-        show("json", false, &Reply::Delete(&r)),
+        render("json", false, &Reply::Delete(&r)),
         format!(
             r#"{{{HEAD},"deleted":1,"prev_kvs":[{{"key":"Yg==","create_revision":7,"mod_revision":7,"version":1,"value":"dmI="}}]}}"#
         ) + "\n"
@@ -88,7 +88,7 @@ fn writes() {
 }
 
 #[test]
-fn txn() {
+fn txn_output_matches_etcdctl() {
     let inner = Some(pb::ResponseHeader { revision: 10, ..Default::default() });
     let get = pb::RangeResponse {
         header: inner,
@@ -105,9 +105,9 @@ fn txn() {
             pb::ResponseOp { response: Some(pb::response_op::Response::ResponseDeleteRange(del)) },
         ],
     };
-    assert_eq!(show("simple", false, &Reply::Txn(&r)), "FAILURE\n\nb\nvb\n\n0\n");
+    assert_eq!(render("simple", false, &Reply::Txn(&r)), "FAILURE\n\nb\nvb\n\n0\n");
     assert_eq!(
-        show("json", false, &Reply::Txn(&r)),
+        render("json", false, &Reply::Txn(&r)),
         format!(
             r#"{{{HEAD},"responses":[{{"Response":{{"response_range":{{"header":{{"revision":10}},"kvs":[{{"key":"Yg==","create_revision":10,"mod_revision":10,"version":1,"value":"dmI="}}],"count":1}}}}}},{{"Response":{{"response_delete_range":{{"header":{{"revision":10}}}}}}}}]}}"#
         ) + "\n"
@@ -115,23 +115,23 @@ fn txn() {
 }
 
 #[test]
-fn watch_events() {
+fn watch_output_matches_etcdctl() {
     let r = pb::WatchResponse {
         header: header(10),
         events: vec![mvccpb::Event { r#type: 1, kv: Some(kv("a", "", 0, 10, 0)), prev_kv: None }],
         ..Default::default()
     };
-    assert_eq!(show("simple", false, &Reply::Watch(&r)), "DELETE\na\n\n");
+    assert_eq!(render("simple", false, &Reply::Watch(&r)), "DELETE\na\n\n");
     assert_eq!(
-        show("json", false, &Reply::Watch(&r)),
+        render("json", false, &Reply::Watch(&r)),
         "{\"Header\":{\"cluster_id\":324952591200643719,\"member_id\":3319814642761637952,\"revision\":10,\"raft_term\":2},\"Events\":[{\"type\":1,\"kv\":{\"key\":\"YQ==\",\"mod_revision\":10}}],\"CompactRevision\":0,\"Canceled\":false,\"Created\":false,\"CancelReason\":\"\"}\n"
     );
     let r = pb::WatchResponse { header: header(10), ..Default::default() };
-    assert_eq!(show("simple", false, &Reply::Watch(&r)), "progress notify: 10\n");
+    assert_eq!(render("simple", false, &Reply::Watch(&r)), "progress notify: 10\n");
 }
 
 #[test]
-fn leases() {
+fn lease_output_matches_etcdctl() {
     let r = pb::LeaseTimeToLiveResponse {
         header: header(10),
         id: 291,
@@ -140,11 +140,11 @@ fn leases() {
         keys: vec![],
     };
     assert_eq!(
-        show("json", false, &Reply::TimeToLive(&r, false)),
+        render("json", false, &Reply::TimeToLive(&r, false)),
         "{\"cluster_id\":324952591200643719,\"member_id\":3319814642761637952,\"revision\":10,\"raft_term\":2,\"id\":291,\"ttl\":-1,\"granted-ttl\":0,\"keys\":null}\n"
     );
     assert_eq!(
-        show("simple", false, &Reply::TimeToLive(&r, false)),
+        render("simple", false, &Reply::TimeToLive(&r, false)),
         "lease 0000000000000123 already expired\n"
     );
     let r = pb::LeaseTimeToLiveResponse {
@@ -155,7 +155,7 @@ fn leases() {
         ..r
     };
     assert_eq!(
-        show("simple", false, &Reply::TimeToLive(&r, true)),
+        render("simple", false, &Reply::TimeToLive(&r, true)),
         "lease 0000000000000123 granted with TTL(10s), remaining(9s), attached keys([a b])\n"
     );
     let r = pb::LeaseGrantResponse {
@@ -165,14 +165,16 @@ fn leases() {
         error: String::new(),
     };
     assert_eq!(
-        show("simple", false, &Reply::LeaseGrant(&r)),
+        render("simple", false, &Reply::LeaseGrant(&r)),
         "lease 2040a1fd4827bb19 granted with TTL(100s)\n"
     );
-    assert!(show("json", false, &Reply::LeaseGrant(&r)).ends_with("\"TTL\":100,\"Error\":\"\"}\n"));
+    assert!(
+        render("json", false, &Reply::LeaseGrant(&r)).ends_with("\"TTL\":100,\"Error\":\"\"}\n")
+    );
 }
 
 #[test]
-fn member_list() {
+fn member_list_output_matches_etcdctl() {
     let r = pb::MemberListResponse {
         header: header(0),
         members: vec![pb::Member {
@@ -185,15 +187,15 @@ fn member_list() {
     };
     let r = Reply::MemberList(&r);
     assert_eq!(
-        show("simple", false, &r),
+        render("simple", false, &r),
         "2e1259d415f2a040, started, n1, http://127.0.0.1:23800, http://127.0.0.1:23790, false\n"
     );
     assert_eq!(
-        show("json", true, &r),
+        render("json", true, &r),
         r#"{"header":{"cluster_id":"48276a8f75b6a87","member_id":"2e1259d415f2a040","raft_term":2},"members":[{"ID":"2e1259d415f2a040","name":"n1","peerURLs":["http://127.0.0.1:23800"],"clientURLs":["http://127.0.0.1:23790"]}]}"#.to_owned() + "\n"
     );
     assert_eq!(
-        show("table", false, &r),
+        render("table", false, &r),
         "\
 ┌──────────────────┬─────────┬──────┬────────────────────────┬────────────────────────┬────────────┐
 │        ID        │ STATUS  │ NAME │       PEER ADDRS       │      CLIENT ADDRS      │ IS LEARNER │
@@ -202,11 +204,11 @@ fn member_list() {
 └──────────────────┴─────────┴──────┴────────────────────────┴────────────────────────┴────────────┘
 "
     );
-    assert!(show("fields", false, &r).ends_with("\"RaftTerm\" : 2\n\"ID\" : 3319814642761637952\n\"Name\" : \"n1\"\n\"PeerURL\" : \"http://127.0.0.1:23800\"\n\"ClientURL\" : \"http://127.0.0.1:23790\"\n\"IsLearner\" : false\n\n"));
+    assert!(render("fields", false, &r).ends_with("\"RaftTerm\" : 2\n\"ID\" : 3319814642761637952\n\"Name\" : \"n1\"\n\"PeerURL\" : \"http://127.0.0.1:23800\"\n\"ClientURL\" : \"http://127.0.0.1:23790\"\n\"IsLearner\" : false\n\n"));
 }
 
 #[test]
-fn endpoint_status() {
+fn endpoint_status_output_matches_etcdctl() {
     let s = pb::StatusResponse {
         header: header(10),
         version: "3.7.1".into(),
@@ -223,20 +225,20 @@ fn endpoint_status() {
     };
     let all = [("127.0.0.1:23790".to_owned(), s)];
     assert_eq!(
-        show("simple", false, &Reply::Status(&all)),
+        render("simple", false, &Reply::Status(&all)),
         "127.0.0.1:23790, 2e1259d415f2a040, 3.7.1, 3.7.0, 20 kB, 16 kB, 20%, 2.1 GB, true, false, 2, 21, 21, , , false\n"
     );
     assert_eq!(
-        show("json", false, &Reply::Status(&all)),
+        render("json", false, &Reply::Status(&all)),
         format!(
             r#"[{{"Endpoint":"127.0.0.1:23790","Status":{{{HEAD},"version":"3.7.1","dbSize":20480,"leader":3319814642761637952,"raftIndex":21,"raftTerm":2,"raftAppliedIndex":21,"dbSizeInUse":16384,"storageVersion":"3.7.0","dbSizeQuota":2147483648,"downgradeInfo":{{}}}}}}]"#
         ) + "\n"
     );
-    assert_eq!(show("json", false, &Reply::Status(&[])), "null\n");
+    assert_eq!(render("json", false, &Reply::Status(&[])), "null\n");
 }
 
 #[test]
-fn health_in_all_forms() {
+fn endpoint_health_output_matches_etcdctl() {
     let all = [
         Health {
             endpoint: "127.0.0.1:23790".into(),
@@ -252,7 +254,7 @@ fn health_in_all_forms() {
         },
     ];
     assert_eq!(
-        show("table", false, &Reply::Health(&all)),
+        render("table", false, &Reply::Health(&all)),
         "\
 ┌─────────────────┬────────┬──────────────┬───────────────────────────┐
 │    ENDPOINT     │ HEALTH │     TOOK     │           ERROR           │
@@ -263,13 +265,13 @@ fn health_in_all_forms() {
 "
     );
     assert_eq!(
-        show("json", false, &Reply::Health(&all)),
+        render("json", false, &Reply::Health(&all)),
         "[{\"endpoint\":\"127.0.0.1:23790\",\"health\":true,\"took\":\"3.067477ms\"},{\"endpoint\":\"127.0.0.1:1\",\"health\":false,\"took\":\"1.000686209s\",\"error\":\"context deadline exceeded\"}]\n"
     );
 }
 
 #[test]
-fn roles() {
+fn role_output_matches_etcdctl() {
     let perm = |perm_type, key: &'static str, end: &'static str| authpb::Permission {
         perm_type,
         key: Bytes::from_static(key.as_bytes()),
@@ -280,11 +282,11 @@ fn roles() {
         perm: vec![perm(2, "a", ""), perm(0, "a", "b"), perm(0, "f", "\0"), perm(1, "p", "q")],
     };
     assert_eq!(
-        show("simple", false, &Reply::RoleGet("r1", &r)),
+        render("simple", false, &Reply::RoleGet("r1", &r)),
         "Role r1\nKV Read:\n\ta\n\t[a, b) (prefix a)\n\t[f, <open ended>\nKV Write:\n\ta\n\t[p, q) (prefix p)\n"
     );
     assert_eq!(
-        show("json", false, &Reply::RoleGet("r1", &r)),
+        render("json", false, &Reply::RoleGet("r1", &r)),
         format!(
             r#"{{{HEAD},"perm":[{{"permType":2,"key":"YQ=="}},{{"key":"YQ==","range_end":"Yg=="}},{{"key":"Zg==","range_end":"AA=="}},{{"permType":1,"key":"cA==","range_end":"cQ=="}}]}}"#
         ) + "\n"
@@ -292,7 +294,7 @@ fn roles() {
 }
 
 #[test]
-fn prefix_ends() {
+fn prefix_end_handles_trailing_0xff() {
     assert_eq!(prefix_end(b"a"), b"b");
     assert_eq!(prefix_end(b"a\xff"), b"b");
     assert_eq!(prefix_end(b"\xff"), b"\0");

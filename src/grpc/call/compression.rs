@@ -5,7 +5,7 @@ use std::io::Read;
 use bytes::Bytes;
 use flate2::read::MultiGzDecoder;
 
-use super::Refusal;
+use super::ErrorStatus;
 use super::status::{RESOURCE_EXHAUSTED, UNIMPLEMENTED};
 
 /// The message encoding of a call.
@@ -23,7 +23,7 @@ impl Compression {
     ///
     /// # Errors
     /// The encoding is not supported.
-    pub fn named(encoding: Option<&[u8]>) -> Result<Compression, Refusal> {
+    pub fn from_header(encoding: Option<&[u8]>) -> Result<Compression, ErrorStatus> {
         match encoding {
             None | Some(b"" | b"identity") => Ok(Compression::None),
             Some(b"gzip") => Ok(Compression::Gzip),
@@ -31,7 +31,7 @@ impl Compression {
                 let name = String::from_utf8_lossy(other);
                 let message =
                     format!("grpc: Decompressor is not installed for grpc-encoding {name:?}");
-                Err(Refusal { code: UNIMPLEMENTED, message })
+                Err(ErrorStatus { code: UNIMPLEMENTED, message })
             }
         }
     }
@@ -42,8 +42,13 @@ impl Compression {
     /// # Errors
     /// The flag does not match the compression of the call, or the message is larger than
     /// `bytes_max`.
-    pub fn unpack(self, flag: u8, message: Bytes, bytes_max: usize) -> Result<Bytes, Refusal> {
-        let internal = |text: String| Err(Refusal::internal(text));
+    pub fn decompress(
+        self,
+        flag: u8,
+        message: Bytes,
+        bytes_max: usize,
+    ) -> Result<Bytes, ErrorStatus> {
+        let internal = |text: String| Err(ErrorStatus::internal(text));
         match (flag, self) {
             (0, _) => Ok(message),
             (1, Compression::None) => {
@@ -52,18 +57,18 @@ impl Compression {
             (1, Compression::Gzip) => {
                 // Guards against decompression bombs: one byte over the limit is enough to detect
                 // them.
-                let mut some = MultiGzDecoder::new(&message[..]).take(bytes_max as u64 + 1);
-                let mut unpacked = Vec::new();
-                if let Err(error) = some.read_to_end(&mut unpacked) {
+                let mut limited = MultiGzDecoder::new(&message[..]).take(bytes_max as u64 + 1);
+                let mut decompressed = Vec::new();
+                if let Err(error) = limited.read_to_end(&mut decompressed) {
                     let text = "grpc: failed to decompress the received message";
                     return internal(format!("{text}: gzip: {error}"));
                 }
-                if unpacked.len() > bytes_max {
+                if decompressed.len() > bytes_max {
                     let text = "grpc: received message after decompression larger than max";
                     let message = format!("{text} {bytes_max}");
-                    return Err(Refusal { code: RESOURCE_EXHAUSTED, message });
+                    return Err(ErrorStatus { code: RESOURCE_EXHAUSTED, message });
                 }
-                Ok(unpacked.into())
+                Ok(decompressed.into())
             }
             (other, _) => internal(format!("grpc: received unexpected payload format {other}")),
         }
@@ -79,29 +84,29 @@ mod tests {
     use super::*;
     use crate::call::status::INTERNAL;
 
-    fn packed(message: &[u8]) -> Bytes {
+    fn gzip(message: &[u8]) -> Bytes {
         let mut encoder = GzEncoder::new(Vec::new(), flate2::Compression::default());
         encoder.write_all(message).unwrap();
         encoder.finish().unwrap().into()
     }
 
     #[test]
-    fn what_was_packed_is_unpacked_up_to_the_limit() {
+    fn decompresses_up_to_the_size_limit() {
         let message = vec![7; 1_000];
-        assert_eq!(Compression::Gzip.unpack(1, packed(&message), 1_000).unwrap(), message);
-        let refused = Compression::Gzip.unpack(1, packed(&message), 999).unwrap_err();
+        assert_eq!(Compression::Gzip.decompress(1, gzip(&message), 1_000).unwrap(), message);
+        let refused = Compression::Gzip.decompress(1, gzip(&message), 999).unwrap_err();
         assert_eq!(refused.code, RESOURCE_EXHAUSTED);
         assert_eq!(
-            Compression::Gzip.unpack(0, Bytes::from_static(b"as it is"), 1).unwrap(),
+            Compression::Gzip.decompress(0, Bytes::from_static(b"as it is"), 1).unwrap(),
             "as it is"
         );
         for (compression, flag, message) in [
-            (Compression::None, 1, packed(b"x")),
+            (Compression::None, 1, gzip(b"x")),
             (Compression::Gzip, 1, Bytes::from_static(b"no gzip")),
-            (Compression::Gzip, 1, packed(b"cut short").slice(..12)),
-            (Compression::Gzip, 2, packed(b"x")),
+            (Compression::Gzip, 1, gzip(b"cut short").slice(..12)),
+            (Compression::Gzip, 2, gzip(b"x")),
         ] {
-            let refused = compression.unpack(flag, message, 1_000).unwrap_err();
+            let refused = compression.decompress(flag, message, 1_000).unwrap_err();
             assert_eq!(refused.code, INTERNAL, "{refused:?}");
         }
     }

@@ -3,29 +3,29 @@
 use bytes::{Buf, Bytes, BytesMut};
 
 use super::status::RESOURCE_EXHAUSTED;
-use super::{Compression, Refusal};
+use super::{Compression, ErrorStatus};
 
 /// Length of the message prefix.
-pub const HEAD_BYTES: usize = 5;
+pub const PREFIX_BYTES: usize = 5;
 
 /// Returns the prefix of an uncompressed message: the compression flag and the length.
-pub fn head(len: usize) -> [u8; HEAD_BYTES] {
+pub fn prefix(len: usize) -> [u8; PREFIX_BYTES] {
     let [a, b, c, d] = (len as u32).to_be_bytes();
     [0, a, b, c, d]
 }
 
 /// Returns the message with its prefix.
 pub fn framed(message: &[u8]) -> Bytes {
-    let mut frame = Vec::with_capacity(message.len() + HEAD_BYTES);
-    frame.extend_from_slice(&head(message.len()));
+    let mut frame = Vec::with_capacity(message.len() + PREFIX_BYTES);
+    frame.extend_from_slice(&prefix(message.len()));
     frame.extend_from_slice(message);
     frame.into()
 }
 
 /// Returns the lengths of the messages in these frames.
-pub fn lengths(mut frames: &[u8]) -> impl Iterator<Item = usize> {
+pub fn message_lengths(mut frames: &[u8]) -> impl Iterator<Item = usize> {
     std::iter::from_fn(move || {
-        let (head, rest) = frames.split_first_chunk::<HEAD_BYTES>()?;
+        let (head, rest) = frames.split_first_chunk::<PREFIX_BYTES>()?;
         let [_, len @ ..] = *head;
         let len = u32::from_be_bytes(len) as usize;
         frames = rest.get(len..).unwrap_or_default();
@@ -35,36 +35,36 @@ pub fn lengths(mut frames: &[u8]) -> impl Iterator<Item = usize> {
 
 /// # Errors
 /// The message is too long. The error message is grpc-go's.
-pub fn check_len(len: usize, bytes_max: usize) -> Result<(), Refusal> {
+pub fn check_len(len: usize, bytes_max: usize) -> Result<(), ErrorStatus> {
     if len <= bytes_max {
         return Ok(());
     }
     let message = format!("grpc: received message larger than max ({len} vs. {bytes_max})");
-    Err(Refusal { code: RESOURCE_EXHAUSTED, message })
+    Err(ErrorStatus { code: RESOURCE_EXHAUSTED, message })
 }
 
 /// Splits a request body into messages.
-pub struct Messages {
+pub struct MessageDecoder {
     buffer: BytesMut,
     /// The only pending chunk, kept without copying.
-    whole: Option<Bytes>,
+    single_chunk: Option<Bytes>,
     compression: Compression,
     bytes_max: usize,
 }
 
-impl Messages {
+impl MessageDecoder {
     /// Creates a decoder that accepts messages of up to `bytes_max` bytes.
-    pub fn new(bytes_max: usize, compression: Compression) -> Messages {
-        Messages { buffer: BytesMut::new(), whole: None, compression, bytes_max }
+    pub fn new(bytes_max: usize, compression: Compression) -> MessageDecoder {
+        MessageDecoder { buffer: BytesMut::new(), single_chunk: None, compression, bytes_max }
     }
 
     /// Appends a chunk of the request body.
     pub fn push(&mut self, data: Bytes) {
-        if self.buffer.is_empty() && self.whole.is_none() {
-            self.whole = Some(data);
+        if self.buffer.is_empty() && self.single_chunk.is_none() {
+            self.single_chunk = Some(data);
             return;
         }
-        if let Some(whole) = self.whole.take() {
+        if let Some(whole) = self.single_chunk.take() {
             self.buffer.extend_from_slice(&whole);
         }
         self.buffer.extend_from_slice(&data);
@@ -72,28 +72,28 @@ impl Messages {
 
     /// Returns the next complete message. A length over the limit is rejected before memory is
     /// reserved for it.
-    pub fn next_message(&mut self) -> Result<Option<Bytes>, Refusal> {
-        let head: &[u8] = self.whole.as_deref().unwrap_or(&self.buffer);
-        if head.len() < HEAD_BYTES {
+    pub fn next_message(&mut self) -> Result<Option<Bytes>, ErrorStatus> {
+        let head: &[u8] = self.single_chunk.as_deref().unwrap_or(&self.buffer);
+        if head.len() < PREFIX_BYTES {
             return Ok(None);
         }
         let flag = head[0];
         let len = u32::from_be_bytes([head[1], head[2], head[3], head[4]]) as usize;
         check_len(len, self.bytes_max)?;
-        if head.len() < HEAD_BYTES + len {
+        if head.len() < PREFIX_BYTES + len {
             return Ok(None);
         }
-        if let Some(whole) = &mut self.whole {
-            whole.advance(HEAD_BYTES);
+        if let Some(whole) = &mut self.single_chunk {
+            whole.advance(PREFIX_BYTES);
             let message = whole.split_to(len);
             if whole.is_empty() {
-                self.whole = None;
+                self.single_chunk = None;
             }
-            return self.compression.unpack(flag, message, self.bytes_max).map(Some);
+            return self.compression.decompress(flag, message, self.bytes_max).map(Some);
         }
-        self.buffer.advance(HEAD_BYTES);
+        self.buffer.advance(PREFIX_BYTES);
         let message = self.buffer.split_to(len).freeze();
-        self.compression.unpack(flag, message, self.bytes_max).map(Some)
+        self.compression.decompress(flag, message, self.bytes_max).map(Some)
     }
 }
 
@@ -102,22 +102,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_of_any_cut() {
+    fn decodes_messages_across_chunk_boundaries() {
         let mut stream = framed(b"hello").to_vec();
         stream.extend_from_slice(&framed(b""));
         stream.extend_from_slice(&framed(b"world"));
         for step in 1..stream.len() {
-            let mut frames = Messages::new(10, Compression::None);
+            let mut frames = MessageDecoder::new(10, Compression::None);
             let mut got = Vec::new();
-            for piece in stream.chunks(step) {
-                frames.push(Bytes::copy_from_slice(piece));
+            for chunk in stream.chunks(step) {
+                frames.push(Bytes::copy_from_slice(chunk));
                 while let Some(message) = frames.next_message().unwrap() {
                     got.push(message);
                 }
             }
             assert_eq!(got, ["hello", "", "world"], "in chunks of {step}");
         }
-        let mut frames = Messages::new(10, Compression::None);
+        let mut frames = MessageDecoder::new(10, Compression::None);
         frames.push(Bytes::from_static(&[0, 0xff, 0xff, 0xff, 0xff]));
         let status = frames.next_message().unwrap_err();
         assert_eq!(status.message, "grpc: received message larger than max (4294967295 vs. 10)");

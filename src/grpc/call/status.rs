@@ -10,16 +10,16 @@ pub const INTERNAL: u8 = 13;
 /// The error status of a call. Clients show code and message to their users, so the messages are
 /// those of grpc-go's server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct ErrorStatus {
     /// The gRPC status code.
     pub code: u8,
     /// The value of the `grpc-message` trailer, before percent-encoding.
     pub message: String,
 }
 
-impl Refusal {
-    pub(super) fn internal(message: impl Into<String>) -> Refusal {
-        Refusal { code: INTERNAL, message: message.into() }
+impl ErrorStatus {
+    pub(super) fn internal(message: impl Into<String>) -> ErrorStatus {
+        ErrorStatus { code: INTERNAL, message: message.into() }
     }
 }
 
@@ -63,12 +63,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_encoded_is_read_back_as_it_was() {
+    fn percent_encoding_round_trips() {
         for text in ["", "etcdserver: no leader", "100% öde\n%4", "%zz"] {
             let encoded = percent_encoded(text);
             assert!(encoded.bytes().all(|byte| (0x20..0x7f).contains(&byte)), "{encoded}");
             assert_eq!(percent_decoded(encoded.as_bytes()), text);
         }
-        assert_eq!(percent_decoded(b"50% of %4"), "50% of %4", "some peers do not encode the message");
+        assert_eq!(
+            percent_decoded(b"50% of %4"),
+            "50% of %4",
+            "some peers do not encode the message"
+        );
     }
 }

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use super::Refusal;
+use super::ErrorStatus;
 
 /// Parses the value of `grpc-timeout`.
 ///
 /// # Errors
 /// The value is malformed. The error message is that of grpc-go's server.
-pub fn read(value: &[u8]) -> Result<Duration, Refusal> {
+pub fn parse(value: &[u8]) -> Result<Duration, ErrorStatus> {
     let text = String::from_utf8_lossy(value);
-    let malformed = |what: String| Refusal::internal(format!("malformed grpc-timeout: {what}"));
+    let malformed = |what: String| ErrorStatus::internal(format!("malformed grpc-timeout: {what}"));
     match text.len() {
         0 | 1 => {
             return Err(malformed(format!("transport: timeout string is too short: {text:?}")));
@@ -45,8 +45,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn timeouts() {
-        let took = |text: &str| read(text.as_bytes()).unwrap();
+    fn parses_grpc_timeout() {
+        let took = |text: &str| parse(text.as_bytes()).unwrap();
         assert_eq!(took("5S"), Duration::from_secs(5));
         assert_eq!(took("4999996u"), Duration::from_micros(4_999_996));
         assert_eq!(took("0n"), Duration::ZERO);
@@ -59,7 +59,7 @@ mod tests {
             ("55", "transport: timeout unit is not recognized: \"55\""),
             ("+5S", "strconv.ParseUint: parsing \"+5\": invalid syntax"),
         ] {
-            let refusal = read(text.as_bytes()).unwrap_err();
+            let refusal = parse(text.as_bytes()).unwrap_err();
             assert_eq!(refusal.message, format!("malformed grpc-timeout: {what}"));
         }
     }

@@ -4,21 +4,21 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Change, Connection, Leaving, window_update};
+use super::{Connection, GoAwayState, StreamEvent, write_window_update};
 use crate::frame::{self, FrameHead};
-use crate::head::Head;
+use crate::head::RequestHead;
 use crate::hpack::decoder::Fields;
 use crate::hpack::field::Kind;
-use crate::reason::{Fault, Reason};
-use crate::stream::{Ending, Stream, Unread};
-use crate::window::{Receiving, Sending};
+use crate::reason::{Http2Error, Reason};
+use crate::stream::{RecvBuffer, ResponseEnd, Stream};
+use crate::window::{RecvWindow, SendWindow};
 
 /// An incomplete header block that spans several frames.
 #[derive(Debug)]
-pub struct Block {
+pub struct PartialHeaderBlock {
     stream: u32,
     ends_stream: bool,
-    is_itself: bool,
+    depends_on_itself: bool,
     bytes: Vec<u8>,
 }
 
@@ -28,22 +28,24 @@ pub enum Inbound {
     /// The next chunk of the body.
     Data(Bytes),
     /// No data is available. [`Change::Readable`] signals when there is more.
+    #[doc(alias = "Pending")]
     Later,
     /// The client has sent everything.
     End,
     /// The stream is closed.
+    #[doc(alias = "Closed")]
     Gone,
 }
 
 /// Whether a stream would depend on itself (RFC 7540, section 5.3.1).
-pub fn is_itself(stream: u32, dependency: [u8; 4]) -> bool {
+pub fn is_self_dependency(stream: u32, dependency: [u8; 4]) -> bool {
     u32::from_be_bytes(dependency) & !(1 << 31) == stream
 }
 
 impl Connection {
     /// Returns the next new request with its stream id. Skips requests that were cancelled in the
     /// meantime.
-    pub fn next_request(&mut self) -> Option<(u32, Arc<Head>)> {
+    pub fn next_request(&mut self) -> Option<(u32, Arc<RequestHead>)> {
         loop {
             let id = self.requests.pop_front()?;
             if let Some(stream) = self.streams.get(&id) {
@@ -53,7 +55,7 @@ impl Connection {
     }
 
     /// Reads the next chunk of a request body and releases its flow-control capacity.
-    pub fn take(&mut self, id: u32) -> Inbound {
+    pub fn read_data(&mut self, id: u32) -> Inbound {
         let Some(stream) = self.streams.get_mut(&id) else { return Inbound::Gone };
         let Some(data) = stream.inbound.pop() else {
             stream.wants_data = !stream.is_read;
@@ -61,43 +63,47 @@ impl Connection {
         };
         let len = data.len() as u32;
         if !stream.is_read
-            && let Some(bytes) = stream.receiving.take(len)
+            && let Some(bytes) = stream.receiving.release(len)
         {
-            window_update(&mut self.output, id, bytes);
+            write_window_update(&mut self.output, id, bytes);
         }
-        self.give_back(len);
+        self.release_capacity(len);
         Inbound::Data(data)
     }
 
     /// Releases capacity in the connection's receive window.
-    pub(super) fn give_back(&mut self, bytes: u32) {
-        if let Some(bytes) = self.receiving.take(bytes) {
-            window_update(&mut self.output, 0, bytes);
+    pub(super) fn release_capacity(&mut self, bytes: u32) {
+        if let Some(bytes) = self.recv_window.release(bytes) {
+            write_window_update(&mut self.output, 0, bytes);
         }
     }
 
-    pub(super) fn data(&mut self, head: FrameHead, payload: &[u8]) -> Result<(), Fault> {
+    pub(super) fn handle_data(
+        &mut self,
+        head: FrameHead,
+        payload: &[u8],
+    ) -> Result<(), Http2Error> {
         let id = head.stream;
-        self.receiving.receive(head.len as u32).map_err(Fault::Connection)?;
+        self.recv_window.receive(head.len as u32).map_err(Http2Error::Connection)?;
         let accepted = self.accepts(head);
         if accepted != Ok(true) {
-            self.give_back(head.len as u32);
+            self.release_capacity(head.len as u32);
             return accepted.map(|_| ());
         }
         let data = frame::without_padding(head, payload)?;
         let padding = (head.len - data.len()) as u32;
         if padding > 0 {
-            self.give_back(padding);
+            self.release_capacity(padding);
         }
         let stream = self.streams.get_mut(&id).expect("an open stream");
         if let Err(reason) = stream.receiving.receive(head.len as u32) {
-            self.give_back(data.len() as u32);
-            return Err(Fault::Stream(id, reason));
+            self.release_capacity(data.len() as u32);
+            return Err(Http2Error::Stream(id, reason));
         }
         if padding > 0
-            && let Some(bytes) = stream.receiving.take(padding)
+            && let Some(bytes) = stream.receiving.release(padding)
         {
-            window_update(&mut self.output, id, bytes);
+            write_window_update(&mut self.output, id, bytes);
         }
         stream.inbound.push(data);
         let is_announced = match &mut stream.announced {
@@ -105,115 +111,130 @@ impl Connection {
             Some(left) => left.checked_sub(data.len() as u64).map(|rest| *left = rest).is_some(),
         };
         if !is_announced {
-            return Err(Fault::Stream(id, Reason::ProtocolError));
+            return Err(Http2Error::Stream(id, Reason::ProtocolError));
         }
-        if head.has(frame::END_STREAM) {
-            return self.is_read(id);
+        if head.has_flag(frame::END_STREAM) {
+            return self.handle_end_stream(id);
         }
         if !data.is_empty() {
-            self.readable(id);
+            self.notify_readable(id);
         }
         Ok(())
     }
 
     /// Handles END_STREAM from the client.
-    fn is_read(&mut self, id: u32) -> Result<(), Fault> {
+    fn handle_end_stream(&mut self, id: u32) -> Result<(), Http2Error> {
         let stream = self.streams.get_mut(&id).expect("an open stream");
         if stream.announced.is_some_and(|left| left > 0) {
             // RFC, section 8.1.1.
-            return Err(Fault::Stream(id, Reason::ProtocolError));
+            return Err(Http2Error::Stream(id, Reason::ProtocolError));
         }
         stream.is_read = true;
-        self.readable(id);
+        self.notify_readable(id);
         Ok(())
     }
 
-    fn readable(&mut self, id: u32) {
+    fn notify_readable(&mut self, id: u32) {
         if let Some(stream) = self.streams.get_mut(&id)
             && std::mem::take(&mut stream.wants_data)
         {
-            self.changes.push(Change::Readable(id));
+            self.events.push(StreamEvent::Readable(id));
         }
     }
 
-    pub(super) fn headers(&mut self, head: FrameHead, payload: &[u8]) -> Result<(), Fault> {
+    pub(super) fn handle_headers(
+        &mut self,
+        head: FrameHead,
+        payload: &[u8],
+    ) -> Result<(), Http2Error> {
         let stream = head.stream;
         if stream.is_multiple_of(2) {
-            return Err(Fault::Connection(Reason::ProtocolError));
+            return Err(Http2Error::Connection(Reason::ProtocolError));
         }
         let mut block = frame::without_padding(head, payload)?;
         let mut depends_on_itself = false;
-        if head.has(frame::PRIORITIZED) {
+        if head.has_flag(frame::PRIORITIZED) {
             let Some(([a, b, c, d, _], rest)) = block.split_first_chunk() else {
-                return Err(Fault::Connection(Reason::FrameSizeError));
+                return Err(Http2Error::Connection(Reason::FrameSizeError));
             };
-            depends_on_itself = is_itself(stream, [*a, *b, *c, *d]);
+            depends_on_itself = is_self_dependency(stream, [*a, *b, *c, *d]);
             block = rest;
         }
-        let ends_stream = head.has(frame::END_STREAM);
-        if head.has(frame::END_HEADERS) {
-            return self.fields(stream, ends_stream, depends_on_itself, block);
+        let ends_stream = head.has_flag(frame::END_STREAM);
+        if head.has_flag(frame::END_HEADERS) {
+            return self.handle_header_block(stream, ends_stream, depends_on_itself, block);
         }
         let bytes = block.to_vec();
-        self.block = Some(Block { stream, ends_stream, is_itself: depends_on_itself, bytes });
+        self.block = Some(PartialHeaderBlock { stream, ends_stream, depends_on_itself, bytes });
         Ok(())
     }
 
-    pub(super) fn continuation(&mut self, head: FrameHead, payload: &[u8]) -> Result<(), Fault> {
+    pub(super) fn handle_continuation(
+        &mut self,
+        head: FrameHead,
+        payload: &[u8],
+    ) -> Result<(), Http2Error> {
         let block = self.block.as_mut().filter(|block| block.stream == head.stream);
-        let block = block.ok_or(Fault::Connection(Reason::ProtocolError))?;
+        let block = block.ok_or(Http2Error::Connection(Reason::ProtocolError))?;
         block.bytes.extend_from_slice(payload);
         if block.bytes.len() > self.limits.header_bytes_max as usize {
-            return Err(Fault::Connection(Reason::EnhanceYourCalm));
+            return Err(Http2Error::Connection(Reason::EnhanceYourCalm));
         }
-        if !head.has(frame::END_HEADERS) {
+        if !head.has_flag(frame::END_HEADERS) {
             return Ok(());
         }
         let block = self.block.take().expect("checked above");
-        self.fields(block.stream, block.ends_stream, block.is_itself, &block.bytes)
+        self.handle_header_block(
+            block.stream,
+            block.ends_stream,
+            block.depends_on_itself,
+            &block.bytes,
+        )
     }
 
     /// Handles a complete header block: a new request, or its trailers.
-    fn fields(
+    fn handle_header_block(
         &mut self,
         id: u32,
         ends_stream: bool,
         depends_on_itself: bool,
         block: &[u8],
-    ) -> Result<(), Fault> {
+    ) -> Result<(), Http2Error> {
         // Every block must be decoded, because it updates the HPACK dynamic table.
         let fields = self.decoder.decode(block, self.limits.header_bytes_max as usize);
-        let fields = fields.map_err(|_| Fault::Connection(Reason::CompressionError))?;
-        let malformed = Err(Fault::Stream(id, Reason::ProtocolError));
+        let fields = fields.map_err(|_| Http2Error::Connection(Reason::CompressionError))?;
+        let malformed = Err(Http2Error::Stream(id, Reason::ProtocolError));
         let head = FrameHead { kind: frame::HEADERS, stream: id, ..FrameHead::default() };
         let is_accepted = self.accepts(head)?;
         if id <= self.last_stream {
             // A gRPC server does not use request trailers.
-            let is_sound = match fields {
+            let is_valid = match fields {
                 Fields::Complete(fields) => {
                     let may_follow = |kind| matches!(kind, Kind::Ordinary | Kind::ContentLength);
                     fields.iter().all(|field| may_follow(field.kind))
                 }
                 Fields::TooLarge => true,
             };
-            return match (ends_stream && is_sound, is_accepted) {
+            return match (ends_stream && is_valid, is_accepted) {
                 (false, _) => malformed,
-                (true, true) => self.is_read(id),
+                (true, true) => self.handle_end_stream(id),
                 (true, false) => Ok(()),
             };
         }
         self.last_stream = id;
-        if self.leaving == Leaving::Last {
+        if self.go_away_state == GoAwayState::Draining {
             // RFC, section 6.8: the GOAWAY tells the client to retry elsewhere.
             return Ok(());
         }
         if self.streams.len() >= self.limits.streams_max as usize {
-            return Err(Fault::Stream(id, Reason::RefusedStream));
+            return Err(Http2Error::Stream(id, Reason::RefusedStream));
         }
         let Fields::Complete(fields) = fields else {
-            return Err(Fault::Stream(id, Reason::EnhanceYourCalm));
+            return Err(Http2Error::Stream(id, Reason::EnhanceYourCalm));
         };
-        let Some(head) = Head::new(fields).filter(|_| !depends_on_itself) else { return malformed };
+        let Some(head) = RequestHead::new(fields).filter(|_| !depends_on_itself) else {
+            return malformed;
+        };
         let announced = head.content_length;
         if ends_stream && announced.is_some_and(|bytes| bytes > 0) {
             return malformed;
@@ -221,13 +242,13 @@ impl Connection {
         let stream = Stream {
             head: Arc::new(head),
             is_read: ends_stream,
-            inbound: Unread::default(),
+            inbound: RecvBuffer::default(),
             wants_data: false,
-            receiving: Receiving::new(self.limits.stream_window),
+            receiving: RecvWindow::new(self.limits.stream_window),
             announced,
-            sending: Sending::new(self.client_window),
+            sending: SendWindow::new(self.client_window),
             outbound: Default::default(),
-            ending: Ending::NotYet,
+            ending: ResponseEnd::NotYet,
             is_queued: false,
             wants_room: false,
         };
@@ -236,23 +257,27 @@ impl Connection {
         Ok(())
     }
 
-    pub(super) fn withdrawn(&mut self, head: FrameHead, payload: &[u8]) -> Result<(), Fault> {
+    pub(super) fn handle_rst_stream(
+        &mut self,
+        head: FrameHead,
+        payload: &[u8],
+    ) -> Result<(), Http2Error> {
         if payload.len() != 4 {
-            return Err(Fault::Connection(Reason::FrameSizeError));
+            return Err(Http2Error::Connection(Reason::FrameSizeError));
         }
         if self.accepts(head)? {
-            self.forget(head.stream);
-            self.changes.push(Change::Reset(head.stream));
+            self.remove_stream(head.stream);
+            self.events.push(StreamEvent::Reset(head.stream));
         }
         Ok(())
     }
 
     /// Removes a closed stream and releases the connection capacity of its unread data.
-    pub(super) fn forget(&mut self, id: u32) -> Option<Box<Stream>> {
+    pub(super) fn remove_stream(&mut self, id: u32) -> Option<Box<Stream>> {
         let stream = self.streams.remove(&id)?;
-        self.waiting_bytes -= stream.outbound.iter().map(Bytes::len).sum::<usize>();
+        self.buffered_bytes -= stream.outbound.iter().map(Bytes::len).sum::<usize>();
         if !stream.inbound.is_empty() {
-            self.give_back(stream.inbound.len() as u32);
+            self.release_capacity(stream.inbound.len() as u32);
         }
         Some(stream)
     }

@@ -17,7 +17,7 @@ pub struct Decoder {
     /// Limit that the client has set for the table. It is never above [`TABLE_BYTES`].
     table_bytes_max: usize,
     /// Scratch buffer for the field being decoded.
-    text: Vec<u8>,
+    scratch: Vec<u8>,
 }
 
 impl Default for Decoder {
@@ -26,7 +26,7 @@ impl Default for Decoder {
             table: VecDeque::new(),
             table_bytes: 0,
             table_bytes_max: TABLE_BYTES,
-            text: Vec::new(),
+            scratch: Vec::new(),
         }
     }
 }
@@ -48,7 +48,7 @@ impl Decoder {
     /// The block is malformed. This is a connection error, because the peers' tables may now
     /// differ.
     pub fn decode(&mut self, block: &[u8], bytes_max: usize) -> Result<Fields, Malformed> {
-        let mut block = Block(block);
+        let mut block = BlockReader(block);
         let mut fields = Vec::with_capacity(FIELDS_EXPECTED);
         let (mut bytes, mut may_resize) = (0, true);
         while let Some(first) = block.peek() {
@@ -56,7 +56,7 @@ impl Decoder {
             let field = match first {
                 0x80.. => {
                     let index = block.integer(7)?;
-                    self.at(index).ok_or(Malformed)?
+                    self.lookup(index).ok_or(Malformed)?
                 }
                 0x40.. => {
                     let field = self.literal(&mut block, 6)?;
@@ -87,27 +87,27 @@ impl Decoder {
     }
 
     /// Looks up a 1-based index: first the static table, then the dynamic one.
-    fn at(&self, index: usize) -> Option<Field> {
+    fn lookup(&self, index: usize) -> Option<Field> {
         let at = index.checked_sub(1)?;
         match at.checked_sub(static_table::FIELDS.len()) {
-            None => Field::known(at),
+            None => Field::from_static_table(at),
             Some(at) => self.table.get(at).cloned(),
         }
     }
 
     /// Decodes a literal field with an indexed or literal name.
-    fn literal(&mut self, block: &mut Block<'_>, prefix: u32) -> Result<Field, Malformed> {
-        let mut text = std::mem::take(&mut self.text);
+    fn literal(&mut self, block: &mut BlockReader<'_>, prefix: u32) -> Result<Field, Malformed> {
+        let mut text = std::mem::take(&mut self.scratch);
         text.clear();
         match block.integer(prefix)? {
-            0 => block.text(&mut text)?,
-            index => text.extend_from_slice(self.at(index).ok_or(Malformed)?.name()),
+            0 => block.read_string(&mut text)?,
+            index => text.extend_from_slice(self.lookup(index).ok_or(Malformed)?.name()),
         }
         let name_len = text.len();
-        block.text(&mut text)?;
-        let field = Field::joined(&text, name_len);
-        if text.capacity() <= TEXT_BYTES_KEPT {
-            self.text = text;
+        block.read_string(&mut text)?;
+        let field = Field::from_concatenated(&text, name_len);
+        if text.capacity() <= SCRATCH_CAPACITY_MAX {
+            self.scratch = text;
         }
         Ok(field)
     }
@@ -135,12 +135,12 @@ impl Decoder {
 /// Initial capacity of a header list. gRPC clients send eight to twelve fields.
 const FIELDS_EXPECTED: usize = 12;
 /// Largest scratch buffer that is kept for the next field.
-const TEXT_BYTES_KEPT: usize = 256;
+const SCRATCH_CAPACITY_MAX: usize = 256;
 
 /// A cursor over the remaining bytes of a header block.
-struct Block<'a>(&'a [u8]);
+struct BlockReader<'a>(&'a [u8]);
 
-impl Block<'_> {
+impl BlockReader<'_> {
     fn peek(&self) -> Option<u8> {
         self.0.first().copied()
     }
@@ -170,7 +170,7 @@ impl Block<'_> {
     }
 
     /// Appends a string (RFC 7541, section 5.2).
-    fn text(&mut self, text: &mut Vec<u8>) -> Result<(), Malformed> {
+    fn read_string(&mut self, text: &mut Vec<u8>) -> Result<(), Malformed> {
         let is_huffman = self.peek().ok_or(Malformed)? >= 0x80;
         let len = self.integer(7)?;
         let (string, rest) = self.0.split_at_checked(len).ok_or(Malformed)?;
@@ -189,7 +189,7 @@ mod tests {
 
     use super::*;
 
-    fn listed(fields: &Fields) -> Vec<(Vec<u8>, Vec<u8>)> {
+    fn to_pairs(fields: &Fields) -> Vec<(Vec<u8>, Vec<u8>)> {
         match fields {
             Fields::Complete(fields) => {
                 fields.iter().map(|f| (f.name().to_vec(), f.value().to_vec())).collect()
@@ -200,7 +200,7 @@ mod tests {
 
     /// The examples of RFC 7541, appendix C.4: three requests of one connection, with Huffman code.
     #[test]
-    fn requests_of_the_rfc() {
+    fn decodes_rfc_examples() {
         let mut decoder = Decoder::default();
         let blocks: [&[u8]; 3] = [
             b"\x82\x86\x84\x41\x8c\xf1\xe3\xc2\xe5\xf2\x3a\x6b\xa0\xab\x90\xf4\xff",
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_blocks() {
+    fn malformed_blocks_are_rejected() {
         let refused: [&[u8]; 10] = [
             b"\x80",                          // index 0
             b"\xbe",                          // an index past the table
@@ -239,12 +239,15 @@ mod tests {
     }
 
     #[test]
-    fn a_list_that_is_too_large_leaves_the_table_right() {
+    fn oversized_header_list_still_updates_the_table() {
         let mut decoder = Decoder::default();
         let block = b"\x40\x01a\x01b\x40\x01c\x01d";
         assert_eq!(decoder.decode(block, 67), Ok(Fields::TooLarge));
         let both = decoder.decode(b"\xbe\xbf", 68).unwrap();
-        assert_eq!(listed(&both), [(b"c".to_vec(), b"d".to_vec()), (b"a".to_vec(), b"b".to_vec())]);
+        assert_eq!(
+            to_pairs(&both),
+            [(b"c".to_vec(), b"d".to_vec()), (b"a".to_vec(), b"b".to_vec())]
+        );
     }
 
     fn field() -> impl Strategy<Value = (Vec<u8>, Vec<u8>)> {
@@ -263,7 +266,7 @@ mod tests {
             let (mut encoder, mut decoder) = (loona_hpack::Encoder::new(), Decoder::default());
             for fields in blocks {
                 let block = encoder.encode(fields.iter().map(|(name, value)| (&name[..], &value[..])));
-                prop_assert_eq!(listed(&decoder.decode(&block, 1 << 20).unwrap()), fields);
+                prop_assert_eq!(to_pairs(&decoder.decode(&block, 1 << 20).unwrap()), fields);
             }
         }
 

@@ -4,22 +4,22 @@ use super::{FIELD_OVERHEAD_BYTES, TABLE_BYTES, static_table};
 
 /// Fields that nearly every response has, with few distinct values. They are indexed, so that
 /// repeats take one byte.
-const USUAL: [&[u8]; 2] = [b"content-type", b"grpc-status"];
+const INDEXED_NAMES: [&[u8]; 2] = [b"content-type", b"grpc-status"];
 /// Limit on the total size of indexed fields. Below it nothing is evicted, which keeps indexes
 /// simple.
-const KEPT_BYTES_MAX: usize = TABLE_BYTES;
+const INDEXED_BYTES_MAX: usize = TABLE_BYTES;
 
 /// An HPACK encoder. It indexes only a few common fields and does not use Huffman coding.
 #[derive(Debug, Default)]
 pub struct Encoder {
     /// Entries of the dynamic table, oldest first.
-    kept: Vec<Kept>,
-    kept_bytes: usize,
+    indexed: Vec<TableEntry>,
+    indexed_bytes: usize,
     table: ClientTable,
 }
 
 /// A name and its value.
-type Kept = (Box<[u8]>, Box<[u8]>);
+type TableEntry = (Box<[u8]>, Box<[u8]>);
 
 /// State of the dynamic table in the client's decoder.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -27,23 +27,23 @@ enum ClientTable {
     #[default]
     Usable,
     /// The client asked for a smaller table. The next block must set its size to 0.
-    ToBeGivenUp,
-    GivenUp,
+    DisablePending,
+    Disabled,
 }
 
 impl Encoder {
     /// Applies the client's SETTINGS_HEADER_TABLE_SIZE.
     pub fn limit_table(&mut self, bytes_max: u32) {
         if (bytes_max as usize) < TABLE_BYTES && self.table == ClientTable::Usable {
-            self.table = ClientTable::ToBeGivenUp;
-            self.kept.clear();
+            self.table = ClientTable::DisablePending;
+            self.indexed.clear();
         }
     }
 
     /// Begins a block. Its fields follow.
     pub fn begin(&mut self, out: &mut Vec<u8>) {
-        if self.table == ClientTable::ToBeGivenUp {
-            self.table = ClientTable::GivenUp;
+        if self.table == ClientTable::DisablePending {
+            self.table = ClientTable::Disabled;
             // RFC 7541, section 6.3: a table of 0 bytes.
             out.push(0x20);
         }
@@ -54,34 +54,34 @@ impl Encoder {
         if status == 200 {
             return out.push(0x80 | static_table::STATUS_200);
         }
-        integer(out, 0, 4, static_table::STATUS);
-        string(out, status.to_string().as_bytes());
+        write_integer(out, 0, 4, static_table::STATUS);
+        write_string(out, status.to_string().as_bytes());
     }
 
     /// Writes one field. Its name is in lower case.
     pub fn field(&mut self, out: &mut Vec<u8>, name: &[u8], value: &[u8]) {
-        if self.table == ClientTable::Usable && USUAL.contains(&name) {
-            if let Some(at) = self.kept.iter().position(|(n, v)| **n == *name && **v == *value) {
-                let index = static_table::FIELDS.len() + self.kept.len() - at;
-                return integer(out, 0x80, 7, index);
+        if self.table == ClientTable::Usable && INDEXED_NAMES.contains(&name) {
+            if let Some(at) = self.indexed.iter().position(|(n, v)| **n == *name && **v == *value) {
+                let index = static_table::FIELDS.len() + self.indexed.len() - at;
+                return write_integer(out, 0x80, 7, index);
             }
             let size = name.len() + value.len() + FIELD_OVERHEAD_BYTES;
-            if self.kept_bytes + size <= KEPT_BYTES_MAX {
-                self.kept_bytes += size;
-                self.kept.push((name.into(), value.into()));
+            if self.indexed_bytes + size <= INDEXED_BYTES_MAX {
+                self.indexed_bytes += size;
+                self.indexed.push((name.into(), value.into()));
                 out.push(0x40);
-                string(out, name);
-                return string(out, value);
+                write_string(out, name);
+                return write_string(out, value);
             }
         }
         out.push(0);
-        string(out, name);
-        string(out, value);
+        write_string(out, name);
+        write_string(out, value);
     }
 }
 
 /// Writes an integer with a `prefix`-bit prefix (RFC 7541, section 5.1).
-fn integer(out: &mut Vec<u8>, first: u8, prefix: u32, value: usize) {
+fn write_integer(out: &mut Vec<u8>, first: u8, prefix: u32, value: usize) {
     let limit = (1 << prefix) - 1;
     if value < limit {
         return out.push(first | value as u8);
@@ -95,8 +95,8 @@ fn integer(out: &mut Vec<u8>, first: u8, prefix: u32, value: usize) {
     out.push(rest as u8);
 }
 
-fn string(out: &mut Vec<u8>, text: &[u8]) {
-    integer(out, 0, 7, text.len());
+fn write_string(out: &mut Vec<u8>, text: &[u8]) {
+    write_integer(out, 0, 7, text.len());
     out.extend_from_slice(text);
 }
 
@@ -104,7 +104,7 @@ fn string(out: &mut Vec<u8>, text: &[u8]) {
 mod tests {
     use super::*;
 
-    type Listed = Vec<(Vec<u8>, Vec<u8>)>;
+    type HeaderList = Vec<(Vec<u8>, Vec<u8>)>;
 
     fn block(encoder: &mut Encoder, status: u16, fields: &[(&str, &str)]) -> Vec<u8> {
         let mut out = Vec::new();
@@ -118,7 +118,7 @@ mod tests {
 
     /// Differential test against another HPACK decoder.
     #[test]
-    fn others_read_what_we_write() {
+    fn reference_decoder_reads_our_blocks() {
         let (mut encoder, mut decoder) = (Encoder::default(), loona_hpack::Decoder::new());
         let long = "x".repeat(1_000);
         let lists: [(u16, &[(&str, &str)]); 6] = [
@@ -134,9 +134,9 @@ mod tests {
             for (status, fields) in lists {
                 let out = block(&mut encoder, status, fields);
                 lengths.push(out.len());
-                let read: Listed = decoder.decode(&out).unwrap();
+                let read: HeaderList = decoder.decode(&out).unwrap();
                 let status = (":status".to_owned(), status.to_string());
-                let wanted: Listed = std::iter::once(status)
+                let wanted: HeaderList = std::iter::once(status)
                     .chain(fields.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned())))
                     .map(|(n, v)| (n.into_bytes(), v.into_bytes()))
                     .collect();

@@ -8,13 +8,13 @@ use super::static_table;
 /// A header field. Cloning it is cheap.
 #[derive(Clone)]
 pub struct Field {
-    text: Text,
+    text: FieldStorage,
     /// How the connection treats the field.
     pub kind: Kind,
 }
 
 #[derive(Clone)]
-enum Text {
+enum FieldStorage {
     /// Position in the static table.
     Static(u8),
     /// The name, followed by the value.
@@ -42,11 +42,11 @@ pub enum Kind {
 
 impl Field {
     /// A field of the static table. The first position is 0.
-    pub fn known(at: usize) -> Option<Field> {
+    pub fn from_static_table(at: usize) -> Option<Field> {
         let (name, value) = static_table::FIELDS.get(at)?;
         Some(Field {
-            text: Text::Static(at as u8),
-            kind: Kind::of(name.as_bytes(), value.as_bytes()),
+            text: FieldStorage::Static(at as u8),
+            kind: Kind::classify(name.as_bytes(), value.as_bytes()),
         })
     }
 
@@ -55,29 +55,29 @@ impl Field {
         let mut text = Vec::with_capacity(name.len() + value.len());
         text.extend_from_slice(name);
         text.extend_from_slice(value);
-        Field::joined(&text, name.len())
+        Field::from_concatenated(&text, name.len())
     }
 
     /// Creates a field from its name followed by its value.
-    pub fn joined(text: &[u8], name_len: usize) -> Field {
+    pub fn from_concatenated(text: &[u8], name_len: usize) -> Field {
         let (name, value) = text.split_at(name_len);
-        let kind = Kind::of(name, value);
-        Field { text: Text::Own { text: text.into(), name_len: name_len as u32 }, kind }
+        let kind = Kind::classify(name, value);
+        Field { text: FieldStorage::Own { text: text.into(), name_len: name_len as u32 }, kind }
     }
 
     /// The field name.
     pub fn name(&self) -> &[u8] {
         match &self.text {
-            Text::Static(at) => static_table::FIELDS[usize::from(*at)].0.as_bytes(),
-            Text::Own { text, name_len } => &text[..*name_len as usize],
+            FieldStorage::Static(at) => static_table::FIELDS[usize::from(*at)].0.as_bytes(),
+            FieldStorage::Own { text, name_len } => &text[..*name_len as usize],
         }
     }
 
     /// The field value.
     pub fn value(&self) -> &[u8] {
         match &self.text {
-            Text::Static(at) => static_table::FIELDS[usize::from(*at)].1.as_bytes(),
-            Text::Own { text, name_len } => &text[*name_len as usize..],
+            FieldStorage::Static(at) => static_table::FIELDS[usize::from(*at)].1.as_bytes(),
+            FieldStorage::Own { text, name_len } => &text[*name_len as usize..],
         }
     }
 
@@ -88,7 +88,7 @@ impl Field {
 }
 
 impl Kind {
-    fn of(name: &[u8], value: &[u8]) -> Kind {
+    fn classify(name: &[u8], value: &[u8]) -> Kind {
         match name {
             b":method" => Kind::Method,
             b":scheme" => Kind::Scheme,
@@ -100,7 +100,7 @@ impl Kind {
             b"te" if value != b"trailers" => Kind::Forbidden,
             _ if !name.is_empty()
                 && name.iter().all(|byte| is_name_byte(*byte))
-                && is_value(value) =>
+                && is_valid_value(value) =>
             {
                 Kind::Ordinary
             }
@@ -114,7 +114,7 @@ fn is_name_byte(byte: u8) -> bool {
     matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'!' | b'#' | b'$' | b'%' | b'&' | b'\'' | b'*' | b'+' | b'^' | b'`' | b'|' | b'~')
 }
 
-fn is_value(value: &[u8]) -> bool {
+fn is_valid_value(value: &[u8]) -> bool {
     !value.iter().any(|byte| matches!(byte, 0 | b'\r' | b'\n'))
 }
 

@@ -121,7 +121,7 @@ pub mod tests {
     }
 
     #[test]
-    fn codes_of_the_rfc() {
+    fn huffman_codes_match_the_rfc() {
         let known = [
             (b'0', 5, 0),
             (b'&', 8, 0xf8),

@@ -8,10 +8,10 @@ use norn_grpc::frame::{
     ACK, CONTINUATION, DATA, END_HEADERS, END_STREAM, FrameHead, GOAWAY, HEADERS, PING, PREFACE,
     PRIORITY, RST_STREAM, SETTINGS, WINDOW_UPDATE,
 };
-use norn_grpc::keepalive::Rules;
-use norn_grpc::{Change, Connection, Inbound, Limits, Reason, Time};
+use norn_grpc::keepalive::KeepaliveConfig;
+use norn_grpc::{Connection, Inbound, Limits, Reason, StreamEvent, Time};
 
-const RULES: Rules = Rules {
+const KEEPALIVE: KeepaliveConfig = KeepaliveConfig {
     ping_min: Duration::from_secs(5),
     interval: Duration::from_secs(7_200),
     timeout: Duration::from_secs(20),
@@ -21,7 +21,7 @@ const LIMITS: Limits = Limits {
     stream_window: 1 << 20,
     connection_window: 4 << 20,
     header_bytes_max: 1 << 20,
-    keepalive: RULES,
+    keepalive: KEEPALIVE,
 };
 /// `:method: POST`, `:scheme: http` and `:path: /`.
 const REQUEST: &[u8] = &[0x83, 0x86, 0x84];
@@ -29,17 +29,17 @@ const REQUEST: &[u8] = &[0x83, 0x86, 0x84];
 const MANY: u32 = 1_000_000;
 
 /// A flood's name and the action of one round.
-type Flood<'a> = (&'a str, &'a dyn Fn(&mut Client, u32));
+type Flood<'a> = (&'a str, &'a dyn Fn(&mut RawClient, u32));
 
-struct Client {
+struct RawClient {
     connection: Connection,
-    got: Vec<u8>,
+    received: Vec<u8>,
 }
 
-impl Client {
-    fn new() -> Client {
+impl RawClient {
+    fn new() -> RawClient {
         let mut client =
-            Client { connection: Connection::new(LIMITS, Time::ZERO), got: Vec::new() };
+            RawClient { connection: Connection::new(LIMITS, Time::ZERO), received: Vec::new() };
         client.connection.receive(PREFACE, Time::ZERO);
         client.send(SETTINGS, 0, 0, &[]);
         client
@@ -55,30 +55,30 @@ impl Client {
     /// Reads everything that the server has sent.
     fn read(&mut self) {
         while !self.connection.output().is_empty() {
-            let mut pieces = [IoSlice::new(&[])];
-            self.connection.output().pieces(&mut pieces);
-            self.got.extend_from_slice(&pieces[0]);
-            let count = pieces[0].len();
-            self.connection.wrote(count);
+            let mut slices = [IoSlice::new(&[])];
+            self.connection.output().io_slices(&mut slices);
+            self.received.extend_from_slice(&slices[0]);
+            let count = slices[0].len();
+            self.connection.advance_output(count);
         }
     }
 
     /// Frames that were read: kind, flags, stream and payload.
     fn frames(&mut self) -> Vec<(u8, u8, u32, Vec<u8>)> {
         self.read();
-        let (mut rest, mut frames) = (&self.got[..], Vec::new());
-        while let Some((head, behind)) = rest.split_first_chunk() {
-            let head = FrameHead::read(head);
-            let (payload, behind) = behind.split_at(head.len);
-            frames.push((head.kind, head.flags, head.stream, payload.to_vec()));
-            rest = behind;
+        let (mut rest, mut frames) = (&self.received[..], Vec::new());
+        while let Some((header, rest_after)) = rest.split_first_chunk() {
+            let header = FrameHead::read(header);
+            let (payload, rest_after) = rest_after.split_at(header.len);
+            frames.push((header.kind, header.flags, header.stream, payload.to_vec()));
+            rest = rest_after;
         }
         frames
     }
 
     /// The GOAWAY error code, if the server has closed the connection.
-    fn sent_away(&mut self) -> Option<u32> {
-        let ended = self.connection.is_over();
+    fn goaway_code(&mut self) -> Option<u32> {
+        let ended = self.connection.should_close();
         let last = self.frames().into_iter().rfind(|(kind, ..)| *kind == GOAWAY)?;
         ended.then(|| u32::from_be_bytes(last.3[4..8].try_into().unwrap()))
     }
@@ -86,16 +86,16 @@ impl Client {
 
 /// Repeats `act` until the connection closes or stops accepting input. `reads` is whether the
 /// client reads. Returns the number of rounds and the GOAWAY code.
-fn flood(reads: bool, mut act: impl FnMut(&mut Client, u32)) -> (u32, Option<u32>) {
-    let mut client = Client::new();
+fn flood(reads: bool, mut act: impl FnMut(&mut RawClient, u32)) -> (u32, Option<u32>) {
+    let mut client = RawClient::new();
     for round in 0..MANY {
         act(&mut client, round);
-        if reads && !client.connection.is_over() {
+        if reads && !client.connection.should_close() {
             client.read();
-            client.got.clear();
+            client.received.clear();
         }
-        if client.connection.is_over() || !client.connection.wants_input() {
-            let reason = client.sent_away();
+        if client.connection.should_close() || !client.connection.wants_input() {
+            let reason = client.goaway_code();
             return (round, reason);
         }
     }
@@ -105,7 +105,7 @@ fn flood(reads: bool, mut act: impl FnMut(&mut Client, u32)) -> (u32, Option<u32
 #[test]
 fn floods_end_the_connection() {
     let calm = Some(Reason::EnhanceYourCalm as u32);
-    let request = |client: &mut Client, round: u32| {
+    let request = |client: &mut RawClient, round: u32| {
         client.send(HEADERS, END_HEADERS | END_STREAM, 2 * round + 1, REQUEST);
     };
     let floods: [Flood<'_>; 7] = [
@@ -152,7 +152,7 @@ fn empty_data_and_empty_headers_end_the_connection() {
 }
 
 #[test]
-fn a_client_that_does_not_read_is_not_read_either() {
+fn backpressure_stops_reading_from_a_client_that_does_not_read() {
     let (rounds, _) = flood(false, |client, _| client.send(SETTINGS, 0, 0, &[]));
     assert!(rounds < 150_000, "after {rounds}");
 }
@@ -160,8 +160,8 @@ fn a_client_that_does_not_read_is_not_read_either() {
 /// Responses to a client with a zero window are buffered up to the memory limit. Until then its
 /// other calls are served.
 #[test]
-fn a_client_without_a_window_loses_its_connection_in_the_end() {
-    let mut client = Client::new();
+fn zero_window_client_is_eventually_disconnected() {
+    let mut client = RawClient::new();
     let no_window = [&4_u16.to_be_bytes()[..], &0_u32.to_be_bytes()].concat();
     client.send(SETTINGS, 0, 0, &no_window);
     let megabyte = Bytes::from(vec![7; 1 << 20]);
@@ -169,17 +169,17 @@ fn a_client_without_a_window_loses_its_connection_in_the_end() {
     for stream in (1..).step_by(2) {
         client.send(HEADERS, END_HEADERS | END_STREAM, stream, REQUEST);
         let Some((id, _)) = client.connection.next_request() else { break };
-        client.connection.respond(id, 200, &[], false);
+        client.connection.send_headers(id, 200, &[], false);
         client.connection.send(id, megabyte.clone());
         answered += 1;
     }
-    assert_eq!((answered, client.sent_away()), (1_025, Some(Reason::EnhanceYourCalm as u32)));
+    assert_eq!((answered, client.goaway_code()), (1_025, Some(Reason::EnhanceYourCalm as u32)));
 }
 
 /// A client with a quiet watch pings every ten seconds, for weeks.
 #[test]
-fn patient_pings_end_no_connection() {
-    let mut client = Client::new();
+fn infrequent_pings_do_not_close_the_connection() {
+    let mut client = RawClient::new();
     client.send(HEADERS, END_HEADERS, 1, REQUEST);
     let mut ping = Vec::new();
     FrameHead { len: 8, kind: PING, flags: 0, stream: 0 }.write(&mut ping);
@@ -187,24 +187,24 @@ fn patient_pings_end_no_connection() {
     for second in (0..3_000_000).step_by(10) {
         client.connection.receive(&ping, Duration::from_secs(second));
         client.read();
-        client.got.clear();
+        client.received.clear();
     }
-    assert!(!client.connection.is_over());
+    assert!(!client.connection.should_close());
 }
 
 /// The reader of a request is notified if the response is sent before the request has ended.
 #[test]
-fn an_early_answer_ends_the_request() {
-    let mut client = Client::new();
+fn early_response_resets_the_request_stream() {
+    let mut client = RawClient::new();
     client.send(HEADERS, END_HEADERS, 1, REQUEST);
-    assert_eq!(client.connection.take(1), Inbound::Later);
-    client.connection.respond(1, 200, &[], true);
-    assert_eq!(client.connection.changes().collect::<Vec<_>>(), [Change::Reset(1)]);
-    assert_eq!(client.connection.take(1), Inbound::Gone);
+    assert_eq!(client.connection.read_data(1), Inbound::Later);
+    client.connection.send_headers(1, 200, &[], true);
+    assert_eq!(client.connection.drain_events().collect::<Vec<_>>(), [StreamEvent::Reset(1)]);
+    assert_eq!(client.connection.read_data(1), Inbound::Gone);
 }
 
 #[test]
-fn one_byte_at_a_time_is_the_same_request() {
+fn parses_a_request_fed_one_byte_at_a_time() {
     let mut bytes = PREFACE.to_vec();
     for (kind, flags, payload) in
         [(SETTINGS, 0, &[][..]), (HEADERS, END_HEADERS, REQUEST), (DATA, END_STREAM, b"body")]
@@ -217,8 +217,8 @@ fn one_byte_at_a_time_is_the_same_request() {
     for byte in bytes {
         connection.receive(&[byte], Time::ZERO);
     }
-    let (id, head) = connection.next_request().expect("a request");
-    assert_eq!((id, head.method(), head.path()), (1, &b"POST"[..], &b"/"[..]));
-    assert_eq!(connection.take(id), Inbound::Data("body".into()));
-    assert_eq!(connection.take(id), Inbound::End);
+    let (id, header) = connection.next_request().expect("a request");
+    assert_eq!((id, header.method(), header.path()), (1, &b"POST"[..], &b"/"[..]));
+    assert_eq!(connection.read_data(id), Inbound::Data("body".into()));
+    assert_eq!(connection.read_data(id), Inbound::End);
 }

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use h2::client;
-use norn_grpc::keepalive::Rules;
-use norn_grpc::{Change, Connection, Inbound, Limits, Time};
+use norn_grpc::keepalive::KeepaliveConfig;
+use norn_grpc::{Connection, Inbound, Limits, StreamEvent, Time};
 use proptest::prelude::*;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 
@@ -19,7 +19,7 @@ const LIMITS: Limits = Limits {
     stream_window: 70_000,
     connection_window: 100_000,
     header_bytes_max: 16 << 10,
-    keepalive: Rules {
+    keepalive: KeepaliveConfig {
         ping_min: Duration::from_secs(5),
         interval: Duration::from_secs(7_200),
         timeout: Duration::from_secs(20),
@@ -29,27 +29,27 @@ const LIMITS: Limits = Limits {
 /// A test call: the client sends `request_bytes` bytes and receives `chunks` chunks of
 /// `chunk_bytes` each.
 #[derive(Clone, Debug)]
-struct Call {
-    asks: usize,
-    pieces: usize,
-    piece: usize,
+struct CallSpec {
+    request_bytes: usize,
+    chunks: usize,
+    chunk_bytes: usize,
 }
 
-impl Call {
+impl CallSpec {
     fn path(&self) -> String {
-        format!("/{}/{}/{}", self.asks, self.pieces, self.piece)
+        format!("/{}/{}/{}", self.request_bytes, self.chunks, self.chunk_bytes)
     }
 
-    fn read(path: &[u8]) -> Call {
+    fn from_path(path: &[u8]) -> CallSpec {
         let path = std::str::from_utf8(path).unwrap();
         let numbers: Vec<usize> = path[1..].split('/').map(|part| part.parse().unwrap()).collect();
-        Call { asks: numbers[0], pieces: numbers[1], piece: numbers[2] }
+        CallSpec { request_bytes: numbers[0], chunks: numbers[1], chunk_bytes: numbers[2] }
     }
 }
 
 /// The server's state of one call.
-struct Serving {
-    call: Call,
+struct ServerCall {
+    call: CallSpec,
     got: usize,
     /// Chunks left to send. `None` until the request has been read.
     left: Option<usize>,
@@ -65,10 +65,10 @@ async fn serve(mut stream: DuplexStream, read_max: usize) {
         loop {
             let mut is_stuck = connection.output().is_empty();
             if !is_stuck {
-                let mut pieces = [std::io::IoSlice::new(&[]); 2];
-                let count = connection.output().pieces(&mut pieces);
-                match Pin::new(&mut stream).poll_write_vectored(cx, &pieces[..count]) {
-                    Poll::Ready(Ok(written)) => connection.wrote(written),
+                let mut chunks = [std::io::IoSlice::new(&[]); 2];
+                let count = connection.output().io_slices(&mut chunks);
+                match Pin::new(&mut stream).poll_write_vectored(cx, &chunks[..count]) {
+                    Poll::Ready(Ok(written)) => connection.advance_output(written),
                     Poll::Ready(Err(_)) => return Poll::Ready(()),
                     Poll::Pending => is_stuck = true,
                 }
@@ -81,7 +81,8 @@ async fn serve(mut stream: DuplexStream, read_max: usize) {
                 Poll::Ready(_) => connection.receive(bytes.filled(), Time::ZERO),
             }
             while let Some((id, head)) = connection.next_request() {
-                let serves = Serving { call: Call::read(head.path()), got: 0, left: None };
+                let serves =
+                    ServerCall { call: CallSpec::from_path(head.path()), got: 0, left: None };
                 serving.insert(id, serves);
                 advance_one(&mut connection, id, &mut serving);
             }
@@ -93,31 +94,31 @@ async fn serve(mut stream: DuplexStream, read_max: usize) {
     assert!(serving.is_empty());
 }
 
-fn advance(connection: &mut Connection, serving: &mut BTreeMap<u32, Serving>) {
-    let mut changes: VecDeque<Change> = connection.changes().collect();
-    while let Some(Change::Readable(id) | Change::Writable(id) | Change::Reset(id)) =
+fn advance(connection: &mut Connection, serving: &mut BTreeMap<u32, ServerCall>) {
+    let mut changes: VecDeque<StreamEvent> = connection.drain_events().collect();
+    while let Some(StreamEvent::Readable(id) | StreamEvent::Writable(id) | StreamEvent::Reset(id)) =
         changes.pop_front()
     {
         advance_one(connection, id, serving);
-        changes.extend(connection.changes());
+        changes.extend(connection.drain_events());
     }
 }
 
-fn advance_one(connection: &mut Connection, id: u32, serving: &mut BTreeMap<u32, Serving>) {
+fn advance_one(connection: &mut Connection, id: u32, serving: &mut BTreeMap<u32, ServerCall>) {
     let Some(now) = serving.get_mut(&id) else { return };
     while now.left.is_none() {
-        match connection.take(id) {
+        match connection.read_data(id) {
             Inbound::Data(data) => {
                 assert!(data.iter().all(|byte| *byte == id as u8));
                 now.got += data.len();
             }
             Inbound::Later => return,
             Inbound::End => {
-                assert_eq!(now.got, now.call.asks);
-                if now.call.pieces == 1 {
-                    let data = vec![id as u8; now.call.piece];
-                    let (front, back) = data.split_at(now.call.piece / 3);
-                    connection.answer(
+                assert_eq!(now.got, now.call.request_bytes);
+                if now.call.chunks == 1 {
+                    let data = vec![id as u8; now.call.chunk_bytes];
+                    let (front, back) = data.split_at(now.call.chunk_bytes / 3);
+                    connection.send_unary_response(
                         id,
                         &[(b"content-type", b"a")],
                         [front, back],
@@ -126,32 +127,32 @@ fn advance_one(connection: &mut Connection, id: u32, serving: &mut BTreeMap<u32,
                     serving.remove(&id);
                     return;
                 }
-                connection.respond(id, 200, &[(b"content-type", b"a")], false);
-                now.left = Some(now.call.pieces);
+                connection.send_headers(id, 200, &[(b"content-type", b"a")], false);
+                now.left = Some(now.call.chunks);
             }
             Inbound::Gone => panic!("the client does not cancel"),
         }
     }
     while now.left > Some(0) {
-        match connection.has_room(id) {
+        match connection.has_send_capacity(id) {
             Some(true) => {}
             Some(false) => return,
             None => panic!("the client does not cancel"),
         }
-        connection.send(id, vec![id as u8; now.call.piece].into());
+        connection.send(id, vec![id as u8; now.call.chunk_bytes].into());
         now.left = now.left.map(|left| left - 1);
     }
     connection.finish(id, &[(b"grpc-status", b"0")]);
     serving.remove(&id);
 }
 
-async fn ask(client: client::SendRequest<Bytes>, call: Call) {
+async fn run_call(client: client::SendRequest<Bytes>, call: CallSpec) {
     let mut client = client.ready().await.unwrap();
     let request = http::Request::post(format!("http://a{}", call.path())).body(()).unwrap();
-    let (response, mut body) = client.send_request(request, call.asks == 0).unwrap();
+    let (response, mut body) = client.send_request(request, call.request_bytes == 0).unwrap();
     let id = u32::from(response.stream_id()) as u8;
-    if call.asks > 0 {
-        body.send_data(vec![id; call.asks].into(), true).unwrap();
+    if call.request_bytes > 0 {
+        body.send_data(vec![id; call.request_bytes].into(), true).unwrap();
     }
     let response = response.await.unwrap();
     assert_eq!(response.status(), 200);
@@ -163,19 +164,20 @@ async fn ask(client: client::SendRequest<Bytes>, call: Call) {
         got += data.len();
         body.flow_control().release_capacity(data.len()).unwrap();
     }
-    assert_eq!(got, call.pieces * call.piece);
+    assert_eq!(got, call.chunks * call.chunk_bytes);
     assert_eq!(body.trailers().await.unwrap().unwrap()["grpc-status"], "0");
 }
 
-async fn talk(calls: Vec<Call>, pipe: usize, read_max: usize, window: u32) {
+async fn run_session(calls: Vec<CallSpec>, pipe: usize, read_max: usize, window: u32) {
     let (near, far) = tokio::io::duplex(pipe);
     let server = serve(far, read_max);
     let client = async {
         let mut builder = client::Builder::new();
         builder.initial_window_size(window).initial_connection_window_size(window.max(65_535));
         let (client, connection) = builder.handshake(near).await.unwrap();
-        let calls =
-            futures_util::future::join_all(calls.into_iter().map(|call| ask(client.clone(), call)));
+        let calls = futures_util::future::join_all(
+            calls.into_iter().map(|call| run_call(client.clone(), call)),
+        );
         drop(client);
         let (connection, _) = tokio::join!(connection, calls);
         connection.unwrap();
@@ -184,12 +186,12 @@ async fn talk(calls: Vec<Call>, pipe: usize, read_max: usize, window: u32) {
     tokio::time::timeout(Duration::from_secs(5), both).await.expect("no deadlock");
 }
 
-fn call() -> impl Strategy<Value = Call> {
+fn call_strategy() -> impl Strategy<Value = CallSpec> {
     let size = || prop_oneof![Just(0_usize), 1..100_usize, 16_000..17_000_usize, 0..200_000_usize];
-    (size(), 0..6_usize, size()).prop_map(|(asks, pieces, piece)| Call {
-        asks,
-        pieces,
-        piece: piece / (pieces + 1),
+    (size(), 0..6_usize, size()).prop_map(|(request_bytes, chunks, chunk_bytes)| CallSpec {
+        request_bytes,
+        chunks,
+        chunk_bytes: chunk_bytes / (chunks + 1),
     })
 }
 
@@ -197,7 +199,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 60, max_shrink_iters: 12, failure_persistence: None, ..ProptestConfig::default() })]
     #[test]
     fn every_call_is_answered(
-        calls in prop::collection::vec(call(), 1..30),
+        calls in prop::collection::vec(call_strategy(), 1..30),
         pipe in prop_oneof![1..50_usize, 1_000..100_000_usize],
         read_max in prop_oneof![1..20_usize, 1_000..70_000_usize],
         window in prop_oneof![1..1_000_u32, 10_000..1_000_000_u32],
@@ -205,6 +207,6 @@ proptest! {
         // Large bodies in tiny reads or writes would take minutes.
         let calls = calls.into_iter().take(if pipe.min(read_max) < 50 || window < 1_000 { 2 } else { 30 }).collect();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
-        runtime.block_on(talk(calls, pipe, read_max, window));
+        runtime.block_on(run_session(calls, pipe, read_max, window));
     }
 }

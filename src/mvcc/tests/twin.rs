@@ -3,11 +3,11 @@
 mod model;
 
 use bytes::Bytes;
-use model::{Action, Log, Pair};
+use model::{Action, MemoryLog, StoreAndModel};
 use norn_mvcc::{CompactProgress, KeyRange, Store};
 use proptest::prelude::*;
 
-fn action() -> impl Strategy<Value = Action> {
+fn arb_action() -> impl Strategy<Value = Action> {
     prop_oneof![
         6 => prop::collection::vec((0u8..4, 0u8..14, 0u8..6), 1..4).prop_map(Action::Txn),
         5 => (0u8..14, 0u8..16, 0u8..8, 0u8..6, 0u8..3, 0u8..5, 0u8..8, 0u8..6).prop_map(
@@ -25,27 +25,27 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
     #[test]
     fn store_equals_model(
-        actions in prop::collection::vec(action(), 1..60),
+        actions in prop::collection::vec(arb_action(), 1..60),
         restart_at in 0usize..80,
     ) {
-        let mut pair = Pair::new();
+        let mut pair = StoreAndModel::new();
         for (i, action) in actions.iter().enumerate() {
             if i == restart_at {
                 pair.restart();
             }
             pair.run(action);
         }
-        pair.settle();
+        pair.finish_compaction();
     }
 }
 
-fn put(store: &mut Store, log: &mut Log, key: &'static str, value: &'static str) {
+fn put(store: &mut Store, log: &mut MemoryLog, key: &'static str, value: &'static str) {
     let mut txn = store.write();
     txn.put(Bytes::from_static(key.as_bytes()), Bytes::from_static(value.as_bytes()), 0);
     log.add(&txn.finish());
 }
 
-fn hash(store: &Store, log: &Log, main: i64) -> (u32, i64) {
+fn hash(store: &Store, log: &MemoryLog, main: i64) -> (u32, i64) {
     match store.hash::<String>(main).unwrap() {
         Ok(hash) => (hash.hash, hash.compact_revision),
         Err(scan) => {
@@ -57,8 +57,8 @@ fn hash(store: &Store, log: &Log, main: i64) -> (u32, i64) {
 
 /// Without this rule, one hash step over megabyte-sized records would read a gigabyte.
 #[test]
-fn a_piece_of_a_hash_counts_long_records_by_their_length() {
-    let (mut store, mut log) = (Store::new(), Log::default());
+fn hash_step_budget_counts_large_records_by_size() {
+    let (mut store, mut log) = (Store::new(), MemoryLog::default());
     for i in 0..10u8 {
         let mut txn = store.write();
         txn.put(Bytes::from(vec![i]), Bytes::from(vec![i; 20 << 10]), 0);
@@ -67,14 +67,14 @@ fn a_piece_of_a_hash_counts_long_records_by_their_length() {
     let scan = || store.hash::<String>(0).unwrap().expect_err("nothing was compacted");
     let whole = scan().run(store.index(), &log).unwrap();
     let mut scan = scan();
-    let mut pieces = 0;
+    let mut steps = 0;
     let hash = loop {
-        pieces += 1;
+        steps += 1;
         if let Some(hash) = scan.step(store.index(), &log, 40).unwrap() {
             break hash;
         }
     };
-    assert_eq!((hash, pieces), (whole, 5));
+    assert_eq!((hash, steps), (whole, 5));
 }
 
 /// Tries all histories of five steps with two keys. Members compare the hashes that are not marked.
@@ -82,25 +82,25 @@ fn a_piece_of_a_hash_counts_long_records_by_their_length() {
 fn a_compaction_changes_the_hash_only_of_an_emptied_store() {
     let mut changed = 0;
     for history in 0..5u32.pow(5) {
-        let (mut store, mut log) = (Store::new(), Log::default());
-        for step in (0..5).map(|place| history / 5u32.pow(place) % 5) {
+        let (mut store, mut log) = (Store::new(), MemoryLog::default());
+        for step in (0..5).map(|position| history / 5u32.pow(position) % 5) {
             let key = if step % 2 == 0 { "a" } else { "b" };
             let (main, compacted) = (store.current(), store.compacted());
             if step < 2 {
                 put(&mut store, &mut log, key, "");
-                assert!(!store.has_two_hashes(main + 1, compacted), "{history}");
+                assert!(!store.is_hash_ambiguous(main + 1, compacted), "{history}");
             } else if step < 4 {
                 let mut txn = store.write();
                 txn.delete_range(&KeyRange::Key(key.into()));
                 log.add(&txn.finish());
             } else if main > compacted {
                 let before = hash(&store, &log, main);
-                let is_marked = store.has_two_hashes(main, compacted);
+                let is_marked = store.is_hash_ambiguous(main, compacted);
                 store.compact(main).unwrap();
                 while store.compact_step(&log, 2, &mut drop).unwrap() != CompactProgress::Idle {}
                 let is_changed = hash(&store, &log, main) != before;
                 assert!(is_marked || !is_changed, "{history}");
-                assert_eq!(store.has_two_hashes(main, compacted), is_marked, "{history}");
+                assert_eq!(store.is_hash_ambiguous(main, compacted), is_marked, "{history}");
                 changed += u32::from(is_changed);
             }
         }
@@ -111,7 +111,7 @@ fn a_compaction_changes_the_hash_only_of_an_emptied_store() {
 /// The check values of etcd's HashKV.
 #[test]
 fn hashes_equal_etcds() {
-    let (mut store, mut log) = (Store::new(), Log::default());
+    let (mut store, mut log) = (Store::new(), MemoryLog::default());
     assert_eq!(hash(&store, &log, 0), (1_084_519_789, -1));
     put(&mut store, &mut log, "foo", "bar");
     assert_eq!(hash(&store, &log, 0), (3_305_255_506, -1));

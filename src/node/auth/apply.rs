@@ -6,15 +6,15 @@ use norn_raft::Index;
 use prost::Message as _;
 
 use super::request::{AuthCall, AuthRequest};
-use super::{Auth, Caller, ROOT};
+use super::{AuthStore, Caller, ROOT};
 use crate::wire::Writer;
 use crate::{Error, Time};
 
 /// Requests that do not require the `root` role: they are open to all, or have their own check.
-const OPEN: [AuthCall; 4] =
+const NON_ADMIN_CALLS: [AuthCall; 4] =
     [AuthCall::Authenticate, AuthCall::Status, AuthCall::UserGet, AuthCall::RoleGet];
 
-impl Auth {
+impl AuthStore {
     /// Applies an auth request. `w` already holds the response header. `applied` is the index of
     /// the entry.
     pub(crate) fn apply(
@@ -27,7 +27,7 @@ impl Auth {
         ttl_ms: u64,
     ) -> Result<Bytes, Error> {
         self.assert_stored();
-        if !OPEN.contains(&request.call()) {
+        if !NON_ADMIN_CALLS.contains(&request.call()) {
             self.check_root(caller)?;
         }
         match request {
@@ -75,7 +75,9 @@ impl Auth {
 
 /// Returns etcd's log message and fields for a change, never with a password. `None` for read-only
 /// requests.
-pub(crate) fn line(request: &AuthRequest) -> Option<(&'static str, Vec<(&'static str, String)>)> {
+pub(crate) fn log_line(
+    request: &AuthRequest,
+) -> Option<(&'static str, Vec<(&'static str, String)>)> {
     let of_user = |name: &String| ("user-name", name.clone());
     let of_role = |name: &String| ("role-name", name.clone());
     Some(match request {

@@ -75,14 +75,14 @@ requests! {
     RoleRevokePermission = 1204, AuthRoleRevokePermissionRequest;
 }
 
-impl norn_words::Word for AuthCall {
+impl norn_words::Codec for AuthCall {
     fn put(&self, out: &mut Vec<u8>) {
         (*self as u32).put(out);
     }
 
-    fn take(from: &mut Bytes) -> Result<AuthCall, norn_words::Damage> {
-        let number = <u32 as norn_words::Word>::take(from)?;
-        let unknown = || norn_words::Damage(format!("no call has number {number}"));
+    fn take(from: &mut Bytes) -> Result<AuthCall, norn_words::DecodeError> {
+        let number = <u32 as norn_words::Codec>::take(from)?;
+        let unknown = || norn_words::DecodeError(format!("no call has number {number}"));
         AuthCall::from_field(number).ok_or_else(unknown)
     }
 }

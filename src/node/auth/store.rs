@@ -12,8 +12,8 @@ use norn_raft::Index;
 use norn_storage::revlog::Table;
 use prost::Message;
 
-use super::granted::Granted;
-use super::tokens::Tokens;
+use super::permissions::MergedPermissions;
+use super::tokens::SimpleTokens;
 use super::{Access, Caller, ROOT};
 use crate::{Error, Time};
 
@@ -25,47 +25,47 @@ const REVISION: &[u8] = b"authRevision";
 pub(crate) const FIRST_REVISION: (&[u8], &[u8]) = (REVISION, &1u64.to_be_bytes());
 
 /// A change to one row: table, key and new value. `None` removes the row.
-pub(crate) type Row = (Table, Bytes, Option<Bytes>);
+pub(crate) type RowChange = (Table, Bytes, Option<Bytes>);
 
 #[derive(Debug)]
-pub(crate) struct Auth {
+pub(crate) struct AuthStore {
     is_enabled: bool,
     /// Starts at 1 and increases with each change.
     revision: u64,
     users: BTreeMap<String, User>,
     roles: BTreeMap<String, Role>,
-    tokens: Tokens,
+    tokens: SimpleTokens,
     /// Cached permissions of users that made a request since the last change.
-    granted: BTreeMap<String, Granted>,
+    permission_cache: BTreeMap<String, MergedPermissions>,
     /// Changed rows that are still to be stored.
-    rows: Vec<Row>,
+    rows: Vec<RowChange>,
 }
 
-impl Auth {
+impl AuthStore {
     /// Reads the store from its tables.
     pub(crate) fn read(
         settings: impl Fn(&[u8]) -> Option<Bytes>,
         users: impl Iterator<Item = Bytes>,
         roles: impl Iterator<Item = Bytes>,
-    ) -> Result<Auth, String> {
+    ) -> Result<AuthStore, String> {
         let revision =
             settings(REVISION).and_then(|value| Some(u64::from_be_bytes(*value.first_chunk()?)));
-        let mut auth = Auth {
+        let mut auth = AuthStore {
             is_enabled: settings(ENABLED).is_some_and(|value| value[..] == [1]),
             revision: revision.unwrap_or(1),
             users: BTreeMap::new(),
             roles: BTreeMap::new(),
-            tokens: Tokens::default(),
-            granted: BTreeMap::new(),
+            tokens: SimpleTokens::default(),
+            permission_cache: BTreeMap::new(),
             rows: Vec::new(),
         };
         for user in users {
             let user = User::decode(user).map_err(|error| format!("stored user: {error}"))?;
-            auth.users.insert(text(&user.name), user);
+            auth.users.insert(name_to_string(&user.name), user);
         }
         for role in roles {
             let role = Role::decode(role).map_err(|error| format!("stored role: {error}"))?;
-            auth.roles.insert(text(&role.name), role);
+            auth.roles.insert(name_to_string(&role.name), role);
         }
         Ok(auth)
     }
@@ -85,7 +85,7 @@ impl Auth {
     }
 
     /// Rows that changed since the last call.
-    pub(crate) fn take_rows(&mut self) -> Vec<Row> {
+    pub(crate) fn take_rows(&mut self) -> Vec<RowChange> {
         std::mem::take(&mut self.rows)
     }
 
@@ -104,24 +104,24 @@ impl Auth {
 
     /// Takes over the tokens of `before`, the store that a snapshot replaced. Snapshots contain no
     /// tokens, and clients' tokens must stay valid.
-    pub(crate) fn take_tokens(&mut self, before: &mut Auth) {
+    pub(crate) fn take_tokens(&mut self, before: &mut AuthStore) {
         if self.is_enabled {
             self.tokens = std::mem::take(&mut before.tokens);
-            self.tokens.keep_users(|user| self.users.contains_key(user));
+            self.tokens.retain_users(|user| self.users.contains_key(user));
         }
     }
 
-    pub(crate) fn tokens(&self) -> &Tokens {
+    pub(crate) fn tokens(&self) -> &SimpleTokens {
         &self.tokens
     }
 
     /// Sets the tokens after [`Auth::read`], which reads none.
-    pub(crate) fn resume_tokens(&mut self, tokens: Tokens) {
+    pub(crate) fn resume_tokens(&mut self, tokens: SimpleTokens) {
         self.tokens = tokens;
     }
 
     pub(crate) fn tick(&mut self, now: Time) {
-        self.tokens.forget_late(now);
+        self.tokens.remove_expired(now);
     }
 
     // Permissions.
@@ -158,11 +158,11 @@ impl Auth {
         if has_role(user, ROOT) {
             return Ok(());
         }
-        let granted = self.granted.entry(caller.name.clone()).or_insert_with(|| {
+        let granted = self.permission_cache.entry(caller.name.clone()).or_insert_with(|| {
             let roles = user.roles.iter().filter_map(|role| self.roles.get(role));
-            Granted::new(roles.flat_map(|role| &role.key_permission))
+            MergedPermissions::new(roles.flat_map(|role| &role.key_permission))
         });
-        if granted.has(access, range) { Ok(()) } else { Err(Error::PermissionDenied) }
+        if granted.allows(access, range) { Ok(()) } else { Err(Error::PermissionDenied) }
     }
 
     pub(crate) fn is_root(&self, caller: &Caller) -> bool {
@@ -198,7 +198,7 @@ impl Auth {
             self.is_enabled = false;
             self.tokens.clear();
             self.set(Table::Auth, ENABLED, vec![0]);
-            self.changed();
+            self.bump_revision();
         }
     }
 
@@ -236,14 +236,18 @@ impl Auth {
             return Err(Error::UserAlreadyExist);
         }
         let options = r.options.unwrap_or_default();
-        let password = if options.no_password { Bytes::new() } else { hash(&r.hashed_password)? };
+        let password = if options.no_password {
+            Bytes::new()
+        } else {
+            decode_password_hash(&r.hashed_password)?
+        };
         self.put_user(User {
             name: r.name.clone().into(),
             password,
             roles: Vec::new(),
             options: Some(options),
         });
-        self.changed();
+        self.bump_revision();
         Ok(())
     }
 
@@ -253,8 +257,8 @@ impl Auth {
         }
         self.users.remove(name).ok_or(Error::UserNotFound)?;
         self.rows.push((Table::AuthUsers, name.to_owned().into(), None));
-        self.tokens.forget_user(name);
-        self.changed();
+        self.tokens.revoke_user_tokens(name);
+        self.bump_revision();
         Ok(())
     }
 
@@ -263,10 +267,14 @@ impl Auth {
         r: &pb::AuthUserChangePasswordRequest,
     ) -> Result<(), Error> {
         let user = self.users.get(&r.name).ok_or(Error::UserNotFound)?;
-        let password = if has_no_password(user) { Bytes::new() } else { hash(&r.hashed_password)? };
+        let password = if has_no_password(user) {
+            Bytes::new()
+        } else {
+            decode_password_hash(&r.hashed_password)?
+        };
         self.put_user(User { password, ..user.clone() });
-        self.tokens.forget_user(&r.name);
-        self.changed();
+        self.tokens.revoke_user_tokens(&r.name);
+        self.bump_revision();
         Ok(())
     }
 
@@ -280,7 +288,7 @@ impl Auth {
             let mut user = user.clone();
             user.roles.insert(at, r.role.clone());
             self.put_user(user);
-            self.changed();
+            self.bump_revision();
         }
         Ok(())
     }
@@ -296,7 +304,7 @@ impl Auth {
             return Err(Error::RoleNotGranted);
         }
         self.put_user(user);
-        self.changed();
+        self.bump_revision();
         Ok(())
     }
 
@@ -331,7 +339,7 @@ impl Auth {
             return Err(Error::RoleAlreadyExist);
         }
         self.put_role(Role { name: name.to_owned().into(), key_permission: Vec::new() });
-        self.changed();
+        self.bump_revision();
         Ok(())
     }
 
@@ -347,7 +355,7 @@ impl Auth {
             user.roles.retain(|role| role != name);
             self.put_user(user);
         }
-        self.changed();
+        self.bump_revision();
         Ok(())
     }
 
@@ -376,7 +384,7 @@ impl Auth {
             }
         }
         self.put_role(role);
-        self.changed();
+        self.bump_revision();
         Ok(())
     }
 
@@ -392,18 +400,18 @@ impl Auth {
             return Err(Error::PermissionNotGranted);
         }
         self.put_role(role);
-        self.changed();
+        self.bump_revision();
         Ok(())
     }
 
     fn put_user(&mut self, user: User) {
         self.set(Table::AuthUsers, &user.name, user.encode_to_vec());
-        self.users.insert(text(&user.name), user);
+        self.users.insert(name_to_string(&user.name), user);
     }
 
     fn put_role(&mut self, role: Role) {
         self.set(Table::AuthRoles, &role.name, role.encode_to_vec());
-        self.roles.insert(text(&role.name), role);
+        self.roles.insert(name_to_string(&role.name), role);
     }
 
     fn set(&mut self, table: Table, key: &[u8], value: Vec<u8>) {
@@ -411,14 +419,14 @@ impl Auth {
     }
 
     /// Increments the auth revision and invalidates the permission cache.
-    fn changed(&mut self) {
+    fn bump_revision(&mut self) {
         self.revision += 1;
-        self.granted.clear();
+        self.permission_cache.clear();
         self.set(Table::Auth, REVISION, self.revision.to_be_bytes().to_vec());
     }
 }
 
-fn text(name: &[u8]) -> String {
+fn name_to_string(name: &[u8]) -> String {
     String::from_utf8_lossy(name).into_owned()
 }
 
@@ -432,6 +440,6 @@ fn has_no_password(user: &User) -> bool {
 
 /// Decodes a password hash from its form in the log. The member that received the request computed
 /// the hash.
-fn hash(encoded: &str) -> Result<Bytes, Error> {
+fn decode_password_hash(encoded: &str) -> Result<Bytes, Error> {
     BASE64_STANDARD.decode(encoded).map(Bytes::from).map_err(|_| Error::BadPasswordHash)
 }

@@ -13,43 +13,44 @@ use crate::Time;
 const TOKENS_MAX: usize = 100_000;
 
 #[derive(Debug)]
-struct Token {
+struct TokenInfo {
     user: String,
-    ends_at: Time,
+    expires_at: Time,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Tokens {
-    all: BTreeMap<String, Token>,
+pub(crate) struct SimpleTokens {
+    all: BTreeMap<String, TokenInfo>,
 }
 
-impl Tokens {
+impl SimpleTokens {
     pub(super) fn add(&mut self, token: String, user: &str, now: Time, ttl_ms: u64) -> bool {
         if self.all.len() >= TOKENS_MAX {
             return false;
         }
-        let other = self.all.insert(token, Token { user: user.to_owned(), ends_at: now + ttl_ms });
+        let other =
+            self.all.insert(token, TokenInfo { user: user.to_owned(), expires_at: now + ttl_ms });
         assert!(other.is_none(), "two entries of the log give the same token: {user}, {other:?}");
         true
     }
 
     /// Returns the user of a token. Each use extends the token's TTL, on this member only.
     pub(super) fn user(&mut self, token: &str, now: Time, ttl_ms: u64) -> Option<&str> {
-        let found = self.all.get_mut(token).filter(|found| now < found.ends_at)?;
-        found.ends_at = now + ttl_ms;
+        let found = self.all.get_mut(token).filter(|found| now < found.expires_at)?;
+        found.expires_at = now + ttl_ms;
         Some(&found.user)
     }
 
-    pub(super) fn forget_user(&mut self, user: &str) {
+    pub(super) fn revoke_user_tokens(&mut self, user: &str) {
         self.all.retain(|_, token| token.user != user);
     }
 
-    pub(super) fn keep_users(&mut self, is_there: impl Fn(&str) -> bool) {
+    pub(super) fn retain_users(&mut self, is_there: impl Fn(&str) -> bool) {
         self.all.retain(|_, token| is_there(&token.user));
     }
 
-    pub(super) fn forget_late(&mut self, now: Time) {
-        self.all.retain(|_, token| now < token.ends_at);
+    pub(super) fn remove_expired(&mut self, now: Time) {
+        self.all.retain(|_, token| now < token.expires_at);
     }
 
     pub(super) fn clear(&mut self) {
@@ -64,5 +65,5 @@ pub(crate) fn log_index(token: &str) -> Option<Index> {
     before.parse::<u64>().ok()?.checked_add(1).map(Index)
 }
 
-norn_words::fields! { Token { user, ends_at } }
-norn_words::fields! { Tokens { all } }
+norn_words::fields! { TokenInfo { user, expires_at } }
+norn_words::fields! { SimpleTokens { all } }

@@ -7,10 +7,10 @@ use norn_raft::{
     Term, codec,
 };
 use norn_storage::Disk;
-use norn_storage::wal::{Replay, Wal, WalEntry, WalPosition, WalState};
+use norn_storage::wal::{Replay, Wal, WalEntry, WalHardState, WalPosition};
 use prost::Message;
 
-use super::lone_member::Survivor;
+use super::force_new_cluster::Survivor;
 use super::plan::Owner;
 use crate::boot_error::BootError;
 use crate::config::{Config, Start};
@@ -23,11 +23,14 @@ pub(super) struct Identity {
     pub(super) cluster_id: u64,
     pub(super) raft: RawNode,
     pub(super) wal: Wal,
-    pub(super) saved: WalState,
+    pub(super) saved: WalHardState,
 }
 
 /// Creates the identity at the first start, when a node bootstraps a cluster or joins one.
-pub(super) fn begin<D: Disk>(disk: &mut D, config: &Config) -> Result<Identity, BootError> {
+pub(super) fn create_identity<D: Disk>(
+    disk: &mut D,
+    config: &Config,
+) -> Result<Identity, BootError> {
     let (id, cluster_id, peers) = match &config.start {
         Start::New { members, .. } => {
             let own = members.iter().find(|m| m.name == config.name).ok_or_else(|| {
@@ -43,8 +46,8 @@ pub(super) fn begin<D: Disk>(disk: &mut D, config: &Config) -> Result<Identity, 
                 .map(|m| {
                     // Initial members are recorded with their names. A member that joins later has
                     // none until it publishes it.
-                    let founded = Member { name: m.name.clone(), ..m.clone() };
-                    Peer { id: NodeId(m.id), context: founded.to_json().into() }
+                    let initial = Member { name: m.name.clone(), ..m.clone() };
+                    Peer { id: NodeId(m.id), context: initial.to_json().into() }
                 })
                 .collect();
             (own.id, cluster_id(members.iter().map(|m| m.id)), peers)
@@ -57,7 +60,7 @@ pub(super) fn begin<D: Disk>(disk: &mut D, config: &Config) -> Result<Identity, 
     if !peers.is_empty() {
         raft.bootstrap(peers).map_err(|error| BootError(error.to_string()))?;
     }
-    Ok(Identity { id, cluster_id, raft, wal, saved: WalState::default() })
+    Ok(Identity { id, cluster_id, raft, wal, saved: WalHardState::default() })
 }
 
 /// A WAL that was opened, with its content after the snapshot `start`.
@@ -95,9 +98,9 @@ pub(super) fn restart<D: Disk>(
     let mut commit = saved.commit.max(applied).max(start.index).max(proven_commit(&entries));
     if config.force_new_cluster && !is_unused {
         let members = members.clone();
-        let state = WalState { commit, ..saved };
+        let state = WalHardState { commit, ..saved };
         let survivor = Survivor { id, members, applied, state, entries: &mut entries };
-        let (state, forced) = survivor.stay_alone(disk, &mut wal, config)?;
+        let (state, forced) = survivor.force_new_cluster(disk, &mut wal, config)?;
         (saved, commit) = (state, state.commit);
         notes.extend(forced);
     }
@@ -157,7 +160,7 @@ fn new_raft(
     applied: Index,
     storage: MemStorage,
 ) -> Result<RawNode, BootError> {
-    RawNode::with_log_level(config.raft(id, applied), storage, LogLevel::Info)
+    RawNode::with_log_level(config.raft_config(id, applied), storage, LogLevel::Info)
         .map_err(|error| BootError(error.to_string()))
 }
 
@@ -176,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_log_with_two_changes_of_the_membership_is_committed_up_to_the_first() {
+    fn second_conf_change_proves_the_first_committed() {
         let log = |kinds: &[EntryKind]| -> Vec<Entry> {
             let entries = kinds.iter().zip(5..);
             let entry = |(kind, index): (&EntryKind, u64)| Entry {

@@ -14,7 +14,7 @@ pub(super) struct Findings {
     pub(super) wal: WalFinding,
     /// A data file in a location that startup does not read.
     pub(super) misplaced: Option<FileName>,
-    pub(super) states: States,
+    pub(super) states: CandidateStates,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,23 +42,23 @@ pub(super) struct Owner {
 
 /// The candidate states that a member could resume from. They are only read if the WAL is intact.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct States {
+pub(super) struct CandidateStates {
     /// The revision log.
-    pub(super) store: State,
+    pub(super) store: CandidateState,
     /// `snap/db`, unless it is the placeholder.
-    pub(super) database: State,
+    pub(super) database: CandidateState,
     /// The database that a leader sent with the WAL's newest snapshot.
-    pub(super) received: State,
+    pub(super) received: CandidateState,
     /// The database that was fetched from a peer for a repair.
-    pub(super) fetched: State,
+    pub(super) fetched: CandidateState,
     /// The empty state, if the WAL is known to contain the member's entire history.
-    pub(super) empty: State,
+    pub(super) empty: CandidateState,
     /// Whether Norn or etcd has left anything beside the WAL.
     pub(super) is_data_dir_used: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) enum State {
+pub(super) enum CandidateState {
     #[default]
     Absent,
     /// An import that was interrupted. It holds nothing that its source does not.
@@ -68,12 +68,12 @@ pub(super) enum State {
     /// A database whose cluster does not have this member.
     Foreign,
     /// `index`: the last entry that it has applied.
-    Intact { index: u64, fit: Fit },
+    Intact { index: u64, fit: WalFit },
 }
 
 /// How a state relates to the WAL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fit {
+pub(super) enum WalFit {
     /// The WAL has all later entries. Its replay begins at this snapshot.
     Continues(WalPosition),
     /// The WAL does not have the entry that the state has applied last.
@@ -84,7 +84,7 @@ pub(super) enum Fit {
 
 /// Where the state of a member comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Source {
+pub(super) enum StateSource {
     Store,
     Database,
     Received,
@@ -93,11 +93,11 @@ pub(super) enum Source {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Plan {
+pub(super) enum BootPlan {
     /// The first start of a member.
     Bootstrap,
     /// Take this state, and replay the WAL from the snapshot `start`.
-    Resume { source: Source, start: WalPosition },
+    Resume { source: StateSource, start: WalPosition },
     /// Take the fetched state, which supersedes all entries of the WAL.
     SkipToFetched,
     /// The WAL is intact, and no state fits it. A peer must provide one.
@@ -105,66 +105,73 @@ pub(super) enum Plan {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Refusal {
+pub(super) enum BootRefusal {
     NoWal { evidence: FileName },
     Misplaced(FileName),
     DamagedWal(String),
     LostEntries,
     OtherMember { wal: Owner, store: Owner },
     ShortenedWal(WalMark),
-    AheadOfWal { source: Source, index: u64, last: u64 },
+    AheadOfWal { source: StateSource, index: u64, last: u64 },
     ForeignDatabase,
     OnlyWal,
 }
 
 /// Decides how a member starts. `is_forced`: the operator has given `--force-new-cluster`.
-pub(super) fn decide(findings: &Findings, is_forced: bool) -> Result<Plan, Refusal> {
+pub(super) fn decide(findings: &Findings, is_forced: bool) -> Result<BootPlan, BootRefusal> {
     let Findings { wal, misplaced, states } = findings;
     if let Some(file) = misplaced {
-        return Err(Refusal::Misplaced(file.clone()));
+        return Err(BootRefusal::Misplaced(file.clone()));
     }
     match wal.clone() {
-        WalFinding::Absent { evidence: Some(evidence) } => Err(Refusal::NoWal { evidence }),
-        WalFinding::Absent { evidence: None } => Ok(Plan::Bootstrap),
-        WalFinding::Damaged(what) => Err(Refusal::DamagedWal(what)),
-        WalFinding::LostEntries => Err(Refusal::LostEntries),
-        WalFinding::OfOtherMember { wal, store } => Err(Refusal::OtherMember { wal, store }),
-        WalFinding::Shortened(mark) => Err(Refusal::ShortenedWal(mark)),
+        WalFinding::Absent { evidence: Some(evidence) } => Err(BootRefusal::NoWal { evidence }),
+        WalFinding::Absent { evidence: None } => Ok(BootPlan::Bootstrap),
+        WalFinding::Damaged(what) => Err(BootRefusal::DamagedWal(what)),
+        WalFinding::LostEntries => Err(BootRefusal::LostEntries),
+        WalFinding::OfOtherMember { wal, store } => Err(BootRefusal::OtherMember { wal, store }),
+        WalFinding::Shortened(mark) => Err(BootRefusal::ShortenedWal(mark)),
         WalFinding::Intact { base, last } => choose_state(states, base, last, is_forced),
     }
 }
 
-fn choose_state(states: &States, base: u64, last: u64, is_forced: bool) -> Result<Plan, Refusal> {
-    let States { store, database, received, fetched, empty, is_data_dir_used } = states;
+fn choose_state(
+    states: &CandidateStates,
+    base: u64,
+    last: u64,
+    is_forced: bool,
+) -> Result<BootPlan, BootRefusal> {
+    let CandidateStates { store, database, received, fetched, empty, is_data_dir_used } = states;
     // The WAL is written before the state, so a state that is ahead of it proves that acknowledged
     // entries were lost.
-    for (source, state) in [(Source::Store, store), (Source::Database, database)] {
-        if let State::Intact { index, fit: Fit::Ahead } = *state {
-            return Err(Refusal::AheadOfWal { source, index, last });
+    for (source, state) in [(StateSource::Store, store), (StateSource::Database, database)] {
+        if let CandidateState::Intact { index, fit: WalFit::Ahead } = *state {
+            return Err(BootRefusal::AheadOfWal { source, index, last });
         }
     }
-    if *database == State::Foreign {
-        return Err(Refusal::ForeignDatabase);
+    if *database == CandidateState::Foreign {
+        return Err(BootRefusal::ForeignDatabase);
     }
-    let is_current = matches!(*store, State::Intact { index, .. } if index >= base);
-    let skips = matches!(fetched, State::Intact { fit: Fit::Ahead, .. });
+    let is_current = matches!(*store, CandidateState::Intact { index, .. } if index >= base);
+    let skips = matches!(fetched, CandidateState::Intact { fit: WalFit::Ahead, .. });
     if skips && !is_current && !is_forced {
-        return Ok(Plan::SkipToFetched);
+        return Ok(BootPlan::SkipToFetched);
     }
-    let mut candidates = vec![(Source::Store, store), (Source::Database, database)];
+    let mut candidates = vec![(StateSource::Store, store), (StateSource::Database, database)];
     if !is_current {
-        candidates.extend([(Source::Received, received), (Source::Fetched, fetched)]);
-        candidates.push((Source::Empty, empty));
+        candidates.extend([(StateSource::Received, received), (StateSource::Fetched, fetched)]);
+        candidates.push((StateSource::Empty, empty));
     }
     let usable = candidates.into_iter().filter_map(|(source, state)| match *state {
-        State::Intact { index, fit: Fit::Continues(start) } => Some((index, source, start)),
+        CandidateState::Intact { index, fit: WalFit::Continues(start) } => {
+            Some((index, source, start))
+        }
         _ => None,
     });
     // Picks the newest state. On a tie the first wins, because the store needs no import.
     match usable.rev().max_by_key(|(index, ..)| *index) {
-        Some((_, source, start)) => Ok(Plan::Resume { source, start }),
-        None if *is_data_dir_used => Ok(Plan::Fetch),
-        None => Err(Refusal::OnlyWal),
+        Some((_, source, start)) => Ok(BootPlan::Resume { source, start }),
+        None if *is_data_dir_used => Ok(BootPlan::Fetch),
+        None => Err(BootRefusal::OnlyWal),
     }
 }
 
@@ -175,37 +182,41 @@ mod tests {
     const BASE: u64 = 10;
     const START: WalPosition = WalPosition { index: 0, term: 0 };
 
-    fn continued(index: u64) -> State {
-        State::Intact { index, fit: Fit::Continues(START) }
+    fn continued(index: u64) -> CandidateState {
+        CandidateState::Intact { index, fit: WalFit::Continues(START) }
     }
 
     /// Every combination of states beside an intact WAL.
-    fn combinations() -> Vec<States> {
+    fn combinations() -> Vec<CandidateStates> {
         let kinds = [
-            State::Absent,
-            State::Unfinished,
-            State::Damaged("damage".into()),
-            State::Intact { index: 3, fit: Fit::TooOld },
+            CandidateState::Absent,
+            CandidateState::Unfinished,
+            CandidateState::Damaged("damage".into()),
+            CandidateState::Intact { index: 3, fit: WalFit::TooOld },
             continued(5),
             continued(BASE),
             continued(15),
-            State::Intact { index: 30, fit: Fit::Ahead },
+            CandidateState::Intact { index: 30, fit: WalFit::Ahead },
         ];
         let pick = |number: usize, digit: u32| {
             kinds[number / kinds.len().pow(digit) % kinds.len()].clone()
         };
-        let states = |number| States {
+        let states = |number| CandidateStates {
             store: pick(number, 0),
             database: pick(number, 1),
             received: pick(number, 2),
             fetched: pick(number, 3),
-            empty: if number / kinds.len().pow(4) == 0 { State::Absent } else { continued(0) },
+            empty: if number / kinds.len().pow(4) == 0 {
+                CandidateState::Absent
+            } else {
+                continued(0)
+            },
             is_data_dir_used: true,
         };
         (0..2 * kinds.len().pow(4)).map(states).collect()
     }
 
-    fn decided(wal: WalFinding, states: &States) -> Result<Plan, Refusal> {
+    fn plan_for(wal: WalFinding, states: &CandidateStates) -> Result<BootPlan, BootRefusal> {
         decide(&Findings { wal, misplaced: None, states: states.clone() }, false)
     }
 
@@ -219,38 +230,39 @@ mod tests {
             WalFinding::Shortened(WalMark::default()),
         ];
         for states in combinations() {
-            assert!(wals.iter().all(|wal| decided(wal.clone(), &states).is_err()), "{states:?}");
+            assert!(wals.iter().all(|wal| plan_for(wal.clone(), &states).is_err()), "{states:?}");
         }
     }
 
     #[test]
-    fn a_plan_never_goes_back_behind_an_intact_store() {
+    fn plan_never_picks_a_state_older_than_an_intact_store() {
         for states in combinations() {
-            let Ok(plan) = decided(WalFinding::Intact { base: BASE, last: 20 }, &states) else {
-                let is_ahead = |state| matches!(state, &State::Intact { fit: Fit::Ahead, .. });
+            let Ok(plan) = plan_for(WalFinding::Intact { base: BASE, last: 20 }, &states) else {
+                let is_ahead =
+                    |state| matches!(state, &CandidateState::Intact { fit: WalFit::Ahead, .. });
                 assert!(is_ahead(&states.store) || is_ahead(&states.database), "{states:?}");
                 continue;
             };
-            let usable = |state: &State| match *state {
-                State::Intact { index, fit: Fit::Continues(_) } => Some(index),
+            let usable = |state: &CandidateState| match *state {
+                CandidateState::Intact { index, fit: WalFit::Continues(_) } => Some(index),
                 _ => None,
             };
-            let States { store, database, received, fetched, empty, .. } = &states;
+            let CandidateStates { store, database, received, fetched, empty, .. } = &states;
             match plan {
-                Plan::Bootstrap => panic!("a member with a WAL is bootstrapped: {states:?}"),
-                Plan::Resume { source, .. } => {
+                BootPlan::Bootstrap => panic!("a member with a WAL is bootstrapped: {states:?}"),
+                BootPlan::Resume { source, .. } => {
                     let index = usable(match source {
-                        Source::Store => store,
-                        Source::Database => database,
-                        Source::Received => received,
-                        Source::Fetched => fetched,
-                        Source::Empty => empty,
+                        StateSource::Store => store,
+                        StateSource::Database => database,
+                        StateSource::Received => received,
+                        StateSource::Fetched => fetched,
+                        StateSource::Empty => empty,
                     });
                     assert!(index.is_some() && index >= usable(store), "{states:?}");
-                    assert!(source == Source::Store || index > usable(store), "{states:?}");
+                    assert!(source == StateSource::Store || index > usable(store), "{states:?}");
                 }
-                Plan::SkipToFetched => assert!(usable(store) < Some(BASE), "{states:?}"),
-                Plan::Fetch => {
+                BootPlan::SkipToFetched => assert!(usable(store) < Some(BASE), "{states:?}"),
+                BootPlan::Fetch => {
                     let all = [store, database, received, fetched, empty];
                     assert_eq!(all.map(usable), [None; 5], "{states:?}");
                 }

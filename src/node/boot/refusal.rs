@@ -2,57 +2,57 @@
 
 use norn_storage::{ACCESS_REMEDY, DiskError, REMEDY};
 
-use super::plan::{Fit, Owner, Refusal, Source, State, States};
+use super::plan::{BootRefusal, CandidateState, CandidateStates, Owner, StateSource, WalFit};
 use crate::boot_error::BootError;
 use crate::config::Config;
 
-pub(super) fn explain(refusal: Refusal, config: &Config) -> BootError {
+pub(super) fn explain(refusal: BootRefusal, config: &Config) -> BootError {
     let Config { wal_dir: wal, rev_dir: rev, .. } = config;
     let db = config.etcd_database_file();
     let check = "Check --data-dir and --wal-dir and that their disks are mounted, and put back files that were moved";
     let describe =
         |owner: Owner| format!("member {:x} of cluster {:x}", owner.member, owner.cluster);
     BootError(match refusal {
-        Refusal::NoWal { evidence } if evidence == db => format!(
+        BootRefusal::NoWal { evidence } if evidence == db => format!(
             "{db} exists, but there is no write-ahead log in {wal}. {check}. If the file is a backup, restore it into an empty \
              directory (nornutl snapshot restore). If the log is lost: {REMEDY}"
         ),
-        Refusal::NoWal { evidence } => format!(
+        BootRefusal::NoWal { evidence } => format!(
             "{evidence} exists, but there is no write-ahead log in {wal}. {check}. If the log is lost: {REMEDY}"
         ),
-        Refusal::Misplaced(file) => format!(
+        BootRefusal::Misplaced(file) => format!(
             "{file} looks like data, but no start reads it there. If it is a backup, restore it into an empty directory (nornutl \
              snapshot restore). If it is part of a member, --data-dir must name the directory that contains member/. Otherwise \
              move it away"
         ),
-        Refusal::DamagedWal(what) => what,
-        Refusal::LostEntries => format!(
+        BootRefusal::DamagedWal(what) => what,
+        BootRefusal::LostEntries => format!(
             "{}: this member has lost entries that it had acknowledged, and must not vote again. If {wal} is an older copy, put \
              the current one back. Otherwise {REMEDY}",
             config.lost_entries_marker()
         ),
-        Refusal::OtherMember { wal: of_wal, store } => format!(
+        BootRefusal::OtherMember { wal: of_wal, store } => format!(
             "{wal} belongs to {}, but {rev} to {}. {check}. If the log is the right one, move {rev} away: the start rebuilds it. \
              Otherwise {REMEDY}",
             describe(of_wal),
             describe(store)
         ),
-        Refusal::ShortenedWal(mark) => format!(
+        BootRefusal::ShortenedWal(mark) => format!(
             "{wal} lacks the record at {mark}, which was synced when {rev} was last written: the log is damaged or an older copy, \
              or one of the two is another cluster's. {check}. If the log is lost: {REMEDY}"
         ),
-        Refusal::AheadOfWal { source: Source::Database, index, last } => format!(
+        BootRefusal::AheadOfWal { source: StateSource::Database, index, last } => format!(
             "{db} has applied entry {index}, the write-ahead log ends at {last}: they are not of the same time or member. If the \
              file is a backup, move it away, or restore it into an empty directory (nornutl snapshot restore). Otherwise {REMEDY}"
         ),
-        Refusal::AheadOfWal { index, last, .. } => format!(
+        BootRefusal::AheadOfWal { index, last, .. } => format!(
             "the revision log {rev} has applied entry {index}, the write-ahead log ends at {last}. {check}. If the log is lost: {REMEDY}"
         ),
-        Refusal::ForeignDatabase => format!(
+        BootRefusal::ForeignDatabase => format!(
             "{db} is the database of a cluster that does not have this member. Move it away, or restore it into an empty directory \
              (nornutl snapshot restore)"
         ),
-        Refusal::OnlyWal => format!(
+        BootRefusal::OnlyWal => format!(
             "there is a write-ahead log in {wal}, but neither {rev} nor {db}. {check}. A new member needs an empty --wal-dir, too. \
              If the data is lost: {REMEDY}"
         ),
@@ -65,7 +65,7 @@ pub(super) fn inaccessible(error: &DiskError) -> BootError {
 }
 
 /// Explains why no state on disk fits the WAL, whose newest snapshot has the index `base`.
-pub(super) fn missing_state(states: &States, base: u64, config: &Config) -> String {
+pub(super) fn missing_state(states: &CandidateStates, base: u64, config: &Config) -> String {
     let files = [
         (config.rev_dir.clone(), &states.store),
         (config.etcd_database_file(), &states.database),
@@ -73,12 +73,12 @@ pub(super) fn missing_state(states: &States, base: u64, config: &Config) -> Stri
         (config.fetched_database_file(), &states.fetched),
     ];
     let problems = files.into_iter().filter_map(|(file, state)| match state {
-        State::Damaged(what) => Some(what.clone()),
-        State::Intact { index, fit: Fit::TooOld } => Some(format!(
+        CandidateState::Damaged(what) => Some(what.clone()),
+        CandidateState::Intact { index, fit: WalFit::TooOld } => Some(format!(
             "{file} has applied entry {index}, and does not match with the snapshot of the write-ahead log, which begins after \
              entry {base}"
         )),
-        State::Absent | State::Unfinished if file == config.rev_dir => Some(format!("{file} is missing")),
+        CandidateState::Absent | CandidateState::Unfinished if file == config.rev_dir => Some(format!("{file} is missing")),
         _ => None,
     });
     problems.collect::<Vec<_>>().join(", and ")

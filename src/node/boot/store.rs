@@ -9,19 +9,19 @@ use norn_storage::scrub::ScrubTarget;
 use norn_storage::snap_file::SnapName;
 use norn_storage::{Disk, DiskError, DiskOp, FileName, quarantine};
 
-use super::entries;
-use super::plan::{Source, State, States};
+use super::dir_entries;
+use super::plan::{CandidateState, CandidateStates, StateSource};
 use crate::Reader;
 use crate::boot_error::BootError;
 use crate::config::Config;
-use crate::layout::{TAKEN_OVER, UNUSED};
-use crate::members::recorded::{Note, Recorded};
-use crate::snapshot::import::{import, run};
+use crate::layout::{TAKEN_OVER_DB_PREFIX, UNUSED_DB_PREFIX};
+use crate::members::recorded::{Note, RecordedMembership};
+use crate::snapshot::import::{execute_ops, import};
 use crate::snapshot::replace::{clear_leftovers, remove_store};
-use crate::state::restored::Restored;
+use crate::state::restored::RestoredState;
 
 /// The files of a starting member, and the warnings to log about them.
-pub(super) struct Files<'a, D, R> {
+pub(super) struct BootFiles<'a, D, R> {
     pub(super) disk: &'a mut D,
     pub(super) reader: &'a R,
     pub(super) config: &'a Config,
@@ -29,9 +29,9 @@ pub(super) struct Files<'a, D, R> {
 }
 
 /// The revision log and the in-memory state restored from it.
-pub(super) type Store<R> = (RevisionLog<R>, Restored);
+pub(super) type Store<R> = (RevisionLog<R>, RestoredState);
 
-impl<D: Disk, R: Reader> Files<'_, D, R> {
+impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
     /// Creates the directories, and removes unfinished files. `is_installing`: a crash has
     /// interrupted the installation of a snapshot, so `rev.next` and `rev.old` are its leftovers.
     /// Otherwise they may be an operator's copies.
@@ -42,16 +42,16 @@ impl<D: Disk, R: Reader> Files<'_, D, R> {
             clear_leftovers(self.disk, config)?;
         }
         for dir in config.next_and_old_dirs() {
-            if entries::is_directory(self.disk, &dir)? {
+            if dir_entries::is_directory(self.disk, &dir)? {
                 self.quarantine_unneeded(&dir, "no snapshot is being installed")?;
             }
         }
         for name in self.disk.list(&config.snap_dir)? {
             let file = config.snap_dir.join(&name);
-            if entries::is_temporary(&name) {
+            if dir_entries::is_temporary(&name) {
                 self.disk.execute(&DiskOp::Remove { file })?;
             } else if SnapName::parse(&name).is_some()
-                && let Err(error) = ScrubTarget::of_snap_file(file.clone()).verify(self.disk)
+                && let Err(error) = ScrubTarget::for_snap_file(file.clone()).verify(self.disk)
                 && error.is_damage()
             {
                 self.quarantine_unneeded(&file, &error.to_string())?;
@@ -106,7 +106,7 @@ impl<D: Disk, R: Reader> Files<'_, D, R> {
         let Some(store) = InspectedLog::read(self.disk, self.reader.clone(), dir, options)? else {
             return self.create();
         };
-        let restored = Restored::read(store.log(), Recovered::default(), self.config)?;
+        let restored = RestoredState::read(store.log(), Recovered::default(), self.config)?;
         Ok((self.open(store)?, restored))
     }
 
@@ -117,32 +117,38 @@ impl<D: Disk, R: Reader> Files<'_, D, R> {
         let (options, salt) = (self.config.revlog_options(), self.config.revlog_salt());
         let log =
             RevisionLog::create(self.disk, self.reader.clone(), rev_dir.clone(), options, salt)?;
-        let restored = Restored::read(&log, Recovered::default(), self.config)?;
+        let restored = RestoredState::read(&log, Recovered::default(), self.config)?;
         Ok((log, restored))
     }
 
     /// Removes or quarantines the current store to make way for one from `source`.
-    pub(super) fn set_aside(&mut self, store: &State, source: Source) -> Result<(), BootError> {
+    pub(super) fn set_aside(
+        &mut self,
+        store: &CandidateState,
+        source: StateSource,
+    ) -> Result<(), BootError> {
         let dir = self.config.rev_dir.clone();
         if self.disk.list(&dir)?.is_empty() {
             return Ok(());
         }
         match store {
-            State::Damaged(what) => self.quarantine(&dir, what)?,
+            CandidateState::Damaged(what) => self.quarantine(&dir, what)?,
             // The leader's snapshot supersedes it, and the disk may not have space for both.
-            State::Intact { .. } if source == Source::Received => {
+            CandidateState::Intact { .. } if source == StateSource::Received => {
                 remove_store(self.disk, self.config)?;
             }
-            State::Intact { index: 0, .. } | State::Unfinished => {
+            CandidateState::Intact { index: 0, .. } | CandidateState::Unfinished => {
                 remove_store(self.disk, self.config)?;
             }
-            State::Intact { index, .. } => {
+            CandidateState::Intact { index, .. } => {
                 self.quarantine(
                     &dir,
                     &format!("it ends at entry {index}; a newer state replaces it"),
                 )?;
             }
-            State::Absent | State::Foreign => self.quarantine(&dir, "it has no checkpoint")?,
+            CandidateState::Absent | CandidateState::Foreign => {
+                self.quarantine(&dir, "it has no checkpoint")?
+            }
         }
         Ok(())
     }
@@ -151,12 +157,12 @@ impl<D: Disk, R: Reader> Files<'_, D, R> {
     pub(super) fn import(
         &mut self,
         file: &FileName,
-        recorded: &Recorded,
+        recorded: &RecordedMembership,
     ) -> Result<Store<R>, BootError> {
         make_dir(self.disk, &self.config.rev_dir)?;
         let (log, corrections) = import(self.disk, self.reader, self.config, file, recorded)?;
         self.notes.extend(corrections);
-        let restored = Restored::read(&log, Recovered::default(), self.config)?;
+        let restored = RestoredState::read(&log, Recovered::default(), self.config)?;
         Ok((log, restored))
     }
 
@@ -164,15 +170,17 @@ impl<D: Disk, R: Reader> Files<'_, D, R> {
     /// the WAL's newest snapshot.
     pub(super) fn finish(
         &mut self,
-        states: &States,
+        states: &CandidateStates,
         store: &RevisionLog<R>,
         base: u64,
     ) -> Result<(), BootError> {
         let config = self.config;
         match &states.database {
-            State::Intact { index, .. } => self.retire_database(*index, store.applied_index())?,
-            State::Damaged(what) => self.quarantine(&config.etcd_database_file(), what)?,
-            State::Absent | State::Unfinished | State::Foreign => {}
+            CandidateState::Intact { index, .. } => {
+                self.retire_database(*index, store.applied_index())?
+            }
+            CandidateState::Damaged(what) => self.quarantine(&config.etcd_database_file(), what)?,
+            CandidateState::Absent | CandidateState::Unfinished | CandidateState::Foreign => {}
         }
         // A database has no checksums for its values. If it stayed, it could be imported later,
         // when both it and the store are corrupt.
@@ -183,11 +191,11 @@ impl<D: Disk, R: Reader> Files<'_, D, R> {
         for file in obsolete {
             if self.disk.len(&file)?.is_some() {
                 let dir = file.parent();
-                run(self.disk, &[DiskOp::Remove { file }, DiskOp::SyncDir { dir }])?;
+                execute_ops(self.disk, &[DiskOp::Remove { file }, DiskOp::SyncDir { dir }])?;
             }
         }
         // This is informational only. The data directory itself need not be readable.
-        let unknown = entries::unknown(self.disk, config).unwrap_or_default();
+        let unknown = dir_entries::find_unknown(self.disk, config).unwrap_or_default();
         if !unknown.is_empty() {
             let files = unknown.iter().map(FileName::as_str).collect::<Vec<_>>().join(", ");
             let text = "the data directory has files that are not used; check --data-dir, and restore backups with nornutl snapshot restore";
@@ -201,11 +209,11 @@ impl<D: Disk, R: Reader> Files<'_, D, R> {
     fn retire_database(&mut self, index: u64, applied: u64) -> Result<(), BootError> {
         let (prefix, text) = match index >= applied {
             true => (
-                TAKEN_OVER,
+                TAKEN_OVER_DB_PREFIX,
                 "etcd's database is taken over: nothing needs to be done, and the old file may be removed",
             ),
             false => (
-                UNUSED,
+                UNUSED_DB_PREFIX,
                 "this database is older than the member's data, and is NOT used; to go back to a backup, run nornutl snapshot restore",
             ),
         };
@@ -213,9 +221,10 @@ impl<D: Disk, R: Reader> Files<'_, D, R> {
         let names = self.disk.list(&dir)?;
         let name = format!("{prefix}{index}");
         let mut choices = std::iter::once(name.clone()).chain((2..).map(|n| format!("{name}.{n}")));
-        let to = dir.join(&choices.find(|name| !names.contains(name)).expect("the iterator is infinite"));
+        let to = dir
+            .join(&choices.find(|name| !names.contains(name)).expect("the iterator is infinite"));
         self.notes.push((text, vec![("from", from.to_string()), ("to", to.to_string())]));
-        run(self.disk, &[DiskOp::Rename { from, to }, DiskOp::SyncDir { dir }])
+        execute_ops(self.disk, &[DiskOp::Rename { from, to }, DiskOp::SyncDir { dir }])
     }
 }
 

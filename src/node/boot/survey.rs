@@ -8,15 +8,15 @@ use norn_storage::scrub::ScrubError;
 use norn_storage::wal::{InspectedWal, Wal, WalError, WalPosition, WalSnapshot};
 use norn_storage::{DiskError, FileName, REMEDY, placeholder};
 
-use super::plan::{Findings, Fit, Owner, State, States, WalFinding};
+use super::plan::{CandidateState, CandidateStates, Findings, Owner, WalFinding, WalFit};
 use super::refusal::inaccessible;
-use super::{entries, identity};
+use super::{dir_entries, identity};
 use crate::Reader;
 use crate::boot_error::BootError;
 use crate::config::Config;
-use crate::layout::TAKEN_OVER;
-use crate::snapshot::import::{self, Summary};
-use crate::state::restored::Restored;
+use crate::layout::TAKEN_OVER_DB_PREFIX;
+use crate::snapshot::import::{self, DatabaseSummary};
+use crate::state::restored::RestoredState;
 
 /// The findings, and the data read for them, kept to avoid reading it again.
 pub(super) struct Survey<R> {
@@ -24,9 +24,9 @@ pub(super) struct Survey<R> {
     /// The WAL, if it is intact.
     pub(super) log: Option<LogOnDisk>,
     /// The store, if it is intact.
-    pub(super) store: Option<(InspectedLog<R>, Restored)>,
+    pub(super) store: Option<(InspectedLog<R>, RestoredState)>,
     /// The fetched database, if it is intact.
-    pub(super) fetched: Option<Summary>,
+    pub(super) fetched: Option<DatabaseSummary>,
 }
 
 /// The WAL, read from one of its snapshots onwards.
@@ -75,33 +75,35 @@ impl LogOnDisk {
         &self,
         reader: &R,
         config: &Config,
-    ) -> Result<State, BootError> {
+    ) -> Result<CandidateState, BootError> {
         // etcd can be started on a database without a WAL, so its WAL may not describe its data.
         // Older versions give the placeholder the same name as a database that they take over.
-        for name in
-            reader.list(&config.snap_dir)?.iter().filter(|name| name.starts_with(TAKEN_OVER))
+        for name in reader
+            .list(&config.snap_dir)?
+            .iter()
+            .filter(|name| name.starts_with(TAKEN_OVER_DB_PREFIX))
         {
-            if placeholder::is_at(reader, &config.snap_dir.join(name)) != Ok(true) {
-                return Ok(State::Absent);
+            if placeholder::is_placeholder(reader, &config.snap_dir.join(name)) != Ok(true) {
+                return Ok(CandidateState::Absent);
             }
         }
-        Ok(State::Intact { index: 0, fit: self.fit(reader, config, 0)? })
+        Ok(CandidateState::Intact { index: 0, fit: self.fit(reader, config, 0)? })
     }
 
     /// How a state that has applied the entry `index` relates to this log, which was read from its
     /// newest snapshot.
-    fn fit<R: Reader>(&self, reader: &R, config: &Config, index: u64) -> Result<Fit, BootError> {
+    fn fit<R: Reader>(&self, reader: &R, config: &Config, index: u64) -> Result<WalFit, BootError> {
         let base = self.start().index;
         if index > self.last_index() {
-            return Ok(Fit::Ahead);
+            return Ok(WalFit::Ahead);
         }
         if index >= base {
-            return Ok(Fit::Continues(self.start()));
+            return Ok(WalFit::Continues(self.start()));
         }
         let older = match LogOnDisk::read(reader, config, index) {
             Ok(older) => older,
             Err(WalError::Disk(error)) => return Err(inaccessible(&error)),
-            Err(_) => return Ok(Fit::TooOld),
+            Err(_) => return Ok(WalFit::TooOld),
         };
         // Replaying entries reaches every checkpoint. It does not reach a snapshot sent by a
         // leader, or a restored database, whose snapshot is in term 1, before any leader.
@@ -110,7 +112,7 @@ impl LogOnDisk {
         let mut crossed =
             older.wal.later_snapshots().iter().filter(|at| (index + 1..=base).contains(&at.index));
         let is_continuous = older.last_index() >= base && crossed.all(is_checkpoint);
-        Ok(if is_continuous { Fit::Continues(older.start()) } else { Fit::TooOld })
+        Ok(if is_continuous { WalFit::Continues(older.start()) } else { WalFit::TooOld })
     }
 }
 
@@ -127,13 +129,14 @@ pub(super) fn survey<R: Reader>(reader: &R, config: &Config) -> Result<Survey<R>
         Err(WalError::Disk(error)) => return Err(inaccessible(&error)),
         other => other?,
     };
-    entries::check_access(reader, config).map_err(|error| inaccessible(&error))?;
-    let misplaced = entries::misplaced(reader, config, has_wal).map_err(|e| inaccessible(&e))?;
+    dir_entries::check_access(reader, config).map_err(|error| inaccessible(&error))?;
+    let misplaced =
+        dir_entries::find_misplaced(reader, config, has_wal).map_err(|e| inaccessible(&e))?;
     let (wal, log) = match has_wal {
         true => read_wal(reader, config).map_err(|error| inaccessible(&error))?,
         false => (WalFinding::Absent { evidence: evidence_of_wal(reader, config)? }, None),
     };
-    let findings = Findings { wal, misplaced, states: States::default() };
+    let findings = Findings { wal, misplaced, states: CandidateStates::default() };
     let mut survey = Survey { findings, log: None, store: None, fetched: None };
     if let Some(log) = log {
         survey.read_states(reader, config, &log)?;
@@ -192,7 +195,9 @@ fn evidence_of_wal<R: Reader>(reader: &R, config: &Config) -> Result<Option<File
         Ok(Some(store)) if store.log().applied_index() == 0 && !has_content(&store) => {}
         Ok(Some(_)) | Err(_) => return Ok(Some(config.rev_dir.clone())),
     }
-    if let Some(file) = entries::of_a_member(reader, config).map_err(|e| inaccessible(&e))? {
+    if let Some(file) =
+        dir_entries::find_member_file(reader, config).map_err(|e| inaccessible(&e))?
+    {
         return Ok(Some(file));
     }
     let db = config.etcd_database_file();
@@ -215,40 +220,43 @@ impl<R: Reader> Survey<R> {
         let base = log.start().index;
         let store = self.read_store(reader, config, log)?;
         let db = config.etcd_database_file();
-        let has_placeholder = entries::is_directory(reader, &db)?
-            || placeholder::is_at(reader, &db).or_else(|e| media_error_as(false, &e))?;
+        let has_placeholder = dir_entries::is_directory(reader, &db)?
+            || placeholder::is_placeholder(reader, &db).or_else(|e| media_error_as(false, &e))?;
         let has_store_files = !reader.list(&config.rev_dir)?.is_empty();
         let database = match read_database(reader, &db).filter(|_| !has_placeholder) {
-            None => State::Absent,
-            Some(Err(damage)) => State::Damaged(damage),
+            None => CandidateState::Absent,
+            Some(Err(damage)) => CandidateState::Damaged(damage),
             Some(Ok(summary)) => {
-                let Summary { index, members, .. } = &summary;
+                let DatabaseSummary { index, members, .. } = &summary;
                 let id = log.owner.member;
                 let knows_us = members.member(id).is_some() || members.is_removed(id);
                 // `etcdctl` 3.4 restores a database with the members of its old cluster, at the
                 // index of the WAL's snapshot. A joining member is not yet in its own database.
                 let is_etcds_own =
-                    *index >= base && !matches!(store, State::Intact { index: 1.., .. });
+                    *index >= base && !matches!(store, CandidateState::Intact { index: 1.., .. });
                 match knows_us || is_etcds_own || members.is_empty() {
-                    true => State::Intact { index: *index, fit: log.fit(reader, config, *index)? },
-                    false => State::Foreign,
+                    true => CandidateState::Intact {
+                        index: *index,
+                        fit: log.fit(reader, config, *index)?,
+                    },
+                    false => CandidateState::Foreign,
                 }
             }
         };
-        let mut states = States {
+        let mut states = CandidateStates {
             is_data_dir_used: has_placeholder
                 || has_store_files
-                || database != State::Absent
-                || entries::of_a_member(reader, config)?.is_some(),
+                || database != CandidateState::Absent
+                || dir_entries::find_member_file(reader, config)?.is_some(),
             database,
-            ..States::default()
+            ..CandidateStates::default()
         };
-        if !matches!(store, State::Intact { index, .. } if index >= base) {
+        if !matches!(store, CandidateState::Intact { index, .. } if index >= base) {
             states.received = match read_database(reader, &config.received_database_file(base)) {
-                None => State::Absent,
-                Some(Err(damage)) => State::Damaged(damage),
-                Some(Ok(Summary { index, .. })) => {
-                    State::Intact { index, fit: log.fit(reader, config, index)? }
+                None => CandidateState::Absent,
+                Some(Err(damage)) => CandidateState::Damaged(damage),
+                Some(Ok(DatabaseSummary { index, .. })) => {
+                    CandidateState::Intact { index, fit: log.fit(reader, config, index)? }
                 }
             };
             states.fetched = self.read_fetched(reader, config, log)?;
@@ -262,7 +270,7 @@ impl<R: Reader> Survey<R> {
                 states.empty = log.empty_state(reader, config)?;
             }
         }
-        self.findings.states = States { store, ..states };
+        self.findings.states = CandidateStates { store, ..states };
         Ok(())
     }
 
@@ -271,26 +279,26 @@ impl<R: Reader> Survey<R> {
         reader: &R,
         config: &Config,
         log: &LogOnDisk,
-    ) -> Result<State, BootError> {
+    ) -> Result<CandidateState, BootError> {
         let damaged = |error: RevLogError| match error {
             RevLogError::Disk(error) if !error.is_media_error() => Err(inaccessible(&error)),
             // Leaves out the remedy in the error's own message, because startup may repair the
             // store.
-            error => Ok(State::Damaged(ScrubError::from(error).to_string())),
+            error => Ok(CandidateState::Damaged(ScrubError::from(error).to_string())),
         };
         let (dir, options) = (config.rev_dir.clone(), config.revlog_options());
         let store = match InspectedLog::read(reader, reader.clone(), dir, options) {
             Ok(Some(store)) => store,
-            Ok(None) => return Ok(State::Absent),
+            Ok(None) => return Ok(CandidateState::Absent),
             Err(error) => return damaged(error),
         };
         let index = store.log().applied_index();
         let is_unfinished =
             index == 0 && has_content(&store) && store.has_batches_after_checkpoint();
         if is_unfinished {
-            return Ok(State::Unfinished);
+            return Ok(CandidateState::Unfinished);
         }
-        let restored = match Restored::read(store.log(), store.recovered().clone(), config) {
+        let restored = match RestoredState::read(store.log(), store.recovered().clone(), config) {
             Ok(restored) => restored,
             Err(error) => return store.log().damage().cloned().map_or(Err(error), damaged),
         };
@@ -304,7 +312,7 @@ impl<R: Reader> Survey<R> {
             return damaged(error);
         }
         self.store = Some((store, restored));
-        Ok(State::Intact { index, fit: log.fit(reader, config, index)? })
+        Ok(CandidateState::Intact { index, fit: log.fit(reader, config, index)? })
     }
 
     fn read_fetched(
@@ -312,19 +320,19 @@ impl<R: Reader> Survey<R> {
         reader: &R,
         config: &Config,
         log: &LogOnDisk,
-    ) -> Result<State, BootError> {
+    ) -> Result<CandidateState, BootError> {
         let summary = match read_database(reader, &config.fetched_database_file()) {
-            None => return Ok(State::Absent),
-            Some(Err(damage)) => return Ok(State::Damaged(damage)),
+            None => return Ok(CandidateState::Absent),
+            Some(Err(damage)) => return Ok(CandidateState::Damaged(damage)),
             Some(Ok(summary)) => summary,
         };
-        let Summary { index, term, .. } = summary;
+        let DatabaseSummary { index, term, .. } = summary;
         self.fetched = Some(summary);
         // Past its commit index, this log may contain entries of a deposed leader.
         let commit = log.wal.replay().state.map_or(0, |state| state.commit);
         let diverges = index > commit && log.term_at(index) != Some(term);
-        let fit = if diverges { Fit::Ahead } else { log.fit(reader, config, index)? };
-        Ok(State::Intact { index, fit })
+        let fit = if diverges { WalFit::Ahead } else { log.fit(reader, config, index)? };
+        Ok(CandidateState::Intact { index, fit })
     }
 }
 
@@ -333,7 +341,10 @@ fn media_error_as<T>(value: T, error: &DiskError) -> Result<T, BootError> {
 }
 
 /// Checks a whole database. `None`: there is no such file. The error names the file.
-fn read_database<R: Reader>(reader: &R, file: &FileName) -> Option<Result<Summary, String>> {
+fn read_database<R: Reader>(
+    reader: &R,
+    file: &FileName,
+) -> Option<Result<DatabaseSummary, String>> {
     if reader.len(file) == Ok(None) {
         return None;
     }

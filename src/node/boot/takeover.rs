@@ -9,15 +9,15 @@ use super::identity::decode_entries;
 use super::survey::LogOnDisk;
 use crate::boot_error::BootError;
 use crate::config::Config;
-use crate::members::recorded::Recorded;
+use crate::members::recorded::RecordedMembership;
 
 /// Reads the snapshot at the start of `log`, and its entries up to `applied`.
-pub(super) fn recorded<D: DiskRead>(
+pub(super) fn read_recorded_membership<D: DiskRead>(
     disk: &D,
     config: &Config,
     log: &LogOnDisk,
     applied: u64,
-) -> Result<Recorded, BootError> {
+) -> Result<RecordedMembership, BootError> {
     let mut snapshot = Snapshot::default();
     if let Some(at) = log.snapshot.as_ref().filter(|at| at.index > 0) {
         let name = SnapName { term: at.term, index: at.index };
@@ -30,7 +30,7 @@ pub(super) fn recorded<D: DiskRead>(
     }
     let entries = &log.wal.replay().entries;
     let count = entries.partition_point(|entry| entry.index <= applied);
-    Ok(Recorded { snapshot, entries: decode_entries(&entries[..count])? })
+    Ok(RecordedMembership { snapshot, entries: decode_entries(&entries[..count])? })
 }
 
 /// Reads a snapshot file. `None` if it is missing or corrupt. The WAL's snapshot record has the

@@ -5,39 +5,39 @@ use bytes::Bytes;
 use norn_raft::Index;
 
 use crate::auth::{Credentials, log_index};
+use crate::ids::CallId;
 use crate::input::Method;
-use crate::names::Token;
 use crate::state::State;
 use crate::turn::Turn;
 use crate::{Error, Reader, Time};
 
 /// A call whose auth token comes from the entry `index`.
 #[derive(Debug)]
-pub(crate) struct Early {
-    pub(crate) token: Token,
+pub(crate) struct EarlyCall {
+    pub(crate) token: CallId,
     pub(crate) method: Method,
     pub(crate) body: Bytes,
-    pub(crate) by: Credentials,
+    pub(crate) credentials: Credentials,
     pub(crate) index: Index,
     deadline: Time,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct EarlyCalls {
-    waiting: Vec<Early>,
+    waiting: Vec<EarlyCall>,
 }
 
 impl EarlyCalls {
     /// Defers the call if it is early. Returns whether it was deferred.
-    pub(crate) fn keep<R: Reader>(
+    pub(crate) fn defer_if_early<R: Reader>(
         &mut self,
         turn: &Turn,
         state: &State<R>,
-        token: Token,
+        token: CallId,
         method: Method,
         body: &Bytes,
     ) -> Result<bool, Error> {
-        let Credentials::Token(text) = &turn.asker else { return Ok(false) };
+        let Credentials::Token(text) = &turn.credentials else { return Ok(false) };
         let Some(index) = log_index(text).filter(|index| *index > state.applied) else {
             return Ok(false);
         };
@@ -48,21 +48,21 @@ impl EarlyCalls {
             return Err(Error::TooManyRequests);
         }
         let deadline = turn.now + turn.config.request_timeout_ms();
-        let (body, by) = (body.clone(), turn.asker.clone());
-        self.waiting.push(Early { token, method, body, by, index, deadline });
+        let (body, credentials) = (body.clone(), turn.credentials.clone());
+        self.waiting.push(EarlyCall { token, method, body, credentials, index, deadline });
         Ok(true)
     }
 
     /// Removes and returns the calls whose entry is applied or whose deadline has passed.
-    pub(crate) fn take_due(&mut self, now: Time, applied: Index) -> Vec<Early> {
-        let due = |early: &mut Early| early.index <= applied || early.deadline <= now;
+    pub(crate) fn take_due(&mut self, now: Time, applied: Index) -> Vec<EarlyCall> {
+        let due = |early: &mut EarlyCall| early.index <= applied || early.deadline <= now;
         self.waiting.extract_if(.., due).collect()
     }
 
-    pub(crate) fn forget(&mut self, token: Token) {
+    pub(crate) fn cancel(&mut self, token: CallId) {
         self.waiting.retain(|early| early.token != token);
     }
 }
 
 norn_words::fields! { EarlyCalls { waiting } }
-norn_words::fields! { Early { token, method, body, by, index, deadline } }
+norn_words::fields! { EarlyCall { token, method, body, credentials, index, deadline } }

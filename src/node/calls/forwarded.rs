@@ -13,19 +13,19 @@ use crate::turn::Turn;
 
 /// Maximum payload bytes of queued proposals; further ones are dropped. A leadership transfer takes
 /// milliseconds, in which no member forwards that much.
-const WAITING_BYTES: u64 = 16 * PROPOSAL_BYTES as u64;
+const QUEUED_BYTES_MAX: u64 = 16 * PROPOSAL_BYTES as u64;
 
 /// Queued forwarded proposals, oldest first, and their payload bytes.
 #[derive(Debug, Default)]
-pub(crate) struct Forwarded {
+pub(crate) struct ForwardedProposals {
     waiting: VecDeque<(Time, Message)>,
     bytes: u64,
 }
 
-impl Forwarded {
-    pub(crate) fn wait(&mut self, now: Time, message: Message) {
+impl ForwardedProposals {
+    pub(crate) fn enqueue(&mut self, now: Time, message: Message) {
         let bytes = payload_bytes(&message);
-        if self.bytes + bytes <= WAITING_BYTES {
+        if self.bytes + bytes <= QUEUED_BYTES_MAX {
             self.bytes += bytes;
             self.waiting.push_back((now, message));
         }
@@ -40,11 +40,11 @@ impl Forwarded {
     pub(crate) fn take(&mut self, turn: &Turn) -> Vec<Message> {
         let (bytes, count) = (self.bytes, self.waiting.len());
         assert!(bytes == 0 || count > 0, "{bytes} bytes without a proposal");
-        let patience = 2 * turn.config.election_ms();
+        let timeout = 2 * turn.config.election_ms();
         let waiting = std::mem::take(self).waiting.into_iter();
-        let fresh = waiting.filter(|(since, _)| turn.now.since(*since) <= patience);
+        let fresh = waiting.filter(|(since, _)| turn.now.since(*since) <= timeout);
         fresh.map(|(_, message)| message).collect()
     }
 }
 
-norn_words::fields! { Forwarded { waiting, bytes } }
+norn_words::fields! { ForwardedProposals { waiting, bytes } }

@@ -8,9 +8,9 @@ use norn_mvcc::{HashScan, KvHash};
 use norn_proto::etcdserverpb as pb;
 
 use super::state_hash::StateHash;
-use crate::answer::Answer;
 use crate::convert::decode;
-use crate::names::Token;
+use crate::dispatch::Dispatch;
+use crate::ids::CallId;
 use crate::state::State;
 use crate::turn::Turn;
 use crate::wire::{Header, Writer};
@@ -24,23 +24,23 @@ const WAITING_MAX: usize = 100;
 const RECORDS_MAX: usize = 200;
 
 #[derive(Debug, Default)]
-pub(crate) struct Hashes {
+pub(crate) struct HashQueue {
     /// Queued calls and their targets, oldest first.
-    waiting: VecDeque<(Token, Asked)>,
-    running: Option<Running>,
+    waiting: VecDeque<(CallId, HashTarget)>,
+    running: Option<RunningHash>,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Asked {
+enum HashTarget {
     All,
     /// Hash of the keys at this revision.
     At(i64),
 }
 
 #[derive(Debug)]
-struct Running {
-    token: Token,
-    asked: Asked,
+struct RunningHash {
+    token: CallId,
+    target: HashTarget,
     /// The response header as of the start of the hash.
     header: Header,
     scan: Scan,
@@ -52,7 +52,7 @@ enum Scan {
     At(HashScan),
 }
 
-impl Hashes {
+impl HashQueue {
     /// Whether the running hash still reads records that a compaction at this revision removes.
     pub(crate) fn reads_below(&self, compaction: i64) -> bool {
         self.running.as_ref().is_some_and(|running| match &running.scan {
@@ -64,11 +64,11 @@ impl Hashes {
     /// Restarts the running hash, because the state was replaced.
     pub(crate) fn restart(&mut self) {
         if let Some(running) = self.running.take() {
-            self.waiting.push_front((running.token, running.asked));
+            self.waiting.push_front((running.token, running.target));
         }
     }
 
-    pub(crate) fn forget(&mut self, token: Token) {
+    pub(crate) fn cancel(&mut self, token: CallId) {
         self.running.take_if(|running| running.token == token);
         self.waiting.retain(|(other, _)| *other != token);
     }
@@ -81,28 +81,28 @@ impl Hashes {
     pub(crate) fn hash_kv<R: Reader>(
         &mut self,
         state: &State<R>,
-        token: Token,
+        token: CallId,
         body: Bytes,
-    ) -> Result<Answer, Error> {
+    ) -> Result<Dispatch, Error> {
         let r: pb::HashKvRequest = decode(body)?;
         if let Ok(known) = state.store.hash(r.revision).map_err(Error::from_infallible)? {
-            return Ok(Answer::Now(hash_kv_reply(&state.header(), &known)));
+            return Ok(Dispatch::Respond(hash_kv_reply(&state.header(), &known)));
         }
-        self.wait(token, Asked::At(r.revision))
+        self.enqueue(token, HashTarget::At(r.revision))
     }
 
     /// Handles a Hash call.
-    pub(crate) fn hash_all(&mut self, token: Token, body: Bytes) -> Result<Answer, Error> {
+    pub(crate) fn hash_all(&mut self, token: CallId, body: Bytes) -> Result<Dispatch, Error> {
         decode::<pb::HashRequest>(body)?;
-        self.wait(token, Asked::All)
+        self.enqueue(token, HashTarget::All)
     }
 
-    fn wait(&mut self, token: Token, asked: Asked) -> Result<Answer, Error> {
+    fn enqueue(&mut self, token: CallId, target: HashTarget) -> Result<Dispatch, Error> {
         if self.waiting.len() >= WAITING_MAX {
             return Err(Error::TooManyRequests);
         }
-        self.waiting.push_back((token, asked));
-        Ok(Answer::Later)
+        self.waiting.push_back((token, target));
+        Ok(Dispatch::Deferred)
     }
 
     /// When the next step is due: immediately, since a client is waiting. `None` if there is
@@ -113,7 +113,7 @@ impl Hashes {
 
     /// Runs the next step.
     pub(crate) fn step<R: Reader>(&mut self, turn: &mut Turn, state: &State<R>) {
-        let Some(mut running) = self.running.take().or_else(|| self.next(turn, state)) else {
+        let Some(mut running) = self.running.take().or_else(|| self.start_next(turn, state)) else {
             return;
         };
         let records = turn.config.compact_records.min(RECORDS_MAX);
@@ -140,22 +140,22 @@ impl Hashes {
         };
         match result {
             Ok(reply) => turn.reply(running.token, Ok(reply)),
-            Err(error) => turn.refuse(running.token, error),
+            Err(error) => turn.fail_call(running.token, error),
         }
     }
 
     /// Starts the next hash that must be computed. Earlier calls whose hash is already known get
     /// their response.
-    fn next<R: Reader>(&mut self, turn: &mut Turn, state: &State<R>) -> Option<Running> {
-        while let Some((token, asked)) = self.waiting.pop_front() {
+    fn start_next<R: Reader>(&mut self, turn: &mut Turn, state: &State<R>) -> Option<RunningHash> {
+        while let Some((token, target)) = self.waiting.pop_front() {
             let header = state.header();
-            let Asked::At(revision) = asked else {
+            let HashTarget::At(revision) = target else {
                 let scan = Scan::All(StateHash::begin(&state.backend, state.store.current()));
-                return Some(Running { token, asked, header, scan });
+                return Some(RunningHash { token, target, header, scan });
             };
             match state.store.hash(revision).map_err(Error::from_infallible) {
                 Ok(Err(scan)) => {
-                    return Some(Running { token, asked, header, scan: Scan::At(scan) });
+                    return Some(RunningHash { token, target, header, scan: Scan::At(scan) });
                 }
                 Ok(Ok(known)) => turn.reply(token, Ok(hash_kv_reply(&header, &known))),
                 Err(error) => turn.reply(token, Err(error)),

@@ -4,12 +4,12 @@ use bytes::Bytes;
 use norn_proto::etcdserverpb as pb;
 
 use super::Proposals;
-use super::quota::charge;
-use crate::answer::{Answer, ReadKind};
+use super::quota::check_quota;
 use crate::command::Command;
 use crate::convert::{self, decode};
 use crate::cost::{put_cost, txn_cost};
-use crate::names::Token;
+use crate::dispatch::{Dispatch, ReadKind};
+use crate::ids::CallId;
 use crate::reads::long::LongRanges;
 use crate::state::State;
 use crate::turn::Turn;
@@ -19,16 +19,16 @@ pub(crate) fn range<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,
     long_ranges: &mut LongRanges,
-    token: Token,
+    token: CallId,
     body: Bytes,
-) -> Result<Answer, Error> {
+) -> Result<Dispatch, Error> {
     let r: pb::RangeRequest = decode(body)?;
     let request = convert::range_request(&r)?;
     if !r.serializable {
-        return Ok(Answer::Confirm(ReadKind::Range(request)));
+        return Ok(Dispatch::ReadIndex(ReadKind::Range(request)));
     }
     state.check_range(turn, &request.range)?;
-    long_ranges.answer(turn, &state.view(), token, &request)
+    long_ranges.serve_range(turn, &state.view(), token, &request)
 }
 
 pub(crate) fn put<R: Reader>(
@@ -36,19 +36,19 @@ pub(crate) fn put<R: Reader>(
     state: &mut State<R>,
     proposals: &mut Proposals,
     body: Bytes,
-) -> Result<Answer, Error> {
+) -> Result<Dispatch, Error> {
     let r: pb::PutRequest = decode(body)?;
-    charge(turn, state, proposals, put_cost(&r))?;
+    check_quota(turn, state, proposals, put_cost(&r))?;
     convert::put_request(&r).check()?;
-    Ok(Answer::Propose(Command::Put(r)))
+    Ok(Dispatch::Propose(Command::Put(r)))
 }
 
-pub(crate) fn delete(body: Bytes) -> Result<Answer, Error> {
+pub(crate) fn delete(body: Bytes) -> Result<Dispatch, Error> {
     let r: pb::DeleteRangeRequest = decode(body)?;
     if r.key.is_empty() {
         return Err(Error::EmptyKey);
     }
-    Ok(Answer::Propose(Command::DeleteRange(r)))
+    Ok(Dispatch::Propose(Command::DeleteRange(r)))
 }
 
 pub(crate) fn txn<R: Reader>(
@@ -56,22 +56,22 @@ pub(crate) fn txn<R: Reader>(
     state: &mut State<R>,
     proposals: &mut Proposals,
     long_ranges: &mut LongRanges,
-    token: Token,
+    token: CallId,
     body: Bytes,
-) -> Result<Answer, Error> {
+) -> Result<Dispatch, Error> {
     let r: pb::TxnRequest = decode(body)?;
-    charge(turn, state, proposals, txn_cost(&r))?;
+    check_quota(turn, state, proposals, txn_cost(&r))?;
     let request = convert::txn_request(&r)?;
     norn_mvcc::check_txn(&request, turn.config.txn_ops_max)?;
     if !request.is_read_only() {
-        return Ok(Answer::Propose(Command::Txn(r)));
+        return Ok(Dispatch::Propose(Command::Txn(r)));
     }
     if !is_serializable(&r) {
-        return Ok(Answer::Confirm(ReadKind::Txn(request)));
+        return Ok(Dispatch::ReadIndex(ReadKind::Txn(request)));
     }
     let caller = state.caller(turn)?;
     state.check_txn(&caller, &request)?;
-    long_ranges.answer_txn(turn, &state.view(), token, &request)
+    long_ranges.serve_txn(turn, &state.view(), token, &request)
 }
 
 /// Whether every range of a transaction may be served from local state. Also true for a transaction

@@ -7,32 +7,32 @@ use crate::turn::Turn;
 /// Tracks the proposals submitted to an earlier leader. Request ids increase, so the last id
 /// identifies them.
 #[derive(Debug, Default)]
-pub(crate) struct Orphaned {
+pub(crate) struct OrphanedProposals {
     /// The term in which raft accepted the last proposal, and that proposal's id. (0, 0) before the
     /// first.
-    last_given: (u64, u64),
+    last_submitted: (u64, u64),
     /// Id of the last proposal submitted in an earlier term. 0 if all of those have ended.
     until: u64,
     /// When this member began to apply entries of the current leader. `None` if it has not yet.
     since: Option<Time>,
 }
 
-impl Orphaned {
+impl OrphanedProposals {
     /// Records that raft accepted proposals up to this id.
-    pub(super) fn given(&mut self, term: u64, id: u64) {
-        self.enter(term);
-        let (_, last_id) = self.last_given;
+    pub(super) fn record_submitted(&mut self, term: u64, id: u64) {
+        self.advance_term(term);
+        let (_, last_id) = self.last_submitted;
         debug_assert!(last_id < id, "request {id:x} is submitted after {last_id:x}");
-        self.last_given = (term, id);
+        self.last_submitted = (term, id);
     }
 
-    fn enter(&mut self, term: u64) {
-        let (last_term, last_id) = self.last_given;
+    fn advance_term(&mut self, term: u64) {
+        let (last_term, last_id) = self.last_submitted;
         assert!(last_term <= term, "term {term} follows term {last_term}");
         if last_term < term {
             self.until = last_id;
             self.since = None;
-            self.last_given = (term, last_id);
+            self.last_submitted = (term, last_id);
         }
     }
 
@@ -43,7 +43,7 @@ impl Orphaned {
     /// running forwards what it has queued. That takes milliseconds, and one election timeout is
     /// allowed for it.
     pub(super) fn take_lost(&mut self, turn: &Turn, term: u64, applied_term: u64) -> Option<u64> {
-        self.enter(term);
+        self.advance_term(term);
         if self.until == 0 || applied_term != term {
             return None;
         }
@@ -55,4 +55,4 @@ impl Orphaned {
     }
 }
 
-norn_words::fields! { Orphaned { last_given, until, since } }
+norn_words::fields! { OrphanedProposals { last_submitted, until, since } }

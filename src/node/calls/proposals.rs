@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use norn_raft::{ProposeError, RawNode};
 
-use super::orphaned::Orphaned;
-use crate::auth::{Auth, AuthRequest, Caller};
+use super::orphaned::OrphanedProposals;
+use crate::auth::{AuthRequest, AuthStore, Caller};
 use crate::command::{Command, CommandHeader};
-use crate::contact::Contact;
+use crate::ids::CallId;
+use crate::liveness::PeerLiveness;
 use crate::log::Log;
-use crate::names::Token;
 use crate::state::State;
 use crate::turn::Turn;
 use crate::{Error, Reader, Time};
@@ -30,14 +30,14 @@ pub(crate) struct Proposals {
     /// Request ids and encoded requests to submit to raft as one batch at the end of the turn.
     /// Without a leader they stay queued.
     held: Vec<(u64, Bytes)>,
-    orphaned: Orphaned,
+    orphaned: OrphanedProposals,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct Proposal {
     /// The call that waits for the response. `None` for an internal proposal, or if the caller is
     /// gone.
-    pub(crate) token: Option<Token>,
+    pub(crate) token: Option<CallId>,
     pub(crate) started: Time,
     /// Whether this is a physical compaction, which responds only when the removal is complete.
     pub(crate) is_physical: bool,
@@ -52,7 +52,7 @@ impl Proposals {
         self.pending.len()
     }
 
-    pub(crate) fn held(&self) -> usize {
+    pub(crate) fn queued_count(&self) -> usize {
         self.held.len()
     }
 
@@ -62,17 +62,20 @@ impl Proposals {
     }
 
     /// Ids of the proposals that are not applied yet and not newer than this one.
-    fn up_to(&self, id: u64) -> Vec<u64> {
+    fn pending_ids_up_to(&self, id: u64) -> Vec<u64> {
         self.pending.range(..=id).map(|(id, _)| *id).collect()
     }
 
     /// Removes the queued proposals whose call satisfies `predicate`. Returns those calls.
-    pub(crate) fn take_back(&mut self, mut is_meant: impl FnMut(Token) -> bool) -> Vec<Token> {
+    pub(crate) fn remove_queued(
+        &mut self,
+        mut predicate: impl FnMut(CallId) -> bool,
+    ) -> Vec<CallId> {
         let mut callers = Vec::new();
         let pending = &mut self.pending;
         self.held.retain(|(id, _)| {
             let caller = pending.get(id).and_then(|proposal| proposal.token);
-            let Some(caller) = caller.filter(|caller| is_meant(*caller)) else { return true };
+            let Some(caller) = caller.filter(|caller| predicate(*caller)) else { return true };
             pending.remove(id);
             callers.push(caller);
             false
@@ -81,12 +84,12 @@ impl Proposals {
     }
 
     /// Removes the queued internal proposals whose command satisfies `predicate`.
-    pub(crate) fn drop_own(&mut self, is_meant: impl Fn(&Command) -> bool) {
+    pub(crate) fn remove_queued_internal(&mut self, predicate: impl Fn(&Command) -> bool) {
         let pending = &mut self.pending;
         self.held.retain(|(id, data)| {
             let is_own = pending.get(id).is_some_and(|proposal| proposal.token.is_none());
             let command = is_own.then(|| Command::decode(data.clone()).ok()).flatten();
-            let is_dropped = command.is_some_and(|(_, command)| is_meant(&command));
+            let is_dropped = command.is_some_and(|(_, command)| predicate(&command));
             if is_dropped {
                 pending.remove(id);
             }
@@ -96,13 +99,13 @@ impl Proposals {
 
     /// Detaches the calls that satisfy `predicate` from their proposals, which continue. Returns
     /// those calls with the start time of each proposal.
-    pub(crate) fn abandon(
+    pub(crate) fn detach_callers(
         &mut self,
-        mut is_meant: impl FnMut(&Token) -> bool,
-    ) -> Vec<(Token, Time)> {
+        mut predicate: impl FnMut(&CallId) -> bool,
+    ) -> Vec<(CallId, Time)> {
         let mut callers = Vec::new();
         for proposal in self.pending.values_mut() {
-            if let Some(caller) = proposal.token.take_if(|caller| is_meant(caller)) {
+            if let Some(caller) = proposal.token.take_if(|caller| predicate(caller)) {
                 callers.push((caller, proposal.started));
             }
         }
@@ -117,11 +120,11 @@ impl Proposals {
         turn: &mut Turn,
         log: &Log,
         state: &mut State<R>,
-        token: Token,
+        token: CallId,
         command: &Command,
     ) -> Result<(), Error> {
         let gap = log.raft.committed().since(state.applied);
-        if gap > turn.config.limits.apply_gap || log.is_swamped(turn, state.applied) {
+        if gap > turn.config.limits.apply_gap || log.is_apply_backlog_full(turn, state.applied) {
             return Err(Error::TooManyRequests);
         }
         if self.held.len() >= turn.config.limits.held_proposals {
@@ -137,12 +140,17 @@ impl Proposals {
         }
         let is_physical = matches!(command, Command::Compaction(r) if r.physical);
         let proposal = Proposal { token: Some(token), started: turn.now, is_physical };
-        self.hold(turn, id, data, proposal);
+        self.enqueue(turn, id, data, proposal);
         Ok(())
     }
 
     /// Proposes an internal request. Returns the request id.
-    pub(crate) fn propose_own(&mut self, turn: &mut Turn, auth: &Auth, command: &Command) -> u64 {
+    pub(crate) fn propose_internal(
+        &mut self,
+        turn: &mut Turn,
+        auth: &AuthStore,
+        command: &Command,
+    ) -> u64 {
         let id = turn.ids.next();
         let caller = match auth.is_enabled() {
             true => Caller::root(auth.revision()),
@@ -150,11 +158,11 @@ impl Proposals {
         };
         let data = command.encode(&CommandHeader::new(id, caller));
         let proposal = Proposal { token: None, started: turn.now, is_physical: false };
-        self.hold(turn, id, data, proposal);
+        self.enqueue(turn, id, data, proposal);
         id
     }
 
-    fn hold(&mut self, turn: &Turn, id: u64, data: Bytes, proposal: Proposal) {
+    fn enqueue(&mut self, turn: &Turn, id: u64, data: Bytes, proposal: Proposal) {
         let deadline = turn.now + turn.config.request_timeout_ms();
         let other = self.pending.insert(id, proposal);
         assert!(other.is_none(), "request id {id:x} is taken by {other:?}");
@@ -162,13 +170,13 @@ impl Proposals {
         assert!(last <= Some(deadline), "deadline {deadline:?} after {last:?}");
         self.deadlines.push_back((deadline, id));
         self.held.push((id, data));
-        let (held, pending, deadlines) = (self.held(), self.len(), self.deadlines.len());
+        let (held, pending, deadlines) = (self.queued_count(), self.len(), self.deadlines.len());
         assert!(held <= pending, "{held} of {pending} proposals wait for a leader");
         assert!(pending <= deadlines, "{deadlines} of {pending} proposals have a deadline");
     }
 
     /// Submits the queued proposals to raft, which must be accepting proposals.
-    pub(crate) fn hand_over(&mut self, turn: &mut Turn, raft: &mut RawNode) {
+    pub(crate) fn flush(&mut self, turn: &mut Turn, raft: &mut RawNode) {
         let all = std::mem::take(&mut self.held);
         let has_leader = !raft.leader().is_none();
         assert!(has_leader, "{} proposals are submitted to raft, which would drop them", all.len());
@@ -184,7 +192,7 @@ impl Proposals {
             }
             assert!(bytes <= PROPOSAL_BYTES || ids.len() == 1, "{bytes} bytes in one message");
             if let Some(last) = ids.last() {
-                self.orphaned.given(raft.term().0, *last);
+                self.orphaned.record_submitted(raft.term().0, *last);
             }
             if let Err(ProposeError(_)) = raft.propose_batch(batch) {
                 for id in ids {
@@ -209,12 +217,12 @@ impl Proposals {
         &mut self,
         turn: &mut Turn,
         raft: &RawNode,
-        contact: &Contact,
+        contact: &PeerLiveness,
         state: &State<R>,
     ) {
         let (term, applied_term) = (raft.term().0, state.applied_term.0);
         if let Some(until) = self.orphaned.take_lost(turn, term, applied_term) {
-            for id in self.up_to(until) {
+            for id in self.pending_ids_up_to(until) {
                 self.fail(turn, id, Error::TimeoutDueToLeaderFail);
             }
         }

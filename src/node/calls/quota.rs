@@ -12,7 +12,7 @@ use crate::{Error, Reader};
 ///
 /// During apply, the request is still executed and only its caller gets the error: members differ
 /// in size, but must not differ in content.
-pub(crate) fn charge<R: Reader>(
+pub(crate) fn check_quota<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,
     proposals: &mut Proposals,
@@ -49,6 +49,6 @@ pub(crate) fn raise_no_space<R: Reader>(
         member_id: state.id.0,
         alarm: pb::AlarmType::Nospace.into(),
     };
-    let id = proposals.propose_own(turn, &state.auth, &Command::Alarm(request));
+    let id = proposals.propose_internal(turn, &state.auth, &Command::Alarm(request));
     state.alarms.proposed = Some(id);
 }

@@ -12,13 +12,13 @@ use crate::backend::Backend;
 use crate::state::buckets::{KEY_BUCKET, bucket_name};
 use crate::{Error, Reader};
 
-const BEFORE_KEYS: [Table; 5] =
+const TABLES_BEFORE_KEYS: [Table; 5] =
     [Table::Alarm, Table::Auth, Table::AuthRoles, Table::AuthUsers, Table::Cluster];
 /// Tables that are hashed after the keys and the leases.
-const BEHIND_KEYS: [Table; 3] = [Table::Members, Table::MembersRemoved, Table::Meta];
-const SKIPPED: [&[u8]; 3] = [b"term", b"consistent_index", b"storageVersion"];
+const TABLES_AFTER_KEYS: [Table; 3] = [Table::Members, Table::MembersRemoved, Table::Meta];
+const SKIPPED_META_KEYS: [&[u8]; 3] = [b"term", b"consistent_index", b"storageVersion"];
 /// Every this many bytes of a record count as one more record against the budget of a step.
-const LONG_BYTES: usize = 1 << 10;
+const BYTES_PER_WORK_UNIT: usize = 1 << 10;
 
 /// An incremental hash of the state as of its start. No history may be removed until it is done.
 #[derive(Debug)]
@@ -31,19 +31,19 @@ pub(super) struct StateHash {
     next_lease: Option<Bytes>,
     /// Checksum and length of the tables after the leases. They are hashed first, because they may
     /// change while the others are read.
-    behind: (u32, usize),
+    suffix: (u32, usize),
 }
 
 impl StateHash {
     pub(super) fn begin<R: Reader>(backend: &Backend<R>, current: i64) -> StateHash {
-        let (crc, _) = tables(backend, &BEFORE_KEYS);
+        let (crc, _) = hash_tables(backend, &TABLES_BEFORE_KEYS);
         StateHash {
             crc: crc32c::crc32c_append(crc, KEY_BUCKET.as_bytes()),
             next: Revision::default(),
             to_main: current,
             leases: backend.log.table(Table::Lease).clone(),
             next_lease: None,
-            behind: tables(backend, &BEHIND_KEYS),
+            suffix: hash_tables(backend, &TABLES_AFTER_KEYS),
         }
     }
 
@@ -63,7 +63,7 @@ impl StateHash {
                     next = Some(revision);
                     return ControlFlow::Break(());
                 }
-                seen += 1 + record.len() / LONG_BYTES;
+                seen += 1 + record.len() / BYTES_PER_WORK_UNIT;
                 let (key, len) = revision.to_bytes(tombstone);
                 self.crc = crc32c::crc32c_append(self.crc, &key[..len]);
                 self.crc = crc32c::crc32c_append(self.crc, record);
@@ -91,20 +91,21 @@ impl StateHash {
             self.next_lease = Some(key);
             return None;
         }
-        let (behind, len) = self.behind;
-        Some(crc32c::crc32c_combine(self.crc, behind, len))
+        let (suffix, len) = self.suffix;
+        Some(crc32c::crc32c_combine(self.crc, suffix, len))
     }
 }
 
 /// Checksum of each table that depends only on the log. The keys are excluded, because each member
 /// removes compacted revisions at its own pace. So is `meta`, which records that progress.
-pub(crate) fn of_tables<R: Reader>(backend: &Backend<R>) -> Vec<(&'static str, u32)> {
-    let all = BEFORE_KEYS.into_iter().chain([Table::Lease, Table::Members, Table::MembersRemoved]);
-    all.map(|table| (bucket_name(table), tables(backend, &[table]).0)).collect()
+pub(crate) fn table_checksums<R: Reader>(backend: &Backend<R>) -> Vec<(&'static str, u32)> {
+    let all =
+        TABLES_BEFORE_KEYS.into_iter().chain([Table::Lease, Table::Members, Table::MembersRemoved]);
+    all.map(|table| (bucket_name(table), hash_tables(backend, &[table]).0)).collect()
 }
 
 /// Checksum of the tables, and the number of bytes that went into it.
-fn tables<R: Reader>(backend: &Backend<R>, tables: &[Table]) -> (u32, usize) {
+fn hash_tables<R: Reader>(backend: &Backend<R>, tables: &[Table]) -> (u32, usize) {
     let (mut crc, mut len) = (0, 0);
     let mut add = |bytes: &[u8]| {
         crc = crc32c::crc32c_append(crc, bytes);
@@ -113,7 +114,7 @@ fn tables<R: Reader>(backend: &Backend<R>, tables: &[Table]) -> (u32, usize) {
     for table in tables {
         add(bucket_name(*table).as_bytes());
         for (key, value) in backend.log.table(*table).iter() {
-            if *table != Table::Meta || !SKIPPED.contains(&&key[..]) {
+            if *table != Table::Meta || !SKIPPED_META_KEYS.contains(&&key[..]) {
                 add(&key);
                 add(&value);
             }

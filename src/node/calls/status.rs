@@ -4,7 +4,7 @@ use bytes::Bytes;
 use norn_proto::etcdserverpb as pb;
 use prost::Message;
 
-use crate::config::quota_in_force;
+use crate::config::effective_quota;
 use crate::log::Log;
 use crate::state::State;
 use crate::turn::Turn;
@@ -30,7 +30,7 @@ pub(crate) fn status<R: Reader>(turn: &Turn, log: &Log, state: &State<R>) -> Byt
         }
         errors.push(fields.join(" "));
     }
-    let quota = quota_in_force(turn.config.quota_bytes);
+    let quota = effective_quota(turn.config.quota_bytes);
     let downgrade = state.downgrade_target();
     let header = state.header();
     pb::StatusResponse {

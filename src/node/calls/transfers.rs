@@ -4,28 +4,28 @@ use bytes::Bytes;
 use norn_proto::etcdserverpb as pb;
 use norn_raft::{NodeId, RawNode};
 
-use crate::answer::Answer;
 use crate::convert::decode;
+use crate::dispatch::Dispatch;
+use crate::ids::CallId;
 use crate::members::Members;
-use crate::names::Token;
 use crate::turn::Turn;
 use crate::{Error, Time};
 
 /// Calls that wait for a transfer: call id, transferee and deadline.
 #[derive(Debug, Default)]
-pub(crate) struct Transfers {
-    waiting: Vec<(Token, u64, Time)>,
+pub(crate) struct LeaderTransfers {
+    waiting: Vec<(CallId, u64, Time)>,
 }
 
-impl Transfers {
+impl LeaderTransfers {
     pub(crate) fn begin(
         &mut self,
         turn: &Turn,
         raft: &mut RawNode,
         members: &Members,
-        token: Token,
+        token: CallId,
         body: Bytes,
-    ) -> Result<Answer, Error> {
+    ) -> Result<Dispatch, Error> {
         let r: pb::MoveLeaderRequest = decode(body)?;
         if !raft.is_leader() {
             return Err(Error::NotLeader);
@@ -34,12 +34,12 @@ impl Transfers {
             return Err(Error::BadLeaderTransferee);
         }
         if r.target_id == raft.id().0 {
-            return Ok(Answer::Now(Bytes::new()));
+            return Ok(Dispatch::Respond(Bytes::new()));
         }
         raft.transfer_leader(NodeId(r.target_id));
         let deadline = turn.now + turn.config.request_timeout_ms();
         self.waiting.push((token, r.target_id, deadline));
-        Ok(Answer::Later)
+        Ok(Dispatch::Deferred)
     }
 
     /// Responds to the calls that requested this leader.
@@ -57,13 +57,13 @@ impl Transfers {
         }
     }
 
-    pub(crate) fn callers(&self) -> impl Iterator<Item = Token> + '_ {
+    pub(crate) fn callers(&self) -> impl Iterator<Item = CallId> + '_ {
         self.waiting.iter().map(|(token, _, _)| *token)
     }
 
-    pub(crate) fn forget(&mut self, token: Token) {
+    pub(crate) fn cancel(&mut self, token: CallId) {
         self.waiting.retain(|(other, _, _)| *other != token);
     }
 }
 
-norn_words::fields! { Transfers { waiting } }
+norn_words::fields! { LeaderTransfers { waiting } }

@@ -6,16 +6,16 @@ use pb::watch_request::RequestUnion;
 use prost::Message;
 
 use crate::auth::Credentials;
-use crate::log::writes::DiskWork;
-use crate::names::StreamId;
+use crate::ids::StreamId;
+use crate::log::writes::WriteQueues;
 use crate::state::State;
 use crate::turn::Turn;
 use crate::watch::watchers::{Watchers, watched_range};
 use crate::{Error, Reader};
 
-pub(crate) fn request<R: Reader>(
+pub(crate) fn handle_watch_request<R: Reader>(
     turn: &mut Turn,
-    work: &mut DiskWork,
+    work: &mut WriteQueues,
     state: &mut State<R>,
     watchers: &mut Watchers,
     stream: StreamId,
@@ -28,7 +28,8 @@ pub(crate) fn request<R: Reader>(
     let header = state.header();
     match request.request_union {
         Some(RequestUnion::CreateRequest(r)) => {
-            let allowed = check(turn, state, watchers.asker(stream), &r);
+            let allowed =
+                check_watch_permission(turn, state, watchers.stream_credentials(stream), &r);
             watchers.create(stream, &r, allowed.err(), &header);
         }
         Some(RequestUnion::CancelRequest(r)) => watchers.cancel(stream, r.watch_id, &header),
@@ -37,15 +38,15 @@ pub(crate) fn request<R: Reader>(
     }
 }
 
-fn check<R: Reader>(
+fn check_watch_permission<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,
-    by: Credentials,
+    credentials: Credentials,
     r: &pb::WatchCreateRequest,
 ) -> Result<(), Error> {
     if !state.auth.is_enabled() {
         return Ok(());
     }
-    turn.asker = by;
+    turn.credentials = credentials;
     state.check_range(turn, &watched_range(r))
 }

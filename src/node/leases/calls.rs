@@ -6,16 +6,16 @@ use bytes::Bytes;
 use norn_proto::etcdserverpb as pb;
 use norn_raft::RawNode;
 
-use crate::answer::{Answer, ReadKind};
 use crate::auth::Access;
 use crate::calls::Proposals;
-use crate::calls::quota::charge;
+use crate::calls::quota::check_quota;
 use crate::command::Command;
-use crate::contact::Contact;
 use crate::convert::decode;
 use crate::cost::LEASE_COST;
+use crate::dispatch::{Dispatch, ReadKind};
+use crate::ids::{CallId, LeaseId};
 use crate::lessor::RenewError;
-use crate::names::{LeaseId, Token};
+use crate::liveness::PeerLiveness;
 use crate::state::State;
 use crate::turn::Turn;
 use crate::wire::{Header, Writer};
@@ -28,7 +28,7 @@ const LEASE_SCAN_MS: u64 = 500;
 pub(crate) struct Leases {
     pub(crate) next_scan: Time,
     /// Renewals of expired leases. They get their response when the revocation is applied.
-    pub(crate) waits: BTreeMap<LeaseId, Vec<Token>>,
+    pub(crate) waits: BTreeMap<LeaseId, Vec<CallId>>,
 }
 
 impl Leases {
@@ -37,18 +37,18 @@ impl Leases {
     }
 
     /// Holds a call until the revocation of the lease is applied.
-    pub(crate) fn wait(&mut self, id: LeaseId, token: Token) {
+    pub(crate) fn wait_for_revocation(&mut self, id: LeaseId, token: CallId) {
         self.waits.entry(id).or_default().push(token);
     }
 
-    pub(crate) fn forget(&mut self, token: Token) {
+    pub(crate) fn cancel(&mut self, token: CallId) {
         for tokens in self.waits.values_mut() {
             tokens.retain(|other| *other != token);
         }
     }
 
     /// Number of pending renewals.
-    pub(crate) fn waiting(&self) -> usize {
+    pub(crate) fn waiting_count(&self) -> usize {
         self.waits.values().map(Vec::len).sum()
     }
 
@@ -59,18 +59,18 @@ impl Leases {
         turn: &mut Turn,
         raft: &RawNode,
         state: &mut State<R>,
-        contact: &Contact,
+        contact: &PeerLiveness,
         proposals: &mut Proposals,
     ) {
         let leads = raft.is_leader();
-        let is_due = turn.now >= self.next_scan && contact.takes_proposals(raft);
+        let is_due = turn.now >= self.next_scan && contact.can_propose(raft);
         if !state.lessor.is_primary() || !leads || !is_due {
             return;
         }
         self.next_scan = turn.now + LEASE_SCAN_MS;
         for id in state.lessor.take_expired(turn.now, turn.config.request_timeout_ms()) {
             let revoke = Command::LeaseRevoke(pb::LeaseRevokeRequest { id });
-            proposals.propose_own(turn, &state.auth, &revoke);
+            proposals.propose_internal(turn, &state.auth, &revoke);
         }
         if !turn.config.lease_checkpoint {
             return;
@@ -82,23 +82,23 @@ impl Leases {
                 .map(|(id, remaining_ttl)| pb::LeaseCheckpoint { id, remaining_ttl })
                 .collect();
             let request = pb::LeaseCheckpointRequest { checkpoints };
-            proposals.propose_own(turn, &state.auth, &Command::LeaseCheckpoint(request));
+            proposals.propose_internal(turn, &state.auth, &Command::LeaseCheckpoint(request));
         }
     }
 
     /// Stops the lease timers after losing leadership, since the new leader may have renewed the
     /// leases. Queued revocations and checkpoints are dropped.
-    pub(crate) fn leader_lost<R: Reader>(
+    pub(crate) fn on_leadership_lost<R: Reader>(
         &mut self,
         turn: &mut Turn,
         state: &mut State<R>,
         proposals: &mut Proposals,
     ) {
-        proposals.drop_own(|command| {
+        proposals.remove_queued_internal(|command| {
             matches!(command, Command::LeaseRevoke(_) | Command::LeaseCheckpoint(_))
         });
         if !state.lessor.is_primary() {
-            let (count, leads) = (self.waiting(), state.lessor.is_primary());
+            let (count, leads) = (self.waiting_count(), state.lessor.is_primary());
             assert!(leads || count == 0, "{count} renewals wait for a member that does not lead");
             return;
         }
@@ -115,24 +115,24 @@ pub(crate) fn grant<R: Reader>(
     state: &mut State<R>,
     proposals: &mut Proposals,
     body: Bytes,
-) -> Result<Answer, Error> {
+) -> Result<Dispatch, Error> {
     let mut r: pb::LeaseGrantRequest = decode(body)?;
-    charge(turn, state, proposals, LEASE_COST)?;
+    check_quota(turn, state, proposals, LEASE_COST)?;
     if r.id == 0 {
         // Positive, so that it prints the same everywhere.
         r.id = (turn.ids.next() & (i64::MAX as u64)).cast_signed();
     }
-    Ok(Answer::Propose(Command::LeaseGrant(r)))
+    Ok(Dispatch::Propose(Command::LeaseGrant(r)))
 }
 
 pub(crate) fn keep_alive<R: Reader>(
     turn: &mut Turn,
     raft: &RawNode,
     state: &mut State<R>,
-    contact: &Contact,
+    contact: &PeerLiveness,
     proposals: &mut Proposals,
     body: Bytes,
-) -> Result<Answer, Error> {
+) -> Result<Dispatch, Error> {
     let r: pb::LeaseKeepAliveRequest = decode(body)?;
     let caller = state.caller(turn)?;
     state.check_lease(&caller, Access::Write, LeaseId(r.id))?;
@@ -142,7 +142,7 @@ pub(crate) fn keep_alive<R: Reader>(
         // The lease must not expire while its renewal waits. The response comes from a second
         // renewal, after the wait.
         let _ = extend(turn, state, proposals, LeaseId(r.id));
-        return Ok(Answer::CatchUp(ReadKind::LeaseRenewApplied(LeaseId(r.id))));
+        return Ok(Dispatch::WaitApplied(ReadKind::LeaseRenewApplied(LeaseId(r.id))));
     }
     renew(turn, raft, state, contact, proposals, LeaseId(r.id), true)
 }
@@ -156,17 +156,17 @@ pub(crate) fn renew<R: Reader>(
     turn: &mut Turn,
     raft: &RawNode,
     state: &mut State<R>,
-    contact: &Contact,
+    contact: &PeerLiveness,
     proposals: &mut Proposals,
     id: LeaseId,
     may_wait: bool,
-) -> Result<Answer, Error> {
+) -> Result<Dispatch, Error> {
     if !raft.is_leader() {
         return Err(Error::NotPrimaryLessor);
     }
-    let is_sure = contact.doubt.is_none() && !contact.stood_still(turn);
-    if !is_sure {
-        return Ok(Answer::Confirm(ReadKind::LeaseRenew(id)));
+    let is_confirmed_leader = contact.stall_barrier.is_none() && !contact.was_stalled(turn);
+    if !is_confirmed_leader {
+        return Ok(Dispatch::ReadIndex(ReadKind::LeaseRenew(id)));
     }
     let header = state.header();
     let ttl = match extend(turn, state, proposals, id) {
@@ -177,17 +177,17 @@ pub(crate) fn renew<R: Reader>(
         // The lease may already be granted: members with faster disks may apply entries and respond
         // before the leader does.
         Err(RenewError::NotFound) if may_wait && raft.committed() > state.applied => {
-            return Ok(Answer::CatchUp(ReadKind::LeaseRenewApplied(id)));
+            return Ok(Dispatch::WaitApplied(ReadKind::LeaseRenewApplied(id)));
         }
         // A new leader may know the lease, so leadership is confirmed before reporting it as gone.
         Err(RenewError::NotFound) if may_wait => {
-            return Ok(Answer::Confirm(ReadKind::LeaseRenew(id)));
+            return Ok(Dispatch::ReadIndex(ReadKind::LeaseRenew(id)));
         }
         Err(RenewError::NotFound) => 0,
         Err(RenewError::NotPrimary) => return Err(Error::NotPrimaryLessor),
-        Err(RenewError::Expired) => return Ok(Answer::Revoke(id)),
+        Err(RenewError::Expired) => return Ok(Dispatch::WaitRevoked(id)),
     };
-    Ok(Answer::Now(keep_alive_reply(&header, id, ttl)))
+    Ok(Dispatch::Respond(keep_alive_reply(&header, id, ttl)))
 }
 
 /// Restarts a lease's timer and resets any checkpoint of its remaining time. Returns its TTL.
@@ -201,7 +201,7 @@ fn extend<R: Reader>(
     if checkpointed {
         let checkpoints = vec![pb::LeaseCheckpoint { id: id.0, remaining_ttl: 0 }];
         let undo = pb::LeaseCheckpointRequest { checkpoints };
-        proposals.propose_own(turn, &state.auth, &Command::LeaseCheckpoint(undo));
+        proposals.propose_internal(turn, &state.auth, &Command::LeaseCheckpoint(undo));
     }
     Ok(ttl)
 }
@@ -213,7 +213,7 @@ pub(crate) fn time_to_live<R: Reader>(
     raft: &RawNode,
     state: &mut State<R>,
     body: Bytes,
-) -> Result<Answer, Error> {
+) -> Result<Dispatch, Error> {
     let request: pb::LeaseTimeToLiveRequest = decode(body)?;
     let id = LeaseId(request.id);
     if request.keys {
@@ -224,7 +224,7 @@ pub(crate) fn time_to_live<R: Reader>(
         return Err(Error::NotPrimaryLessor);
     }
     if raft.committed() > state.applied {
-        return Ok(Answer::CatchUp(ReadKind::LeaseTimeToLive { id, keys: request.keys }));
+        return Ok(Dispatch::WaitApplied(ReadKind::LeaseTimeToLive { id, keys: request.keys }));
     }
     time_left(turn, state, id, request.keys)
 }
@@ -234,7 +234,7 @@ pub(crate) fn time_left<R: Reader>(
     state: &State<R>,
     LeaseId(id): LeaseId,
     keys: bool,
-) -> Result<Answer, Error> {
+) -> Result<Dispatch, Error> {
     if !state.lessor.is_primary() {
         return Err(Error::LeaderChanged);
     }
@@ -253,7 +253,7 @@ pub(crate) fn time_left<R: Reader>(
         }
         None => w.int(3, -1),
     }
-    Ok(Answer::Now(w.finish()))
+    Ok(Dispatch::Respond(w.finish()))
 }
 
 /// Lists all leases.
@@ -261,7 +261,7 @@ pub(crate) fn list<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,
     body: Bytes,
-) -> Result<Answer, Error> {
+) -> Result<Dispatch, Error> {
     decode::<pb::LeaseLeasesRequest>(body)?;
     let caller = state.caller(turn)?;
     for id in state.lessor.ids() {
@@ -272,7 +272,7 @@ pub(crate) fn list<R: Reader>(
     for id in state.lessor.ids() {
         w.nested(2, |w| w.int(1, id));
     }
-    Ok(Answer::Now(w.finish()))
+    Ok(Dispatch::Respond(w.finish()))
 }
 
 pub(crate) fn keep_alive_reply(header: &Header, id: LeaseId, ttl: i64) -> Bytes {

@@ -5,15 +5,15 @@ use norn_proto::{etcdserverpb as pb, leasepb};
 use norn_storage::revlog::Table;
 use prost::Message;
 
-use crate::apply::changed;
+use crate::apply::record_changes;
 use crate::backend::Backend;
 use crate::calls::Proposals;
-use crate::calls::quota::charge;
+use crate::calls::quota::check_quota;
 use crate::cost::LEASE_COST;
-use crate::counters::Work;
+use crate::counters::OpCounts;
+use crate::ids::LeaseId;
 use crate::leases::calls::{Leases, keep_alive_reply};
 use crate::lessor::TTL_MAX;
-use crate::names::LeaseId;
 use crate::state::State;
 use crate::turn::Turn;
 use crate::watch::watchers::Watchers;
@@ -26,7 +26,7 @@ pub(crate) fn grant<R: Reader>(
     proposals: &mut Proposals,
     r: &pb::LeaseGrantRequest,
 ) -> Result<Bytes, Error> {
-    let fits = charge(turn, state, proposals, LEASE_COST);
+    let fits = check_quota(turn, state, proposals, LEASE_COST);
     if r.id == 0 {
         return Err(Error::LeaseNotFound);
     }
@@ -38,7 +38,7 @@ pub(crate) fn grant<R: Reader>(
     }
     let ttl = state.lessor.grant(r.id, r.ttl, turn.now);
     turn.counters.lease_granted(ttl);
-    store(&mut state.backend, LeaseId(r.id), ttl, 0);
+    store_lease(&mut state.backend, LeaseId(r.id), ttl, 0);
     fits?;
     let mut w = Writer::default();
     w.header(&state.header());
@@ -61,8 +61,8 @@ impl Leases {
         turn.counters.leases_revoked += 1;
         // As in etcd, only the leader counts, and each lease once, however often its revocation was
         // proposed.
-        turn.counters.leases_expired += u64::from(state.lessor.has_run_out(id.0, turn.now));
-        turn.counters.add(&Work::deletes(keys.len()));
+        turn.counters.leases_expired += u64::from(state.lessor.is_expired(id.0, turn.now));
+        turn.counters.add(&OpCounts::deletes(keys.len()));
         let count = keys.len();
         let mut txn = state.store.write();
         for key in keys {
@@ -70,7 +70,7 @@ impl Leases {
         }
         let changes = txn.finish();
         assert_eq!(changes.len(), count, "keys deleted with {id:?}");
-        changed(state, watchers, &changes)?;
+        record_changes(state, watchers, &changes)?;
         state.lessor.remove(id.0);
         state.backend.unset(Table::Lease, id.0.to_be_bytes().to_vec());
         let header = state.header();
@@ -89,13 +89,13 @@ pub(crate) fn checkpoint<R: Reader>(
 ) -> Bytes {
     for pb::LeaseCheckpoint { id, remaining_ttl } in &r.checkpoints {
         if let Some((ttl, remaining)) = state.lessor.checkpoint(*id, *remaining_ttl, turn.now) {
-            store(&mut state.backend, LeaseId(*id), ttl, remaining);
+            store_lease(&mut state.backend, LeaseId(*id), ttl, remaining);
         }
     }
     convert::header_reply(&state.header())
 }
 
-fn store<R: Reader>(backend: &mut Backend<R>, id: LeaseId, ttl: i64, remaining_ttl: i64) {
+fn store_lease<R: Reader>(backend: &mut Backend<R>, id: LeaseId, ttl: i64, remaining_ttl: i64) {
     let stored = leasepb::Lease { id: id.0, ttl, remaining_ttl };
     backend.set(Table::Lease, id.0.to_be_bytes().to_vec(), stored.encode_to_vec());
 }

@@ -21,13 +21,13 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use norn_raft::{Entry, HardState, Index, Message, MessageKind, Snapshot, codec};
 use norn_storage::identity::Identity;
-use norn_storage::revlog::{AppendId, CheckpointTicket, CollectTicket};
+use norn_storage::revlog::{AppendId, CheckpointTicket, GcTicket};
 use norn_storage::snap_file::{self, SnapName};
-use norn_storage::wal::{Save, WalEntry, WalMark, WalSnapshot, WalState};
+use norn_storage::wal::{Save, WalEntry, WalHardState, WalMark, WalSnapshot};
 use norn_storage::{BatchId, Completion, DiskBatch, DiskError, DiskOp, DiskQueue, FileName};
 
+use crate::ids::CallId;
 use crate::log::Log;
-use crate::names::Token;
 use crate::turn::Turn;
 use crate::{Error, Time};
 
@@ -39,7 +39,7 @@ const RETRY_MS: u64 = 500;
 const BULK_BYTES_MIN: usize = 256 << 10;
 
 #[derive(Debug)]
-pub(crate) struct DiskWork {
+pub(crate) struct WriteQueues {
     next_batch: u64,
     /// Raft append messages not yet submitted to the disk.
     pub(crate) appends: VecDeque<Message>,
@@ -47,25 +47,25 @@ pub(crate) struct DiskWork {
     pub(crate) applies: VecDeque<Message>,
     log: Option<LogWrite>,
     bulk: Option<BulkWrite>,
-    pub(crate) next_bulk: NextBulk,
+    pub(crate) next_bulk: PendingBulkBatch,
     /// Whether a spare WAL segment is being preallocated.
     pub(crate) is_preparing_spare: bool,
     /// raft's hard state as the WAL has it, synced or not.
-    pub(crate) saved: WalState,
+    pub(crate) saved: WalHardState,
     /// The newest commit index synced since startup, which a restart will recover. 0 if there is
     /// none.
     synced_commit: u64,
     /// Hard state with a commit index that the WAL does not have yet.
-    unsaved: Option<WalState>,
+    unsaved: Option<WalHardState>,
     /// Membership changes whose commit index is not synced, and the replies that wait for it,
     /// oldest first.
-    changes: VecDeque<ChangeWait>,
+    changes: VecDeque<PendingConfChange>,
     /// Whether something was applied that the revision log does not have yet.
     pub(crate) has_applied: bool,
     /// Whether lagging watchers have capacity for more events.
     pub(crate) catch_up_more: bool,
     /// A durable snapshot that will replace the state.
-    pub(crate) install: Option<Install>,
+    pub(crate) install: Option<PendingInstall>,
     /// The desired content of the identity file, which names the newest synced WAL record.
     pub(crate) identity: Identity,
     /// The file's content once the emitted writes are done. `None` if it must be created.
@@ -76,7 +76,7 @@ pub(crate) struct DiskWork {
 
 /// The next bulk batch: operations that no client waits for.
 #[derive(Debug, Default)]
-pub(crate) struct NextBulk {
+pub(crate) struct PendingBulkBatch {
     ops: Vec<DiskOp>,
     /// The parts of the batch, which determine what happens on completion.
     parts: Vec<BulkPart>,
@@ -86,21 +86,21 @@ pub(crate) struct NextBulk {
     is_due: bool,
 }
 
-impl DiskWork {
+impl WriteQueues {
     /// Whether a membership change is not durable yet, or the state is about to be replaced.
     pub(crate) fn waits_for_change(&self) -> bool {
         !self.changes.is_empty() || self.install.is_some()
     }
 
     /// Batches submitted to the disk that have neither completed nor failed.
-    pub(crate) fn under_way(&self) -> impl Iterator<Item = &DiskBatch> {
+    pub(crate) fn in_flight(&self) -> impl Iterator<Item = &DiskBatch> {
         let log = self.log.iter().filter(|write| write.retry_at.is_none());
         let bulk = self.bulk.iter().filter(|write| write.retry_at.is_none());
         log.map(|write| &write.batch).chain(bulk.map(|write| &write.batch))
     }
 }
 
-impl NextBulk {
+impl PendingBulkBatch {
     /// The list to add the next part's operations to. [`NextBulk::end_part`] ends that part.
     pub(crate) fn ops(&mut self) -> &mut Vec<DiskOp> {
         &mut self.ops
@@ -126,7 +126,7 @@ impl NextBulk {
     }
 
     /// Drops the batch and returns its parts. No background task may be waiting for any of them.
-    pub(crate) fn forget(&mut self) -> Vec<BulkPart> {
+    pub(crate) fn discard(&mut self) -> Vec<BulkPart> {
         use BulkPart::{Checkpoint, Collected, Prepared};
         self.ops.clear();
         self.bytes = 0;
@@ -146,9 +146,9 @@ impl NextBulk {
 }
 
 #[derive(Debug)]
-struct ChangeWait {
+struct PendingConfChange {
     index: Index,
-    reply: Option<(Token, Result<Bytes, Error>)>,
+    reply: Option<(CallId, Result<Bytes, Error>)>,
 }
 
 #[derive(Debug)]
@@ -157,7 +157,7 @@ struct LogWrite {
     is_synced: bool,
     appends: Vec<Message>,
     recorded: Option<WalSnapshot>,
-    state: Option<WalState>,
+    state: Option<WalHardState>,
     /// The last record of the batch.
     mark: WalMark,
     retry_at: Option<Time>,
@@ -176,7 +176,7 @@ pub(crate) enum BulkPart {
     Appended(AppendId),
     Checkpoint { ticket: CheckpointTicket, snapshot: WalSnapshot },
     Prepared,
-    Collected(CollectTicket),
+    Collected(GcTicket),
     Removed(FileName),
     ExportStep,
     ImageStep,
@@ -186,7 +186,7 @@ pub(crate) enum BulkPart {
 
 /// The outcome of a disk batch.
 #[derive(Debug)]
-pub(crate) enum Done {
+pub(crate) enum WriteOutcome {
     /// These raft messages are in the WAL. `recorded` is the checkpoint that it recorded, if any.
     Log {
         recorded: Option<WalSnapshot>,
@@ -196,12 +196,12 @@ pub(crate) enum Done {
     /// The disk was full. The batch will be retried.
     DiskFull,
     /// The disk has no space for the new state next to the current one.
-    NoRoomForTwo,
+    NoSpaceForReplacement,
 }
 
 /// A received snapshot that is durable and will become the state.
 #[derive(Debug)]
-pub(crate) struct Install {
+pub(crate) struct PendingInstall {
     pub(crate) file: FileName,
     pub(crate) snapshot: Snapshot,
     /// Raft's local messages about the snapshot and the entries after it, all of them durable. Raft
@@ -211,29 +211,30 @@ pub(crate) struct Install {
     pub(crate) is_ready: bool,
 }
 
-impl Install {
-    pub(crate) fn new(file: FileName, snapshot: Snapshot) -> Install {
-        Install { file, snapshot, for_raft: Vec::new(), is_ready: false }
+impl PendingInstall {
+    pub(crate) fn new(file: FileName, snapshot: Snapshot) -> PendingInstall {
+        PendingInstall { file, snapshot, for_raft: Vec::new(), is_ready: false }
     }
 }
 
-impl DiskWork {
+impl WriteQueues {
     /// Starts from the WAL's hard state. Entries that the revision log has applied are committed,
     /// even if the WAL lost their commit index, which is not synced on its own. The WAL must have
     /// that index before it records a snapshot, because a snapshot past the commit index is
     /// ignored.
-    pub(crate) fn new(saved: WalState, applied: Index, identity: Identity) -> DiskWork {
-        DiskWork {
+    pub(crate) fn new(saved: WalHardState, applied: Index, identity: Identity) -> WriteQueues {
+        WriteQueues {
             next_batch: 0,
             appends: VecDeque::new(),
             applies: VecDeque::new(),
             log: None,
             bulk: None,
-            next_bulk: NextBulk::default(),
+            next_bulk: PendingBulkBatch::default(),
             is_preparing_spare: false,
             saved,
             synced_commit: 0,
-            unsaved: (applied.0 > saved.commit).then_some(WalState { commit: applied.0, ..saved }),
+            unsaved: (applied.0 > saved.commit)
+                .then_some(WalHardState { commit: applied.0, ..saved }),
             changes: VecDeque::new(),
             has_applied: false,
             catch_up_more: false,
@@ -281,7 +282,7 @@ impl DiskWork {
 /// A write that did not fit ends in the middle of a sector. If it were continued there, a power
 /// loss could restore that sector with trailing zeros between newer ones, leaving a record that
 /// does not look torn. So the file is first durably truncated to where this batch began writing it.
-fn rewind(ops: &mut Vec<DiskOp>, ran: usize) {
+fn rewind_failed_batch(ops: &mut Vec<DiskOp>, ran: usize) {
     let Some(DiskOp::Write { file, .. }) = ops.get(ran) else {
         ops.drain(..ran);
         return;
@@ -309,8 +310,8 @@ impl Log {
         if self.work.appends.is_empty() && to_record.is_none() && last_change.is_none() {
             return false;
         }
-        let Gathered { appends, entries, state, snapshot, mut ops } =
-            self.work.gather(&turn.config.snap_dir);
+        let AppendBatch { appends, entries, state, snapshot, mut ops } =
+            self.work.take_append_batch(&turn.config.snap_dir);
         let is_second = snapshot.is_some() && is_installing;
         assert!(!is_second, "{snapshot:?} arrives while another one is being installed");
         let saved = self.work.saved;
@@ -323,7 +324,7 @@ impl Log {
         if entries.is_empty() && !voted && record.is_none() && last_change.is_none() {
             self.work.unsaved = state.or(self.work.unsaved);
             for append in appends {
-                self.appended(turn, append);
+                self.complete_append(turn, append);
             }
             return true;
         }
@@ -333,7 +334,7 @@ impl Log {
         self.work.unsaved = None;
         if let Some(index) = last_change {
             let known = state.unwrap_or(saved);
-            state = Some(WalState { commit: known.commit.max(index.0), ..known });
+            state = Some(WalHardState { commit: known.commit.max(index.0), ..known });
         }
         if let Some(state) = state {
             let falls = state.term < saved.term || state.commit < saved.commit;
@@ -348,7 +349,7 @@ impl Log {
         let record = record.filter(|_| !is_rewritten);
         let save = Save { entries: &entries, state, snapshot: record, sync: true };
         self.wal.append(&save, &mut ops);
-        let batch = self.work.batch(DiskQueue::Log, ops);
+        let batch = self.work.new_batch(DiskQueue::Log, ops);
         turn.out.disk.push(batch.clone());
         let (is_synced, mark) = (true, self.wal.mark());
         self.work.log =
@@ -373,7 +374,7 @@ impl Log {
         let Ok(entries) = storage.entries(from, to, u64::MAX) else { return false };
         let entries: Vec<WalEntry> = entries.iter().map(wal_entry).collect();
         let saved = self.work.saved;
-        let state = WalState { commit: saved.commit.max(checkpoint.index), ..saved };
+        let state = WalHardState { commit: saved.commit.max(checkpoint.index), ..saved };
         self.wal.rewrite(checkpoint, &entries, state, ops);
         self.work.rewrites_wal = false;
         let fields = vec![
@@ -385,7 +386,7 @@ impl Log {
     }
 
     /// Flushes deferred writes: applied changes and the commit index. Called on every tick.
-    pub(crate) fn write_rest(&mut self, turn: &mut Turn) {
+    pub(crate) fn flush_deferred(&mut self, turn: &mut Turn) {
         self.retry_writes(turn);
         self.work.next_bulk.is_due = true;
         if self.work.log.is_some() || !self.work.appends.is_empty() {
@@ -400,7 +401,7 @@ impl Log {
         let mut ops = Vec::new();
         let save = Save { entries: &[], state: Some(state), snapshot: None, sync: false };
         self.wal.append(&save, &mut ops);
-        let batch = self.work.batch(DiskQueue::Log, ops);
+        let batch = self.work.new_batch(DiskQueue::Log, ops);
         turn.out.disk.push(batch.clone());
         self.work.log = Some(LogWrite {
             batch,
@@ -414,26 +415,30 @@ impl Log {
     }
 
     /// Handles the completion of a batch. `None` if the node has failed.
-    pub(crate) fn done(&mut self, turn: &mut Turn, completion: Completion) -> Option<Done> {
+    pub(crate) fn handle_completion(
+        &mut self,
+        turn: &mut Turn,
+        completion: Completion,
+    ) -> Option<WriteOutcome> {
         let Completion { id, ran, result } = completion;
         if let Some(write) = self.work.log.take_if(|write| write.batch.id == id) {
             assert!(write.retry_at.is_none(), "{id:?} is done twice");
-            self.log_done(turn, write, ran, result)
+            self.handle_log_completion(turn, write, ran, result)
         } else if let Some(write) = self.work.bulk.take_if(|write| write.batch.id == id) {
             assert!(write.retry_at.is_none(), "{id:?} is done twice");
-            self.bulk_done(turn, write, ran, result)
+            self.handle_bulk_completion(turn, write, ran, result)
         } else {
             panic!("completion of {id:?}, which is not in flight");
         }
     }
 
-    fn log_done(
+    fn handle_log_completion(
         &mut self,
         turn: &mut Turn,
         mut write: LogWrite,
         ran: usize,
         result: Result<(), DiskError>,
-    ) -> Option<Done> {
+    ) -> Option<WriteOutcome> {
         match result {
             Ok(()) => {}
             Err(DiskError::NoSpace { file }) => {
@@ -441,10 +446,10 @@ impl Log {
                     "no space for the write-ahead log; waiting for room",
                     vec![("file", file.to_string())],
                 );
-                rewind(&mut write.batch.ops, ran);
+                rewind_failed_batch(&mut write.batch.ops, ran);
                 write.retry_at = Some(turn.now + RETRY_MS);
                 self.work.log = Some(write);
-                return Some(Done::DiskFull);
+                return Some(WriteOutcome::DiskFull);
             }
             // After a failed sync the content of the disk is unknown: going on could lose
             // acknowledged writes.
@@ -462,14 +467,14 @@ impl Log {
                 let before = self.work.synced_commit;
                 assert!(state.commit >= before, "synced commit {} after {before}", state.commit);
                 self.work.synced_commit = state.commit;
-                self.work.changes_are_durable(turn, Index(state.commit));
+                self.work.release_durable_changes(turn, Index(state.commit));
             }
         }
-        Some(Done::Log { recorded: write.recorded, appends: write.appends })
+        Some(WriteOutcome::Log { recorded: write.recorded, appends: write.appends })
     }
 
     /// Completes a raft append message that is durable or needed no write.
-    pub(crate) fn appended(&mut self, turn: &mut Turn, append: Message) {
+    pub(crate) fn complete_append(&mut self, turn: &mut Turn, append: Message) {
         assert!(append.kind == MessageKind::StorageAppend, "not for the disk: {append:?}");
         let storage = self.raft.storage_mut();
         if !append.entries.is_empty() {
@@ -493,19 +498,19 @@ impl Log {
         }
     }
 
-    fn bulk_done(
+    fn handle_bulk_completion(
         &mut self,
         turn: &mut Turn,
         mut write: BulkWrite,
         ran: usize,
         result: Result<(), DiskError>,
-    ) -> Option<Done> {
+    ) -> Option<WriteOutcome> {
         match result {
-            Ok(()) => Some(Done::Bulk(write.parts)),
+            Ok(()) => Some(WriteOutcome::Bulk(write.parts)),
             Err(DiskError::NoSpace { .. })
                 if matches!(write.parts[..], [BulkPart::Replacement]) =>
             {
-                Some(Done::NoRoomForTwo)
+                Some(WriteOutcome::NoSpaceForReplacement)
             }
             Err(DiskError::NoSpace { file }) => {
                 turn.warn(
@@ -516,10 +521,10 @@ impl Log {
                 let had_spare = write.parts.iter().any(|part| matches!(part, BulkPart::Prepared));
                 write.parts.retain(|part| !matches!(part, BulkPart::Prepared));
                 self.work.is_preparing_spare &= !had_spare;
-                self.give_up_spare(&mut write.batch.ops);
+                self.release_spare_segment(&mut write.batch.ops);
                 write.retry_at = Some(turn.now + RETRY_MS);
                 self.work.bulk = Some(write);
-                Some(Done::DiskFull)
+                Some(WriteOutcome::DiskFull)
             }
             Err(error) => {
                 turn.fail(&format!("revision log: {error}"));
@@ -529,8 +534,8 @@ impl Log {
     }
 
     /// Frees the spare WAL segment, complete or not. `left` holds the remaining operations.
-    fn give_up_spare(&mut self, left: &mut Vec<DiskOp>) {
-        let spares: Vec<FileName> = self.wal.give_up_spare();
+    fn release_spare_segment(&mut self, left: &mut Vec<DiskOp>) {
+        let spares: Vec<FileName> = self.wal.discard_spare();
         left.retain(|op| op.file().is_none_or(|file| !spares.contains(file)));
         left.splice(..0, spares.into_iter().map(|file| DiskOp::Remove { file }));
     }
@@ -558,10 +563,10 @@ impl Log {
 }
 
 /// The raft append messages for one write, and the WAL records that they produce.
-struct Gathered {
+struct AppendBatch {
     appends: Vec<Message>,
     entries: Vec<WalEntry>,
-    state: Option<WalState>,
+    state: Option<WalHardState>,
     snapshot: Option<WalSnapshot>,
     /// Operations that precede the WAL write: they write the snapshot file.
     ops: Vec<DiskOp>,
@@ -575,10 +580,10 @@ fn carries_snapshot(append: &Message) -> bool {
     append.snapshot.as_ref().is_some_and(|snapshot| !snapshot.is_empty())
 }
 
-impl DiskWork {
+impl WriteQueues {
     /// Takes the messages for the next write: a snapshot alone, or all up to the next snapshot.
-    fn gather(&mut self, snap_dir: &FileName) -> Gathered {
-        let mut gathered = Gathered {
+    fn take_append_batch(&mut self, snap_dir: &FileName) -> AppendBatch {
+        let mut gathered = AppendBatch {
             appends: Vec::new(),
             entries: Vec::new(),
             state: None,
@@ -603,7 +608,7 @@ impl DiskWork {
     }
 }
 
-impl Gathered {
+impl AppendBatch {
     fn add(&mut self, append: &Message, snap_dir: &FileName) {
         for entry in &append.entries {
             // A new leader may have replaced what was queued and not written yet.
@@ -615,7 +620,7 @@ impl Gathered {
         }
         if append.term.0 != 0 {
             let (term, vote, commit) = (append.term.0, append.vote.0, append.commit.0);
-            self.state = Some(WalState { term, vote, commit });
+            self.state = Some(WalHardState { term, vote, commit });
         }
         if let Some(received) = append.snapshot.as_ref().filter(|s| !s.is_empty()) {
             let (index, term) = (received.index.0, received.term.0);
@@ -627,8 +632,8 @@ impl Gathered {
     }
 }
 
-impl DiskWork {
-    fn batch(&mut self, queue: DiskQueue, ops: Vec<DiskOp>) -> DiskBatch {
+impl WriteQueues {
+    fn new_batch(&mut self, queue: DiskQueue, ops: Vec<DiskOp>) -> DiskBatch {
         self.next_batch += 1;
         DiskBatch { id: BatchId(self.next_batch), queue, ops }
     }
@@ -638,14 +643,14 @@ impl DiskWork {
     pub(crate) fn await_change(
         &mut self,
         index: Index,
-        reply: Option<(Token, Result<Bytes, Error>)>,
+        reply: Option<(CallId, Result<Bytes, Error>)>,
     ) {
         let last = self.changes.back().map(|change| change.index);
         assert!(last < Some(index), "change {index} is applied after change {last:?}");
-        self.changes.push_back(ChangeWait { index, reply });
+        self.changes.push_back(PendingConfChange { index, reply });
     }
 
-    fn changes_are_durable(&mut self, turn: &mut Turn, commit: Index) {
+    fn release_durable_changes(&mut self, turn: &mut Turn, commit: Index) {
         while self.changes.front().is_some_and(|change| change.index <= commit) {
             let change = self.changes.pop_front().expect("checked above");
             if let Some((token, result)) = change.reply {
@@ -681,7 +686,7 @@ impl DiskWork {
             return std::mem::take(&mut self.next_bulk.parts);
         }
         if self.next_bulk.is_due(turn.config.limits.unwritten_bytes) {
-            let NextBulk { ops, parts, .. } = std::mem::take(&mut self.next_bulk);
+            let PendingBulkBatch { ops, parts, .. } = std::mem::take(&mut self.next_bulk);
             self.submit_bulk(turn, ops, parts);
         }
         Vec::new()
@@ -689,7 +694,7 @@ impl DiskWork {
 
     pub(crate) fn submit_bulk(&mut self, turn: &mut Turn, ops: Vec<DiskOp>, parts: Vec<BulkPart>) {
         assert!(self.bulk.is_none(), "two bulk batches in flight");
-        let batch = self.batch(DiskQueue::Bulk, ops);
+        let batch = self.new_batch(DiskQueue::Bulk, ops);
         turn.out.disk.push(batch.clone());
         self.bulk = Some(BulkWrite { batch, parts, retry_at: None });
     }
@@ -711,19 +716,19 @@ impl DiskWork {
 
     /// Whether background tasks may run: no bulk batch is in flight, and the state is not being
     /// replaced.
-    pub(crate) fn may_do_upkeep(&self, turn: &Turn) -> bool {
+    pub(crate) fn can_run_background_tasks(&self, turn: &Turn) -> bool {
         !self.bulk_is_busy() && self.install.is_none() && !turn.is_failed
     }
 }
 
-norn_words::fields! { DiskWork {
+norn_words::fields! { WriteQueues {
     next_batch, appends, applies, log, bulk, next_bulk, is_preparing_spare, saved, synced_commit,
     unsaved, has_applied, catch_up_more, identity, identity_on_disk, rewrites_wal,
 } else {
     changes = VecDeque::new(),
     install = None,
 } }
-norn_words::fields! { NextBulk { ops, parts, bytes, is_due } }
+norn_words::fields! { PendingBulkBatch { ops, parts, bytes, is_due } }
 norn_words::fields! { LogWrite { batch, is_synced, appends, recorded, state, mark, retry_at } }
 norn_words::fields! { BulkWrite { batch, parts, retry_at } }
 norn_words::variants! { BulkPart:

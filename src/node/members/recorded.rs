@@ -11,9 +11,9 @@ use norn_raft::{ConfChangeKind, Entry, EntryKind, NodeId, Snapshot, codec};
 use norn_storage::revlog::{Table, TableRecord};
 
 use crate::boot_error::BootError;
-use crate::command::old_request::OldRequest;
-use crate::command::published;
-use crate::members::old_store::OldStore;
+use crate::command::published_attributes;
+use crate::command::v2_request::V2Request;
+use crate::members::v2_store::V2Store;
 use crate::members::{ChangeContext, Member, Members};
 
 /// A log line: message and fields.
@@ -21,7 +21,7 @@ pub(crate) type Note = (&'static str, Vec<(&'static str, String)>);
 
 /// The membership information in the raft log.
 #[derive(Debug, Default)]
-pub(crate) struct Recorded {
+pub(crate) struct RecordedMembership {
     /// The snapshot at which the log starts. Its data is the v2 store tree, if available. It is
     /// empty if the log is complete.
     pub(crate) snapshot: Snapshot,
@@ -29,7 +29,7 @@ pub(crate) struct Recorded {
     pub(crate) entries: Vec<Entry>,
 }
 
-impl Recorded {
+impl RecordedMembership {
     /// Corrects the members in a database that has applied all entries up to `applied`. The notes
     /// describe the corrections.
     ///
@@ -40,7 +40,7 @@ impl Recorded {
         applied: u64,
         tables: &mut Vec<TableRecord>,
     ) -> Result<Vec<Note>, BootError> {
-        let stored = stored(tables)?;
+        let stored = stored_members(tables)?;
         let Some(members) = self.members(applied, &stored)? else { return Ok(Vec::new()) };
         let notes = differences(&stored, &members);
         let removed = |members: &Members| members.removed().collect::<BTreeSet<u64>>();
@@ -95,12 +95,12 @@ impl Recorded {
             return Ok((!self.entries.is_empty()).then(Members::default));
         }
         let tree = match data.is_empty() {
-            true => OldStore::default(),
-            false => OldStore::read(data)
+            true => V2Store::default(),
+            false => V2Store::read(data)
                 .map_err(|error| BootError(format!("snapshot of entry {index}: {error}")))?,
         };
         if let Some(key) = tree.user_key {
-            return Err(BootError(old_key(&key)));
+            return Err(BootError(v2_key_error(&key)));
         }
         if conf_state.voters.is_empty() {
             return Ok(None);
@@ -133,14 +133,14 @@ impl Recorded {
 }
 
 /// The error for data with keys of the v2 API, which cannot be taken over.
-pub(crate) fn old_key(key: &str) -> String {
+pub(crate) fn v2_key_error(key: &str) -> String {
     format!(
         "this data has keys of the v2 API (such as {key}), which no server since etcd 3.6 can keep: delete them with \
          etcd 3.5 and --enable-v2, let it write a snapshot (--snapshot-count=1), and start again"
     )
 }
 
-pub(crate) fn stored(tables: &[TableRecord]) -> Result<Members, BootError> {
+pub(crate) fn stored_members(tables: &[TableRecord]) -> Result<Members, BootError> {
     let mut members = BTreeMap::new();
     let mut removed = BTreeSet::new();
     for row in tables {
@@ -161,10 +161,10 @@ pub(crate) fn stored(tables: &[TableRecord]) -> Result<Members, BootError> {
 /// Applies the attributes that a member publishes in an entry. The database has applied everything
 /// else.
 fn replay_attributes(entry: &Entry, members: &mut Members) -> Result<(), BootError> {
-    if let Some(OldRequest::Key(key)) = OldRequest::read(&entry.data) {
-        return Err(BootError(old_key(&key)));
+    if let Some(V2Request::Key(key)) = V2Request::read(&entry.data) {
+        return Err(BootError(v2_key_error(&key)));
     }
-    if let Some((id, name, client_urls)) = published(&entry.data) {
+    if let Some((id, name, client_urls)) = published_attributes(&entry.data) {
         members.set_attributes(id, name, client_urls);
     }
     Ok(())

@@ -11,13 +11,13 @@ use norn_raft::{
 use norn_storage::revlog::Table;
 use prost::Message as _;
 
-use crate::answer::Answer;
-use crate::contact::Contact;
+use crate::dispatch::Dispatch;
+use crate::ids::CallId;
 use crate::input::NodeEvent;
+use crate::liveness::PeerLiveness;
 use crate::log::Log;
 use crate::members::{ChangeContext, Member, Members, is_peer_url, quorum};
-use crate::names::Token;
-use crate::outbox::Mail;
+use crate::outbox::Outbox;
 use crate::state::State;
 use crate::turn::Turn;
 use crate::{Error, Reader, Time};
@@ -30,32 +30,32 @@ const HELD_MAX: usize = 64;
 
 /// Membership changes requested by this member's clients.
 #[derive(Debug, Default)]
-pub(crate) struct Changes {
+pub(crate) struct PendingChanges {
     /// Changes not yet submitted to a leader: the call, its start time and the change.
-    pub(crate) held: Vec<(Token, Time, ConfChange)>,
+    pub(crate) held: Vec<(CallId, Time, ConfChange)>,
     /// Changes submitted to a leader, by request id: the call and its start time.
-    proposed: BTreeMap<u64, (Token, Time)>,
+    proposed: BTreeMap<u64, (CallId, Time)>,
 }
 
-impl Changes {
+impl PendingChanges {
     pub(crate) fn len(&self) -> usize {
         self.held.len() + self.proposed.len()
     }
 
     /// Drops a cancelled call. A change that was already submitted may still be applied.
-    pub(crate) fn forget(&mut self, token: Token) {
+    pub(crate) fn cancel(&mut self, token: CallId) {
         self.held.retain(|(other, _, _)| *other != token);
         self.proposed.retain(|_, (other, _)| *other != token);
     }
 
     /// Removes the queued changes whose call satisfies `predicate`. Returns those calls.
-    pub(crate) fn take_back(&mut self, is_meant: impl Fn(Token) -> bool) -> Vec<Token> {
-        let is_meant = |(token, _, _): &mut (Token, Time, ConfChange)| is_meant(*token);
-        self.held.extract_if(.., is_meant).map(|(token, _, _)| token).collect()
+    pub(crate) fn remove_queued(&mut self, predicate: impl Fn(CallId) -> bool) -> Vec<CallId> {
+        let predicate = |(token, _, _): &mut (CallId, Time, ConfChange)| predicate(*token);
+        self.held.extract_if(.., predicate).map(|(token, _, _)| token).collect()
     }
 
     /// The calls of submitted changes, with their start times.
-    pub(crate) fn asked(&self) -> impl Iterator<Item = (Token, Time)> + '_ {
+    pub(crate) fn submitted_calls(&self) -> impl Iterator<Item = (CallId, Time)> + '_ {
         self.proposed.values().copied()
     }
 
@@ -63,10 +63,10 @@ impl Changes {
         &mut self,
         turn: &mut Turn,
         state: &State<R>,
-        contact: &Contact,
-        token: Token,
+        contact: &PeerLiveness,
+        token: CallId,
         r: pb::MemberAddRequest,
-    ) -> Result<Answer, Error> {
+    ) -> Result<Dispatch, Error> {
         if r.peer_ur_ls.is_empty() || !r.peer_ur_ls.iter().all(|url| is_peer_url(url)) {
             return Err(Error::MemberBadUrls);
         }
@@ -87,17 +87,17 @@ impl Changes {
             false => ConfChangeKind::AddNode,
         };
         let id = member.id;
-        self.hold(turn, token, kind, id, Some(&ChangeContext { member, is_promote: false }))
+        self.enqueue(turn, token, kind, id, Some(&ChangeContext { member, is_promote: false }))
     }
 
     pub(crate) fn remove<R: Reader>(
         &mut self,
         turn: &mut Turn,
         state: &State<R>,
-        contact: &Contact,
-        token: Token,
+        contact: &PeerLiveness,
+        token: CallId,
         r: pb::MemberRemoveRequest,
-    ) -> Result<Answer, Error> {
+    ) -> Result<Dispatch, Error> {
         let member = state.members.member(r.id);
         if let (true, Some(member)) = (turn.config.strict_reconfig_check, member)
             && !member.is_learner
@@ -113,20 +113,20 @@ impl Changes {
                 return Err(Error::Unhealthy);
             }
         }
-        self.hold(turn, token, ConfChangeKind::RemoveNode, r.id, None)
+        self.enqueue(turn, token, ConfChangeKind::RemoveNode, r.id, None)
     }
 
     pub(crate) fn update(
         &mut self,
         turn: &mut Turn,
-        token: Token,
+        token: CallId,
         r: pb::MemberUpdateRequest,
-    ) -> Result<Answer, Error> {
+    ) -> Result<Dispatch, Error> {
         let mut peer_urls = r.peer_ur_ls;
         peer_urls.sort();
         let member = Member { id: r.id, peer_urls, ..Member::default() };
         let context = ChangeContext { member, is_promote: false };
-        self.hold(turn, token, ConfChangeKind::UpdateNode, r.id, Some(&context))
+        self.enqueue(turn, token, ConfChangeKind::UpdateNode, r.id, Some(&context))
     }
 
     /// Promotes a learner. Only the leader knows the learner's progress. Other members return
@@ -136,9 +136,9 @@ impl Changes {
         turn: &mut Turn,
         raft: &RawNode,
         members: &Members,
-        token: Token,
+        token: CallId,
         r: pb::MemberPromoteRequest,
-    ) -> Result<Answer, Error> {
+    ) -> Result<Dispatch, Error> {
         if !raft.is_leader() {
             return Err(Error::NotLeader);
         }
@@ -156,30 +156,30 @@ impl Changes {
         }
         let member = Member { id: r.id, ..Member::default() };
         let context = ChangeContext { member, is_promote: true };
-        self.hold(turn, token, ConfChangeKind::AddNode, r.id, Some(&context))
+        self.enqueue(turn, token, ConfChangeKind::AddNode, r.id, Some(&context))
     }
 
     /// Queues a change for the end of the turn. Raft refuses a change while another is pending and
     /// appends an empty entry instead. The caller then waits until its own deadline, as in etcd.
-    fn hold(
+    fn enqueue(
         &mut self,
         turn: &mut Turn,
-        token: Token,
+        token: CallId,
         kind: ConfChangeKind,
         id: u64,
         context: Option<&ChangeContext>,
-    ) -> Result<Answer, Error> {
+    ) -> Result<Dispatch, Error> {
         if self.held.len() >= HELD_MAX {
             return Err(Error::TooManyRequests);
         }
         let context = context.map(|context| context.to_json().into()).unwrap_or_default();
         let change = ConfChange { id: turn.ids.next(), kind, node_id: NodeId(id), context };
         self.held.push((token, turn.now, change));
-        Ok(Answer::Later)
+        Ok(Dispatch::Deferred)
     }
 
     /// Submits the queued changes to raft, which must be accepting proposals.
-    pub(crate) fn hand_over(&mut self, turn: &mut Turn, raft: &mut RawNode) {
+    pub(crate) fn flush(&mut self, turn: &mut Turn, raft: &mut RawNode) {
         for (token, started, change) in std::mem::take(&mut self.held) {
             let id = change.id;
             if raft.propose_conf_change(change).is_err() {
@@ -198,8 +198,8 @@ impl Changes {
         turn: &mut Turn,
         log: &mut Log,
         state: &mut State<R>,
-        contact: &mut Contact,
-        mail: &mut Mail,
+        contact: &mut PeerLiveness,
+        mail: &mut Outbox,
         data: Bytes,
     ) {
         let applied = state.applied;
@@ -224,14 +224,14 @@ impl Changes {
             },
         };
         if result.is_ok() {
-            say_goodbye(turn, &log.raft, mail, &change);
+            notify_removed_member(turn, &log.raft, mail, &change);
         }
         if let Err(error) = log.raft.apply_conf_change(&effective) {
             // raft and the database disagree about who the members are.
             return turn.fail(&format!("entry {applied}: {error}"));
         }
         if result.is_ok() {
-            member_changed(turn, state, contact, &change, &context);
+            record_member_change(turn, state, contact, &change, &context);
             let votes = state.members.member(id).is_some_and(|member| !member.is_learner);
             let raft = log.raft.conf_state();
             assert_eq!(raft.voters.contains(&change.node_id), votes, "{id:x} votes: {raft:?}");
@@ -252,7 +252,7 @@ impl Changes {
 
 /// Sends the commit index, which covers its removal, to a member that is being removed. Raft sends
 /// it nothing more, so it would otherwise keep accepting requests that never complete.
-fn say_goodbye(turn: &mut Turn, raft: &RawNode, mail: &mut Mail, change: &ConfChange) {
+fn notify_removed_member(turn: &mut Turn, raft: &RawNode, mail: &mut Outbox, change: &ConfChange) {
     let to = change.node_id;
     if change.kind != ConfChangeKind::RemoveNode || !raft.is_leader() || to == raft.id() {
         return;
@@ -271,15 +271,15 @@ fn say_goodbye(turn: &mut Turn, raft: &RawNode, mail: &mut Mail, change: &ConfCh
         commit,
         ..Message::new(MessageKind::App, to)
     };
-    mail.hurry(to, turn.now, &mut turn.out.messages);
+    mail.flush(to, turn.now, &mut turn.out.messages);
     turn.out.messages.push(last);
 }
 
 /// Updates the members and their tables after raft has applied a change, and notifies the host.
-fn member_changed<R: Reader>(
+fn record_member_change<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,
-    contact: &mut Contact,
+    contact: &mut PeerLiveness,
     change: &ConfChange,
     context: &ChangeContext,
 ) {
@@ -296,7 +296,7 @@ fn member_changed<R: Reader>(
             contact.peers.remove(&change.node_id);
         }
     }
-    turn.tell(NodeEvent::MembersChanged);
+    turn.emit(NodeEvent::MembersChanged);
     let (text, is_self) = match change.kind {
         ConfChangeKind::RemoveNode => ("removed member", change.node_id == state.id),
         ConfChangeKind::UpdateNode => ("updated member", false),
@@ -312,7 +312,7 @@ fn member_changed<R: Reader>(
         ],
     );
     if is_self {
-        turn.tell(NodeEvent::Removed);
+        turn.emit(NodeEvent::Removed);
     }
 }
 
@@ -322,13 +322,15 @@ fn change_reply<R: Reader>(state: &State<R>, added: Option<u64>) -> Bytes {
         return list_reply(state);
     };
     let (header, member) = (Some(header(state)), Some(to_proto(member)));
-    pb::MemberAddResponse { header, member, members: list(state) }.encode_to_vec().into()
+    pb::MemberAddResponse { header, member, members: members_to_proto(state) }
+        .encode_to_vec()
+        .into()
 }
 
 /// The MemberList response.
 pub(crate) fn list_reply<R: Reader>(state: &State<R>) -> Bytes {
     let header = Some(header(state));
-    pb::MemberListResponse { header, members: list(state) }.encode_to_vec().into()
+    pb::MemberListResponse { header, members: members_to_proto(state) }.encode_to_vec().into()
 }
 
 /// The header of membership responses, which never has a revision.
@@ -341,7 +343,7 @@ fn header<R: Reader>(state: &State<R>) -> pb::ResponseHeader {
     }
 }
 
-fn list<R: Reader>(state: &State<R>) -> Vec<pb::Member> {
+fn members_to_proto<R: Reader>(state: &State<R>) -> Vec<pb::Member> {
     state.members.iter().map(to_proto).collect()
 }
 
@@ -350,7 +352,7 @@ fn list<R: Reader>(state: &State<R>) -> Vec<pb::Member> {
 fn connected_count<R: Reader>(
     turn: &Turn,
     state: &State<R>,
-    contact: &Contact,
+    contact: &PeerLiveness,
     without: Option<NodeId>,
 ) -> usize {
     let voters = state.members.voters().map(Member::node_id).filter(|id| Some(*id) != without);
@@ -367,4 +369,4 @@ fn to_proto(member: &Member) -> pb::Member {
     }
 }
 
-norn_words::fields! { Changes { held, proposed } }
+norn_words::fields! { PendingChanges { held, proposed } }

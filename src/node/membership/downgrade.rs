@@ -9,10 +9,10 @@ use norn_proto::{etcdserverpb as pb, membershippb};
 use norn_raft::RawNode;
 use pb::downgrade_request::DowngradeAction;
 
-use crate::answer::{Answer, Downgrade, ReadKind};
 use crate::calls::Proposals;
 use crate::command::Command;
-use crate::contact::Contact;
+use crate::dispatch::{Dispatch, Downgrade, ReadKind};
+use crate::liveness::PeerLiveness;
 use crate::membership::Membership;
 use crate::state::State;
 use crate::turn::Turn;
@@ -24,7 +24,7 @@ use crate::{Error, Reader};
 pub(crate) fn begin<R: Reader>(
     state: &State<R>,
     r: &pb::DowngradeRequest,
-) -> Result<Answer, Error> {
+) -> Result<Dispatch, Error> {
     let target = || parse_target(&r.version).ok_or(Error::WrongDowngradeVersionFormat);
     let downgrade = match DowngradeAction::try_from(r.action) {
         Ok(DowngradeAction::Validate) => Downgrade::Validate(target()?),
@@ -35,42 +35,42 @@ pub(crate) fn begin<R: Reader>(
     if state.cluster_version.is_none() && downgrade != Downgrade::Cancel {
         return Err(Error::ClusterVersionUnavailable);
     }
-    Ok(Answer::Confirm(ReadKind::Downgrade(downgrade)))
+    Ok(Dispatch::ReadIndex(ReadKind::Downgrade(downgrade)))
 }
 
 /// Continues a Downgrade call after its ReadIndex round.
-pub(crate) fn confirmed<R: Reader>(
+pub(crate) fn handle_after_read_index<R: Reader>(
     state: &State<R>,
     downgrade: Downgrade,
-) -> Result<Answer, Error> {
-    let is_under_way = state.downgrade_target().is_some();
+) -> Result<Dispatch, Error> {
+    let is_in_progress = state.downgrade_target().is_some();
     let (target, is_enable) = match downgrade {
         Downgrade::Validate(target) => (target, false),
         Downgrade::Enable(target) => (target, true),
-        Downgrade::Cancel if is_under_way => {
+        Downgrade::Cancel if is_in_progress => {
             let cancel = membershippb::DowngradeInfoSetRequest::default();
-            return Ok(Answer::Propose(Command::DowngradeInfoSet(cancel)));
+            return Ok(Dispatch::Propose(Command::DowngradeInfoSet(cancel)));
         }
         Downgrade::Cancel => return Err(Error::NoInflightDowngrade),
     };
     let current = state.cluster_version.as_deref().and_then(parse_version);
-    if current.and_then(one_below) != Some(target) {
+    if current.and_then(previous_minor) != Some(target) {
         return Err(Error::InvalidDowngradeTargetVersion);
     }
-    if is_under_way {
+    if is_in_progress {
         return Err(Error::DowngradeInProcess);
     }
     if !is_enable {
-        return Ok(Answer::Now(state.downgrade_reply()));
+        return Ok(Dispatch::Respond(state.downgrade_reply()));
     }
     let ver = format!("{}.{}.0", target.0, target.1);
     let set = membershippb::DowngradeInfoSetRequest { enabled: true, ver };
-    Ok(Answer::Propose(Command::DowngradeInfoSet(set)))
+    Ok(Dispatch::Propose(Command::DowngradeInfoSet(set)))
 }
 
 /// The cluster version to set during a downgrade to `target`, or `None` to keep the current one.
 /// `lowest` is the lowest version that a member runs.
-pub(super) fn lowered(
+pub(super) fn downgraded_version(
     turn: &mut Turn,
     target: &str,
     current: (u64, u64),
@@ -80,9 +80,9 @@ pub(super) fn lowered(
     if wanted == current {
         return None;
     }
-    let refused = if one_below(current) != Some(wanted) {
+    let refused = if previous_minor(current) != Some(wanted) {
         Some(("Cannot downgrade from cluster-version to downgrade-target", current))
-    } else if one_below(lowest) != Some(wanted) {
+    } else if previous_minor(lowest) != Some(wanted) {
         Some(("Cannot downgrade from minimal-server-version to downgrade-target", lowest))
     } else {
         None
@@ -100,7 +100,7 @@ impl Membership {
         turn: &mut Turn,
         raft: &RawNode,
         state: &State<R>,
-        contact: &Contact,
+        contact: &PeerLiveness,
         proposals: &mut Proposals,
     ) {
         let Some(every_ms) = turn.config.downgrade_check_ms else { return };
@@ -122,13 +122,13 @@ impl Membership {
         if wanted.is_some() && members.all(|member| version(member.node_id()) == wanted) {
             turn.info("the cluster has been downgraded", vec![("cluster-version", target)]);
             let cancel = membershippb::DowngradeInfoSetRequest::default();
-            proposals.propose_own(turn, &state.auth, &Command::DowngradeInfoSet(cancel));
+            proposals.propose_internal(turn, &state.auth, &Command::DowngradeInfoSet(cancel));
         }
     }
 }
 
 /// The minor version before this one. `None`: there is none below `X.0`.
-fn one_below((major, minor): (u64, u64)) -> Option<(u64, u64)> {
+fn previous_minor((major, minor): (u64, u64)) -> Option<(u64, u64)> {
     Some((major, minor.checked_sub(1)?))
 }
 
@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn targets() {
+    fn parses_downgrade_targets() {
         for text in ["3.6", "3.6.0", "3.6.9", "3.6.0-rc.1", "3.6.0+x", "03.6"] {
             assert_eq!(parse_target(text), Some((3, 6)), "{text}");
         }

@@ -6,9 +6,9 @@ use norn_raft::{EntryKind, Index, RawNode};
 use norn_storage::revlog::Table;
 
 use crate::calls::Proposals;
-use crate::command::{Command, published};
-use crate::contact::wants_vouchers;
+use crate::command::{Command, published_attributes};
 use crate::input::NodeEvent;
+use crate::liveness::needs_bootstrap_check;
 use crate::members::Members;
 use crate::membership::Membership;
 use crate::state::State;
@@ -17,7 +17,7 @@ use crate::{Reader, Time};
 
 /// State of publishing this member's name and client URLs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Publish {
+pub(crate) enum PublishState {
     Wanted,
     Proposed { id: u64, again_at: Time },
     Done,
@@ -31,7 +31,7 @@ pub(crate) fn members_in_log<R: Reader>(state: &State<R>, raft: &RawNode) -> Mem
     let unapplied = state.applied.0 + 1..=raft.last_index().0;
     for entry in unapplied.filter_map(|index| raft.entry(Index(index))) {
         if entry.kind == EntryKind::Normal
-            && let Some((id, name, client_urls)) = published(&entry.data)
+            && let Some((id, name, client_urls)) = published_attributes(&entry.data)
         {
             members.set_attributes(id, name, client_urls);
         }
@@ -55,8 +55,8 @@ impl Membership {
             let json = member.to_json();
             state.backend.set(Table::Members, format!("{id:x}"), json);
         }
-        if id == state.id.0 && is_own && self.publish != Publish::Done {
-            self.publish = Publish::Done;
+        if id == state.id.0 && is_own && self.publish != PublishState::Done {
+            self.publish = PublishState::Done;
             let (name, urls) = (&turn.config.name, turn.config.client_urls.join(" "));
             let fields = vec![
                 ("local-member-id", state.id.to_string()),
@@ -67,15 +67,15 @@ impl Membership {
             turn.info("published local member to cluster through raft", fields);
             self.serve_clients(turn, state);
         }
-        turn.tell(NodeEvent::MembersChanged);
+        turn.emit(NodeEvent::MembersChanged);
     }
 
     /// Starts serving clients once this member's attributes are published and it knows the cluster
     /// version, on which its responses depend.
     pub(crate) fn serve_clients<R: Reader>(&mut self, turn: &mut Turn, state: &State<R>) {
-        let is_ready = self.publish == Publish::Done && state.cluster_version.is_some();
+        let is_ready = self.publish == PublishState::Done && state.cluster_version.is_some();
         if is_ready && !std::mem::replace(&mut self.is_serving, true) {
-            turn.tell(NodeEvent::Serving);
+            turn.emit(NodeEvent::Serving);
         }
     }
 
@@ -88,9 +88,11 @@ impl Membership {
         proposals: &mut Proposals,
     ) {
         let is_due = match self.publish {
-            Publish::Wanted => true,
-            Publish::Proposed { id, again_at } => turn.now >= again_at && !proposals.contains(id),
-            Publish::Done => false,
+            PublishState::Wanted => true,
+            PublishState::Proposed { id, again_at } => {
+                turn.now >= again_at && !proposals.contains(id)
+            }
+            PublishState::Done => false,
         };
         if !is_due || raft.leader().is_none() || state.members.member(state.id.0).is_none() {
             return;
@@ -102,7 +104,7 @@ impl Membership {
         }
         // An initial member waits until its log has more than the bootstrap entries. If it
         // published itself and crashed before that, it would appear to have lost its data.
-        if wants_vouchers(turn, raft) {
+        if needs_bootstrap_check(turn, raft) {
             return;
         }
         let attributes = membershippb::Attributes {
@@ -114,13 +116,13 @@ impl Membership {
             member_attributes: Some(attributes),
         };
         let set = Command::ClusterMemberAttrSet(request);
-        let id = proposals.propose_own(turn, &state.auth, &set);
+        let id = proposals.propose_internal(turn, &state.auth, &set);
         let again_at = turn.now + turn.config.request_timeout_ms();
-        self.publish = Publish::Proposed { id, again_at };
+        self.publish = PublishState::Proposed { id, again_at };
     }
 }
 
-norn_words::variants! { Publish:
+norn_words::variants! { PublishState:
     0 Wanted;
     1 Proposed { id, again_at };
     2 Done;

@@ -8,10 +8,10 @@ use norn_storage::revlog::Table;
 use crate::Reader;
 use crate::calls::Proposals;
 use crate::command::Command;
-use crate::contact::Contact;
 use crate::input::NodeEvent;
+use crate::liveness::PeerLiveness;
 use crate::membership::Membership;
-use crate::membership::downgrade::lowered;
+use crate::membership::downgrade::downgraded_version;
 use crate::state::State;
 use crate::turn::Turn;
 use crate::versions::{CLUSTER_VERSION, SERVER_VERSION, parse_version, short_version};
@@ -19,7 +19,7 @@ use crate::versions::{CLUSTER_VERSION, SERVER_VERSION, parse_version, short_vers
 /// Interval at which the leader checks the members' versions.
 const VERSION_CHECK_MS: u64 = 4_000;
 /// The initial cluster version if some member's version is unknown.
-const VERSION_UNSURE: &str = "3.0.0";
+const FALLBACK_CLUSTER_VERSION: &str = "3.0.0";
 
 impl Membership {
     /// Proposes the cluster's version: the lowest that any member runs. Only the leader does this.
@@ -28,7 +28,7 @@ impl Membership {
         turn: &mut Turn,
         raft: &RawNode,
         state: &State<R>,
-        contact: &Contact,
+        contact: &PeerLiveness,
         proposals: &mut Proposals,
     ) {
         let leads = raft.is_leader() && state.lessor.is_primary();
@@ -36,7 +36,7 @@ impl Membership {
             return;
         }
         self.next_version_check = turn.now + VERSION_CHECK_MS;
-        let Some(version) = decide(turn, state, contact) else { return };
+        let Some(version) = decide_cluster_version(turn, state, contact) else { return };
         let to = short_version(&version).to_owned();
         match state.cluster_version.as_deref().map(|from| short_version(from).to_owned()) {
             None => turn.info(
@@ -51,7 +51,7 @@ impl Membership {
             }
         }
         let set = membershippb::ClusterVersionSetRequest { ver: version };
-        proposals.propose_own(turn, &state.auth, &Command::ClusterVersionSet(set));
+        proposals.propose_internal(turn, &state.auth, &Command::ClusterVersionSet(set));
     }
 
     pub(crate) fn apply_version<R: Reader>(
@@ -91,12 +91,16 @@ impl Membership {
             let fields = vec![("target-version", target), ("server-version", own)];
             turn.info("The server is ready to downgrade", fields);
         }
-        turn.tell(NodeEvent::MembersChanged);
+        turn.emit(NodeEvent::MembersChanged);
     }
 }
 
 /// The cluster version to set, or `None` to keep the current one.
-fn decide<R: Reader>(turn: &mut Turn, state: &State<R>, contact: &Contact) -> Option<String> {
+fn decide_cluster_version<R: Reader>(
+    turn: &mut Turn,
+    state: &State<R>,
+    contact: &PeerLiveness,
+) -> Option<String> {
     let mut lowest = parse_version(SERVER_VERSION);
     for member in state.members.iter().filter(|m| m.node_id() != state.id) {
         let version = contact.peers.get(&member.node_id()).and_then(|peer| peer.version);
@@ -105,9 +109,11 @@ fn decide<R: Reader>(turn: &mut Turn, state: &State<R>, contact: &Contact) -> Op
     let known = state.cluster_version.as_deref().and_then(parse_version);
     let target = state.downgrade_target();
     let (major, minor) = match (known, lowest, target) {
-        (None, None, _) => return Some(VERSION_UNSURE.to_owned()),
+        (None, None, _) => return Some(FALLBACK_CLUSTER_VERSION.to_owned()),
         (Some(_), None, _) => return None,
-        (Some(known), Some(lowest), Some(target)) => lowered(turn, &target, known, lowest)?,
+        (Some(known), Some(lowest), Some(target)) => {
+            downgraded_version(turn, &target, known, lowest)?
+        }
         (_, Some(lowest), None) if known < Some(lowest) => lowest,
         (None, Some(lowest), _) => lowest,
         (Some(_), Some(_), None) => return None,

@@ -5,9 +5,9 @@ use bytes::Bytes;
 use norn_mvcc::{RangeRequest, RangeScan, SortOrder, SortTarget};
 use norn_proto::etcdserverpb as pb;
 
-use crate::reads::long::PIECE_RECORDS;
-use crate::state::View;
-use crate::wire::{Header, MessageHead};
+use crate::reads::long::RECORDS_PER_STEP;
+use crate::state::ReadView;
+use crate::wire::{Header, LengthPrefixFn};
 use crate::{Error, Reader, convert};
 
 /// Keys of the first chunk. The next one has twice as many if this one was short, and half as many
@@ -25,7 +25,7 @@ pub struct RangeStream {
     request: RangeRequest,
     /// The header for the last chunk, and the scan of the remaining keys. `None` before the first
     /// step.
-    begun: Option<(Header, RangeScan)>,
+    scan: Option<(Header, RangeScan)>,
     /// Encoded `KeyValue`s of the next chunk.
     chunk: Vec<Bytes>,
     chunk_bytes: usize,
@@ -35,12 +35,12 @@ pub struct RangeStream {
     pub is_serializable: bool,
     /// The sort target if the response is a single chunk. `None` means the key.
     sort_target: Option<SortTarget>,
-    head: Option<MessageHead>,
+    head: Option<LengthPrefixFn>,
 }
 
 /// The result of one step of a [`RangeStream`].
 #[derive(Debug)]
-pub enum Chunk {
+pub enum StreamStep {
     /// No chunk is complete yet.
     Later,
     /// An encoded `RangeStreamResponse`.
@@ -67,7 +67,7 @@ impl RangeStream {
         // are in key order: sorting each one separately would skip keys.
         let sort_target = std::mem::replace(&mut request.sort_target, SortTarget::Key);
         Ok(RangeStream {
-            begun: None,
+            scan: None,
             chunk: Vec::new(),
             chunk_bytes: 0,
             // A negative limit asks for everything in one chunk, as in etcd.
@@ -83,7 +83,7 @@ impl RangeStream {
 
     /// Prefixes each chunk with the transport's length prefix, which saves copying it.
     #[must_use]
-    pub fn with_heads(self, head: MessageHead) -> RangeStream {
+    pub fn with_length_prefix(self, head: LengthPrefixFn) -> RangeStream {
         RangeStream { head: Some(head), ..self }
     }
 
@@ -91,17 +91,17 @@ impl RangeStream {
     /// of a chunk.
     pub(crate) fn step<R: Reader>(
         &mut self,
-        view: &View<'_, R>,
+        view: &ReadView<'_, R>,
         chunk_bytes_max: usize,
-    ) -> Result<Chunk, Error> {
+    ) -> Result<StreamStep, Error> {
         if self.is_done {
-            return Ok(Chunk::Over);
+            return Ok(StreamStep::Over);
         }
-        if self.begun.is_none() {
+        if self.scan.is_none() {
             let scan = view.store.range_scan(&self.request).map_err(Error::from_infallible)?;
-            self.begun = Some((view.header, scan));
+            self.scan = Some((view.header, scan));
         }
-        let Some((header, scan)) = &mut self.begun else { return Ok(Chunk::Over) };
+        let Some((header, scan)) = &mut self.scan else { return Ok(StreamStep::Over) };
         if scan.main() < view.store.compacted() {
             return Err(Error::Compacted);
         }
@@ -109,7 +109,7 @@ impl RangeStream {
         debug_assert_eq!(self.chunk_bytes, bytes(), "bytes counted, and bytes of the chunk");
         let (before, max) = (self.chunk.len(), self.chunk_keys_max);
         assert!(before < max, "a chunk of at most {max} keys has {before}, and was not sent");
-        let records = PIECE_RECORDS.min(max - before);
+        let records = RECORDS_PER_STEP.min(max - before);
         let is_last = scan.read(view.store, view.values, records, &mut self.chunk)?;
         self.chunk_bytes += self.chunk[before..].iter().map(Bytes::len).sum::<usize>();
         if is_last {
@@ -125,7 +125,7 @@ impl RangeStream {
                     RangeRequest { sort_target, revision: scan.main(), ..self.request.clone() };
                 result = view.store.range(view.values, &sorted)?;
             }
-            return Ok(Chunk::Message(convert::range_last_chunk(header, &result, self.head)));
+            return Ok(StreamStep::Message(convert::range_last_chunk(header, &result, self.head)));
         }
         // A response with a sort target must be a single chunk whenever it is one in etcd, so
         // etcd's limit applies.
@@ -137,7 +137,7 @@ impl RangeStream {
         let is_whole = self.chunk.len() >= self.chunk_keys_max
             || (is_long && self.chunk_keys_max < usize::MAX);
         if !is_whole {
-            return Ok(Chunk::Later);
+            return Ok(StreamStep::Later);
         }
         let message = convert::range_chunk(&self.chunk, self.head);
         if self.chunk_bytes < target / 2 {
@@ -147,6 +147,6 @@ impl RangeStream {
         }
         self.chunk.clear();
         (self.chunk_bytes, self.is_first_chunk) = (0, false);
-        Ok(Chunk::Message(message))
+        Ok(StreamStep::Message(message))
     }
 }

@@ -16,12 +16,12 @@ use norn_storage::bbolt::{BoltError, BoltWriter, PageSink};
 use norn_storage::revlog::{Rows, Table};
 use norn_storage::{DiskOp, FileName};
 
-use crate::answer::Answer;
 use crate::auth::FIRST_REVISION;
+use crate::dispatch::Dispatch;
+use crate::ids::CallId;
 use crate::input::NodeEvent;
-use crate::log::writes::{BulkPart, DiskWork};
-use crate::names::Token;
-use crate::pace::Pace;
+use crate::log::writes::{BulkPart, WriteQueues};
+use crate::pacing::Pacer;
 use crate::state::State;
 use crate::state::buckets::{KEY_BUCKET, TABLES, bucket_name};
 use crate::turn::Turn;
@@ -38,22 +38,22 @@ const SYNC_BYTES: usize = 1 << 20;
 const PAGE_BYTES: u32 = 4096;
 
 #[derive(Debug)]
-enum Purpose {
-    Client(Token),
+enum ExportTarget {
+    Client(CallId),
     /// Snapshot message for a member. The export is its database.
     Member(Message),
 }
 
 #[derive(Default)]
 pub(crate) struct Exports {
-    queue: VecDeque<Purpose>,
-    job: Option<Job>,
+    queue: VecDeque<ExportTarget>,
+    job: Option<ExportJob>,
     files: u64,
-    pace: Pace,
+    pace: Pacer,
 }
 
-struct Job {
-    purpose: Purpose,
+struct ExportJob {
+    purpose: ExportTarget,
     file: FileName,
     writer: Option<BoltWriter<OpsSink>>,
     /// Leases left to write. They are written before the keys.
@@ -72,7 +72,7 @@ struct Job {
     is_complete: bool,
 }
 
-impl Job {
+impl ExportJob {
     /// Encodes the next step into memory, from where it is written to disk.
     fn step<R: Reader>(&mut self, turn: &Turn, state: &State<R>) -> Result<(), String> {
         if let Some(leases) = self.leases.take() {
@@ -124,11 +124,11 @@ impl Job {
     fn finish(self, turn: &mut Turn) {
         assert!(self.writer.is_none(), "{} is delivered before it is complete", self.file);
         match self.purpose {
-            Purpose::Client(token) => {
+            ExportTarget::Client(token) => {
                 turn.reply(token, Ok(Bytes::copy_from_slice(self.file.as_str().as_bytes())));
             }
-            Purpose::Member(message) => {
-                turn.tell(NodeEvent::SendSnapshot { message, file: self.file });
+            ExportTarget::Member(message) => {
+                turn.emit(NodeEvent::SendSnapshot { message, file: self.file });
             }
         }
     }
@@ -186,22 +186,22 @@ impl Exports {
     }
 
     /// Queues an export for a client.
-    pub(crate) fn ask(&mut self, token: Token) -> Result<Answer, Error> {
+    pub(crate) fn enqueue_for_client(&mut self, token: CallId) -> Result<Dispatch, Error> {
         if self.queue.len() >= QUEUE_MAX {
             return Err(Error::TooManyRequests);
         }
-        self.queue.push_back(Purpose::Client(token));
-        Ok(Answer::Later)
+        self.queue.push_back(ExportTarget::Client(token));
+        Ok(Dispatch::Deferred)
     }
 
     /// Queues an export for a member to which raft sends a snapshot. The member gets the state as
     /// of the start of its export. Returns `false` if the queue is full.
-    pub(crate) fn send(&mut self, message: Message) -> bool {
-        let has_place = self.queue.len() < QUEUE_MAX;
-        if has_place {
-            self.queue.push_back(Purpose::Member(message));
+    pub(crate) fn enqueue_for_member(&mut self, message: Message) -> bool {
+        let has_capacity = self.queue.len() < QUEUE_MAX;
+        if has_capacity {
+            self.queue.push_back(ExportTarget::Member(message));
         }
-        has_place
+        has_capacity
     }
 
     /// When the next step may run. `None` if there is none or it is blocked. The pauses are half
@@ -216,13 +216,13 @@ impl Exports {
     pub(crate) fn step<R: Reader>(
         &mut self,
         turn: &mut Turn,
-        work: &mut DiskWork,
+        work: &mut WriteQueues,
         state: &mut State<R>,
     ) {
         if self.due(turn).is_none_or(|due| due > turn.now) {
             return;
         }
-        self.pace.stepped(turn.now);
+        self.pace.record_step(turn.now);
         if self.job.is_none() {
             self.job = self.begin(turn, work, state);
         }
@@ -234,10 +234,10 @@ impl Exports {
             if let Err(reason) = job.step(turn, state) {
                 // A backup or a peer's repair reads revisions that clients may never need. The
                 // member keeps serving, so that its host can first look for a repair source.
-                if let Purpose::Client(token) = job.purpose
+                if let ExportTarget::Client(token) = job.purpose
                     && state.backend.log.take_damage().is_some()
                 {
-                    remove(work, &job.file);
+                    remove_export_file(work, &job.file);
                     return turn.reply(token, Err(Error::Storage(reason)));
                 }
                 return turn.fail(&reason);
@@ -259,7 +259,7 @@ impl Exports {
     }
 
     /// Records that the last step is on disk.
-    pub(crate) fn written(&mut self) {
+    pub(crate) fn on_step_written(&mut self) {
         if let Some(job) = &mut self.job {
             assert!(job.is_writing, "a step of {} completed but was not in flight", job.file);
             job.is_writing = false;
@@ -267,9 +267,9 @@ impl Exports {
     }
 
     /// Restarts an unfinished export, because the state was replaced.
-    pub(crate) fn restart(&mut self, work: &mut DiskWork) {
+    pub(crate) fn restart(&mut self, work: &mut WriteQueues) {
         if let Some(job) = self.job.take_if(|job| !job.is_complete || job.is_writing) {
-            remove(work, &job.file);
+            remove_export_file(work, &job.file);
             self.queue.push_front(job.purpose);
         }
         let count = self.len();
@@ -279,14 +279,14 @@ impl Exports {
     fn begin<R: Reader>(
         &mut self,
         turn: &mut Turn,
-        work: &mut DiskWork,
+        work: &mut WriteQueues,
         state: &mut State<R>,
-    ) -> Option<Job> {
+    ) -> Option<ExportJob> {
         assert!(self.job.is_none(), "two exports at once");
         let mut purpose = self.queue.pop_front()?;
         state.commit(turn, work);
         let conf_state = state.members.conf_state();
-        if let Purpose::Member(message) = &mut purpose {
+        if let ExportTarget::Member(message) = &mut purpose {
             // The member gets the newest state, not the one of the moment when raft asked.
             message.snapshot = Some(Box::new(state.snapshot(conf_state.clone())));
         }
@@ -300,7 +300,7 @@ impl Exports {
             turn.fail(&format!("export: {error:?}"));
             return None;
         }
-        Some(Job {
+        Some(ExportJob {
             purpose,
             file,
             writer: Some(writer),
@@ -318,7 +318,7 @@ impl Exports {
 }
 
 /// Removes the file of an export that is not needed any more.
-pub(crate) fn remove(work: &mut DiskWork, file: &FileName) {
+pub(crate) fn remove_export_file(work: &mut WriteQueues, file: &FileName) {
     work.next_bulk.add(DiskOp::Remove { file: file.clone() }, BulkPart::Other);
 }
 

@@ -20,7 +20,7 @@ use crate::Reader;
 use crate::boot_error::BootError;
 use crate::config::Config;
 use crate::members::Members;
-use crate::members::recorded::{Note, Recorded, stored};
+use crate::members::recorded::{Note, RecordedMembership, stored_members};
 use crate::state::buckets::{KEY_BUCKET, TABLES, bucket_name};
 
 /// Revisions and value bytes per batch. A batch needs little memory beyond one value and takes half
@@ -29,7 +29,7 @@ const BATCH_RECORDS: usize = 256;
 const BATCH_BYTES: usize = 128 << 10;
 
 /// What startup needs to know about a database.
-pub(crate) struct Summary {
+pub(crate) struct DatabaseSummary {
     /// Index and term of the last entry that it has applied. 0: none.
     pub(crate) index: u64,
     pub(crate) term: u64,
@@ -39,47 +39,53 @@ pub(crate) struct Summary {
 }
 
 /// Reads a whole database as an import would, and writes nothing.
-pub(crate) fn check<R: Reader>(reader: &R, file: &FileName) -> Result<Summary, BootError> {
+pub(crate) fn check<R: Reader>(reader: &R, file: &FileName) -> Result<DatabaseSummary, BootError> {
     let db = BoltReader::open(FileSource { disk: reader, file: file.clone() })?;
-    let (index, term, tables) = small_tables(&db, file)?;
+    let (index, term, tables) = read_small_tables(&db, file)?;
     let mut next = Some(Bytes::new());
     while let Some(from) = next {
-        next = rows(&db, file, Table::Lease, &from, BATCH_RECORDS)?.1;
+        next = read_rows(&db, file, Table::Lease, &from, BATCH_RECORDS)?.1;
     }
     let (mut next, mut last, mut revisions) = (Some(Bytes::new()), (0, -1), 0);
     while let Some(from) = next {
-        let (batch, rest) = records(&db, file, &from, &mut last)?;
+        let (batch, rest) = read_revisions(&db, file, &from, &mut last)?;
         (next, revisions) = (rest, revisions + batch.len());
     }
     let is_version =
         |row: &&TableRecord| row.table == Table::Cluster && row.key == "clusterVersion";
     let version = tables.iter().find(is_version).and_then(|row| row.value.as_ref());
     let cluster_version = version.map(|text| String::from_utf8_lossy(text).into_owned());
-    Ok(Summary { index, term, revisions, members: stored(&tables)?, cluster_version })
+    Ok(DatabaseSummary {
+        index,
+        term,
+        revisions,
+        members: stored_members(&tables)?,
+        cluster_version,
+    })
 }
 
 /// Checks that an import would accept the members of a database.
 pub(crate) fn check_members<R: Reader>(
     reader: &R,
     file: &FileName,
-    recorded: &Recorded,
+    recorded: &RecordedMembership,
 ) -> Result<(), BootError> {
     let db = BoltReader::open(FileSource { disk: reader, file: file.clone() })?;
-    let (index, _, mut tables) = small_tables(&db, file)?;
+    let (index, _, mut tables) = read_small_tables(&db, file)?;
     recorded.correct(index, &mut tables).map(drop)
 }
 
 /// Applied index and term of a database, and the rows of all tables but the leases.
-fn small_tables<S: PageSource>(
+fn read_small_tables<S: PageSource>(
     db: &BoltReader<S>,
     file: &FileName,
 ) -> Result<(u64, u64, Vec<TableRecord>), BootError> {
     let (mut index, mut term, mut tables) = (0, 0, Vec::new());
     for table in TABLES.into_iter().filter(|table| *table != Table::Lease) {
-        for row in rows(db, file, table, &[], usize::MAX)?.0 {
+        for row in read_rows(db, file, table, &[], usize::MAX)?.0 {
             match (table, &row.key[..]) {
-                (Table::Meta, b"consistent_index") => index = number(row.value),
-                (Table::Meta, b"term") => term = number(row.value),
+                (Table::Meta, b"consistent_index") => index = decode_u64(row.value),
+                (Table::Meta, b"term") => term = decode_u64(row.value),
                 (Table::Meta, b"confState") => {}
                 _ => tables.push(row),
             }
@@ -98,12 +104,12 @@ pub(crate) struct Import<R> {
     term: u64,
     /// Rows of all tables but the leases. There may be a million leases.
     tables: Vec<TableRecord>,
-    stage: Stage,
+    stage: ImportStage,
     /// Main and sub of the last revision that was read.
     last: (i64, i64),
 }
 
-enum Stage {
+enum ImportStage {
     /// Leases are being read, from this key on.
     Leases(Bytes),
     Revisions(Bytes),
@@ -111,7 +117,7 @@ enum Stage {
 }
 
 /// A batch that was appended to the log.
-pub(crate) struct Piece {
+pub(crate) struct ImportBatch {
     pub(crate) id: AppendId,
     /// Leases. They come before the first revision.
     pub(crate) leases: Vec<TableRecord>,
@@ -125,36 +131,36 @@ impl<R: Reader> Import<R> {
         log: RevisionLog<R>,
         reader: R,
         file: &FileName,
-        recorded: &Recorded,
+        recorded: &RecordedMembership,
     ) -> Result<(Import<R>, Vec<Note>), BootError> {
         let (main, applied) = (log.last_main(), log.applied_index());
         assert!((main, applied) == (0, 0), "{file} is added to revision {main}, entry {applied}");
         let db = BoltReader::open(FileSource { disk: &reader, file: file.clone() })?;
-        let (index, term, mut tables) = small_tables(&db, file)?;
+        let (index, term, mut tables) = read_small_tables(&db, file)?;
         let notes = recorded.correct(index, &mut tables)?;
-        let (file, stage, last) = (file.clone(), Stage::Leases(Bytes::new()), (0, -1));
+        let (file, stage, last) = (file.clone(), ImportStage::Leases(Bytes::new()), (0, -1));
         Ok((Import { reader, file, log, index, term, tables, stage, last }, notes))
     }
 
     /// Emits the next batch, or `None` when the import is complete.
-    pub(crate) fn step(&mut self, ops: &mut Vec<DiskOp>) -> Result<Option<Piece>, BootError> {
+    pub(crate) fn step(&mut self, ops: &mut Vec<DiskOp>) -> Result<Option<ImportBatch>, BootError> {
         // Opening the database again costs two small reads.
         let db = BoltReader::open(FileSource { disk: &self.reader, file: self.file.clone() })?;
         let (mut leases, mut revisions) = (Vec::new(), Vec::new());
         let next = match &self.stage {
-            Stage::Complete => return Ok(None),
-            Stage::Leases(from) => {
-                let (rows, next) = rows(&db, &self.file, Table::Lease, from, BATCH_RECORDS)?;
+            ImportStage::Complete => return Ok(None),
+            ImportStage::Leases(from) => {
+                let (rows, next) = read_rows(&db, &self.file, Table::Lease, from, BATCH_RECORDS)?;
                 leases = rows;
-                next.map_or(Stage::Revisions(Bytes::new()), Stage::Leases)
+                next.map_or(ImportStage::Revisions(Bytes::new()), ImportStage::Leases)
             }
-            Stage::Revisions(from) => {
-                let (records, next) = records(&db, &self.file, from, &mut self.last)?;
+            ImportStage::Revisions(from) => {
+                let (records, next) = read_revisions(&db, &self.file, from, &mut self.last)?;
                 revisions = records;
-                next.map_or(Stage::Complete, Stage::Revisions)
+                next.map_or(ImportStage::Complete, ImportStage::Revisions)
             }
         };
-        let is_last = matches!(next, Stage::Complete);
+        let is_last = matches!(next, ImportStage::Complete);
         let id = self.log.append(
             &Batch {
                 applied_index: if is_last { self.index } else { 0 },
@@ -165,7 +171,7 @@ impl<R: Reader> Import<R> {
             ops,
         );
         self.stage = next;
-        Ok(Some(Piece { id, leases, revisions }))
+        Ok(Some(ImportBatch { id, leases, revisions }))
     }
 }
 
@@ -176,26 +182,27 @@ pub(crate) fn import<D: Disk, R: Reader>(
     reader: &R,
     config: &Config,
     file: &FileName,
-    recorded: &Recorded,
+    recorded: &RecordedMembership,
 ) -> Result<(RevisionLog<R>, Vec<Note>), BootError> {
     let (dir, options) = (config.rev_dir.clone(), config.revlog_options());
     let log = RevisionLog::create(disk, reader.clone(), dir, options, config.revlog_salt())?;
     let (mut import, notes) = Import::begin(log, reader.clone(), file, recorded)?;
     let mut ops = Vec::new();
-    while let Some(piece) = import.step(&mut ops)? {
-        run(disk, &std::mem::take(&mut ops))?;
-        import.log.written(piece.id);
+    while let Some(batch) = import.step(&mut ops)? {
+        execute_ops(disk, &std::mem::take(&mut ops))?;
+        import.log.mark_written(batch.id);
     }
     let mut log = import.log;
-    let ticket = log.checkpoint(&mut ops).ok_or(BootError("checkpoint already in progress".into()))?;
-    run(disk, &ops)?;
-    log.checkpointed(ticket, true);
+    let ticket =
+        log.checkpoint(&mut ops).ok_or(BootError("checkpoint already in progress".into()))?;
+    execute_ops(disk, &ops)?;
+    log.complete_checkpoint(ticket, true);
     Ok((log, notes))
 }
 
 /// Reads up to `count` rows of a table from the key `from` on. Also returns the key of the next
 /// row, if there are more.
-fn rows<S: PageSource>(
+fn read_rows<S: PageSource>(
     db: &BoltReader<S>,
     file: &FileName,
     table: Table,
@@ -213,7 +220,7 @@ fn rows<S: PageSource>(
         // bbolt writes no empty key, and neither could an export.
         if key.is_empty() {
             refused = Some("a key of 0 bytes".to_owned());
-        } else if is_beyond(table, key, value) {
+        } else if has_revision_out_of_range(table, key, value) {
             refused = Some(format!("{}: a revision that no server wrote", key.escape_ascii()));
         }
         rows.push(TableRecord { table, key: key.clone(), value: Some(value.clone()) });
@@ -227,7 +234,7 @@ fn rows<S: PageSource>(
 
 /// Reads a batch of revisions from the key `from` on. They must come after the revision `last`.
 /// Also returns the next key, if there are more.
-fn records<S: PageSource>(
+fn read_revisions<S: PageSource>(
     db: &BoltReader<S>,
     file: &FileName,
     from: &[u8],
@@ -241,7 +248,7 @@ fn records<S: PageSource>(
             next = Some(Bytes::copy_from_slice(key));
             return ControlFlow::Break(());
         }
-        match record(key, value, *last) {
+        match parse_revision(key, value, *last) {
             Ok(record) => {
                 *last = (record.main, record.sub);
                 bytes += record.value.len();
@@ -261,7 +268,7 @@ fn records<S: PageSource>(
 }
 
 /// Parses an element of the key bucket, which must come after the revision `last`.
-fn record(key: &[u8], value: &[u8], last: (i64, i64)) -> Result<RevisionRecord, String> {
+fn parse_revision(key: &[u8], value: &[u8], last: (i64, i64)) -> Result<RevisionRecord, String> {
     // The value is copied, because a slice would keep a whole page of the database in memory.
     let value = Bytes::copy_from_slice(value);
     let (revision, tombstone) = Revision::from_bytes(key)
@@ -277,10 +284,10 @@ fn record(key: &[u8], value: &[u8], last: (i64, i64)) -> Result<RevisionRecord, 
         .map_err(|error| format!("revision {main}.{sub}: {error}"))?;
     // An empty value is valid. etcd's restore writes one for the artificial revision that it bumps
     // the store to.
-    let is_sound = (0..=main).contains(&kv.create_revision)
+    let is_valid = (0..=main).contains(&kv.create_revision)
         && (0..=Revision::MAIN_MAX).contains(&kv.version)
         && value.len() <= VALUE_BYTES_MAX;
-    if !is_sound {
+    if !is_valid {
         return Err(format!("revision {main}.{sub}: {} bytes that no server wrote", value.len()));
     }
     Ok(RevisionRecord { main, sub, tombstone, value })
@@ -288,7 +295,7 @@ fn record(key: &[u8], value: &[u8], last: (i64, i64)) -> Result<RevisionRecord, 
 
 /// Whether a row holds a revision from which a server cannot continue counting. Key revisions
 /// continue after the last compaction, and the auth store after `authRevision`.
-fn is_beyond(table: Table, key: &[u8], value: &Bytes) -> bool {
+fn has_revision_out_of_range(table: Table, key: &[u8], value: &Bytes) -> bool {
     let main = match (table, key) {
         (Table::Meta, b"finishedCompactRev" | b"scheduledCompactRev") => {
             Revision::from_bytes(value).map(|(revision, _)| revision.main)
@@ -299,14 +306,14 @@ fn is_beyond(table: Table, key: &[u8], value: &Bytes) -> bool {
     main.is_some_and(|main| !(0..=Revision::MAIN_MAX).contains(&main))
 }
 
-pub(crate) fn run<D: Disk>(disk: &mut D, ops: &[DiskOp]) -> Result<(), BootError> {
+pub(crate) fn execute_ops<D: Disk>(disk: &mut D, ops: &[DiskOp]) -> Result<(), BootError> {
     for op in ops {
         disk.execute(op)?;
     }
     Ok(())
 }
 
-fn number(value: Option<Bytes>) -> u64 {
+fn decode_u64(value: Option<Bytes>) -> u64 {
     let bytes = value.unwrap_or_default();
     bytes[..].try_into().map_or(0, u64::from_be_bytes)
 }

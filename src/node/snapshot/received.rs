@@ -8,7 +8,7 @@ use norn_storage::{DiskOp, FileName, snap_file};
 
 use crate::Reader;
 use crate::log::Log;
-use crate::log::writes::{BulkPart, DiskWork, Install};
+use crate::log::writes::{BulkPart, PendingInstall, WriteQueues};
 use crate::members::Members;
 use crate::turn::Turn;
 
@@ -17,15 +17,15 @@ use crate::turn::Turn;
 pub(crate) const WAITING_MAX: usize = 2;
 
 #[derive(Debug, Default)]
-pub(crate) struct Received {
+pub(crate) struct ReceivedDatabases {
     /// Pending databases by the index of their snapshot.
     pub(crate) waiting: BTreeMap<u64, FileName>,
     /// Files whose removal is pending. It would also remove a new file of the same name.
     removing: Vec<FileName>,
 }
 
-impl Received {
-    pub(crate) fn removed(&mut self, file: &FileName) {
+impl ReceivedDatabases {
+    pub(crate) fn on_removed(&mut self, file: &FileName) {
         let before = self.removing.len();
         if let Some(at) = self.removing.iter().position(|other| other == file) {
             self.removing.swap_remove(at);
@@ -37,13 +37,13 @@ impl Received {
     pub(crate) fn forget_removals(&mut self, parts: &[BulkPart]) {
         for part in parts {
             if let BulkPart::Removed(file) = part {
-                self.removed(file);
+                self.on_removed(file);
             }
         }
     }
 
     /// Accepts a database from a leader, and steps raft with its message.
-    pub(crate) fn take(
+    pub(crate) fn receive(
         &mut self,
         turn: &mut Turn,
         log: &mut Log,
@@ -59,9 +59,9 @@ impl Received {
         if self.waiting.contains_key(&index) {
             return log.step_peer(turn, message);
         }
-        let has_room = self.waiting.len() < WAITING_MAX && !self.removing.contains(&file);
+        let has_capacity = self.waiting.len() < WAITING_MAX && !self.removing.contains(&file);
         let before = log.raft.committed().0;
-        if has_room {
+        if has_capacity {
             self.waiting.insert(index, file.clone());
             assert!(self.waiting.len() <= WAITING_MAX, "{:?} wait", self.waiting);
             log.step_peer(turn, message);
@@ -76,7 +76,7 @@ impl Received {
 
     /// Completes raft append messages that are now in the WAL. If one has a snapshot, its database
     /// is scheduled for installation.
-    pub(crate) fn appended(&self, turn: &mut Turn, log: &mut Log, appends: Vec<Message>) {
+    pub(crate) fn complete_appends(&self, turn: &mut Turn, log: &mut Log, appends: Vec<Message>) {
         for append in appends {
             if let Some(snapshot) = append.snapshot.clone().filter(|s| !s.is_empty()) {
                 let Some(file) = self.waiting.get(&snapshot.index.0).cloned() else {
@@ -85,15 +85,15 @@ impl Received {
                 };
                 // An error means only that the log is already beyond the snapshot.
                 let _ = log.raft.storage_mut().apply_snapshot((*snapshot).clone());
-                let other = log.work.install.replace(Install::new(file, *snapshot));
+                let other = log.work.install.replace(PendingInstall::new(file, *snapshot));
                 assert!(other.is_none(), "two snapshots are installed at once: {other:?}");
             }
-            log.appended(turn, append);
+            log.complete_append(turn, append);
         }
     }
 
     /// Removes databases that are not newer than the state.
-    pub(crate) fn sweep(&mut self, work: &mut DiskWork, applied: Index) {
+    pub(crate) fn remove_stale(&mut self, work: &mut WriteQueues, applied: Index) {
         let stale: Vec<u64> = self.waiting.range(..=applied.0).map(|(index, _)| *index).collect();
         for index in stale {
             if let Some(file) = self.waiting.remove(&index) {
@@ -107,7 +107,7 @@ impl Received {
     pub(crate) fn purge<R: Reader>(
         &mut self,
         turn: &Turn,
-        work: &mut DiskWork,
+        work: &mut WriteQueues,
         reader: &R,
         recorded: u64,
     ) {
@@ -128,11 +128,11 @@ impl Received {
         }
     }
 
-    fn remove(&mut self, work: &mut DiskWork, file: FileName) {
+    fn remove(&mut self, work: &mut WriteQueues, file: FileName) {
         self.removing.push(file.clone());
         let remove = DiskOp::Remove { file: file.clone() };
         work.next_bulk.add(remove, BulkPart::Removed(file));
     }
 }
 
-norn_words::fields! { Received { waiting, removing } }
+norn_words::fields! { ReceivedDatabases { waiting, removing } }

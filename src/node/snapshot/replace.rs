@@ -20,33 +20,33 @@ use norn_storage::{Disk, DiskOp, DiskRead, FileName};
 
 use crate::boot_error::BootError;
 use crate::config::Config;
-use crate::log::writes::{BulkPart, DiskWork, Install};
-use crate::members::recorded::{Note, Recorded};
-use crate::pace::Pace;
+use crate::log::writes::{BulkPart, PendingInstall, WriteQueues};
+use crate::members::recorded::{Note, RecordedMembership};
+use crate::pacing::Pacer;
 use crate::snapshot::Snapshots;
-use crate::snapshot::import::{Import, import, run};
-use crate::state::restored::{Keys, Restored};
+use crate::snapshot::import::{Import, execute_ops, import};
+use crate::state::restored::{KeyLoader, RestoredState};
 use crate::turn::Turn;
 use crate::{Reader, Time};
 
 /// Divisor for the usual background pause, since this member lags until the last step is done.
-const HURRY: u64 = 5;
+const PAUSE_DIVISOR: u64 = 5;
 
 /// The next state while it is being built.
 pub(crate) struct Replacement<R> {
     import: Import<R>,
-    keys: Keys,
+    keys: KeyLoader,
     /// The write in flight.
-    writing: Writing,
-    pace: Pace,
+    writing: PendingWrite,
+    pace: Pacer,
 }
 
-enum Writing {
+enum PendingWrite {
     /// A checkpoint of the empty log, or of the whole log.
     Checkpoint(CheckpointTicket),
-    Piece(AppendId),
+    Batch(AppendId),
     /// A chunk of the log's `.live` files.
-    Places,
+    LiveFiles,
     Nothing,
 }
 
@@ -54,79 +54,85 @@ impl<R: Reader> Replacement<R> {
     fn begin(
         reader: &R,
         config: &Config,
-        install: &Install,
+        install: &PendingInstall,
         ops: &mut Vec<DiskOp>,
     ) -> Result<(Replacement<R>, Vec<Note>), BootError> {
         let [next, old] = config.next_and_old_dirs();
-        clear(reader, &next, ops)?;
-        clear(reader, &old, ops)?;
-        let (log, ticket) = RevisionLog::begin_salted(
+        emit_dir_removal(reader, &next, ops)?;
+        emit_dir_removal(reader, &old, ops)?;
+        let (log, ticket) = RevisionLog::begin_create_salted(
             reader.clone(),
             next,
             config.revlog_options(),
             config.revlog_salt(),
             ops,
         );
-        let (import, notes) = Import::begin(log, reader.clone(), &install.file, &install.known())?;
-        let (keys, writing) = (Keys::new(config), Writing::Checkpoint(ticket));
-        Ok((Replacement { import, keys, writing, pace: Pace::default() }, notes))
+        let (import, notes) =
+            Import::begin(log, reader.clone(), &install.file, &install.recorded_membership())?;
+        let (keys, writing) = (KeyLoader::new(config), PendingWrite::Checkpoint(ticket));
+        Ok((Replacement { import, keys, writing, pace: Pacer::default() }, notes))
     }
 
     /// Emits the next step. Must not be called after the last one.
-    fn step(&mut self, places_bytes: usize, ops: &mut Vec<DiskOp>) -> Result<(), BootError> {
-        assert!(matches!(self.writing, Writing::Nothing), "two writes in flight");
-        self.writing = if let Some(piece) = self.import.step(ops)? {
-            for lease in piece.leases.into_iter().filter_map(|row| row.value) {
-                self.keys.take_lease(lease)?;
+    fn step(&mut self, live_file_bytes: usize, ops: &mut Vec<DiskOp>) -> Result<(), BootError> {
+        assert!(matches!(self.writing, PendingWrite::Nothing), "two writes in flight");
+        self.writing = if let Some(batch) = self.import.step(ops)? {
+            for lease in batch.leases.into_iter().filter_map(|row| row.value) {
+                self.keys.add_lease(lease)?;
             }
-            for record in &piece.revisions {
+            for record in &batch.revisions {
                 let revision = Revision::new(record.main, record.sub);
-                self.keys.take_revision(revision, record.tombstone, &record.value)?;
+                self.keys.add_revision(revision, record.tombstone, &record.value)?;
             }
-            Writing::Piece(piece.id)
-        } else if self.import.log.has_unsaved() {
-            self.import.log.save_some(places_bytes, ops);
-            Writing::Places
+            PendingWrite::Batch(batch.id)
+        } else if self.import.log.has_outdated_live_files() {
+            self.import.log.write_live_files_step(live_file_bytes, ops);
+            PendingWrite::LiveFiles
         } else {
             let ticket = self.import.log.checkpoint(ops);
-            Writing::Checkpoint(ticket.ok_or(BootError("checkpoint under way".into()))?)
+            PendingWrite::Checkpoint(ticket.ok_or(BootError("checkpoint under way".into()))?)
         };
         Ok(())
     }
 
     /// Records that a step is on disk. Returns whether it was the last.
-    fn written(&mut self) -> bool {
-        let written = std::mem::replace(&mut self.writing, Writing::Nothing);
-        assert!(!matches!(written, Writing::Nothing), "a write completed but none was in flight");
+    fn on_step_written(&mut self) -> bool {
+        let written = std::mem::replace(&mut self.writing, PendingWrite::Nothing);
+        assert!(
+            !matches!(written, PendingWrite::Nothing),
+            "a write completed but none was in flight"
+        );
         match written {
-            Writing::Checkpoint(ticket) => self.import.log.checkpointed(ticket, true) > 0,
-            Writing::Piece(id) => {
-                self.import.log.written(id);
+            PendingWrite::Checkpoint(ticket) => {
+                self.import.log.complete_checkpoint(ticket, true) > 0
+            }
+            PendingWrite::Batch(id) => {
+                self.import.log.mark_written(id);
                 false
             }
-            Writing::Places | Writing::Nothing => false,
+            PendingWrite::LiveFiles | PendingWrite::Nothing => false,
         }
     }
 }
 
-impl Install {
+impl PendingInstall {
     /// The members as raft's log knows them.
-    fn known(&self) -> Recorded {
-        Recorded { snapshot: self.snapshot.clone(), entries: Vec::new() }
+    fn recorded_membership(&self) -> RecordedMembership {
+        RecordedMembership { snapshot: self.snapshot.clone(), entries: Vec::new() }
     }
 }
 
 impl<R: Reader> Snapshots<R> {
     /// When the next step of the replacement may run. `None` if there is none or it is blocked.
-    pub(crate) fn replacement_due(&self, turn: &Turn, work: &DiskWork) -> Option<Time> {
+    pub(crate) fn replacement_due(&self, turn: &Turn, work: &WriteQueues) -> Option<Time> {
         let install = work.install.as_ref()?;
         let pace = self.replacement.as_ref().map(|new| new.pace).unwrap_or_default();
         let can_step = !install.is_ready && !work.bulk_is_busy() && !turn.is_failed;
-        can_step.then(|| pace.due(turn, turn.config.work_pause_ms / HURRY))
+        can_step.then(|| pace.due(turn, turn.config.work_pause_ms / PAUSE_DIVISOR))
     }
 
     /// Runs the next step of the replacement if it is due.
-    pub(crate) fn step_replacement(&mut self, turn: &mut Turn, work: &mut DiskWork, reader: &R) {
+    pub(crate) fn step_replacement(&mut self, turn: &mut Turn, work: &mut WriteQueues, reader: &R) {
         if self.replacement_due(turn, work).is_none_or(|due| due > turn.now) {
             return;
         }
@@ -134,13 +140,13 @@ impl<R: Reader> Snapshots<R> {
         let mut ops = Vec::new();
         let stepped = match &mut self.replacement {
             Some(new) => {
-                new.pace.stepped(turn.now);
+                new.pace.record_step(turn.now);
                 new.step(turn.config.image_step_bytes, &mut ops)
             }
             None => {
                 Replacement::begin(reader, &turn.config, install, &mut ops).map(|(new, notes)| {
                     self.replacement = Some(new);
-                    tell(turn, notes);
+                    log_notes(turn, notes);
                 })
             }
         };
@@ -151,10 +157,10 @@ impl<R: Reader> Snapshots<R> {
     }
 
     /// Records that a step of the replacement is on disk.
-    pub(crate) fn replacement_written(&mut self, work: &mut DiskWork) {
+    pub(crate) fn on_replacement_written(&mut self, work: &mut WriteQueues) {
         let is_made = self.replacement.is_some() && work.install.is_some();
         assert!(is_made, "a replacement write completed without a replacement: {:?}", work.install);
-        let is_complete = self.replacement.as_mut().is_some_and(Replacement::written);
+        let is_complete = self.replacement.as_mut().is_some_and(Replacement::on_step_written);
         if let Some(install) = &mut work.install {
             install.is_ready |= is_complete;
         }
@@ -162,7 +168,7 @@ impl<R: Reader> Snapshots<R> {
 
     /// Abandons the replacement because there is no space for two states. The new state will be
     /// built in place of the old one.
-    pub(crate) fn found_no_room(&mut self, turn: &mut Turn, work: &mut DiskWork) {
+    pub(crate) fn on_no_space_for_replacement(&mut self, turn: &mut Turn, work: &mut WriteQueues) {
         self.replacement = None;
         if let Some(install) = &mut work.install {
             install.is_ready = true;
@@ -179,22 +185,22 @@ impl<R: Reader> Snapshots<R> {
         turn: &mut Turn,
         disk: &mut D,
         reader: &R,
-        install: &Install,
-    ) -> Result<(RevisionLog<R>, Restored), BootError> {
+        install: &PendingInstall,
+    ) -> Result<(RevisionLog<R>, RestoredState), BootError> {
         match self.replacement.take() {
-            Some(new) => change_places(&turn.config, disk, install, new),
-            None => make_way(turn, disk, reader, install),
+            Some(new) => swap_directories(&turn.config, disk, install, new),
+            None => replace_in_place(turn, disk, reader, install),
         }
     }
 }
 
 /// Renames the directories so that the next state replaces the current one.
-fn change_places<D: Disk, R: Reader>(
+fn swap_directories<D: Disk, R: Reader>(
     config: &Config,
     disk: &mut D,
-    install: &Install,
+    install: &PendingInstall,
     new: Replacement<R>,
-) -> Result<(RevisionLog<R>, Restored), BootError> {
+) -> Result<(RevisionLog<R>, RestoredState), BootError> {
     let Replacement { import: Import { mut log, .. }, keys, .. } = new;
     check_index(&log, install)?;
     let dir = &config.rev_dir;
@@ -204,25 +210,25 @@ fn change_places<D: Disk, R: Reader>(
         DiskOp::Rename { from: next, to: dir.clone() },
         DiskOp::SyncDir { dir: dir.parent() },
     ];
-    run(disk, &ops)?;
-    log.moved_to(dir.clone());
-    let state = Restored::of(&log, keys)?;
+    execute_ops(disk, &ops)?;
+    log.set_dir(dir.clone());
+    let state = RestoredState::from_keys(&log, keys)?;
     Ok((log, state))
 }
 
 /// Removes the old state, and builds the next one in its place.
-fn make_way<D: Disk, R: Reader>(
+fn replace_in_place<D: Disk, R: Reader>(
     turn: &mut Turn,
     disk: &mut D,
     reader: &R,
-    install: &Install,
-) -> Result<(RevisionLog<R>, Restored), BootError> {
+    install: &PendingInstall,
+) -> Result<(RevisionLog<R>, RestoredState), BootError> {
     let config = &turn.config;
     remove_store(disk, config)?;
-    let (log, notes) = import(disk, reader, config, &install.file, &install.known())?;
+    let (log, notes) = import(disk, reader, config, &install.file, &install.recorded_membership())?;
     check_index(&log, install)?;
-    let state = Restored::read(&log, Recovered::default(), config)?;
-    tell(turn, notes);
+    let state = RestoredState::read(&log, Recovered::default(), config)?;
+    log_notes(turn, notes);
     Ok((log, state))
 }
 
@@ -230,21 +236,21 @@ fn make_way<D: Disk, R: Reader>(
 pub(crate) fn remove_old<D: Disk>(
     config: &Config,
     disk: &D,
-    work: &mut DiskWork,
+    work: &mut WriteQueues,
 ) -> Result<(), BootError> {
     let [_, old] = config.next_and_old_dirs();
-    clear(disk, &old, work.next_bulk.ops())?;
+    emit_dir_removal(disk, &old, work.next_bulk.ops())?;
     work.next_bulk.end_part(BulkPart::Other);
     Ok(())
 }
 
-fn tell(turn: &mut Turn, notes: Vec<Note>) {
+fn log_notes(turn: &mut Turn, notes: Vec<Note>) {
     for (text, fields) in notes {
         turn.warn(text, fields);
     }
 }
 
-fn check_index<R: Reader>(log: &RevisionLog<R>, install: &Install) -> Result<(), BootError> {
+fn check_index<R: Reader>(log: &RevisionLog<R>, install: &PendingInstall) -> Result<(), BootError> {
     let (index, wanted) = (log.applied_index(), install.snapshot.index);
     if index == wanted.0 {
         return Ok(());
@@ -256,7 +262,11 @@ fn check_index<R: Reader>(log: &RevisionLog<R>, install: &Install) -> Result<(),
 }
 
 /// Emits the removal of a directory with its files.
-fn clear<D: DiskRead>(disk: &D, dir: &FileName, ops: &mut Vec<DiskOp>) -> Result<(), BootError> {
+fn emit_dir_removal<D: DiskRead>(
+    disk: &D,
+    dir: &FileName,
+    ops: &mut Vec<DiskOp>,
+) -> Result<(), BootError> {
     let names = disk.list(dir)?;
     ops.extend(
         names.iter().map(|name| DiskOp::Remove { file: FileName::new(format!("{dir}/{name}")) }),
@@ -269,9 +279,9 @@ fn clear<D: DiskRead>(disk: &D, dir: &FileName, ops: &mut Vec<DiskOp>) -> Result
 pub(crate) fn clear_leftovers<D: Disk>(disk: &mut D, config: &Config) -> Result<(), BootError> {
     let mut ops = Vec::new();
     for dir in config.next_and_old_dirs() {
-        clear(disk, &dir, &mut ops)?;
+        emit_dir_removal(disk, &dir, &mut ops)?;
     }
-    run(disk, &ops)
+    execute_ops(disk, &ops)
 }
 
 /// Removes a store that a database on disk supersedes. It is renamed first, so that a crash leaves
@@ -280,6 +290,6 @@ pub(crate) fn remove_store<D: Disk>(disk: &mut D, config: &Config) -> Result<(),
     clear_leftovers(disk, config)?;
     let (from, [_, to]) = (config.rev_dir.clone(), config.next_and_old_dirs());
     let dir = from.parent();
-    run(disk, &[DiskOp::Rename { from, to }, DiskOp::SyncDir { dir }])?;
+    execute_ops(disk, &[DiskOp::Rename { from, to }, DiskOp::SyncDir { dir }])?;
     clear_leftovers(disk, config)
 }

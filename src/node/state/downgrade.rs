@@ -12,7 +12,7 @@ use crate::wire::Writer;
 /// A downgrade in the form in which it is stored.
 #[derive(serde::Deserialize)]
 #[serde(rename_all = "kebab-case")]
-struct Stored {
+struct StoredDowngrade {
     #[serde(default)]
     target_version: String,
     #[serde(default)]
@@ -23,7 +23,8 @@ impl<R: Reader> State<R> {
     /// The target version of the downgrade, if one is enabled.
     pub(crate) fn downgrade_target(&self) -> Option<String> {
         let table = self.backend.log.table(Table::Cluster);
-        let stored: Stored = serde_json::from_slice(&table.get(&b"downgrade"[..])?).ok()?;
+        let stored: StoredDowngrade =
+            serde_json::from_slice(&table.get(&b"downgrade"[..])?).ok()?;
         stored.enabled.then_some(stored.target_version)
     }
 

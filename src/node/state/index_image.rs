@@ -72,7 +72,7 @@ pub(crate) fn decode(
 }
 
 /// The key index in an index image. `None`: the bytes are not an image that this version can read.
-pub fn index_of_image(image: &[u8]) -> Option<KeyIndex> {
+pub fn decode_index_image(image: &[u8]) -> Option<KeyIndex> {
     decode(image, i64::MAX, &mut Lessor::new(1)).ok()
 }
 
@@ -98,9 +98,9 @@ mod tests {
         let index_bytes = out.len() as u64 - 1;
         let mut after = None;
         loop {
-            let mut piece = Vec::new();
-            after = encode_leases(lessor, after, step_bytes, &mut piece);
-            out.append(&mut piece);
+            let mut chunk = Vec::new();
+            after = encode_leases(lessor, after, step_bytes, &mut chunk);
+            out.append(&mut chunk);
             if after.is_none() {
                 out.put_u64_le(index_bytes);
                 out.put_i64_le(REACH);
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_and_their_leases_come_back_in_pieces_of_any_size() {
+    fn index_image_round_trips_at_any_step_size() {
         let mut index = KeyIndex::new();
         let mut with = lessor();
         for i in 0..50u8 {
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_an_image_of_this_version_is_refused() {
+    fn truncated_or_newer_image_is_rejected() {
         let good = image(&KeyIndex::new(), &lessor(), 1);
         assert!(decode(&good, REACH, &mut lessor()).is_ok());
         let mut newer = good.clone();
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn an_image_whose_leases_are_of_later_than_the_log_is_refused_and_leaves_no_lease_behind() {
+    fn image_newer_than_the_log_is_rejected_without_attaching_keys() {
         let (mut index, mut with) = (KeyIndex::new(), lessor());
         let key = Bytes::from_static(b"k");
         index.put(&key, Revision::new(2, 0));

@@ -11,7 +11,7 @@ use norn_storage::revlog::{Recovered, RevLogError, RevisionLog, Table};
 use prost::Message;
 
 use crate::Reader;
-use crate::auth::Auth;
+use crate::auth::AuthStore;
 use crate::backend::Backend;
 use crate::boot_error::BootError;
 use crate::config::Config;
@@ -21,11 +21,11 @@ use crate::state::{State, index_image};
 use crate::versions::{CLUSTER_VERSION, parse_version};
 
 /// The in-memory state read from the revision log.
-pub(crate) struct Restored {
+pub(crate) struct RestoredState {
     pub(crate) store: Store,
     pub(crate) lessor: Lessor,
     pub(crate) members: Members,
-    pub(crate) auth: Auth,
+    pub(crate) auth: AuthStore,
     pub(crate) alarms: BTreeSet<(u64, i32)>,
     pub(crate) cluster_version: Option<String>,
     /// Revision of the image that the index was loaded from, or `None` if it was built from the log
@@ -36,16 +36,16 @@ pub(crate) struct Restored {
     pub(crate) image_refused: Option<String>,
 }
 
-impl Restored {
+impl RestoredState {
     /// Rebuilds the state from the log. Leases come before keys, which are attached to them.
     pub(crate) fn read<R: Reader>(
         log: &RevisionLog<R>,
         recovered: Recovered,
         config: &Config,
-    ) -> Result<Restored, BootError> {
-        let mut keys = Keys::new(config);
+    ) -> Result<RestoredState, BootError> {
+        let mut keys = KeyLoader::new(config);
         for (_, value) in log.table(Table::Lease).iter() {
-            keys.take_lease(value)?;
+            keys.add_lease(value)?;
         }
         let mut image_refused = recovered.index_damage.map(without_remedy);
         let mut image = None;
@@ -58,12 +58,15 @@ impl Restored {
                 }
             }
         }
-        keys.read_on(log, image)?;
-        Ok(Restored { image, image_refused, ..Restored::of(log, keys)? })
+        keys.replay_log(log, image)?;
+        Ok(RestoredState { image, image_refused, ..RestoredState::from_keys(log, keys)? })
     }
 
     /// Completes the state from keys and leases that were already read.
-    pub(crate) fn of<R: Reader>(log: &RevisionLog<R>, keys: Keys) -> Result<Restored, BootError> {
+    pub(crate) fn from_keys<R: Reader>(
+        log: &RevisionLog<R>,
+        keys: KeyLoader,
+    ) -> Result<RestoredState, BootError> {
         let meta = log.table(Table::Meta);
         let revision = |key: &[u8]| {
             meta.get(key).and_then(|value| Revision::from_bytes(&value)).map_or(-1, |(r, _)| r.main)
@@ -89,12 +92,12 @@ impl Restored {
             )));
         }
         let values = |table| log.table(table).iter().map(|(_, value)| value);
-        let auth = Auth::read(
+        let auth = AuthStore::read(
             |key| log.table(Table::Auth).get(key),
             values(Table::AuthUsers),
             values(Table::AuthRoles),
         );
-        Ok(Restored {
+        Ok(RestoredState {
             store,
             auth: auth.map_err(BootError)?,
             lessor: keys.lessor,
@@ -122,7 +125,7 @@ fn without_remedy(error: RevLogError) -> String {
 
 impl<R: Reader> State<R> {
     /// Replaces the state with that of a received snapshot, stored in `log`.
-    pub(crate) fn replace(&mut self, log: RevisionLog<R>, new: Restored) {
+    pub(crate) fn replace(&mut self, log: RevisionLog<R>, new: RestoredState) {
         let (before, applied) = (self.applied, Index(log.applied_index()));
         assert!(applied >= before, "a snapshot of entry {applied} replaces entry {before}");
         (self.applied, self.applied_term) = (applied, Term(log.term()));
@@ -152,7 +155,7 @@ pub(crate) fn stored_members<R: Reader>(log: &RevisionLog<R>) -> Result<Members,
 }
 
 /// Rebuilds the key index and the leases: first all leases, then the revisions.
-pub(crate) struct Keys {
+pub(crate) struct KeyLoader {
     index: KeyIndex,
     lessor: Lessor,
     /// Main revision that was read last.
@@ -161,29 +164,29 @@ pub(crate) struct Keys {
     bytes: u64,
 }
 
-impl Keys {
-    pub(crate) fn new(config: &Config) -> Keys {
+impl KeyLoader {
+    pub(crate) fn new(config: &Config) -> KeyLoader {
         let lessor = Lessor::new(config.lease_ttl_min());
-        Keys { index: KeyIndex::new(), lessor, last: 1, bytes: 0 }
+        KeyLoader { index: KeyIndex::new(), lessor, last: 1, bytes: 0 }
     }
 
-    pub(crate) fn take_lease(&mut self, value: Bytes) -> Result<(), BootError> {
+    pub(crate) fn add_lease(&mut self, value: Bytes) -> Result<(), BootError> {
         let lease = leasepb::Lease::decode(value)
             .map_err(|error| BootError(format!("stored lease: {error}")))?;
         self.lessor.restore(lease.id, lease.ttl, lease.remaining_ttl);
         Ok(())
     }
 
-    pub(crate) fn take_revision(
+    pub(crate) fn add_revision(
         &mut self,
         revision: Revision,
-        dead: bool,
+        is_tombstone: bool,
         record: &Bytes,
     ) -> Result<(), BootError> {
         let kv = KeyValue::decode(record)
             .map_err(|error| BootError(format!("revision {revision}: {error}")))?;
-        self.index.restore(&kv.key, revision, dead, kv.create_revision, kv.version);
-        if dead {
+        self.index.restore(&kv.key, revision, is_tombstone, kv.create_revision, kv.version);
+        if is_tombstone {
             self.lessor.detach(&kv.key);
         } else {
             // The lease may be gone. Then the key was put again without it, or is about to be
@@ -196,16 +199,16 @@ impl Keys {
     }
 
     /// Reads the log after the image's revision, or all of it for `None`.
-    fn read_on<R: Reader>(
+    fn replay_log<R: Reader>(
         &mut self,
         log: &RevisionLog<R>,
         image: Option<i64>,
     ) -> Result<(), BootError> {
         let mut failed = None;
         let from = (image.map_or(0, |main| main + 1), 0);
-        log.scan(from, i64::MAX, &mut |main, sub, dead, record| match self.take_revision(
+        log.scan(from, i64::MAX, &mut |main, sub, is_tombstone, record| match self.add_revision(
             Revision::new(main, sub),
-            dead,
+            is_tombstone,
             record,
         ) {
             Ok(()) => ControlFlow::Continue(()),

@@ -12,8 +12,8 @@ use bytes::Bytes;
 use norn_mvcc::Event;
 
 use crate::Error;
-use crate::watch::events::Told;
-use crate::watch::responses::EventResponses;
+use crate::watch::events::EncodedEvent;
+use crate::watch::responses::EventResponseEncoder;
 
 /// Maximum number of unfinished responses per stream. Their sizes are unknown, so each may exceed
 /// the stream's byte limit.
@@ -26,22 +26,22 @@ const WAITING_PER_READ: usize = 512;
 
 /// Events for one watcher, of which the first are already encoded with their previous values.
 #[derive(Debug)]
-pub(super) struct Unfinished {
-    pub(super) responses: EventResponses,
+pub(super) struct UnfinishedResponse {
+    pub(super) responses: EventResponseEncoder,
     pub(super) may_split: bool,
     pub(super) encoded: Vec<Bytes>,
     pub(super) left: VecDeque<Event>,
 }
 
 #[derive(Debug)]
-pub(super) enum Response {
+pub(super) enum QueuedResponse {
     Encoded(Bytes),
-    Unfinished(Unfinished),
+    Unfinished(UnfinishedResponse),
 }
 
 /// Responses with the ids of their watchers, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct Backlog(VecDeque<(i64, Response)>);
+pub(super) struct Backlog(VecDeque<(i64, QueuedResponse)>);
 
 impl Backlog {
     pub(super) fn len(&self) -> usize {
@@ -53,16 +53,16 @@ impl Backlog {
     }
 
     /// Whether another response may be added, given a limit on the total bytes.
-    pub(super) fn has_room(&self, bytes_max: usize) -> bool {
+    pub(super) fn has_capacity(&self, bytes_max: usize) -> bool {
         let bytes = self.0.iter().map(|(_, response)| match response {
-            Response::Encoded(response) => response.len(),
-            Response::Unfinished(_) => 0,
+            QueuedResponse::Encoded(response) => response.len(),
+            QueuedResponse::Unfinished(_) => 0,
         });
         bytes.sum::<usize>() < bytes_max && self.unfinished().count() < UNFINISHED_MAX
     }
 
-    pub(super) fn push(&mut self, id: i64, response: Response) {
-        if let Response::Unfinished(Unfinished { left, .. }) = &response {
+    pub(super) fn push(&mut self, id: i64, response: QueuedResponse) {
+        if let QueuedResponse::Unfinished(UnfinishedResponse { left, .. }) = &response {
             let is_in_order = || left.iter().is_sorted_by_key(|event| event.revision);
             debug_assert!(is_in_order(), "events of watcher {id} are out of order: {left:?}");
         }
@@ -70,24 +70,29 @@ impl Backlog {
     }
 
     /// Drops the responses to one watcher.
-    pub(super) fn forget(&mut self, id: i64) {
+    pub(super) fn remove_watcher(&mut self, id: i64) {
         self.0.retain(|(other, _)| *other != id);
     }
 
     /// Encodes a few more events. Returns the responses that can now be sent.
     pub(super) fn step(
         &mut self,
-        encode: impl Fn(Told) -> Result<Bytes, Error>,
+        encode: impl Fn(EncodedEvent) -> Result<Bytes, Error>,
     ) -> Result<Vec<Bytes>, Error> {
         let waiting: usize = self.unfinished().map(|response| response.left.len()).sum();
         let mut reads = READS_MIN + waiting / WAITING_PER_READ;
         let mut done = Vec::new();
         while let Some((id, response)) = self.0.front_mut() {
             match response {
-                Response::Encoded(response) => done.push(response.clone()),
-                Response::Unfinished(Unfinished { responses, may_split, encoded, left }) => {
+                QueuedResponse::Encoded(response) => done.push(response.clone()),
+                QueuedResponse::Unfinished(UnfinishedResponse {
+                    responses,
+                    may_split,
+                    encoded,
+                    left,
+                }) => {
                     for event in left.drain(..reads.min(left.len())) {
-                        encoded.push(encode(Told::new(event))?);
+                        encoded.push(encode(EncodedEvent::new(event))?);
                         reads -= 1;
                     }
                     if !left.is_empty() {
@@ -98,7 +103,8 @@ impl Backlog {
                         );
                         break;
                     }
-                    responses.each(*id, *may_split, encoded, |response| done.push(response));
+                    responses
+                        .encode_fragments(*id, *may_split, encoded, |response| done.push(response));
                 }
             }
             self.0.pop_front();
@@ -106,10 +112,10 @@ impl Backlog {
         Ok(done)
     }
 
-    fn unfinished(&self) -> impl Iterator<Item = &Unfinished> {
+    fn unfinished(&self) -> impl Iterator<Item = &UnfinishedResponse> {
         self.0.iter().filter_map(|(_, response)| match response {
-            Response::Unfinished(response) => Some(response),
-            Response::Encoded(_) => None,
+            QueuedResponse::Unfinished(response) => Some(response),
+            QueuedResponse::Encoded(_) => None,
         })
     }
 }

@@ -13,7 +13,7 @@ use norn_mvcc::KeyRange;
 
 /// Watchers `W`, indexed by the keys that they watch.
 #[derive(Debug)]
-pub(crate) struct Watched<W> {
+pub(crate) struct WatcherIndex<W> {
     keys: BTreeMap<Bytes, BTreeSet<W>>,
     ranges: Tree<W>,
     /// Number of ranges ever inserted. It seeds the priorities, so that clients cannot choose the
@@ -21,13 +21,13 @@ pub(crate) struct Watched<W> {
     range_count: u64,
 }
 
-impl<W> Default for Watched<W> {
-    fn default() -> Watched<W> {
-        Watched { keys: BTreeMap::new(), ranges: None, range_count: 0 }
+impl<W> Default for WatcherIndex<W> {
+    fn default() -> WatcherIndex<W> {
+        WatcherIndex { keys: BTreeMap::new(), ranges: None, range_count: 0 }
     }
 }
 
-impl<W: Ord> Watched<W> {
+impl<W: Ord> WatcherIndex<W> {
     pub(crate) fn is_empty(&self) -> bool {
         self.keys.is_empty() && self.ranges.is_none()
     }
@@ -39,7 +39,7 @@ impl<W: Ord> Watched<W> {
             }
             range => {
                 self.range_count += 1;
-                insert(&mut self.ranges, range, watcher, scattered(self.range_count));
+                insert(&mut self.ranges, range, watcher, splitmix64(self.range_count));
             }
         }
     }
@@ -60,32 +60,32 @@ impl<W: Ord> Watched<W> {
     }
 
     /// Visits all watchers of `key`.
-    pub(crate) fn each(&self, key: &[u8], visit: &mut impl FnMut(&W)) {
+    pub(crate) fn for_each_match(&self, key: &[u8], visit: &mut impl FnMut(&W)) {
         self.keys.get(key).into_iter().flatten().for_each(&mut *visit);
-        each(&self.ranges, key, visit);
+        visit_matches(&self.ranges, key, visit);
     }
 }
 
 /// End of a range, in the order of keys.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum End {
+enum RangeEnd {
     Before(Bytes),
-    Never,
+    Unbounded,
 }
 
-impl End {
-    fn of(range: &KeyRange) -> End {
+impl RangeEnd {
+    fn from_range(range: &KeyRange) -> RangeEnd {
         match range {
-            KeyRange::Between(_, end) => End::Before(end.clone()),
-            KeyRange::From(_) => End::Never,
+            KeyRange::Between(_, end) => RangeEnd::Before(end.clone()),
+            KeyRange::From(_) => RangeEnd::Unbounded,
             KeyRange::Key(_) => unreachable!("keys are not in the tree"),
         }
     }
 
-    fn is_past(&self, key: &[u8]) -> bool {
+    fn is_after(&self, key: &[u8]) -> bool {
         match self {
-            End::Before(end) => key < &end[..],
-            End::Never => true,
+            RangeEnd::Before(end) => key < &end[..],
+            RangeEnd::Unbounded => true,
         }
     }
 }
@@ -100,33 +100,34 @@ struct Node<W> {
     /// Priority of the node in the treap: no smaller than those of the nodes below.
     priority: u64,
     /// The maximum end of all ranges in this subtree.
-    reach: End,
+    max_end: RangeEnd,
     /// Ranges that come before this one. They are ordered by their start, and then by their end.
     /// `right` has those that come after it.
     left: Tree<W>,
     right: Tree<W>,
 }
 
-fn order(a: &KeyRange, b: &KeyRange) -> Ordering {
-    a.start().cmp(b.start()).then_with(|| End::of(a).cmp(&End::of(b)))
+fn compare_ranges(a: &KeyRange, b: &KeyRange) -> Ordering {
+    a.start().cmp(b.start()).then_with(|| RangeEnd::from_range(a).cmp(&RangeEnd::from_range(b)))
 }
 
 impl<W> Node<W> {
     /// Recomputes `max_end` after a change in this subtree.
-    fn measure(&mut self) {
-        let below = [&self.left, &self.right].into_iter().flatten().map(|node| &node.reach);
-        let own = End::of(&self.range);
-        self.reach = below.max().filter(|reach| **reach > own).cloned().unwrap_or(own);
+    fn update_max_end(&mut self) {
+        let below = [&self.left, &self.right].into_iter().flatten().map(|node| &node.max_end);
+        let own = RangeEnd::from_range(&self.range);
+        self.max_end = below.max().filter(|max_end| **max_end > own).cloned().unwrap_or(own);
     }
 }
 
 fn insert<W: Ord>(tree: &mut Tree<W>, range: KeyRange, watcher: W, priority: u64) {
     let Some(node) = tree else {
-        let (reach, watchers) = (End::of(&range), BTreeSet::from([watcher]));
-        *tree = Some(Box::new(Node { range, watchers, priority, reach, left: None, right: None }));
+        let (max_end, watchers) = (RangeEnd::from_range(&range), BTreeSet::from([watcher]));
+        *tree =
+            Some(Box::new(Node { range, watchers, priority, max_end, left: None, right: None }));
         return;
     };
-    match order(&range, &node.range) {
+    match compare_ranges(&range, &node.range) {
         Ordering::Equal => {
             node.watchers.insert(watcher);
             return;
@@ -136,17 +137,17 @@ fn insert<W: Ord>(tree: &mut Tree<W>, range: KeyRange, watcher: W, priority: u64
     }
     let above = |child: &Tree<W>| child.as_ref().is_some_and(|c| c.priority > node.priority);
     if above(&node.left) {
-        turn(tree, |node| &mut node.left, |node| &mut node.right);
+        rotate(tree, |node| &mut node.left, |node| &mut node.right);
     } else if above(&node.right) {
-        turn(tree, |node| &mut node.right, |node| &mut node.left);
+        rotate(tree, |node| &mut node.right, |node| &mut node.left);
     } else {
-        node.measure();
+        node.update_max_end();
     }
 }
 
 /// Rotates the tree: the child on `side` becomes the root, and the old root its child on the
 /// `other` side.
-fn turn<W>(
+fn rotate<W>(
     tree: &mut Tree<W>,
     side: fn(&mut Node<W>) -> &mut Tree<W>,
     other: fn(&mut Node<W>) -> &mut Tree<W>,
@@ -158,15 +159,15 @@ fn turn<W>(
     };
     debug_assert!(new.priority > old.priority, "{} goes above {}", new.priority, old.priority);
     *side(&mut old) = other(&mut new).take();
-    old.measure();
+    old.update_max_end();
     *other(&mut new) = Some(old);
-    new.measure();
+    new.update_max_end();
     *tree = Some(new);
 }
 
 fn remove<W: Ord>(tree: &mut Tree<W>, range: &KeyRange, watcher: &W) {
     let Some(node) = tree else { return };
-    match order(range, &node.range) {
+    match compare_ranges(range, &node.range) {
         Ordering::Less => remove(&mut node.left, range, watcher),
         Ordering::Greater => remove(&mut node.right, range, watcher),
         Ordering::Equal => {
@@ -177,7 +178,7 @@ fn remove<W: Ord>(tree: &mut Tree<W>, range: &KeyRange, watcher: &W) {
             return;
         }
     }
-    node.measure();
+    node.update_max_end();
 }
 
 /// Joins two trees. All ranges of `left` come before all of `right`.
@@ -187,7 +188,10 @@ fn join<W>(left: Tree<W>, right: Tree<W>) -> Tree<W> {
         (left, right) => return left.or(right),
     };
     let (before, after) = (&left.range, &right.range);
-    debug_assert!(order(before, after) == Ordering::Less, "{before:?} comes before {after:?}");
+    debug_assert!(
+        compare_ranges(before, after) == Ordering::Less,
+        "{before:?} comes before {after:?}"
+    );
     let mut root = if left.priority > right.priority {
         left.right = join(left.right.take(), Some(right));
         left
@@ -195,23 +199,23 @@ fn join<W>(left: Tree<W>, right: Tree<W>) -> Tree<W> {
         right.left = join(Some(left), right.left.take());
         right
     };
-    root.measure();
+    root.update_max_end();
     Some(root)
 }
 
-fn each<W>(tree: &Tree<W>, key: &[u8], visit: &mut impl FnMut(&W)) {
-    let Some(node) = tree.as_ref().filter(|node| node.reach.is_past(key)) else { return };
-    each(&node.left, key, visit);
+fn visit_matches<W>(tree: &Tree<W>, key: &[u8], visit: &mut impl FnMut(&W)) {
+    let Some(node) = tree.as_ref().filter(|node| node.max_end.is_after(key)) else { return };
+    visit_matches(&node.left, key, visit);
     if &node.range.start()[..] <= key {
         if node.range.contains(key) {
             node.watchers.iter().for_each(&mut *visit);
         }
-        each(&node.right, key, visit);
+        visit_matches(&node.right, key, visit);
     }
 }
 
 /// The SplitMix64 finalizer: maps consecutive numbers to pseudo-random ones.
-fn scattered(n: u64) -> u64 {
+fn splitmix64(n: u64) -> u64 {
     let n = n.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let n = (n ^ (n >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let n = (n ^ (n >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -255,54 +259,57 @@ mod tests {
         ]
     }
 
-    fn told(watched: &Watched<u8>, key: &[u8]) -> Vec<u8> {
-        let mut told = Vec::new();
-        watched.each(key, &mut |watcher| told.push(*watcher));
-        told.sort_unstable();
-        told
+    fn matching_watchers(watched: &WatcherIndex<u8>, key: &[u8]) -> Vec<u8> {
+        let mut matched = Vec::new();
+        watched.for_each_match(key, &mut |watcher| matched.push(*watcher));
+        matched.sort_unstable();
+        matched
     }
 
     /// Checks the tree's invariants and returns its depth.
-    fn look(tree: &Tree<u32>) -> usize {
+    fn check_invariants(tree: &Tree<u32>) -> usize {
         let Some(node) = tree else { return 0 };
         let below = [&node.left, &node.right];
         for child in below.into_iter().flatten() {
             assert!(child.priority <= node.priority);
         }
-        let reaches = below.into_iter().flatten().map(|child| child.reach.clone());
-        assert_eq!(Some(node.reach.clone()), reaches.chain([End::of(&node.range)]).max());
-        1 + look(&node.left).max(look(&node.right))
+        let reaches = below.into_iter().flatten().map(|child| child.max_end.clone());
+        assert_eq!(
+            Some(node.max_end.clone()),
+            reaches.chain([RangeEnd::from_range(&node.range)]).max()
+        );
+        1 + check_invariants(&node.left).max(check_invariants(&node.right))
     }
 
     proptest! {
         #[test]
-        fn hears_what_a_list_of_all_watchers_hears(ops in proptest::collection::vec(op(), 0..120)) {
-            let mut watched = Watched::default();
-            let mut twin: BTreeSet<(KeyRange, u8)> = BTreeSet::new();
+        fn watcher_index_matches_a_linear_scan(ops in proptest::collection::vec(op(), 0..120)) {
+            let mut watched = WatcherIndex::default();
+            let mut model: BTreeSet<(KeyRange, u8)> = BTreeSet::new();
             for op in ops {
                 match op {
                     Op::Insert(range, watcher) => {
                         watched.insert(range.clone(), watcher);
-                        twin.insert((range, watcher));
+                        model.insert((range, watcher));
                     }
-                    Op::Remove(at) if !twin.is_empty() => {
-                        let gone = at.get(&twin.iter().collect::<Vec<_>>()).to_owned().clone();
+                    Op::Remove(at) if !model.is_empty() => {
+                        let gone = at.get(&model.iter().collect::<Vec<_>>()).to_owned().clone();
                         watched.remove(&gone.0, &gone.1);
-                        twin.remove(&gone);
+                        model.remove(&gone);
                     }
                     Op::Remove(_) => {}
                     Op::RemoveOther(range, watcher) => {
                         watched.remove(&range, &watcher);
-                        twin.remove(&(range, watcher));
+                        model.remove(&(range, watcher));
                     }
                     Op::Each(key) => {
-                        let hear = twin.iter().filter(|(range, _)| range.contains(&key));
-                        let mut expected: Vec<u8> = hear.map(|(_, watcher)| *watcher).collect();
+                        let matching = model.iter().filter(|(range, _)| range.contains(&key));
+                        let mut expected: Vec<u8> = matching.map(|(_, watcher)| *watcher).collect();
                         expected.sort_unstable();
-                        prop_assert_eq!(told(&watched, &key), expected);
+                        prop_assert_eq!(matching_watchers(&watched, &key), expected);
                     }
                 }
-                prop_assert_eq!(watched.is_empty(), twin.is_empty());
+                prop_assert_eq!(watched.is_empty(), model.is_empty());
             }
         }
     }
@@ -310,8 +317,8 @@ mod tests {
     /// Ranges in ascending order are what clients watch, and the worst case for a tree that does
     /// not balance.
     #[test]
-    fn ten_thousand_ranges_in_a_row_make_no_deep_tree() {
-        let mut watched = Watched::default();
+    fn ascending_ranges_keep_the_tree_balanced() {
+        let mut watched = WatcherIndex::default();
         let range = |n: u32| {
             let start = Bytes::from(format!("/registry/{n:05}/"));
             KeyRange::Between(start, Bytes::from(format!("/registry/{n:05}0")))
@@ -319,15 +326,15 @@ mod tests {
         for n in 0..10_000 {
             watched.insert(range(n), n);
         }
-        let deep = look(&watched.ranges);
-        assert!(deep < 50, "{deep}");
+        let depth = check_invariants(&watched.ranges);
+        assert!(depth < 50, "{depth}");
         for n in (0..10_000).filter(|n| n % 7 != 0) {
             watched.remove(&range(n), &n);
         }
-        let deep = look(&watched.ranges);
-        assert!(deep < 40, "{deep}");
-        let mut told = Vec::new();
-        watched.each(b"/registry/00700/a", &mut |watcher| told.push(*watcher));
-        assert_eq!(told, [700]);
+        let depth = check_invariants(&watched.ranges);
+        assert!(depth < 40, "{depth}");
+        let mut matched = Vec::new();
+        watched.for_each_match(b"/registry/00700/a", &mut |watcher| matched.push(*watcher));
+        assert_eq!(matched, [700]);
     }
 }

@@ -11,18 +11,18 @@ use crate::wire::Writer;
 
 /// Maximum number of history records read per catch-up step. A byte limit alone is not enough: this
 /// many small records also take a millisecond.
-const RECORDS: usize = 4096;
+const CATCH_UP_RECORDS_MAX: usize = 4096;
 
 /// An event with its encodings, each computed at most once for all watchers.
-pub(crate) struct Told {
+pub(crate) struct EncodedEvent {
     pub(crate) event: Event,
     plain: Option<Bytes>,
     with_prev: Option<Bytes>,
 }
 
-impl Told {
-    pub(crate) fn new(event: Event) -> Told {
-        Told { event, plain: None, with_prev: None }
+impl EncodedEvent {
+    pub(crate) fn new(event: Event) -> EncodedEvent {
+        EncodedEvent { event, plain: None, with_prev: None }
     }
 
     /// Encoded event for a watcher. `prev_kv`: the watcher also wants the previous value.
@@ -54,24 +54,25 @@ impl Told {
 
 /// Reads the events of whole transactions starting at revision `from`, and returns them with the
 /// last revision covered. It reads as many transactions as the limits allow, but at least one.
-pub(crate) fn history<V: Values>(
+pub(crate) fn read_history<V: Values>(
     values: &V,
     from: i64,
     current: i64,
     limits: &WatchLimits,
-) -> Result<(Vec<Told>, i64), Error>
+) -> Result<(Vec<EncodedEvent>, i64), Error>
 where
     V::Error: std::fmt::Display,
 {
-    let mut told: Vec<Told> = Vec::new();
+    let mut events: Vec<EncodedEvent> = Vec::new();
     let mut upto = current;
     let mut damaged = None;
     let (mut last, mut revisions, mut bytes) = (0, 0, 0);
     values
         .scan(Revision::new(from, 0), current, &mut |revision, tombstone, record| {
             if revision.main != last {
-                let is_much = told.len() >= RECORDS || bytes >= limits.catch_up_bytes;
-                if revisions == limits.catch_up_revisions || is_much {
+                let is_over_limit =
+                    events.len() >= CATCH_UP_RECORDS_MAX || bytes >= limits.catch_up_bytes;
+                if revisions == limits.catch_up_revisions || is_over_limit {
                     upto = last;
                     return ControlFlow::Break(());
                 }
@@ -80,7 +81,7 @@ where
             }
             bytes += record.len();
             match Event::from_record(revision, tombstone, record) {
-                Ok(event) => told.push(Told::new(event)),
+                Ok(event) => events.push(EncodedEvent::new(event)),
                 Err(error) => {
                     damaged = Some(error);
                     return ControlFlow::Break(());
@@ -89,13 +90,13 @@ where
             ControlFlow::Continue(())
         })
         .map_err(|error| Error::Storage(error.to_string()))?;
-    let oldest = told.first().map_or(from, |told| told.event.revision.main);
+    let oldest = events.first().map_or(from, |events| events.event.revision.main);
     assert!(oldest >= from, "an event of {oldest}, and all before {from} were sent");
-    let newest = told.last().map_or(0, |told| told.event.revision.main);
+    let newest = events.last().map_or(0, |events| events.event.revision.main);
     assert!(newest <= upto, "an event of {newest}, and only what is up to {upto} is complete");
     match damaged {
         Some(error) => Err(Error::Storage(error.to_string())),
-        None => Ok((told, upto)),
+        None => Ok((events, upto)),
     }
 }
 

@@ -16,15 +16,15 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use norn_mvcc::{Event, KeyRange, Store, Values};
 use norn_proto::etcdserverpb as pb;
-use norn_words::{Damage, Image, Word};
+use norn_words::{Codec, DecodeError, Image};
 
 use crate::auth::Credentials;
-use crate::names::StreamId;
-use crate::watch::backlog::{Backlog, Response, Unfinished};
-use crate::watch::by_key::Watched;
-use crate::watch::events::{Told, history};
+use crate::ids::StreamId;
+use crate::watch::backlog::{Backlog, QueuedResponse, UnfinishedResponse};
+use crate::watch::by_key::WatcherIndex;
+use crate::watch::events::{EncodedEvent, read_history};
 use crate::watch::limits::WatchLimits;
-use crate::watch::responses::{EventResponses, respond};
+use crate::watch::responses::{EventResponseEncoder, encode_response};
 use crate::wire::Header;
 use crate::{Error, Time};
 
@@ -39,7 +39,7 @@ type WatcherId = (StreamId, i64);
 
 /// Shortest progress notification interval that gets jitter. Many streams may have been opened at
 /// the same time.
-const SPREAD_MS_MIN: u64 = 1_000;
+const JITTERED_INTERVAL_MS_MIN: u64 = 1_000;
 
 #[derive(Debug)]
 struct Watcher {
@@ -52,7 +52,7 @@ struct Watcher {
     is_synced: bool,
     /// Whether the client was notified that the watcher's revisions are compacted. The watcher
     /// stays, inactive, until the client cancels it.
-    is_dead: bool,
+    is_compacted: bool,
     no_put: bool,
     no_delete: bool,
     prev_kv: bool,
@@ -70,8 +70,8 @@ impl Watcher {
 
 /// Events being delivered to several watchers. Each is encoded only once.
 struct Delivery<'a, V> {
-    told: Vec<Told>,
-    responses: EventResponses,
+    events: Vec<EncodedEvent>,
+    responses: EventResponseEncoder,
     store: &'a Store,
     values: &'a V,
     reads_max: usize,
@@ -80,7 +80,7 @@ struct Delivery<'a, V> {
 }
 
 /// The part of a [`Delivery`] for one watcher.
-struct Share {
+struct WatcherShare {
     may_split: bool,
     /// Events deferred to the backlog. Empty if all are encoded.
     left: VecDeque<Event>,
@@ -89,13 +89,13 @@ struct Share {
 impl<V: Values<Error: std::fmt::Display>> Delivery<'_, V> {
     /// Encodes the events at `indexes` that the watcher wants. They are deferred to the backlog if
     /// a large revision among them needs more than `reads_max` previous values.
-    fn share(
+    fn encode_for(
         &mut self,
         watcher: &mut Watcher,
         indexes: impl ExactSizeIterator<Item = usize> + Clone,
-    ) -> Result<Share, Error> {
-        let Delivery { told, reads_max, encoded, .. } = self;
-        let events = indexes.clone().map(|i| &told[i].event).filter(|event| watcher.wants(event));
+    ) -> Result<WatcherShare, Error> {
+        let Delivery { events: item, reads_max, encoded, .. } = self;
+        let events = indexes.clone().map(|i| &item[i].event).filter(|event| watcher.wants(event));
         let is_beyond =
             |event: &Event| event.revision.sub as usize >= *reads_max && !event.is_create;
         let mut left = VecDeque::new();
@@ -104,31 +104,33 @@ impl<V: Values<Error: std::fmt::Display>> Delivery<'_, V> {
             left.extend(events.cloned());
         } else {
             for i in indexes {
-                if watcher.wants(&told[i].event) {
-                    encoded.push(told[i].encoded(watcher.prev_kv, self.store, self.values)?);
+                if watcher.wants(&item[i].event) {
+                    encoded.push(item[i].encoded(watcher.prev_kv, self.store, self.values)?);
                 }
             }
         }
         watcher.had_events |= encoded.len() + left.len() > 0;
-        Ok(Share { may_split: watcher.fragment, left })
+        Ok(WatcherShare { may_split: watcher.fragment, left })
     }
 
     /// Sends a watcher's share, or adds it to the backlog. Returns the number of its events.
     fn send(
         &self,
-        Share { may_split, left }: Share,
-        (id, stream): (WatcherId, &mut Stream),
+        WatcherShare { may_split, left }: WatcherShare,
+        (id, stream): (WatcherId, &mut WatchStream),
         out: &mut Vec<(StreamId, Bytes)>,
         backlogged: &mut BTreeSet<StreamId>,
     ) -> u64 {
         let (now, later) = (self.encoded.len(), left.len());
         if later == 0 {
-            self.responses.each(id.1, may_split, &self.encoded, |told| stream.tell(id, told, out));
+            self.responses.encode_fragments(id.1, may_split, &self.encoded, |told| {
+                stream.send_ordered(id, told, out)
+            });
         } else {
             assert!(now == 0, "{id:?}: {now} events would be lost beside {later} that wait");
             let responses = self.responses.clone();
-            let unfinished = Unfinished { responses, may_split, encoded: Vec::new(), left };
-            stream.backlog.push(id.1, Response::Unfinished(unfinished));
+            let unfinished = UnfinishedResponse { responses, may_split, encoded: Vec::new(), left };
+            stream.backlog.push(id.1, QueuedResponse::Unfinished(unfinished));
             backlogged.insert(id.0);
         }
         (now + later) as u64
@@ -136,8 +138,8 @@ impl<V: Values<Error: std::fmt::Display>> Delivery<'_, V> {
 }
 
 #[derive(Debug)]
-struct Stream {
-    by: Credentials,
+struct WatchStream {
+    credentials: Credentials,
     watchers: BTreeMap<i64, Watcher>,
     /// Next id for a watcher whose client has chosen none. These ids only grow.
     next_id: i64,
@@ -150,28 +152,30 @@ struct Stream {
     backlog: Backlog,
 }
 
-impl Stream {
-    fn has_room(&self, limits: &WatchLimits) -> bool {
+impl WatchStream {
+    fn has_capacity(&self, limits: &WatchLimits) -> bool {
         self.in_flight.len() + self.backlog.len() < limits.responses_in_flight
-            && self.backlog.has_room(limits.bytes_in_flight.saturating_sub(self.in_flight_bytes))
+            && self
+                .backlog
+                .has_capacity(limits.bytes_in_flight.saturating_sub(self.in_flight_bytes))
     }
 
     /// Sends a response. If the stream has a backlog, queues it there to preserve the order.
-    fn tell(&mut self, id: WatcherId, response: Bytes, out: &mut Vec<(StreamId, Bytes)>) {
+    fn send_ordered(&mut self, id: WatcherId, response: Bytes, out: &mut Vec<(StreamId, Bytes)>) {
         if self.backlog.is_empty() {
-            self.sent(response.len());
+            self.record_sent(response.len());
             out.push((id.0, response));
         } else {
-            self.backlog.push(id.1, Response::Encoded(response));
+            self.backlog.push(id.1, QueuedResponse::Encoded(response));
         }
     }
 
-    fn sent(&mut self, len: usize) {
+    fn record_sent(&mut self, len: usize) {
         self.in_flight.push_back(len);
         self.in_flight_bytes += len;
     }
 
-    fn taken(&mut self, count: usize) {
+    fn record_consumed(&mut self, count: usize) {
         let count = count.min(self.in_flight.len());
         self.in_flight_bytes -= self.in_flight.drain(..count).sum::<usize>();
         let bytes = self.in_flight_bytes;
@@ -182,9 +186,9 @@ impl Stream {
 /// All watchers of a node. Their output is encoded `WatchResponse`s, in order per stream.
 #[derive(Debug)]
 pub struct Watchers {
-    streams: BTreeMap<StreamId, Stream>,
+    streams: BTreeMap<StreamId, WatchStream>,
     /// Synced watchers by the keys that they watch.
-    watched: Watched<WatcherId>,
+    synced: WatcherIndex<WatcherId>,
     catching_up: BTreeSet<WatcherId>,
     /// Streams that have a backlog.
     backlogged: BTreeSet<StreamId>,
@@ -202,7 +206,7 @@ impl Watchers {
     pub fn new(fragment_bytes: usize, progress_interval_ms: u64, limits: WatchLimits) -> Watchers {
         Watchers {
             streams: BTreeMap::new(),
-            watched: Watched::default(),
+            synced: WatcherIndex::default(),
             catching_up: BTreeSet::new(),
             backlogged: BTreeSet::new(),
             reads_max: usize::MAX,
@@ -235,22 +239,22 @@ impl Watchers {
     {
         for stream in std::mem::take(&mut self.backlogged) {
             let Some(state) = self.streams.get_mut(&stream) else { continue };
-            let done = state.backlog.step(|mut told| told.encoded(true, store, values))?;
+            let done = state.backlog.step(|mut item| item.encoded(true, store, values))?;
             if !state.backlog.is_empty() {
                 self.backlogged.insert(stream);
             }
-            done.into_iter().for_each(|response| self.send(stream, response));
+            done.into_iter().for_each(|response| self.send_now(stream, response));
         }
         Ok(())
     }
 
     /// Opens a stream. `jitter` in 0..1000 spreads the progress ticks of many streams.
-    pub fn open(&mut self, stream: StreamId, by: Credentials, now: Time, jitter: u64) {
+    pub fn open(&mut self, stream: StreamId, credentials: Credentials, now: Time, jitter: u64) {
         // A short interval spans only a few ticks, so any jitter would add a whole tick.
-        let spread = if self.progress_interval_ms < SPREAD_MS_MIN { 0 } else { jitter };
+        let spread = if self.progress_interval_ms < JITTERED_INTERVAL_MS_MIN { 0 } else { jitter };
         let every = self.progress_interval_ms + self.progress_interval_ms * spread / 10_000;
-        let fresh = Stream {
-            by,
+        let fresh = WatchStream {
+            credentials,
             watchers: BTreeMap::new(),
             next_id: 0,
             in_flight: VecDeque::new(),
@@ -265,19 +269,19 @@ impl Watchers {
     pub fn close(&mut self, stream: StreamId) {
         let Some(closed) = self.streams.remove(&stream) else { return };
         for (id, watcher) in closed.watchers {
-            self.unlist(&watcher.range, (stream, id));
+            self.remove_from_indexes(&watcher.range, (stream, id));
         }
     }
 
     /// Records that the connection has consumed this many responses.
     pub fn drained(&mut self, stream: StreamId, count: usize) {
         if let Some(stream) = self.streams.get_mut(&stream) {
-            stream.taken(count);
+            stream.record_consumed(count);
         }
     }
 
     /// The largest number of responses in flight on any stream, and the largest number of bytes.
-    pub fn fullest(&self) -> (usize, usize) {
+    pub fn max_in_flight(&self) -> (usize, usize) {
         let responses = self.streams.values().map(|stream| stream.in_flight.len()).max();
         let bytes = self.streams.values().map(|stream| stream.in_flight_bytes).max();
         (responses.unwrap_or(0), bytes.unwrap_or(0))
@@ -304,13 +308,13 @@ impl Watchers {
     }
 
     /// Takes the responses produced since the last call.
-    pub fn take_out(&mut self) -> Vec<(StreamId, Bytes)> {
+    pub fn take_responses(&mut self) -> Vec<(StreamId, Bytes)> {
         std::mem::take(&mut self.out)
     }
 
     /// Credentials of the client that opened the stream.
-    pub(crate) fn asker(&self, stream: StreamId) -> Credentials {
-        self.streams.get(&stream).map(|state| state.by.clone()).unwrap_or_default()
+    pub(crate) fn stream_credentials(&self, stream: StreamId) -> Credentials {
+        self.streams.get(&stream).map(|state| state.credentials.clone()).unwrap_or_default()
     }
 
     /// Creates a watcher, or sends the error `refused` if the client may not read these keys.
@@ -336,12 +340,12 @@ impl Watchers {
             None
         };
         if let Some(reason) = refused {
-            let response = respond(header, WHOLE_STREAM, |w| {
+            let response = encode_response(header, WHOLE_STREAM, |w| {
                 w.bool(3, true);
                 w.bool(4, true);
                 w.bytes(6, reason.as_bytes());
             });
-            self.send(stream, response);
+            self.send_now(stream, response);
             return;
         }
         let mut id = r.watch_id;
@@ -360,7 +364,7 @@ impl Watchers {
             start: r.start_revision,
             next,
             is_synced: next > current,
-            is_dead: false,
+            is_compacted: false,
             no_put: filters(pb::watch_create_request::FilterType::Noput),
             no_delete: filters(pb::watch_create_request::FilterType::Nodelete),
             prev_kv: r.prev_kv,
@@ -374,24 +378,24 @@ impl Watchers {
         // A queued progress response would not hold for the new watcher. It stays if a client gave
         // this id to a watcher, whose events must not be dropped.
         if !state.watchers.contains_key(&WHOLE_STREAM) {
-            state.backlog.forget(WHOLE_STREAM);
+            state.backlog.remove_watcher(WHOLE_STREAM);
         }
         if is_synced {
-            self.watched.insert(range, (stream, id));
+            self.synced.insert(range, (stream, id));
         } else {
             self.catching_up.insert((stream, id));
         }
-        let response = respond(header, id, |w| w.bool(3, true));
-        self.send(stream, response);
+        let response = encode_response(header, id, |w| w.bool(3, true));
+        self.send_now(stream, response);
     }
 
     pub fn cancel(&mut self, stream: StreamId, id: i64, header: &Header) {
         let Some(state) = self.streams.get_mut(&stream) else { return };
         let Some(watcher) = state.watchers.remove(&id) else { return };
-        state.backlog.forget(id);
-        self.unlist(&watcher.range, (stream, id));
-        let response = respond(header, id, |w| w.bool(4, true));
-        self.send(stream, response);
+        state.backlog.remove_watcher(id);
+        self.remove_from_indexes(&watcher.range, (stream, id));
+        let response = encode_response(header, id, |w| w.bool(4, true));
+        self.send_now(stream, response);
     }
 
     /// Responds to a progress request if all watchers of the stream are synced. Otherwise the
@@ -399,11 +403,11 @@ impl Watchers {
     pub fn request_progress(&mut self, stream: StreamId, header: &Header) {
         let Some(state) = self.streams.get(&stream) else { return };
         let current = header.revision;
-        let told = |w: &Watcher| w.is_synced && !w.is_dead && w.start <= current;
-        let all_told = state.watchers.values().all(told);
-        if !state.watchers.is_empty() && all_told && state.has_room(&self.limits) {
-            let response = respond(header, WHOLE_STREAM, |_| {});
-            self.tell((stream, WHOLE_STREAM), response);
+        let item = |w: &Watcher| w.is_synced && !w.is_compacted && w.start <= current;
+        let all_synced = state.watchers.values().all(item);
+        if !state.watchers.is_empty() && all_synced && state.has_capacity(&self.limits) {
+            let response = encode_response(header, WHOLE_STREAM, |_| {});
+            self.send_ordered((stream, WHOLE_STREAM), response);
         }
     }
 
@@ -416,15 +420,15 @@ impl Watchers {
                 continue;
             }
             state.progress_due = now + state.progress_every_ms;
-            let has_room = state.has_room(&self.limits);
+            let has_capacity = state.has_capacity(&self.limits);
             for (id, watcher) in &mut state.watchers {
                 let had_events = std::mem::take(&mut watcher.had_events);
                 let current = header.revision;
                 if watcher.progress_notify
                     && !had_events
-                    && has_room
+                    && has_capacity
                     && watcher.is_synced
-                    && !watcher.is_dead
+                    && !watcher.is_compacted
                     && watcher.start <= current
                 {
                     quiet.push((*stream, *id));
@@ -432,8 +436,8 @@ impl Watchers {
             }
         }
         for (stream, id) in quiet {
-            let response = respond(header, id, |_| {});
-            self.tell((stream, id), response);
+            let response = encode_response(header, id, |_| {});
+            self.send_ordered((stream, id), response);
         }
     }
 
@@ -450,41 +454,44 @@ impl Watchers {
     {
         let Some(main) = events.first().map(|event| event.revision.main) else { return Ok(()) };
         assert!(main == header.revision, "events of {main} with a header of {}", header.revision);
-        if self.watched.is_empty() {
+        if self.synced.is_empty() {
             return Ok(());
         }
         debug_assert!(events.iter().all(|event| event.revision.main == main), "{events:?}");
-        let told: Vec<Told> = events.into_iter().map(Told::new).collect();
+        let item: Vec<EncodedEvent> = events.into_iter().map(EncodedEvent::new).collect();
         // Pairs of a watcher and an event that it wants, by watcher, and then in order. A watcher
         // has only one range, so no pair comes twice.
         let mut wanted: Vec<(WatcherId, usize)> = Vec::new();
-        for (i, told) in told.iter().enumerate() {
-            self.watched.each(&told.event.key, &mut |watcher| wanted.push((*watcher, i)));
+        for (i, item) in item.iter().enumerate() {
+            self.synced.for_each_match(&item.event.key, &mut |watcher| wanted.push((*watcher, i)));
         }
         wanted.sort_unstable();
-        let mut delivery = self.delivery(told, header, store, values);
+        let mut delivery = self.delivery(item, header, store, values);
         for of_stream in wanted.chunk_by(|a, b| a.0.0 == b.0.0) {
             let stream = of_stream[0].0.0;
             let state = self.streams.get_mut(&stream).expect("a listed watcher has a stream");
             for wanted in of_stream.chunk_by(|a, b| a.0 == b.0) {
                 let id = wanted[0].0;
-                let has_room = state.has_room(&self.limits);
+                let has_capacity = state.has_capacity(&self.limits);
                 let watcher = state.watchers.get_mut(&id.1).expect("a listed watcher exists");
-                assert!(watcher.is_synced && !watcher.is_dead, "{id:?} is listed: {watcher:?}");
+                assert!(
+                    watcher.is_synced && !watcher.is_compacted,
+                    "{id:?} is listed: {watcher:?}"
+                );
                 if main < watcher.next {
                     continue;
                 }
                 let start = watcher.start;
                 debug_assert!(start <= main, "{id:?} wants nothing before {start}, such as {main}");
-                if !has_room {
+                if !has_capacity {
                     watcher.is_synced = false;
                     watcher.next = main;
-                    self.watched.remove(&watcher.range, &id);
+                    self.synced.remove(&watcher.range, &id);
                     self.catching_up.insert(id);
                     continue;
                 }
                 watcher.next = main + 1;
-                let share = delivery.share(watcher, wanted.iter().map(|(_, i)| *i))?;
+                let share = delivery.encode_for(watcher, wanted.iter().map(|(_, i)| *i))?;
                 self.event_count +=
                     delivery.send(share, (id, state), &mut self.out, &mut self.backlogged);
             }
@@ -506,63 +513,63 @@ impl Watchers {
         let (current, compacted) = (store.current(), store.compacted());
         let mut batch: Vec<WatcherId> = Vec::new();
         let mut from = i64::MAX;
-        let mut doomed = Vec::new();
+        let mut compacted_watchers = Vec::new();
         for id in &self.catching_up {
             let state = &self.streams[&id.0];
-            if !state.has_room(&self.limits) {
+            if !state.has_capacity(&self.limits) {
                 continue;
             }
             let watcher = &state.watchers[&id.1];
-            assert!(!watcher.is_synced && !watcher.is_dead, "{id:?} is behind: {watcher:?}");
+            assert!(!watcher.is_synced && !watcher.is_compacted, "{id:?} is behind: {watcher:?}");
             let next = watcher.next;
             if next < compacted {
-                doomed.push(*id);
+                compacted_watchers.push(*id);
             } else if batch.len() < CATCH_UP_WATCHERS {
                 from = from.min(next);
                 batch.push(*id);
             }
         }
-        for id in doomed {
+        for id in compacted_watchers {
             let state = self.streams.get_mut(&id.0).expect("checked above");
-            if !state.has_room(&self.limits) {
+            if !state.has_capacity(&self.limits) {
                 // Responses to other watchers have filled the stream meanwhile.
                 continue;
             }
             self.catching_up.remove(&id);
             let watcher = state.watchers.get_mut(&id.1).expect("checked above");
-            watcher.is_dead = true;
+            watcher.is_compacted = true;
             let header = Header { revision: 0, ..*header };
-            let response = respond(&header, id.1, |w| {
+            let response = encode_response(&header, id.1, |w| {
                 w.bool(4, true);
                 w.int(5, compacted);
             });
-            self.tell(id, response);
+            self.send_ordered(id, response);
         }
         if batch.is_empty() {
             return Ok(false);
         }
-        let (told, upto) = history(values, from, current, &self.limits)?;
+        let (item, upto) = read_history(values, from, current, &self.limits)?;
         assert!(upto <= current, "history up to {upto}, and {current} is current");
         assert!(upto >= from.min(current), "history from {from} up to {upto}: no progress");
-        let mut delivery = self.delivery(told, header, store, values);
+        let mut delivery = self.delivery(item, header, store, values);
         for id in batch {
             let state = self.streams.get_mut(&id.0).expect("checked above");
-            if !state.has_room(&self.limits) {
+            if !state.has_capacity(&self.limits) {
                 continue;
             }
             let watcher = state.watchers.get_mut(&id.1).expect("checked above");
             if watcher.next <= upto {
-                let matching = |t: &Told| {
+                let matching = |t: &EncodedEvent| {
                     t.event.revision.main >= watcher.next && watcher.range.contains(&t.event.key)
                 };
-                let told = &delivery.told;
-                let indexes: Vec<usize> = (0..told.len()).filter(|i| matching(&told[*i])).collect();
+                let item = &delivery.events;
+                let indexes: Vec<usize> = (0..item.len()).filter(|i| matching(&item[*i])).collect();
                 watcher.next = upto + 1;
-                let share = delivery.share(watcher, indexes.iter().copied())?;
-                let is_put_off = !share.left.is_empty();
+                let share = delivery.encode_for(watcher, indexes.iter().copied())?;
+                let is_deferred = !share.left.is_empty();
                 self.event_count +=
                     delivery.send(share, (id, state), &mut self.out, &mut self.backlogged);
-                if is_put_off {
+                if is_deferred {
                     continue;
                 }
             }
@@ -574,54 +581,61 @@ impl Watchers {
                 watcher.is_synced = true;
                 let range = watcher.range.clone();
                 self.catching_up.remove(&id);
-                self.watched.insert(range, id);
+                self.synced.insert(range, id);
             }
         }
-        let room = |id: &WatcherId| self.streams[&id.0].has_room(&self.limits);
-        Ok(self.catching_up.iter().any(room))
+        let has_space = |id: &WatcherId| self.streams[&id.0].has_capacity(&self.limits);
+        Ok(self.catching_up.iter().any(has_space))
     }
 
     /// Makes synced watchers read history again, because the state was replaced by a snapshot.
     pub fn reset(&mut self) {
         for (stream, state) in &mut self.streams {
             for (id, watcher) in &mut state.watchers {
-                if watcher.is_synced && !watcher.is_dead {
+                if watcher.is_synced && !watcher.is_compacted {
                     watcher.is_synced = false;
                     self.catching_up.insert((*stream, *id));
                 }
             }
         }
-        self.watched = Watched::default();
+        self.synced = WatcherIndex::default();
     }
 
-    fn tell(&mut self, id: WatcherId, response: Bytes) {
+    fn send_ordered(&mut self, id: WatcherId, response: Bytes) {
         if let Some(state) = self.streams.get_mut(&id.0) {
-            state.tell(id, response, &mut self.out);
+            state.send_ordered(id, response, &mut self.out);
         }
     }
 
     /// Sends a response immediately, ahead of the stream's backlog.
-    fn send(&mut self, stream: StreamId, response: Bytes) {
+    fn send_now(&mut self, stream: StreamId, response: Bytes) {
         if let Some(state) = self.streams.get_mut(&stream) {
-            state.sent(response.len());
+            state.record_sent(response.len());
             self.out.push((stream, response));
         }
     }
 
     fn delivery<'a, V>(
         &self,
-        told: Vec<Told>,
+        item: Vec<EncodedEvent>,
         header: &Header,
         store: &'a Store,
         values: &'a V,
     ) -> Delivery<'a, V> {
-        let responses = EventResponses::new(header, self.fragment_bytes);
-        Delivery { told, responses, store, values, reads_max: self.reads_max, encoded: Vec::new() }
+        let responses = EventResponseEncoder::new(header, self.fragment_bytes);
+        Delivery {
+            events: item,
+            responses,
+            store,
+            values,
+            reads_max: self.reads_max,
+            encoded: Vec::new(),
+        }
     }
 
-    fn unlist(&mut self, range: &KeyRange, id: WatcherId) {
+    fn remove_from_indexes(&mut self, range: &KeyRange, id: WatcherId) {
         self.catching_up.remove(&id);
-        self.watched.remove(range, &id);
+        self.synced.remove(range, &id);
     }
 }
 
@@ -633,11 +647,11 @@ pub(crate) fn watched_range(r: &pb::WatchCreateRequest) -> KeyRange {
 }
 
 norn_words::fields! { Watcher {
-    range, start, next, is_synced, is_dead, no_put, no_delete, prev_kv, fragment, progress_notify,
+    range, start, next, is_synced, is_compacted, no_put, no_delete, prev_kv, fragment, progress_notify,
     had_events,
 } }
-norn_words::fields! { Stream {
-    by, watchers, next_id, in_flight, in_flight_bytes, progress_due, progress_every_ms,
+norn_words::fields! { WatchStream {
+    credentials, watchers, next_id, in_flight, in_flight_bytes, progress_due, progress_every_ms,
 } else {
     backlog = Backlog::default(),
 } }
@@ -645,22 +659,22 @@ norn_words::fields! { Stream {
 impl Watchers {
     /// Writes all streams and watchers to an image.
     pub(crate) fn image(&self, image: &mut Image) {
-        let Watchers { streams, watched: _, catching_up, out, .. } = self;
+        let Watchers { streams, synced: _, catching_up, out, .. } = self;
         debug_assert!(out.is_empty(), "between two turns nothing waits here");
-        image.now(streams);
-        image.now(catching_up);
-        image.now(&self.event_count);
+        image.push(streams);
+        image.push(catching_up);
+        image.push(&self.event_count);
     }
 
     /// Restores the streams and watchers from an image, keeping the settings of `self`.
-    pub(crate) fn resume(self, from: &mut Bytes) -> Result<Watchers, Damage> {
+    pub(crate) fn resume(self, from: &mut Bytes) -> Result<Watchers, DecodeError> {
         let mut watchers = self;
-        watchers.streams = Word::take(from)?;
-        watchers.catching_up = Word::take(from)?;
-        watchers.event_count = Word::take(from)?;
+        watchers.streams = Codec::take(from)?;
+        watchers.catching_up = Codec::take(from)?;
+        watchers.event_count = Codec::take(from)?;
         for (stream, state) in &watchers.streams {
             for (id, watcher) in state.watchers.iter().filter(|(_, watcher)| watcher.is_synced) {
-                watchers.watched.insert(watcher.range.clone(), (*stream, *id));
+                watchers.synced.insert(watcher.range.clone(), (*stream, *id));
             }
         }
         Ok(watchers)

@@ -7,7 +7,7 @@ mod sim;
 use norn_raft::{ConfChange, ConfChangeKind, Config, NodeId};
 use proptest::prelude::*;
 use proptest::test_runner::FileFailurePersistence;
-use sim::{Sim, plain};
+use sim::{Sim, base_config};
 
 const HOSTS: u64 = 5;
 
@@ -19,7 +19,7 @@ enum Op {
     ApplyThread(u64),
     Deliver(usize),
     Lose(usize),
-    Double(usize),
+    Duplicate(usize),
     Campaign(u64),
     Propose(u64),
     Read(u64),
@@ -33,7 +33,7 @@ enum Op {
     Settle,
 }
 
-fn ops() -> impl Strategy<Value = Vec<Op>> {
+fn arb_ops() -> impl Strategy<Value = Vec<Op>> {
     let host = 1..=HOSTS;
     let place = 0usize..1000;
     let op = prop_oneof![
@@ -43,7 +43,7 @@ fn ops() -> impl Strategy<Value = Vec<Op>> {
         8 => host.clone().prop_map(Op::ApplyThread),
         30 => place.clone().prop_map(Op::Deliver),
         4 => place.clone().prop_map(Op::Lose),
-        3 => place.prop_map(Op::Double),
+        3 => place.prop_map(Op::Duplicate),
         2 => host.clone().prop_map(Op::Campaign),
         6 => host.clone().prop_map(Op::Propose),
         3 => host.clone().prop_map(Op::Read),
@@ -60,7 +60,7 @@ fn ops() -> impl Strategy<Value = Vec<Op>> {
     prop::collection::vec(op, 50..600)
 }
 
-fn settings() -> impl Strategy<Value = Config> {
+fn arb_config() -> impl Strategy<Value = Config> {
     (any::<[bool; 4]>(), any::<u64>(), 1..4usize, prop::sample::select(vec![0, 40, 1 << 20]))
         .prop_map(|([check_quorum, pre_vote, is_async, step_down], seed, inflight, bytes)| Config {
             check_quorum,
@@ -72,7 +72,7 @@ fn settings() -> impl Strategy<Value = Config> {
             message_bytes_max: bytes,
             committed_bytes_max: bytes.max(1),
             election_ticks: 5,
-            ..plain()
+            ..base_config()
         })
 }
 
@@ -83,16 +83,16 @@ fn run(settings: Config, ops: Vec<Op>) {
         let count = sim.network.len();
         match op {
             Op::Tick(n) => sim.tick(n, 1),
-            Op::Work(n) => sim.work(n),
-            Op::AppendThread(n) => sim.append_thread(n),
-            Op::ApplyThread(n) => sim.apply_thread(n),
+            Op::Work(n) => sim.process_ready(n),
+            Op::AppendThread(n) => sim.step_append_thread(n),
+            Op::ApplyThread(n) => sim.step_apply_thread(n),
             Op::Deliver(i) if count > 0 => sim.deliver(i % count),
             Op::Lose(i) if count > 0 => drop(sim.network.remove(i % count)),
-            Op::Double(i) if count > 0 => {
+            Op::Duplicate(i) if count > 0 => {
                 let again = sim.network[i % count].clone();
                 sim.network.push(again);
             }
-            Op::Deliver(_) | Op::Lose(_) | Op::Double(_) => {}
+            Op::Deliver(_) | Op::Lose(_) | Op::Duplicate(_) => {}
             Op::Campaign(n) => sim.raw(n).campaign(),
             Op::Propose(n) => {
                 serial += 1;
@@ -119,14 +119,14 @@ fn run(settings: Config, ops: Vec<Op>) {
                 let _ = sim.raw(n).propose_conf_change(change);
             }
             Op::Settle => {
-                let all = sim.everyone();
+                let all = sim.all_ids();
                 sim.settle(&all);
             }
         }
-        sim.check();
+        sim.check_invariants();
     }
     sim.check_log_matching();
-    sim.make_progress();
+    sim.assert_makes_progress();
     sim.check_log_matching();
 }
 
@@ -145,7 +145,7 @@ proptest! {
     #![proptest_config(proptest_config())]
 
     #[test]
-    fn the_promises_hold_under_any_schedule(settings in settings(), ops in ops()) {
+    fn invariants_hold_under_any_schedule(settings in arb_config(), ops in arb_ops()) {
         run(settings, ops);
     }
 }

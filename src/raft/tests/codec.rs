@@ -44,7 +44,7 @@ fn golden_bytes() {
 }
 
 #[test]
-fn bad_input_is_refused() {
+fn malformed_input_is_rejected() {
     let decode = |bytes: &'static [u8]| codec::decode_message(Bytes::from_static(bytes));
     assert_eq!(decode(&[0x08]), Err(CodecError::Truncated));
     assert_eq!(decode(&[0x08, 99]), Err(CodecError::Enum { field: "message type", value: 99 }));
@@ -68,7 +68,7 @@ fn bad_input_is_refused() {
 }
 
 #[test]
-fn more_responses_than_any_storage_has_are_refused_however_nested() {
+fn too_many_responses_are_rejected_at_any_depth() {
     let many = |count| Message { responses: vec![Message::default(); count], ..Message::default() };
     let decoded = |message: &Message| codec::decode_message(codec::encode_message(message));
     assert_eq!(decoded(&many(codec::RESPONSES_MAX)), Ok(many(codec::RESPONSES_MAX)));
@@ -78,7 +78,7 @@ fn more_responses_than_any_storage_has_are_refused_however_nested() {
 }
 
 #[test]
-fn payloads_share_the_input() {
+fn decoded_payloads_share_the_input_buffer() {
     let entry = Entry::proposal(Bytes::from_static(b"payload"));
     let bytes = codec::encode_entry(&entry);
     let within = bytes.as_ptr_range();
@@ -86,27 +86,27 @@ fn payloads_share_the_input() {
     assert!(within.contains(&decoded.data.as_ptr()));
 }
 
-fn number() -> impl Strategy<Value = u64> {
+fn arb_u64() -> impl Strategy<Value = u64> {
     prop_oneof![Just(0), 0..300u64, any::<u64>()]
 }
 
-fn bytes() -> impl Strategy<Value = Bytes> {
+fn arb_bytes() -> impl Strategy<Value = Bytes> {
     prop::collection::vec(any::<u8>(), 0..200).prop_map(Bytes::from)
 }
 
-fn nodes() -> impl Strategy<Value = Vec<NodeId>> {
-    prop::collection::vec(number().prop_map(NodeId), 0..5)
+fn arb_node_ids() -> impl Strategy<Value = Vec<NodeId>> {
+    prop::collection::vec(arb_u64().prop_map(NodeId), 0..5)
 }
 
-fn entry() -> impl Strategy<Value = Entry> {
+fn arb_entry() -> impl Strategy<Value = Entry> {
     let kinds = vec![EntryKind::Normal, EntryKind::ConfChange, EntryKind::ConfChangeV2];
-    (prop::sample::select(kinds), number(), number(), bytes()).prop_map(
+    (prop::sample::select(kinds), arb_u64(), arb_u64(), arb_bytes()).prop_map(
         |(kind, term, index, data)| Entry { kind, term: Term(term), index: Index(index), data },
     )
 }
 
-fn conf_state() -> impl Strategy<Value = ConfState> {
-    (nodes(), nodes(), nodes(), nodes(), any::<bool>()).prop_map(
+fn arb_conf_state() -> impl Strategy<Value = ConfState> {
+    (arb_node_ids(), arb_node_ids(), arb_node_ids(), arb_node_ids(), any::<bool>()).prop_map(
         |(voters, learners, voters_outgoing, learners_next, auto_leave)| ConfState {
             voters,
             learners,
@@ -117,20 +117,25 @@ fn conf_state() -> impl Strategy<Value = ConfState> {
     )
 }
 
-fn snapshot() -> impl Strategy<Value = Snapshot> {
-    (bytes(), number(), 1..u64::MAX, conf_state()).prop_map(|(data, term, index, conf_state)| {
-        Snapshot { data, index: Index(index), term: Term(term), conf_state }
-    })
+fn arb_snapshot() -> impl Strategy<Value = Snapshot> {
+    (arb_bytes(), arb_u64(), 1..u64::MAX, arb_conf_state()).prop_map(
+        |(data, term, index, conf_state)| Snapshot {
+            data,
+            index: Index(index),
+            term: Term(term),
+            conf_state,
+        },
+    )
 }
 
-fn message() -> impl Strategy<Value = Message> {
+fn arb_message() -> impl Strategy<Value = Message> {
     let flat = (
         prop::sample::select(MessageKind::ALL.to_vec()),
-        [number(), number(), number(), number(), number(), number(), number(), number()],
-        prop::collection::vec(entry(), 0..4),
-        prop::option::of(snapshot()),
+        [arb_u64(), arb_u64(), arb_u64(), arb_u64(), arb_u64(), arb_u64(), arb_u64(), arb_u64()],
+        prop::collection::vec(arb_entry(), 0..4),
+        prop::option::of(arb_snapshot()),
         any::<bool>(),
-        bytes(),
+        arb_bytes(),
     )
         .prop_map(|(kind, numbers, entries, snapshot, reject, context)| Message {
             kind,
@@ -157,18 +162,18 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn messages_come_back(message in message()) {
+    fn messages_round_trip(message in arb_message()) {
         let bytes = codec::encode_message(&message);
         prop_assert_eq!(bytes.len(), codec::message_len(&message));
         prop_assert_eq!(codec::decode_message(bytes).unwrap(), message);
     }
 
     #[test]
-    fn states_and_changes_come_back(
-        state in conf_state(),
-        hard in (number(), number(), number()),
-        change in (number(), number(), bytes()),
-        singles in prop::collection::vec((0..4usize, number()), 0..5),
+    fn states_and_conf_changes_round_trip(
+        state in arb_conf_state(),
+        hard in (arb_u64(), arb_u64(), arb_u64()),
+        change in (arb_u64(), arb_u64(), arb_bytes()),
+        singles in prop::collection::vec((0..4usize, arb_u64()), 0..5),
         transition in 0..3usize,
     ) {
         prop_assert_eq!(codec::decode_conf_state(codec::encode_conf_state(&state)).unwrap(), state);
@@ -199,7 +204,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_an_answer_not_a_crash(bytes in bytes()) {
+    fn decoding_arbitrary_bytes_does_not_panic(bytes in arb_bytes()) {
         let _ = codec::decode_message(bytes.clone());
         let _ = codec::decode_snapshot(bytes.clone());
         let _ = codec::decode_entry(bytes.clone());

@@ -8,7 +8,7 @@ mod sim;
 
 use norn_raft::{ConfChange, ConfChangeKind, Config, NodeId};
 use proptest::prelude::*;
-use sim::{Sim, plain};
+use sim::{Sim, base_config};
 
 const HOSTS: u64 = 4;
 
@@ -20,7 +20,7 @@ enum Step {
 }
 
 /// Generates steps, each with the hosts that are connected afterwards.
-fn steps() -> impl Strategy<Value = Vec<(Step, Vec<u64>)>> {
+fn arb_steps() -> impl Strategy<Value = Vec<(Step, Vec<u64>)>> {
     use ConfChangeKind::{AddLearnerNode, AddNode, RemoveNode};
     let kind = prop::sample::select(vec![AddNode, AddNode, AddLearnerNode, RemoveNode]);
     let step = prop_oneof![
@@ -31,14 +31,14 @@ fn steps() -> impl Strategy<Value = Vec<(Step, Vec<u64>)>> {
     prop::collection::vec((step, connected), 1..40)
 }
 
-fn settings() -> impl Strategy<Value = Config> {
+fn arb_config() -> impl Strategy<Value = Config> {
     any::<([bool; 3], u32)>().prop_map(|([check_quorum, pre_vote, step_down], seed)| Config {
         check_quorum,
         pre_vote,
         step_down_on_removal: step_down,
         seed: seed.into(),
         election_ticks: 5,
-        ..plain()
+        ..base_config()
     })
 }
 
@@ -57,7 +57,7 @@ fn run(settings: Config, steps: Vec<(Step, Vec<u64>)>) {
         }
         sim.settle(&connected);
     }
-    sim.make_progress();
+    sim.assert_makes_progress();
     sim.check_log_matching();
 }
 
@@ -69,7 +69,7 @@ proptest! {
     })]
 
     #[test]
-    fn members_with_outdated_memberships_make_progress(settings in settings(), steps in steps()) {
+    fn members_with_outdated_memberships_make_progress(settings in arb_config(), steps in arb_steps()) {
         run(settings, steps);
     }
 }

@@ -7,7 +7,7 @@ use norn_raft::{Index, NodeId};
 use proptest::prelude::*;
 
 /// Tries every index and returns the highest that a majority has reached.
-fn dumb_committed(voters: &[NodeId], acked: &BTreeMap<NodeId, Index>) -> Index {
+fn naive_committed(voters: &[NodeId], acked: &BTreeMap<NodeId, Index>) -> Index {
     let reached = |index| {
         voters.iter().filter(|id| acked.get(id).copied().unwrap_or_default() >= index).count()
     };
@@ -19,7 +19,7 @@ fn dumb_committed(voters: &[NodeId], acked: &BTreeMap<NodeId, Index>) -> Index {
 }
 
 /// Enumerates all possible votes of the missing voters.
-fn dumb_vote(voters: &[NodeId], votes: &BTreeMap<NodeId, bool>) -> VoteResult {
+fn naive_vote(voters: &[NodeId], votes: &BTreeMap<NodeId, bool>) -> VoteResult {
     let missing: Vec<_> = voters.iter().filter(|id| !votes.contains_key(id)).collect();
     let mut outcomes = Vec::new();
     for ballot in 0..1u32 << missing.len() {
@@ -34,7 +34,7 @@ fn dumb_vote(voters: &[NodeId], votes: &BTreeMap<NodeId, bool>) -> VoteResult {
     }
 }
 
-fn ids(max: usize) -> impl Strategy<Value = Vec<NodeId>> {
+fn arb_ids(max: usize) -> impl Strategy<Value = Vec<NodeId>> {
     prop::collection::btree_set(1u64..14, 0..=max)
         .prop_map(|ids| ids.into_iter().map(NodeId).collect())
 }
@@ -43,30 +43,30 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 2_000, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn committed_is_what_counting_says(
-        incoming in ids(12),
-        outgoing in ids(9),
+    fn committed_index_matches_naive_count(
+        incoming in arb_ids(12),
+        outgoing in arb_ids(9),
         acked in prop::collection::btree_map((1u64..14).prop_map(NodeId), (0u64..30).prop_map(Index), 0..14),
     ) {
-        let dumb = dumb_committed(&incoming, &acked).min(dumb_committed(&outgoing, &acked));
+        let expected = naive_committed(&incoming, &acked).min(naive_committed(&outgoing, &acked));
         let voters = Voters { incoming, outgoing };
-        prop_assert_eq!(voters.committed(|id| acked.get(&id).copied()), dumb);
+        prop_assert_eq!(voters.committed(|id| acked.get(&id).copied()), expected);
     }
 
     #[test]
-    fn a_vote_is_what_all_its_futures_say(
-        incoming in ids(7),
-        outgoing in ids(7),
+    fn vote_result_matches_enumeration_of_missing_votes(
+        incoming in arb_ids(7),
+        outgoing in arb_ids(7),
         votes in prop::collection::btree_map((1u64..14).prop_map(NodeId), any::<bool>(), 0..14),
     ) {
         use VoteResult::*;
-        let halves = (dumb_vote(&incoming, &votes), dumb_vote(&outgoing, &votes));
-        let dumb = match halves {
+        let halves = (naive_vote(&incoming, &votes), naive_vote(&outgoing, &votes));
+        let expected = match halves {
             (Won, Won) => Won,
             (Lost, _) | (_, Lost) => Lost,
             _ => Pending,
         };
         let voters = Voters { incoming, outgoing };
-        prop_assert_eq!(voters.vote(|id| votes.get(&id).copied()), dumb);
+        prop_assert_eq!(voters.vote(|id| votes.get(&id).copied()), expected);
     }
 }

@@ -4,18 +4,18 @@ mod sim;
 
 use bytes::Bytes;
 use norn_raft::{
-    Breach, ConfChange, ConfChangeKind, ConfState, Config, Entry, EntryKind, Index, Message,
-    MessageKind, NodeId, ProgressState, Snapshot, StepError, Term, codec,
+    ConfChange, ConfChangeKind, ConfState, Config, Entry, EntryKind, Index, Message, MessageKind,
+    NodeId, ProgressState, SafetyViolation, Snapshot, StepError, Term, codec,
 };
-use sim::{Sim, id, plain};
+use sim::{Sim, base_config, id};
 
 fn message(kind: MessageKind, from: u64, to: u64, term: u64) -> Message {
     Message { kind, from: id(from), to: id(to), term: Term(term), ..Message::default() }
 }
 
 #[test]
-fn a_vote_alone_must_be_synced_and_a_commit_index_alone_need_not() {
-    let mut sim = Sim::of(3, plain());
+fn must_sync_for_a_vote_but_not_for_a_commit_index() {
+    let mut sim = Sim::with_voters(3, base_config());
     // 2 learns of term 5 without voting.
     sim.raw(2).step(message(MessageKind::Heartbeat, 1, 2, 5)).unwrap();
     let ready = sim.raw(2).ready();
@@ -36,7 +36,7 @@ fn a_vote_alone_must_be_synced_and_a_commit_index_alone_need_not() {
     let append = Message { index, log_term, ..message(MessageKind::App, 3, 2, 5) };
     sim.raw(2).step(Message { entries: vec![entry], ..append.clone() }).unwrap();
     assert!(sim.raw(2).has_ready());
-    sim.work(2);
+    sim.process_ready(2);
     let commit = Message { index: Index(2), log_term: Term(5), commit: Index(2), ..append };
     sim.raw(2).step(commit).unwrap();
     let ready = sim.raw(2).ready();
@@ -47,7 +47,7 @@ fn a_vote_alone_must_be_synced_and_a_commit_index_alone_need_not() {
 /// The violation is detected whichever message comes first: an append with the conflicting entry,
 /// one after it, one with a different previous term, or a commit index beyond the log.
 #[test]
-fn a_leader_without_what_is_committed_here_is_not_followed() {
+fn leader_that_lacks_committed_entries_is_rejected() {
     let entry = |index, term| Entry { index: Index(index), term: Term(term), ..Entry::default() };
     let append = |index, log_term, entries| Message {
         index: Index(index),
@@ -55,14 +55,14 @@ fn a_leader_without_what_is_committed_here_is_not_followed() {
         entries,
         ..message(MessageKind::App, 1, 2, 7)
     };
-    let conflict = |index, own, leader_term| Breach::Conflict {
+    let conflict = |index, own, leader_term| SafetyViolation::Conflict {
         leader: id(1),
         index: Index(index),
         own_term: Term(own),
         leader_term: Term(leader_term),
     };
     let beyond = Message { commit: Index(9), ..message(MessageKind::Heartbeat, 1, 2, 7) };
-    let lost = Breach::Lost { leader: id(1), acknowledged: Index(9), last: Index(3) };
+    let lost = SafetyViolation::Lost { leader: id(1), acknowledged: Index(9), last: Index(3) };
     let cases = [
         (append(1, 1, vec![entry(2, 6), entry(3, 6), entry(4, 7)]), conflict(3, 5, 6)),
         (append(3, 6, vec![]), conflict(3, 5, 6)),
@@ -70,11 +70,11 @@ fn a_leader_without_what_is_committed_here_is_not_followed() {
         (beyond, lost),
     ];
     for (wrong, breach) in cases {
-        let mut sim = Sim::of(3, plain());
+        let mut sim = Sim::with_voters(3, base_config());
         let committed = append(1, 1, vec![entry(2, 5), entry(3, 5)]);
         let committed = Message { term: Term(5), commit: Index(3), ..committed };
         sim.raw(2).step(committed.clone()).unwrap();
-        sim.work(2);
+        sim.process_ready(2);
         // A duplicate message is not a violation.
         sim.raw(2).step(committed).unwrap();
         assert_eq!(sim.raw(2).step(wrong), Err(StepError::Broken(breach)));
@@ -82,42 +82,42 @@ fn a_leader_without_what_is_committed_here_is_not_followed() {
 }
 
 #[test]
-fn the_limit_on_unacknowledged_entries_is_not_passed_by_starting_another_batch() {
-    let settings = Config { async_storage_writes: true, committed_bytes_max: 100, ..plain() };
-    let mut sim = Sim::of(1, settings);
+fn apply_limit_spans_unacknowledged_batches() {
+    let settings = Config { async_storage_writes: true, committed_bytes_max: 100, ..base_config() };
+    let mut sim = Sim::with_voters(1, settings);
     assert!(sim.elect(1, &[1]));
     for len in [60, 60, 1] {
         sim.raw(1).propose(Bytes::from(vec![b'x'; len])).unwrap();
     }
-    sim.work(1);
-    sim.append_thread(1);
-    sim.work(1);
+    sim.process_ready(1);
+    sim.step_append_thread(1);
+    sim.process_ready(1);
     // The second entry would exceed the limit, so it has to wait until the first is applied,
     // although a batch always holds at least one entry.
-    sim.work(1);
+    sim.process_ready(1);
     assert_eq!(sim.host(1).apply_work.len(), 1);
     assert_eq!(sim.host(1).apply_work[0].entries.len(), 1);
-    sim.apply_thread(1);
-    sim.work(1);
+    sim.step_apply_thread(1);
+    sim.process_ready(1);
     assert_eq!(sim.host(1).apply_work[0].entries.len(), 2);
 }
 
 #[test]
-fn a_late_refusal_does_not_disturb_a_follower_that_is_being_fed() {
-    let mut sim = Sim::of(3, plain());
+fn stale_rejection_is_ignored_in_replicate_state() {
+    let mut sim = Sim::with_voters(3, base_config());
     assert!(sim.elect(1, &[1, 2, 3]));
     let term = sim.raw(1).term().0;
-    let refusal = message(MessageKind::AppResp, 2, 1, term);
-    sim.raw(1).step(Message { reject: true, index: Index(1), ..refusal }).unwrap();
+    let rejection = message(MessageKind::AppResp, 2, 1, term);
+    sim.raw(1).step(Message { reject: true, index: Index(1), ..rejection }).unwrap();
     let (_, progress) = sim.raw(1).progress().find(|(member, _)| *member == id(2)).unwrap();
     assert_eq!(progress.state, ProgressState::Replicate);
     assert_eq!(progress.next, Index(3));
 }
 
 #[test]
-fn a_snapshot_is_for_outgoing_voters_too_and_not_for_strangers() {
-    for (outgoing, is_taken) in [(vec![id(2), id(4)], true), (vec![id(4)], false)] {
-        let mut sim = Sim::of(3, plain());
+fn snapshot_is_accepted_by_outgoing_voters_but_not_non_members() {
+    for (outgoing, is_accepted) in [(vec![id(2), id(4)], true), (vec![id(4)], false)] {
+        let mut sim = Sim::with_voters(3, base_config());
         let conf_state = ConfState {
             voters: vec![id(1), id(3)],
             voters_outgoing: outgoing,
@@ -131,14 +131,14 @@ fn a_snapshot_is_for_outgoing_voters_too_and_not_for_strangers() {
         };
         let carrier = message(MessageKind::Snap, 1, 2, 2);
         sim.raw(2).step(Message { snapshot: Some(Box::new(snapshot)), ..carrier }).unwrap();
-        assert_eq!(sim.raw(2).last_index() == Index(9), is_taken);
-        assert_eq!(sim.raw(2).conf_state() == conf_state, is_taken);
+        assert_eq!(sim.raw(2).last_index() == Index(9), is_accepted);
+        assert_eq!(sim.raw(2).conf_state() == conf_state, is_accepted);
     }
 }
 
 #[test]
-fn nonsense_from_the_network_is_refused_or_ignored() {
-    let mut sim = Sim::of(3, plain());
+fn invalid_messages_are_rejected_or_ignored() {
+    let mut sim = Sim::with_voters(3, base_config());
     assert!(sim.elect(1, &[1, 2, 3]));
     let term = sim.raw(1).term().0;
     let before = sim.raw(2).status();
@@ -162,8 +162,8 @@ fn nonsense_from_the_network_is_refused_or_ignored() {
 }
 
 #[test]
-fn a_refused_proposal_leaves_no_change_pending() {
-    let mut sim = Sim::of(1, plain());
+fn rejected_proposal_leaves_no_conf_change_pending() {
+    let mut sim = Sim::with_voters(1, base_config());
     assert!(sim.elect(1, &[1]));
     let before = sim.raw(1).pending_conf_index();
     let add = ConfChange { node_id: id(2), ..ConfChange::default() };
@@ -176,8 +176,8 @@ fn a_refused_proposal_leaves_no_change_pending() {
 
 #[test]
 #[should_panic(expected = "a second Ready while one is out")]
-fn a_second_ready_without_advance_is_a_mistake() {
-    let mut sim = Sim::of(1, plain());
+fn second_ready_without_advance_panics() {
+    let mut sim = Sim::with_voters(1, base_config());
     sim.raw(1).campaign();
     let _ = sim.raw(1).ready();
     let _ = sim.raw(1).ready();
@@ -186,29 +186,29 @@ fn a_second_ready_without_advance_is_a_mistake() {
 /// The candidate belongs to a newer membership than this node's, or was removed. Either way, it can
 /// learn the term only from this node.
 #[test]
-fn a_stranger_that_asks_for_a_vote_of_a_lower_term_is_told_the_term() {
-    let mut sim = Sim::of(2, plain());
+fn stale_vote_request_from_a_non_member_gets_the_current_term() {
+    let mut sim = Sim::with_voters(2, base_config());
     sim.raw(2).step(message(MessageKind::Heartbeat, 1, 2, 7)).unwrap();
-    sim.work(2);
-    let asked = |from| Message {
+    sim.process_ready(2);
+    let vote_request = |from| Message {
         index: Index(9),
         log_term: Term(6),
         ..message(MessageKind::Vote, from, 2, 6)
     };
-    sim.raw(2).step(asked(1)).unwrap();
+    sim.raw(2).step(vote_request(1)).unwrap();
     assert!(!sim.raw(2).has_ready(), "members learn the term from vote requests");
-    sim.raw(2).step(asked(3)).unwrap();
-    let answers = sim.raw(2).ready().messages;
+    sim.raw(2).step(vote_request(3)).unwrap();
+    let responses = sim.raw(2).ready().messages;
     sim.raw(2).advance();
     let expected = Message { reject: true, ..message(MessageKind::VoteResp, 2, 3, 7) };
-    assert_eq!(answers, [expected]);
+    assert_eq!(responses, [expected]);
 }
 
 /// The learner may have been promoted in a newer membership than ours, and need the vote that only
 /// we can give.
 #[test]
-fn a_learner_that_asks_for_a_vote_of_a_lower_term_is_told_the_term() {
-    let mut sim = Sim::new(3, &[1, 2], plain());
+fn stale_vote_request_from_a_learner_gets_the_current_term() {
+    let mut sim = Sim::new(3, &[1, 2], base_config());
     assert!(sim.elect(1, &[1, 2]));
     let change = ConfChange {
         kind: ConfChangeKind::AddLearnerNode,
@@ -219,42 +219,42 @@ fn a_learner_that_asks_for_a_vote_of_a_lower_term_is_told_the_term() {
     sim.settle(&[1, 2, 3]);
     let last = sim.raw(2).last_index();
     sim.raw(2).step(message(MessageKind::Heartbeat, 1, 2, 7)).unwrap();
-    sim.work(2);
-    let asked = message(MessageKind::Vote, 3, 2, 6);
-    sim.raw(2).step(Message { index: last, log_term: Term(6), ..asked }).unwrap();
-    let answers = sim.raw(2).ready().messages;
+    sim.process_ready(2);
+    let vote_request = message(MessageKind::Vote, 3, 2, 6);
+    sim.raw(2).step(Message { index: last, log_term: Term(6), ..vote_request }).unwrap();
+    let responses = sim.raw(2).ready().messages;
     sim.raw(2).advance();
     let expected = Message { reject: true, ..message(MessageKind::VoteResp, 2, 3, 7) };
-    assert_eq!(answers, [expected]);
+    assert_eq!(responses, [expected]);
 }
 
 /// The leader may have been elected by a newer membership than this node's. Without check-quorum it
 /// would keep leading forever without this node's vote.
 #[test]
-fn a_leader_of_a_lower_term_that_is_no_voter_here_is_told_the_term() {
+fn stale_leader_that_is_not_a_voter_gets_the_current_term() {
     for kind in [MessageKind::Heartbeat, MessageKind::App] {
-        let mut sim = Sim::of(2, plain());
+        let mut sim = Sim::with_voters(2, base_config());
         sim.raw(2).step(message(MessageKind::Heartbeat, 1, 2, 7)).unwrap();
-        sim.work(2);
+        sim.process_ready(2);
         sim.raw(2).step(message(kind, 1, 2, 6)).unwrap();
         assert!(!sim.raw(2).has_ready(), "voters learn the term from vote requests");
         sim.raw(2).step(message(kind, 3, 2, 6)).unwrap();
-        let answers = sim.raw(2).ready().messages;
+        let responses = sim.raw(2).ready().messages;
         sim.raw(2).advance();
-        assert_eq!(answers, [message(MessageKind::AppResp, 2, 3, 7)]);
+        assert_eq!(responses, [message(MessageKind::AppResp, 2, 3, 7)]);
     }
 }
 
 /// The member may be a voter in a newer membership. It never campaigns, so only its responses carry
 /// its term.
 #[test]
-fn a_member_without_a_vote_tells_its_term_to_voters_of_a_lower_term() {
+fn non_voter_responds_to_stale_messages_with_its_term() {
     for kind in [ConfChangeKind::AddLearnerNode, ConfChangeKind::RemoveNode] {
-        let mut sim = Sim::of(3, plain());
+        let mut sim = Sim::with_voters(3, base_config());
         let change = ConfChange { kind, node_id: id(2), ..ConfChange::default() };
         sim.raw(2).apply_conf_change(&change.to_v2()).unwrap();
         sim.raw(2).step(message(MessageKind::Heartbeat, 3, 2, 7)).unwrap();
-        sim.work(2);
+        sim.process_ready(2);
         for kind in [MessageKind::Heartbeat, MessageKind::App, MessageKind::Vote] {
             sim.raw(2).step(message(kind, 1, 2, 6)).unwrap();
         }

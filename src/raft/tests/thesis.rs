@@ -7,22 +7,22 @@ use norn_raft::{
     Entry, HardState, Index, MemStorage, Message, MessageKind, NodeId, RawNode, Role, Snapshot,
     Term,
 };
-use sim::{Sim, id, plain};
+use sim::{Sim, base_config, id};
 
-fn change(kind: ConfChangeKind, n: u64) -> ConfChange {
+fn conf_change(kind: ConfChangeKind, n: u64) -> ConfChange {
     ConfChange { kind, node_id: id(n), ..ConfChange::default() }
 }
 
 #[test]
 fn section_3_4_elections_are_won_by_majorities_and_randomised_timeouts_end_splits() {
-    let mut sim = Sim::of(5, plain());
+    let mut sim = Sim::with_voters(5, base_config());
     assert!(!sim.elect(1, &[1, 2]), "two of five are not a majority");
     assert!(sim.elect(3, &[3, 4, 5]), "three of five are");
 
     // With no leader and all nodes ticking at the same rate, one soon wins because the timeouts
     // differ. A fixed timeout would split the vote forever.
-    let mut sim = Sim::of(5, plain());
-    let all = sim.everyone();
+    let mut sim = Sim::with_voters(5, base_config());
+    let all = sim.all_ids();
     for _ in 0..100 {
         for &n in &all {
             sim.tick(n, 1);
@@ -37,28 +37,28 @@ fn section_3_4_elections_are_won_by_majorities_and_randomised_timeouts_end_split
 
 #[test]
 fn section_3_4_a_vote_is_cast_once_per_term_and_survives_a_crash() {
-    let mut sim = Sim::of(3, plain());
+    let mut sim = Sim::with_voters(3, base_config());
     sim.raw(1).campaign();
-    sim.work(1);
+    sim.process_ready(1);
     let to_2 = sim.network.iter().position(|m| m.to == id(2)).unwrap();
     sim.deliver(to_2);
-    sim.work(2);
+    sim.process_ready(2);
     sim.network.clear();
     sim.crash(2);
     assert_eq!(sim.raw(2).status().hard_state.vote, id(1));
     // 3 asks for the same term.
     sim.raw(3).campaign();
-    sim.work(3);
+    sim.process_ready(3);
     let to_2 = sim.network.iter().position(|m| m.to == id(2)).unwrap();
     sim.deliver(to_2);
-    sim.work(2);
-    let answer = sim.network.iter().find(|m| m.kind == MessageKind::VoteResp).unwrap();
-    assert!(answer.reject);
+    sim.process_ready(2);
+    let response = sim.network.iter().find(|m| m.kind == MessageKind::VoteResp).unwrap();
+    assert!(response.reject);
 }
 
 #[test]
 fn section_3_5_a_diverged_log_is_repaired_to_the_leaders() {
-    let mut sim = Sim::of(3, plain());
+    let mut sim = Sim::with_voters(3, base_config());
     assert!(sim.elect(1, &[1, 2, 3]));
     // 1 continues alone, then 2 and 3 continue without it.
     for text in ["lost-a", "lost-b", "lost-c"] {
@@ -79,7 +79,7 @@ fn section_3_5_a_diverged_log_is_repaired_to_the_leaders() {
 
 #[test]
 fn section_3_6_1_only_a_complete_log_wins() {
-    let mut sim = Sim::of(3, plain());
+    let mut sim = Sim::with_voters(3, base_config());
     assert!(sim.elect(1, &[1, 2, 3]));
     assert!(sim.propose(1, "committed"));
     sim.settle(&[1, 2]);
@@ -91,25 +91,25 @@ fn section_3_6_1_only_a_complete_log_wins() {
 #[test]
 fn section_3_6_2_entries_of_older_terms_are_not_committed_by_counting() {
     // The five servers of figure 3.7, one entry per message.
-    let mut sim = Sim::of(5, Config { message_bytes_max: 0, ..plain() });
+    let mut sim = Sim::with_voters(5, Config { message_bytes_max: 0, ..base_config() });
     let old = Index(2);
     // (a) S1 leads term 2 and gets its entry to S2 only.
     sim.raw(1).campaign();
-    sim.work(1);
+    sim.process_ready(1);
     sim.settle_votes(1, &[2, 3]);
     assert!(sim.raw(1).is_leader());
-    sim.work(1);
+    sim.process_ready(1);
     sim.deliver_only(2);
-    sim.work(2);
+    sim.process_ready(2);
     sim.network.clear();
     // (b) S5 leads term 3 by the votes of S3 and S4, and gets its entry to no other server.
     for _ in 0..2 {
         sim.raw(5).campaign();
-        sim.work(5);
+        sim.process_ready(5);
         sim.settle_votes(5, &[3, 4]);
     }
     assert!(sim.raw(5).is_leader());
-    sim.work(5);
+    sim.process_ready(5);
     sim.network.clear();
     assert_eq!(sim.raw(5).term_at(old), Some(Term(3)));
     // (c) S1 restarts, leads term 4, and brings its old entry onto a majority: S1, S2, S3.
@@ -117,17 +117,17 @@ fn section_3_6_2_entries_of_older_terms_are_not_committed_by_counting() {
     sim.crash(5);
     for _ in 0..2 {
         sim.raw(1).campaign();
-        sim.work(1);
+        sim.process_ready(1);
         sim.settle_votes(1, &[2, 3]);
     }
     assert!(sim.raw(1).is_leader());
-    sim.work(1);
+    sim.process_ready(1);
     for _ in 0..2 {
         // The probe is refused; then the old entry goes out alone, and is acknowledged.
         sim.deliver_only(3);
-        sim.work(3);
+        sim.process_ready(3);
         sim.deliver_only(1);
-        sim.work(1);
+        sim.process_ready(1);
     }
     assert_eq!(sim.raw(3).term_at(old), Some(Term(2)));
     let term = sim.raw(1).term();
@@ -161,7 +161,7 @@ fn section_3_6_2_entries_of_older_terms_are_not_committed_by_counting() {
 
 #[test]
 fn section_3_10_leadership_moves_to_a_follower_that_lags_after_it_caught_up() {
-    let mut sim = Sim::of(3, plain());
+    let mut sim = Sim::with_voters(3, base_config());
     assert!(sim.elect(1, &[1, 2, 3]));
     assert!(sim.propose(1, "missed by 3"));
     sim.settle(&[1, 2]);
@@ -181,9 +181,9 @@ fn section_3_10_leadership_moves_to_a_follower_that_lags_after_it_caught_up() {
 }
 
 #[test]
-fn section_3_8_a_crash_loses_nothing_that_was_promised() {
+fn section_3_8_a_crash_loses_no_acknowledged_entry() {
     for async_storage_writes in [false, true] {
-        let mut sim = Sim::of(3, Config { async_storage_writes, ..plain() });
+        let mut sim = Sim::with_voters(3, Config { async_storage_writes, ..base_config() });
         assert!(sim.elect(1, &[1, 2, 3]));
         assert!(sim.propose(1, "kept"));
         sim.settle(&[1, 2, 3]);
@@ -198,24 +198,24 @@ fn section_3_8_a_crash_loses_nothing_that_was_promised() {
 
 #[test]
 fn a_leader_does_not_count_itself_before_its_own_write_is_durable() {
-    let mut sim = Sim::of(1, Config { async_storage_writes: true, ..plain() });
+    let mut sim = Sim::with_voters(1, Config { async_storage_writes: true, ..base_config() });
     assert!(sim.elect(1, &[1]));
     let committed = sim.raw(1).committed();
     assert!(sim.propose(1, "x"));
-    sim.work(1);
+    sim.process_ready(1);
     assert_eq!(sim.raw(1).committed(), committed, "committed before it is durable");
-    sim.append_thread(1);
+    sim.step_append_thread(1);
     assert_eq!(sim.raw(1).committed(), committed.next());
 }
 
 #[test]
 fn section_4_1_members_are_added_and_removed_one_at_a_time() {
-    let mut sim = Sim::new(4, &[1, 2, 3], plain());
+    let mut sim = Sim::new(4, &[1, 2, 3], base_config());
     assert!(sim.elect(1, &[1, 2, 3]));
-    let all = sim.everyone();
-    sim.raw(1).propose_conf_change(change(ConfChangeKind::AddNode, 4)).unwrap();
+    let all = sim.all_ids();
+    sim.raw(1).propose_conf_change(conf_change(ConfChangeKind::AddNode, 4)).unwrap();
     // A second one before the first is applied becomes an empty entry.
-    sim.raw(1).propose_conf_change(change(ConfChangeKind::RemoveNode, 2)).unwrap();
+    sim.raw(1).propose_conf_change(conf_change(ConfChangeKind::RemoveNode, 2)).unwrap();
     sim.settle(&all);
     let voters = sim.raw(4).conf_state().voters;
     assert_eq!(voters, [1, 2, 3, 4].map(NodeId));
@@ -227,7 +227,7 @@ fn section_4_1_members_are_added_and_removed_one_at_a_time() {
     sim.tick(1, 1);
     sim.settle(&all);
     assert!(sim.raw(1).committed() > before);
-    sim.raw(1).propose_conf_change(change(ConfChangeKind::RemoveNode, 2)).unwrap();
+    sim.raw(1).propose_conf_change(conf_change(ConfChangeKind::RemoveNode, 2)).unwrap();
     sim.settle(&all);
     assert_eq!(sim.raw(4).conf_state().voters, [1, 3, 4].map(NodeId));
     assert!(!sim.elect(2, &all), "a removed member that knows it does not campaign");
@@ -235,9 +235,9 @@ fn section_4_1_members_are_added_and_removed_one_at_a_time() {
 
 #[test]
 fn section_4_2_1_a_learner_catches_up_without_counting() {
-    let mut sim = Sim::new(2, &[1], plain());
+    let mut sim = Sim::new(2, &[1], base_config());
     assert!(sim.elect(1, &[1]));
-    sim.raw(1).propose_conf_change(change(ConfChangeKind::AddLearnerNode, 2)).unwrap();
+    sim.raw(1).propose_conf_change(conf_change(ConfChangeKind::AddLearnerNode, 2)).unwrap();
     sim.settle(&[1]);
     assert!(sim.propose(1, "alone"));
     sim.settle(&[1]);
@@ -252,11 +252,11 @@ fn section_4_2_1_a_learner_catches_up_without_counting() {
 }
 
 #[test]
-fn section_4_2_2_a_removed_leader_leads_on_until_others_know_unless_told_to_step_down() {
+fn section_4_2_2_a_removed_leader_steps_down_only_if_configured() {
     for step_down_on_removal in [false, true] {
-        let mut sim = Sim::of(3, Config { step_down_on_removal, ..plain() });
+        let mut sim = Sim::with_voters(3, Config { step_down_on_removal, ..base_config() });
         assert!(sim.elect(1, &[1, 2, 3]));
-        sim.raw(1).propose_conf_change(change(ConfChangeKind::RemoveNode, 1)).unwrap();
+        sim.raw(1).propose_conf_change(conf_change(ConfChangeKind::RemoveNode, 1)).unwrap();
         sim.settle(&[1, 2, 3]);
         assert_eq!(sim.raw(1).is_leader(), !step_down_on_removal);
         assert!(!sim.propose(1, "x"), "a removed leader accepts nothing");
@@ -265,19 +265,19 @@ fn section_4_2_2_a_removed_leader_leads_on_until_others_know_unless_told_to_step
 }
 
 #[test]
-fn section_4_2_2_of_two_the_one_that_stays_learns_that_the_other_whose_log_is_longer_has_no_vote() {
+fn section_4_2_2_last_voter_learns_of_the_committed_removal_from_a_vote_rejection() {
     for kind in [ConfChangeKind::RemoveNode, ConfChangeKind::AddLearnerNode] {
-        let mut sim = Sim::of(2, plain());
+        let mut sim = Sim::with_voters(2, base_config());
         assert!(sim.elect(1, &[1, 2]));
-        sim.raw(1).propose_conf_change(change(kind, 1)).unwrap();
-        sim.work(1);
+        sim.raw(1).propose_conf_change(conf_change(kind, 1)).unwrap();
+        sim.process_ready(1);
         assert!(sim.propose(1, "never committed"));
-        sim.work(1);
+        sim.process_ready(1);
         // Member 2 receives the change and nothing after it. Member 1 learns that 2 has the change,
         // but member 2 does not learn that it is committed.
         sim.network.truncate(1);
         sim.deliver(0);
-        sim.work(2);
+        sim.process_ready(2);
         sim.deliver(0);
         sim.settle(&[1]);
         assert_eq!(sim.raw(1).conf_state().voters, [id(2)]);
@@ -296,18 +296,18 @@ fn section_4_2_2_of_two_the_one_that_stays_learns_that_the_other_whose_log_is_lo
 /// Member 1 does not know that 4 is a voter, and requests votes from 2 and 3, which were removed.
 /// Member 4 needs the vote of 1, but does not learn of its terms.
 #[test]
-fn section_4_2_3_a_voter_that_lags_behind_the_membership_does_not_keep_the_next_one_from_leading() {
+fn section_4_2_3_voter_with_outdated_membership_does_not_block_elections() {
     for seed in 0..20 {
-        let mut sim = Sim::new(4, &[1, 2, 3], Config { seed, ..plain() });
+        let mut sim = Sim::new(4, &[1, 2, 3], Config { seed, ..base_config() });
         assert!(sim.elect(3, &[1, 2, 3]));
-        sim.raw(3).propose_conf_change(change(ConfChangeKind::AddLearnerNode, 4)).unwrap();
+        sim.raw(3).propose_conf_change(conf_change(ConfChangeKind::AddLearnerNode, 4)).unwrap();
         sim.settle(&[1, 2, 3, 4]);
         for (kind, n) in [
             (ConfChangeKind::AddNode, 4),
             (ConfChangeKind::RemoveNode, 2),
             (ConfChangeKind::RemoveNode, 3),
         ] {
-            sim.raw(3).propose_conf_change(change(kind, n)).unwrap();
+            sim.raw(3).propose_conf_change(conf_change(kind, n)).unwrap();
             sim.settle(&[2, 3, 4]);
         }
         assert_eq!(sim.raw(4).conf_state().voters, [id(1), id(4)]);
@@ -328,9 +328,9 @@ fn section_4_2_3_a_voter_that_lags_behind_the_membership_does_not_keep_the_next_
 
 #[test]
 fn section_4_3_a_joint_configuration_needs_both_majorities() {
-    let mut sim = Sim::new(5, &[1, 2, 3], plain());
+    let mut sim = Sim::new(5, &[1, 2, 3], base_config());
     assert!(sim.elect(1, &[1, 2, 3]));
-    let all = sim.everyone();
+    let all = sim.all_ids();
     let single = |kind, n| ConfChangeSingle { kind, node_id: id(n) };
     let swap = ConfChangeV2 {
         transition: ConfChangeTransition::JointExplicit,
@@ -363,7 +363,7 @@ fn section_4_3_a_joint_configuration_needs_both_majorities() {
 #[test]
 fn section_5_a_follower_behind_the_log_gets_a_snapshot() {
     for async_storage_writes in [false, true] {
-        let mut sim = Sim::of(3, Config { async_storage_writes, ..plain() });
+        let mut sim = Sim::with_voters(3, Config { async_storage_writes, ..base_config() });
         assert!(sim.elect(1, &[1, 2, 3]));
         for n in 0..20 {
             assert!(sim.propose(1, &format!("entry {n}")));
@@ -384,7 +384,7 @@ fn section_5_a_follower_behind_the_log_gets_a_snapshot() {
 
 #[test]
 fn section_6_2_followers_of_a_live_leader_do_not_vote_and_a_cut_off_leader_steps_down() {
-    let mut sim = Sim::of(3, Config { check_quorum: true, ..plain() });
+    let mut sim = Sim::with_voters(3, Config { check_quorum: true, ..base_config() });
     assert!(sim.elect(1, &[1, 2, 3]));
     let term = sim.raw(1).term();
     assert!(!sim.elect(2, &[2, 3]), "3 has heard from its leader");
@@ -395,7 +395,7 @@ fn section_6_2_followers_of_a_live_leader_do_not_vote_and_a_cut_off_leader_steps
 
 #[test]
 fn section_6_4_a_deposed_leader_answers_no_reads() {
-    let mut sim = Sim::of(3, plain());
+    let mut sim = Sim::with_voters(3, base_config());
     assert!(sim.elect(1, &[1, 2, 3]));
     assert!(sim.elect(2, &[2, 3]));
     assert!(sim.propose(2, "newer"));
@@ -420,7 +420,7 @@ fn section_6_4_a_deposed_leader_answers_no_reads() {
 fn section_6_4_a_new_leader_answers_reads_only_after_its_first_commit() {
     // A single member waits, too: its commit index on disk may trail what it acknowledged before a
     // crash.
-    let mut sim = Sim::of(1, plain());
+    let mut sim = Sim::with_voters(1, base_config());
     assert!(sim.elect(1, &[1]));
     assert!(sim.propose(1, "acknowledged"));
     sim.settle(&[1]);
@@ -430,7 +430,7 @@ fn section_6_4_a_new_leader_answers_reads_only_after_its_first_commit() {
     sim.raw(1).storage_mut().set_hard_state(hard);
     sim.crash(1);
     sim.raw(1).campaign();
-    sim.work(1);
+    sim.process_ready(1);
     assert!(sim.raw(1).is_leader());
     sim.raw(1).read_index("read".into());
     sim.settle(&[1]);
@@ -439,34 +439,34 @@ fn section_6_4_a_new_leader_answers_reads_only_after_its_first_commit() {
 }
 
 #[test]
-fn a_late_echo_does_not_vouch_for_a_newer_read_with_the_same_context() {
-    let mut sim = Sim::of(3, plain());
+fn late_heartbeat_response_does_not_confirm_a_newer_read_with_the_same_context() {
+    let mut sim = Sim::with_voters(3, base_config());
     assert!(sim.elect(1, &[1, 2, 3]));
     sim.raw(1).read_index("same".into());
-    sim.work(1);
+    sim.process_ready(1);
     // Both followers respond, but only 2's response is delivered. The other one is held back.
     let echoes: Vec<_> = std::mem::take(&mut sim.network);
     for message in echoes {
         let to = message.to.0;
         sim.raw(to).step(message).unwrap();
-        sim.work(to);
+        sim.process_ready(to);
     }
     let late = sim.network.pop().unwrap();
     let again = sim.network[0].clone();
     sim.deliver(0);
-    sim.work(1);
+    sim.process_ready(1);
     assert_eq!(sim.host(1).reads.len(), 1);
     sim.raw(1).read_index("same".into());
     for echo in [late, again.clone(), again] {
         sim.raw(1).step(echo).unwrap();
     }
-    sim.work(1);
+    sim.process_ready(1);
     assert_eq!(sim.host(1).reads.len(), 1, "the echo is older than the read");
 }
 
 #[test]
 fn section_9_6_pre_votes_keep_a_returning_server_from_disturbing() {
-    let mut sim = Sim::of(3, Config { pre_vote: true, ..plain() });
+    let mut sim = Sim::with_voters(3, Config { pre_vote: true, ..base_config() });
     assert!(sim.elect(1, &[1, 2, 3]));
     let term = sim.raw(1).term();
     assert!(sim.propose(1, "news"));
@@ -486,13 +486,13 @@ fn section_9_6_pre_votes_keep_a_returning_server_from_disturbing() {
 }
 
 #[test]
-fn what_is_on_disk_decides_where_a_node_begins() {
+fn initial_commit_and_applied_indexes_come_from_storage() {
     let snapshot = Snapshot { index: Index(5), term: Term(1), ..Snapshot::default() };
     let start = |commit, applied| {
         let hard = HardState { term: Term(1), commit: Index(commit), ..HardState::default() };
         let entry = Entry { index: Index(6), term: Term(1), ..Entry::default() };
         let storage = MemStorage::recovered(snapshot.clone(), hard, vec![entry]);
-        RawNode::new(Config { applied: Index(applied), ..plain() }, storage)
+        RawNode::new(Config { applied: Index(applied), ..base_config() }, storage)
             .map(|raw| (raw.committed(), raw.applied()))
             .ok()
     };
@@ -511,8 +511,8 @@ fn what_is_on_disk_decides_where_a_node_begins() {
 #[test]
 fn same_seed_same_elections() {
     let run = || {
-        let mut sim = Sim::of(3, plain());
-        let all = sim.everyone();
+        let mut sim = Sim::with_voters(3, base_config());
+        let all = sim.all_ids();
         let mut trace = Vec::new();
         for _ in 0..60 {
             for &n in &all {
@@ -542,7 +542,7 @@ impl Sim {
             self.deliver(0);
         }
         for &n in voters {
-            self.work(n);
+            self.process_ready(n);
         }
         self.network.retain(|m| m.to == id(candidate) && m.kind == MessageKind::VoteResp);
         while !self.network.is_empty() {

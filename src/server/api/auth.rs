@@ -4,5 +4,5 @@ mod caller;
 pub mod passwords;
 mod user_from_certificate;
 
-pub use caller::{Caller, Expiring, credentials, lasting_credentials};
+pub use caller::{Caller, ExpiringToken, credentials, stream_credentials};
 pub use user_from_certificate::user_from_certificate;

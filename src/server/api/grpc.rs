@@ -3,11 +3,11 @@
 
 mod counted;
 pub mod framing;
+mod generator;
 pub(crate) mod health;
 mod leader_calls;
 pub mod locks_and_elections;
-mod made_parts;
-mod question;
+mod request_stream;
 mod scrub;
 pub mod streams;
 
@@ -21,19 +21,19 @@ use http::header::HeaderName;
 use http::{Extensions, HeaderMap, Request};
 use norn_node::{Code, Error, Method};
 
-use self::counted::Counted;
-use self::framing::Frames;
-pub use self::question::Question;
-use self::question::Source;
-use crate::api::auth::{Caller, Expiring, credentials, lasting_credentials, passwords};
-use crate::connections::compression::{Compression, Named as _};
+use self::counted::MeteredStream;
+use self::framing::MessageReader;
+use self::request_stream::MessageSource;
+pub use self::request_stream::RequestStream;
+use crate::api::auth::{Caller, ExpiringToken, credentials, passwords, stream_credentials};
+use crate::connections::compression::{Compression, FromHeaders as _};
 use crate::connections::grpc_methods::{ROUTES, Route};
 use crate::connections::grpc_timeout;
-use crate::connections::http2_stream::{self, Respond, refuse, send_elsewhere};
+use crate::connections::http2_stream::{self, Responder, refuse_stream_after_goaway, send_status};
 use crate::connections::metadata::Metadata;
-use crate::connections::reply::{Body, Status, response};
-use crate::members::core::{Answer, Core, pending_calls};
-use crate::telemetry::metrics::{CLIENT_API_VERSION, Started};
+use crate::connections::reply::{Body, Status, grpc_response};
+use crate::members::core::{Core, UnaryResponder, pending_calls};
+use crate::telemetry::metrics::{CLIENT_API_VERSION, StartedCall};
 // The alias makes `tokio::select!` work with the simulation's runtime, too.
 use crate::machine::runtime as tokio;
 use crate::machine::runtime::sync::mpsc;
@@ -42,11 +42,11 @@ use crate::telemetry::spans;
 pub const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
 
 pub fn is_grpc<B>(request: &Request<B>) -> bool {
-    has_grpc(request.headers())
+    has_grpc_content_type(request.headers())
 }
 
 /// Whether the metadata has a gRPC content type.
-pub fn has_grpc(metadata: &impl Metadata) -> bool {
+pub fn has_grpc_content_type(metadata: &impl Metadata) -> bool {
     metadata.value("content-type").is_some_and(|value| value.starts_with(b"application/grpc"))
 }
 
@@ -55,87 +55,92 @@ pub fn accept(
     core: &Rc<Core>,
     request: http2_stream::Request,
     extensions: &Extensions,
-    respond: Respond,
+    respond: Responder,
 ) {
     if core.is_removed() {
-        return send_elsewhere(respond);
+        return refuse_stream_after_goaway(respond);
     }
     let http2_stream::Request { head, body } = request;
     let head = &*head;
     let deadline = match grpc_timeout::read(head) {
-        Ok(Some(Duration::ZERO)) => return refuse(respond, &Error::DeadlineExceeded.into()),
+        Ok(Some(Duration::ZERO)) => return send_status(respond, &Error::DeadlineExceeded.into()),
         Ok(deadline) => deadline,
-        Err(status) => return refuse(respond, &status),
+        Err(status) => return send_status(respond, &status),
     };
     if head.path() == scrub::PATH.as_bytes() {
         let caller = Caller { core: Rc::clone(core), by: credentials(core, head, extensions) };
         match Compression::of(head) {
             Ok(compression) => {
-                let frames = Frames::new(core, compression);
+                let frames = MessageReader::new(core, compression);
                 tokio::task::spawn_local(scrub::serve(caller, frames, body, respond));
             }
-            Err(status) => refuse(respond, &status),
+            Err(status) => send_status(respond, &status),
         }
         return;
     }
     let at = match route(&String::from_utf8_lossy(head.path())) {
         Ok(at) => at,
-        Err(status) => return refuse(respond, &status),
+        Err(status) => return send_status(respond, &status),
     };
-    let call = match begin(core, at, head) {
+    let call = match start_call(core, at, head) {
         Ok(call) => call,
         Err((call, status)) => {
-            return Answer { respond, call }.finish(&core.grpc_metrics, Err(status));
+            return UnaryResponder { respond, call }.finish(&core.grpc_metrics, Err(status));
         }
     };
     let needs_leader = head.value(HAS_LEADER.as_str()) == Some(b"true");
-    let answer = Answer { respond, call };
+    let response = UnaryResponder { respond, call };
     if needs_leader && !core.with_node(|node| node.has_leader()) {
-        return answer.finish(&core.grpc_metrics, Err(Error::NoLeader.into()));
+        return response.finish(&core.grpc_metrics, Err(Error::NoLeader.into()));
     }
     let compression = match Compression::of(head) {
         Ok(compression) => compression,
-        Err(status) => return answer.finish(&core.grpc_metrics, Err(status)),
+        Err(status) => return response.finish(&core.grpc_metrics, Err(status)),
     };
-    let source = Source::Client { frames: Frames::new(core, compression), body };
-    let question = question(core, at, source, head, extensions);
+    let source = MessageSource::Client { frames: MessageReader::new(core, compression), body };
+    let stream_request = request_stream(core, at, source, head, extensions);
     match ROUTES[at].3 {
         Route::Unary(method) => {
             let (service, name, ..) = ROUTES[at];
             let telemetry = core.telemetry();
-            let followed = telemetry.and_then(|t| t.begin(head, (service, name)));
-            ask(method, question, deadline, answer, followed);
+            let span = telemetry.and_then(|t| t.sample(head, (service, name)));
+            serve_unary(method, stream_request, deadline, response, span);
         }
         _ => {
-            let answered = stream(question, answer, needs_leader, deadline);
-            tokio::task::spawn_local(answered);
+            let served = serve_in_task(stream_request, response, needs_leader, deadline);
+            tokio::task::spawn_local(served);
         }
     }
 }
 
 /// Builds a call's request stream with the client's credentials. A stream may outlive its token.
-fn question(
+fn request_stream(
     core: &Rc<Core>,
     route: usize,
-    source: Source,
+    source: MessageSource,
     headers: &impl Metadata,
     extensions: &Extensions,
-) -> Question {
+) -> RequestStream {
     let (by, expiring) = match ROUTES[route].3 {
-        Route::Watch | Route::KeepAlive => {
-            (lasting_credentials(core, headers, extensions), Expiring::of(core, headers))
-        }
+        Route::Watch | Route::KeepAlive => (
+            stream_credentials(core, headers, extensions),
+            ExpiringToken::from_metadata(core, headers),
+        ),
         _ => (credentials(core, headers, extensions), None),
     };
-    Question { caller: Caller { core: Rc::clone(core), by }, route, source, expiring }
+    RequestStream { caller: Caller { core: Rc::clone(core), by }, route, source, expiring }
 }
 
 /// Records the start of a call and its client's API version. Calls that a learner does not serve
 /// are rejected first.
-fn begin(core: &Core, at: usize, headers: &impl Metadata) -> Result<Started, (Started, Status)> {
+fn start_call(
+    core: &Core,
+    at: usize,
+    headers: &impl Metadata,
+) -> Result<StartedCall, (StartedCall, Status)> {
     let mut metrics = core.grpc_metrics.borrow_mut();
-    let call = metrics.started(at);
-    if !suits_learner(at) && core.with_node(|node| node.is_learner()) {
+    let call = metrics.record_started(at);
+    if !is_allowed_on_learner(at) && core.with_node(|node| node.is_learner()) {
         return Err((call, Error::NotSupportedForLearner.into()));
     }
     let version = match headers.value(CLIENT_API_VERSION) {
@@ -144,12 +149,12 @@ fn begin(core: &Core, at: usize, headers: &impl Metadata) -> Result<Started, (St
             std::str::from_utf8(bytes).map_err(|_| (call, Error::InvalidClientApiVersion.into()))?
         }
     };
-    metrics.asked(ROUTES[at].2 != "unary", version);
+    metrics.record_client_version(ROUTES[at].2 != "unary", version);
     Ok(call)
 }
 
 /// Whether a learner serves this method. The node checks that a range is serializable.
-fn suits_learner(at: usize) -> bool {
+fn is_allowed_on_learner(at: usize) -> bool {
     let (service, method, ..) = ROUTES[at];
     matches!(
         (service, method),
@@ -173,29 +178,31 @@ pub fn route(path: &str) -> Result<usize, Status> {
     })
 }
 
-fn ask(
+fn serve_unary(
     method: Method,
-    mut question: Question,
+    mut stream_request: RequestStream,
     deadline: Option<Duration>,
-    answer: Answer,
-    followed: Option<spans::Request>,
+    response: UnaryResponder,
+    span: Option<spans::SampledRequest>,
 ) {
     // The message usually arrives together with the headers.
-    match question.poll(&mut Context::from_waker(Waker::noop())) {
+    match stream_request.poll_unary(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(Ok(message)) => {
-            let Caller { core, by } = question.caller;
-            core.ask_followed(by, method, message, deadline, answer, followed);
+            let Caller { core, by } = stream_request.caller;
+            core.submit_traced(by, method, message, deadline, response, span);
         }
-        Poll::Ready(Err(status)) => answer.finish(&question.caller.grpc_metrics, Err(status)),
+        Poll::Ready(Err(status)) => {
+            response.finish(&stream_request.caller.grpc_metrics, Err(status))
+        }
         Poll::Pending => {
             tokio::task::spawn_local(async move {
-                let message = poll_fn(|cx| question.poll(cx)).await;
-                let Caller { core, by } = question.caller;
+                let message = poll_fn(|cx| stream_request.poll_unary(cx)).await;
+                let Caller { core, by } = stream_request.caller;
                 match message {
                     Ok(message) => {
-                        core.ask_followed(by, method, message, deadline, answer, followed);
+                        core.submit_traced(by, method, message, deadline, response, span);
                     }
-                    Err(status) => answer.finish(&core.grpc_metrics, Err(status)),
+                    Err(status) => response.finish(&core.grpc_metrics, Err(status)),
                 }
             });
         }
@@ -203,29 +210,29 @@ fn ask(
 }
 
 /// Serves every call that is not a plain unary request to the node.
-async fn stream(
-    question: Question,
-    answer: Answer,
+async fn serve_in_task(
+    stream_request: RequestStream,
+    response: UnaryResponder,
     needs_leader: bool,
     deadline: Option<Duration>,
 ) {
-    let Answer { mut respond, call } = answer;
-    let core = Rc::clone(&question.caller.core);
-    let answered = within(deadline, reply(question, needs_leader));
+    let UnaryResponder { mut respond, call } = response;
+    let core = Rc::clone(&stream_request.caller.core);
+    let served = with_deadline(deadline, dispatch(stream_request, needs_leader));
     let result = tokio::select! {
-        result = answered => result,
-        () = http2_stream::withdrawn(&mut respond) => {
-            return core.grpc_metrics.borrow_mut().handled(call, Code::Canceled as u8);
+        result = served => result,
+        () = http2_stream::cancelled(&mut respond) => {
+            return core.grpc_metrics.borrow_mut().record_handled(call, Code::Canceled as u8);
         }
     };
     match result {
         Ok(Reply::Message(message)) => {
-            Answer { respond, call }.finish(&core.grpc_metrics, Ok(message));
+            UnaryResponder { respond, call }.finish(&core.grpc_metrics, Ok(message));
         }
         Ok(Reply::Stream(body)) => {
-            http2_stream::send(respond, response(Counted::body(core, call, body))).await;
+            http2_stream::send(respond, grpc_response(MeteredStream::body(core, call, body))).await;
         }
-        Err(status) => Answer { respond, call }.finish(&core.grpc_metrics, Err(status)),
+        Err(status) => UnaryResponder { respond, call }.finish(&core.grpc_metrics, Err(status)),
     }
 }
 
@@ -235,15 +242,17 @@ pub enum Reply {
     Stream(Body),
 }
 
-async fn reply(mut question: Question, needs_leader: bool) -> Result<Reply, Status> {
-    let route = ROUTES[question.route].3;
+async fn dispatch(mut stream_request: RequestStream, needs_leader: bool) -> Result<Reply, Status> {
+    let route = ROUTES[stream_request.route].3;
     match route {
-        Route::Watch => return Ok(Reply::Stream(streams::watch(question, needs_leader))),
-        Route::KeepAlive => return Ok(Reply::Stream(streams::keep_alive(question, needs_leader))),
+        Route::Watch => return Ok(Reply::Stream(streams::watch(stream_request, needs_leader))),
+        Route::KeepAlive => {
+            return Ok(Reply::Stream(streams::keep_alive(stream_request, needs_leader)));
+        }
         _ => {}
     }
-    let message = poll_fn(|cx| question.poll(cx)).await?;
-    let caller = &question.caller;
+    let message = poll_fn(|cx| stream_request.poll_unary(cx)).await?;
+    let caller = &stream_request.caller;
     Ok(match route {
         Route::Unary(method) => Reply::Message(caller.call(method, message).await?),
         Route::TimeToLive => Reply::Message(leader_calls::time_to_live(caller, message).await?),
@@ -263,7 +272,7 @@ async fn reply(mut question: Question, needs_leader: bool) -> Result<Reply, Stat
         }
         Route::Authenticate => Reply::Message(passwords::authenticate(caller, message).await?),
         Route::UserAdd => Reply::Message(passwords::add_user(caller, message).await?),
-        Route::ChangePassword => Reply::Message(passwords::change(caller, message).await?),
+        Route::ChangePassword => Reply::Message(passwords::change_password(caller, message).await?),
         Route::Watch | Route::KeepAlive => unreachable!("streaming routes are handled above"),
     })
 }
@@ -276,52 +285,53 @@ async fn reply(mut question: Question, needs_leader: bool) -> Result<Reply, Stat
 pub async fn call(
     core: &Rc<Core>,
     at: usize,
-    given: mpsc::Receiver<Bytes>,
+    messages: mpsc::Receiver<Bytes>,
     headers: &HeaderMap,
     deadline: Option<Duration>,
     needs_leader: bool,
 ) -> Result<Reply, Status> {
-    let call = match begin(core, at, headers) {
+    let call = match start_call(core, at, headers) {
         Ok(call) => call,
         Err((call, status)) => {
-            core.grpc_metrics.borrow_mut().handled(call, status.code);
+            core.grpc_metrics.borrow_mut().record_handled(call, status.code);
             return Err(status);
         }
     };
-    let question = question(core, at, Source::Given(given), headers, &Extensions::new());
-    let answered = async {
+    let stream_request =
+        request_stream(core, at, MessageSource::Channel(messages), headers, &Extensions::new());
+    let served = async {
         if needs_leader && !core.with_node(|node| node.has_leader()) {
             return Err(Error::NoLeader.into());
         }
-        within(deadline, reply(question, needs_leader)).await
+        with_deadline(deadline, dispatch(stream_request, needs_leader)).await
     };
-    let result = answered.await;
+    let result = served.await;
     let mut metrics = core.grpc_metrics.borrow_mut();
     match &result {
         Ok(Reply::Message(message)) => {
-            metrics.handled(call, 0);
-            metrics.sent(at, message.len());
+            metrics.record_handled(call, 0);
+            metrics.record_sent(at, message.len());
         }
         Ok(Reply::Stream(_)) => {}
-        Err(status) => metrics.handled(call, status.code),
+        Err(status) => metrics.record_handled(call, status.code),
     }
     drop(metrics);
     Ok(match result? {
-        Reply::Stream(body) => Reply::Stream(Counted::body(Rc::clone(core), call, body)),
+        Reply::Stream(body) => Reply::Stream(MeteredStream::body(Rc::clone(core), call, body)),
         message => message,
     })
 }
 
-async fn within(
+async fn with_deadline(
     deadline: Option<Duration>,
-    answered: impl Future<Output = Result<Reply, Status>>,
+    served: impl Future<Output = Result<Reply, Status>>,
 ) -> Result<Reply, Status> {
     match deadline {
         Some(after) => {
-            let given_up = after.saturating_add(pending_calls::GRACE);
-            let answered = tokio::time::timeout(given_up, answered).await;
-            answered.unwrap_or_else(|_| Err(Error::DeadlineExceeded.into()))
+            let timeout = after.saturating_add(pending_calls::DEADLINE_GRACE);
+            let served = tokio::time::timeout(timeout, served).await;
+            served.unwrap_or_else(|_| Err(Error::DeadlineExceeded.into()))
         }
-        None => answered.await,
+        None => served.await,
     }
 }

@@ -12,18 +12,18 @@ use std::task::Waker;
 use std::time::Duration;
 
 use http::Extensions;
-use norn_grpc::keepalive::Rules;
+use norn_grpc::keepalive::KeepaliveConfig;
 use norn_grpc::{Connection, Limits, Reason, Time};
 
 use crate::api::grpc;
 use crate::api::http::client_api;
 use crate::config::ServerConfig;
-use crate::connections::http2_driver::{Keeper, Outcome, drive};
-use crate::connections::http2_link::Link;
-use crate::connections::http2_stream::{Inbound, Request, Respond, send, withdrawn};
-use crate::connections::threads::{Accept, Threads};
-use crate::connections::tls::{Secured, Wire};
-use crate::connections::traffic::Serves;
+use crate::connections::http2_driver::{ConnectionOwner, DriveOutcome, drive};
+use crate::connections::http2_link::ConnectionHandle;
+use crate::connections::http2_stream::{Request, RequestBody, Responder, cancelled, send};
+use crate::connections::threads::{IoThreadPool, RequestHandler};
+use crate::connections::tls::{MaybeTlsStream, TlsPeerIdentity};
+use crate::connections::traffic::ListenerKind;
 use crate::members::core::Core;
 // The alias makes tokio's macros work with the simulation's runtime, too.
 use crate::machine::runtime as tokio;
@@ -39,7 +39,7 @@ const HEADERS_BYTES_MAX: u32 = 16 << 20;
 
 /// Per-connection HTTP/2 limits and keepalive settings.
 #[derive(Clone, Copy, Debug)]
-pub struct Manners {
+pub struct Http2Limits {
     pub streams_max: u32,
     /// Minimum interval between client pings. Zero disables enforcement.
     pub keepalive_min: Duration,
@@ -48,9 +48,9 @@ pub struct Manners {
     pub keepalive_timeout: Duration,
 }
 
-impl From<&ServerConfig> for Manners {
-    fn from(config: &ServerConfig) -> Manners {
-        Manners {
+impl From<&ServerConfig> for Http2Limits {
+    fn from(config: &ServerConfig) -> Http2Limits {
+        Http2Limits {
             streams_max: config.streams_max,
             keepalive_min: config.keepalive_min,
             keepalive: Duration::from_millis(config.keepalive_ms),
@@ -59,14 +59,14 @@ impl From<&ServerConfig> for Manners {
     }
 }
 
-impl Manners {
+impl Http2Limits {
     fn limits(&self) -> Limits {
         Limits {
             streams_max: self.streams_max,
             stream_window: STREAM_WINDOW,
             connection_window: CONNECTION_WINDOW,
             header_bytes_max: HEADERS_BYTES_MAX,
-            keepalive: Rules {
+            keepalive: KeepaliveConfig {
                 ping_min: self.keepalive_min,
                 interval: self.keepalive,
                 timeout: self.keepalive_timeout,
@@ -81,35 +81,35 @@ impl Manners {
 /// Where etcd serves gRPC and HTTP on one port with TLS, Go's HTTP server has the connection, and that one allows any number of pings.
 pub async fn serve(
     core: Rc<Core>,
-    (wire, read): (Wire, Vec<u8>),
-    secured: Option<Secured>,
-    serves: Serves,
+    (wire, read): (MaybeTlsStream, Vec<u8>),
+    tls_peer: Option<TlsPeerIdentity>,
+    serves: ListenerKind,
     config: &Rc<ServerConfig>,
     stop: watch::Receiver<bool>,
 ) {
-    let mut manners = Manners::from(&**config);
-    if secured.is_some() && serves == Serves::GrpcAndHttp {
-        manners.keepalive_min = Duration::ZERO;
+    let mut limits = Http2Limits::from(&**config);
+    if tls_peer.is_some() && serves == ListenerKind::GrpcAndHttp {
+        limits.keepalive_min = Duration::ZERO;
     }
     let mut extensions = Extensions::new();
-    if let Some(secured) = secured {
-        extensions.insert(secured);
+    if let Some(tls_peer) = tls_peer {
+        extensions.insert(tls_peer);
     }
     let (threads, config) = (core.threads().cloned(), Rc::clone(config));
     let accept = move |request, respond| accept(&core, &config, request, &extensions, respond);
-    requests((wire, read), manners, stop, threads.as_ref(), Rc::new(accept)).await;
+    serve_requests((wire, read), limits, stop, threads.as_ref(), Rc::new(accept)).await;
 }
 
 /// A connection whose requests are served on this thread.
-struct Own<'a> {
-    link: &'a Link,
-    accept: &'a Accept,
-    threads: Option<&'a Rc<Threads>>,
+struct LocalConnection<'a> {
+    link: &'a ConnectionHandle,
+    accept: &'a RequestHandler,
+    threads: Option<&'a Rc<IoThreadPool>>,
     /// The interval in which the connection was last active.
     seen: Cell<u64>,
 }
 
-impl Keeper for Own<'_> {
+impl ConnectionOwner for LocalConnection<'_> {
     fn with<R>(&self, change: impl FnOnce(&mut Connection) -> R) -> R {
         self.link.with(change)
     }
@@ -122,47 +122,47 @@ impl Keeper for Own<'_> {
         let mut has_any = false;
         while let Some((id, head)) = self.link.with(Connection::next_request) {
             has_any = true;
-            let body = Inbound::new(self.link.clone(), id);
-            (self.accept)(Request { head, body }, Respond::new(self.link.clone(), id));
+            let body = RequestBody::new(self.link.clone(), id);
+            (self.accept)(Request { head, body }, Responder::new(self.link.clone(), id));
         }
         has_any
     }
 
     fn is_called_away(&self) -> bool {
-        self.threads.is_some_and(|threads| threads.drives(&self.seen))
+        self.threads.is_some_and(|threads| threads.on_connection_polled(&self.seen))
     }
 }
 
 /// Passes each request of a connection to `accept` until either side closes it.
-pub async fn requests(
-    (mut wire, read): (Wire, Vec<u8>),
-    manners: Manners,
+pub async fn serve_requests(
+    (mut wire, read): (MaybeTlsStream, Vec<u8>),
+    limits: Http2Limits,
     mut stop: watch::Receiver<bool>,
-    threads: Option<&Rc<Threads>>,
-    accept: Accept,
+    threads: Option<&Rc<IoThreadPool>>,
+    accept: RequestHandler,
 ) {
     let began = Instant::now();
-    let link = Link::new(Connection::new(manners.limits(), Time::ZERO));
+    let link = ConnectionHandle::new(Connection::new(limits.limits(), Time::ZERO));
     link.with(|connection| connection.receive(&read, Time::ZERO));
     let served = async {
-        let keeper = Own { link: &link, accept: &accept, threads, seen: Cell::new(0) };
-        while let (Outcome::CalledAway, Some(threads)) =
-            (drive(&keeper, &mut wire, began).await, threads)
+        let owner = LocalConnection { link: &link, accept: &accept, threads, seen: Cell::new(0) };
+        while let (DriveOutcome::CalledAway, Some(threads)) =
+            (drive(&owner, &mut wire, began).await, threads)
         {
-            let moving = threads.serve_elsewhere(&link, wire, began, Rc::clone(&accept));
+            let moving = threads.migrate(&link, wire, began, Rc::clone(&accept));
             let Some(back) = moving.await else { return };
             wire = back;
             // If it cannot be registered with this thread's reactor, its previous thread keeps
             // delivering its readiness events.
-            let _ = wire.settle();
+            let _ = wire.register_here();
         }
     };
     let (mut served, mut stopped) = (pin!(served), pin!(stop.wait_for(|stop| *stop)));
-    let mut is_leaving = false;
+    let mut is_shutting_down = false;
     poll_fn(|cx| {
-        if !is_leaving && stopped.as_mut().poll(cx).is_ready() {
-            is_leaving = true;
-            link.leave(began.elapsed());
+        if !is_shutting_down && stopped.as_mut().poll(cx).is_ready() {
+            is_shutting_down = true;
+            link.graceful_shutdown(began.elapsed());
         }
         served.as_mut().poll(cx)
     })
@@ -175,9 +175,9 @@ fn accept(
     config: &Rc<ServerConfig>,
     request: Request,
     extensions: &Extensions,
-    mut respond: Respond,
+    mut respond: Responder,
 ) {
-    if grpc::has_grpc(&*request.head) {
+    if grpc::has_grpc_content_type(&*request.head) {
         return grpc::accept(core, request, extensions, respond);
     }
     let Some(mut request) = request.into_http() else {
@@ -189,7 +189,7 @@ fn accept(
         let page = client_api::serve(core, &config, request);
         let page = tokio::select! {
             page = page => page,
-            () = withdrawn(&mut respond) => return,
+            () = cancelled(&mut respond) => return,
         };
         send(respond, page).await;
     });

@@ -1,6 +1,6 @@
 //! Accepts connections. HTTP/1.1 and HTTP/2 share a port; the first bytes tell them apart.
 
-pub mod seats;
+pub mod limiter;
 
 use std::cell::RefCell;
 use std::convert::Infallible;
@@ -14,12 +14,12 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 
-use self::seats::{Pace, Seat, Seats};
+use self::limiter::{ConnectionLimiter, Permit, RateLimiter};
 use crate::api::http::{client_api, peer_api, websocket};
 use crate::api::http2;
 use crate::config::ServerConfig;
-use crate::connections::tls::{self, Acceptor, Secured, Wire};
-use crate::connections::traffic::Serves;
+use crate::connections::tls::{self, Acceptor, MaybeTlsStream, TlsPeerIdentity};
+use crate::connections::traffic::ListenerKind;
 use crate::machine::runtime::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use crate::machine::runtime::net::{Listener, Stream};
 use crate::machine::runtime::sync::watch;
@@ -43,27 +43,28 @@ const LINGER_BYTES: usize = 256 << 10;
 
 /// A listener and what its connections need.
 #[derive(Debug)]
-pub struct Entrance {
+pub struct ListenerContext {
     pub listener: Listener,
-    pub serves: Serves,
+    pub serves: ListenerKind,
     /// `None`: connections have no TLS.
     pub tls: Option<Acceptor>,
     /// Whether plaintext connections are accepted next to TLS ones, so that an `http` and an
     /// `https` URL can share a port.
+    #[doc(alias = "accepts_plaintext")]
     pub takes_plain_text: bool,
 }
 
-impl Entrance {
+impl ListenerContext {
     /// Binds the address of a URL.
     ///
     /// # Errors
     /// The address is malformed or taken, or a URL with TLS has no certificate.
     pub async fn open(
         url: &str,
-        serves: Serves,
+        serves: ListenerKind,
         options: &tls::Options,
-    ) -> Result<Entrance, String> {
-        Entrance::open_sharing(url, serves, options, false).await
+    ) -> Result<ListenerContext, String> {
+        ListenerContext::open_with_reuse(url, serves, options, false).await
     }
 
     /// Like [`open`](Self::open). With `reuse_port`, other processes may listen on the same
@@ -71,16 +72,16 @@ impl Entrance {
     ///
     /// # Errors
     /// The same causes as for [`open`](Self::open).
-    pub async fn open_sharing(
+    pub async fn open_with_reuse(
         url: &str,
-        serves: Serves,
+        serves: ListenerKind,
         options: &tls::Options,
-        shares: bool,
-    ) -> Result<Entrance, String> {
+        reuse_port: bool,
+    ) -> Result<ListenerContext, String> {
         // A socket file for members has no TLS, even if its URL says `unixs`, as in etcd.
         let is_secure = match serves {
-            Serves::Peers => url.starts_with("https:"),
-            _ => tls::is_meant(url),
+            ListenerKind::Peers => url.starts_with("https:"),
+            _ => tls::is_tls_url(url),
         };
         if is_secure && !options.has_certificate() {
             let target = address(url);
@@ -89,11 +90,16 @@ impl Entrance {
             ));
         }
         let tls = is_secure.then(|| Acceptor::new(options, serves)).transpose()?;
-        Ok(Entrance { listener: bind(url, shares).await?, serves, tls, takes_plain_text: false })
+        Ok(ListenerContext {
+            listener: bind(url, reuse_port).await?,
+            serves,
+            tls,
+            takes_plain_text: false,
+        })
     }
 }
 
-async fn bind(url: &str, shares: bool) -> Result<Listener, String> {
+async fn bind(url: &str, reuse_port: bool) -> Result<Listener, String> {
     if let Some(path) = socket_path(url) {
         return Listener::bind_unix(path);
     }
@@ -102,7 +108,7 @@ async fn bind(url: &str, shares: bool) -> Result<Listener, String> {
     if port.parse::<u16>().is_err() {
         return Err(format!("listen tcp: address {port}: invalid port"));
     }
-    Listener::bind_sharing(target, shares).await.map_err(|error| match error.kind() {
+    Listener::bind_with_reuse(target, reuse_port).await.map_err(|error| match error.kind() {
         // Scripts match on Go's message.
         std::io::ErrorKind::AddrInUse => {
             format!("listen tcp {target}: bind: address already in use")
@@ -114,26 +120,26 @@ async fn bind(url: &str, shares: bool) -> Result<Listener, String> {
 /// Accepts connections until `stop` is true.
 pub async fn accept(
     core: Rc<Core>,
-    entrance: Entrance,
+    context: ListenerContext,
     config: Rc<ServerConfig>,
-    seats: Rc<Seats>,
+    limiter: Rc<ConnectionLimiter>,
     mut stop: watch::Receiver<bool>,
 ) {
-    let entrance = Rc::new(entrance);
-    let beginning = Pace::default();
+    let context = Rc::new(context);
+    let handshake_rate = RateLimiter::default();
     for count in 1_usize.. {
-        if count.is_multiple_of(seats::DOORWAY_MAX) {
+        if count.is_multiple_of(limiter::ACCEPT_BATCH_MAX) {
             task::yield_now().await;
         }
-        if entrance.tls.is_some() {
-            beginning.keep().await;
+        if context.tls.is_some() {
+            handshake_rate.throttle().await;
         }
-        let seat = runtime::select! {
-            seat = seats.take() => seat,
+        let permit = runtime::select! {
+            permit = limiter.acquire() => permit,
             _ = stop.wait_for(|stop| *stop) => return,
         };
         let accepted = runtime::select! {
-            accepted = entrance.listener.accept() => accepted,
+            accepted = context.listener.accept() => accepted,
             _ = stop.wait_for(|stop| *stop) => return,
         };
         match accepted {
@@ -141,28 +147,35 @@ pub async fn accept(
                 // Otherwise every reply waits for the client's delayed acknowledgement.
                 let _ = stream.set_nodelay(true);
                 let (core, config) = (Rc::clone(&core), Rc::clone(&config));
-                let entrance = Rc::clone(&entrance);
-                task::spawn_local(connection(core, stream, entrance, config, stop.clone(), seat));
+                let context = Rc::clone(&context);
+                task::spawn_local(serve_connection(
+                    core,
+                    stream,
+                    context,
+                    config,
+                    stop.clone(),
+                    permit,
+                ));
             }
             Err(_) => time::sleep(ACCEPT_RETRY).await,
         }
     }
 }
 
-async fn connection(
+async fn serve_connection(
     core: Rc<Core>,
     stream: Stream,
-    entrance: Rc<Entrance>,
+    context: Rc<ListenerContext>,
     config: Rc<ServerConfig>,
     mut stop: watch::Receiver<bool>,
-    seat: Seat,
+    permit: Permit,
 ) {
-    let serves = entrance.serves;
-    let is_plain = entrance.takes_plain_text
+    let serves = context.serves;
+    let is_plain = context.takes_plain_text
         && !time::timeout(HEADER_TIMEOUT, stream.begins_with_tls()).await.unwrap_or(false);
-    let (stream, secured) = match &entrance.tls {
-        None => (Wire::plain(stream), None),
-        Some(_) if is_plain => (Wire::plain(stream), None),
+    let (stream, tls_peer) = match &context.tls {
+        None => (MaybeTlsStream::plain(stream), None),
+        Some(_) if is_plain => (MaybeTlsStream::plain(stream), None),
         Some(tls) => {
             // Boxed, so that connections without TLS do not carry the size of a handshake.
             let accepting = Box::pin(tls.accept(stream, &core.log));
@@ -170,20 +183,20 @@ async fn connection(
                 accepted = accepting => accepted,
                 _ = stop.wait_for(|stop| *stop) => return,
             };
-            let Some((stream, secured)) = accepted else { return };
-            (stream, Some(secured))
+            let Some((stream, tls_peer)) = accepted else { return };
+            (stream, Some(tls_peer))
         }
     };
     // The listener closes when the last reference to its context is dropped. That must happen when
     // it stops accepting, not when its last connection ends.
-    drop(entrance);
-    seat.pass().await;
+    drop(context);
+    permit.wait_for_batch_slot().await;
     let (mut stream, flush) = WriteBuffer::new(stream);
-    let is_secure = secured.is_some();
+    let is_secure = tls_peer.is_some();
     let is_http2 = match serves {
-        Serves::GrpcOnly => true,
-        Serves::HttpOnly | Serves::Metrics | Serves::Peers => false,
-        Serves::GrpcAndHttp => {
+        ListenerKind::GrpcOnly => true,
+        ListenerKind::HttpOnly | ListenerKind::Metrics | ListenerKind::Peers => false,
+        ListenerKind::GrpcAndHttp => {
             let begins = stream.begins_with(HTTP2_PREFACE);
             match time::timeout(HEADER_TIMEOUT, begins).await {
                 Ok(Ok(is_http2)) => is_http2,
@@ -196,47 +209,48 @@ async fn connection(
     // may become.
     if is_http2 {
         drop(stream);
-        Box::pin(http2::serve(core, flush.into_parts(), secured, serves, &config, stop)).await;
+        Box::pin(http2::serve(core, flush.into_parts(), tls_peer, serves, &config, stop)).await;
     } else {
-        let served = Box::pin(http1(core, config, stream, secured, serves, stop));
-        flush.behind(served).await;
+        let served = Box::pin(serve_http1(core, config, stream, tls_peer, serves, stop));
+        flush.run_with_flush(served).await;
     }
     if is_secure {
-        seat.leave().await;
+        permit.throttle_tls_close().await;
     }
-    seat.pass().await;
+    permit.wait_for_batch_slot().await;
 }
 
-async fn http1(
+async fn serve_http1(
     core: Rc<Core>,
     config: Rc<ServerConfig>,
-    stream: WriteBuffer<Wire>,
-    secured: Option<Secured>,
-    serves: Serves,
+    stream: WriteBuffer<MaybeTlsStream>,
+    tls_peer: Option<TlsPeerIdentity>,
+    serves: ListenerKind,
     mut stop: watch::Receiver<bool>,
 ) {
     // The WebSocket call that the connection becomes when HTTP has ended.
     let upgrade = Rc::new(RefCell::new(None));
     let (node, kept) = (Rc::clone(&core), Rc::clone(&upgrade));
     let service = service_fn(move |mut request: Request<Incoming>| {
-        if let Some(secured) = &secured {
-            request.extensions_mut().insert(secured.clone());
+        if let Some(tls_peer) = &tls_peer {
+            request.extensions_mut().insert(tls_peer.clone());
         }
         let (core, config) = (Rc::clone(&node), Rc::clone(&config));
         let upgrade = Rc::clone(&kept);
         Box::pin(async move {
             let mut response = match serves {
-                Serves::Peers => peer_api::serve(core, request).await,
-                Serves::Metrics => client_api::look(&core, &request).await,
+                ListenerKind::Peers => peer_api::serve(core, request).await,
+                ListenerKind::Metrics => client_api::serve_status_endpoints(&core, &request).await,
                 _ => client_api::serve(core, &config, request).await,
             };
-            *upgrade.borrow_mut() = response.extensions_mut().remove::<websocket::Call>();
+            *upgrade.borrow_mut() = response.extensions_mut().remove::<websocket::UpgradedCall>();
             Ok::<_, Infallible>(response)
         })
     });
     let mut builder = http1::Builder::new();
-    let patience = if serves == Serves::Peers { MEMBER_HEADER_TIMEOUT } else { HEADER_TIMEOUT };
-    builder.timer(HyperTimer::new()).header_read_timeout(patience);
+    let timeout =
+        if serves == ListenerKind::Peers { MEMBER_HEADER_TIMEOUT } else { HEADER_TIMEOUT };
+    builder.timer(HyperTimer::new()).header_read_timeout(timeout);
     // Go writes header names in title case, and scripts look for them so.
     builder.title_case_headers(true);
     let mut served = builder.serve_connection(TokioIo::new(stream), service);
@@ -257,7 +271,7 @@ async fn http1(
         }
         _ => {
             let _ = stream.shutdown().await;
-            if serves != Serves::Peers && !*stop.borrow() {
+            if serves != ListenerKind::Peers && !*stop.borrow() {
                 linger(&mut stream).await;
             }
         }
@@ -266,11 +280,11 @@ async fn http1(
 
 /// Drains what a client still sends after an early rejection. Closing the connection first would
 /// reset it, and the client would lose the response. Go waits as long.
-async fn linger(stream: &mut WriteBuffer<Wire>) {
+async fn linger(stream: &mut WriteBuffer<MaybeTlsStream>) {
     let rest = async {
-        let mut piece = [0; 4 << 10];
+        let mut chunk = [0; 4 << 10];
         let mut left = LINGER_BYTES;
-        while let Ok(count @ 1..) = stream.read(&mut piece).await {
+        while let Ok(count @ 1..) = stream.read(&mut chunk).await {
             left = left.saturating_sub(count);
             if left == 0 {
                 return;

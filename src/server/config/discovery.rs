@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use norn_trust::Pair;
+use norn_trust::KeyPairPaths;
 
-use super::flags::Values;
+use super::flags::FlagValues;
 use crate::connections::tls;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub struct Registry {
 impl Discovery {
     /// # Errors
     /// The flags conflict or are incomplete. The message is etcd's.
-    pub fn read(values: &Values) -> Result<Discovery, String> {
+    pub fn read(values: &FlagValues) -> Result<Discovery, String> {
         let text = |name: &str| values.text(name).to_owned();
         let (token, endpoints) = (text("discovery-token"), text("discovery-endpoints"));
         let domain = text("discovery-srv");
@@ -63,7 +63,7 @@ impl Discovery {
             address => Ok(format!("https://{address}")),
         };
         let tls = tls::Options {
-            own: Pair { cert: text("discovery-cert"), key: text("discovery-key") },
+            own: KeyPairPaths { cert: text("discovery-cert"), key: text("discovery-key") },
             trusted_ca_file: text("discovery-cacert"),
             trusts_everybody: values.bool("discovery-insecure-skip-tls-verify"),
             speaks_http2: true,
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn one_way_at_a_time_and_that_complete() {
+    fn conflicting_or_incomplete_discovery_flags_are_rejected() {
         assert_eq!(read(&["--initial-cluster=a=http://a:1"]), Ok(Discovery::Flags));
         let error = |list: &[&str]| read(list).unwrap_err();
         assert!(error(&["--discovery-token=t"]).starts_with("both --discovery-token"));

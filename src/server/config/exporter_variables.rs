@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderName, HeaderValue};
-use norn_go::urls::unescaped;
-use norn_trust::Pair;
+use norn_go::urls::percent_decode;
+use norn_trust::KeyPairPaths;
 
 /// Default timeout of an export request.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -28,7 +28,7 @@ pub struct ExporterVariables {
     pub is_compressed: bool,
     /// TLS files for the collector: its CA, and our client certificate. Empty if not set.
     pub trusted_ca_file: String,
-    pub own: Pair,
+    pub own: KeyPairPaths,
 }
 
 impl Default for ExporterVariables {
@@ -40,7 +40,7 @@ impl Default for ExporterVariables {
             delay: DELAY,
             is_compressed: false,
             trusted_ca_file: String::new(),
-            own: Pair { cert: String::new(), key: String::new() },
+            own: KeyPairPaths { cert: String::new(), key: String::new() },
         }
     }
 }
@@ -51,18 +51,18 @@ impl ExporterVariables {
     pub fn read(variables: Vec<(String, String)>) -> (ExporterVariables, Vec<String>) {
         let variables: BTreeMap<String, String> =
             variables.into_iter().filter(|(_, value)| !value.trim().is_empty()).collect();
-        let mut wrong = Vec::new();
+        let mut warnings = Vec::new();
         let text = |name: &str| variables.get(name).map(|value| value.trim());
         let exporter = |name: &str| {
             let names =
                 [format!("OTEL_EXPORTER_OTLP_TRACES_{name}"), format!("OTEL_EXPORTER_OTLP_{name}")];
             names.into_iter().find_map(|name| Some((text(&name)?, name)))
         };
-        let mut milliseconds = |said: Option<(&str, String)>, default| match said {
+        let mut milliseconds = |setting: Option<(&str, String)>, default| match setting {
             None => default,
             Some((value, name)) => value.parse().map_or_else(
                 |_| {
-                    wrong.push(format!("{name}={value} is not a number of milliseconds"));
+                    warnings.push(format!("{name}={value} is not a number of milliseconds"));
                     default
                 },
                 Duration::from_millis,
@@ -71,28 +71,29 @@ impl ExporterVariables {
         let timeout = milliseconds(exporter("TIMEOUT"), TIMEOUT);
         let name = "OTEL_BSP_SCHEDULE_DELAY";
         let delay = milliseconds(text(name).map(|value| (value, name.to_owned())), DELAY);
-        let mut pairs = |said: Option<(&str, String)>| {
-            let Some((value, name)) = said else { return Vec::new() };
-            let (pairs, bad) = pairs(value);
+        let mut pairs = |setting: Option<(&str, String)>| {
+            let Some((value, name)) = setting else { return Vec::new() };
+            let (pairs, bad) = parse_pairs(value);
             // The value itself is left out, because it may be a secret.
-            wrong.extend(bad.map(|at| format!("{name}: entry {at} is not of the form key=value")));
+            warnings
+                .extend(bad.map(|at| format!("{name}: entry {at} is not of the form key=value")));
             pairs
         };
-        let said = pairs(exporter("HEADERS"));
+        let setting = pairs(exporter("HEADERS"));
         let name = "OTEL_RESOURCE_ATTRIBUTES";
         let attributes = pairs(text(name).map(|value| (value, name.to_owned())));
         let mut headers = HeaderMap::new();
-        for (name, value) in said {
+        for (name, value) in setting {
             match (HeaderName::from_bytes(name.as_bytes()), HeaderValue::from_str(&value)) {
                 (Ok(name), Ok(value)) => drop(headers.insert(name, value)),
-                _ => wrong.push(format!("a header {name:?} with this value cannot be sent")),
+                _ => warnings.push(format!("a header {name:?} with this value cannot be sent")),
             }
         }
         let is_compressed = match exporter("COMPRESSION") {
             None | Some(("none", _)) => false,
             Some(("gzip", _)) => true,
             Some((value, name)) => {
-                wrong.push(format!("{name}={value} is neither gzip nor none"));
+                warnings.push(format!("{name}={value} is neither gzip nor none"));
                 false
             }
         };
@@ -104,26 +105,26 @@ impl ExporterVariables {
             delay,
             is_compressed,
             trusted_ca_file: file("CERTIFICATE"),
-            own: Pair { cert: file("CLIENT_CERTIFICATE"), key: file("CLIENT_KEY") },
+            own: KeyPairPaths { cert: file("CLIENT_CERTIFICATE"), key: file("CLIENT_KEY") },
         };
-        (read, wrong)
+        (read, warnings)
     }
 
     /// Whether the collector needs TLS, even if its address begins with `http:`.
-    pub fn want_tls(&self) -> bool {
+    pub fn requires_tls(&self) -> bool {
         !self.trusted_ca_file.is_empty() || !self.own.cert.is_empty()
     }
 }
 
 /// Parses `key=value,key=value` with percent-encoded values. Also returns the 1-based position of
 /// the first malformed entry.
-fn pairs(text: &str) -> (Vec<(String, String)>, Option<usize>) {
+fn parse_pairs(text: &str) -> (Vec<(String, String)>, Option<usize>) {
     let mut pairs = Vec::new();
     let mut bad = None;
     for (entry, at) in text.split(',').zip(1..).filter(|(entry, _)| !entry.trim().is_empty()) {
         let pair = entry.split_once('=').and_then(|(key, value)| {
             let key = key.trim();
-            (!key.is_empty()).then_some((key.to_owned(), unescaped(value.trim())?))
+            (!key.is_empty()).then_some((key.to_owned(), percent_decode(value.trim())?))
         });
         match pair {
             Some(pair) => pairs.push(pair),
@@ -143,8 +144,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_for_traces_goes_before_what_is_for_all() {
-        let (read, wrong) = read(&[
+    fn trace_variables_override_general_ones() {
+        let (read, warnings) = read(&[
             ("OTEL_EXPORTER_OTLP_HEADERS", "a=1"),
             ("OTEL_EXPORTER_OTLP_TRACES_HEADERS", " x-api-key = a%20b=c , tenant=t"),
             ("OTEL_RESOURCE_ATTRIBUTES", "zone=a%20b"),
@@ -159,12 +160,12 @@ mod tests {
         );
         assert_eq!(read.attributes, [pair("zone", "a b")]);
         assert_eq!((read.timeout, read.delay), (Duration::from_millis(250), DELAY));
-        assert!(read.is_compressed && read.want_tls() && wrong.is_empty(), "{wrong:?}");
+        assert!(read.is_compressed && read.requires_tls() && warnings.is_empty(), "{warnings:?}");
     }
 
     #[test]
-    fn nonsense_is_passed_over_and_reported_without_secrets() {
-        let (read, wrong) = read(&[
+    fn invalid_values_are_ignored_and_reported_without_secrets() {
+        let (read, warnings) = read(&[
             ("OTEL_EXPORTER_OTLP_HEADERS", "secret,b=2,c d=3"),
             ("OTEL_BSP_SCHEDULE_DELAY", "soon"),
             ("OTEL_EXPORTER_OTLP_COMPRESSION", "zip"),
@@ -173,6 +174,6 @@ mod tests {
         assert_eq!((&read.headers["b"], read.headers.len()), (&"2".parse().unwrap(), 1));
         let rest = ExporterVariables { headers: HeaderMap::new(), ..read };
         assert_eq!(rest, ExporterVariables::default());
-        assert!(wrong.len() == 4 && !wrong.concat().contains("secret"), "{wrong:?}");
+        assert!(warnings.len() == 4 && !warnings.concat().contains("secret"), "{warnings:?}");
     }
 }

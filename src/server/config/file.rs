@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use norn_go::parse_duration_ns;
 use serde_json::{Map, Value};
 
-use super::flags::{Flag, Kind, Values, find};
+use super::flags::{Flag, FlagKind, FlagValues, find};
 use norn_go::urls as url;
 
 /// Largest file in bytes. A file with all settings has about 5,000.
@@ -19,7 +19,7 @@ const QUOTED_MAX: usize = 32;
 
 /// An error that ends the process.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Problem {
+pub enum ConfigFileError {
     /// A line `failed to verify flags` in the log.
     Verify(String),
     /// A line on stderr.
@@ -64,23 +64,25 @@ const LISTS: &[&str] = &[
 const READ_AS_TEXT: &[&str] = &["cors", "host-whitelist", "feature-gates"];
 
 /// Flags that still apply when a file is used.
-const KEPT: &[&str] = &["raft-read-timeout", "raft-write-timeout"];
+const FLAGS_KEPT_WITH_FILE: &[&str] = &["raft-read-timeout", "raft-write-timeout"];
 
 /// Loads the file at `path`, and adds the few flags that still apply.
 ///
 /// # Errors
 /// The file is missing or larger than [`FILE_BYTES_MAX`], or [`read`] refuses it.
-pub fn load(path: &str, flags: &Values) -> Result<Values, Problem> {
-    let failed = |error: std::io::Error| Problem::Verify(format!("open {path}: {}", in_go(&error)));
+pub fn load(path: &str, flags: &FlagValues) -> Result<FlagValues, ConfigFileError> {
+    let failed = |error: std::io::Error| {
+        ConfigFileError::Verify(format!("open {path}: {}", go_io_error(&error)))
+    };
     let len = std::fs::metadata(path).map_err(failed)?.len();
     if len > FILE_BYTES_MAX {
         let text = format!("open {path}: {len} bytes are more than {FILE_BYTES_MAX}");
-        return Err(Problem::Verify(text));
+        return Err(ConfigFileError::Verify(text));
     }
-    let mut values = read(&text_of(std::fs::read(path).map_err(failed)?)?)?;
-    for flag in KEPT.iter().filter_map(|name| find(name)) {
+    let mut values = read(&decode_text(std::fs::read(path).map_err(failed)?)?)?;
+    for flag in FLAGS_KEPT_WITH_FILE.iter().filter_map(|name| find(name)) {
         if flags.is_set(flag.name) {
-            values.say(flag, flags.text(flag.name).to_owned());
+            values.set(flag, flags.text(flag.name).to_owned());
         }
     }
     Ok(values)
@@ -88,7 +90,7 @@ pub fn load(path: &str, flags: &Values) -> Result<Values, Problem> {
 
 /// Decodes a file's text. It is UTF-8, or UTF-16 with a byte order mark, which editors on Windows
 /// write.
-fn text_of(bytes: Vec<u8>) -> Result<String, Problem> {
+fn decode_text(bytes: Vec<u8>) -> Result<String, ConfigFileError> {
     let units = |of: fn([u8; 2]) -> u16| -> Vec<u16> {
         bytes[2..].chunks_exact(2).map(|pair| of([pair[0], pair[1]])).collect()
     };
@@ -99,12 +101,12 @@ fn text_of(bytes: Vec<u8>) -> Result<String, Problem> {
     };
     text.ok_or_else(|| {
         let what = "yaml: invalid leading UTF-8 octet (save the file as UTF-8)";
-        Problem::Verify(format!("error converting YAML to JSON: {what}"))
+        ConfigFileError::Verify(format!("error converting YAML to JSON: {what}"))
     })
 }
 
 /// Formats an I/O error as Go does.
-pub fn in_go(error: &std::io::Error) -> String {
+pub fn go_io_error(error: &std::io::Error) -> String {
     match error.kind() {
         std::io::ErrorKind::NotFound => "no such file or directory".to_owned(),
         std::io::ErrorKind::PermissionDenied => "permission denied".to_owned(),
@@ -116,15 +118,15 @@ pub fn in_go(error: &std::io::Error) -> String {
 ///
 /// # Errors
 /// The text is not valid YAML, or a value has the wrong type. The message is etcd's where known.
-pub fn read(yaml: &str) -> Result<Values, Problem> {
+pub fn read(yaml: &str) -> Result<FlagValues, ConfigFileError> {
     let document = first_document(yaml).map_err(|error| {
-        Problem::Verify(format!("error converting YAML to JSON: yaml: {error}"))
+        ConfigFileError::Verify(format!("error converting YAML to JSON: yaml: {error}"))
     })?;
-    let mut values = Values::of_file();
+    let mut values = FlagValues::for_file();
     match document {
         Value::Null => {}
         Value::Object(fields) => read_fields(&mut values, fields)?,
-        other => return Err(mismatch(kind_of(&other), "value", "embed.configYAML")),
+        other => return Err(type_mismatch(kind_of(&other), "value", "embed.configYAML")),
     }
     Ok(values)
 }
@@ -161,7 +163,7 @@ fn first_document(yaml: &str) -> Result<Value, serde_saphyr::Error> {
     }
 }
 
-fn read_fields(values: &mut Values, fields: Map<String, Value>) -> Result<(), Problem> {
+fn read_fields(values: &mut FlagValues, fields: Map<String, Value>) -> Result<(), ConfigFileError> {
     // Sorted, so that the first error is the same as etcd's.
     for (key, value) in fields.into_iter().collect::<BTreeMap<_, _>>() {
         // Go ignores the case of field names.
@@ -177,13 +179,17 @@ fn read_fields(values: &mut Values, fields: Map<String, Value>) -> Result<(), Pr
         if let Some(flag) =
             find(&key).filter(|flag| !matches!(flag.name, "config-file" | "version"))
         {
-            take(values, flag, &format!("{owner}.{key}"), &value)?;
+            set_flag(values, flag, &format!("{owner}.{key}"), &value)?;
         }
     }
     Ok(())
 }
 
-fn read_section(values: &mut Values, section: &str, value: Value) -> Result<(), Problem> {
+fn read_section(
+    values: &mut FlagValues,
+    section: &str,
+    value: Value,
+) -> Result<(), ConfigFileError> {
     let (owner, package, of) = match section {
         "socket-options" => ("Config", "transport", "SocketOpts"),
         _ => ("configJSON", "embed", "securityConfig"),
@@ -194,26 +200,27 @@ fn read_section(values: &mut Values, section: &str, value: Value) -> Result<(), 
         Value::Object(fields) => fields,
         other => {
             let place = format!("struct field configYAML.{path}");
-            return Err(mismatch(kind_of(&other), &place, &format!("{package}.{of}")));
+            return Err(type_mismatch(kind_of(&other), &place, &format!("{package}.{of}")));
         }
     };
     for (key, value) in fields.into_iter().collect::<BTreeMap<_, _>>() {
         let key = key.to_ascii_lowercase();
         let known = SECTIONS.iter().find(|(s, k, _)| *s == section && *k == key);
         if let Some(flag) = known.and_then(|(_, _, flag)| find(flag)) {
-            take(values, flag, &format!("{of}.{path}.{key}"), &value)?;
+            set_flag(values, flag, &format!("{of}.{path}.{key}"), &value)?;
         }
     }
     Ok(())
 }
 
-fn take(
-    values: &mut Values,
+fn set_flag(
+    values: &mut FlagValues,
     flag: &'static Flag,
     path: &str,
     value: &Value,
-) -> Result<(), Problem> {
-    let wrong = |what: String| Err(mismatch(&what, &format!("struct field {path}"), go_type(flag)));
+) -> Result<(), ConfigFileError> {
+    let wrong =
+        |what: String| Err(type_mismatch(&what, &format!("struct field {path}"), go_type(flag)));
     let text = match (value, flag.kind) {
         (Value::Null, _) => return Ok(()),
         (Value::Array(parts), _) if LISTS.contains(&flag.name) => {
@@ -224,65 +231,70 @@ fn take(
             }
         }
         (other, _) if LISTS.contains(&flag.name) => return wrong(kind_of(other).to_owned()),
-        (Value::Bool(is), Kind::Bool) => is.to_string(),
-        (Value::Number(number), Kind::Uint) if number.is_u64() => number.to_string(),
-        (Value::Number(number), Kind::Int) if number.is_i64() => number.to_string(),
-        (Value::Number(number), Kind::Duration) if number.is_i64() => {
+        (Value::Bool(is), FlagKind::Bool) => is.to_string(),
+        (Value::Number(number), FlagKind::Uint) if number.is_u64() => number.to_string(),
+        (Value::Number(number), FlagKind::Int) if number.is_i64() => number.to_string(),
+        (Value::Number(number), FlagKind::Duration) if number.is_i64() => {
             format!("{number}ns")
         }
-        (Value::Number(number), Kind::Uint | Kind::Int | Kind::Duration) => {
-            match whole(number).filter(|whole| *whole >= 0 || flag.kind != Kind::Uint) {
-                Some(whole) if flag.kind == Kind::Duration => format!("{whole}ns"),
+        (Value::Number(number), FlagKind::Uint | FlagKind::Int | FlagKind::Duration) => {
+            match as_integer(number).filter(|whole| *whole >= 0 || flag.kind != FlagKind::Uint) {
+                Some(whole) if flag.kind == FlagKind::Duration => format!("{whole}ns"),
                 Some(whole) => whole.to_string(),
                 None => return wrong(format!("number {number}")),
             }
         }
         // etcd refuses the next two forms. We accept them, because they can mean only one thing.
-        (Value::String(text), Kind::Duration) if parse_duration_ns(text).is_some() => text.clone(),
+        (Value::String(text), FlagKind::Duration) if parse_duration_ns(text).is_some() => {
+            text.clone()
+        }
         (Value::Number(number), _)
             if flag.name == "auto-compaction-retention" && number.is_u64() =>
         {
             number.to_string()
         }
-        (Value::String(text), Kind::Text | Kind::Enum(_) | Kind::Urls | Kind::Origins) => {
-            text.clone()
-        }
+        (
+            Value::String(text),
+            FlagKind::Text | FlagKind::Enum(_) | FlagKind::Urls | FlagKind::Origins,
+        ) => text.clone(),
         (other, _) => return wrong(kind_of(other).to_owned()),
     };
     check(flag, &text)?;
-    values.say(flag, text);
+    values.set(flag, text);
     Ok(())
 }
 
 /// The value of a number with an exponent or a point, if it is whole. Helm writes large numbers as
 /// `8.6e+09`.
-fn whole(number: &serde_json::Number) -> Option<i64> {
+fn as_integer(number: &serde_json::Number) -> Option<i64> {
     let float = number.as_f64().filter(|float| float.fract() == 0.0)?;
     // Larger floats cannot represent every whole number, and no setting needs them.
     (float.abs() <= (1_u64 << 53) as f64).then_some(float as i64)
 }
 
-fn check(flag: &Flag, text: &str) -> Result<(), Problem> {
+fn check(flag: &Flag, text: &str) -> Result<(), ConfigFileError> {
     let mut urls = text.split(',').map(str::trim).filter(|url| !url.is_empty());
     let checked = match flag.kind {
-        Kind::Urls => urls.try_for_each(url::check),
-        Kind::Origins => urls.filter(|url| *url != "*").try_for_each(url::check),
-        Kind::Enum(allowed) if !allowed.contains(&text) && flag.name == "initial-cluster-state" => {
-            return Err(Problem::Verify(format!("unexpected clusterState {text:?}")));
+        FlagKind::Urls => urls.try_for_each(url::check),
+        FlagKind::Origins => urls.filter(|url| *url != "*").try_for_each(url::check),
+        FlagKind::Enum(allowed)
+            if !allowed.contains(&text) && flag.name == "initial-cluster-state" =>
+        {
+            return Err(ConfigFileError::Verify(format!("unexpected clusterState {text:?}")));
         }
         _ if flag.name == "feature-gates" => {
-            return super::flags::feature_gates(text).map(drop).map_err(Problem::Verify);
+            return super::flags::feature_gates(text).map(drop).map_err(ConfigFileError::Verify);
         }
         _ => Ok(()),
     };
     checked.map_err(|error: String| {
-        Problem::Line(format!("unexpected error setting up {}: {error}", flag.name))
+        ConfigFileError::Line(format!("unexpected error setting up {}: {error}", flag.name))
     })
 }
 
 /// Go's error message for a value of the wrong type.
-fn mismatch(what: &str, place: &str, wanted: &str) -> Problem {
-    Problem::Verify(format!(
+fn type_mismatch(what: &str, place: &str, wanted: &str) -> ConfigFileError {
+    ConfigFileError::Verify(format!(
         "error unmarshaling JSON: while decoding JSON: json: cannot unmarshal {what} into Go {place} of type {wanted}"
     ))
 }
@@ -301,13 +313,13 @@ fn kind_of(value: &Value) -> &'static str {
 fn go_type(flag: &Flag) -> &'static str {
     match (flag.name, flag.kind) {
         (name, _) if LISTS.contains(&name) => "[]string",
-        (_, Kind::Bool) => "bool",
-        (_, Kind::Duration) => "time.Duration",
+        (_, FlagKind::Bool) => "bool",
+        (_, FlagKind::Duration) => "time.Duration",
         ("quota-backend-bytes", _) => "int64",
-        (_, Kind::Int) => "int",
+        (_, FlagKind::Int) => "int",
         ("snapshot-count" | "snapshot-catchup-entries", _) => "uint64",
         ("max-concurrent-streams", _) => "uint32",
-        (_, Kind::Uint) => "uint",
+        (_, FlagKind::Uint) => "uint",
         _ => "string",
     }
 }
@@ -316,9 +328,9 @@ fn go_type(flag: &Flag) -> &'static str {
 mod tests {
     use super::*;
 
-    fn verify(yaml: &str) -> String {
+    fn verify_error(yaml: &str) -> String {
         match read(yaml) {
-            Err(Problem::Verify(text)) => text,
+            Err(ConfigFileError::Verify(text)) => text,
             other => panic!("{yaml}: {other:?}"),
         }
     }
@@ -335,19 +347,21 @@ mod tests {
         assert_eq!(quota("0x10000000"), 268_435_456);
         assert_eq!(quota("1_000_000_000"), 1_000_000_000);
         assert_eq!(quota("0777777777"), 134_217_727);
-        assert!(verify("quota-backend-bytes: 1.5\n").contains("number 1.5 into Go struct field"));
-        assert!(verify("pre-vote: \"off\"\n").contains("cannot unmarshal string"));
-        assert!(verify("name: yes\n").contains("cannot unmarshal bool"));
+        assert!(
+            verify_error("quota-backend-bytes: 1.5\n").contains("number 1.5 into Go struct field")
+        );
+        assert!(verify_error("pre-vote: \"off\"\n").contains("cannot unmarshal string"));
+        assert!(verify_error("name: yes\n").contains("cannot unmarshal bool"));
         let utf16 = |text: &str| -> Vec<u8> {
             let units = std::iter::once(0xfeff).chain(text.encode_utf16());
             units.flat_map(u16::to_le_bytes).collect()
         };
-        assert_eq!(text_of(utf16("name: a\n")).unwrap(), "name: a\n");
-        assert!(text_of(vec![b'a', 0xff, b'b']).is_err());
+        assert_eq!(decode_text(utf16("name: a\n")).unwrap(), "name: a\n");
+        assert!(decode_text(vec![b'a', 0xff, b'b']).is_err());
     }
 
     #[test]
-    fn a_file_like_the_one_that_comes_with_etcd() {
+    fn parses_a_file_like_etcds_sample() {
         let yaml = "
 # A comment.
 name: 'default'
@@ -390,23 +404,25 @@ quota-backend-bytes: 0
     }
 
     #[test]
-    fn what_can_mean_one_thing_only_is_taken() {
+    fn unambiguous_forms_are_accepted() {
         let values = read("warning-apply-duration: 200ms\nauto-compaction-retention: 8\n").unwrap();
         assert_eq!(values.duration_ms("warning-apply-duration"), 200);
         assert_eq!(values.text("auto-compaction-retention"), "8");
-        assert!(verify("warning-apply-duration: \"200\"\n").contains("of type time.Duration"));
+        assert!(
+            verify_error("warning-apply-duration: \"200\"\n").contains("of type time.Duration")
+        );
     }
 
     #[test]
-    fn a_text_that_looks_like_a_huge_number_stays_one() {
+    fn out_of_range_number_is_read_as_string() {
         let yaml = "# \u{e9}\nname: 1e999 # a\ninitial-cluster-token: 12e4567\n";
         let values = read(yaml).unwrap();
         assert_eq!(
             (values.text("name"), values.text("initial-cluster-token")),
             ("1e999", "12e4567")
         );
-        assert!(verify("name: 1e99\n").contains("cannot unmarshal number"));
-        assert!(verify("name: .inf\n").contains("yaml"));
+        assert!(verify_error("name: 1e99\n").contains("cannot unmarshal number"));
+        assert!(verify_error("name: .inf\n").contains("yaml"));
         assert!(read(&"- 1e999\n".repeat(1000)).is_err());
     }
 
@@ -418,7 +434,7 @@ quota-backend-bytes: 0
     }
 
     #[test]
-    fn mistakes_are_told_in_gos_words() {
+    fn type_errors_have_gos_messages() {
         let at = "error unmarshaling JSON: while decoding JSON: json: cannot unmarshal ";
         for (yaml, text) in [
             (
@@ -448,13 +464,16 @@ quota-backend-bytes: 0
             ),
             ("- a", "array into Go value of type embed.configYAML"),
         ] {
-            assert_eq!(verify(yaml), format!("{at}{text}"), "{yaml}");
+            assert_eq!(verify_error(yaml), format!("{at}{text}"), "{yaml}");
         }
-        assert!(verify("a: [").starts_with("error converting YAML to JSON: yaml: "));
-        assert_eq!(verify("initial-cluster-state: foo"), "unexpected clusterState \"foo\"");
-        assert_eq!(verify("feature-gates: Foo=true"), "unrecognized feature gate: Foo");
+        assert!(verify_error("a: [").starts_with("error converting YAML to JSON: yaml: "));
+        assert_eq!(verify_error("initial-cluster-state: foo"), "unexpected clusterState \"foo\"");
+        assert_eq!(verify_error("feature-gates: Foo=true"), "unrecognized feature gate: Foo");
         let line = "unexpected error setting up listen-client-urls: URL scheme must be http, https, unix, or unixs: localhost:1";
-        assert_eq!(read("listen-client-urls: localhost:1").err(), Some(Problem::Line(line.into())));
+        assert_eq!(
+            read("listen-client-urls: localhost:1").err(),
+            Some(ConfigFileError::Line(line.into()))
+        );
     }
 
     #[test]

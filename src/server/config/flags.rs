@@ -10,21 +10,21 @@ use norn_go::{parse_bool, parse_duration_ns, parse_int, parse_uint, quote};
 
 use super::flag_defaults::IGNORED;
 pub(crate) use super::flag_defaults::flag;
-pub use super::flag_defaults::{FLAGS, Flag, GATES, Kind};
+pub use super::flag_defaults::{FLAGS, Flag, FlagKind, GATES};
 use norn_go::urls as url;
 
 /// Parsed flag values, and log lines about environment variables.
 #[derive(Clone, Debug, Default)]
-pub struct Values {
+pub struct FlagValues {
     set: BTreeMap<&'static str, String>,
     /// Level, message, field and value of each note.
     pub notes: Vec<(&'static str, &'static str, &'static str, String)>,
-    said: BTreeMap<&'static str, ()>,
+    explicit: BTreeMap<&'static str, ()>,
     /// Whether the values come from a configuration file.
     pub is_file: bool,
 }
 
-impl Values {
+impl FlagValues {
     pub fn text(&self, name: &str) -> &str {
         match self.set.get(name) {
             Some(value) => value,
@@ -39,12 +39,12 @@ impl Values {
     }
 
     /// The values of an empty configuration file.
-    pub fn of_file() -> Values {
-        Values { is_file: true, ..Values::default() }
+    pub fn for_file() -> FlagValues {
+        FlagValues { is_file: true, ..FlagValues::default() }
     }
 
-    pub fn say(&mut self, flag: &'static Flag, mut value: String) {
-        self.said.insert(flag.name, ());
+    pub fn set(&mut self, flag: &'static Flag, mut value: String) {
+        self.explicit.insert(flag.name, ());
         // Several `--feature-gates` add up.
         if flag.name == "feature-gates"
             && let Some(before) = self.set.get(flag.name).filter(|before| !before.is_empty())
@@ -55,7 +55,7 @@ impl Values {
     }
 
     pub fn is_set(&self, name: &str) -> bool {
-        self.said.contains_key(name)
+        self.explicit.contains_key(name)
     }
 
     pub fn bool(&self, name: &str) -> bool {
@@ -86,13 +86,13 @@ impl Values {
     }
 
     pub fn urls(&self, name: &str) -> Vec<String> {
-        split_urls(self.text(name)).iter().map(|url| url::normal(url)).collect()
+        split_urls(self.text(name)).iter().map(|url| url::normalize(url)).collect()
     }
 }
 
 /// A reason to end the process before the server starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum FlagsError {
     /// A text for stderr, followed by the usage. The exit code is 2.
     Usage(String),
     /// The user asked for help.
@@ -123,9 +123,9 @@ pub fn find(name: &str) -> Option<&'static Flag> {
 pub fn parse(
     args: &[String],
     env: impl IntoIterator<Item = (String, String)>,
-) -> Result<Values, Refusal> {
+) -> Result<FlagValues, FlagsError> {
     parse_args(args, env).map_err(|error| match error {
-        FlagError::Unknown { .. } => Refusal::Usage(error.to_string()),
+        FlagError::Unknown { .. } => FlagsError::Usage(error.to_string()),
         FlagError::Invalid(refusal) => refusal,
     })
 }
@@ -139,31 +139,31 @@ pub enum FlagError {
     Unknown { name: String },
     /// Any other reason.
     #[error("{0:?}")]
-    Invalid(Refusal),
+    Invalid(FlagsError),
 }
 
 /// Like [`parse`], but distinguishes an unknown flag, for which the caller can suggest another.
 pub fn parse_args(
     args: &[String],
     env: impl IntoIterator<Item = (String, String)>,
-) -> Result<Values, FlagError> {
-    let mut values = Values::default();
+) -> Result<FlagValues, FlagError> {
+    let mut values = FlagValues::default();
     let mut rest = args.iter();
     while let Some(arg) = rest.next() {
         let Some(body) = arg.strip_prefix("--").or_else(|| arg.strip_prefix('-')) else {
-            return Err(FlagError::Invalid(Refusal::Verify(format!(
+            return Err(FlagError::Invalid(FlagsError::Verify(format!(
                 "\"{arg}\" is not a valid flag"
             ))));
         };
         if body.is_empty() || body.starts_with('-') || body.starts_with('=') {
-            return Err(FlagError::Invalid(Refusal::Usage(format!("bad flag syntax: {arg}"))));
+            return Err(FlagError::Invalid(FlagsError::Usage(format!("bad flag syntax: {arg}"))));
         }
         let (name, inline) = match body.split_once('=') {
             Some((name, value)) => (name, Some(value.to_owned())),
             None => (body, None),
         };
         if name == "help" || name == "h" {
-            return Err(FlagError::Invalid(Refusal::Help));
+            return Err(FlagError::Invalid(FlagsError::Help));
         }
         if IGNORED.contains(&name) {
             continue;
@@ -173,25 +173,25 @@ pub fn parse_args(
         };
         let value = match (flag.kind, inline) {
             (_, Some(value)) => value,
-            (Kind::Bool, None) => "true".to_owned(),
+            (FlagKind::Bool, None) => "true".to_owned(),
             (_, None) => match rest.next() {
                 Some(value) => value.clone(),
                 None => {
-                    return Err(FlagError::Invalid(Refusal::Usage(format!(
+                    return Err(FlagError::Invalid(FlagsError::Usage(format!(
                         "flag needs an argument: -{name}"
                     ))));
                 }
             },
         };
         if let Err(reason) = check(flag, &value) {
-            let said = quote(value.as_bytes());
+            let quoted = quote(value.as_bytes());
             let text = match flag.kind {
-                Kind::Bool => format!("invalid boolean value {said} for -{name}: {reason}"),
-                _ => format!("invalid value {said} for flag -{name}: {reason}"),
+                FlagKind::Bool => format!("invalid boolean value {quoted} for -{name}: {reason}"),
+                _ => format!("invalid value {quoted} for flag -{name}: {reason}"),
             };
-            return Err(FlagError::Invalid(Refusal::Usage(text)));
+            return Err(FlagError::Invalid(FlagsError::Usage(text)));
         }
-        values.say(flag, value);
+        values.set(flag, value);
     }
     let mut env: Vec<(String, String)> =
         env.into_iter().filter(|(name, _)| name.starts_with("ETCD_")).collect();
@@ -201,7 +201,7 @@ pub fn parse_args(
     if let (false, Some((_, path)), Some(flag)) =
         (values.is_set("config-file"), file, find("config-file"))
     {
-        values.say(flag, path.clone());
+        values.set(flag, path.clone());
     }
     if !values.text("config-file").is_empty() {
         return Ok(values);
@@ -212,7 +212,7 @@ pub fn parse_args(
     Ok(values)
 }
 
-fn read_variable(values: &mut Values, variable: &str, value: String) -> Result<(), Refusal> {
+fn read_variable(values: &mut FlagValues, variable: &str, value: String) -> Result<(), FlagsError> {
     let name = variable["ETCD_".len()..].to_lowercase().replace('_', "-");
     let flag = find(&name).filter(|flag| flag.name != "version");
     let Some(flag) = flag else {
@@ -222,7 +222,7 @@ fn read_variable(values: &mut Values, variable: &str, value: String) -> Result<(
         return Ok(());
     };
     if values.is_set(flag.name) {
-        return Err(Refusal::Conflict(variable.to_owned()));
+        return Err(FlagsError::Conflict(variable.to_owned()));
     }
     if value.is_empty() {
         let text = "unrecognized environment variable";
@@ -230,12 +230,12 @@ fn read_variable(values: &mut Values, variable: &str, value: String) -> Result<(
         return Ok(());
     }
     if let Err(reason) = check(flag, &value) {
-        let said = quote(value.as_bytes());
-        return Err(Refusal::Verify(format!("invalid value {said} for {variable}: {reason}")));
+        let quoted = quote(value.as_bytes());
+        return Err(FlagsError::Verify(format!("invalid value {quoted} for {variable}: {reason}")));
     }
     let text = "recognized and used environment variable";
     values.notes.push(("info", text, "variable-name", variable.to_owned()));
-    values.say(flag, value);
+    values.set(flag, value);
     Ok(())
 }
 
@@ -245,16 +245,16 @@ fn check(flag: &Flag, value: &str) -> Result<(), String> {
     }
     let parse_error = || "parse error".to_owned();
     match flag.kind {
-        Kind::Text => Ok(()),
-        Kind::Bool => parse_bool(value).map(drop).map_err(|_| parse_error()),
-        Kind::Uint => parse_uint(value).map(drop).ok_or_else(parse_error),
-        Kind::Int => parse_int(value).map(drop).ok_or_else(parse_error),
-        Kind::Duration => parse_duration_ns(value).map(drop).ok_or_else(parse_error),
-        Kind::Enum(allowed) if allowed.contains(&value) => Ok(()),
-        Kind::Enum(_) => Err(format!("invalid value \"{value}\"")),
-        Kind::Urls | Kind::Origins if value.is_empty() => Ok(()),
-        Kind::Urls => split_urls(value).iter().try_for_each(|url| url::check(url)),
-        Kind::Origins => {
+        FlagKind::Text => Ok(()),
+        FlagKind::Bool => parse_bool(value).map(drop).map_err(|_| parse_error()),
+        FlagKind::Uint => parse_uint(value).map(drop).ok_or_else(parse_error),
+        FlagKind::Int => parse_int(value).map(drop).ok_or_else(parse_error),
+        FlagKind::Duration => parse_duration_ns(value).map(drop).ok_or_else(parse_error),
+        FlagKind::Enum(allowed) if allowed.contains(&value) => Ok(()),
+        FlagKind::Enum(_) => Err(format!("invalid value \"{value}\"")),
+        FlagKind::Urls | FlagKind::Origins if value.is_empty() => Ok(()),
+        FlagKind::Urls => split_urls(value).iter().try_for_each(|url| url::check(url)),
+        FlagKind::Origins => {
             split_urls(value).iter().filter(|url| *url != "*").try_for_each(|url| url::check(url))
         }
     }
@@ -304,13 +304,13 @@ pub fn usage() -> String {
 mod tests {
     use super::*;
 
-    fn args(args: &[&str]) -> Result<Values, Refusal> {
+    fn args(args: &[&str]) -> Result<FlagValues, FlagsError> {
         let args: Vec<String> = args.iter().map(|a| (*a).to_owned()).collect();
         parse(&args, [])
     }
 
     #[test]
-    fn forms() {
+    fn parses_all_flag_syntaxes() {
         let values = args(&["-name", "a", "--data-dir=/x", "--pre-vote=false", "--auto-tls"]);
         let values = values.unwrap();
         assert_eq!((values.text("name"), values.text("data-dir")), ("a", "/x"));
@@ -320,8 +320,8 @@ mod tests {
     }
 
     #[test]
-    fn refusals() {
-        let usage = |text: &str| Err(Refusal::Usage(text.to_owned()));
+    fn invalid_flags_have_gos_errors() {
+        let usage = |text: &str| Err(FlagsError::Usage(text.to_owned()));
         let result = |list: &[&str]| args(list).map(drop);
         assert_eq!(result(&["--nmae=x"]), usage("flag provided but not defined: -nmae"));
         assert_eq!(result(&["--name"]), usage("flag needs an argument: -name"));
@@ -337,8 +337,8 @@ mod tests {
         assert_eq!(result(&["--listen-peer-urls=localhost:1"]), usage(url));
         let path = "invalid value \"http://a:1/x\" for flag -listen-peer-urls: URL must not contain a path: http://a:1/x";
         assert_eq!(result(&["--listen-peer-urls=http://a:1/x"]), usage(path));
-        assert_eq!(result(&["foo"]), Err(Refusal::Verify("\"foo\" is not a valid flag".into())));
-        assert_eq!(result(&["-h"]), Err(Refusal::Help));
+        assert_eq!(result(&["foo"]), Err(FlagsError::Verify("\"foo\" is not a valid flag".into())));
+        assert_eq!(result(&["-h"]), Err(FlagsError::Help));
         assert_eq!(nearest("nmae"), Some("name"));
         assert_eq!(nearest("listen-client-url"), Some("listen-client-urls"));
         assert_eq!(nearest("data_dir"), Some("data-dir"));
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn environment() {
+    fn flags_are_read_from_the_environment() {
         let env = |pairs: &[(&str, &str)], list: &[&str]| {
             let list: Vec<String> = list.iter().map(|a| (*a).to_owned()).collect();
             let pairs = pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned()));
@@ -356,13 +356,13 @@ mod tests {
         assert_eq!(values.text("name"), "a");
         assert_eq!(values.notes.len(), 2);
         let conflict = env(&[("ETCD_NAME", "a")], &["--name=b"]).unwrap_err();
-        assert_eq!(conflict, Refusal::Conflict("ETCD_NAME".into()));
+        assert_eq!(conflict, FlagsError::Conflict("ETCD_NAME".into()));
         let bad = env(&[("ETCD_HEARTBEAT_INTERVAL", "abc")], &[]).unwrap_err();
         let text = "invalid value \"abc\" for ETCD_HEARTBEAT_INTERVAL: parse error";
-        assert_eq!(bad, Refusal::Verify(text.into()));
+        assert_eq!(bad, FlagsError::Verify(text.into()));
         // A file that was saved on Windows has such line ends.
         let bad = env(&[("ETCD_HEARTBEAT_INTERVAL", "100\r")], &[]).unwrap_err();
         let text = "invalid value \"100\\r\" for ETCD_HEARTBEAT_INTERVAL: parse error";
-        assert_eq!(bad, Refusal::Verify(text.into()));
+        assert_eq!(bad, FlagsError::Verify(text.into()));
     }
 }

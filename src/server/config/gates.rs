@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_said_of_one_gate_beats_what_is_said_of_all() {
+    fn explicit_gate_overrides_all_alpha_and_all_beta() {
         let gates = Gates::read("AllAlpha=true,CompactHashCheck=false").unwrap();
         assert!(gates.is_on("InitialCorruptCheck") && !gates.is_on("CompactHashCheck"));
         assert!(gates.is_on("FastLeaseKeepAlive"));

@@ -1,26 +1,26 @@
 //! Flags of older etcd versions. They are rejected as in etcd 3.7, and the error names the
 //! replacement.
 
-struct Removed {
+struct RemovedFlag {
     names: &'static [&'static str],
     version: &'static str,
     instead: &'static str,
 }
 
-const REMOVED: &[Removed] = &[
-    Removed { names: &["debug"], version: "3.5", instead: "use --log-level=debug" },
-    Removed { names: &["log-output"], version: "3.5", instead: "use --log-outputs" },
-    Removed {
+const REMOVED: &[RemovedFlag] = &[
+    RemovedFlag { names: &["debug"], version: "3.5", instead: "use --log-level=debug" },
+    RemovedFlag { names: &["log-output"], version: "3.5", instead: "use --log-outputs" },
+    RemovedFlag {
         names: &["log-package-levels"],
         version: "3.5",
         instead: "--log-level is for all of the log",
     },
-    Removed {
+    RemovedFlag {
         names: &["enable-v2", "experimental-enable-v2v3"],
         version: "3.6",
         instead: "the v2 API is gone: clients must use the v3 API",
     },
-    Removed {
+    RemovedFlag {
         names: &[
             "proxy",
             "proxy-failure-wait",
@@ -32,37 +32,37 @@ const REMOVED: &[Removed] = &[
         version: "3.6",
         instead: "the v2 proxy is gone: let clients have the endpoints of all members, or put a TCP balancer before them",
     },
-    Removed {
+    RemovedFlag {
         names: &["discovery", "discovery-proxy"],
         version: "3.7",
         instead: "use --discovery-token and --discovery-endpoints",
     },
-    Removed {
+    RemovedFlag {
         names: &["experimental-initial-corrupt-check"],
         version: "3.7",
         instead: "use --feature-gates=InitialCorruptCheck=true",
     },
-    Removed {
+    RemovedFlag {
         names: &["experimental-compact-hash-check-enabled"],
         version: "3.7",
         instead: "use --feature-gates=CompactHashCheck=true",
     },
-    Removed {
+    RemovedFlag {
         names: &["experimental-enable-lease-checkpoint"],
         version: "3.7",
         instead: "use --feature-gates=LeaseCheckpoint=true",
     },
-    Removed {
+    RemovedFlag {
         names: &["experimental-enable-lease-checkpoint-persist"],
         version: "3.7",
         instead: "use --feature-gates=LeaseCheckpoint=true,LeaseCheckpointPersist=true",
     },
-    Removed {
+    RemovedFlag {
         names: &["experimental-stop-grpc-service-on-defrag"],
         version: "3.7",
         instead: "use --feature-gates=StopGRPCServiceOnDefrag=true",
     },
-    Removed {
+    RemovedFlag {
         names: &["experimental-txn-mode-write-with-shared-buffer"],
         version: "3.7",
         instead: "use --feature-gates=TxnModeWriteWithSharedBuffer=true",
@@ -70,7 +70,7 @@ const REMOVED: &[Removed] = &[
 ];
 
 /// Advice for a flag that was removed. `None`: it never existed, or still does.
-pub fn removed(name: &str) -> Option<String> {
+pub fn removed_flag_advice(name: &str) -> Option<String> {
     if let Some(flag) = REMOVED.iter().find(|flag| flag.names.contains(&name)) {
         return Some(format!("etcd {} removed --{name}; {}", flag.version, flag.instead));
     }
@@ -83,12 +83,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_has_an_old_flag_is_told_the_new_one() {
-        assert!(removed("enable-v2").unwrap().starts_with("etcd 3.6 removed --enable-v2; "));
+    fn removed_flag_error_names_the_replacement() {
+        assert!(
+            removed_flag_advice("enable-v2").unwrap().starts_with("etcd 3.6 removed --enable-v2; ")
+        );
         let text = "etcd 3.7 removed --experimental-corrupt-check-time; use --corrupt-check-time";
-        assert_eq!(removed("experimental-corrupt-check-time").as_deref(), Some(text));
-        assert_eq!(removed("experimental-nothing"), None);
-        assert_eq!(removed("name"), None);
+        assert_eq!(removed_flag_advice("experimental-corrupt-check-time").as_deref(), Some(text));
+        assert_eq!(removed_flag_advice("experimental-nothing"), None);
+        assert_eq!(removed_flag_advice("name"), None);
         // None of them is a flag now.
         let all = REMOVED.iter().flat_map(|flag| flag.names);
         assert!(all.into_iter().all(|name| crate::config::flags::find(name).is_none()));

@@ -1,14 +1,14 @@
 //! The effective configuration as fields of the startup log line: first those that etcd logs, then
 //! all other flags that were set.
 
-use norn_go::duration;
+use norn_go::format_duration;
 
 use super::ServerConfig;
-use super::flags::{FLAGS, Values};
+use super::flags::{FLAGS, FlagValues};
 
 /// The format of a value.
 #[derive(Clone, Copy)]
-enum Form {
+enum FieldFormat {
     Text,
     Number,
     Bool,
@@ -19,46 +19,46 @@ enum Form {
 
 /// Field, flag and format, in etcd's order.
 #[rustfmt::skip]
-const FIELDS: &[(&str, &str, Form)] = &[
-    ("wal-dir", "wal-dir", Form::Text),
-    ("wal-dir-dedicated", "wal-dir", Form::Text),
-    ("force-new-cluster", "force-new-cluster", Form::Bool),
-    ("heartbeat-interval", "heartbeat-interval", Form::Milliseconds),
-    ("election-timeout", "election-timeout", Form::Milliseconds),
-    ("initial-election-tick-advance", "initial-election-tick-advance", Form::Bool),
-    ("snapshot-count", "snapshot-count", Form::Number),
-    ("max-wals", "max-wals", Form::Number),
-    ("max-snapshots", "max-snapshots", Form::Number),
-    ("snapshot-catchup-entries", "snapshot-catchup-entries", Form::Number),
-    ("listen-metrics-urls", "listen-metrics-urls", Form::List),
-    ("cors", "cors", Form::List),
-    ("host-whitelist", "host-whitelist", Form::List),
-    ("initial-cluster-state", "initial-cluster-state", Form::Text),
-    ("max-request-bytes", "max-request-bytes", Form::Number),
-    ("max-concurrent-streams", "max-concurrent-streams", Form::Number),
-    ("feature-gates", "feature-gates", Form::Text),
-    ("corrupt-check-time-interval", "corrupt-check-time", Form::Duration),
-    ("compact-check-time-interval", "compact-hash-check-time", Form::Duration),
-    ("auto-compaction-mode", "auto-compaction-mode", Form::Text),
-    ("auto-compaction-retention", "auto-compaction-retention", Form::Text),
-    ("discovery-token", "discovery-token", Form::Text),
-    ("discovery-endpoints", "discovery-endpoints", Form::Text),
-    ("discovery-dial-timeout", "discovery-dial-timeout", Form::Duration),
-    ("discovery-request-timeout", "discovery-request-timeout", Form::Duration),
-    ("discovery-keepalive-time", "discovery-keepalive-time", Form::Duration),
-    ("discovery-keepalive-timeout", "discovery-keepalive-timeout", Form::Duration),
-    ("discovery-insecure-transport", "discovery-insecure-transport", Form::Bool),
-    ("discovery-insecure-skip-tls-verify", "discovery-insecure-skip-tls-verify", Form::Bool),
-    ("discovery-cert", "discovery-cert", Form::Text),
-    ("discovery-key", "discovery-key", Form::Text),
-    ("discovery-cacert", "discovery-cacert", Form::Text),
-    ("discovery-user", "discovery-user", Form::Text),
-    ("downgrade-check-interval", "downgrade-check-time", Form::Duration),
-    ("max-learners", "max-learners", Form::Number),
+const FIELDS: &[(&str, &str, FieldFormat)] = &[
+    ("wal-dir", "wal-dir", FieldFormat::Text),
+    ("wal-dir-dedicated", "wal-dir", FieldFormat::Text),
+    ("force-new-cluster", "force-new-cluster", FieldFormat::Bool),
+    ("heartbeat-interval", "heartbeat-interval", FieldFormat::Milliseconds),
+    ("election-timeout", "election-timeout", FieldFormat::Milliseconds),
+    ("initial-election-tick-advance", "initial-election-tick-advance", FieldFormat::Bool),
+    ("snapshot-count", "snapshot-count", FieldFormat::Number),
+    ("max-wals", "max-wals", FieldFormat::Number),
+    ("max-snapshots", "max-snapshots", FieldFormat::Number),
+    ("snapshot-catchup-entries", "snapshot-catchup-entries", FieldFormat::Number),
+    ("listen-metrics-urls", "listen-metrics-urls", FieldFormat::List),
+    ("cors", "cors", FieldFormat::List),
+    ("host-whitelist", "host-whitelist", FieldFormat::List),
+    ("initial-cluster-state", "initial-cluster-state", FieldFormat::Text),
+    ("max-request-bytes", "max-request-bytes", FieldFormat::Number),
+    ("max-concurrent-streams", "max-concurrent-streams", FieldFormat::Number),
+    ("feature-gates", "feature-gates", FieldFormat::Text),
+    ("corrupt-check-time-interval", "corrupt-check-time", FieldFormat::Duration),
+    ("compact-check-time-interval", "compact-hash-check-time", FieldFormat::Duration),
+    ("auto-compaction-mode", "auto-compaction-mode", FieldFormat::Text),
+    ("auto-compaction-retention", "auto-compaction-retention", FieldFormat::Text),
+    ("discovery-token", "discovery-token", FieldFormat::Text),
+    ("discovery-endpoints", "discovery-endpoints", FieldFormat::Text),
+    ("discovery-dial-timeout", "discovery-dial-timeout", FieldFormat::Duration),
+    ("discovery-request-timeout", "discovery-request-timeout", FieldFormat::Duration),
+    ("discovery-keepalive-time", "discovery-keepalive-time", FieldFormat::Duration),
+    ("discovery-keepalive-timeout", "discovery-keepalive-timeout", FieldFormat::Duration),
+    ("discovery-insecure-transport", "discovery-insecure-transport", FieldFormat::Bool),
+    ("discovery-insecure-skip-tls-verify", "discovery-insecure-skip-tls-verify", FieldFormat::Bool),
+    ("discovery-cert", "discovery-cert", FieldFormat::Text),
+    ("discovery-key", "discovery-key", FieldFormat::Text),
+    ("discovery-cacert", "discovery-cacert", FieldFormat::Text),
+    ("discovery-user", "discovery-user", FieldFormat::Text),
+    ("downgrade-check-interval", "downgrade-check-time", FieldFormat::Duration),
+    ("max-learners", "max-learners", FieldFormat::Number),
 ];
 
 /// Flags that the line already shows, and flags whose values must not be logged.
-const ELSEWHERE: &[&str] = &[
+const EXCLUDED_FLAGS: &[&str] = &[
     "name",
     "data-dir",
     "initial-advertise-peer-urls",
@@ -76,32 +76,33 @@ const ELSEWHERE: &[&str] = &[
 
 /// A field's value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Shown {
+pub enum FieldValue {
     Text(String),
     Number(i64),
     Bool(bool),
     List(Vec<String>),
 }
 
-pub fn fields(config: &ServerConfig) -> Vec<(&'static str, Shown)> {
+pub fn fields(config: &ServerConfig) -> Vec<(&'static str, FieldValue)> {
     let flags = &config.flags;
-    let known = FIELDS.iter().map(|(field, flag, form)| (*field, shown(flags, flag, *form)));
+    let known = FIELDS.iter().map(|(field, flag, form)| (*field, field_value(flags, flag, *form)));
     let more = FLAGS.iter().map(|flag| flag.name).filter(|name| {
-        let is_shown = FIELDS.iter().any(|(_, flag, _)| flag == name) || ELSEWHERE.contains(name);
+        let is_shown =
+            FIELDS.iter().any(|(_, flag, _)| flag == name) || EXCLUDED_FLAGS.contains(name);
         flags.is_set(name) && !is_shown
     });
-    known.chain(more.map(|name| (name, shown(flags, name, Form::Text)))).collect()
+    known.chain(more.map(|name| (name, field_value(flags, name, FieldFormat::Text)))).collect()
 }
 
-fn shown(flags: &Values, name: &str, form: Form) -> Shown {
+fn field_value(flags: &FlagValues, name: &str, form: FieldFormat) -> FieldValue {
     match form {
-        Form::Text => Shown::Text(flags.text(name).to_owned()),
-        Form::Number => Shown::Number(flags.text(name).parse().unwrap_or(0)),
-        Form::Bool => Shown::Bool(flags.bool(name)),
-        Form::List => Shown::List(flags.list(name)),
-        Form::Duration => Shown::Text(duration(flags.duration(name))),
-        Form::Milliseconds => {
-            Shown::Text(duration(std::time::Duration::from_millis(flags.uint(name))))
+        FieldFormat::Text => FieldValue::Text(flags.text(name).to_owned()),
+        FieldFormat::Number => FieldValue::Number(flags.text(name).parse().unwrap_or(0)),
+        FieldFormat::Bool => FieldValue::Bool(flags.bool(name)),
+        FieldFormat::List => FieldValue::List(flags.list(name)),
+        FieldFormat::Duration => FieldValue::Text(format_duration(flags.duration(name))),
+        FieldFormat::Milliseconds => {
+            FieldValue::Text(format_duration(std::time::Duration::from_millis(flags.uint(name))))
         }
     }
 }

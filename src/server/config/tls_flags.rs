@@ -1,14 +1,14 @@
 //! TLS options from the flags.
 
-use norn_trust::Pair;
+use norn_trust::KeyPairPaths;
 
-use super::flags::Values;
-use crate::connections::tls::{Options, Versions};
+use super::flags::FlagValues;
+use crate::connections::tls::{Options, TlsVersions};
 
 impl Options {
     /// # Errors
     /// The client TLS flags conflict or are incomplete.
-    pub fn of_clients(values: &Values) -> Result<Options, String> {
+    pub fn from_client_flags(values: &FlagValues) -> Result<Options, String> {
         Options {
             own: pair(values, "cert-file", "key-file"),
             dialling: pair(values, "client-cert-file", "client-key-file"),
@@ -19,12 +19,12 @@ impl Options {
             is_auto: values.bool("auto-tls"),
             ..Options::default()
         }
-        .checked(values)
+        .with_shared_flags(values)
     }
 
     /// # Errors
     /// The peer TLS flags conflict or are incomplete.
-    pub fn of_members(values: &Values) -> Result<Options, String> {
+    pub fn from_peer_flags(values: &FlagValues) -> Result<Options, String> {
         Options {
             own: pair(values, "peer-cert-file", "peer-key-file"),
             dialling: pair(values, "peer-client-cert-file", "peer-client-key-file"),
@@ -37,10 +37,10 @@ impl Options {
             is_auto: values.bool("peer-auto-tls"),
             ..Options::default()
         }
-        .checked(values)
+        .with_shared_flags(values)
     }
 
-    fn checked(mut self, values: &Values) -> Result<Options, String> {
+    fn with_shared_flags(mut self, values: &FlagValues) -> Result<Options, String> {
         if !self.allowed_cns.is_empty() && !self.allowed_hostnames.is_empty() {
             return Err(format!(
                 "AllowedCNs and AllowedHostnames are mutually exclusive (cns=[{}], hostnames=[{}])",
@@ -53,15 +53,15 @@ impl Options {
             return Err("selfSignedCertValidity is invalid,it should be greater than 0".into());
         }
         let (min, max) = (values.text("tls-min-version"), values.text("tls-max-version"));
-        self.versions = Versions::read(min, max)?;
+        self.versions = TlsVersions::read(min, max)?;
         self.suites = values.list("cipher-suites");
         self.check_suites()?;
         Ok(self)
     }
 }
 
-fn pair(values: &Values, cert: &str, key: &str) -> Pair {
-    Pair { cert: values.text(cert).to_owned(), key: values.text(key).to_owned() }
+fn pair(values: &FlagValues, cert: &str, key: &str) -> KeyPairPaths {
+    KeyPairPaths { cert: values.text(cert).to_owned(), key: values.text(key).to_owned() }
 }
 
 fn quoted(list: &[String]) -> String {
@@ -74,11 +74,11 @@ mod tests {
 
     fn options(flags: &[&str]) -> Result<Options, String> {
         let args: Vec<String> = flags.iter().map(|flag| (*flag).to_owned()).collect();
-        Options::of_members(&crate::config::flags::parse(&args, []).unwrap())
+        Options::from_peer_flags(&crate::config::flags::parse(&args, []).unwrap())
     }
 
     #[test]
-    fn refusals() {
+    fn invalid_tls_flags_have_etcd_errors() {
         for (flags, text) in [
             (
                 &["--tls-min-version=x"][..],

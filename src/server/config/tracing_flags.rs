@@ -1,11 +1,11 @@
 //! Distributed tracing options, from the flags.
 
 use super::exporter_variables::ExporterVariables;
-use super::flags::Values;
+use super::flags::FlagValues;
 
 /// The span collector's address and the sampling rate.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Tracing {
+pub struct TracingConfig {
     /// URL of a collector that accepts OTLP over gRPC.
     pub collector: String,
     pub service_name: String,
@@ -17,12 +17,12 @@ pub struct Tracing {
 
 const MILLION: i64 = 1_000_000;
 
-impl Tracing {
+impl TracingConfig {
     /// Reads the flags. `None`: tracing is off.
     ///
     /// # Errors
     /// A value is out of range. The message is etcd's.
-    pub fn read(values: &Values) -> Result<Option<Tracing>, String> {
+    pub fn read(values: &FlagValues) -> Result<Option<TracingConfig>, String> {
         if !values.bool("enable-distributed-tracing") {
             return Ok(None);
         }
@@ -39,7 +39,7 @@ impl Tracing {
             true => address.to_owned(),
             false => format!("http://{address}"),
         };
-        Ok(Some(Tracing {
+        Ok(Some(TracingConfig {
             collector,
             service_name: values.text("distributed-tracing-service-name").to_owned(),
             instance_id: values.text("distributed-tracing-instance-id").to_owned(),
@@ -49,9 +49,9 @@ impl Tracing {
     }
 
     /// Applies the exporter's environment variables, and returns a warning for each invalid value.
-    pub fn take_variables(&mut self, variables: Vec<(String, String)>) -> Vec<String> {
+    pub fn apply_env(&mut self, variables: Vec<(String, String)>) -> Vec<String> {
         let (exporter, wrong) = ExporterVariables::read(variables);
-        if exporter.want_tls() {
+        if exporter.requires_tls() {
             self.collector = self.collector.replacen("http://", "https://", 1);
         }
         self.exporter = exporter;

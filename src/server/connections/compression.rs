@@ -6,14 +6,15 @@ use crate::connections::metadata::Metadata;
 use crate::connections::reply::Status;
 
 /// Determines a call's compression from its headers.
-pub trait Named: Sized {
+pub trait FromHeaders: Sized {
     /// # Errors
     /// The encoding is not supported.
+    #[doc(alias = "from_headers")]
     fn of(headers: &impl Metadata) -> Result<Self, Status>;
 }
 
-impl Named for Compression {
+impl FromHeaders for Compression {
     fn of(headers: &impl Metadata) -> Result<Compression, Status> {
-        Ok(Compression::named(headers.value("grpc-encoding"))?)
+        Ok(Compression::from_header(headers.value("grpc-encoding"))?)
     }
 }

@@ -12,27 +12,27 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 
-use crate::connections::links::Links;
-use crate::connections::tls::{self, Dialling, Wire};
+use crate::connections::links::LinkFaults;
+use crate::connections::tls::{self, MaybeTlsStream, PeerTlsConnector};
 use crate::machine::runtime::net::Stream;
 use crate::machine::runtime::{self, task, time};
 use norn_go::urls::{address, host, socket_path};
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
-pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum response size. No response that we need is that large.
-const ANSWER_BYTES_MAX: usize = 4 << 20;
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 /// The header in which members name their cluster, in hexadecimal digits.
 pub const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 
-pub type Failure = Box<dyn std::error::Error>;
+pub type DialError = Box<dyn std::error::Error>;
 
 /// Makes connections to members.
 #[derive(Debug)]
 pub struct Dialer {
-    tls: Dialling,
-    links: Arc<Links>,
+    tls: PeerTlsConnector,
+    links: Arc<LinkFaults>,
     /// Local address for connections. `None`: the system chooses.
     local: Option<IpAddr>,
 }
@@ -41,38 +41,38 @@ impl Dialer {
     /// # Errors
     /// A message for the operator: see [`Dialling::new`].
     pub fn new(options: &tls::Options) -> Result<Dialer, String> {
-        Ok(Dialer { tls: Dialling::new(options)?, links: Arc::default(), local: None })
+        Ok(Dialer { tls: PeerTlsConnector::new(options)?, links: Arc::default(), local: None })
     }
 
     /// Makes a dialer that refuses members whose link is cut.
     #[must_use]
-    pub fn over(self, links: Arc<Links>) -> Dialer {
+    pub fn with_links(self, links: Arc<LinkFaults>) -> Dialer {
         Dialer { links, ..self }
     }
 
     #[must_use]
-    pub fn from_address(self, local: Option<IpAddr>) -> Dialer {
+    pub fn with_local_address(self, local: Option<IpAddr>) -> Dialer {
         Dialer { local, ..self }
     }
 
     /// # Errors
     /// The member cannot be reached, or one side does not trust the other's certificate.
-    pub async fn dial(&self, url: &str) -> Result<Wire, Failure> {
+    pub async fn dial(&self, url: &str) -> Result<MaybeTlsStream, DialError> {
         if self.links.is_cut(url) {
             return Err("the link is cut".into());
         }
         let dialled = async {
             if let Some(path) = socket_path(url) {
-                return Stream::connect_unix(path).await.map(Wire::plain);
+                return Stream::connect_unix(path).await.map(MaybeTlsStream::plain);
             }
             let stream = match self.local {
                 Some(local) => Stream::connect_from(local, address(url)).await?,
                 None => Stream::connect(address(url)).await?,
             };
             stream.set_nodelay(true)?;
-            match tls::is_meant(url) {
-                true => self.tls.shake(host(url), stream).await,
-                false => Ok(Wire::plain(stream)),
+            match tls::is_tls_url(url) {
+                true => self.tls.connect(host(url), stream).await,
+                false => Ok(MaybeTlsStream::plain(stream)),
             }
         };
         let dialled = time::timeout(DIAL_TIMEOUT, dialled).await;
@@ -80,7 +80,7 @@ impl Dialer {
     }
 
     /// Opens a connection for requests. A task of its own drives it.
-    pub async fn connect<B>(&self, url: &str) -> Result<SendRequest<B>, Failure>
+    pub async fn connect<B>(&self, url: &str) -> Result<SendRequest<B>, DialError>
     where
         B: http_body::Body + 'static,
         B::Data: Send,
@@ -104,12 +104,12 @@ impl Dialer {
         &self,
         url: &str,
         request: Request<Full<Bytes>>,
-    ) -> Result<(u16, Bytes, u64), Failure> {
-        let asked = async { exchange_on(&mut self.connect(url).await?, request).await };
-        time::timeout(ANSWER_TIMEOUT, asked).await?
+    ) -> Result<(u16, Bytes, u64), DialError> {
+        let exchange = async { exchange_on(&mut self.connect(url).await?, request).await };
+        time::timeout(RESPONSE_TIMEOUT, exchange).await?
     }
 
-    pub async fn get(&self, url: &str, path: &str) -> Result<(u16, Bytes), Failure> {
+    pub async fn get(&self, url: &str, path: &str) -> Result<(u16, Bytes), DialError> {
         self.get_with_cluster(url, path).await.map(|(status, body, _)| (status, body))
     }
 
@@ -118,7 +118,7 @@ impl Dialer {
         &self,
         url: &str,
         path: &str,
-    ) -> Result<(u16, Bytes, u64), Failure> {
+    ) -> Result<(u16, Bytes, u64), DialError> {
         self.exchange(url, request("GET", url, path).body(Full::default())?).await
     }
 }
@@ -127,12 +127,12 @@ impl Dialer {
 pub(crate) async fn exchange_on(
     sender: &mut SendRequest<Full<Bytes>>,
     request: Request<Full<Bytes>>,
-) -> Result<(u16, Bytes, u64), Failure> {
+) -> Result<(u16, Bytes, u64), DialError> {
     let response: Response<Incoming> = sender.send_request(request).await?;
     let status = response.status().as_u16();
     let id = response.headers().get(CLUSTER_ID).and_then(|v| v.to_str().ok());
     let id = id.and_then(|text| u64::from_str_radix(text, 16).ok()).unwrap_or(0);
-    let body = http_body_util::Limited::new(response.into_body(), ANSWER_BYTES_MAX);
+    let body = http_body_util::Limited::new(response.into_body(), RESPONSE_BYTES_MAX);
     let body = body.collect().await.map_err(|error| error.to_string())?.to_bytes();
     Ok((status, body, id))
 }

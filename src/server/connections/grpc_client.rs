@@ -8,56 +8,56 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::{HeaderMap, HeaderName};
-use norn_client::method::Repeat;
+use norn_client::method::Idempotency;
 use norn_client::{Client, Error, Options, RelayedCall, RelayedStream, Tls};
 use norn_node::Code;
 
-use crate::connections::client_world::ClientWorld;
+use crate::connections::client_runtime::LocalClientRuntime;
 use crate::connections::reply::Status;
 use crate::connections::tls;
 use crate::log::Log;
-use crate::log::repeats::Repeats;
+use crate::log::throttle::LogThrottle;
 use crate::machine::runtime;
 
 /// Time to find a reachable member, after which the caller gets an error and may retry. etcd's
 /// client library waits as long: 100 attempts, 25 ms apart.
-const REACH: Duration = Duration::from_millis(2_500);
+const WAIT_FOR_READY_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 /// Headers that are forwarded to the cluster: the client's identity, its deadline, and whether it
 /// requires a leader.
-const PASSED_ON: [&str; 6] =
+const FORWARDED_HEADERS: [&str; 6] =
     ["token", "authorization", "hasleader", "client-api-version", "grpc-timeout", "traceparent"];
 
 /// The path and headers of a call to the cluster.
 #[derive(Clone, Debug)]
-pub struct Call {
+pub struct UpstreamCall {
     path: String,
     headers: HeaderMap,
 }
 
-impl Call {
+impl UpstreamCall {
     /// A call on behalf of the client that sent `headers`.
-    pub fn of(path: &str, headers: &HeaderMap) -> Call {
-        let said = PASSED_ON
+    pub fn for_client(path: &str, headers: &HeaderMap) -> UpstreamCall {
+        let forwarded = FORWARDED_HEADERS
             .iter()
             .filter_map(|name| Some((HeaderName::from_static(name), headers.get(*name)?.clone())));
-        Call { path: path.to_owned(), headers: said.collect() }
+        UpstreamCall { path: path.to_owned(), headers: forwarded.collect() }
     }
 
     /// A call of the server itself.
-    pub fn own(path: &str) -> Call {
-        Call { path: path.to_owned(), headers: HeaderMap::new() }
+    pub fn internal(path: &str) -> UpstreamCall {
+        UpstreamCall { path: path.to_owned(), headers: HeaderMap::new() }
     }
 
-    fn relayed(&self, repeat: Repeat) -> Result<RelayedCall, Status> {
+    fn to_relayed(&self, idempotency: Idempotency) -> Result<RelayedCall, Status> {
         let path = self.path.parse().map_err(|_| Status::new(Code::Unimplemented, "bad path"))?;
-        Ok(RelayedCall { path, headers: self.headers.clone(), repeat })
+        Ok(RelayedCall { path, headers: self.headers.clone(), repeat: idempotency })
     }
 }
 
 /// Keepalive settings for connections to members.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Pulse {
+pub struct UpstreamKeepalive {
     /// Time between two pings. Zero: never.
     pub every: Duration,
     pub timeout: Duration,
@@ -69,10 +69,10 @@ pub struct Pulse {
 pub struct GrpcClient {
     client: RefCell<Client>,
     /// Round-robin counter for HTTP requests.
-    turn: Cell<usize>,
+    next_endpoint: Cell<usize>,
     log: Rc<Log>,
     /// Connection errors. Repeats are counted, not logged.
-    troubles: Repeats,
+    failures: LogThrottle,
 }
 
 impl GrpcClient {
@@ -81,25 +81,25 @@ impl GrpcClient {
     pub fn new(
         tls: &tls::Options,
         urls: &[String],
-        pulse: Pulse,
-        answer_bytes_max: usize,
+        keepalive: UpstreamKeepalive,
+        response_bytes_max: usize,
         log: Rc<Log>,
     ) -> Result<GrpcClient, String> {
         // Zero means never.
-        let every = if pulse.every.is_zero() { Duration::MAX } else { pulse.every };
+        let every = if keepalive.every.is_zero() { Duration::MAX } else { keepalive.every };
         let mut options = Options::new(urls)
-            .world(Arc::new(ClientWorld::new(runtime::seed())))
+            .runtime(Arc::new(LocalClientRuntime::new(runtime::seed())))
             .tls(client_tls(tls))
-            .limit(None)
-            .reach(REACH)
-            .keep_alive(every, pulse.timeout)
-            .message_limits(u32::MAX as usize, answer_bytes_max);
-        if pulse.without_calls {
+            .timeout(None)
+            .wait_for_ready_timeout(WAIT_FOR_READY_TIMEOUT)
+            .keep_alive(every, keepalive.timeout)
+            .message_limits(u32::MAX as usize, response_bytes_max);
+        if keepalive.without_calls {
             options = options.keep_alive_always();
         }
         let client = options.client().map_err(|error| error.to_string())?;
-        let (client, troubles) = (RefCell::new(client), Repeats::default());
-        Ok(GrpcClient { client, turn: Cell::new(0), log, troubles })
+        let (client, failures) = (RefCell::new(client), LogThrottle::default());
+        Ok(GrpcClient { client, next_endpoint: Cell::new(0), log, failures })
     }
 
     fn client(&self) -> Client {
@@ -110,7 +110,7 @@ impl GrpcClient {
     pub fn set_endpoints(&self, urls: &[String]) {
         let client = self.client();
         if client.endpoints() != urls
-            && let Ok(client) = client.at(urls)
+            && let Ok(client) = client.with_endpoints(urls)
         {
             self.client.replace(client);
         }
@@ -123,46 +123,46 @@ impl GrpcClient {
     /// The URL of the member for the next HTTP request, chosen round-robin.
     pub fn next_url(&self) -> String {
         let client = self.client.borrow();
-        self.turn.set(self.turn.get().wrapping_add(1));
-        client.endpoints()[self.turn.get() % client.endpoints().len()].clone()
+        self.next_endpoint.set(self.next_endpoint.get().wrapping_add(1));
+        client.endpoints()[self.next_endpoint.get() % client.endpoints().len()].clone()
     }
 
     /// Sends the next call to another member.
-    pub fn move_on(&self) {
-        self.client.borrow().move_on();
+    pub fn switch_endpoint(&self) {
+        self.client.borrow().switch_endpoint();
     }
 
     /// Makes a unary call. `is_idempotent` allows retrying it.
     ///
     /// # Errors
     /// The status to return to the client.
-    pub async fn ask(
+    pub async fn call_unary(
         &self,
-        call: &Call,
+        call: &UpstreamCall,
         message: &Bytes,
-        is_repeatable: bool,
+        is_idempotent: bool,
     ) -> Result<Bytes, Status> {
-        let repeat = if is_repeatable { Repeat::Harmless } else { Repeat::Never };
-        let answer = self.client().relay(&call.relayed(repeat)?, message).await;
-        answer.map_err(|error| self.told(&error))
+        let idempotency = if is_idempotent { Idempotency::Harmless } else { Idempotency::Never };
+        let response = self.client().relay(&call.to_relayed(idempotency)?, message).await;
+        response.map_err(|error| self.to_status(&error))
     }
 
     /// Opens a streaming call. Nothing is sent before the first request.
     ///
     /// # Errors
     /// The path of the call is malformed.
-    pub fn open(self: &Rc<Self>, call: &Call) -> Result<Exchange, Status> {
-        let stream = self.client().relay_stream(call.relayed(Repeat::Read)?);
-        Ok(Exchange { stream, upstream: Rc::clone(self) })
+    pub fn open(self: &Rc<Self>, call: &UpstreamCall) -> Result<UpstreamStream, Status> {
+        let stream = self.client().relay_stream(call.to_relayed(Idempotency::Read)?);
+        Ok(UpstreamStream { stream, upstream: Rc::clone(self) })
     }
 
     /// The status that our client gets for an error.
-    fn told(&self, error: &Error) -> Status {
+    fn to_status(&self, error: &Error) -> Status {
         if let Error::NotSent(status) = error {
-            if let Some(untold) = self.troubles.count("members", &status.message) {
+            if let Some(suppressed) = self.failures.count("members", &status.message) {
                 let fields = [
                     ("error", (&status.message).into()),
-                    ("repeated", i64::try_from(untold).unwrap_or(i64::MAX).into()),
+                    ("repeated", i64::try_from(suppressed).unwrap_or(i64::MAX).into()),
                 ];
                 self.log.warn("no member can be reached", &fields);
             }
@@ -179,19 +179,19 @@ impl GrpcClient {
 /// Converts our TLS options into those of the client library.
 pub fn client_tls(options: &tls::Options) -> Tls {
     let own = if options.dialling.is_empty() { &options.own } else { &options.dialling };
-    let tls = Tls::new().authorities(&options.trusted_ca_file).certificate(&own.cert, &own.key);
-    if options.trusts_everybody { tls.trust_everybody() } else { tls }
+    let tls = Tls::new().ca_file(&options.trusted_ca_file).certificate(&own.cert, &own.key);
+    if options.trusts_everybody { tls.insecure_skip_verify() } else { tls }
 }
 
 /// One open call to a member. Dropping it cancels the call.
-pub struct Exchange {
+pub struct UpstreamStream {
     stream: RelayedStream,
     upstream: Rc<GrpcClient>,
 }
 
-impl Exchange {
-    pub fn say(&mut self, message: &[u8], is_last: bool) {
-        self.stream.say(message, is_last);
+impl UpstreamStream {
+    pub fn send(&mut self, message: &[u8], is_last: bool) {
+        self.stream.send(message, is_last);
     }
 
     /// Waits for the next response. `None` if the call ended without an error.
@@ -199,6 +199,6 @@ impl Exchange {
     /// # Errors
     /// The status with which the call ended.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Status> {
-        self.stream.next().await.map_err(|error| self.upstream.told(&error))
+        self.stream.next().await.map_err(|error| self.upstream.to_status(&error))
     }
 }

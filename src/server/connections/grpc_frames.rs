@@ -3,26 +3,26 @@
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use norn_grpc::call::Messages;
+use norn_grpc::call::MessageDecoder;
 pub use norn_grpc::call::message::check_len;
 use norn_node::Code;
 
 use crate::connections::compression::Compression;
-use crate::connections::http2_stream::Inbound;
+use crate::connections::http2_stream::RequestBody;
 use crate::connections::reply::Status;
 
 /// Splits a request body into messages.
-pub struct Frames(pub(crate) Messages);
+pub struct MessageReader(pub(crate) MessageDecoder);
 
-impl Frames {
-    pub fn with_limit(bytes_max: usize, compression: Compression) -> Frames {
-        Frames(Messages::new(bytes_max, compression))
+impl MessageReader {
+    pub fn with_limit(bytes_max: usize, compression: Compression) -> MessageReader {
+        MessageReader(MessageDecoder::new(bytes_max, compression))
     }
 
     /// The next message of a body; `None` when it has ended.
     pub fn poll_message(
         &mut self,
-        body: &mut Inbound,
+        body: &mut RequestBody,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Bytes, Status>>> {
         loop {

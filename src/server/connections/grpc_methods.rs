@@ -26,10 +26,10 @@ pub enum Route {
 }
 
 /// Service, method, kind and route.
-pub type Entry = (&'static str, &'static str, &'static str, Route);
+pub type RouteEntry = (&'static str, &'static str, &'static str, Route);
 
 #[rustfmt::skip]
-pub const ROUTES: &[Entry] = &[
+pub const ROUTES: &[RouteEntry] = &[
     ("etcdserverpb.KV", "Range", "unary", Route::Unary(Method::Range)),
     ("etcdserverpb.KV", "Put", "unary", Route::Unary(Method::Put)),
     ("etcdserverpb.KV", "Txn", "unary", Route::Unary(Method::Txn)),

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use norn_grpc::Connection;
 
-use crate::connections::tls::Wire;
+use crate::connections::tls::MaybeTlsStream;
 use crate::machine::runtime::io::{AsyncRead, AsyncWrite, ReadBuf};
 use crate::machine::runtime::time::{Instant, sleep};
 
@@ -18,11 +18,11 @@ const READ_BYTES: usize = 16 << 10;
 /// Number of reads before yielding to other connections.
 const READS_MAX: usize = 16;
 /// Maximum number of slices in one vectored write.
-const PIECES_MAX: usize = 16;
+const IO_SLICES_MAX: usize = 16;
 
 /// The owner of a connection's state machine. It serves the requests itself or forwards them to
 /// another thread.
-pub trait Keeper {
+pub trait ConnectionOwner {
     fn with<R>(&self, change: impl FnOnce(&mut Connection) -> R) -> R;
 
     /// Sets the waker to call when there is something to write. `None` while the writer task is
@@ -30,9 +30,11 @@ pub trait Keeper {
     fn set_writer(&self, writer: Option<Waker>);
 
     /// Dispatches new requests. Returns whether there were any.
+    #[doc(alias = "dispatch_requests")]
     fn hand_on(&self) -> bool;
 
     /// Whether the connection should migrate to another thread.
+    #[doc(alias = "should_migrate")]
     fn is_called_away(&self) -> bool {
         false
     }
@@ -40,54 +42,59 @@ pub trait Keeper {
 
 /// Why a connection is no longer driven on this thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum DriveOutcome {
     Closed,
+    #[doc(alias = "Migrating")]
     CalledAway,
 }
 
 /// Reads and writes a connection until either side closes it or it migrates. Errors concern only
 /// its client.
-pub async fn drive(keeper: &impl Keeper, wire: &mut Wire, began: Instant) -> Outcome {
+pub async fn drive(
+    owner: &impl ConnectionOwner,
+    wire: &mut MaybeTlsStream,
+    began: Instant,
+) -> DriveOutcome {
     let mut timer = pin!(sleep(Duration::ZERO));
     poll_fn(|cx| {
         // This task needs no wakeups while it is running.
-        keeper.set_writer(None);
+        owner.set_writer(None);
         while timer.as_mut().poll(cx).is_ready() {
-            let next = keeper.with(|connection| connection.look(began.elapsed()));
-            let Some(next) = next else { return Poll::Ready(Outcome::Closed) };
+            let next = owner.with(|connection| connection.handle_timeout(began.elapsed()));
+            let Some(next) = next else { return Poll::Ready(DriveOutcome::Closed) };
             timer.as_mut().reset(began + next);
         }
         for reads in 0.. {
-            let written = poll_write(keeper, wire, cx);
+            let written = poll_write(owner, wire, cx);
             if let Poll::Ready(Err(_)) = written {
-                return Poll::Ready(Outcome::Closed);
+                return Poll::Ready(DriveOutcome::Closed);
             }
-            if keeper.with(|connection| connection.has_failed()) {
+            if owner.with(|connection| connection.has_failed()) {
                 // Sends TLS close_notify if that does not block.
                 let _ = Pin::new(&mut *wire).poll_shutdown(cx);
-                return Poll::Ready(Outcome::Closed);
+                return Poll::Ready(DriveOutcome::Closed);
             }
-            if keeper.with(|connection| connection.is_over()) {
+            if owner.with(|connection| connection.should_close()) {
                 let _ = ready!(written);
-                return Pin::new(&mut *wire).poll_shutdown(cx).map(|_| Outcome::Closed);
+                return Pin::new(&mut *wire).poll_shutdown(cx).map(|_| DriveOutcome::Closed);
             }
             if reads == READS_MAX {
                 cx.waker().wake_by_ref();
                 break;
             }
-            let read = poll_read(keeper, wire, began, cx);
+            let read = poll_read(owner, wire, began, cx);
             if let Poll::Ready(Ok(0) | Err(_)) = read {
-                return Poll::Ready(Outcome::Closed);
+                return Poll::Ready(DriveOutcome::Closed);
             }
-            let has_more = keeper.hand_on();
+            let has_more = owner.hand_on();
             if read.is_pending() && !has_more {
                 break;
             }
         }
-        if keeper.is_called_away() {
-            return Poll::Ready(Outcome::CalledAway);
+        if owner.is_called_away() {
+            return Poll::Ready(DriveOutcome::CalledAway);
         }
-        keeper.set_writer(Some(cx.waker().clone()));
+        owner.set_writer(Some(cx.waker().clone()));
         Poll::Pending
     })
     .await
@@ -95,35 +102,35 @@ pub async fn drive(keeper: &impl Keeper, wire: &mut Wire, began: Instant) -> Out
 
 /// Reads once and returns the number of bytes.
 fn poll_read(
-    keeper: &impl Keeper,
-    wire: &mut Wire,
+    owner: &impl ConnectionOwner,
+    wire: &mut MaybeTlsStream,
     began: Instant,
     cx: &mut Context<'_>,
 ) -> Poll<io::Result<usize>> {
-    if !keeper.with(|connection| connection.wants_input()) {
+    if !owner.with(|connection| connection.wants_input()) {
         // The client must read first. Then this task is woken to write.
         return Poll::Pending;
     }
     let mut bytes = [const { MaybeUninit::uninit() }; READ_BYTES];
     let mut bytes = ReadBuf::uninit(&mut bytes);
     ready!(Pin::new(wire).poll_read(cx, &mut bytes))?;
-    keeper.with(|connection| connection.receive(bytes.filled(), began.elapsed()));
+    owner.with(|connection| connection.receive(bytes.filled(), began.elapsed()));
     Poll::Ready(Ok(bytes.filled().len()))
 }
 
 /// Writes the send buffer until it is empty or the socket would block.
 fn poll_write(
-    keeper: &impl Keeper,
+    owner: &impl ConnectionOwner,
     wire: &mut (impl AsyncWrite + Unpin),
     cx: &mut Context<'_>,
 ) -> Poll<io::Result<()>> {
-    ready!(keeper.with(|connection| {
+    ready!(owner.with(|connection| {
         while !connection.output().is_empty() {
-            let mut pieces = [IoSlice::new(&[]); PIECES_MAX];
-            let count = connection.output().pieces(&mut pieces);
-            match ready!(Pin::new(&mut *wire).poll_write_vectored(cx, &pieces[..count]))? {
+            let mut slices = [IoSlice::new(&[]); IO_SLICES_MAX];
+            let count = connection.output().io_slices(&mut slices);
+            match ready!(Pin::new(&mut *wire).poll_write_vectored(cx, &slices[..count]))? {
                 0 => return Poll::Ready(Err(ErrorKind::WriteZero.into())),
-                written => connection.wrote(written),
+                written => connection.advance_output(written),
             }
         }
         Poll::Ready(io::Result::Ok(()))
@@ -136,13 +143,13 @@ fn poll_write(
 mod tests {
     use std::cell::RefCell;
 
-    use norn_grpc::keepalive::Rules;
+    use norn_grpc::keepalive::KeepaliveConfig;
     use norn_grpc::{Limits, Time};
 
     use super::*;
     use crate::machine::runtime::io::{BufWriter, duplex};
 
-    impl Keeper for RefCell<Connection> {
+    impl ConnectionOwner for RefCell<Connection> {
         fn with<R>(&self, change: impl FnOnce(&mut Connection) -> R) -> R {
             change(&mut self.borrow_mut())
         }
@@ -156,23 +163,23 @@ mod tests {
 
     /// The `BufWriter` stands in for TLS, and the socket holds one byte.
     #[test]
-    fn a_slow_client_gets_the_last_bytes_that_tls_has_kept() {
+    fn bytes_buffered_by_tls_are_flushed_to_a_slow_client() {
         let never = Duration::ZERO;
         let limits = Limits {
             streams_max: 1,
             stream_window: 1 << 20,
             connection_window: 1 << 20,
             header_bytes_max: 1 << 10,
-            keepalive: Rules { ping_min: never, interval: never, timeout: never },
+            keepalive: KeepaliveConfig { ping_min: never, interval: never, timeout: never },
         };
-        let keeper = RefCell::new(Connection::new(limits, Time::ZERO));
-        let len = keeper.borrow().output().len();
+        let owner = RefCell::new(Connection::new(limits, Time::ZERO));
+        let len = owner.borrow().output().len();
         assert!(len > 1, "a server begins with its settings");
         let (socket, mut client) = duplex(1);
         let mut wire = BufWriter::new(socket);
         let cx = &mut Context::from_waker(Waker::noop());
         for count in 1..=len {
-            assert_eq!(poll_write(&keeper, &mut wire, cx).is_ready(), count == len);
+            assert_eq!(poll_write(&owner, &mut wire, cx).is_ready(), count == len);
             let read = Pin::new(&mut client).poll_read(cx, &mut ReadBuf::new(&mut [0]));
             assert!(read.is_ready(), "byte {count} of {len} never comes");
         }

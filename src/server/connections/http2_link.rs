@@ -8,10 +8,10 @@ use std::task::{Poll, Waker};
 
 use bytes::Bytes;
 use norn_grpc::connection::Field;
-use norn_grpc::{Change, Connection, Inbound, Reason, Time};
+use norn_grpc::{Connection, Inbound, Reason, StreamEvent, Time};
 
-use super::letters::{Fields, Id, News, Order};
-use super::mailbox::Post;
+use super::mailbox::BatchSender;
+use super::messages::{ConnectionCommand, ConnectionEvent, ConnectionId, Fields};
 use super::reply::frame_head;
 
 /// Header fields of every gRPC response.
@@ -21,74 +21,77 @@ const STATUS_OK: Field<'static> = (b"grpc-status", b"0");
 const COPIED_MAX: usize = 16 << 10;
 /// Response bytes that may be in flight to another thread, so that the client's windows stay full
 /// while capacity notifications travel back.
-pub const AHEAD_BYTES_MAX: usize = 64 << 10;
+pub const IN_FLIGHT_BYTES_MAX: usize = 64 << 10;
 
 /// A handle to a connection. Clones refer to the same connection.
 #[derive(Clone, Debug)]
-pub struct Link(Rc<RefCell<State>>);
+pub struct ConnectionHandle(Rc<RefCell<HandleState>>);
 
 #[derive(Debug)]
-struct State {
-    place: Place,
+struct HandleState {
+    location: Location,
     /// Wakes the task that writes the socket. `None` if it is running or already woken.
     writer: Option<Waker>,
     /// Tasks that wait for something on a stream.
-    waiting: BTreeMap<u32, Waiting>,
+    waiting: BTreeMap<u32, StreamWakers>,
     /// Data that arrived while another thread owned the connection, and was still unread when it
     /// returned.
-    early: BTreeMap<u32, VecDeque<Bytes>>,
+    carried_over: BTreeMap<u32, VecDeque<Bytes>>,
 }
 
 /// Where the state machine is.
 #[derive(Debug)]
-enum Place {
-    Here(Box<Connection>),
-    Away(Away),
+enum Location {
+    Local(Box<Connection>),
+    Remote(RemoteConnection),
     Closed,
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct StreamWakers {
     data: Option<Waker>,
-    room: Option<Waker>,
+    capacity: Option<Waker>,
 }
 
 /// This thread's view of a connection that another thread owns.
-struct Away {
-    id: Id,
-    post: Rc<Post<(Id, Order)>>,
-    streams: BTreeMap<u32, Mirror>,
+struct RemoteConnection {
+    id: ConnectionId,
+    sender: Rc<BatchSender<(ConnectionId, ConnectionCommand)>>,
+    streams: BTreeMap<u32, RemoteStream>,
     /// Commands issued since the connection was recalled, held until it arrives. `None` unless it
     /// was recalled.
-    held: Option<Vec<Order>>,
+    held: Option<Vec<ConnectionCommand>>,
 }
 
-impl std::fmt::Debug for Away {
+impl std::fmt::Debug for RemoteConnection {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("RemoteConnection").field("id", &self.id).field("streams", &self.streams).finish()
+        f.debug_struct("RemoteConnection")
+            .field("id", &self.id)
+            .field("streams", &self.streams)
+            .finish()
     }
 }
 
 #[derive(Debug, Default)]
-struct Mirror {
+struct RemoteStream {
     inbound: VecDeque<Bytes>,
     is_read: bool,
     /// Response bytes sent since the last capacity notification.
-    ahead: usize,
+    in_flight: usize,
 }
 
-impl State {
+impl HandleState {
     /// Wakes the tasks that the latest stream events concern.
-    fn settle(&mut self) {
-        let Place::Here(connection) = &mut self.place else { return };
-        for change in connection.changes() {
-            let (id, data, room) = match change {
-                Change::Readable(id) => (id, true, false),
-                Change::Writable(id) => (id, false, true),
-                Change::Reset(id) => (id, true, true),
+    fn wake_tasks(&mut self) {
+        let Location::Local(connection) = &mut self.location else { return };
+        for change in connection.drain_events() {
+            let (id, data, capacity) = match change {
+                StreamEvent::Readable(id) => (id, true, false),
+                StreamEvent::Writable(id) => (id, false, true),
+                StreamEvent::Reset(id) => (id, true, true),
             };
             if let Some(waiting) = self.waiting.get_mut(&id) {
-                waiting.wake(data, room);
+                waiting.wake(data, capacity);
             }
         }
         if !connection.output().is_empty()
@@ -98,69 +101,74 @@ impl State {
         }
     }
 
-    fn wake(&mut self, stream: u32, data: bool, room: bool) {
+    fn wake(&mut self, stream: u32, data: bool, capacity: bool) {
         if let Some(waiting) = self.waiting.get_mut(&stream) {
-            waiting.wake(data, room);
+            waiting.wake(data, capacity);
         }
     }
 }
 
-impl Waiting {
-    fn wake(&mut self, data: bool, room: bool) {
+impl StreamWakers {
+    fn wake(&mut self, data: bool, capacity: bool) {
         if let Some(task) = self.data.take_if(|_| data) {
             task.wake();
         }
-        if let Some(task) = self.room.take_if(|_| room) {
+        if let Some(task) = self.capacity.take_if(|_| capacity) {
             task.wake();
         }
     }
 }
 
-impl Away {
-    fn order(&mut self, order: Order) {
+impl RemoteConnection {
+    fn send_command(&mut self, command: ConnectionCommand) {
         match &mut self.held {
-            Some(held) => held.push(order),
-            None => self.post.send((self.id, order)),
+            Some(held) => held.push(command),
+            None => self.sender.send((self.id, command)),
         }
     }
 }
 
-fn owned(fields: &[Field<'_>]) -> Fields {
+fn to_owned_fields(fields: &[Field<'_>]) -> Fields {
     let each =
         |(name, value): &Field<'_>| (Bytes::copy_from_slice(name), Bytes::copy_from_slice(value));
     fields.iter().map(each).collect()
 }
 
-fn borrowed(fields: &Fields) -> Vec<Field<'_>> {
+fn borrow_fields(fields: &Fields) -> Vec<Field<'_>> {
     fields.iter().map(|(name, value)| (&name[..], &value[..])).collect()
 }
 
 /// Sends the only message of a call, and the status OK.
-pub fn answer(connection: &mut Connection, stream: u32, message: Bytes) {
+pub fn send_unary(connection: &mut Connection, stream: u32, message: Bytes) {
     let head = frame_head(message.len());
     if message.len() < COPIED_MAX {
-        return connection.answer(stream, &[GRPC], [&head, &message], &[STATUS_OK]);
+        return connection.send_unary_response(stream, &[GRPC], [&head, &message], &[STATUS_OK]);
     }
-    connection.respond(stream, 200, &[GRPC], false);
+    connection.send_headers(stream, 200, &[GRPC], false);
     connection.send(stream, Bytes::copy_from_slice(&head));
     connection.send(stream, message);
     connection.finish(stream, &[STATUS_OK]);
 }
 
 /// Executes another thread's command for a stream or for the whole connection.
-pub fn apply(connection: &mut Connection, order: Order, now: Time) {
-    match order {
-        Order::Message { stream, message } => answer(connection, stream, message),
-        Order::Respond { stream, status, fields, is_over } => {
-            connection.respond(stream, status, &borrowed(&fields), is_over);
+pub fn execute_command(connection: &mut Connection, command: ConnectionCommand, now: Time) {
+    match command {
+        ConnectionCommand::Message { stream, message } => send_unary(connection, stream, message),
+        ConnectionCommand::Respond { stream, status, fields, is_over: end_stream } => {
+            connection.send_headers(stream, status, &borrow_fields(&fields), end_stream);
         }
-        Order::Send { stream, data } => connection.send(stream, data),
-        Order::Finish { stream, trailers } => connection.finish(stream, &borrowed(&trailers)),
-        Order::Reset { stream, reason } => reset(connection, stream, reason),
-        Order::GiveUp { stream } => connection.give_up(stream),
-        Order::Leave => connection.leave(now),
+        ConnectionCommand::Send { stream, data } => connection.send(stream, data),
+        ConnectionCommand::Finish { stream, trailers } => {
+            connection.finish(stream, &borrow_fields(&trailers))
+        }
+        ConnectionCommand::Reset { stream, reason } => reset(connection, stream, reason),
+        ConnectionCommand::GiveUp { stream } => connection.cancel_if_unfinished(stream),
+        ConnectionCommand::Leave => connection.graceful_shutdown(now),
         // These are for the thread, not for the state machine.
-        Order::Host(_) | Order::Took { .. } | Order::Return | Order::Reads { .. } => {}
+        ConnectionCommand::Host(_)
+        | ConnectionCommand::Took { .. }
+        | ConnectionCommand::Return
+        | ConnectionCommand::Reads { .. } => {}
     }
 }
 
@@ -170,11 +178,16 @@ fn reset(connection: &mut Connection, stream: u32, reason: Reason) {
     }
 }
 
-impl Link {
-    pub fn new(connection: Connection) -> Link {
-        let place = Place::Here(Box::new(connection));
-        let (waiting, early) = (BTreeMap::new(), BTreeMap::new());
-        Link(Rc::new(RefCell::new(State { place, writer: None, waiting, early })))
+impl ConnectionHandle {
+    pub fn new(connection: Connection) -> ConnectionHandle {
+        let location = Location::Local(Box::new(connection));
+        let (waiting, carried_over) = (BTreeMap::new(), BTreeMap::new());
+        ConnectionHandle(Rc::new(RefCell::new(HandleState {
+            location,
+            writer: None,
+            waiting,
+            carried_over,
+        })))
     }
 
     /// Changes a connection that is on this thread, and wakes the tasks that this concerns.
@@ -183,11 +196,11 @@ impl Link {
     /// The connection is elsewhere.
     pub fn with<R>(&self, change: impl FnOnce(&mut Connection) -> R) -> R {
         let mut state = self.0.borrow_mut();
-        let Place::Here(connection) = &mut state.place else {
+        let Location::Local(connection) = &mut state.location else {
             panic!("only the thread of a connection drives it");
         };
         let result = change(connection);
-        state.settle();
+        state.wake_tasks();
         result
     }
 
@@ -198,7 +211,7 @@ impl Link {
     /// Ends all streams, because the socket is closed.
     pub fn close(&self) {
         let mut state = self.0.borrow_mut();
-        state.place = Place::Closed;
+        state.location = Location::Closed;
         for mut waiting in std::mem::take(&mut state.waiting).into_values() {
             waiting.wake(true, true);
         }
@@ -206,254 +219,270 @@ impl Link {
 
     /// Hands the state machine to another thread. From now on commands go there, and its events
     /// come to [`handle_event`](Self::handle_event).
-    pub fn depart(&self, id: Id, post: Rc<Post<(Id, Order)>>) -> Option<Connection> {
+    pub fn detach(
+        &self,
+        id: ConnectionId,
+        sender: Rc<BatchSender<(ConnectionId, ConnectionCommand)>>,
+    ) -> Option<Connection> {
         let mut state = self.0.borrow_mut();
-        let Place::Here(connection) = &state.place else { return None };
+        let Location::Local(connection) = &state.location else { return None };
         let open = connection.open_streams();
-        let mut streams: BTreeMap<u32, Mirror> = open.map(|id| (id, Mirror::default())).collect();
-        for (stream, inbound) in std::mem::take(&mut state.early) {
+        let mut streams: BTreeMap<u32, RemoteStream> =
+            open.map(|id| (id, RemoteStream::default())).collect();
+        for (stream, inbound) in std::mem::take(&mut state.carried_over) {
             if let Some(mirror) = streams.get_mut(&stream) {
                 mirror.inbound = inbound;
             }
         }
-        let away = Away { id, post, streams, held: None };
-        let place = std::mem::replace(&mut state.place, Place::Away(away));
+        let remote = RemoteConnection { id, sender, streams, held: None };
+        let location = std::mem::replace(&mut state.location, Location::Remote(remote));
         // Tasks that waited for capacity poll again.
         state.waiting.values_mut().for_each(|waiting| waiting.wake(false, true));
-        match place {
-            Place::Here(connection) => Some(*connection),
+        match location {
+            Location::Local(connection) => Some(*connection),
             _ => None,
         }
     }
 
     /// Recalls the connection to this thread.
-    pub fn call_back(&self) {
-        if let Place::Away(away) = &mut self.0.borrow_mut().place
-            && away.held.is_none()
+    pub fn recall(&self) {
+        if let Location::Remote(remote) = &mut self.0.borrow_mut().location
+            && remote.held.is_none()
         {
-            away.order(Order::Return);
-            away.held = Some(Vec::new());
+            remote.send_command(ConnectionCommand::Return);
+            remote.held = Some(Vec::new());
         }
     }
 
     /// Takes the state machine back and executes the commands issued in the meantime.
-    pub fn arrive(&self, mut connection: Connection, now: Time) {
+    pub fn reattach(&self, mut connection: Connection, now: Time) {
         let mut state = self.0.borrow_mut();
-        let Place::Away(away) = std::mem::replace(&mut state.place, Place::Closed) else { return };
-        for order in away.held.into_iter().flatten() {
-            apply(&mut connection, order, now);
+        let Location::Remote(remote) = std::mem::replace(&mut state.location, Location::Closed)
+        else {
+            return;
+        };
+        for command in remote.held.into_iter().flatten() {
+            execute_command(&mut connection, command, now);
         }
-        let unread = away.streams.into_iter().filter(|(_, mirror)| !mirror.inbound.is_empty());
-        state.early = unread.map(|(stream, mirror)| (stream, mirror.inbound)).collect();
-        state.place = Place::Here(Box::new(connection));
+        let unread = remote.streams.into_iter().filter(|(_, mirror)| !mirror.inbound.is_empty());
+        state.carried_over = unread.map(|(stream, mirror)| (stream, mirror.inbound)).collect();
+        state.location = Location::Local(Box::new(connection));
         state.waiting.values_mut().for_each(|waiting| waiting.wake(true, true));
-        state.settle();
+        state.wake_tasks();
     }
 
     /// Handles an event from the thread that owns the connection.
-    pub fn hear(&self, news: News) {
+    pub fn handle_event(&self, event: ConnectionEvent) {
         let mut state = self.0.borrow_mut();
-        let Place::Away(away) = &mut state.place else { return };
-        let (stream, data, room) = match news {
-            News::Request { stream, data, is_read, .. } => {
+        let Location::Remote(remote) = &mut state.location else { return };
+        let (stream, data, capacity) = match event {
+            ConnectionEvent::Request { stream, data, is_read, .. } => {
                 let inbound =
                     if data.is_empty() { VecDeque::new() } else { VecDeque::from([data]) };
-                away.streams.insert(stream, Mirror { inbound, is_read, ahead: 0 });
+                remote.streams.insert(stream, RemoteStream { inbound, is_read, in_flight: 0 });
                 return;
             }
-            News::Data { stream, data, is_read } => {
-                let Some(mirror) = away.streams.get_mut(&stream) else { return };
+            ConnectionEvent::Data { stream, data, is_read } => {
+                let Some(mirror) = remote.streams.get_mut(&stream) else { return };
                 if !data.is_empty() {
                     mirror.inbound.push_back(data);
                 }
                 mirror.is_read = is_read;
                 (stream, true, false)
             }
-            News::Room { stream } => {
-                let Some(mirror) = away.streams.get_mut(&stream) else { return };
-                mirror.ahead = 0;
+            ConnectionEvent::Room { stream } => {
+                let Some(mirror) = remote.streams.get_mut(&stream) else { return };
+                mirror.in_flight = 0;
                 (stream, false, true)
             }
-            News::Gone { stream } => {
-                away.streams.remove(&stream);
+            ConnectionEvent::Gone { stream } => {
+                remote.streams.remove(&stream);
                 (stream, true, true)
             }
-            News::Closed | News::Returned(_) | News::MayRead { .. } | News::Answered(_) => return,
+            ConnectionEvent::Closed
+            | ConnectionEvent::Returned(_)
+            | ConnectionEvent::MayRead { .. }
+            | ConnectionEvent::Answered(_) => return,
         };
-        state.wake(stream, data, room);
+        state.wake(stream, data, capacity);
     }
 
     /// The next part of a request's body.
     pub fn poll_data(&self, stream: u32, task: &Waker) -> Poll<Inbound> {
         let mut state = self.0.borrow_mut();
-        if let Some(data) = state.early.get_mut(&stream).and_then(VecDeque::pop_front) {
+        if let Some(data) = state.carried_over.get_mut(&stream).and_then(VecDeque::pop_front) {
             return Poll::Ready(Inbound::Data(data));
         }
-        let next = match &mut state.place {
-            Place::Here(connection) => connection.take(stream),
-            Place::Away(away) => away.take(stream),
-            Place::Closed => Inbound::Gone,
+        let next = match &mut state.location {
+            Location::Local(connection) => connection.read_data(stream),
+            Location::Remote(remote) => remote.read_data(stream),
+            Location::Closed => Inbound::Gone,
         };
         if next == Inbound::Later {
             state.waiting.entry(stream).or_default().data = Some(task.clone());
             return Poll::Pending;
         }
-        state.settle();
+        state.wake_tasks();
         Poll::Ready(next)
     }
 
     /// Resolves to `Ok` when the stream has send capacity, or to `Err` when it is closed.
-    pub fn poll_room(&self, stream: u32, task: &Waker) -> Poll<Result<(), ()>> {
+    pub fn poll_capacity(&self, stream: u32, task: &Waker) -> Poll<Result<(), ()>> {
         let mut state = self.0.borrow_mut();
-        let has_room = match &mut state.place {
-            Place::Here(connection) => connection.has_room(stream),
-            Place::Away(away) => {
-                away.streams.get(&stream).map(|mirror| mirror.ahead < AHEAD_BYTES_MAX)
+        let has_capacity = match &mut state.location {
+            Location::Local(connection) => connection.has_send_capacity(stream),
+            Location::Remote(remote) => {
+                remote.streams.get(&stream).map(|mirror| mirror.in_flight < IN_FLIGHT_BYTES_MAX)
             }
-            Place::Closed => None,
+            Location::Closed => None,
         };
-        match has_room {
+        match has_capacity {
             None => Poll::Ready(Err(())),
             Some(true) => Poll::Ready(Ok(())),
             Some(false) => {
-                state.waiting.entry(stream).or_default().room = Some(task.clone());
+                state.waiting.entry(stream).or_default().capacity = Some(task.clone());
                 Poll::Pending
             }
         }
     }
 
     /// Resolves when the stream is closed.
-    pub fn poll_over(&self, stream: u32, task: &Waker) -> Poll<()> {
+    pub fn poll_closed(&self, stream: u32, task: &Waker) -> Poll<()> {
         let mut state = self.0.borrow_mut();
-        let is_open = match &state.place {
-            Place::Here(connection) => connection.is_open(stream),
-            Place::Away(away) => away.streams.contains_key(&stream),
-            Place::Closed => false,
+        let is_open = match &state.location {
+            Location::Local(connection) => connection.is_open(stream),
+            Location::Remote(remote) => remote.streams.contains_key(&stream),
+            Location::Closed => false,
         };
         if !is_open {
             return Poll::Ready(());
         }
-        state.waiting.entry(stream).or_default().room = Some(task.clone());
+        state.waiting.entry(stream).or_default().capacity = Some(task.clone());
         Poll::Pending
     }
 
     /// Sends the only message of a call, and the status OK.
-    pub fn message(&self, stream: u32, message: Bytes) {
-        self.act(
+    pub fn send_unary(&self, stream: u32, message: Bytes) {
+        self.run_or_send(
             stream,
             true,
             message,
-            |connection, message| answer(connection, stream, message),
-            |message| Order::Message { stream, message },
+            |connection, message| send_unary(connection, stream, message),
+            |message| ConnectionCommand::Message { stream, message },
         );
     }
 
-    pub fn respond(&self, stream: u32, status: u16, fields: &[Field<'_>], is_over: bool) {
-        self.act(
+    pub fn respond(&self, stream: u32, status: u16, fields: &[Field<'_>], end_stream: bool) {
+        self.run_or_send(
             stream,
-            is_over,
+            end_stream,
             fields,
-            |connection, fields| connection.respond(stream, status, fields, is_over),
-            |fields| Order::Respond { stream, status, fields: owned(fields), is_over },
+            |connection, fields| connection.send_headers(stream, status, fields, end_stream),
+            |fields| ConnectionCommand::Respond {
+                stream,
+                status,
+                fields: to_owned_fields(fields),
+                is_over: end_stream,
+            },
         );
     }
 
     pub fn send(&self, stream: u32, data: Bytes) {
-        if let Place::Away(away) = &mut self.0.borrow_mut().place
-            && let Some(mirror) = away.streams.get_mut(&stream)
+        if let Location::Remote(remote) = &mut self.0.borrow_mut().location
+            && let Some(mirror) = remote.streams.get_mut(&stream)
         {
-            mirror.ahead += data.len();
+            mirror.in_flight += data.len();
         }
-        self.act(
+        self.run_or_send(
             stream,
             false,
             data,
             |connection, data| connection.send(stream, data),
-            |data| Order::Send { stream, data },
+            |data| ConnectionCommand::Send { stream, data },
         );
     }
 
     pub fn finish(&self, stream: u32, trailers: &[Field<'_>]) {
-        self.act(
+        self.run_or_send(
             stream,
             true,
             trailers,
             |connection, trailers| connection.finish(stream, trailers),
-            |trailers| Order::Finish { stream, trailers: owned(trailers) },
+            |trailers| ConnectionCommand::Finish { stream, trailers: to_owned_fields(trailers) },
         );
     }
 
     pub fn reset(&self, stream: u32, reason: Reason) {
-        self.act(
+        self.run_or_send(
             stream,
             true,
             reason,
             |connection, reason| reset(connection, stream, reason),
-            |reason| Order::Reset { stream, reason },
+            |reason| ConnectionCommand::Reset { stream, reason },
         );
     }
 
     /// Cancels a stream whose response will not be completed.
-    pub fn give_up(&self, stream: u32) {
+    pub fn cancel_if_unfinished(&self, stream: u32) {
         let mut state = self.0.borrow_mut();
         // A task that is still reading the request must see that it is closed.
         if let Some(mut waiting) = state.waiting.remove(&stream) {
             waiting.wake(true, false);
         }
-        state.early.remove(&stream);
+        state.carried_over.remove(&stream);
         drop(state);
-        self.act(
+        self.run_or_send(
             stream,
             true,
             (),
-            |connection, ()| connection.give_up(stream),
-            |()| Order::GiveUp { stream },
+            |connection, ()| connection.cancel_if_unfinished(stream),
+            |()| ConnectionCommand::GiveUp { stream },
         );
     }
 
     /// Starts a graceful shutdown of the connection.
-    pub fn leave(&self, now: Time) {
+    pub fn graceful_shutdown(&self, now: Time) {
         let mut state = self.0.borrow_mut();
-        match &mut state.place {
-            Place::Here(connection) => connection.leave(now),
-            Place::Away(away) => away.order(Order::Leave),
-            Place::Closed => {}
+        match &mut state.location {
+            Location::Local(connection) => connection.graceful_shutdown(now),
+            Location::Remote(remote) => remote.send_command(ConnectionCommand::Leave),
+            Location::Closed => {}
         }
-        state.settle();
+        state.wake_tasks();
     }
 
     /// Runs an action on a local stream, or sends it as a command to a remote one. `is_last` is
     /// true if it ends the stream.
-    fn act<T>(
+    fn run_or_send<T>(
         &self,
         stream: u32,
         is_last: bool,
         with: T,
         act: impl FnOnce(&mut Connection, T),
-        order: impl FnOnce(T) -> Order,
+        command: impl FnOnce(T) -> ConnectionCommand,
     ) {
         let mut state = self.0.borrow_mut();
-        match &mut state.place {
-            Place::Here(connection) => act(connection, with),
-            Place::Away(away) if away.streams.contains_key(&stream) => {
+        match &mut state.location {
+            Location::Local(connection) => act(connection, with),
+            Location::Remote(remote) if remote.streams.contains_key(&stream) => {
                 if is_last {
-                    away.streams.remove(&stream);
+                    remote.streams.remove(&stream);
                 }
-                away.order(order(with));
+                remote.send_command(command(with));
             }
-            Place::Away(_) | Place::Closed => return,
+            Location::Remote(_) | Location::Closed => return,
         }
-        state.settle();
+        state.wake_tasks();
     }
 }
 
-impl Away {
-    fn take(&mut self, stream: u32) -> Inbound {
+impl RemoteConnection {
+    fn read_data(&mut self, stream: u32) -> Inbound {
         let Some(mirror) = self.streams.get_mut(&stream) else { return Inbound::Gone };
         match mirror.inbound.pop_front() {
             Some(data) => {
                 if !mirror.is_read {
-                    self.order(Order::Took { stream, bytes: data.len() });
+                    self.send_command(ConnectionCommand::Took { stream, bytes: data.len() });
                 }
                 Inbound::Data(data)
             }

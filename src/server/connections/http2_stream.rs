@@ -13,31 +13,31 @@ use http::header::{CONTENT_TYPE, HeaderValue};
 use http::{HeaderMap, Response};
 use http_body::{Body as _, Frame};
 use norn_grpc::connection::{self, Field};
-use norn_grpc::{Head, Reason};
+use norn_grpc::{Reason, RequestHead};
 
-use super::http2_link::Link;
+use super::http2_link::ConnectionHandle;
 use crate::connections::reply::{Body, Status};
 use crate::machine::runtime::{task, time};
 
 /// Ready messages of a stream are coalesced into frames of up to the default maximum frame size. A
 /// message larger than a quarter of that is not worth copying.
 const FRAME_BYTES: usize = 16 << 10;
-const SHARED_BYTES_MAX: usize = FRAME_BYTES / 4;
+const COALESCE_BYTES_MAX: usize = FRAME_BYTES / 4;
 
 /// Time for a removed member to send GOAWAY on all its connections.
-const GOODBYE: Duration = Duration::from_millis(20);
+const GOAWAY_DELAY: Duration = Duration::from_millis(20);
 
 /// A request whose body may still be arriving.
 #[derive(Debug)]
 pub struct Request {
-    pub head: Arc<Head>,
-    pub body: Inbound,
+    pub head: Arc<RequestHead>,
+    pub body: RequestBody,
 }
 
 impl Request {
     /// The request as HTTP libraries know it. `None`: its path or method is invalid, or it has more
     /// header names than a `HeaderMap` holds.
-    pub fn into_http(self) -> Option<http::Request<Inbound>> {
+    pub fn into_http(self) -> Option<http::Request<RequestBody>> {
         let mut request = http::Request::new(self.body);
         *request.version_mut() = http::Version::HTTP_2;
         *request.method_mut() = http::Method::from_bytes(self.head.method()).ok()?;
@@ -56,72 +56,75 @@ impl Request {
 
 /// The request body of one stream.
 #[derive(Debug)]
-pub struct Inbound {
-    link: Link,
+pub struct RequestBody {
+    link: ConnectionHandle,
     stream: u32,
 }
 
 /// The client has cancelled its request or disconnected.
 #[derive(Clone, Copy, Debug)]
-pub struct Withdrawn;
+pub struct RequestCancelled;
 
-impl fmt::Display for Withdrawn {
+impl fmt::Display for RequestCancelled {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("the client cancelled its request")
     }
 }
 
-impl std::error::Error for Withdrawn {}
+impl std::error::Error for RequestCancelled {}
 
-impl Inbound {
-    pub fn new(link: Link, stream: u32) -> Inbound {
-        Inbound { link, stream }
+impl RequestBody {
+    pub fn new(link: ConnectionHandle, stream: u32) -> RequestBody {
+        RequestBody { link, stream }
     }
 
     /// The next chunk of the body, or `None` at its end. Reading a chunk releases its flow-control
     /// capacity.
-    pub fn poll_data(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Withdrawn>>> {
+    pub fn poll_data(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Bytes, RequestCancelled>>> {
         self.link.poll_data(self.stream, cx.waker()).map(|next| match next {
             connection::Inbound::Data(data) => Some(Ok(data)),
             connection::Inbound::End => None,
-            connection::Inbound::Gone | connection::Inbound::Later => Some(Err(Withdrawn)),
+            connection::Inbound::Gone | connection::Inbound::Later => Some(Err(RequestCancelled)),
         })
     }
 }
 
-impl http_body::Body for Inbound {
+impl http_body::Body for RequestBody {
     type Data = Bytes;
-    type Error = Withdrawn;
+    type Error = RequestCancelled;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Withdrawn>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, RequestCancelled>>> {
         self.poll_data(cx).map(|next| next.map(|data| data.map(Frame::data)))
     }
 }
 
 /// The handle for responding to one request. Dropping it without a response resets the stream.
 #[derive(Debug)]
-pub struct Respond {
-    link: Link,
+pub struct Responder {
+    link: ConnectionHandle,
     stream: u32,
 }
 
-impl Drop for Respond {
+impl Drop for Responder {
     fn drop(&mut self) {
-        self.link.give_up(self.stream);
+        self.link.cancel_if_unfinished(self.stream);
     }
 }
 
-impl Respond {
-    pub fn new(link: Link, stream: u32) -> Respond {
-        Respond { link, stream }
+impl Responder {
+    pub fn new(link: ConnectionHandle, stream: u32) -> Responder {
+        Responder { link, stream }
     }
 
     /// Sends the only message of a call, and the status OK.
-    pub fn message(self, message: Bytes) {
-        self.link.message(self.stream, message);
+    pub fn send_unary(self, message: Bytes) {
+        self.link.send_unary(self.stream, message);
     }
 
     /// Ends the stream without a response.
@@ -129,26 +132,26 @@ impl Respond {
         self.link.reset(self.stream, reason);
     }
 
-    fn head(&self, status: u16, headers: &HeaderMap, is_over: bool) {
-        self.link.respond(self.stream, status, &fields(headers), is_over);
+    fn send_headers(&self, status: u16, headers: &HeaderMap, end_stream: bool) {
+        self.link.respond(self.stream, status, &header_fields(headers), end_stream);
     }
 
     fn finish(&self, trailers: &HeaderMap) {
-        self.link.finish(self.stream, &fields(trailers));
+        self.link.finish(self.stream, &header_fields(trailers));
     }
 
-    fn poll_over(&self, cx: &Context<'_>) -> Poll<()> {
-        self.link.poll_over(self.stream, cx.waker())
+    fn poll_closed(&self, cx: &Context<'_>) -> Poll<()> {
+        self.link.poll_closed(self.stream, cx.waker())
     }
 }
 
 /// Sends a trailers-only response with this status.
-pub fn refuse(respond: Respond, status: &Status) {
-    respond.head(200, &refusal(status), true);
+pub fn send_status(respond: Responder, status: &Status) {
+    respond.send_headers(200, &status_headers(status), true);
 }
 
 /// The headers of a trailers-only response.
-pub fn refusal(status: &Status) -> HeaderMap {
+pub fn status_headers(status: &Status) -> HeaderMap {
     let mut headers = status.trailers();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     headers
@@ -156,33 +159,33 @@ pub fn refusal(status: &Status) -> HeaderMap {
 
 /// Refuses the stream because this member was removed. The client transparently retries the call,
 /// even a write, but only once. So it must see the GOAWAY first, or it would reuse this connection.
-pub fn send_elsewhere(respond: Respond) {
+pub fn refuse_stream_after_goaway(respond: Responder) {
     task::spawn_local(async move {
-        time::sleep(GOODBYE).await;
+        time::sleep(GOAWAY_DELAY).await;
         respond.reset(Reason::RefusedStream);
     });
 }
 
-pub fn fields(headers: &HeaderMap) -> Vec<Field<'_>> {
+pub fn header_fields(headers: &HeaderMap) -> Vec<Field<'_>> {
     headers.iter().map(|(name, value)| (name.as_str().as_bytes(), value.as_bytes())).collect()
 }
 
 /// Resolves when the client cancels its request.
-pub async fn withdrawn(respond: &mut Respond) {
-    poll_fn(|cx| respond.poll_over(cx)).await;
+pub async fn cancelled(respond: &mut Responder) {
+    poll_fn(|cx| respond.poll_closed(cx)).await;
 }
 
 /// Streams a response with backpressure until it is complete or the client cancels. Like Go's
 /// server, it sends nothing before the first part is ready, so a response that ends at once is a
 /// single frame.
-pub async fn send(respond: Respond, response: Response<Body>) {
+pub async fn send(respond: Responder, response: Response<Body>) {
     let (mut head, body) = response.into_parts();
     let status = head.status.as_u16();
     if body.is_end_stream() {
-        return respond.head(status, &head.headers, true);
+        return respond.send_headers(status, &head.headers, true);
     }
     let mut body = pin!(body);
-    let first = poll_fn(|cx| match respond.poll_over(cx) {
+    let first = poll_fn(|cx| match respond.poll_closed(cx) {
         Poll::Ready(()) => Poll::Ready(Err(())),
         Poll::Pending => body.as_mut().poll_frame(cx).map(Ok),
     });
@@ -197,27 +200,29 @@ pub async fn send(respond: Respond, response: Response<Body>) {
     };
     if let Some(trailers) = trailers {
         head.headers.extend(trailers);
-        return respond.head(status, &head.headers, true);
+        return respond.send_headers(status, &head.headers, true);
     }
-    respond.head(status, &head.headers, false);
+    respond.send_headers(status, &head.headers, false);
     loop {
         let Some(Ok(frame)) = next else { return respond.finish(&HeaderMap::new()) };
-        let (data, mut behind) = match frame.into_data() {
-            Ok(data) => together(&mut body, data).await,
+        let (data, mut lookahead) = match frame.into_data() {
+            Ok(data) => coalesce(&mut body, data).await,
             Err(frame) => return respond.finish(&frame.into_trailers().unwrap_or_default()),
         };
         match send_data(&respond, data).await {
             None => return,
             // The client made us wait, so the body may have more parts by now.
-            Some(Sent::Late) if matches!(behind, Behind::NothingYet) => behind = Behind::Unknown,
+            Some(SendTiming::Late) if matches!(lookahead, Lookahead::Pending) => {
+                lookahead = Lookahead::Unknown
+            }
             Some(_) => {}
         }
-        let more = poll_fn(|cx| match (respond.poll_over(cx), std::mem::take(&mut behind)) {
+        let more = poll_fn(|cx| match (respond.poll_closed(cx), std::mem::take(&mut lookahead)) {
             (Poll::Ready(()), _) => Poll::Ready(Err(())),
-            (Poll::Pending, Behind::Next(next)) => Poll::Ready(Ok(next)),
+            (Poll::Pending, Lookahead::Next(next)) => Poll::Ready(Ok(next)),
             // The body wakes this task when it has more.
-            (Poll::Pending, Behind::NothingYet) => Poll::Pending,
-            (Poll::Pending, Behind::Unknown) => body.as_mut().poll_frame(cx).map(Ok),
+            (Poll::Pending, Lookahead::Pending) => Poll::Pending,
+            (Poll::Pending, Lookahead::Unknown) => body.as_mut().poll_frame(cx).map(Ok),
         });
         next = match more.await {
             Err(()) => return,
@@ -226,38 +231,38 @@ pub async fn send(respond: Respond, response: Response<Body>) {
     }
 }
 
-type Next = Option<Result<Frame<Bytes>, Infallible>>;
+type NextFrame = Option<Result<Frame<Bytes>, Infallible>>;
 
 /// What is known about the body after the parts taken so far.
 #[derive(Default)]
-enum Behind {
+enum Lookahead {
     #[default]
     Unknown,
     /// The body was just polled and is pending.
-    NothingYet,
-    Next(Next),
+    Pending,
+    Next(NextFrame),
 }
 
 /// Whether a part was sent at once or had to wait for flow control.
-enum Sent {
+enum SendTiming {
     AtOnce,
     Late,
 }
 
 /// Coalesces a small part with the small ones that are ready after it, because a frame costs as
 /// much as copying a kilobyte. Also returns what follows them.
-async fn together(body: &mut Pin<&mut Body>, first: Bytes) -> (Bytes, Behind) {
+async fn coalesce(body: &mut Pin<&mut Body>, first: Bytes) -> (Bytes, Lookahead) {
     let mut all = BytesMut::new();
-    let mut behind = Behind::Unknown;
-    while first.len().max(all.len()) + SHARED_BYTES_MAX <= FRAME_BYTES {
+    let mut lookahead = Lookahead::Unknown;
+    while first.len().max(all.len()) + COALESCE_BYTES_MAX <= FRAME_BYTES {
         let next = poll_fn(|cx| Poll::Ready(body.as_mut().poll_frame(cx))).await;
         let Poll::Ready(next) = next else {
-            behind = Behind::NothingYet;
+            lookahead = Lookahead::Pending;
             break;
         };
         let data = next.as_ref().and_then(|next| next.as_ref().ok()?.data_ref());
-        let Some(data) = data.filter(|data| data.len() <= SHARED_BYTES_MAX) else {
-            behind = Behind::Next(next);
+        let Some(data) = data.filter(|data| data.len() <= COALESCE_BYTES_MAX) else {
+            lookahead = Lookahead::Next(next);
             break;
         };
         if all.is_empty() {
@@ -266,21 +271,21 @@ async fn together(body: &mut Pin<&mut Body>, first: Bytes) -> (Bytes, Behind) {
         all.extend_from_slice(data);
     }
     let data = if all.is_empty() { first } else { all.freeze() };
-    (data, behind)
+    (data, lookahead)
 }
 
 /// Sends a part once the stream has any send capacity; the connection buffers the rest. `None` if
 /// the client has gone.
-async fn send_data(respond: &Respond, data: Bytes) -> Option<Sent> {
-    let mut sent = Sent::AtOnce;
-    let room = poll_fn(|cx| {
-        let room = respond.link.poll_room(respond.stream, cx.waker());
-        if room.is_pending() {
-            sent = Sent::Late;
+async fn send_data(respond: &Responder, data: Bytes) -> Option<SendTiming> {
+    let mut sent = SendTiming::AtOnce;
+    let capacity = poll_fn(|cx| {
+        let capacity = respond.link.poll_capacity(respond.stream, cx.waker());
+        if capacity.is_pending() {
+            sent = SendTiming::Late;
         }
-        room
+        capacity
     });
-    room.await.ok()?;
+    capacity.await.ok()?;
     respond.link.send(respond.stream, data);
     Some(sent)
 }

@@ -8,13 +8,13 @@ use norn_go::urls::address;
 use crate::machine::runtime::sync::Notify;
 
 #[derive(Debug, Default)]
-pub struct Links {
+pub struct LinkFaults {
     /// Addresses that cannot be reached.
     cut: Mutex<BTreeSet<String>>,
     changed: Notify,
 }
 
-impl Links {
+impl LinkFaults {
     /// Cuts the links to these URLs, and restores all others. Connections over a cut link break.
     pub fn cut(&self, urls: &[String]) {
         let addresses = urls.iter().map(|url| address(url).to_owned()).collect();

@@ -1,7 +1,7 @@
 //! A call's metadata, independent of the protocol.
 
 use http::{HeaderMap, HeaderValue};
-use norn_grpc::Head;
+use norn_grpc::RequestHead;
 
 pub trait Metadata {
     /// The first value with this name. The name is in lower case.
@@ -21,7 +21,7 @@ impl Metadata for HeaderMap {
     }
 }
 
-impl Metadata for Head {
+impl Metadata for RequestHead {
     fn value(&self, name: &str) -> Option<&[u8]> {
         self.get(name.as_bytes())
     }

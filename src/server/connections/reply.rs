@@ -5,10 +5,11 @@ mod page;
 mod response;
 mod status;
 
-pub use body::{Body, Part};
+pub use body::{Body, BodyPart};
 pub use norn_grpc::call::message::{
-    HEAD_BYTES as FRAME_HEAD_BYTES, framed, head as frame_head, lengths as frame_lengths,
+    PREFIX_BYTES as FRAME_HEAD_BYTES, framed, message_lengths as frame_lengths,
+    prefix as frame_head,
 };
 pub use page::{JSON, PLAIN, page};
-pub use response::response;
+pub use response::grpc_response;
 pub use status::Status;

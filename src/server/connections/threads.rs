@@ -5,7 +5,7 @@
 //! Their requests come back in batches (see [`super::letters`]). When the load drops, the
 //! connections migrate back.
 
-pub mod host;
+pub mod io_thread;
 mod reads;
 pub mod shared_node;
 
@@ -16,84 +16,89 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use self::shared_node::SharedNode;
-use super::http2_link::Link;
-use super::http2_stream::{Inbound, Request, Respond};
-use super::letters::{ALL, Answered, Id, MayRead, Moved, News, Order};
-use super::mailbox::{Mailbox, Post};
-use crate::connections::tls::Wire;
-use crate::machine::runtime::load::{self, Load};
+use super::http2_link::ConnectionHandle;
+use super::http2_stream::{Request, RequestBody, Responder};
+use super::mailbox::{BatchSender, Mailbox};
+use super::messages::{
+    BarrierResult, ConnectionCommand, ConnectionEvent, ConnectionId, MigratingConnection,
+    NO_CONNECTION, ServedRead,
+};
+use crate::connections::tls::MaybeTlsStream;
+use crate::machine::runtime::load::{self, ThreadLoad};
 use crate::machine::runtime::sync::oneshot;
 use crate::machine::runtime::task;
 use crate::machine::runtime::time::Instant;
 
 /// Interval between load checks. A shorter one would react to single large requests.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+const REBALANCE_INTERVAL: Duration = Duration::from_millis(50);
 /// Number of connection polls between two reads of the clock, each of which costs a hundredth of a
 /// request.
-const DRIVES_PER_LOOK: u32 = 32;
+const POLLS_PER_CLOCK_READ: u32 = 32;
 /// Utilization in percent from which a thread counts as busy.
 const BUSY_PERCENT: u8 = 80;
 /// A thread only gets connections if its utilization is this many points below this thread's.
-const EASE_PERCENT: u8 = 15;
+const HEADROOM_PERCENT: u8 = 15;
 /// Combined utilization of this thread and an I/O thread up to which the latter returns
 /// connections. It is well below `BUSY_PERCENT`, so that they do not bounce back.
-const CALM_PERCENT: u8 = 60;
+const RETURN_PERCENT: u8 = 60;
 
 /// What I/O threads need from the server in order to serve reads themselves.
-pub trait Readable {
+pub trait ReadService {
     /// The shared node. `None` if every request must go through the node thread.
     fn node(&self) -> Option<Arc<SharedNode>>;
 
     /// Runs a read barrier for the requests received so far, and calls `then` with the result: see
     /// [`MayRead`].
-    fn may_read(self: Rc<Self>, then: Box<dyn FnOnce(MayRead)>);
+    #[doc(alias = "read_barrier")]
+    fn may_read(self: Rc<Self>, then: Box<dyn FnOnce(BarrierResult)>);
 
     /// Records metrics for calls that an I/O thread has served.
-    fn answered(&self, calls: Vec<Answered>);
+    #[doc(alias = "record_served")]
+    fn answered(&self, calls: Vec<ServedRead>);
 }
 
-pub struct Threads {
+pub struct IoThreadPool {
     /// Weak, because the server owns this pool.
-    server: Weak<dyn Readable>,
+    server: Weak<dyn ReadService>,
     /// Maximum number of threads besides this one.
     max: usize,
-    others: RefCell<Vec<Rc<Other>>>,
-    load: Arc<Load>,
-    looked: Cell<Instant>,
-    drives: Cell<u32>,
+    others: RefCell<Vec<Rc<IoThread>>>,
+    load: Arc<ThreadLoad>,
+    last_rebalance: Cell<Instant>,
+    polls: Cell<u32>,
     /// The number of the current rebalance interval, and how many connections were active in it.
     interval: Cell<u64>,
     active: Cell<usize>,
     /// Number of active connections that should migrate now.
-    leaving: Cell<usize>,
+    to_migrate: Cell<usize>,
 }
 
 /// This thread's handle to an I/O thread.
-struct Other {
-    post: Rc<Post<(Id, Order)>>,
-    load: Arc<Load>,
-    connections: RefCell<BTreeMap<Id, Served>>,
-    last_id: Cell<Id>,
+struct IoThread {
+    sender: Rc<BatchSender<(ConnectionId, ConnectionCommand)>>,
+    load: Arc<ThreadLoad>,
+    connections: RefCell<BTreeMap<ConnectionId, MigratedConnection>>,
+    last_id: Cell<ConnectionId>,
     /// Whether the next active connection should migrate back.
-    gives_back: Cell<bool>,
+    should_return: Cell<bool>,
 }
 
 /// A connection that an I/O thread owns, and whose requests are served here.
-struct Served {
-    link: Link,
-    accept: Accept,
+struct MigratedConnection {
+    link: ConnectionHandle,
+    accept: RequestHandler,
     /// Receives the socket when the connection returns. Dropped when it closes.
-    returned: oneshot::Sender<Wire>,
+    returned: oneshot::Sender<MaybeTlsStream>,
 }
 
 /// Unregisters a connection when the task that waits for it ends, including at server shutdown. Its
 /// request handler holds the server, and would otherwise keep it alive forever.
-struct Entry<'a> {
-    other: &'a Other,
-    id: Id,
+struct RegistrationGuard<'a> {
+    other: &'a IoThread,
+    id: ConnectionId,
 }
 
-impl Drop for Entry<'_> {
+impl Drop for RegistrationGuard<'_> {
     fn drop(&mut self) {
         let entry = self.other.connections.borrow_mut().remove(&self.id);
         drop(entry);
@@ -101,177 +106,189 @@ impl Drop for Entry<'_> {
 }
 
 /// Serves one request.
-pub type Accept = Rc<dyn Fn(Request, Respond)>;
+pub type RequestHandler = Rc<dyn Fn(Request, Responder)>;
 
-impl Threads {
+impl IoThreadPool {
     /// `count`: number of threads that connections may use, with this one. 0: as many as the process may use.
-    pub fn new(count: usize, server: Weak<dyn Readable>) -> Rc<Threads> {
+    pub fn new(count: usize, server: Weak<dyn ReadService>) -> Rc<IoThreadPool> {
         let count = if count == 0 { load::threads_max() } else { count };
-        Rc::new(Threads {
+        Rc::new(IoThreadPool {
             server,
             max: count - 1,
             others: RefCell::default(),
-            load: Load::here(),
-            looked: Cell::new(Instant::now()),
-            drives: Cell::new(0),
+            load: ThreadLoad::current(),
+            last_rebalance: Cell::new(Instant::now()),
+            polls: Cell::new(0),
             interval: Cell::new(0),
             active: Cell::new(0),
-            leaving: Cell::new(0),
+            to_migrate: Cell::new(0),
         })
     }
 
     /// Records that a connection was polled. `seen` is the interval in which that last happened.
     /// Returns whether the connection should migrate.
-    pub fn drives(self: &Rc<Threads>, seen: &Cell<u64>) -> bool {
+    pub fn on_connection_polled(self: &Rc<IoThreadPool>, seen: &Cell<u64>) -> bool {
         if self.max == 0 {
             return false;
         }
         if seen.replace(self.interval.get()) != self.interval.get() {
             self.active.set(self.active.get() + 1);
         }
-        self.count();
-        let leaving = self.leaving.get();
-        self.leaving.set(leaving.saturating_sub(1));
-        leaving > 0
+        self.record_activity();
+        let to_migrate = self.to_migrate.get();
+        self.to_migrate.set(to_migrate.saturating_sub(1));
+        to_migrate > 0
     }
 
     /// Counts connection activity, on this thread or another.
-    fn count(self: &Rc<Threads>) {
-        self.drives.set(self.drives.get() + 1);
-        if self.drives.get() >= DRIVES_PER_LOOK {
-            self.drives.set(0);
-            self.look();
+    fn record_activity(self: &Rc<IoThreadPool>) {
+        self.polls.set(self.polls.get() + 1);
+        if self.polls.get() >= POLLS_PER_CLOCK_READ {
+            self.polls.set(0);
+            self.rebalance();
         }
     }
 
-    fn look(self: &Rc<Threads>) {
+    fn rebalance(self: &Rc<IoThreadPool>) {
         let now = Instant::now();
-        if now - self.looked.get() < LOOK_INTERVAL {
+        if now - self.last_rebalance.get() < REBALANCE_INTERVAL {
             return;
         }
-        self.looked.set(now);
+        self.last_rebalance.set(now);
         self.interval.set(self.interval.get() + 1);
         let active = self.active.replace(0);
         let busy = self.load.percent();
-        let has_ease = busy >= BUSY_PERCENT && {
+        let has_headroom = busy >= BUSY_PERCENT && {
             if self.others.borrow().len() < self.max {
-                self.start_other();
+                self.spawn_io_thread();
             }
             let others = self.others.borrow();
-            others.iter().any(|other| other.load.last_percent() + EASE_PERCENT <= busy)
+            others.iter().any(|other| other.load.last_percent() + HEADROOM_PERCENT <= busy)
         };
         for other in &*self.others.borrow() {
-            other.gives_back.set(busy.saturating_add(other.load.percent()) <= CALM_PERCENT);
+            other.should_return.set(busy.saturating_add(other.load.percent()) <= RETURN_PERCENT);
         }
-        self.leaving.set(if has_ease { active.div_ceil(4) } else { 0 });
+        self.to_migrate.set(if has_headroom { active.div_ceil(4) } else { 0 });
     }
 
-    fn start_other(self: &Rc<Threads>) {
-        let (orders, news) = (Mailbox::new(), Mailbox::new());
-        let load = Load::new();
-        let other = Rc::new(Other {
-            post: Rc::new(Post::new(Arc::clone(&orders))),
+    fn spawn_io_thread(self: &Rc<IoThreadPool>) {
+        let (commands, events) = (Mailbox::new(), Mailbox::new());
+        let load = ThreadLoad::new();
+        let other = Rc::new(IoThread {
+            sender: Rc::new(BatchSender::new(Arc::clone(&commands))),
             load: Arc::clone(&load),
             connections: RefCell::default(),
             last_id: Cell::new(0),
-            gives_back: Cell::new(false),
+            should_return: Cell::new(false),
         });
         let Some(server) = self.server.upgrade() else { return };
-        let (told, node) = (Arc::clone(&news), server.node());
-        let host = move || host::host(orders, told, node);
+        let (sender_box, node) = (Arc::clone(&events), server.node());
+        let host = move || io_thread::run_io_thread(commands, sender_box, node);
         if load::start_thread("norn-connections", load, host).is_err() {
             // This thread continues without it.
             return;
         }
-        let post = Rc::clone(&other.post);
-        task::spawn_local(async move { post.carry().await });
-        task::spawn_local(Rc::clone(&other).hear(Rc::clone(self), news));
+        let sender = Rc::clone(&other.sender);
+        task::spawn_local(async move { sender.run().await });
+        task::spawn_local(Rc::clone(&other).handle_events(Rc::clone(self), events));
         self.others.borrow_mut().push(other);
     }
 
-    fn least_busy(&self) -> Option<Rc<Other>> {
+    fn least_busy(&self) -> Option<Rc<IoThread>> {
         self.others.borrow().iter().min_by_key(|other| other.load.last_percent()).cloned()
     }
 
     /// Migrates a connection to the least busy thread. Returns its socket when it comes back, or
     /// `None` if it closed.
-    pub async fn serve_elsewhere(
+    pub async fn migrate(
         &self,
-        link: &Link,
-        wire: Wire,
+        link: &ConnectionHandle,
+        wire: MaybeTlsStream,
         began: Instant,
-        accept: Accept,
-    ) -> Option<Wire> {
+        accept: RequestHandler,
+    ) -> Option<MaybeTlsStream> {
         let other = self.least_busy()?;
         let id = other.last_id.get() + 1;
         other.last_id.set(id);
-        let connection = link.depart(id, Rc::clone(&other.post))?;
+        let connection = link.detach(id, Rc::clone(&other.sender))?;
         let (returned, back) = oneshot::channel();
-        other.connections.borrow_mut().insert(id, Served { link: link.clone(), accept, returned });
-        other.post.send((id, Order::Host(Box::new(Moved { connection, wire, began }))));
-        let _entry = Entry { other: &other, id };
+        other
+            .connections
+            .borrow_mut()
+            .insert(id, MigratedConnection { link: link.clone(), accept, returned });
+        other.sender.send((
+            id,
+            ConnectionCommand::Host(Box::new(MigratingConnection { connection, wire, began })),
+        ));
+        let _entry = RegistrationGuard { other: &other, id };
         back.await.ok()
     }
 }
 
-impl Other {
+impl IoThread {
     /// Serves the requests that come from the I/O thread.
-    async fn hear(self: Rc<Other>, threads: Rc<Threads>, news: Arc<Mailbox<(Id, News)>>) {
+    async fn handle_events(
+        self: Rc<IoThread>,
+        threads: Rc<IoThreadPool>,
+        events: Arc<Mailbox<(ConnectionId, ConnectionEvent)>>,
+    ) {
         let mut batch = Vec::new();
-        while news.take(&mut batch).await {
-            threads.count();
-            for (id, letter) in batch.drain(..) {
-                match letter {
-                    News::MayRead { round } => self.ask(&threads, round),
-                    News::Answered(calls) => {
+        while events.recv_batch(&mut batch).await {
+            threads.record_activity();
+            for (id, event) in batch.drain(..) {
+                match event {
+                    ConnectionEvent::MayRead { round } => self.run_read_barrier(&threads, round),
+                    ConnectionEvent::Answered(calls) => {
                         if let Some(server) = threads.server.upgrade() {
                             server.answered(calls);
                         }
                     }
-                    letter => self.take(id, letter),
+                    event => self.handle_event(id, event),
                 }
             }
         }
     }
 
     /// Runs a read barrier for the I/O thread.
-    fn ask(&self, threads: &Threads, round: u64) {
-        let post = Rc::clone(&self.post);
-        let then = move |allowed| post.send((ALL, Order::Reads { round, allowed }));
+    fn run_read_barrier(&self, threads: &IoThreadPool, round: u64) {
+        let sender = Rc::clone(&self.sender);
+        let then = move |allowed| {
+            sender.send((NO_CONNECTION, ConnectionCommand::Reads { round, allowed }))
+        };
         match threads.server.upgrade() {
             Some(server) => server.may_read(Box::new(then)),
             None => then(None),
         }
     }
 
-    fn take(&self, id: Id, letter: News) {
-        let request = match letter {
-            News::Closed => {
+    fn handle_event(&self, id: ConnectionId, event: ConnectionEvent) {
+        let request = match event {
+            ConnectionEvent::Closed => {
                 self.connections.borrow_mut().remove(&id);
                 return;
             }
-            News::Returned(moved) => {
+            ConnectionEvent::Returned(moved) => {
                 if let Some(served) = self.connections.borrow_mut().remove(&id) {
-                    served.link.arrive(moved.connection, moved.began.elapsed());
+                    served.link.reattach(moved.connection, moved.began.elapsed());
                     // An error means that this thread's task for it has ended.
                     let _ = served.returned.send(moved.wire);
                 }
                 return;
             }
-            News::Request { stream, ref head, .. } => Some((stream, Arc::clone(head))),
+            ConnectionEvent::Request { stream, ref head, .. } => Some((stream, Arc::clone(head))),
             _ => None,
         };
         let connections = self.connections.borrow();
         let Some(served) = connections.get(&id) else { return };
         let (link, accept) = (served.link.clone(), Rc::clone(&served.accept));
         drop(connections);
-        link.hear(letter);
+        link.handle_event(event);
         if let Some((stream, head)) = request {
-            let body = Inbound::new(link.clone(), stream);
-            accept(Request { head, body }, Respond::new(link.clone(), stream));
+            let body = RequestBody::new(link.clone(), stream);
+            accept(Request { head, body }, Responder::new(link.clone(), stream));
         }
-        if self.gives_back.take() {
-            link.call_back();
+        if self.should_return.take() {
+            link.recall();
         }
     }
 }

@@ -4,25 +4,25 @@
 //! connection on. CAs are loaded once, at startup. Sessions are not resumed: a client that
 //! reconnects presents its certificate again.
 
-mod accepting;
+mod acceptor;
 mod allowed_names;
 mod auto_tls;
-mod dialling;
+mod connector;
 mod member_address;
 mod options;
 mod plain_or_tls;
 
-pub use accepting::Acceptor;
-pub use auto_tls::with_own_certificate;
-pub use dialling::Dialling;
+pub use acceptor::Acceptor;
+pub use auto_tls::with_self_signed_certificate;
+pub use connector::PeerTlsConnector;
 pub use options::Options;
-pub(crate) use options::Versions;
-pub use plain_or_tls::Wire;
+pub(crate) use options::TlsVersions;
+pub use plain_or_tls::MaybeTlsStream;
 
 /// The identity of a peer that connected with TLS. Each request on such a connection has it in its
 /// extensions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Secured {
+pub struct TlsPeerIdentity {
     /// The CommonName of the client's certificate. `None`: there is no certificate, or it has no
     /// name.
     pub common_name: Option<std::sync::Arc<str>>,
@@ -30,20 +30,20 @@ pub struct Secured {
 
 /// The names in the peer's certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Names {
+struct CertNames {
     common_name: Option<String>,
     dns_names: Vec<String>,
     ip_addresses: Vec<std::net::IpAddr>,
 }
 
-impl From<norn_trust::Certificate> for Names {
-    fn from(certificate: norn_trust::Certificate) -> Names {
+impl From<norn_trust::Certificate> for CertNames {
+    fn from(certificate: norn_trust::Certificate) -> CertNames {
         let norn_trust::Certificate { common_name, dns_names, ip_addresses, .. } = certificate;
-        Names { common_name, dns_names, ip_addresses }
+        CertNames { common_name, dns_names, ip_addresses }
     }
 }
 
 /// Whether a URL has a TLS scheme.
-pub fn is_meant(url: &str) -> bool {
+pub fn is_tls_url(url: &str) -> bool {
     url.starts_with("https:") || url.starts_with("unixs:")
 }

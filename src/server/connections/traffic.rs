@@ -2,7 +2,7 @@
 
 /// The requests that a listener serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Serves {
+pub enum ListenerKind {
     GrpcAndHttp,
     GrpcOnly,
     HttpOnly,

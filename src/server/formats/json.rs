@@ -20,18 +20,22 @@ static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
 
 /// A method's request and response types, and whether each is streamed.
 #[derive(Clone, Debug)]
-pub struct Shapes {
+pub struct MethodTypes {
+    #[doc(alias = "request")]
     pub question: MessageDescriptor,
+    #[doc(alias = "response")]
     pub answer: MessageDescriptor,
+    #[doc(alias = "is_client_streaming")]
     pub asks_many: bool,
+    #[doc(alias = "is_server_streaming")]
     pub answers_many: bool,
 }
 
-impl Shapes {
-    pub fn of(service: &str, method: &str) -> Option<Shapes> {
+impl MethodTypes {
+    pub fn lookup(service: &str, method: &str) -> Option<MethodTypes> {
         let service = POOL.get_service_by_name(service)?;
         let method = service.methods().find(|m| m.name() == method)?;
-        Some(Shapes {
+        Some(MethodTypes {
             question: method.input(),
             answer: method.output(),
             asks_many: method.is_client_streaming(),
@@ -44,15 +48,15 @@ impl Shapes {
 ///
 /// # Errors
 /// A message for the client that names the first invalid field.
-pub fn decode(shape: &MessageDescriptor, json: &Json) -> Result<Bytes, String> {
-    Ok(message::message(shape, json)?.encode_to_vec().into())
+pub fn decode(descriptor: &MessageDescriptor, json: &Json) -> Result<Bytes, String> {
+    Ok(message::parse_message(descriptor, json)?.encode_to_vec().into())
 }
 
 /// # Errors
 /// The bytes are not a message of this type.
-pub fn encode(shape: &MessageDescriptor, message: Bytes) -> Result<String, String> {
+pub fn encode(descriptor: &MessageDescriptor, message: Bytes) -> Result<String, String> {
     let message =
-        DynamicMessage::decode(shape.clone(), message).map_err(|error| error.to_string())?;
+        DynamicMessage::decode(descriptor.clone(), message).map_err(|error| error.to_string())?;
     let mut out = Vec::new();
     let options = SerializeOptions::new().use_proto_field_name(true);
     message
@@ -84,17 +88,17 @@ mod tests {
     use norn_proto::etcdserverpb as pb;
 
     use super::*;
-    use values::Values;
+    use values::JsonSplitter;
 
-    fn shapes(method: &str) -> Shapes {
-        Shapes::of("etcdserverpb.KV", method).unwrap()
+    fn kv_method_types(method: &str) -> MethodTypes {
+        MethodTypes::lookup("etcdserverpb.KV", method).unwrap()
     }
 
-    fn range(json: &str) -> Result<pb::RangeRequest, String> {
-        let mut values = Values::default();
+    fn decode_range(json: &str) -> Result<pb::RangeRequest, String> {
+        let mut values = JsonSplitter::default();
         values.push(json.as_bytes());
         let json = values.last_value()?.expect("there is a value");
-        let message = decode(&shapes("Range").question, &json)?;
+        let message = decode(&kv_method_types("Range").question, &json)?;
         Ok(pb::RangeRequest::decode(message).unwrap())
     }
 
@@ -114,19 +118,19 @@ mod tests {
             r#" {"key":"Zm9v","limit":"0.7e1 ]","sortOrder":2.0,"keysOnly":true,"revision":null}"#,
         ];
         for form in forms {
-            assert_eq!(range(form).as_ref(), Ok(&expected), "{form}");
+            assert_eq!(decode_range(form).as_ref(), Ok(&expected), "{form}");
         }
         let empty = r#"{"sort_order":"SIDEWAYS","limit":-0.0,"[x]":1}"#;
-        assert_eq!(range(empty), Ok(pb::RangeRequest::default()));
+        assert_eq!(decode_range(empty), Ok(pb::RangeRequest::default()));
         for (text, key) in [("-_8=", "\u{fb}\u{ff}"), ("+/8", "\u{fb}\u{ff}"), ("YR==", "a")] {
             let key: Vec<u8> = key.chars().map(|c| u8::try_from(c).unwrap()).collect();
-            assert_eq!(range(&format!(r#"{{"key":"{text}"}}"#)).unwrap().key, key, "{text}");
+            assert_eq!(decode_range(&format!(r#"{{"key":"{text}"}}"#)).unwrap().key, key, "{text}");
         }
     }
 
     /// The messages are etcd's.
     #[test]
-    fn what_is_no_such_message_is_refused_in_protojson_s_words() {
+    fn invalid_messages_have_protojson_errors() {
         let cases = [
             (r#"{"key":"***"}"#, r#"(line 1:8): invalid value for bytes field key: "***""#),
             (r#"{"key":"YQ="}"#, r#"(line 1:8): invalid value for bytes field key: "YQ=""#),
@@ -167,12 +171,12 @@ mod tests {
             (r#"{"x":"\ud800"}"#, "unexpected EOF"),
         ];
         for (json, text) in cases {
-            assert_eq!(range(json), Err(format!("proto: {text}")), "{json}");
+            assert_eq!(decode_range(json), Err(format!("proto: {text}")), "{json}");
         }
     }
 
     #[test]
-    fn answers_have_the_names_of_the_proto_files_and_no_empty_fields() {
+    fn responses_use_proto_names_and_omit_empty_fields() {
         let header = pb::ResponseHeader { cluster_id: u64::MAX, revision: 3, ..Default::default() };
         let kv = norn_proto::mvccpb::KeyValue {
             key: Bytes::from_static(b"foo"),
@@ -181,10 +185,10 @@ mod tests {
         };
         let reply =
             pb::RangeResponse { header: Some(header), kvs: vec![kv], more: false, count: 1 };
-        let json = encode(&shapes("Range").answer, reply.encode_to_vec().into()).unwrap();
+        let json = encode(&kv_method_types("Range").answer, reply.encode_to_vec().into()).unwrap();
         let expected = r#"{"header":{"cluster_id":"18446744073709551615","revision":"3"},"kvs":[{"key":"Zm9v","mod_revision":"3"}],"count":"1"}"#;
         assert_eq!(json, expected);
-        let status = Shapes::of("etcdserverpb.Maintenance", "Status").unwrap();
+        let status = MethodTypes::lookup("etcdserverpb.Maintenance", "Status").unwrap();
         let reply = pb::StatusResponse { db_size: 5, ..Default::default() };
         let json = encode(&status.answer, reply.encode_to_vec().into()).unwrap();
         assert_eq!(json, r#"{"dbSize":"5"}"#);

@@ -4,4 +4,4 @@ mod histogram;
 mod page;
 
 pub use histogram::Histogram;
-pub use page::Page;
+pub use page::MetricsPage;

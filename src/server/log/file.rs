@@ -65,7 +65,7 @@ impl LogFile {
     }
 
     fn rotate(&mut self) -> io::Result<()> {
-        let old = self.old_name();
+        let old = self.rotated_name();
         std::fs::rename(&self.path, &old)?;
         let rotation = self.rotation.clone();
         *self = LogFile::open(&self.path, rotation.clone())?;
@@ -82,16 +82,16 @@ impl LogFile {
     }
 
     /// The name for a rotated file, such as `name-2006-01-02T15-04-05.000.log`.
-    fn old_name(&self) -> PathBuf {
+    fn rotated_name(&self) -> PathBuf {
         let time = norn_go::timestamp(time::unix()).replace(':', "-");
-        let (stem, ending) = parts(&self.path);
+        let (stem, ending) = stem_and_extension(&self.path);
         self.path.with_file_name(format!("{stem}-{}{ending}", &time[..time.len().min(23)]))
     }
 }
 
 /// The name of a log file without its extension, and the extension with its dot. Names of old files
 /// begin and end with them.
-fn parts(path: &Path) -> (String, String) {
+fn stem_and_extension(path: &Path) -> (String, String) {
     let text = |part: Option<&std::ffi::OsStr>| {
         part.map(|part| part.to_string_lossy().into_owned()).unwrap_or_default()
     };
@@ -111,7 +111,7 @@ fn compress(path: &Path) -> io::Result<()> {
 
 fn remove_old(path: &Path, rotation: &Rotation) {
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let (stem, ending) = parts(path);
+    let (stem, ending) = stem_and_extension(path);
     let Ok(entries) = std::fs::read_dir(dir) else { return };
     let mut old: Vec<PathBuf> = entries
         .filter_map(|entry| Some(entry.ok()?.path()))
@@ -119,7 +119,7 @@ fn remove_old(path: &Path, rotation: &Rotation) {
             let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
             let rest = name.strip_prefix(&format!("{stem}-")).unwrap_or_default();
             let rest = rest.strip_suffix(".gz").unwrap_or(rest);
-            rest.strip_suffix(&ending).is_some_and(is_time)
+            rest.strip_suffix(&ending).is_some_and(is_timestamp)
         })
         .collect();
     // The names contain the time, so this is the order of age.
@@ -133,15 +133,15 @@ fn remove_old(path: &Path, rotation: &Rotation) {
                 SystemTime::now().duration_since(at).is_ok_and(|passed| passed > age)
             })
     };
-    for (place, file) in old.iter().enumerate() {
-        if (rotation.maxbackups > 0 && place >= rotation.maxbackups) || is_too_old(file) {
+    for (index, file) in old.iter().enumerate() {
+        if (rotation.maxbackups > 0 && index >= rotation.maxbackups) || is_too_old(file) {
             // The next rotation tries again.
             let _ = std::fs::remove_file(file);
         }
     }
 }
 
-fn is_time(text: &str) -> bool {
+fn is_timestamp(text: &str) -> bool {
     text.len() == 23 && text.bytes().all(|byte| byte.is_ascii_digit() || b"-T.".contains(&byte))
 }
 
@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_file_begins_anew_and_old_ones_go() {
+    fn full_file_is_rotated_and_old_ones_are_removed() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("norn.log");
         std::fs::write(dir.path().join("norn-other.log"), "").unwrap();
@@ -160,8 +160,8 @@ mod tests {
         for _ in 0..4 {
             log.write(&line).unwrap();
             // Two rotations within a millisecond would give the same name.
-            let name = log.old_name();
-            while log.old_name() == name {}
+            let name = log.rotated_name();
+            while log.rotated_name() == name {}
         }
         remove_old(&path, &rotation);
         let mut names: Vec<String> = std::fs::read_dir(dir.path())

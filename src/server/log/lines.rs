@@ -28,15 +28,15 @@ pub enum Output {
 }
 
 #[derive(Debug)]
-pub struct LogLines {
+pub struct LogLayer {
     threshold: tracing::Level,
     is_console: bool,
     outputs: Vec<Output>,
 }
 
-impl LogLines {
-    pub fn new(threshold: tracing::Level, is_console: bool, outputs: Vec<Output>) -> LogLines {
-        LogLines { threshold, is_console, outputs }
+impl LogLayer {
+    pub fn new(threshold: tracing::Level, is_console: bool, outputs: Vec<Output>) -> LogLayer {
+        LogLayer { threshold, is_console, outputs }
     }
 
     fn write(&self, level: &str, line: &[u8]) {
@@ -71,14 +71,14 @@ fn priority(level: &str) -> &'static str {
 
 /// Collects the fields of one event.
 #[derive(Default)]
-struct Said {
+struct FieldVisitor {
     level: String,
     logger: Option<String>,
     text: String,
     fields: String,
 }
 
-impl Visit for Said {
+impl Visit for FieldVisitor {
     fn record_str(&mut self, field: &Field, value: &str) {
         match field.name() {
             "level" => value.clone_into(&mut self.level),
@@ -97,7 +97,7 @@ impl Visit for Said {
     }
 }
 
-impl<S: Subscriber> Layer<S> for LogLines {
+impl<S: Subscriber> Layer<S> for LogLayer {
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
         if metadata.target() == TARGET { Interest::always() } else { Interest::never() }
     }
@@ -107,9 +107,9 @@ impl<S: Subscriber> Layer<S> for LogLines {
     }
 
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        let mut said = Said::default();
-        event.record(&mut said);
-        let Said { level, logger, text, fields } = said;
+        let mut visitor = FieldVisitor::default();
+        event.record(&mut visitor);
+        let FieldVisitor { level, logger, text, fields } = visitor;
         let ts = norn_go::timestamp(runtime::time::unix());
         let line = if self.is_console {
             let fields = fields.strip_prefix(',').map_or(String::new(), |f| format!("\t{{{f}}}"));

@@ -17,12 +17,12 @@ use std::thread::JoinHandle;
 use bytes::Bytes;
 pub use norn_files::lock;
 use norn_files::lock::{DirectoryLock, LockError};
-use norn_files::{Place, failed};
+use norn_files::{DataDirPaths, to_disk_error};
 use norn_storage::{Completion, Disk, DiskBatch, DiskError, DiskOp, DiskQueue, DiskRead, FileName};
 
 pub use self::metrics::DiskMetrics;
-use self::writer::Writer;
-use crate::machine::open_files::Shares;
+use self::writer::FileWriter;
+use crate::machine::open_files::FdBudget;
 use crate::machine::supervisor::supervise_thread;
 
 pub mod cpu_yield;
@@ -35,12 +35,12 @@ mod writer;
 
 /// Reads up to this size allocate their buffer without checking the file length first. Most reads
 /// are one cache block.
-const UNASKED_BYTES: usize = 64 << 10;
+const UNCHECKED_READ_BYTES: usize = 64 << 10;
 
 /// State that all handles share.
 #[derive(Debug)]
-struct Root {
-    place: Place,
+struct SharedDisk {
+    paths: DataDirPaths,
     no_sync: bool,
     readers: Mutex<HashMap<FileName, Arc<File>>>,
     /// Limit of open files in `readers`. When it is reached, all are closed before the next is
@@ -49,21 +49,21 @@ struct Root {
     latched: AtomicBool,
     /// Incremented when a file is created, renamed or removed. An older write handle may point to
     /// an unlinked file, so a thread drops its handles when this changes.
-    names: AtomicU64,
+    namespace_version: AtomicU64,
     metrics: Arc<DiskMetrics>,
 }
 
 /// Read access to the files. It can be cloned.
 #[derive(Clone, Debug)]
 pub struct FileReader {
-    root: Arc<Root>,
+    root: Arc<SharedDisk>,
 }
 
 /// The disk with its single writer.
 #[derive(Debug)]
 pub struct FileDisk {
-    root: Arc<Root>,
-    writer: Writer,
+    root: Arc<SharedDisk>,
+    writer: FileWriter,
     lock: Arc<DirectoryLock>,
     log: Option<mpsc::Sender<DiskBatch>>,
     bulk: Option<mpsc::Sender<DiskBatch>>,
@@ -84,29 +84,29 @@ impl FileDisk {
         if let Some(wal_dir) = wal_dir {
             let name = FileName::new(wal_dir.to_string_lossy());
             let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(wal_dir);
-            made.map_err(|error| failed(&name, "create", &error))?;
+            made.map_err(|error| to_disk_error(&name, "create", &error))?;
         }
-        let place = Place { data_dir: dir.to_owned(), wal_dir: wal_dir.map(Path::to_owned) };
-        let lock = DirectoryLock::of_server(place.clone()).map_err(not_ours)?;
+        let paths = DataDirPaths { data_dir: dir.to_owned(), wal_dir: wal_dir.map(Path::to_owned) };
+        let lock = DirectoryLock::for_server(paths.clone()).map_err(lock_error)?;
         let lock = Arc::new(lock);
-        let root = Arc::new(Root {
-            place,
+        let root = Arc::new(SharedDisk {
+            paths,
             no_sync,
             readers: Mutex::new(HashMap::new()),
-            readers_max: Shares::now().read_files,
+            readers_max: FdBudget::current().read_files,
             latched: AtomicBool::new(false),
-            names: AtomicU64::new(0),
+            namespace_version: AtomicU64::new(0),
             metrics,
         });
         let (done_in, done) = mpsc::channel();
         let mut workers = Vec::new();
-        let mut start = |name: &str, rests: bool| {
+        let mut start = |name: &str, yields_cpu: bool| {
             let (batches_in, batches) = mpsc::channel::<DiskBatch>();
             let (done, wake) = (done_in.clone(), wake.clone());
-            let mut writer = Writer::new(Arc::clone(&root), Arc::clone(&lock));
+            let mut writer = FileWriter::new(Arc::clone(&root), Arc::clone(&lock));
             let work = supervise_thread(move || {
-                if rests {
-                    cpu_yield::begin();
+                if yields_cpu {
+                    cpu_yield::enable();
                 }
                 for batch in batches {
                     let (ran, result) = writer.run_batch(&batch);
@@ -117,12 +117,14 @@ impl FileDisk {
                 }
             });
             let worker = std::thread::Builder::new().name(name.to_owned()).spawn(work);
-            workers.push(worker.map_err(|error| failed(&FileName::new(name), "spawn", &error))?);
+            workers.push(
+                worker.map_err(|error| to_disk_error(&FileName::new(name), "spawn", &error))?,
+            );
             Ok::<_, DiskError>(batches_in)
         };
         let log = Some(start("norn-log", false)?);
         let bulk = Some(start("norn-bulk", true)?);
-        let writer = Writer::new(Arc::clone(&root), Arc::clone(&lock));
+        let writer = FileWriter::new(Arc::clone(&root), Arc::clone(&lock));
         Ok(FileDisk { root, writer, lock, log, bulk, done, workers })
     }
 
@@ -147,15 +149,15 @@ impl Drop for FileDisk {
     }
 }
 
-impl Root {
-    fn forget(&self, name: &FileName) {
+impl SharedDisk {
+    fn close_reader(&self, name: &FileName) {
         if let Ok(mut readers) = self.readers.lock() {
             readers.remove(name);
         }
     }
 
     /// Closes the cached readers whose names start with `prefix`.
-    fn forget_below(&self, prefix: &str) {
+    fn close_readers_under(&self, prefix: &str) {
         if let Ok(mut readers) = self.readers.lock() {
             readers.retain(|name, _| !name.as_str().starts_with(prefix));
         }
@@ -169,8 +171,8 @@ impl Root {
         if readers.len() >= self.readers_max {
             readers.clear();
         }
-        let file =
-            File::open(self.place.path(name)).map_err(|error| failed(name, "open", &error))?;
+        let file = File::open(self.paths.path(name))
+            .map_err(|error| to_disk_error(name, "open", &error))?;
         let file = Arc::new(file);
         readers.insert(name.clone(), Arc::clone(&file));
         Ok(file)
@@ -178,11 +180,11 @@ impl Root {
 }
 
 /// The error for a data directory that could not be locked.
-fn not_ours(error: LockError) -> DiskError {
+fn lock_error(error: LockError) -> DiskError {
     match error {
         LockError::Held(path) => DiskError::Locked { file: FileName::new(path.to_string_lossy()) },
         LockError::Io(path, error) => {
-            failed(&FileName::new(path.to_string_lossy()), "lock", &error)
+            to_disk_error(&FileName::new(path.to_string_lossy()), "lock", &error)
         }
     }
 }
@@ -199,15 +201,15 @@ fn absent<T: Default>(name: &FileName, path: &Path) -> Result<T, DiskError> {
 
 impl DiskRead for FileReader {
     fn list(&self, dir: &FileName) -> Result<Vec<String>, DiskError> {
-        let path = self.root.place.path(dir);
+        let path = self.root.paths.path(dir);
         let entries = match std::fs::read_dir(&path) {
             Ok(entries) => entries,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return absent(dir, &path),
-            Err(error) => return Err(failed(dir, "list", &error)),
+            Err(error) => return Err(to_disk_error(dir, "list", &error)),
         };
         let mut names = Vec::new();
         for entry in entries {
-            let entry = entry.map_err(|error| failed(dir, "list", &error))?;
+            let entry = entry.map_err(|error| to_disk_error(dir, "list", &error))?;
             names.push(entry.file_name().to_string_lossy().into_owned());
         }
         names.sort();
@@ -215,11 +217,11 @@ impl DiskRead for FileReader {
     }
 
     fn len(&self, file: &FileName) -> Result<Option<u64>, DiskError> {
-        let path = self.root.place.path(file);
+        let path = self.root.paths.path(file);
         match std::fs::metadata(&path) {
             Ok(metadata) => Ok(metadata.is_file().then_some(metadata.len())),
             Err(error) if error.kind() == io::ErrorKind::NotFound => absent(file, &path),
-            Err(error) => Err(failed(file, "stat", &error)),
+            Err(error) => Err(to_disk_error(file, "stat", &error)),
         }
     }
 
@@ -227,8 +229,8 @@ impl DiskRead for FileReader {
         cpu_yield::if_due();
         let handle = self.root.reader(file)?;
         let mut len = len;
-        if len > UNASKED_BYTES {
-            let end = handle.metadata().map_err(|error| failed(file, "stat", &error))?.len();
+        if len > UNCHECKED_READ_BYTES {
+            let end = handle.metadata().map_err(|error| to_disk_error(file, "stat", &error))?.len();
             len = len.min(usize::try_from(end.saturating_sub(offset)).unwrap_or(usize::MAX));
         }
         let mut buffer = vec![0; len];
@@ -238,7 +240,7 @@ impl DiskRead for FileReader {
                 Ok(0) => break,
                 Ok(n) => filled += n,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(failed(file, "read", &error)),
+                Err(error) => return Err(to_disk_error(file, "read", &error)),
             }
         }
         buffer.truncate(filled);
@@ -304,18 +306,18 @@ mod tests {
     }
 
     #[test]
-    fn it_does_what_every_disk_does() {
+    fn file_disk_satisfies_the_disk_contract() {
         let mut dirs = Vec::new();
         let mut fresh = || {
             dirs.push(tempfile::tempdir().unwrap());
             open(dirs.last().unwrap().path())
         };
-        norn_storage::contract::operations(&mut fresh);
-        norn_storage::contract::batches(fresh, |disk| wait(disk));
+        norn_storage::contract::check_operations(&mut fresh);
+        norn_storage::contract::check_batches(fresh, |disk| wait(disk));
     }
 
     #[test]
-    fn batches_do_what_they_say() {
+    fn batch_operations_run_in_order() {
         let dir = tempfile::tempdir().unwrap();
         let mut disk = open(dir.path());
         let file = name("member/a");
@@ -336,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_takes_the_place_of_another() {
+    fn renamed_directory_invalidates_cached_readers() {
         let dir = tempfile::tempdir().unwrap();
         let mut disk = open(dir.path());
         let reader = disk.reader();
@@ -378,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn one_process_at_a_time() {
+    fn data_directory_is_locked() {
         let dir = tempfile::tempdir().unwrap();
         let _first = open(dir.path());
         let second = FileDisk::open(dir.path(), None, false, Arc::default(), || {});

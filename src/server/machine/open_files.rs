@@ -5,8 +5,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Bounds on the descriptors reserved for non-client use, nominally an eighth of the limit: at
 /// least as many as etcd reserves, and at most what the largest clusters use.
-const KEPT_MIN: usize = 150;
-const KEPT_MAX: usize = 1_024;
+const RESERVED_MIN: usize = 150;
+const RESERVED_MAX: usize = 1_024;
 /// Clients that are served even if the limit is lower.
 const CLIENTS_MIN: usize = 16;
 
@@ -14,7 +14,7 @@ const CLIENTS_MIN: usize = 16;
 /// `read_files` make up three quarters of the reserve. The rest is for log files, listeners and
 /// outgoing peer connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Shares {
+pub struct FdBudget {
     pub clients: usize,
     /// Connections that other members open. Each member needs ten.
     pub members: usize,
@@ -24,32 +24,34 @@ pub struct Shares {
     pub read_files: usize,
 }
 
-impl Shares {
+impl FdBudget {
     /// The budget for this process's current limit.
-    pub fn now() -> Shares {
+    pub fn current() -> FdBudget {
         let limit = getrlimit(Resource::Nofile).current;
-        Shares::of(limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX))
+        FdBudget::for_limit(
+            limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX),
+        )
     }
 
-    fn of(limit: usize) -> Shares {
-        let kept = (limit / 8).clamp(KEPT_MIN, KEPT_MAX);
-        Shares::beside(limit.saturating_sub(kept).max(CLIENTS_MIN))
+    fn for_limit(limit: usize) -> FdBudget {
+        let kept = (limit / 8).clamp(RESERVED_MIN, RESERVED_MAX);
+        FdBudget::for_clients(limit.saturating_sub(kept).max(CLIENTS_MIN))
     }
 
     /// The budget that goes with this many clients.
-    pub fn beside(clients: usize) -> Shares {
-        let kept = (clients / 7).clamp(KEPT_MIN, KEPT_MAX);
-        Shares { clients, members: kept * 2 / 5, metrics: kept / 10, read_files: kept / 4 }
+    pub fn for_clients(clients: usize) -> FdBudget {
+        let kept = (clients / 7).clamp(RESERVED_MIN, RESERVED_MAX);
+        FdBudget { clients, members: kept * 2 / 5, metrics: kept / 10, read_files: kept / 4 }
     }
 }
 
 /// Raises the soft limit of open files to the hard limit. Returns how many clients may be connected
 /// at once.
-pub fn claim() -> usize {
+pub fn raise_limit() -> usize {
     let limit = getrlimit(Resource::Nofile);
     // If the system refuses, the soft limit stays.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
-    Shares::now().clients
+    FdBudget::current().clients
 }
 
 #[cfg(test)]
@@ -57,15 +59,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_store_is_never_without() {
+    fn descriptors_are_always_reserved_for_the_store() {
         for limit in [0, 100, 200, 1_024, 4_096, 65_536, 1 << 20, usize::MAX] {
-            let shares = Shares::of(limit);
+            let shares = FdBudget::for_limit(limit);
             let others = shares.members + shares.metrics + shares.read_files;
-            let kept = (limit / 8).clamp(KEPT_MIN, KEPT_MAX);
+            let kept = (limit / 8).clamp(RESERVED_MIN, RESERVED_MAX);
             assert!(others + kept / 5 <= kept, "{limit}: {shares:?}");
             assert!(shares.clients >= CLIENTS_MIN, "{limit}: {shares:?}");
         }
         // etcd keeps as many for itself where the limit is this low.
-        assert_eq!(Shares::of(1_024).clients, 874);
+        assert_eq!(FdBudget::for_limit(1_024).clients, 874);
     }
 }

@@ -12,15 +12,15 @@
 //! thread is busy, I/O threads take over some connections and forward their requests in batches too
 //! (see [`crate::connections::threads`]). Between turns they read the state directly.
 
-mod answer;
 mod inbox;
-mod long_answers;
+mod io_thread_reads;
+mod long_ranges;
 pub mod pending_calls;
-mod reads_elsewhere;
 mod repairs;
 mod request_text;
+mod responder;
 mod slow_work;
-mod watch_parts;
+mod watch_sender;
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
@@ -33,33 +33,34 @@ use std::time::Duration;
 use bytes::Bytes;
 use norn_flight::Recorder;
 use norn_node::{
-    Credentials, Error, Host, Input, Method, Moment, Node, NodeEvent, Ports,
-    RESPONSES_IN_FLIGHT_MAX, RangePieces, Severity, StreamId, Time, Token,
+    CallId, ChunkedRange, Credentials, Error, Host, Input, Method, Node, NodeEvent, Ports,
+    RESPONSES_IN_FLIGHT_MAX, Severity, StreamId, Time, TurnEvent,
 };
 use norn_raft::Message;
 
-pub use self::answer::Answer;
 use self::inbox::Inbox;
-use self::long_answers::LongAnswers;
+use self::long_ranges::LongRanges;
 use self::pending_calls::{PendingCalls, Waiter};
 pub(crate) use self::repairs::Repairs;
-use self::slow_work::Patience;
-use self::watch_parts::WatchParts;
+pub use self::responder::UnaryResponder;
+use self::slow_work::SlowLogThresholds;
+use self::watch_sender::WatchSender;
 use crate::config::ServerConfig;
-use crate::connections::reply::{Part, Status};
-use crate::connections::threads::Threads;
+use crate::connections::reply::{BodyPart, Status};
+use crate::connections::threads::IoThreadPool;
 use crate::connections::threads::shared_node::SharedNode;
-use crate::formats::signed_tokens::SignedTokens;
+use crate::formats::jwt::JwtProvider;
 use crate::log::{Level, Log, Value};
 use crate::machine::runtime::disk::{Disk, Reader};
 use crate::machine::runtime::sync::{Notify, mpsc, oneshot, watch};
 use crate::machine::runtime::time::Instant;
 use crate::machine::runtime::{self, task, time};
-use crate::members::peer::{Local, Transport};
+use crate::members::peer::{LocalMember, Transport};
 use crate::telemetry::metrics::{
-    Asked, DiskMetrics, GrpcMetrics, HealthMetrics, Measured, Numbers, TurnMetrics,
+    DiskMetrics, GrpcMetrics, HealthMetrics, MetricSources, MetricsProvider, RequestInfo,
+    TurnMetrics,
 };
-use crate::telemetry::spans::{self, Telemetry};
+use crate::telemetry::spans::{self, RequestTracer};
 
 /// The server's lifecycle phase. Tasks can wait for it to change.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,16 +75,16 @@ pub enum Phase {
 pub struct Core {
     node: Arc<SharedNode>,
     disk: RefCell<Disk>,
-    outbox: RefCell<Outbox>,
+    outbox: RefCell<TurnOutputs>,
     inbox: RefCell<Inbox>,
     pub wake: Arc<Notify>,
-    long_answers: LongAnswers,
+    long_ranges: LongRanges,
     started: Instant,
     pub log: Rc<Log>,
     pub disk_metrics: Arc<DiskMetrics>,
     pub grpc_metrics: RefCell<GrpcMetrics>,
     pub turn_metrics: TurnMetrics,
-    patience: Patience,
+    slow_log_thresholds: SlowLogThresholds,
     pub health_metrics: HealthMetrics,
     /// Number of metrics scrapes so far.
     pub scrapes: Cell<u64>,
@@ -92,29 +93,29 @@ pub struct Core {
     data_dir: PathBuf,
     pub bcrypt_cost: u32,
     /// The JWT signing keys. `None` selects simple tokens, which members keep in memory.
-    pub signed_tokens: Option<Arc<SignedTokens>>,
+    pub signed_tokens: Option<Arc<JwtProvider>>,
     /// Whether a client certificate identifies the user. An auth token in the request takes
     /// precedence.
     pub certificates_name_users: bool,
     /// Request tracing. Unset if tracing is disabled.
-    telemetry: OnceCell<Rc<Telemetry>>,
+    telemetry: OnceCell<Rc<RequestTracer>>,
     /// The I/O threads. Unset if there are none.
-    threads: OnceCell<Rc<Threads>>,
+    threads: OnceCell<Rc<IoThreadPool>>,
     pub(crate) repairs: Repairs,
 }
 
 #[derive(Default)]
-struct Outbox {
+struct TurnOutputs {
     calls: PendingCalls,
     /// Responses produced in this turn, sent when it ends.
-    answers: Vec<(Answer, Result<Bytes, Error>)>,
+    responses: Vec<(UnaryResponder, Result<Bytes, Error>)>,
     /// Long ranges started in this turn, read in chunks after it ends.
-    ranges: Vec<(Waiter, RangePieces)>,
+    ranges: Vec<(Waiter, ChunkedRange)>,
     /// Calls completed in this turn. Their latencies are recorded when it ends.
-    ended: Vec<(Token, Asked, Option<Error>)>,
-    streams: BTreeMap<StreamId, WatchParts>,
+    completed: Vec<(CallId, RequestInfo, Option<Error>)>,
+    streams: BTreeMap<StreamId, WatchSender>,
     /// Watch streams with new responses in this turn, flushed when it ends.
-    told: Vec<StreamId>,
+    dirty_streams: Vec<StreamId>,
     messages: Vec<Message>,
     events: Vec<NodeEvent>,
     /// Time at which the disk last finished work in this turn.
@@ -123,16 +124,16 @@ struct Outbox {
     flight: Option<Box<Recorder>>,
 }
 
-impl Ports for Outbox {
+impl Ports for TurnOutputs {
     fn send(&mut self, messages: Vec<Message>) {
         self.messages.extend(messages);
     }
 
-    fn reply(&mut self, token: Token, result: Result<Bytes, Error>) {
-        let Some((waiter, asked)) = self.calls.take(token) else { return };
-        self.ended.push((token, asked, result.as_ref().err().cloned()));
+    fn reply(&mut self, token: CallId, result: Result<Bytes, Error>) {
+        let Some((waiter, info)) = self.calls.take(token) else { return };
+        self.completed.push((token, info, result.as_ref().err().cloned()));
         match waiter {
-            Waiter::Client(answer) => self.answers.push((answer, result)),
+            Waiter::Client(response) => self.responses.push((response, result)),
             Waiter::Task(waiter) => {
                 // A send error means that the caller is gone.
                 let _ = waiter.send(result);
@@ -140,17 +141,17 @@ impl Ports for Outbox {
         }
     }
 
-    fn range(&mut self, token: Token, pieces: RangePieces) {
-        let Some((waiter, asked)) = self.calls.take(token) else { return };
-        self.ended.push((token, asked, None));
-        self.ranges.push((waiter, pieces));
+    fn range(&mut self, token: CallId, range: ChunkedRange) {
+        let Some((waiter, info)) = self.calls.take(token) else { return };
+        self.completed.push((token, info, None));
+        self.ranges.push((waiter, range));
     }
 
     fn watch(&mut self, stream: StreamId, response: Bytes) {
         if let Some(parts) = self.streams.get_mut(&stream)
             && parts.push(&response)
         {
-            self.told.push(stream);
+            self.dirty_streams.push(stream);
         }
     }
 
@@ -162,21 +163,21 @@ impl Ports for Outbox {
         self.disk_done = Some(Instant::now());
     }
 
-    fn witness(&mut self, moment: Moment<'_>) {
+    fn witness(&mut self, moment: TurnEvent<'_>) {
         if let Some(recorder) = &mut self.flight {
-            recorder.witness(moment);
+            recorder.observe(moment);
         }
     }
 }
 
 /// Cancels a call when its future is dropped.
-struct Withdraw<'a> {
+struct CancelOnDrop<'a> {
     core: &'a Core,
-    token: Token,
+    token: CallId,
     is_done: bool,
 }
 
-impl Drop for Withdraw<'_> {
+impl Drop for CancelOnDrop<'_> {
     fn drop(&mut self) {
         if !self.is_done {
             self.core.outbox.borrow_mut().calls.take(self.token);
@@ -195,7 +196,7 @@ impl Core {
         transport: Rc<Transport>,
         config: &ServerConfig,
     ) -> Rc<Core> {
-        let patience = Patience {
+        let timeout = SlowLogThresholds {
             apply: Duration::from_millis(config.warning_apply_ms),
             request: Duration::from_millis(config.warning_request_ms),
         };
@@ -206,13 +207,13 @@ impl Core {
             outbox: RefCell::default(),
             inbox: RefCell::default(),
             wake,
-            long_answers: LongAnswers::default(),
+            long_ranges: LongRanges::default(),
             started,
             log,
             disk_metrics,
             grpc_metrics: RefCell::new(GrpcMetrics::new(config.metrics_extensive)),
-            turn_metrics: TurnMetrics::new(patience.apply),
-            patience,
+            turn_metrics: TurnMetrics::new(timeout.apply),
+            slow_log_thresholds: timeout,
             health_metrics: HealthMetrics::default(),
             scrapes: Cell::new(0),
             phase: watch::Sender::new(Phase::Starting),
@@ -228,27 +229,27 @@ impl Core {
     }
 
     /// Enables request tracing.
-    pub(crate) fn follow_requests(&self, telemetry: Rc<Telemetry>) {
+    pub(crate) fn enable_tracing(&self, telemetry: Rc<RequestTracer>) {
         // Called once, at startup.
         let _ = self.telemetry.set(telemetry);
     }
 
     /// Allows I/O threads to take over connections.
-    pub(crate) fn share_connections(&self, threads: Rc<Threads>) {
+    pub(crate) fn enable_io_threads(&self, threads: Rc<IoThreadPool>) {
         // Called once, at startup.
         let _ = self.threads.set(threads);
     }
 
-    pub(crate) fn threads(&self) -> Option<&Rc<Threads>> {
+    pub(crate) fn threads(&self) -> Option<&Rc<IoThreadPool>> {
         self.threads.get()
     }
 
     /// Starts the flight recorder. The node must not have received any input since it was opened.
-    pub(crate) fn record(&self, recorder: Recorder) {
+    pub(crate) fn start_recording(&self, recorder: Recorder) {
         self.outbox.borrow_mut().flight = Some(Box::new(recorder));
     }
 
-    pub(crate) fn telemetry(&self) -> Option<&Rc<Telemetry>> {
+    pub(crate) fn telemetry(&self) -> Option<&Rc<RequestTracer>> {
         self.telemetry.get()
     }
 
@@ -268,85 +269,85 @@ impl Core {
     /// Submits a request on behalf of the server itself. Request and response are encoded protobuf
     /// messages.
     pub async fn call(&self, method: Method, body: Bytes) -> Result<Bytes, Error> {
-        self.call_by(Credentials::Server, method, body).await
+        self.call_as(Credentials::Server, method, body).await
     }
 
-    pub async fn call_by(
+    pub async fn call_as(
         &self,
         by: Credentials,
         method: Method,
         body: Bytes,
     ) -> Result<Bytes, Error> {
         let (sender, receiver) = oneshot::channel();
-        let asked = Asked::new(method, &body).keeping(&body);
-        let added = self.outbox.borrow_mut().calls.add(Waiter::Task(sender), asked, None);
+        let info = RequestInfo::new(method, &body).with_body(&body);
+        let added = self.outbox.borrow_mut().calls.add(Waiter::Task(sender), info, None);
         let Ok(token) = added else { return Err(Error::TooManyRequests) };
-        let mut withdraw = Withdraw { core: self, token, is_done: false };
+        let mut guard = CancelOnDrop { core: self, token, is_done: false };
         self.input(Input::Call { token, method, body, by });
         let result = receiver.await;
-        withdraw.is_done = true;
+        guard.is_done = true;
         result.unwrap_or(Err(Error::Stopped))
     }
 
     /// Submits a client request to the node. The turn that produces the result sends it through the
     /// responder. The client gets an error after `timeout`.
-    pub fn ask(
+    pub fn submit(
         &self,
         by: Credentials,
         method: Method,
         body: Bytes,
         timeout: Option<Duration>,
-        answer: Answer,
+        response: UnaryResponder,
     ) {
-        self.ask_followed(by, method, body, timeout, answer, None);
+        self.submit_traced(by, method, body, timeout, response, None);
     }
 
-    pub(crate) fn ask_followed(
+    pub(crate) fn submit_traced(
         &self,
         by: Credentials,
         method: Method,
         body: Bytes,
         timeout: Option<Duration>,
-        answer: Answer,
-        followed: Option<spans::Request>,
+        response: UnaryResponder,
+        span: Option<spans::SampledRequest>,
     ) {
         if self.is_removed() {
-            return answer.elsewhere(&self.grpc_metrics);
+            return response.redirect_to_other_member(&self.grpc_metrics);
         }
         let deadline =
-            timeout.map(|after| pending_calls::given_up_at(self.started.elapsed(), after));
-        let asked = Asked::new(method, &body).keeping(&body);
-        let added = self.outbox.borrow_mut().calls.add(Waiter::Client(answer), asked, deadline);
+            timeout.map(|after| pending_calls::client_deadline(self.started.elapsed(), after));
+        let info = RequestInfo::new(method, &body).with_body(&body);
+        let added = self.outbox.borrow_mut().calls.add(Waiter::Client(response), info, deadline);
         match added {
             Ok(token) => {
-                if let (Some(telemetry), Some(request)) = (self.telemetry(), followed) {
-                    telemetry.follow(token, request);
+                if let (Some(telemetry), Some(request)) = (self.telemetry(), span) {
+                    telemetry.track(token, request);
                 }
                 self.input(Input::Call { token, method, body, by });
             }
-            Err(Waiter::Client(answer)) => {
-                answer.finish(&self.grpc_metrics, Err(Error::TooManyRequests.into()));
+            Err(Waiter::Client(response)) => {
+                response.finish(&self.grpc_metrics, Err(Error::TooManyRequests.into()));
             }
             Err(Waiter::Task(_)) => unreachable!("it was a client"),
         }
     }
 
     /// Opens a watch stream that delivers one response per body part.
-    pub fn open_watch(&self, by: Credentials) -> (StreamId, mpsc::UnboundedReceiver<Part>) {
-        self.open_watch_for(by, false)
+    pub fn open_watch(&self, by: Credentials) -> (StreamId, mpsc::UnboundedReceiver<BodyPart>) {
+        self.open_watch_with(by, false)
     }
 
     /// Opens a watch stream. With `accepts_batches`, the responses of one turn share a body part.
-    pub(crate) fn open_watch_for(
+    pub(crate) fn open_watch_with(
         &self,
         by: Credentials,
-        takes_several: bool,
-    ) -> (StreamId, mpsc::UnboundedReceiver<Part>) {
+        accepts_batches: bool,
+    ) -> (StreamId, mpsc::UnboundedReceiver<BodyPart>) {
         let (sender, receiver) = mpsc::unbounded_channel();
         let mut outbox = self.outbox.borrow_mut();
         outbox.next_stream += 1;
         let stream = StreamId(outbox.next_stream);
-        outbox.streams.insert(stream, WatchParts::new(sender, takes_several));
+        outbox.streams.insert(stream, WatchSender::new(sender, accepts_batches));
         drop(outbox);
         self.input(Input::WatchOpen { stream, by });
         (stream, receiver)
@@ -359,48 +360,48 @@ impl Core {
 
     /// Ends a watch stream with a status.
     pub fn end_watch(&self, stream: StreamId, status: Status) {
-        if let Some(ended) = self.outbox.borrow_mut().streams.remove(&stream) {
-            ended.end(status);
+        if let Some(completed) = self.outbox.borrow_mut().streams.remove(&stream) {
+            completed.end(status);
         }
         self.input(Input::WatchClose { stream });
     }
 
     /// Records that the connection consumed one response of a watch stream.
-    pub fn watch_taken(&self, stream: StreamId) {
-        self.watch_took(stream, 1);
+    pub fn watch_response_consumed(&self, stream: StreamId) {
+        self.watch_responses_consumed(stream, 1);
     }
 
     /// Records that the connection consumed `taken` responses of a watch stream.
-    pub(crate) fn watch_took(&self, stream: StreamId, mut taken: usize) {
+    pub(crate) fn watch_responses_consumed(&self, stream: StreamId, mut taken: usize) {
         if let Some(parts) = self.outbox.borrow_mut().streams.get_mut(&stream) {
-            taken = parts.taken(taken);
+            taken = parts.mark_consumed(taken);
         }
-        self.inbox.borrow_mut().drained(stream, taken);
+        self.inbox.borrow_mut().push_watch_drained(stream, taken);
         self.wake.notify_one();
     }
 
     /// Sends a response on a watch stream without involving the node.
-    pub(crate) fn answer_watch(&self, stream: StreamId, response: &Bytes) {
+    pub(crate) fn send_watch_response(&self, stream: StreamId, response: &Bytes) {
         if let Some(parts) = self.outbox.borrow_mut().streams.get_mut(&stream) {
-            parts.push_own(response);
+            parts.push_server_response(response);
         }
     }
 
     /// Waits until the node has processed all currently queued inputs and the stream has capacity
     /// for more responses or is closed.
-    pub async fn watch_room(&self, stream: StreamId) {
-        let mut turned = self.node.next_end();
-        let last = self.inbox.borrow().last();
+    pub async fn wait_for_watch_capacity(&self, stream: StreamId) {
+        let mut turned = self.node.next_turn_end();
+        let last = self.inbox.borrow().last_sequence();
         self.wake.notify_one();
         loop {
             turned.await;
             // Every consumed response triggers a turn, and with it another check.
-            turned = self.node.next_end();
+            turned = self.node.next_turn_end();
             if !self.inbox.borrow().has_taken(last) {
                 continue;
             }
             let outbox = self.outbox.borrow();
-            let queued = outbox.streams.get(&stream).map_or(0, WatchParts::queued);
+            let queued = outbox.streams.get(&stream).map_or(0, WatchSender::queued);
             if queued < RESPONSES_IN_FLIGHT_MAX {
                 return;
             }
@@ -409,22 +410,22 @@ impl Core {
 
     /// Number of watch responses that their connections have not consumed yet.
     pub fn watch_responses_queued(&self) -> usize {
-        self.outbox.borrow().streams.values().map(WatchParts::queued).sum()
+        self.outbox.borrow().streams.values().map(WatchSender::queued).sum()
     }
 
     /// Whether any call or snapshot export is in progress.
-    pub fn is_answering(&self) -> bool {
+    pub fn has_calls_in_flight(&self) -> bool {
         !self.outbox.borrow().calls.is_empty()
-            || self.long_answers.are_running()
-            || self.with_node(|node| node.exports()) > 0
+            || self.long_ranges.are_running()
+            || self.with_node(|node| node.export_count()) > 0
     }
 
-    pub fn with_node<T>(&self, look: impl FnOnce(&Node<Reader>) -> T) -> T {
-        self.node.look(look)
+    pub fn with_node<T>(&self, f: impl FnOnce(&Node<Reader>) -> T) -> T {
+        self.node.read(f)
     }
 
     /// The node, for reads on other threads.
-    pub(crate) fn readable(&self) -> Arc<SharedNode> {
+    pub(crate) fn shared_node(&self) -> Arc<SharedNode> {
         Arc::clone(&self.node)
     }
 
@@ -458,83 +459,84 @@ impl Core {
     fn turn(self: &Rc<Core>) -> Time {
         let began = Instant::now();
         let mut outbox = self.outbox.borrow_mut();
-        let inputs = self.inbox.borrow_mut().take(|token| outbox.calls.is_wanted(token));
-        let mut node = self.node.take();
-        runtime::takes(&inputs);
+        let inputs = self.inbox.borrow_mut().take(|token| outbox.calls.is_live(token));
+        let mut node = self.node.lock_for_turn();
+        runtime::observe_inputs(&inputs);
         let now = self.now();
         if let Some(recorder) = &mut outbox.flight {
-            recorder.arrives(now, self.now_us(), &inputs);
+            recorder.begin_turn(now, self.now_us(), &inputs);
         }
         let mut disk = self.disk.borrow_mut();
         let deadline =
             norn_node::turn(&mut node, &mut *disk, Node::install, now, inputs, &mut *outbox);
         drop(disk);
         if let Some(mut recorder) = outbox.flight.take() {
-            match recorder.turned(&node) {
+            match recorder.end_turn(&node) {
                 Ok(()) => outbox.flight = Some(recorder),
                 Err(error) => {
                     let fields = [("error", Value::from(&error))];
-                    self.log.warn("the flight recorder has stopped; the member keeps running", &fields);
-                    recorder.give_up();
+                    self.log
+                        .warn("the flight recorder has stopped; the member keeps running", &fields);
+                    recorder.abort();
                 }
             }
         }
-        let Outbox { told, streams, .. } = &mut *outbox;
-        for stream in told.drain(..) {
+        let TurnOutputs { dirty_streams, streams, .. } = &mut *outbox;
+        for stream in dirty_streams.drain(..) {
             if let Some(parts) = streams.get_mut(&stream) {
                 parts.flush();
             }
         }
-        runtime::turned(&node);
-        let apply = self.turn_metrics.turned(began, &node);
+        runtime::observe_turn(&node);
+        let apply = self.turn_metrics.record_turn(began, &node);
         let disk_done = outbox.disk_done.take();
         let applied = self.telemetry().map(|telemetry| {
-            telemetry.turned(began, disk_done.unwrap_or(began), &node);
+            telemetry.record_turn(began, disk_done.unwrap_or(began), &node);
             (telemetry, Instant::now())
         });
         drop(node);
-        self.node.turned();
-        while let Some(token) = outbox.calls.overdue(self.now()) {
+        self.node.notify_turn_end();
+        while let Some(token) = outbox.calls.pop_overdue(self.now()) {
             self.input(Input::Overdue { token });
         }
         let deadline = outbox.calls.deadline().map_or(deadline, |first| deadline.min(first));
-        let mut answers = std::mem::take(&mut outbox.answers);
-        let mut ended = std::mem::take(&mut outbox.ended);
+        let mut responses = std::mem::take(&mut outbox.responses);
+        let mut completed = std::mem::take(&mut outbox.completed);
         let ranges = std::mem::take(&mut outbox.ranges);
         let messages = std::mem::take(&mut outbox.messages);
         let events = std::mem::take(&mut outbox.events);
         drop(outbox);
-        for (answer, result) in answers.drain(..) {
-            answer.finish(&self.grpc_metrics, result.map_err(Status::from));
+        for (response, result) in responses.drain(..) {
+            response.finish(&self.grpc_metrics, result.map_err(Status::from));
         }
-        for (waiter, pieces) in ranges {
-            long_answers::begin(self, waiter, pieces);
+        for (waiter, range) in ranges {
+            long_ranges::spawn(self, waiter, range);
         }
-        self.tell_slow_turn(apply, &ended);
-        for (token, asked, error) in ended.drain(..) {
+        self.log_slow_turn(apply, &completed);
+        for (token, info, error) in completed.drain(..) {
             if let Some((telemetry, applied)) = applied {
                 let code = error.as_ref().map_or(0, |error| error.code() as u8);
-                telemetry.end(token, began, applied, code);
+                telemetry.finish(token, began, applied, code);
             }
-            self.tell_request(&asked, error.is_none());
-            self.turn_metrics.answered(asked, error.as_ref(), &self.disk_metrics);
+            self.log_request(&info, error.is_none());
+            self.turn_metrics.record_completed(info, error.as_ref(), &self.disk_metrics);
         }
         // Put the emptied vectors back to reuse their allocations.
         let mut outbox = self.outbox.borrow_mut();
-        (outbox.answers, outbox.ended) = (answers, ended);
+        (outbox.responses, outbox.completed) = (responses, completed);
         drop(outbox);
         if !messages.is_empty() {
-            runtime::sends(&messages);
+            runtime::observe_messages(&messages);
             self.transport.send(self, messages);
         }
         for event in events {
-            self.handle(event);
+            self.handle_node_event(event);
         }
         // Inputs that did not fit into this turn trigger the next one immediately.
         if self.inbox.borrow().is_empty() { deadline } else { self.now() }
     }
 
-    fn handle(self: &Rc<Core>, event: NodeEvent) {
+    fn handle_node_event(self: &Rc<Core>, event: NodeEvent) {
         match event {
             NodeEvent::Raft(line) => {
                 let level = match line.level {
@@ -556,7 +558,7 @@ impl Core {
                 self.log.line(level, None, text, &fields);
             }
             NodeEvent::Proposed { op, took_ms, is_ok } => {
-                self.turn_metrics.requested(op, is_ok, Duration::from_millis(took_ms));
+                self.turn_metrics.record_request(op, is_ok, Duration::from_millis(took_ms));
             }
             NodeEvent::LeaderChanged { .. } => {}
             NodeEvent::MembersChanged => {
@@ -574,7 +576,7 @@ impl Core {
                 });
             }
             NodeEvent::SendSnapshot { message, file } => {
-                runtime::sends(std::slice::from_ref(&message));
+                runtime::observe_messages(std::slice::from_ref(&message));
                 self.transport.send_snapshot(self, message, file);
             }
             NodeEvent::Removed => {
@@ -582,7 +584,7 @@ impl Core {
             }
             NodeEvent::Failed { reason } => {
                 self.phase.send_replace(Phase::Failed(reason));
-                self.give_up_calls();
+                self.fail_pending_calls();
             }
         }
     }
@@ -592,7 +594,7 @@ impl Core {
     }
 
     /// Records that a peer reported this member as removed from the cluster.
-    pub fn removed(&self) {
+    pub fn mark_removed(&self) {
         self.phase.send_replace(Phase::Removed);
         self.wake.notify_one();
     }
@@ -602,11 +604,11 @@ impl Core {
     }
 
     /// Fails all pending client calls with `Error::Stopped`.
-    pub fn give_up_calls(&self) {
+    pub fn fail_pending_calls(&self) {
         let calls = self.outbox.borrow_mut().calls.take_all();
         for waiter in calls.into_waiters() {
-            if let Waiter::Client(answer) = waiter {
-                answer.finish(&self.grpc_metrics, Err(Error::Stopped.into()));
+            if let Waiter::Client(response) = waiter {
+                response.finish(&self.grpc_metrics, Err(Error::Stopped.into()));
             }
         }
     }
@@ -623,7 +625,7 @@ impl Core {
     }
 }
 
-impl Local for Core {
+impl LocalMember for Core {
     fn input(&self, input: Input) {
         Core::input(self, input);
     }
@@ -641,18 +643,18 @@ impl Local for Core {
     }
 
     fn is_asked(&self) -> bool {
-        self.with_node(Node::is_asked)
+        self.with_node(Node::has_recent_requests)
     }
 
     fn removed(&self) {
-        Core::removed(self);
+        Core::mark_removed(self);
     }
 }
 
-impl Measured for Core {
-    fn measured<T>(&self, look: impl FnOnce(&Numbers<'_>) -> T) -> T {
+impl MetricsProvider for Core {
+    fn measured<T>(&self, f: impl FnOnce(&MetricSources<'_>) -> T) -> T {
         self.with_node(|node| {
-            look(&Numbers {
+            f(&MetricSources {
                 node,
                 turns: &self.turn_metrics,
                 disk: &self.disk_metrics,

@@ -7,7 +7,7 @@ use norn_storage::{ACCESS_REMEDY, DiskError};
 use crate::config::ServerConfig;
 use crate::log::Log;
 use crate::machine::disk::DiskMetrics;
-use crate::machine::disk::lock::RETRY;
+use crate::machine::disk::lock::RETRY_INTERVAL;
 use crate::machine::runtime::disk::{self, Disk};
 use crate::machine::runtime::time;
 
@@ -39,7 +39,7 @@ pub async fn open(
                     log.warn(text, &[("locked-file", file.as_str().into())]);
                 }
                 has_waited = true;
-                time::sleep(RETRY).await;
+                time::sleep(RETRY_INTERVAL).await;
             }
             Ok(disk) => {
                 if has_waited {

@@ -1,6 +1,6 @@
 //! Starts the flight recorder if `--flight-recorder` is set.
 
-use norn_flight::{Directory, Recorder};
+use norn_flight::{MemberDirs, Recorder};
 use norn_node::{Config, Time};
 
 use crate::config::ServerConfig;
@@ -13,7 +13,7 @@ use crate::machine::runtime::time::{self, Instant};
 ///
 /// # Errors
 /// The recording cannot be written.
-pub fn begin(
+pub fn start_recorder(
     config: &ServerConfig,
     node: &Config,
     now: Time,
@@ -22,7 +22,7 @@ pub fn begin(
 ) -> Result<Option<Recorder>, String> {
     let Some(options) = &config.flight_recorder else { return Ok(None) };
     let directory =
-        Directory { data_dir: config.data_dir.clone(), wal_dir: config.wal_dir.clone() };
+        MemberDirs { data_dir: config.data_dir.clone(), wal_dir: config.wal_dir.clone() };
     let zero = time::unix().saturating_sub(started.elapsed());
     let zero_unix_us = u64::try_from(zero.as_micros()).unwrap_or(u64::MAX);
     // Members on one machine may share the directory, so each gets a subdirectory named after it.
@@ -34,8 +34,9 @@ pub fn begin(
     let dir = options.dir.join(name);
     let options = norn_flight::Options { dir, ..options.clone() };
     let dir = options.dir.display().to_string();
-    let recorder = Recorder::begin_on(disk::MIRROR, options, directory, node, now, zero_unix_us)
-        .map_err(|error| format!("--flight-recorder: {error}"))?;
+    let recorder =
+        Recorder::start_with_mirror(disk::MIRROR, options, directory, node, now, zero_unix_us)
+            .map_err(|error| format!("--flight-recorder: {error}"))?;
     log.info("recording everything that this member receives", &[("dir", (&dir).into())]);
     Ok(Some(recorder))
 }

@@ -2,7 +2,7 @@
 
 pub mod codec;
 mod pool;
-mod questions;
+mod requests;
 pub mod transport;
 
-pub use transport::{Local, Transport};
+pub use transport::{LocalMember, Transport};

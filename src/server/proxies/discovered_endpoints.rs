@@ -8,12 +8,12 @@ use crate::log::Log;
 
 /// The domain, and which of its endpoints are accepted.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Domain {
+pub struct SrvDiscovery {
     pub name: String,
     /// Suffix of the service names `etcd-client` and `etcd-client-ssl`.
     pub service_name: String,
     /// Whether all endpoints are accepted unchecked, also those without TLS.
-    pub takes_plain_text: bool,
+    pub allow_plaintext: bool,
     /// CA file for TLS endpoints. If empty, the system's CAs are used.
     pub trusted_ca_file: String,
 }
@@ -23,7 +23,7 @@ pub struct Domain {
 ///
 /// # Errors
 /// The DNS query fails, or no endpoint is left.
-pub async fn find(domain: &Domain, log: &Log) -> Result<Vec<String>, String> {
+pub async fn discover(domain: &SrvDiscovery, log: &Log) -> Result<Vec<String>, String> {
     let targets = targets("etcd-client", &domain.service_name, &domain.name)?;
     let tls = tls::Options {
         trusted_ca_file: domain.trusted_ca_file.clone(),
@@ -34,7 +34,7 @@ pub async fn find(domain: &Domain, log: &Log) -> Result<Vec<String>, String> {
     let mut found = Vec::new();
     for (scheme, target) in targets {
         let url = format!("{scheme}://{}:{}", target.host, target.port);
-        let verdict = match (domain.takes_plain_text, scheme) {
+        let verdict = match (domain.allow_plaintext, scheme) {
             (true, _) => Ok(()),
             (false, "https") => dialer.dial(&url).await.map(drop).map_err(|e| e.to_string()),
             (false, _) => Err("it has no TLS".to_owned()),

@@ -5,9 +5,9 @@ mod authorization;
 mod calls;
 mod client_streams;
 mod connections;
+mod http_endpoints;
 mod namespace;
 mod options;
-mod pages;
 mod progress;
 mod range_cache;
 mod registration;
@@ -21,18 +21,18 @@ use std::rc::Rc;
 use norn_proto::etcdserverpb::{MemberListRequest, MemberListResponse};
 use prost::Message;
 
-use self::calls::Calls;
+use self::calls::UnaryProxy;
 use self::namespace::Namespace;
 use self::options::{FLAGS, Options};
-use self::renewals::Renewals;
+use self::renewals::LeaseRenewals;
 use self::shared_watches::SharedWatches;
-use crate::api::http2::Manners;
-use crate::api::listen::Entrance;
-use crate::api::listen::seats::Seats;
+use crate::api::http2::Http2Limits;
+use crate::api::listen::ListenerContext;
+use crate::api::listen::limiter::ConnectionLimiter;
 use crate::connections::dialer::Dialer;
-use crate::connections::grpc_client::{Call, GrpcClient};
+use crate::connections::grpc_client::{GrpcClient, UpstreamCall};
 use crate::connections::tls;
-use crate::connections::traffic::Serves;
+use crate::connections::traffic::ListenerKind;
 use crate::log::Log;
 use crate::machine::open_files;
 use crate::machine::runtime::{self, task, time};
@@ -40,22 +40,22 @@ use crate::proxies::{command_flags, discovered_endpoints};
 
 /// A running proxy.
 struct Proxy {
-    calls: Calls,
-    renewals: Rc<Renewals>,
-    manners: Manners,
+    calls: UnaryProxy,
+    renewals: Rc<LeaseRenewals>,
+    http2_limits: Http2Limits,
     request_bytes_max: usize,
-    is_profiled: bool,
+    pprof_enabled: bool,
     logs_calls: bool,
     /// Connects to members' HTTP/1.1 endpoints, such as metrics.
-    page_dialer: Dialer,
+    http_dialer: Dialer,
     log: Rc<Log>,
 }
 
 /// Runs the `grpc-proxy` command with the arguments that follow it. Returns the exit code.
-pub fn run(words: &[String]) -> i32 {
+pub fn run(args: &[String]) -> i32 {
     let about = "Forwards calls to the members of a cluster, coalescing watches and lease renewals and caching reads";
-    command_flags::run(("grpc-proxy", about), FLAGS, words, |flags| {
-        let options = Options::of(&flags)?;
+    command_flags::run(("grpc-proxy", about), FLAGS, args, |flags| {
+        let options = Options::from_flags(&flags)?;
         let log = Log::new(if options.is_verbose { "debug" } else { "info" }, "json", "default")?;
         runtime::block_on(serve(options, Rc::new(log))).map_err(|error| error.to_string())?
     })
@@ -66,8 +66,8 @@ pub fn run(words: &[String]) -> i32 {
 /// # Errors
 /// A message for the operator: a flag is invalid, or the proxy cannot serve with it.
 pub async fn serve_with(flags: &[String], log: Rc<Log>) -> Result<(), String> {
-    let flags = command_flags::CommandFlags::read(FLAGS, flags)?;
-    serve(Options::of(&flags)?, log).await
+    let flags = command_flags::CommandFlags::parse(FLAGS, flags)?;
+    serve(Options::from_flags(&flags)?, log).await
 }
 
 /// Serves until the process ends.
@@ -78,83 +78,84 @@ async fn serve(mut options: Options, log: Rc<Log>) -> Result<(), String> {
         log.warn(text, &[]);
     }
     if !options.domain.name.is_empty() {
-        options.endpoints = discovered_endpoints::find(&options.domain, &log).await?;
+        options.endpoints = discovered_endpoints::discover(&options.domain, &log).await?;
     }
-    let proxy = Rc::new(proxy(&mut options, &log)?);
-    let seats = Seats::new(open_files::claim());
-    let is_secure = options.to_clients.has_certificate();
+    let proxy = Rc::new(build_proxy(&mut options, &log)?);
+    let limiter = ConnectionLimiter::new(open_files::raise_limit());
+    let is_secure = options.listener_tls.has_certificate();
     let url = format!("{}://{}", if is_secure { "https" } else { "http" }, options.listen);
     let dir = Path::new(&options.data_dir).join("fixtures").join("proxy");
     let urls = [url.clone()];
-    let to_clients = tls::with_own_certificate(&options.to_clients, &dir, &urls, &log)?;
-    let entrance = Entrance::open(&url, Serves::GrpcAndHttp, &to_clients).await?;
+    let to_clients = tls::with_self_signed_certificate(&options.listener_tls, &dir, &urls, &log)?;
+    let listener = ListenerContext::open(&url, ListenerKind::GrpcAndHttp, &to_clients).await?;
     if !options.metrics.is_empty() {
-        let entrance = Entrance::open(&options.metrics, Serves::Metrics, &to_clients).await?;
+        let listener =
+            ListenerContext::open(&options.metrics, ListenerKind::Metrics, &to_clients).await?;
         log.info("gRPC proxy listening for metrics", &[("address", (&options.metrics).into())]);
-        task::spawn_local(connections::accept(Rc::clone(&proxy), entrance, Rc::clone(&seats)));
+        task::spawn_local(connections::accept(Rc::clone(&proxy), listener, Rc::clone(&limiter)));
     }
-    if !options.sync.is_zero() {
-        task::spawn_local(sync(Rc::clone(&proxy.calls.upstream), options.sync));
+    if !options.sync_interval.is_zero() {
+        task::spawn_local(sync_endpoints(Rc::clone(&proxy.calls.upstream), options.sync_interval));
     }
     log.info("started gRPC proxy", &[("address", (&options.listen).into())]);
     crate::serve::notify_systemd();
-    connections::accept(proxy, entrance, seats).await;
+    connections::accept(proxy, listener, limiter).await;
     Ok(())
 }
 
-fn proxy(options: &mut Options, log: &Rc<Log>) -> Result<Proxy, String> {
-    let page_tls = tls::Options { speaks_http2: false, ..options.to_members.clone() };
-    let (pulse, bytes_max) = (options.pulse, options.answer_bytes_max);
-    let (tls, endpoints) = (&options.to_members, &options.endpoints);
-    let upstream = GrpcClient::new(tls, endpoints, pulse, bytes_max, Rc::clone(log))?;
+fn build_proxy(options: &mut Options, log: &Rc<Log>) -> Result<Proxy, String> {
+    let http_tls = tls::Options { speaks_http2: false, ..options.upstream_tls.clone() };
+    let (keepalive, bytes_max) = (options.keepalive, options.response_bytes_max);
+    let (tls, endpoints) = (&options.upstream_tls, &options.endpoints);
+    let upstream = GrpcClient::new(tls, endpoints, keepalive, bytes_max, Rc::clone(log))?;
     let upstream = Rc::new(upstream);
     let namespace = Namespace::new(&options.namespace);
-    let renewals = Rc::new(Renewals::new(Rc::clone(&upstream)));
-    let meeting = options.meeting.take();
-    let meeting_prefix = meeting.as_ref().map(|meeting| meeting.prefix.clone());
-    if let Some(meeting) = meeting {
-        task::spawn_local(registration::stay(
+    let renewals = Rc::new(LeaseRenewals::new(Rc::clone(&upstream)));
+    let resolver = options.resolver.take();
+    let resolver_prefix = resolver.as_ref().map(|resolver| resolver.prefix.clone());
+    if let Some(resolver) = resolver {
+        task::spawn_local(registration::keep_registered(
             Rc::clone(&upstream),
             Rc::clone(&renewals),
             namespace.clone(),
-            meeting,
+            resolver,
             options.advertised.clone(),
             Rc::clone(log),
         ));
     }
     let watches = Rc::new(SharedWatches::new(Rc::clone(&upstream), namespace.clone()));
-    let calls = Calls {
+    let calls = UnaryProxy {
         upstream,
         namespace,
         cache: RefCell::default(),
         watches,
         advertised: options.advertised.clone(),
-        meeting_prefix,
-        keeps_order: options.keeps_order,
-        answered: Cell::new(0),
+        resolver_prefix,
+        serializable_ordering: options.serializable_ordering,
+        max_revision: Cell::new(0),
     };
     Ok(Proxy {
         calls,
         renewals,
-        manners: options.manners,
+        http2_limits: options.http2_limits,
         request_bytes_max: options.request_bytes_max,
-        is_profiled: options.is_profiled,
+        pprof_enabled: options.pprof_enabled,
         logs_calls: options.logs_calls,
-        page_dialer: Dialer::new(&page_tls)?,
+        http_dialer: Dialer::new(&http_tls)?,
         log: Rc::clone(log),
     })
 }
 
 /// Periodically refreshes the endpoints from the cluster's member list.
-async fn sync(upstream: Rc<GrpcClient>, every: std::time::Duration) {
-    let call = Call::own("/etcdserverpb.Cluster/MemberList");
+async fn sync_endpoints(upstream: Rc<GrpcClient>, interval: std::time::Duration) {
+    let call = UpstreamCall::internal("/etcdserverpb.Cluster/MemberList");
     loop {
-        time::sleep(every).await;
+        time::sleep(interval).await;
         let request = MemberListRequest { linearizable: true }.encode_to_vec().into();
-        let Ok(answer) = upstream.ask(&call, &request, true).await else { continue };
-        let Ok(answer) = MemberListResponse::decode(answer) else { continue };
+        let Ok(response) = upstream.call_unary(&call, &request, true).await else { continue };
+        let Ok(response) = MemberListResponse::decode(response) else { continue };
         // Skip learners, which serve only a few kinds of calls.
-        let voters = answer.members.into_iter().filter(|member| !member.is_learner);
+        let voters = response.members.into_iter().filter(|member| !member.is_learner);
         let urls: Vec<String> = voters.flat_map(|member| member.client_ur_ls).collect();
         if !urls.is_empty() {
             upstream.set_endpoints(&urls);

@@ -7,64 +7,59 @@ use std::time::Duration;
 
 use norn_go::urls;
 
-use crate::config::flags::{Flag, Kind, flag};
+use crate::config::flags::{Flag, FlagKind, flag};
 use crate::log::{Log, Value};
 use crate::machine::runtime::io::copy_bidirectional;
 use crate::machine::runtime::net::{Listener, Stream};
 use crate::machine::runtime::{self, task, time};
 use crate::proxies::command_flags::{self, CommandFlags};
-use crate::proxies::discovered_endpoints::{self, Domain};
+use crate::proxies::discovered_endpoints::{self, SrvDiscovery};
 
 /// Timeout for connecting to an endpoint.
-const DIAL: Duration = Duration::from_secs(5);
+const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after a failed accept, for example with too many open files.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
 const FLAGS: &[Flag] = &[
-    flag("listen-addr", Kind::Text, "127.0.0.1:23790", "address to listen on for clients"),
+    flag("listen-addr", FlagKind::Text, "127.0.0.1:23790", "address to listen on for clients"),
     flag(
         "endpoints",
-        Kind::Text,
+        FlagKind::Text,
         "127.0.0.1:2379",
         "comma-separated client addresses of the members",
     ),
-    flag("discovery-srv", Kind::Text, "", "domain to query for SRV records of the members"),
-    flag("discovery-srv-name", Kind::Text, "", "suffix of the SRV service name"),
+    flag("discovery-srv", FlagKind::Text, "", "domain to query for SRV records of the members"),
+    flag("discovery-srv-name", FlagKind::Text, "", "suffix of the SRV service name"),
     flag(
         "insecure-discovery",
-        Kind::Bool,
+        FlagKind::Bool,
         "false",
         "also accept discovered members that do not use TLS",
     ),
-    flag("trusted-ca-file", Kind::Text, "", "CA file for verifying discovered members"),
-    flag(
-        "retry-delay",
-        Kind::Duration,
-        "1m0s",
-        "delay before retrying a failed endpoint",
-    ),
+    flag("trusted-ca-file", FlagKind::Text, "", "CA file for verifying discovered members"),
+    flag("retry-delay", FlagKind::Duration, "1m0s", "delay before retrying a failed endpoint"),
 ];
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct Options {
     listen: String,
     endpoints: Vec<String>,
-    domain: Domain,
+    domain: SrvDiscovery,
     retry: Duration,
 }
 
 impl Options {
     /// # Errors
     /// `--endpoints` contains the gateway's own address.
-    fn of(flags: &CommandFlags) -> Result<Options, String> {
+    fn from_flags(flags: &CommandFlags) -> Result<Options, String> {
         let options = Options {
-            listen: flags.owned("listen-addr"),
+            listen: flags.string("listen-addr"),
             endpoints: flags.list("endpoints").iter().map(|url| address(url)).collect(),
-            domain: Domain {
-                name: flags.owned("discovery-srv"),
-                service_name: flags.owned("discovery-srv-name"),
-                takes_plain_text: flags.bool("insecure-discovery"),
-                trusted_ca_file: flags.owned("trusted-ca-file"),
+            domain: SrvDiscovery {
+                name: flags.string("discovery-srv"),
+                service_name: flags.string("discovery-srv-name"),
+                allow_plaintext: flags.bool("insecure-discovery"),
+                trusted_ca_file: flags.string("trusted-ca-file"),
             },
             retry: flags.duration("retry-delay"),
         };
@@ -99,7 +94,7 @@ pub async fn serve(options: Options, log: Log) -> Result<(), String> {
     let endpoints = match options.domain.name.as_str() {
         "" => options.endpoints.clone(),
         _ => {
-            let found = discovered_endpoints::find(&options.domain, &log).await?;
+            let found = discovered_endpoints::discover(&options.domain, &log).await?;
             found.iter().map(|url| address(url)).collect()
         }
     };
@@ -111,23 +106,32 @@ pub async fn serve(options: Options, log: Log) -> Result<(), String> {
     let endpoint = |address| Endpoint { address, is_active: Cell::new(true) };
     let endpoints: Rc<[Endpoint]> = endpoints.into_iter().map(endpoint).collect();
     let log = Rc::new(log);
-    task::spawn_local(revive(Rc::clone(&endpoints), Rc::clone(&log), options.retry));
-    let mut turn = 0;
+    task::spawn_local(retry_inactive_endpoints(
+        Rc::clone(&endpoints),
+        Rc::clone(&log),
+        options.retry,
+    ));
+    let mut first_endpoint = 0;
     loop {
         let Ok(client) = listener.accept().await else {
             time::sleep(ACCEPT_RETRY).await;
             continue;
         };
-        turn += 1;
+        first_endpoint += 1;
         let (endpoints, log) = (Rc::clone(&endpoints), Rc::clone(&log));
-        task::spawn_local(pass_on(client, endpoints, turn, log));
+        task::spawn_local(forward(client, endpoints, first_endpoint, log));
     }
 }
 
-async fn pass_on(mut client: Stream, endpoints: Rc<[Endpoint]>, turn: usize, log: Rc<Log>) {
+async fn forward(
+    mut client: Stream,
+    endpoints: Rc<[Endpoint]>,
+    first_endpoint: usize,
+    log: Rc<Log>,
+) {
     let _ = client.set_nodelay(true);
-    for place in 0..endpoints.len() {
-        let endpoint = &endpoints[(turn + place) % endpoints.len()];
+    for offset in 0..endpoints.len() {
+        let endpoint = &endpoints[(first_endpoint + offset) % endpoints.len()];
         if !endpoint.is_active.get() {
             continue;
         }
@@ -153,7 +157,7 @@ async fn pass_on(mut client: Stream, endpoints: Rc<[Endpoint]>, turn: usize, log
 }
 
 async fn connect(address: &str) -> Result<Stream, String> {
-    let stream = time::timeout(DIAL, Stream::connect(address)).await;
+    let stream = time::timeout(DIAL_TIMEOUT, Stream::connect(address)).await;
     let stream =
         stream.map_err(|_| "i/o timeout".to_owned())?.map_err(|error| error.to_string())?;
     let _ = stream.set_nodelay(true);
@@ -161,9 +165,9 @@ async fn connect(address: &str) -> Result<Stream, String> {
 }
 
 /// Retries inactive endpoints once per `interval`.
-async fn revive(endpoints: Rc<[Endpoint]>, log: Rc<Log>, every: Duration) {
+async fn retry_inactive_endpoints(endpoints: Rc<[Endpoint]>, log: Rc<Log>, interval: Duration) {
     loop {
-        time::sleep(every.max(Duration::from_millis(1))).await;
+        time::sleep(interval.max(Duration::from_millis(1))).await;
         for endpoint in endpoints.iter().filter(|endpoint| !endpoint.is_active.get()) {
             if connect(&endpoint.address).await.is_ok() {
                 endpoint.is_active.set(true);
@@ -174,10 +178,10 @@ async fn revive(endpoints: Rc<[Endpoint]>, log: Rc<Log>, every: Duration) {
 }
 
 /// Runs the `gateway` command with the arguments that follow it. Returns the exit code.
-pub fn run(words: &[String]) -> i32 {
+pub fn run(args: &[String]) -> i32 {
     let about = "Forwards TCP connections to the members of a cluster";
-    command_flags::run(("gateway", about), FLAGS, words, |flags| {
-        let options = Options::of(&flags)?;
+    command_flags::run(("gateway", about), FLAGS, args, |flags| {
+        let options = Options::from_flags(&flags)?;
         let log = Log::new("info", "json", "default")?;
         runtime::block_on(serve(options, log)).map_err(|error| error.to_string())?
     })
@@ -190,8 +194,8 @@ mod tests {
     #[test]
     fn endpoints_may_be_urls_but_not_this_gateway() {
         let read = |line: &str| {
-            let words = line.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
-            CommandFlags::read(FLAGS, &words).and_then(|flags| Options::of(&flags))
+            let args = line.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
+            CommandFlags::parse(FLAGS, &args).and_then(|flags| Options::from_flags(&flags))
         };
         let options = read("--endpoints=http://a:1,b:2").unwrap();
         assert_eq!(options.endpoints, ["a:1", "b:2"]);

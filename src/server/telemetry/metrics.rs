@@ -15,19 +15,19 @@ mod network;
 mod process;
 mod turns;
 
-pub use grpc::{CLIENT_API_VERSION, GrpcMetrics, Started, StreamFailure};
+pub use grpc::{CLIENT_API_VERSION, GrpcMetrics, StartedCall, StreamFailure};
 pub use health::HealthMetrics;
 pub use network::NetworkMetrics;
-pub use turns::{Asked, TurnMetrics};
+pub use turns::{RequestInfo, TurnMetrics};
 
 use norn_node::Node;
 
-use crate::formats::prometheus::{Histogram, Page};
+use crate::formats::prometheus::{Histogram, MetricsPage};
 pub use crate::machine::disk::DiskMetrics;
 use crate::machine::runtime::disk::Reader;
 
 /// Everything that the metrics are collected from.
-pub struct Numbers<'a> {
+pub struct MetricSources<'a> {
     pub node: &'a Node<Reader>,
     pub turns: &'a TurnMetrics,
     pub disk: &'a DiskMetrics,
@@ -41,39 +41,40 @@ pub struct Numbers<'a> {
 }
 
 /// Gives access to the [`MetricSources`].
-pub trait Measured {
+pub trait MetricsProvider {
     /// Calls `f` with the sources for one scrape.
-    fn measured<T>(&self, look: impl FnOnce(&Numbers<'_>) -> T) -> T;
+    #[doc(alias = "with_sources")]
+    fn measured<T>(&self, f: impl FnOnce(&MetricSources<'_>) -> T) -> T;
 }
 
 /// Writes process metrics such as memory and open files.
-pub fn write_process(page: &mut Page) {
+pub fn write_process(page: &mut MetricsPage) {
     process::write(page);
 }
 
 /// Renders all metrics as text.
-pub fn page(measured: &impl Measured) -> String {
-    measured.measured(write)
+pub fn render(provider: &impl MetricsProvider) -> String {
+    provider.measured(write)
 }
 
-fn write(numbers: &Numbers<'_>) -> String {
-    let mut page = Page::default();
-    member::write(&mut page, numbers.node, numbers.turns.ranges_elsewhere());
-    numbers.turns.write(&mut page);
-    numbers.disk.write(&mut page);
-    numbers.grpc.write(&mut page);
-    numbers.members.write(&mut page, &format!("{:x}", numbers.node.id()));
-    numbers.health.write(&mut page);
+fn write(sources: &MetricSources<'_>) -> String {
+    let mut page = MetricsPage::default();
+    member::write(&mut page, sources.node, sources.turns.io_thread_ranges());
+    sources.turns.write(&mut page);
+    sources.disk.write(&mut page);
+    sources.grpc.write(&mut page);
+    sources.members.write(&mut page, &format!("{:x}", sources.node.id()));
+    sources.health.write(&mut page);
     process::write(&mut page);
     page.gauge(
         "norn_disk_stall_seconds",
         "Time for which the disk has held up a write of the WAL, or committed entries.",
-        numbers.node.disk_stall_ms() as f64 / 1000.0,
+        sources.node.disk_stall_ms() as f64 / 1000.0,
     );
     page.gauge(
         "etcd_debugging_mvcc_pending_events_total",
         "Total number of pending events to be sent.",
-        numbers.watch_responses_queued as f64,
+        sources.watch_responses_queued as f64,
     );
     page.gauge(
         "etcd_disk_defrag_inflight",
@@ -85,7 +86,7 @@ fn write(numbers: &Numbers<'_>) -> String {
         "promhttp_metric_handler_requests_total",
         "Total number of scrapes by HTTP status code.",
     );
-    for (code, count) in [("200", numbers.scrapes), ("500", 0), ("503", 0)] {
+    for (code, count) in [("200", sources.scrapes), ("500", 0), ("503", 0)] {
         family.sample(&[("code", code)], count as f64);
     }
     drop(family);
@@ -94,12 +95,12 @@ fn write(numbers: &Numbers<'_>) -> String {
         "Current number of scrapes being served.",
         1.0,
     );
-    write_still(&mut page);
+    write_constant_zeros(&mut page);
     page.finish()
 }
 
 /// Writes the metrics that are always 0. See the module documentation.
-fn write_still(page: &mut Page) {
+fn write_constant_zeros(page: &mut MetricsPage) {
     let empty = Histogram::disk();
     for (name, help) in [
         (

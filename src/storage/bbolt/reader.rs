@@ -39,13 +39,13 @@ struct Page {
     bytes: Bytes,
 }
 
-struct Leaf {
+struct LeafElement {
     is_bucket: bool,
     key: Bytes,
     value: Bytes,
 }
 
-type Visit<'a> = &'a mut dyn FnMut(&Leaf) -> Result<ControlFlow<()>, BoltError>;
+type Visit<'a> = &'a mut dyn FnMut(&LeafElement) -> Result<ControlFlow<()>, BoltError>;
 
 impl<S: PageSource> BoltReader<S> {
     /// Finds the newest valid meta page.
@@ -122,7 +122,7 @@ impl<S: PageSource> BoltReader<S> {
         from: &[u8],
         visit: &mut dyn FnMut(&Bytes, &Bytes) -> ControlFlow<()>,
     ) -> Result<(), BoltError> {
-        let mut each = |leaf: &Leaf| {
+        let mut each = |leaf: &LeafElement| {
             Ok(if leaf.is_bucket {
                 ControlFlow::Continue(())
             } else {
@@ -284,12 +284,12 @@ fn parse_page(id: u64, bytes: Bytes) -> Result<Page, BoltError> {
     Ok(Page { id, is_leaf, count, bytes })
 }
 
-fn leaf_element(page: &Page, at: usize) -> Result<Leaf, BoltError> {
+fn leaf_element(page: &Page, at: usize) -> Result<LeafElement, BoltError> {
     leaf_element_at(page, at).map(|(leaf, ..)| leaf)
 }
 
 /// An element, and where its key and value begin and end in the page.
-fn leaf_element_at(page: &Page, at: usize) -> Result<(Leaf, usize, usize), BoltError> {
+fn leaf_element_at(page: &Page, at: usize) -> Result<(LeafElement, usize, usize), BoltError> {
     let element = PAGE_HEADER_BYTES + at * ELEMENT_BYTES;
     let word = |n: usize| u32_at(&page.bytes, element + 4 * n);
     let key_at = element + word(1) as usize;
@@ -301,7 +301,7 @@ fn leaf_element_at(page: &Page, at: usize) -> Result<(Leaf, usize, usize), BoltE
     let is_bucket = word(0) & LEAF_IS_BUCKET != 0;
     let key = page.bytes.slice(key_at..value_at);
     let value = page.bytes.slice(value_at..end);
-    Ok((Leaf { is_bucket, key, value }, key_at, end))
+    Ok((LeafElement { is_bucket, key, value }, key_at, end))
 }
 
 /// First key and page number of a child.

@@ -27,14 +27,14 @@ const PAGES_MAX: usize = 8;
 ///           written last      written as they fill up
 /// ```
 pub struct BoltWriter<K> {
-    pages: Pages<K>,
+    pages: PageWriter<K>,
     txid: u64,
     /// Name and root page of the finished buckets.
     buckets: Vec<(Bytes, u64)>,
-    open: Option<(Bytes, Tree)>,
+    open: Option<(Bytes, TreeBuilder)>,
 }
 
-struct Pages<K> {
+struct PageWriter<K> {
     sink: K,
     page_bytes: usize,
     next: u64,
@@ -43,7 +43,7 @@ struct Pages<K> {
 }
 
 /// A B+tree built bottom-up from left to right. It has one unfinished page per level, leaves first.
-struct Tree {
+struct TreeBuilder {
     levels: Vec<Level>,
     last_key: Option<Bytes>,
 }
@@ -102,7 +102,7 @@ impl<K: PageSink> BoltWriter<K> {
         );
         assert!(txid >= 1, "the meta pages have two consecutive transactions");
         let pages =
-            Pages { sink, page_bytes: page_bytes as usize, next: 2, buffer: BytesMut::new() };
+            PageWriter { sink, page_bytes: page_bytes as usize, next: 2, buffer: BytesMut::new() };
         BoltWriter { pages, txid, buckets: Vec::new(), open: None }
     }
 
@@ -113,7 +113,7 @@ impl<K: PageSink> BoltWriter<K> {
             !name.is_empty() && !self.buckets.iter().any(|(known, _)| known == name),
             "bucket {name:?}"
         );
-        self.open = Some((Bytes::copy_from_slice(name), Tree::new()));
+        self.open = Some((Bytes::copy_from_slice(name), TreeBuilder::new()));
         Ok(())
     }
 
@@ -127,7 +127,7 @@ impl<K: PageSink> BoltWriter<K> {
     pub fn finish(mut self) -> Result<(K, u64), BoltError> {
         self.end_bucket()?;
         self.buckets.sort_unstable();
-        let mut root = Tree::new();
+        let mut root = TreeBuilder::new();
         for (name, page) in std::mem::take(&mut self.buckets) {
             let mut value = [0; BUCKET_BYTES];
             value[..8].copy_from_slice(&page.to_le_bytes());
@@ -153,14 +153,14 @@ impl<K: PageSink> BoltWriter<K> {
     }
 }
 
-impl Tree {
-    fn new() -> Tree {
-        Tree { levels: vec![Level::default()], last_key: None }
+impl TreeBuilder {
+    fn new() -> TreeBuilder {
+        TreeBuilder { levels: vec![Level::default()], last_key: None }
     }
 
     fn put<K: PageSink>(
         &mut self,
-        pages: &mut Pages<K>,
+        pages: &mut PageWriter<K>,
         flags: u32,
         key: &[u8],
         value: &[u8],
@@ -188,7 +188,11 @@ impl Tree {
     }
 
     /// Writes the page being filled of a level and enters it in the level above.
-    fn flush<K: PageSink>(&mut self, pages: &mut Pages<K>, at: usize) -> Result<(), BoltError> {
+    fn flush<K: PageSink>(
+        &mut self,
+        pages: &mut PageWriter<K>,
+        at: usize,
+    ) -> Result<(), BoltError> {
         let level = &mut self.levels[at];
         assert!(!level.elements.is_empty(), "an empty page of level {at} gets a parent");
         let key = level.first_key();
@@ -209,7 +213,7 @@ impl Tree {
     }
 
     /// Writes the unfinished pages, from the leaves up. Returns the number of the root page.
-    fn finish<K: PageSink>(mut self, pages: &mut Pages<K>) -> Result<u64, BoltError> {
+    fn finish<K: PageSink>(mut self, pages: &mut PageWriter<K>) -> Result<u64, BoltError> {
         let mut at = 0;
         loop {
             // The only page of the highest level is the root.
@@ -225,7 +229,7 @@ impl Tree {
     }
 }
 
-impl<K: PageSink> Pages<K> {
+impl<K: PageSink> PageWriter<K> {
     /// Writes a page, extended over as many as it takes. Returns its number.
     fn write(&mut self, kind: u16, level: &Level) -> Result<u64, BoltError> {
         let page_bytes = self.page_bytes;

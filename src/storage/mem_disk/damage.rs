@@ -2,13 +2,13 @@
 
 use crate::disk::{DiskError, DiskOp, FileName};
 
-use super::{MemDisk, io, pages::Pages, tree::Tree};
+use super::{MemDisk, injected_error, pages::Pages, tree::FileTree};
 
 const SECTOR: u64 = 512;
 
 /// A planned misdirected write.
 #[derive(Clone, Debug)]
-pub struct Stray {
+pub struct MisdirectedWrite {
     /// Number of the write, among those to files below `dir`. 1 is the next one.
     pub nth: u64,
     /// Only writes to files under this directory are counted.
@@ -21,18 +21,22 @@ pub struct Stray {
 }
 
 #[derive(Default)]
-pub(super) struct Damage {
+pub(super) struct MediaFaults {
     reads: u64,
     fail_read_at: Option<u64>,
     unreadable: Option<FileName>,
-    stray: Option<Stray>,
-    strayed: Option<String>,
+    planned_misdirect: Option<MisdirectedWrite>,
+    misdirect_report: Option<String>,
 }
 
-impl Damage {
+impl MediaFaults {
     /// Clears all planned and active faults. The report of a misdirected write is kept.
-    pub(super) fn forget(&mut self) {
-        *self = Damage { reads: self.reads, strayed: self.strayed.take(), ..Damage::default() };
+    pub(super) fn clear(&mut self) {
+        *self = MediaFaults {
+            reads: self.reads,
+            misdirect_report: self.misdirect_report.take(),
+            ..MediaFaults::default()
+        };
     }
 
     pub(super) fn read(&mut self, file: &FileName) -> Result<(), DiskError> {
@@ -40,20 +44,24 @@ impl Damage {
         if self.fail_read_at == Some(self.reads) {
             self.unreadable = Some(file.clone());
         }
-        if self.unreadable.as_ref() == Some(file) { Err(io(file, "read")) } else { Ok(()) }
+        if self.unreadable.as_ref() == Some(file) {
+            Err(injected_error(file, "read"))
+        } else {
+            Ok(())
+        }
     }
 
     /// The operation to run instead, if this is the write to misdirect.
-    pub(super) fn misdirect(&mut self, op: &DiskOp, tree: &Tree) -> Option<DiskOp> {
+    pub(super) fn misdirect(&mut self, op: &DiskOp, tree: &FileTree) -> Option<DiskOp> {
         let DiskOp::Write { file, offset, data } = op else { return None };
-        let stray = self.stray.as_mut().filter(|stray| {
+        let stray = self.planned_misdirect.as_mut().filter(|stray| {
             file.as_str().strip_prefix(stray.dir.as_str()).is_some_and(|rest| rest.starts_with('/'))
         })?;
         stray.nth -= 1;
         if stray.nth > 0 {
             return None;
         }
-        let stray = self.stray.take()?;
+        let stray = self.planned_misdirect.take()?;
         let to = if tree.bytes(&stray.to).is_some() { stray.to } else { file.clone() };
         let sectors = tree.bytes(&to).map_or(0, Pages::len).div_ceil(SECTOR).max(1);
         let mut sector = stray.sector % sectors;
@@ -62,7 +70,8 @@ impl Damage {
         }
         let at = sector * SECTOR + offset % SECTOR;
         let len = data.len();
-        self.strayed = Some(format!("{len} bytes for {file} at {offset} went to {to} at {at}"));
+        self.misdirect_report =
+            Some(format!("{len} bytes for {file} at {offset} went to {to} at {at}"));
         Some(DiskOp::Write { file: to, offset: at, data: data.clone() })
     }
 }
@@ -101,19 +110,19 @@ impl MemDisk {
 
     /// Misdirects one write, which still reports success. Its intended location keeps the old
     /// bytes.
-    pub fn stray(&self, stray: Stray) {
+    pub fn misdirect_write(&self, stray: MisdirectedWrite) {
         assert!(stray.nth > 0, "writes are counted from one");
-        self.state().damage.stray = Some(stray);
+        self.state().damage.planned_misdirect = Some(stray);
     }
 
     /// Takes the description of the misdirected write, once it has happened.
-    pub fn take_strayed(&self) -> Option<String> {
-        self.state().damage.strayed.take()
+    pub fn take_misdirect_report(&self) -> Option<String> {
+        self.state().damage.misdirect_report.take()
     }
 
     /// Clears read faults and any planned misdirected write.
-    pub fn mend(&self) {
-        self.state().damage.forget();
+    pub fn clear_media_faults(&self) {
+        self.state().damage.clear();
     }
 }
 
@@ -137,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_stays_unreadable_until_the_disk_is_another() {
+    fn file_stays_unreadable_until_restart() {
         let (mut disk, a, b) = disk();
         disk.fail_read(2);
         assert!(disk.read_at(&a, 0, 1).is_ok());
@@ -151,10 +160,10 @@ mod tests {
     }
 
     #[test]
-    fn one_write_goes_astray() {
+    fn exactly_one_write_is_misdirected() {
         let (mut disk, a, b) = disk();
         let dir = FileName::new("d");
-        disk.stray(Stray { nth: 2, dir, to: b.clone(), sector: 3 });
+        disk.misdirect_write(MisdirectedWrite { nth: 2, dir, to: b.clone(), sector: 3 });
         let write = |file: &FileName, data: &'static [u8]| {
             let data = Bytes::from_static(data);
             DiskOp::Write { file: file.clone(), offset: 2, data }
@@ -163,7 +172,7 @@ mod tests {
             disk.execute(&op).unwrap();
         }
         let went = "1 bytes for d/a at 2 went to b at 514";
-        assert_eq!(disk.take_strayed().as_deref(), Some(went));
+        assert_eq!(disk.take_misdirect_report().as_deref(), Some(went));
         assert_eq!(&disk.read_at(&a, 2, 1).unwrap()[..], b"3");
         assert_eq!(&disk.read_at(&b, 514, 1).unwrap()[..], b"2");
         assert_eq!(&disk.read_at(&b, 2, 1).unwrap()[..], b"0");

@@ -33,10 +33,10 @@ use bytes::Bytes;
 use crate::disk::{
     BatchId, Completion, Disk, DiskBatch, DiskError, DiskOp, DiskQueue, DiskRead, FileName,
 };
-use damage::Damage;
-pub use damage::Stray;
+use damage::MediaFaults;
+pub use damage::MisdirectedWrite;
 use rng::Rng;
-use tree::{Keep, KeepNames, Tree};
+use tree::{FileTree, Keep, KeepNames};
 
 /// A handle to an in-memory disk with fault injection. See the module documentation.
 #[derive(Clone)]
@@ -46,8 +46,8 @@ pub struct MemDisk {
 }
 
 struct State {
-    tree: Tree,
-    queues: [VecDeque<Waiting>; 2],
+    tree: FileTree,
+    queues: [VecDeque<QueuedBatch>; 2],
     done: VecDeque<Completion>,
     incarnation: u64,
     deferred: bool,
@@ -60,10 +60,10 @@ struct State {
     fail_sync_at: Option<u64>,
     freeze_at: Option<u64>,
     frozen: bool,
-    damage: Damage,
+    damage: MediaFaults,
 }
 
-struct Waiting {
+struct QueuedBatch {
     batch: DiskBatch,
     /// Operations that have run.
     ran: usize,
@@ -85,10 +85,10 @@ impl fmt::Debug for MemDisk {
 impl MemDisk {
     /// Creates an empty disk without faults.
     pub fn new() -> MemDisk {
-        MemDisk::with_tree(Tree::new())
+        MemDisk::with_tree(FileTree::new())
     }
 
-    fn with_tree(tree: Tree) -> MemDisk {
+    fn with_tree(tree: FileTree) -> MemDisk {
         let state = State {
             tree,
             queues: [VecDeque::new(), VecDeque::new()],
@@ -103,7 +103,7 @@ impl MemDisk {
             fail_sync_at: None,
             freeze_at: None,
             frozen: false,
-            damage: Damage::default(),
+            damage: MediaFaults::default(),
         };
         MemDisk { shared: Arc::new(Mutex::new(state)), incarnation: 0 }
     }
@@ -241,7 +241,7 @@ impl MemDisk {
         self.state().syncs
     }
 
-    fn alive(&self) -> Result<MutexGuard<'_, State>, DiskError> {
+    fn lock_if_current(&self) -> Result<MutexGuard<'_, State>, DiskError> {
         let state = self.state();
         if state.incarnation == self.incarnation { Ok(state) } else { Err(DiskError::Latched) }
     }
@@ -257,7 +257,7 @@ impl State {
         self.fail_sync_at = None;
         self.freeze_at = None;
         self.frozen = false;
-        self.damage.forget();
+        self.damage.clear();
         self.incarnation
     }
 
@@ -318,12 +318,12 @@ impl State {
             if self.fail_sync_at == Some(self.syncs) {
                 self.tree.lose_pending(file);
                 self.latched = true;
-                return Err(io(file, "sync"));
+                return Err(injected_error(file, "sync"));
             }
         }
         if self.fail_op_at == Some(self.ops) {
             self.latched = true;
-            return Err(io(target(op), "operation on"));
+            return Err(injected_error(target(op), "operation on"));
         }
         let room = self.capacity.map_or(u64::MAX, |most| most.saturating_sub(self.tree.used));
         let result = match self.damage.misdirect(op, &self.tree) {
@@ -340,15 +340,15 @@ impl State {
 
 impl DiskRead for MemDisk {
     fn list(&self, dir: &FileName) -> Result<Vec<String>, DiskError> {
-        Ok(self.alive()?.tree.list(dir))
+        Ok(self.lock_if_current()?.tree.list(dir))
     }
 
     fn len(&self, file: &FileName) -> Result<Option<u64>, DiskError> {
-        Ok(self.alive()?.tree.bytes(file).map(|bytes| bytes.len()))
+        Ok(self.lock_if_current()?.tree.bytes(file).map(|bytes| bytes.len()))
     }
 
     fn read_at(&self, file: &FileName, offset: u64, len: usize) -> Result<Bytes, DiskError> {
-        let mut state = self.alive()?;
+        let mut state = self.lock_if_current()?;
         state.damage.read(file)?;
         let Some(bytes) = state.tree.bytes(file) else {
             return Err(DiskError::NotFound { file: file.clone() });
@@ -359,7 +359,7 @@ impl DiskRead for MemDisk {
 
 impl Disk for MemDisk {
     fn execute(&mut self, op: &DiskOp) -> Result<(), DiskError> {
-        let mut state = self.alive()?;
+        let mut state = self.lock_if_current()?;
         assert!(
             state.queues.iter().all(VecDeque::is_empty),
             "execute beside submitted batches: {op:?}"
@@ -376,13 +376,13 @@ impl Disk for MemDisk {
 
     fn submit(&mut self, batch: DiskBatch) {
         let queue = batch.queue;
-        let Ok(mut state) = self.alive() else { return };
-        state.queues[queue as usize].push_back(Waiting { batch, ran: 0 });
+        let Ok(mut state) = self.lock_if_current() else { return };
+        state.queues[queue as usize].push_back(QueuedBatch { batch, ran: 0 });
         while !state.deferred && state.step(queue) {}
     }
 
     fn poll(&mut self) -> Option<Completion> {
-        self.alive().ok()?.done.pop_front()
+        self.lock_if_current().ok()?.done.pop_front()
     }
 }
 
@@ -394,7 +394,7 @@ fn target(op: &DiskOp) -> &FileName {
     }
 }
 
-fn io(file: &FileName, action: &'static str) -> DiskError {
+fn injected_error(file: &FileName, action: &'static str) -> DiskError {
     DiskError::Io { file: file.clone(), action, reason: "injected".to_string() }
 }
 
@@ -409,9 +409,9 @@ mod tests {
     }
 
     #[test]
-    fn it_does_what_every_disk_does() {
-        crate::contract::operations(MemDisk::new);
-        crate::contract::batches(MemDisk::new, |disk| disk.poll().unwrap());
+    fn passes_disk_contract() {
+        crate::contract::check_operations(MemDisk::new);
+        crate::contract::check_batches(MemDisk::new, |disk| disk.poll().unwrap());
     }
 
     fn write(file: &str, offset: u64, data: &'static [u8]) -> DiskOp {
@@ -488,7 +488,7 @@ mod tests {
 
     /// All writes to a sector are in one page of the page cache when it is written back.
     #[test]
-    fn a_sector_keeps_no_write_without_those_before_it() {
+    fn writes_to_one_sector_persist_in_order() {
         let mut seen = BTreeSet::new();
         for seed in 0..500 {
             let mut disk = MemDisk::new();

@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[derive(Clone, Debug)]
-    enum Act {
+    enum Action {
         Resize(usize),
         Write(usize, Vec<u8>),
         Zero(usize, usize),
@@ -123,15 +123,15 @@ mod tests {
         Copy,
     }
 
-    fn acts() -> impl Strategy<Value = Vec<Act>> {
+    fn actions() -> impl Strategy<Value = Vec<Action>> {
         let place = 0usize..3 * PAGE;
         let act = prop_oneof![
-            place.clone().prop_map(Act::Resize),
+            place.clone().prop_map(Action::Resize),
             (place.clone(), prop::collection::vec(any::<u8>(), 0..2 * PAGE))
-                .prop_map(|(at, data)| Act::Write(at, data)),
-            (place.clone(), place.clone()).prop_map(|(a, b)| Act::Zero(a.min(b), a.max(b))),
-            (place, any::<u8>()).prop_map(|(at, bit)| Act::Flip(at, bit)),
-            Just(Act::Copy),
+                .prop_map(|(at, data)| Action::Write(at, data)),
+            (place.clone(), place.clone()).prop_map(|(a, b)| Action::Zero(a.min(b), a.max(b))),
+            (place, any::<u8>()).prop_map(|(at, bit)| Action::Flip(at, bit)),
+            Just(Action::Copy),
         ];
         prop::collection::vec(act, 1..20)
     }
@@ -140,47 +140,47 @@ mod tests {
         #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
 
         #[test]
-        fn pages_are_as_a_vector_is_and_copies_stay_what_they_were(
-            acts in acts(),
+        fn pages_match_vec_model_and_clones_are_isolated(
+            acts in actions(),
             reads in prop::collection::vec((0u64..4 * PAGE as u64, 0usize..3 * PAGE), 1..10),
         ) {
-            let (mut pages, mut twin) = (Pages::default(), Vec::<u8>::new());
+            let (mut pages, mut model) = (Pages::default(), Vec::<u8>::new());
             let mut copies = Vec::new();
             for act in acts {
                 match act {
-                    Act::Resize(len) => {
+                    Action::Resize(len) => {
                         pages.resize(len as u64);
-                        twin.resize(len, 0);
+                        model.resize(len, 0);
                     }
-                    Act::Write(at, data) => {
-                        let end = (at + data.len()).max(twin.len());
+                    Action::Write(at, data) => {
+                        let end = (at + data.len()).max(model.len());
                         pages.resize(end as u64);
-                        twin.resize(end, 0);
+                        model.resize(end, 0);
                         pages.write(at as u64, &data);
-                        twin[at..at + data.len()].copy_from_slice(&data);
+                        model[at..at + data.len()].copy_from_slice(&data);
                     }
-                    Act::Zero(from, to) => {
-                        let (from, to) = (from.min(twin.len()), to.min(twin.len()));
+                    Action::Zero(from, to) => {
+                        let (from, to) = (from.min(model.len()), to.min(model.len()));
                         pages.fill_zero(from as u64, to as u64);
-                        twin[from..to].fill(0);
+                        model[from..to].fill(0);
                     }
-                    Act::Flip(at, bit) => {
-                        prop_assert_eq!(pages.flip_bit(at as u64, bit), at < twin.len());
-                        if let Some(byte) = twin.get_mut(at) {
+                    Action::Flip(at, bit) => {
+                        prop_assert_eq!(pages.flip_bit(at as u64, bit), at < model.len());
+                        if let Some(byte) = model.get_mut(at) {
                             *byte ^= 1 << (bit & 7);
                         }
                     }
-                    Act::Copy => copies.push((pages.clone(), twin.clone())),
+                    Action::Copy => copies.push((pages.clone(), model.clone())),
                 }
             }
-            copies.push((pages, twin));
-            for (pages, twin) in copies {
-                prop_assert_eq!(pages.len(), twin.len() as u64);
-                prop_assert_eq!(&pages.read(0, twin.len() + 1)[..], &twin[..]);
+            copies.push((pages, model));
+            for (pages, model) in copies {
+                prop_assert_eq!(pages.len(), model.len() as u64);
+                prop_assert_eq!(&pages.read(0, model.len() + 1)[..], &model[..]);
                 for (at, len) in &reads {
-                    let from = (*at as usize).min(twin.len());
-                    let to = (from + len).min(twin.len());
-                    prop_assert_eq!(&pages.read(*at, *len)[..], &twin[from..to]);
+                    let from = (*at as usize).min(model.len());
+                    let to = (from + len).min(model.len());
+                    prop_assert_eq!(&pages.read(*at, *len)[..], &model[from..to]);
                 }
             }
         }

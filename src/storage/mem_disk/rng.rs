@@ -9,13 +9,13 @@ impl Rng {
         Rng(seed)
     }
 
-    pub(super) fn draw(&mut self) -> u64 {
+    pub(super) fn next_u64(&mut self) -> u64 {
         norn_words::splitmix64(&mut self.0)
     }
 
     /// A number in `0..n`, or 0 if `n` is 0. The modulo bias does not matter here.
     pub(super) fn below(&mut self, n: u64) -> u64 {
-        if n == 0 { 0 } else { self.draw() % n }
+        if n == 0 { 0 } else { self.next_u64() % n }
     }
 
     pub(super) fn chance(&mut self, numerator: u64, denominator: u64) -> bool {

@@ -86,7 +86,7 @@ impl DataChange {
     }
 
     /// The first `len` bytes of a write. For a length change, a no-op.
-    fn first(&self, len: u64) -> DataChange {
+    fn truncated(&self, len: u64) -> DataChange {
         match self {
             DataChange::Write { offset, data } => {
                 DataChange::Write { offset: *offset, data: data.slice(..len as usize) }
@@ -125,11 +125,16 @@ impl DataChange {
 
     /// Applies the sectors that `keep` chooses, except those that are lost already. Sectors that
     /// are not applied are lost from now on.
-    fn apply_sectors(&self, bytes: &mut Pages, lost: &mut Lost, keep: &mut dyn FnMut() -> bool) {
+    fn apply_sectors(
+        &self,
+        bytes: &mut Pages,
+        lost: &mut LostSectors,
+        keep: &mut dyn FnMut() -> bool,
+    ) {
         if let DataChange::SetLen(len) = self {
             if keep() {
                 self.apply(bytes);
-                lost.forget_from(*len);
+                lost.truncate(*len);
             }
             return;
         }
@@ -150,9 +155,9 @@ impl DataChange {
 /// The sectors of a file in which an unsynced write was lost. Later writes to them are lost too,
 /// because the page cache writes a sector back as a whole.
 #[derive(Default)]
-struct Lost(Vec<bool>);
+struct LostSectors(Vec<bool>);
 
-impl Lost {
+impl LostSectors {
     fn contains(&self, offset: u64) -> bool {
         self.0.get((offset / SECTOR) as usize).is_some_and(|lost| *lost)
     }
@@ -164,7 +169,7 @@ impl Lost {
     }
 
     /// Clears the marks past a new end of the file: writes there start afresh.
-    fn forget_from(&mut self, len: u64) {
+    fn truncate(&mut self, len: u64) {
         self.0.truncate(len.div_ceil(SECTOR) as usize);
     }
 }
@@ -201,7 +206,7 @@ pub(super) enum KeepNames {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Tree {
+pub(super) struct FileTree {
     live: Names,
     durable: Names,
     pending: Vec<NameChange>,
@@ -214,10 +219,10 @@ pub(super) struct Tree {
 
 const ROOT: u64 = 0;
 
-impl Tree {
-    pub(super) fn new() -> Tree {
+impl FileTree {
+    pub(super) fn new() -> FileTree {
         let names = BTreeMap::from([(ROOT, BTreeMap::new())]);
-        Tree {
+        FileTree {
             live: names.clone(),
             durable: names,
             pending: Vec::new(),
@@ -254,7 +259,7 @@ impl Tree {
         }
     }
 
-    fn rename_node(&mut self, change: NameChange) {
+    fn apply_name_change(&mut self, change: NameChange) {
         // The replaced file no longer counts as used. The file that gets the name is counted
         // already, or is empty.
         let (dir, name) = match &change {
@@ -270,7 +275,7 @@ impl Tree {
             for change in self.pending.drain(..NAME_CHANGES_MAX / 2) {
                 change.apply(&mut self.durable);
             }
-            self.forget_nameless();
+            self.free_unlinked_files();
         }
     }
 
@@ -288,7 +293,7 @@ impl Tree {
         self.used = used;
     }
 
-    fn change(&mut self, id: u64, change: DataChange) {
+    fn apply_data_change(&mut self, id: u64, change: DataChange) {
         self.clock += 1;
         let file = self.files.get_mut(&id).expect("a named file has bytes");
         let before = file.live.len();
@@ -326,17 +331,17 @@ impl Tree {
             DiskOp::Create { file } => self.create(file),
             DiskOp::Write { file, offset, data } => {
                 let id = self.file(file)?;
-                let fits = self.fitting(id, *offset, data.len() as u64, room);
+                let fits = self.bytes_that_fit(id, *offset, data.len() as u64, room);
                 // A full disk takes what fits: a short write.
                 let short = fits < data.len() as u64;
                 let data = data.slice(..fits as usize);
-                self.change(id, DataChange::Write { offset: *offset, data });
+                self.apply_data_change(id, DataChange::Write { offset: *offset, data });
                 if short { Err(DiskError::NoSpace { file: file.clone() }) } else { Ok(()) }
             }
             DiskOp::Zero { file, offset, len } => {
                 let id = self.file(file)?;
-                let fits = self.fitting(id, *offset, *len, room);
-                self.change(id, DataChange::Zero { offset: *offset, len: fits });
+                let fits = self.bytes_that_fit(id, *offset, *len, room);
+                self.apply_data_change(id, DataChange::Zero { offset: *offset, len: fits });
                 if fits < *len { Err(DiskError::NoSpace { file: file.clone() }) } else { Ok(()) }
             }
             DiskOp::SetLen { file, len } => {
@@ -344,7 +349,7 @@ impl Tree {
                 if *len > self.files[&id].live.len().saturating_add(room) {
                     return Err(DiskError::NoSpace { file: file.clone() });
                 }
-                self.change(id, DataChange::SetLen(*len));
+                self.apply_data_change(id, DataChange::SetLen(*len));
                 Ok(())
             }
             DiskOp::Reserve { file, len } => {
@@ -356,7 +361,7 @@ impl Tree {
                 if *len > most.saturating_add(room) {
                     return Err(DiskError::NoSpace { file: file.clone() });
                 }
-                self.change(id, DataChange::SetLen(*len));
+                self.apply_data_change(id, DataChange::SetLen(*len));
                 Ok(())
             }
             DiskOp::Sync { file } => {
@@ -377,7 +382,7 @@ impl Tree {
         }
     }
 
-    fn fitting(&self, id: u64, offset: u64, len: u64, room: u64) -> u64 {
+    fn bytes_that_fit(&self, id: u64, offset: u64, len: u64, room: u64) -> u64 {
         let most = self.files[&id].live.len();
         len.min((most.saturating_add(room)).saturating_sub(offset))
     }
@@ -388,7 +393,7 @@ impl Tree {
             at = match self.live[&at].get(part) {
                 Some(Node::Dir(id)) => *id,
                 Some(Node::File(_)) => {
-                    return Err(io(dir, "make directory", "a file has this name"));
+                    return Err(io_error(dir, "make directory", "a file has this name"));
                 }
                 None => {
                     let id = self.next_id;
@@ -396,7 +401,11 @@ impl Tree {
                     self.live.insert(id, BTreeMap::new());
                     self.durable.insert(id, BTreeMap::new());
                     let node = Node::Dir(id);
-                    self.rename_node(NameChange::Link { dir: at, name: part.to_string(), node });
+                    self.apply_name_change(NameChange::Link {
+                        dir: at,
+                        name: part.to_string(),
+                        node,
+                    });
                     id
                 }
             };
@@ -409,15 +418,15 @@ impl Tree {
         match self.live[&dir].get(&name) {
             Some(Node::File(id)) => {
                 let id = *id;
-                self.change(id, DataChange::SetLen(0));
+                self.apply_data_change(id, DataChange::SetLen(0));
             }
-            Some(Node::Dir(_)) => return Err(io(file, "create", "is a directory")),
+            Some(Node::Dir(_)) => return Err(io_error(file, "create", "is a directory")),
             None => {
                 let id = self.next_id;
                 self.next_id += 1;
                 let replaced = self.files.insert(id, FileBytes::default());
                 assert!(replaced.is_none(), "{file} gets the number {id} of another file");
-                self.rename_node(NameChange::Link { dir, name, node: Node::File(id) });
+                self.apply_name_change(NameChange::Link { dir, name, node: Node::File(id) });
             }
         }
         Ok(())
@@ -433,9 +442,9 @@ impl Tree {
         match (node, self.live[&target.0].get(&target.1)) {
             (_, None) | (Node::File(_), Some(Node::File(_))) => {}
             (Node::Dir(_), Some(Node::Dir(id))) if self.live[id].is_empty() => {}
-            _ => return Err(io(to, "rename onto", "the target is in the way")),
+            _ => return Err(io_error(to, "rename onto", "the target is in the way")),
         }
-        self.rename_node(NameChange::Move { from: source, to: target, node });
+        self.apply_name_change(NameChange::Move { from: source, to: target, node });
         Ok(())
     }
 
@@ -443,11 +452,11 @@ impl Tree {
         match self.node(file.as_str()) {
             None => Ok(()),
             Some(Node::Dir(id)) if !self.live[&id].is_empty() => {
-                Err(io(file, "remove", "is a directory with files"))
+                Err(io_error(file, "remove", "is a directory with files"))
             }
             Some(_) => {
                 let (dir, name) = self.parent(file)?;
-                self.rename_node(NameChange::Unlink { dir, name });
+                self.apply_name_change(NameChange::Unlink { dir, name });
                 Ok(())
             }
         }
@@ -472,13 +481,13 @@ impl Tree {
             !covered
         });
         if takes_away {
-            self.forget_nameless();
+            self.free_unlinked_files();
         }
     }
 
     /// Frees the data of files that no name refers to, now or after any crash. A file keeps its
     /// unsynced changes until the next crash, which draws random numbers for each of them.
-    fn forget_nameless(&mut self) {
+    fn free_unlinked_files(&mut self) {
         let mut named = BTreeSet::new();
         let mut name = |node: &Node| {
             if let Node::File(id) = node {
@@ -520,7 +529,7 @@ impl Tree {
     }
 
     /// The tree after a power loss that keeps exactly these changes.
-    pub(super) fn crash_exactly(&self, data: Keep, names: KeepNames) -> Tree {
+    pub(super) fn crash_exactly(&self, data: Keep, names: KeepNames) -> FileTree {
         let mut after = self.clone();
         let last = self.last_touched();
         for (id, file) in &mut after.files {
@@ -563,22 +572,26 @@ impl Tree {
     pub(super) fn crash(&mut self, rng: &mut Rng) {
         // Pick one mode for the whole disk, so that "nothing was written back" and "everything was"
         // are not rare.
-        let mood = rng.below(6);
+        let mode = rng.below(6);
         for file in self.files.values_mut() {
             let pending = std::mem::take(&mut file.pending);
             let count = pending.len();
-            let mut lost = Lost::default();
+            let mut lost = LostSectors::default();
             for (at, change) in pending.into_iter().enumerate() {
                 let (offset, len) = change.span();
                 let (bytes, lost) = (&mut file.durable, &mut lost);
-                match (mood, rng.below(4)) {
+                match (mode, rng.below(4)) {
                     (0, _) | (2.., 0) => change.apply_sectors(bytes, lost, &mut || false),
                     (1, _) | (2.., 1) => change.apply_sectors(bytes, lost, &mut || true),
                     // A device tears a write between sectors, never within one. A write that was
                     // cut short in the page cache may end within a sector, but only the last write
                     // can be.
                     (2.., 2) if at + 1 == count => {
-                        change.first(rng.below(len + 1)).apply_sectors(bytes, lost, &mut || true);
+                        change.truncated(rng.below(len + 1)).apply_sectors(
+                            bytes,
+                            lost,
+                            &mut || true,
+                        );
                     }
                     _ if matches!(change, DataChange::SetLen(_)) => {
                         change.apply_sectors(bytes, lost, &mut || true);
@@ -594,7 +607,7 @@ impl Tree {
             }
         }
         for change in std::mem::take(&mut self.pending) {
-            if mood == 1 || (mood != 0 && rng.chance(1, 2)) {
+            if mode == 1 || (mode != 0 && rng.chance(1, 2)) {
                 change.apply(&mut self.durable);
             }
         }
@@ -623,6 +636,6 @@ impl Tree {
     }
 }
 
-fn io(file: &FileName, action: &'static str, reason: &str) -> DiskError {
+fn io_error(file: &FileName, action: &'static str, reason: &str) -> DiskError {
     DiskError::Io { file: file.clone(), action, reason: reason.to_string() }
 }

@@ -9,7 +9,7 @@ use super::record::RECORD_HEADER_BYTES;
 pub(super) const BLOCK_BYTES: u64 = 8192;
 
 /// The CPU's cache line size.
-pub(super) const LINE_BYTES: usize = 64;
+pub(super) const CACHE_LINE_BYTES: usize = 64;
 
 /// Key of a block: its segment's `uid`, and its number in the segment.
 pub(super) type BlockKey = (u64, u32);
@@ -17,29 +17,29 @@ pub(super) type BlockKey = (u64, u32);
 struct Frame {
     key: BlockKey,
     bytes: Bytes,
-    checked: Checked,
+    verified: VerifiedRecords,
     /// CLOCK's reference bit.
-    recent: bool,
+    referenced: bool,
 }
 
 /// A bitmap of the records verified since the block was read. One bit per 24 bytes suffices,
 /// because no record is shorter.
 #[derive(Default)]
-struct Checked([u64; (BLOCK_BYTES as usize / RECORD_HEADER_BYTES).div_ceil(64)]);
+struct VerifiedRecords([u64; (BLOCK_BYTES as usize / RECORD_HEADER_BYTES).div_ceil(64)]);
 
-impl Checked {
+impl VerifiedRecords {
     fn bit(start: usize) -> (usize, u64) {
         let record = start / RECORD_HEADER_BYTES;
         (record / 64, 1 << (record % 64))
     }
 
     fn has(&self, start: usize) -> bool {
-        let (word, bit) = Checked::bit(start);
+        let (word, bit) = VerifiedRecords::bit(start);
         self.0[word] & bit != 0
     }
 
     fn add(&mut self, start: usize) {
-        let (word, bit) = Checked::bit(start);
+        let (word, bit) = VerifiedRecords::bit(start);
         self.0[word] |= bit;
     }
 }
@@ -47,7 +47,7 @@ impl Checked {
 pub(super) struct BlockCache {
     frames: Vec<Frame>,
     /// Each block's index in `frames` plus one, by segment and block number. 0: not cached.
-    places: BTreeMap<u64, Vec<u32>>,
+    frame_indexes: BTreeMap<u64, Vec<u32>>,
     hand: usize,
     frames_max: usize,
 }
@@ -55,7 +55,7 @@ pub(super) struct BlockCache {
 impl BlockCache {
     pub(super) fn new(cache_bytes: usize) -> BlockCache {
         let frames_max = (cache_bytes / BLOCK_BYTES as usize).max(1);
-        BlockCache { frames: Vec::new(), places: BTreeMap::new(), hand: 0, frames_max }
+        BlockCache { frames: Vec::new(), frame_indexes: BTreeMap::new(), hand: 0, frames_max }
     }
 
     /// An upper bound on the memory that cached blocks use now.
@@ -66,15 +66,15 @@ impl BlockCache {
     /// The block, if at least its first `len` bytes are cached: the last block of a growing segment
     /// may have been read short.
     pub(super) fn block(&mut self, key: BlockKey, len: usize) -> Option<Bytes> {
-        let place = self.place(key)?;
+        let place = self.frame_index(key)?;
         let frame = &mut self.frames[place];
-        frame.recent = true;
+        frame.referenced = true;
         (frame.bytes.len() >= len).then(|| frame.bytes.clone())
     }
 
     /// The cached part of a record, for prefetching. Does not set the reference bit.
     pub(super) fn peek(&self, key: BlockKey, start: usize, len: usize) -> &[u8] {
-        let Some(place) = self.place(key) else { return &[] };
+        let Some(place) = self.frame_index(key) else { return &[] };
         let bytes = &self.frames[place].bytes;
         bytes.get(start..bytes.len().min(start + len)).unwrap_or_default()
     }
@@ -90,65 +90,65 @@ impl BlockCache {
             start + RECORD_HEADER_BYTES <= end && end <= BLOCK_BYTES as usize,
             "{start}..{end} is not a record within block {key:?}"
         );
-        let place = self.place(key)?;
+        let place = self.frame_index(key)?;
         let frame = &mut self.frames[place];
-        frame.recent = true;
+        frame.referenced = true;
         (frame.bytes.len() >= end)
-            .then(|| (frame.bytes.slice(start..end), frame.checked.has(start)))
+            .then(|| (frame.bytes.slice(start..end), frame.verified.has(start)))
     }
 
     /// Marks the record at `start` of this block as verified.
-    pub(super) fn is_good(&mut self, key: BlockKey, start: usize) {
-        if let Some(place) = self.place(key) {
-            self.frames[place].checked.add(start);
+    pub(super) fn mark_verified(&mut self, key: BlockKey, start: usize) {
+        if let Some(place) = self.frame_index(key) {
+            self.frames[place].verified.add(start);
         }
     }
 
-    pub(super) fn keep(&mut self, key: BlockKey, bytes: Bytes) {
+    pub(super) fn insert(&mut self, key: BlockKey, bytes: Bytes) {
         assert!(bytes.len() <= BLOCK_BYTES as usize, "block {key:?} has {} bytes", bytes.len());
-        let frame = Frame { key, bytes, checked: Checked::default(), recent: false };
-        if let Some(place) = self.place(key) {
-            self.frames[place] = Frame { recent: true, ..frame };
+        let frame = Frame { key, bytes, verified: VerifiedRecords::default(), referenced: false };
+        if let Some(place) = self.frame_index(key) {
+            self.frames[place] = Frame { referenced: true, ..frame };
             return;
         }
         if self.frames.len() < self.frames_max {
-            self.set_place(key, self.frames.len() + 1);
+            self.set_frame_index(key, self.frames.len() + 1);
             self.frames.push(frame);
             return;
         }
-        while std::mem::take(&mut self.frames[self.hand].recent) {
+        while std::mem::take(&mut self.frames[self.hand].referenced) {
             self.hand = (self.hand + 1) % self.frames.len();
         }
-        self.set_place(self.frames[self.hand].key, 0);
-        self.set_place(key, self.hand + 1);
+        self.set_frame_index(self.frames[self.hand].key, 0);
+        self.set_frame_index(key, self.hand + 1);
         self.frames[self.hand] = frame;
         self.hand = (self.hand + 1) % self.frames.len();
     }
 
     /// Frees the memory of a segment's blocks. Their frames are the next to be reused.
-    pub(super) fn forget(&mut self, uid: u64) {
-        for place in self.places.remove(&uid).unwrap_or_default() {
+    pub(super) fn evict_segment(&mut self, uid: u64) {
+        for place in self.frame_indexes.remove(&uid).unwrap_or_default() {
             if place > 0 {
                 let frame = &mut self.frames[place as usize - 1];
                 assert_eq!(frame.key.0, uid, "a block of another segment is freed");
                 frame.bytes = Bytes::new();
-                frame.recent = false;
+                frame.referenced = false;
             }
         }
     }
 
-    fn place(&self, (uid, block): BlockKey) -> Option<usize> {
-        let place = *self.places.get(&uid)?.get(block as usize)?;
+    fn frame_index(&self, (uid, block): BlockKey) -> Option<usize> {
+        let place = *self.frame_indexes.get(&uid)?.get(block as usize)?;
         let place = (place as usize).checked_sub(1)?;
         debug_assert_eq!(self.frames[place].key, (uid, block), "frame {place} has another block");
         Some(place)
     }
 
-    fn set_place(&mut self, (uid, block): BlockKey, place: usize) {
-        if place == 0 && !self.places.contains_key(&uid) {
+    fn set_frame_index(&mut self, (uid, block): BlockKey, place: usize) {
+        if place == 0 && !self.frame_indexes.contains_key(&uid) {
             return;
         }
-        let blocks = self.places.entry(uid).or_default();
+        let blocks = self.frame_indexes.entry(uid).or_default();
         if blocks.len() <= block as usize {
             blocks.resize(block as usize + 1, 0);
         }

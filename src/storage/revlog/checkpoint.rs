@@ -19,7 +19,7 @@ pub(super) struct Manifest {
     pub(super) applied_index: u64,
     pub(super) term: u64,
     pub(super) last: (i64, i64),
-    pub(super) deaths: u64,
+    pub(super) dead_count: u64,
     /// The active segment's number, its durable length, and the chained CRC at that offset.
     pub(super) segment: u64,
     pub(super) offset: u64,
@@ -49,7 +49,7 @@ impl Manifest {
             applied_index: body.get_u64_le(),
             term: body.get_u64_le(),
             last: (body.get_i64_le(), body.get_i64_le()),
-            deaths: body.get_u64_le(),
+            dead_count: body.get_u64_le(),
             segment: body.get_u64_le(),
             offset: body.get_u64_le(),
             chain: body.get_u32_le(),
@@ -92,22 +92,22 @@ pub(super) struct PendingCheckpoint {
 }
 
 struct PendingSegment {
-    deaths: u64,
+    dead_count: u64,
     live_version: u32,
     live_records: u64,
 }
 
 /// A `.live` file that is being written incrementally, ahead of the next checkpoint.
-pub(super) struct Saving {
+pub(super) struct LiveFileWrite {
     uid: u64,
     version: u32,
     /// The segment state that the file describes: slot count, bytes covered, and dead-record count.
     slots: usize,
     covers: u64,
-    deaths: u64,
+    dead_count: u64,
     /// The first slot that is not in the file yet.
     next: usize,
-    file: sealed::Pieces,
+    file: sealed::SealedWriter,
 }
 
 /// Index images on the disk.
@@ -117,7 +117,7 @@ pub(super) struct IndexImages {
     pub(super) files: Vec<FileName>,
     pub(super) bytes: u64,
     /// The dead-record count at the time of the newest image.
-    pub(super) deaths: Option<u64>,
+    pub(super) dead_count: Option<u64>,
 }
 
 pub(super) fn checkpoint_file(dir: &FileName) -> FileName {
@@ -138,7 +138,7 @@ impl<R: DiskRead> RevisionLog<R> {
     /// while another checkpoint or the last step of a garbage collection is in flight: retry once
     /// that is acknowledged.
     pub fn checkpoint(&mut self, ops: &mut Vec<DiskOp>) -> Option<CheckpointTicket> {
-        if self.pending.is_some() || self.collecting.as_ref().is_some_and(|c| c.is_finishing()) {
+        if self.pending.is_some() || self.gc_run.as_ref().is_some_and(|c| c.is_finishing()) {
             return None;
         }
         let synced = std::mem::take(&mut self.dirty);
@@ -146,12 +146,12 @@ impl<R: DiskRead> RevisionLog<R> {
         for segment in self.segments.iter().filter(|segment| synced.contains(&segment.uid)) {
             ops.push(DiskOp::Sync { file: segment.file.clone() });
         }
-        let stale = self.save_deaths(ops);
+        let stale = self.write_live_files(ops);
         ops.push(DiskOp::SyncDir { dir: self.dir.clone() });
 
         let file = checkpoint_file(&self.dir);
         let tmp = FileName::new(format!("{file}.tmp"));
-        let bytes = sealed::write(&tmp, CHECKPOINT_MAGIC, self.manifest(), ops);
+        let bytes = sealed::write(&tmp, CHECKPOINT_MAGIC, self.encode_manifest(), ops);
         ops.push(DiskOp::Rename { from: tmp, to: file });
         ops.push(DiskOp::SyncDir { dir: self.dir.clone() });
 
@@ -166,12 +166,12 @@ impl<R: DiskRead> RevisionLog<R> {
         self.tickets += 1;
         let segments = self.segments.iter().map(|segment| {
             assert!(
-                !segment.has_unsaved(active),
+                !segment.needs_live_file(active),
                 "{}: the checkpoint has an outdated .live file",
                 segment.file
             );
             let then = PendingSegment {
-                deaths: segment.deaths,
+                dead_count: segment.dead_count,
                 live_version: segment.live_version_emitted,
                 live_records: segment.live_records,
             };
@@ -189,33 +189,34 @@ impl<R: DiskRead> RevisionLog<R> {
     }
 
     /// Whether a `.live` file is out of date. Always false while a checkpoint is in flight.
-    pub fn has_unsaved(&self) -> bool {
+    pub fn has_outdated_live_files(&self) -> bool {
         let active = self.active().uid;
-        self.pending.is_none() && self.segments.iter().any(|segment| segment.has_unsaved(active))
+        self.pending.is_none()
+            && self.segments.iter().any(|segment| segment.needs_live_file(active))
     }
 
     /// Writes about `bytes` of `.live` files now, to shorten the next checkpoint. Returns whether
     /// more remains. If more records of a segment are marked dead afterwards, the checkpoint
     /// rewrites that segment's file in full.
-    pub fn save_some(&mut self, bytes: usize, ops: &mut Vec<DiskOp>) -> bool {
-        if !self.has_unsaved() {
-            self.give_up_saving(ops);
+    pub fn write_live_files_step(&mut self, bytes: usize, ops: &mut Vec<DiskOp>) -> bool {
+        if !self.has_outdated_live_files() {
+            self.abort_live_file(ops);
             return false;
         }
         // Writing a `.live` file drops dead slots, which the last GC step needs to find records
         // that died late.
-        if self.collecting.as_ref().is_some_and(|collecting| collecting.is_finishing()) {
+        if self.gc_run.as_ref().is_some_and(|collecting| collecting.is_finishing()) {
             return true;
         }
         if !self
-            .saving
+            .live_file_write
             .as_ref()
             .is_some_and(|saving| self.segments.iter().any(|s| s.uid == saving.uid))
         {
-            self.give_up_saving(ops);
-            self.begin_saving(ops);
+            self.abort_live_file(ops);
+            self.start_live_file(ops);
         }
-        let Some(mut saving) = self.saving.take() else { return false };
+        let Some(mut saving) = self.live_file_write.take() else { return false };
         let segment = self.segments.iter_mut().find(|segment| segment.uid == saving.uid);
         let segment = segment.expect("looked for above");
         assert_eq!(
@@ -235,38 +236,40 @@ impl<R: DiskRead> RevisionLog<R> {
         saving.file.write(segment.live_slots(saving.next..to), ops);
         saving.next = to;
         if to < saving.slots {
-            self.saving = Some(saving);
+            self.live_file_write = Some(saving);
             return true;
         }
         saving.file.finish(LIVE_MAGIC, ops);
         segment.live_version_emitted = saving.version;
         segment.live_covers = saving.covers;
-        segment.deaths_saved = saving.deaths;
-        self.has_unsaved()
+        segment.dead_count_saved = saving.dead_count;
+        self.has_outdated_live_files()
     }
 
-    fn begin_saving(&mut self, ops: &mut Vec<DiskOp>) {
+    fn start_live_file(&mut self, ops: &mut Vec<DiskOp>) {
         assert_eq!(
-            self.saving.as_ref().map(|saving| saving.uid),
+            self.live_file_write.as_ref().map(|saving| saving.uid),
             None,
             "a .live file is still open"
         );
         let pending = self.pending.as_ref().map(|pending| pending.ticket);
         assert_eq!(pending, None, "a .live file is started during a checkpoint");
         let active = self.active().uid;
-        let Some(segment) = self.segments.iter_mut().find(|segment| segment.has_unsaved(active))
+        let Some(segment) =
+            self.segments.iter_mut().find(|segment| segment.needs_live_file(active))
         else {
             return;
         };
         let version = segment.next_live_version();
-        let mut file = sealed::Pieces::create(segment.name.live_file(&self.dir, version), ops);
+        let mut file =
+            sealed::SealedWriter::create(segment.name.live_file(&self.dir, version), ops);
         file.write(segment.live_head(version), ops);
-        self.saving = Some(Saving {
+        self.live_file_write = Some(LiveFileWrite {
             uid: segment.uid,
             version,
             slots: segment.slots.len(),
             covers: segment.bytes,
-            deaths: segment.deaths,
+            dead_count: segment.dead_count,
             next: 0,
             file,
         });
@@ -274,31 +277,31 @@ impl<R: DiskRead> RevisionLog<R> {
 
     /// Abandons the `.live` file being written. The next checkpoint removes it, and its version is
     /// not reused.
-    fn give_up_saving(&mut self, ops: &mut Vec<DiskOp>) {
-        let Some(saving) = self.saving.take() else { return };
-        let file = saving.file.give_up(ops);
+    fn abort_live_file(&mut self, ops: &mut Vec<DiskOp>) {
+        let Some(saving) = self.live_file_write.take() else { return };
+        let file = saving.file.abort(ops);
         match self.segments.iter_mut().find(|segment| segment.uid == saving.uid) {
             Some(segment) => {
                 segment.live_version_emitted = saving.version;
-                segment.deaths_saved = u64::MAX;
+                segment.dead_count_saved = u64::MAX;
             }
             None => self.garbage.push(file),
         }
     }
 
     /// Emits the `.live` files that are due. Returns the files that they replace, finished or not.
-    fn save_deaths(&mut self, ops: &mut Vec<DiskOp>) -> Vec<FileName> {
-        self.give_up_saving(ops);
+    fn write_live_files(&mut self, ops: &mut Vec<DiskOp>) -> Vec<FileName> {
+        self.abort_live_file(ops);
         let mut stale = Vec::new();
         let active = self.active().uid;
         for segment in &mut self.segments {
-            if segment.has_unsaved(active) {
+            if segment.needs_live_file(active) {
                 let version = segment.next_live_version();
                 let file = segment.name.live_file(&self.dir, version);
                 sealed::write(&file, LIVE_MAGIC, segment.live_body(version), ops);
                 segment.live_version_emitted = version;
                 segment.live_covers = segment.bytes;
-                segment.deaths_saved = segment.deaths;
+                segment.dead_count_saved = segment.dead_count;
             }
             // Several versions may have been written incrementally since the durable one.
             let versions = match (segment.live_version, segment.live_version_emitted) {
@@ -313,7 +316,7 @@ impl<R: DiskRead> RevisionLog<R> {
 
     /// The body of the `checkpoint` file, as buffers. Most are the tables' own chunks, which are
     /// not copied.
-    fn manifest(&self) -> Vec<Bytes> {
+    fn encode_manifest(&self) -> Vec<Bytes> {
         let active = self.active();
         let tables: usize = self.tables.iter().map(Rows::len).sum();
         let len = MANIFEST_BYTES + MANIFEST_SEGMENT_BYTES * self.segments.len();
@@ -322,7 +325,7 @@ impl<R: DiskRead> RevisionLog<R> {
         body.put_u64_le(self.term);
         body.put_i64_le(self.last.0);
         body.put_i64_le(self.last.1);
-        body.put_u64_le(self.deaths);
+        body.put_u64_le(self.dead_count);
         body.put_u64_le(active.name.first);
         body.put_u64_le(active.bytes);
         body.put_u32_le(active.chain);
@@ -345,7 +348,7 @@ impl<R: DiskRead> RevisionLog<R> {
 
     /// Reports that the checkpoint's operations completed (`ok`), or ran out of space and will not
     /// be resubmitted. Returns [`RevisionLog::durable_index`].
-    pub fn checkpointed(&mut self, ticket: CheckpointTicket, ok: bool) -> u64 {
+    pub fn complete_checkpoint(&mut self, ticket: CheckpointTicket, ok: bool) -> u64 {
         let pending = self.pending.take().expect("a checkpoint is in flight");
         assert_eq!(pending.ticket, ticket.0, "the ticket belongs to another checkpoint");
         if ok {
@@ -365,19 +368,19 @@ impl<R: DiskRead> RevisionLog<R> {
                 segment.file
             );
             if ok {
-                let possible = segment.deaths_durable..=segment.deaths;
+                let possible = segment.dead_count_durable..=segment.dead_count;
                 assert!(
-                    possible.contains(&then.deaths),
+                    possible.contains(&then.dead_count),
                     "{}: {} dead marks become durable, outside {possible:?}",
                     segment.file,
-                    then.deaths
+                    then.dead_count
                 );
-                segment.deaths_durable = then.deaths;
+                segment.dead_count_durable = then.dead_count;
                 segment.live_version = then.live_version;
                 segment.live_durable = Some(then.live_records);
             } else if segment.live_version_emitted != segment.live_version {
                 // The new `.live` file may be missing or incomplete, so it must not be relied on.
-                segment.deaths_saved = u64::MAX;
+                segment.dead_count_saved = u64::MAX;
                 segment.live_covers = 0;
             }
         }
@@ -390,23 +393,23 @@ impl<R: DiskRead> RevisionLog<R> {
     pub fn begin_index(&self, ops: &mut Vec<DiskOp>) -> IndexWriter {
         let main = self.last.0;
         let name = index_file(&self.dir, main);
-        let file = sealed::Pieces::create(FileName::new(format!("{name}.tmp")), ops);
-        let mut writer = IndexWriter { name, deaths: self.deaths, file };
+        let file = sealed::SealedWriter::create(FileName::new(format!("{name}.tmp")), ops);
+        let mut writer = IndexWriter { name, dead_count: self.dead_count, file };
         let mut head = BytesMut::with_capacity(16);
         head.put_i64_le(main);
-        head.put_u64_le(salted(self.deaths, self.salt));
+        head.put_u64_le(salted(self.dead_count, self.salt));
         writer.write(head.freeze(), ops);
         writer
     }
 
     /// Completes an index image: emits its header, which is written last, and its final name.
     pub fn finish_index(&mut self, writer: IndexWriter, ops: &mut Vec<DiskOp>) {
-        let IndexWriter { name, deaths, file } = writer;
+        let IndexWriter { name, dead_count: deaths, file } = writer;
         let (tmp, bytes) = file.finish(INDEX_MAGIC, ops);
         ops.push(DiskOp::Rename { from: tmp, to: name.clone() });
         ops.push(DiskOp::SyncDir { dir: self.dir.clone() });
         self.images.bytes = bytes;
-        self.images.deaths = Some(deaths);
+        self.images.dead_count = Some(deaths);
         self.images.files.retain(|known| *known != name);
         self.images.files.push(name);
     }
@@ -414,7 +417,7 @@ impl<R: DiskRead> RevisionLog<R> {
     /// Size of the newest index image, if its dead-record count is still current, so that a restart
     /// would accept it. The image may be old.
     pub fn index_bytes(&self) -> Option<u64> {
-        (self.images.deaths == Some(self.deaths)).then_some(self.images.bytes)
+        (self.images.dead_count == Some(self.dead_count)).then_some(self.images.bytes)
     }
 
     /// Bytes of the newest index image, whether a restart would accept it or not. 0: there is none.
@@ -427,8 +430,8 @@ impl<R: DiskRead> RevisionLog<R> {
 #[derive(Debug)]
 pub struct IndexWriter {
     name: FileName,
-    deaths: u64,
-    file: sealed::Pieces,
+    dead_count: u64,
+    file: sealed::SealedWriter,
 }
 
 impl IndexWriter {
@@ -439,7 +442,7 @@ impl IndexWriter {
 }
 
 norn_words::fields! { PendingCheckpoint { ticket, applied_index, active, bytes, segments, synced } }
-norn_words::fields! { PendingSegment { deaths, live_version, live_records } }
-norn_words::fields! { Saving { uid, version, slots, covers, deaths, next, file } }
-norn_words::fields! { IndexImages { files, bytes, deaths } }
-norn_words::fields! { IndexWriter { name, deaths, file } }
+norn_words::fields! { PendingSegment { dead_count, live_version, live_records } }
+norn_words::fields! { LiveFileWrite { uid, version, slots, covers, dead_count, next, file } }
+norn_words::fields! { IndexImages { files, bytes, dead_count } }
+norn_words::fields! { IndexWriter { name, dead_count, file } }

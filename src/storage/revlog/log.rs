@@ -6,20 +6,20 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use norn_words::{Damage, Image, Word};
+use norn_words::{Codec, DecodeError, Image};
 
 use crate::disk::{DiskOp, DiskRead, FileName};
 
-use super::cache::{BLOCK_BYTES, BlockCache, LINE_BYTES};
-use super::checkpoint::{IndexImages, PendingCheckpoint, Saving};
-use super::collect::Collecting;
+use super::cache::{BLOCK_BYTES, BlockCache, CACHE_LINE_BYTES};
+use super::checkpoint::{IndexImages, LiveFileWrite, PendingCheckpoint};
+use super::gc::GcRun;
 use super::record::{self, RECORD_HEADER_BYTES, Slot};
-use super::segment::{Chunk, Segment, SegmentName};
+use super::segment::{ReadAhead, Segment, SegmentName};
 use super::{AppendId, Batch, RevLogError, RevLogOptions, Rows, Table, TableRecord};
 
 /// Records that [`RevisionLog::read_all`] prefetches at a time: about as many loads as a CPU keeps
 /// in flight, and few enough that the first is still cached when it is read.
-const SIDE_BY_SIDE: usize = 32;
+const PREFETCH_BATCH: usize = 32;
 
 /// The revision log. `R` is a handle of the disk for reads.
 ///
@@ -48,10 +48,10 @@ pub struct RevisionLog<R> {
     /// Last revision appended, dead or not.
     pub(super) last: (i64, i64),
     /// Number of records marked dead since the log was created.
-    pub(super) deaths: u64,
+    pub(super) dead_count: u64,
     pub(super) next_uid: u64,
     /// Emitted writes that are not known to have completed, oldest first.
-    tail: VecDeque<Unwritten>,
+    tail: VecDeque<PendingWrite>,
     tail_bytes: usize,
     appends: u64,
     /// Bytes appended since the log was opened.
@@ -65,20 +65,20 @@ pub struct RevisionLog<R> {
     pub(super) durable_segment: u64,
     pub(super) checkpoint_bytes: u64,
     pub(super) pending: Option<PendingCheckpoint>,
-    pub(super) saving: Option<Saving>,
+    pub(super) live_file_write: Option<LiveFileWrite>,
     pub(super) images: IndexImages,
-    pub(super) collecting: Option<Collecting>,
+    pub(super) gc_run: Option<GcRun>,
     /// Files that nothing refers to any more, not even the durable checkpoint.
     pub(super) garbage: Vec<FileName>,
     pub(super) tickets: u64,
     /// Whether the next batch begins a new segment.
-    is_cut: bool,
-    pub(super) collects_all: bool,
+    should_roll: bool,
+    pub(super) is_gc_aggressive: bool,
     /// The first corruption that a read has found.
     damage: OnceLock<RevLogError>,
 }
 
-struct Unwritten {
+struct PendingWrite {
     id: u64,
     uid: u64,
     offset: u64,
@@ -111,7 +111,7 @@ impl<R: DiskRead> RevisionLog<R> {
             applied_index: 0,
             term: 0,
             last: (0, -1),
-            deaths: 0,
+            dead_count: 0,
             next_uid: 0,
             tail: VecDeque::new(),
             tail_bytes: 0,
@@ -124,13 +124,13 @@ impl<R: DiskRead> RevisionLog<R> {
             durable_segment: 0,
             checkpoint_bytes: 0,
             pending: None,
-            saving: None,
+            live_file_write: None,
             images: IndexImages::default(),
-            collecting: None,
+            gc_run: None,
             garbage: Vec::new(),
             tickets: 0,
-            is_cut: false,
-            collects_all: false,
+            should_roll: false,
+            is_gc_aggressive: false,
             damage: OnceLock::new(),
         }
     }
@@ -146,7 +146,7 @@ impl<R: DiskRead> RevisionLog<R> {
         );
         let mut buffer = std::mem::take(&mut self.buffer);
         assert!(buffer.is_empty(), "{} bytes are left of the batch before", buffer.len());
-        if self.active().bytes >= self.opts.segment_bytes || std::mem::take(&mut self.is_cut) {
+        if self.active().bytes >= self.opts.segment_bytes || std::mem::take(&mut self.should_roll) {
             let before = self.active();
             let (name, chain) = (SegmentName::appended(before.name.last + 1), before.chain);
             let segment = self.new_segment(name, chain);
@@ -189,13 +189,13 @@ impl<R: DiskRead> RevisionLog<R> {
             );
         }
         self.tail_bytes += bytes.len();
-        self.tail.push_back(Unwritten { id: self.appends, uid, offset, bytes });
+        self.tail.push_back(PendingWrite { id: self.appends, uid, offset, bytes });
         AppendId(self.appends)
     }
 
     /// Reports that all appends up to and including this one have been written, which releases
     /// their buffers.
-    pub fn written(&mut self, up_to: AppendId) {
+    pub fn mark_written(&mut self, up_to: AppendId) {
         while let Some(first) = self.tail.front().filter(|first| first.id <= up_to.0) {
             let (uid, end) = (first.uid, first.offset + first.bytes.len() as u64);
             if let Some(segment) = self.segments.iter_mut().rev().find(|segment| segment.uid == uid)
@@ -254,18 +254,18 @@ impl<R: DiskRead> RevisionLog<R> {
 
     /// Makes the next batch start a new segment, however small the active one is. GC never touches
     /// the active segment.
-    pub fn begin_segment(&mut self) {
-        self.is_cut = true;
+    pub fn roll_segment(&mut self) {
+        self.should_roll = true;
     }
 
     /// Sets whether GC reclaims all the space that it can, not only where copying is cheap.
-    pub fn collect_all(&mut self, all: bool) {
-        self.collects_all = all;
+    pub fn set_aggressive_gc(&mut self, all: bool) {
+        self.is_gc_aggressive = all;
     }
 
     /// Number of records marked dead since the log was created.
-    pub fn deaths(&self) -> u64 {
-        self.deaths
+    pub fn dead_record_count(&self) -> u64 {
+        self.dead_count
     }
 
     /// Bytes of segments that belong to no live revision.
@@ -280,7 +280,7 @@ impl<R: DiskRead> RevisionLog<R> {
 
     /// Bytes of all files.
     pub fn size_on_disk(&self) -> u64 {
-        let collecting = self.collecting.as_ref().map_or(0, |collecting| collecting.bytes());
+        let collecting = self.gc_run.as_ref().map_or(0, |collecting| collecting.bytes());
         let segments = self.segments.iter().map(|segment| segment.bytes).sum::<u64>();
         segments + self.checkpoint_bytes + self.images.bytes + collecting
     }
@@ -326,15 +326,15 @@ impl<R: DiskRead> RevisionLog<R> {
         out: &mut Vec<Bytes>,
     ) -> Result<Option<(i64, i64)>, RevLogError> {
         let mut revisions = revisions.into_iter();
-        let mut asked: Vec<((i64, i64), &Segment)> = Vec::with_capacity(SIDE_BY_SIDE);
-        let mut found: Vec<(&Segment, &Slot)> = Vec::with_capacity(SIDE_BY_SIDE);
+        let mut asked: Vec<((i64, i64), &Segment)> = Vec::with_capacity(PREFETCH_BATCH);
+        let mut found: Vec<(&Segment, &Slot)> = Vec::with_capacity(PREFETCH_BATCH);
         loop {
             let mut touched = 0;
-            for revision in revisions.by_ref().take(SIDE_BY_SIDE) {
+            for revision in revisions.by_ref().take(PREFETCH_BATCH) {
                 let Some(segment) = self.segment_of(revision) else {
                     return Ok(Some(revision));
                 };
-                touched ^= segment.touch(revision);
+                touched ^= segment.prefetch(revision);
                 asked.push((revision, segment));
             }
             if asked.is_empty() {
@@ -347,13 +347,13 @@ impl<R: DiskRead> RevisionLog<R> {
                 found.push((segment, &segment.slots[at]));
             }
             let cache = self.cache();
-            let mut records: [&[u8]; SIDE_BY_SIDE] = [&[]; SIDE_BY_SIDE];
+            let mut records: [&[u8]; PREFETCH_BATCH] = [&[]; PREFETCH_BATCH];
             for (record, (segment, slot)) in records.iter_mut().zip(&found) {
                 let offset = u64::from(slot.offset);
                 let key = (segment.uid, (offset / BLOCK_BYTES) as u32);
                 *record = cache.peek(key, (offset % BLOCK_BYTES) as usize, slot.record_len());
             }
-            for byte in records.iter().flat_map(|record| record.iter().step_by(LINE_BYTES)) {
+            for byte in records.iter().flat_map(|record| record.iter().step_by(CACHE_LINE_BYTES)) {
                 touched ^= u32::from(*byte);
             }
             drop(cache);
@@ -377,7 +377,7 @@ impl<R: DiskRead> RevisionLog<R> {
         let first = self.segments.partition_point(|segment| begins_before(segment.low));
         let first = first.saturating_sub(1);
         for segment in &self.segments[first..] {
-            let mut chunk = Chunk::default();
+            let mut chunk = ReadAhead::default();
             let at = segment.slots.partition_point(|slot| slot.revision() < from);
             for slot in segment.slots[at..].iter().filter(|slot| !slot.is_dead()) {
                 let (main, sub) = slot.revision();
@@ -385,7 +385,7 @@ impl<R: DiskRead> RevisionLog<R> {
                     return Ok(());
                 }
                 let record = self.scan_record(segment, slot, &mut chunk)?;
-                let value = self.check(segment, slot, &record)?;
+                let value = self.verify_record(segment, slot, &record)?;
                 if visit(main, sub, slot.is_tombstone(), &value).is_break() {
                     return Ok(());
                 }
@@ -403,7 +403,7 @@ impl<R: DiskRead> RevisionLog<R> {
     pub fn mark_dead(&mut self, main: i64, sub: i64) -> bool {
         let at = self.segments.partition_point(|segment| segment.low < (main, sub));
         let died = at > 0 && self.segments[at - 1].mark_dead((main, sub));
-        self.deaths += u64::from(died);
+        self.dead_count += u64::from(died);
         died
     }
 
@@ -435,7 +435,7 @@ impl<R: DiskRead> RevisionLog<R> {
         self.segments.get(at.checked_sub(1)?)
     }
 
-    pub(super) fn check(
+    pub(super) fn verify_record(
         &self,
         segment: &Segment,
         slot: &Slot,
@@ -443,7 +443,11 @@ impl<R: DiskRead> RevisionLog<R> {
     ) -> Result<Bytes, RevLogError> {
         record::check_record(slot, record).ok_or_else(|| {
             let (file, offset) = (segment.file.clone(), u64::from(slot.offset));
-            self.noted(RevLogError::Corrupt { file, offset, what: "damaged revision record" })
+            self.record_if_corrupt(RevLogError::Corrupt {
+                file,
+                offset,
+                what: "damaged revision record",
+            })
         })
     }
 
@@ -458,7 +462,7 @@ impl<R: DiskRead> RevisionLog<R> {
         self.damage.take()
     }
 
-    fn noted(&self, error: RevLogError) -> RevLogError {
+    fn record_if_corrupt(&self, error: RevLogError) -> RevLogError {
         if error.is_damage() {
             self.damage.get_or_init(|| error.clone());
         }
@@ -470,16 +474,20 @@ impl<R: DiskRead> RevisionLog<R> {
         let (offset, len) = (u64::from(slot.offset), slot.record_len());
         if offset >= segment.written {
             // The record is still in memory, as it was encoded, and needs no check.
-            return Ok(self.unwritten(segment, offset, len).slice(RECORD_HEADER_BYTES..));
+            return Ok(self.read_from_tail(segment, offset, len).slice(RECORD_HEADER_BYTES..));
         }
         if len > CACHED_RECORD_BYTES_MAX {
-            return self.check(segment, slot, &self.bytes(segment, offset, len)?);
+            return self.verify_record(segment, slot, &self.read_exact(segment, offset, len)?);
         }
         let block = offset / BLOCK_BYTES;
         let start = (offset % BLOCK_BYTES) as usize;
         let end = start + len;
         if end > BLOCK_BYTES as usize {
-            return self.check(segment, slot, &self.pieces(segment, block, start, len)?);
+            return self.verify_record(
+                segment,
+                slot,
+                &self.read_across_blocks(segment, block, start, len)?,
+            );
         }
         let key = (segment.uid, block as u32);
         let cached = self.cache().record(key, start, end);
@@ -491,13 +499,13 @@ impl<R: DiskRead> RevisionLog<R> {
             Some((record, false)) => record,
             None => self.block(segment, block, end)?.slice(start..end),
         };
-        let value = self.check(segment, slot, &record)?;
-        self.cache().is_good(key, start);
+        let value = self.verify_record(segment, slot, &record)?;
+        self.cache().mark_verified(key, start);
         Ok(value)
     }
 
     /// Reads a record that spans several blocks.
-    fn pieces(
+    fn read_across_blocks(
         &self,
         segment: &Segment,
         mut block: u64,
@@ -526,8 +534,8 @@ impl<R: DiskRead> RevisionLog<R> {
         let end = segment.written;
         let available = (end - offset).min(BLOCK_BYTES) as usize;
         assert!(len <= available, "{}: {len} bytes at {offset} reach beyond {end}", segment.file);
-        let bytes = self.bytes(segment, offset, available)?;
-        self.cache().keep(key, bytes.clone());
+        let bytes = self.read_exact(segment, offset, available)?;
+        self.cache().insert(key, bytes.clone());
         Ok(bytes)
     }
 
@@ -535,15 +543,15 @@ impl<R: DiskRead> RevisionLog<R> {
         self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn forget_blocks(&self, uid: u64) {
-        self.cache().forget(uid);
+    pub(super) fn evict_blocks(&self, uid: u64) {
+        self.cache().evict_segment(uid);
     }
 
-    fn bytes(&self, segment: &Segment, offset: u64, len: usize) -> Result<Bytes, RevLogError> {
+    fn read_exact(&self, segment: &Segment, offset: u64, len: usize) -> Result<Bytes, RevLogError> {
         let read = self.reader.read_at(&segment.file, offset, len);
-        let bytes = read.map_err(|error| self.noted(error.into()))?;
+        let bytes = read.map_err(|error| self.record_if_corrupt(error.into()))?;
         if bytes.len() < len {
-            return Err(self.noted(RevLogError::Corrupt {
+            return Err(self.record_if_corrupt(RevLogError::Corrupt {
                 file: segment.file.clone(),
                 offset: offset + bytes.len() as u64,
                 what: "the file ends before its records",
@@ -552,7 +560,7 @@ impl<R: DiskRead> RevisionLog<R> {
         Ok(bytes)
     }
 
-    fn unwritten(&self, segment: &Segment, offset: u64, len: usize) -> Bytes {
+    fn read_from_tail(&self, segment: &Segment, offset: u64, len: usize) -> Bytes {
         // Segments fill one after the other, and uids ascend with them.
         let at =
             self.tail.partition_point(|write| (write.uid, write.offset) <= (segment.uid, offset));
@@ -567,16 +575,17 @@ impl<R: DiskRead> RevisionLog<R> {
         &self,
         segment: &Segment,
         slot: &Slot,
-        chunk: &mut Chunk,
+        chunk: &mut ReadAhead,
     ) -> Result<Bytes, RevLogError> {
         let (offset, len) = (u64::from(slot.offset), slot.record_len());
         if offset >= segment.written {
-            return Ok(self.unwritten(segment, offset, len));
+            return Ok(self.read_from_tail(segment, offset, len));
         }
         let ends = chunk.offset + chunk.bytes.len() as u64;
         if offset < chunk.offset || offset + len as u64 > ends {
             let available = usize::try_from(segment.written - offset).unwrap_or(usize::MAX);
-            chunk.bytes = self.bytes(segment, offset, SCAN_CHUNK_BYTES.max(len).min(available))?;
+            chunk.bytes =
+                self.read_exact(segment, offset, SCAN_CHUNK_BYTES.max(len).min(available))?;
             chunk.offset = offset;
         }
         let start = (offset - chunk.offset) as usize;
@@ -589,12 +598,12 @@ impl<R: DiskRead> RevisionLog<R> {
     }
 }
 
-norn_words::fields! { Unwritten { id, uid, offset, bytes } }
+norn_words::fields! { PendingWrite { id, uid, offset, bytes } }
 
 impl<R: DiskRead> RevisionLog<R> {
     /// Serializes the log's in-memory state, so that another log can resume from it with a copy of
     /// the same files.
-    pub fn image(&self, image: &mut Image) {
+    pub fn save_state(&self, image: &mut Image) {
         let RevisionLog {
             reader: _,
             dir,
@@ -605,7 +614,7 @@ impl<R: DiskRead> RevisionLog<R> {
             applied_index,
             term,
             last,
-            deaths,
+            dead_count: deaths,
             next_uid,
             tail,
             tail_bytes,
@@ -618,66 +627,66 @@ impl<R: DiskRead> RevisionLog<R> {
             durable_segment,
             checkpoint_bytes,
             pending,
-            saving,
+            live_file_write: saving,
             images,
-            collecting,
+            gc_run: collecting,
             garbage,
             tickets,
-            is_cut,
-            collects_all,
+            should_roll: is_cut,
+            is_gc_aggressive: collects_all,
             damage: _,
         } = self;
-        image.now(dir);
-        image.now(opts);
-        image.now(salt);
-        image.now(segments);
+        image.push(dir);
+        image.push(opts);
+        image.push(salt);
+        image.push(segments);
         for segment in segments {
-            image.later(Arc::clone(&segment.slots));
+            image.push_deferred(Arc::clone(&segment.slots));
         }
         for rows in tables {
-            image.later(rows.clone());
+            image.push_deferred(rows.clone());
         }
-        image.now(&(*applied_index, *term, *last));
-        image.now(&(*deaths, *next_uid));
-        image.now(tail);
-        image.now(&(*tail_bytes, *appends, *appended_bytes));
-        image.now(dirty);
-        image.now(&(*durable_index, *durable_segment, *checkpoint_bytes));
-        image.now(pending);
-        image.now(saving);
-        image.now(images);
-        image.now(collecting);
-        image.now(garbage);
-        image.now(&(*tickets, *is_cut, *collects_all));
+        image.push(&(*applied_index, *term, *last));
+        image.push(&(*deaths, *next_uid));
+        image.push(tail);
+        image.push(&(*tail_bytes, *appends, *appended_bytes));
+        image.push(dirty);
+        image.push(&(*durable_index, *durable_segment, *checkpoint_bytes));
+        image.push(pending);
+        image.push(saving);
+        image.push(images);
+        image.push(collecting);
+        image.push(garbage);
+        image.push(&(*tickets, *is_cut, *collects_all));
     }
 
     /// Restores a log from the state that [`RevisionLog::save_state`] wrote.
     ///
     /// # Errors
     /// If the bytes are malformed.
-    pub fn resume(reader: R, from: &mut Bytes) -> Result<RevisionLog<R>, Damage> {
-        let (dir, opts) = Word::take(from)?;
+    pub fn resume(reader: R, from: &mut Bytes) -> Result<RevisionLog<R>, DecodeError> {
+        let (dir, opts) = Codec::take(from)?;
         let mut log = RevisionLog::empty(reader, dir, opts);
-        log.salt = Word::take(from)?;
-        log.segments = Word::take(from)?;
+        log.salt = Codec::take(from)?;
+        log.segments = Codec::take(from)?;
         for segment in &mut log.segments {
-            segment.slots = Word::take(from)?;
+            segment.slots = Codec::take(from)?;
         }
         for rows in &mut log.tables {
-            *rows = Word::take(from)?;
+            *rows = Codec::take(from)?;
         }
-        (log.applied_index, log.term, log.last) = Word::take(from)?;
-        (log.deaths, log.next_uid) = Word::take(from)?;
-        log.tail = Word::take(from)?;
-        (log.tail_bytes, log.appends, log.appended_bytes) = Word::take(from)?;
-        log.dirty = Word::take(from)?;
-        (log.durable_index, log.durable_segment, log.checkpoint_bytes) = Word::take(from)?;
-        log.pending = Word::take(from)?;
-        log.saving = Word::take(from)?;
-        log.images = Word::take(from)?;
-        log.collecting = Word::take(from)?;
-        log.garbage = Word::take(from)?;
-        (log.tickets, log.is_cut, log.collects_all) = Word::take(from)?;
+        (log.applied_index, log.term, log.last) = Codec::take(from)?;
+        (log.dead_count, log.next_uid) = Codec::take(from)?;
+        log.tail = Codec::take(from)?;
+        (log.tail_bytes, log.appends, log.appended_bytes) = Codec::take(from)?;
+        log.dirty = Codec::take(from)?;
+        (log.durable_index, log.durable_segment, log.checkpoint_bytes) = Codec::take(from)?;
+        log.pending = Codec::take(from)?;
+        log.live_file_write = Codec::take(from)?;
+        log.images = Codec::take(from)?;
+        log.gc_run = Codec::take(from)?;
+        log.garbage = Codec::take(from)?;
+        (log.tickets, log.should_roll, log.is_gc_aggressive) = Codec::take(from)?;
         Ok(log)
     }
 }

@@ -108,7 +108,7 @@
 
 mod cache;
 mod checkpoint;
-mod collect;
+mod gc;
 mod log;
 mod record;
 mod recover;
@@ -264,12 +264,13 @@ pub struct Recovered {
     /// Error of an index image that could not be read. It costs a longer scan and nothing else.
     pub index_damage: Option<RevLogError>,
     /// The torn tail that was truncated, if any. This is normal after a power loss.
-    pub cut: Option<Cut>,
+    #[doc(alias = "truncation")]
+    pub cut: Option<TornTail>,
 }
 
 /// The torn tail that recovery truncates.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Cut {
+pub struct TornTail {
     /// The segment that is truncated.
     pub file: FileName,
     /// Its new length.
@@ -291,17 +292,17 @@ pub struct CheckpointTicket(u64);
 /// Identifies a GC step in flight.
 #[must_use]
 #[derive(Debug, PartialEq, Eq)]
-pub struct CollectTicket(u64);
+pub struct GcTicket(u64);
 
 /// The result of [`RevisionLog::collect_garbage`].
 #[derive(Debug, PartialEq, Eq)]
-pub enum CollectProgress {
+pub enum GcProgress {
     /// There is nothing worth collecting. Dead records count only once a checkpoint has made their
     /// marks durable.
     Idle,
     /// A step was emitted. When its operations complete, call [`RevisionLog::complete_gc_step`],
     /// then `collect_garbage` again.
-    Step(CollectTicket),
+    Step(GcTicket),
     /// The previous step has not been acknowledged.
     Waiting,
 }
@@ -373,4 +374,4 @@ norn_words::fields! { TableRecord { table, key, value } }
 norn_words::fields! { RevLogOptions { segment_bytes, cache_bytes } }
 norn_words::fields! { AppendId (0 number) }
 norn_words::fields! { CheckpointTicket (0 number) }
-norn_words::fields! { CollectTicket (0 number) }
+norn_words::fields! { GcTicket (0 number) }

@@ -62,13 +62,13 @@ impl Slot {
         self.len & DEAD != 0
     }
 
-    pub(super) fn die(&mut self) {
+    pub(super) fn mark_dead(&mut self) {
         debug_assert!(!self.is_dead(), "revision {:?} dies twice", self.revision());
         self.len |= DEAD;
     }
 
     /// The same record at another offset.
-    pub(super) fn moved(self, offset: u64) -> Slot {
+    pub(super) fn with_offset(self, offset: u64) -> Slot {
         let offset = u32::try_from(offset).expect("segments are shorter than 4 GiB");
         debug_assert!(!self.is_dead(), "the dead revision {:?} is copied", self.revision());
         Slot { offset, ..self }
@@ -99,7 +99,7 @@ pub(super) fn encode_batch(
     chain: u32,
     base: u64,
     out: &mut BytesMut,
-    place: &mut dyn FnMut(Slot),
+    on_slot: &mut dyn FnMut(Slot),
 ) -> u32 {
     let revisions =
         batch.revisions.iter().map(|r| RECORD_HEADER_BYTES + r.value.len()).sum::<usize>();
@@ -129,7 +129,7 @@ pub(super) fn encode_batch(
             Some(slot),
             "the record is not read as it was written"
         );
-        place(slot);
+        on_slot(slot);
     }
     for change in batch.tables {
         encode_table_record(change.table, &change.key, change.value.as_ref(), out);
@@ -221,7 +221,7 @@ pub(super) fn check_chain(chain: u32, batch: &[u8]) -> Option<u32> {
 pub(super) fn decode_batch(
     mut batch: Bytes,
     at: u64,
-    place: &mut dyn FnMut(Slot),
+    on_slot: &mut dyn FnMut(Slot),
     change: &mut dyn FnMut(TableRecord),
 ) -> Option<()> {
     let header = BatchHeader::parse(&batch);
@@ -234,7 +234,7 @@ pub(super) fn decode_batch(
             return None;
         }
         batch.advance(slot.record_len());
-        place(slot);
+        on_slot(slot);
     }
     for _ in 0..header.tables {
         change(decode_table_record(&mut batch)?);

@@ -8,13 +8,15 @@ use bytes::{Buf, Bytes};
 
 use crate::disk::{Disk, DiskError, DiskOp, DiskRead, FileName};
 use crate::quarantine;
-use crate::write_again::write_again;
+use crate::rewrite_unsynced::rewrite_range;
 
 use super::checkpoint::{self, CHECKPOINT_MAGIC, INDEX_MAGIC, Manifest, ManifestSegment};
 use super::log::RevisionLog;
 use super::record::{self, BATCH_HEADER_BYTES, BatchHeader};
 use super::segment::{LIVE_MAGIC, NO_VERSION, SEGMENT_HEADER_BYTES, Segment, SegmentName};
-use super::{CheckpointTicket, Cut, Recovered, RevLogError, RevLogOptions, TableRecord, sealed};
+use super::{
+    CheckpointTicket, Recovered, RevLogError, RevLogOptions, TableRecord, TornTail, sealed,
+};
 
 /// A revision log that was read and not changed. It can be read from, but not appended to.
 pub struct InspectedLog<R> {
@@ -52,7 +54,7 @@ impl<R: DiskRead> InspectedLog<R> {
         log.load_segments(disk, &manifest, &files, &file)?;
         log.load_state(&manifest);
         let mut unsynced = Vec::new();
-        let cut = log.read_on(disk, &manifest, &files, &mut unsynced)?;
+        let cut = log.replay_batches(disk, &manifest, &files, &mut unsynced)?;
         let mut recovered = Recovered {
             applied_index: log.applied_index,
             term: log.term,
@@ -61,7 +63,7 @@ impl<R: DiskRead> InspectedLog<R> {
             cut,
             ..Recovered::default()
         };
-        let damaged_images = log.load_image(disk, &names, manifest.deaths, &mut recovered)?;
+        let damaged_images = log.load_image(disk, &names, manifest.dead_count, &mut recovered)?;
         Ok(Some(InspectedLog { log, recovered, names, unsynced, damaged_images }))
     }
 
@@ -91,28 +93,28 @@ impl<R: DiskRead> InspectedLog<R> {
         let mut kept = Vec::new();
         // Rewrite these bytes, so that the next checkpoint's sync covers them.
         for (file, range) in &self.unsynced {
-            write_again(disk, file, range.clone())?;
+            rewrite_range(disk, file, range.clone())?;
         }
         if let Some(dir) = quarantine {
-            match self.keep_discarded(disk, dir, &mut kept) {
+            match self.quarantine_discarded(disk, dir, &mut kept) {
                 // The WAL has these entries, and a full disk must not prevent a start.
                 Ok(()) | Err(DiskError::NoSpace { .. }) => {}
                 Err(error) => return Err(error.into()),
             }
         }
-        if let Some(Cut { file, offset, .. }) = self.recovered.cut {
+        if let Some(TornTail { file, offset, .. }) = self.recovered.cut {
             // The truncation must be durable. Otherwise a power loss could keep the next batch
             // written here, but not the new length. The stale bytes after it would then reappear,
             // with a valid chain if that batch equals the lost one.
             disk.execute(&DiskOp::SetLen { file: file.clone(), len: offset })?;
             disk.execute(&DiskOp::Sync { file })?;
         }
-        self.log.sweep(disk, &self.names)?;
+        self.log.remove_unreferenced_files(disk, &self.names)?;
         Ok((self.log, kept))
     }
 
     /// Quarantines the torn tail, the segments after it, and corrupt index images.
-    fn keep_discarded(
+    fn quarantine_discarded(
         &self,
         disk: &mut impl Disk,
         dir: &FileName,
@@ -124,7 +126,7 @@ impl<R: DiskRead> InspectedLog<R> {
         for file in later.map(|name| name.file(&self.log.dir)).chain(self.damaged_images.clone()) {
             kept.push(quarantine::move_into(disk, dir, &file)?);
         }
-        if let Some(Cut { file, offset, .. }) = &self.recovered.cut {
+        if let Some(TornTail { file, offset, .. }) = &self.recovered.cut {
             let (name, mut ops) = (format!("{}.from-byte-{offset}", file.base()), Vec::new());
             let to = quarantine::reserve(disk, dir, &name, &mut ops)?;
             ops.iter().try_for_each(|op| disk.execute(op))?;
@@ -169,26 +171,26 @@ impl<R: DiskRead> RevisionLog<R> {
             return Err(DiskError::Io { file, action: "create", reason }.into());
         }
         let mut ops = Vec::new();
-        let (mut log, ticket) = RevisionLog::begin_salted(reader, dir, opts, salt, &mut ops);
+        let (mut log, ticket) = RevisionLog::begin_create_salted(reader, dir, opts, salt, &mut ops);
         ops.iter().try_for_each(|op| disk.execute(op))?;
-        log.checkpointed(ticket, true);
+        log.complete_checkpoint(ticket, true);
         Ok(log)
     }
 
     /// Emits the creation of an empty log in the new directory `dir`. It accepts appends
     /// immediately. When the operations complete, pass the ticket to
     /// [`RevisionLog::complete_checkpoint`].
-    pub fn begin_in(
+    pub fn begin_create(
         reader: R,
         dir: FileName,
         opts: RevLogOptions,
         ops: &mut Vec<DiskOp>,
     ) -> (RevisionLog<R>, CheckpointTicket) {
-        RevisionLog::begin_salted(reader, dir, opts, 0, ops)
+        RevisionLog::begin_create_salted(reader, dir, opts, 0, ops)
     }
 
     /// Like [`RevisionLog::begin_create`], with the `salt` of [`RevisionLog::create`].
-    pub fn begin_salted(
+    pub fn begin_create_salted(
         reader: R,
         dir: FileName,
         opts: RevLogOptions,
@@ -198,11 +200,11 @@ impl<R: DiskRead> RevisionLog<R> {
         ops.push(DiskOp::MakeDir { dir: dir.clone() });
         let mut log = RevisionLog::empty(reader, dir, opts);
         log.salt = salt;
-        let ticket = log.begin(ops);
+        let ticket = log.emit_initial_files(ops);
         (log, ticket)
     }
 
-    fn begin(&mut self, ops: &mut Vec<DiskOp>) -> CheckpointTicket {
+    fn emit_initial_files(&mut self, ops: &mut Vec<DiskOp>) -> CheckpointTicket {
         let chain = self.salt;
         let first = SegmentName::appended(0);
         let segment = self.new_segment(first, chain);
@@ -217,8 +219,8 @@ impl<R: DiskRead> RevisionLog<R> {
 
     /// Reports that the log's directory was renamed. No GC run may be in progress, because it
     /// refers to files by name.
-    pub fn moved_to(&mut self, dir: FileName) {
-        assert!(self.collecting.is_none() && self.saving.is_none(), "files are being written");
+    pub fn set_dir(&mut self, dir: FileName) {
+        assert!(self.gc_run.is_none() && self.live_file_write.is_none(), "files are being written");
         for segment in &mut self.segments {
             segment.file = segment.name.file(&dir);
         }
@@ -311,7 +313,7 @@ impl<R: DiskRead> RevisionLog<R> {
         for change in &manifest.tables {
             self.change_table(change);
         }
-        self.deaths = manifest.deaths;
+        self.dead_count = manifest.dead_count;
         self.durable_index = manifest.applied_index;
         self.durable_segment = manifest.segment;
         self.applied_index = manifest.applied_index;
@@ -321,23 +323,23 @@ impl<R: DiskRead> RevisionLog<R> {
 
     /// Replays the active segment up to the checkpoint's position, where any error is corruption,
     /// and then as far as the chain is valid. Returns the torn tail to truncate.
-    fn read_on(
+    fn replay_batches(
         &mut self,
         disk: &impl DiskRead,
         manifest: &Manifest,
         files: &[SegmentName],
         unsynced: &mut Vec<(FileName, Range<u64>)>,
-    ) -> Result<Option<Cut>, RevLogError> {
+    ) -> Result<Option<TornTail>, RevLogError> {
         let active = self.segments.last_mut().expect("load_segments checked");
         let (file, from) = (active.file.clone(), active.bytes);
-        let mut batches = Batches::open(disk, active)?;
+        let mut batches = BatchReader::open(disk, active)?;
         while batches.offset < manifest.offset {
             let at = batches.offset;
             let Some((_, batch)) = batches.next(disk)? else {
                 return Err(corrupt(&file, at, "damaged batch before the checkpoint"));
             };
             // Tables up to here are in the checkpoint.
-            take_batch(active, batch, at, &mut |_| {}).map_err(|what| corrupt(&file, at, what))?;
+            index_batch(active, batch, at, &mut |_| {}).map_err(|what| corrupt(&file, at, what))?;
         }
         if batches.offset != manifest.offset || batches.chain != manifest.chain {
             return Err(corrupt(&file, from, "the batches are not those of the checkpoint"));
@@ -348,7 +350,7 @@ impl<R: DiskRead> RevisionLog<R> {
             let active = self.segments.last_mut().expect("there is one");
             while let Some((header, batch)) = batches.next(disk)? {
                 let at = batches.offset - batch.len() as u64;
-                if take_batch(active, batch, at, &mut |change| changes.push(change)).is_err() {
+                if index_batch(active, batch, at, &mut |change| changes.push(change)).is_err() {
                     // The chain holds, but the batch is unreadable: it was not torn, but written
                     // wrong.
                     return Err(corrupt(&active.file, at, "unreadable batch"));
@@ -374,12 +376,12 @@ impl<R: DiskRead> RevisionLog<R> {
                     disk.read_at(&next.file(&self.dir), 0, SEGMENT_HEADER_BYTES as usize)?;
                 if chain_of_header(&header, next) == Some(chain) {
                     let segment = self.new_segment(next, chain);
-                    batches = Batches::open(disk, &segment)?;
+                    batches = BatchReader::open(disk, &segment)?;
                     self.segments.push(segment);
                     continue;
                 }
             }
-            return Ok((end < file_bytes).then(|| Cut {
+            return Ok((end < file_bytes).then(|| TornTail {
                 file,
                 offset: end,
                 bytes: file_bytes - end,
@@ -421,7 +423,7 @@ impl<R: DiskRead> RevisionLog<R> {
             {
                 self.images.files.push(file);
                 self.images.bytes = bytes;
-                self.images.deaths = Some(deaths);
+                self.images.dead_count = Some(deaths);
                 recovered.index_image = Some((main, body));
                 break;
             }
@@ -431,7 +433,11 @@ impl<R: DiskRead> RevisionLog<R> {
 
     /// Removes files that nothing refers to. Their removal is durable, so that a stale image cannot
     /// come back and match by chance.
-    fn sweep(&self, disk: &mut impl Disk, names: &[String]) -> Result<(), RevLogError> {
+    fn remove_unreferenced_files(
+        &self,
+        disk: &mut impl Disk,
+        names: &[String],
+    ) -> Result<(), RevLogError> {
         let mut wanted = BTreeSet::new();
         let mut want = |file: &FileName| wanted.insert(file.base().to_string());
         want(&checkpoint::checkpoint_file(&self.dir));
@@ -497,7 +503,7 @@ fn exists(disk: &impl DiskRead, dir: &FileName) -> Result<bool, RevLogError> {
     Ok(false)
 }
 
-fn take_batch(
+fn index_batch(
     segment: &mut Segment,
     batch: Bytes,
     at: u64,
@@ -533,7 +539,7 @@ pub(super) fn corrupt(file: &FileName, offset: u64, what: &'static str) -> RevLo
 }
 
 /// Reads the complete batches of a segment, as far as the chain is valid.
-struct Batches {
+struct BatchReader {
     file: FileName,
     file_bytes: u64,
     offset: u64,
@@ -544,13 +550,13 @@ struct Batches {
 
 const CHUNK_BYTES: usize = 1 << 20;
 
-impl Batches {
+impl BatchReader {
     /// Begins at the end of the known part of the segment.
-    fn open(disk: &impl DiskRead, segment: &Segment) -> Result<Batches, RevLogError> {
+    fn open(disk: &impl DiskRead, segment: &Segment) -> Result<BatchReader, RevLogError> {
         let file = segment.file.clone();
         let file_bytes = disk.len(&file)?.unwrap_or(0);
         let (offset, chain) = (segment.bytes, segment.chain);
-        Ok(Batches { file, file_bytes, offset, chain, chunk: Bytes::new(), chunk_at: 0 })
+        Ok(BatchReader { file, file_bytes, offset, chain, chunk: Bytes::new(), chunk_at: 0 })
     }
 
     fn next(&mut self, disk: &impl DiskRead) -> Result<Option<(BatchHeader, Bytes)>, RevLogError> {

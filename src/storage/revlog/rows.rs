@@ -13,7 +13,7 @@ use super::Table;
 use super::record::{TABLE_HEADER_BYTES, decode_table_record, encode_table_record};
 
 /// A chunk with at least two rows is split above this size.
-const PIECE_BYTES: usize = 4096;
+const CHUNK_BYTES: usize = 4096;
 
 /// The contents of one table: an ordered map that is cheap to clone.
 #[derive(Clone, Debug)]
@@ -21,14 +21,14 @@ pub struct Rows {
     table: Table,
     /// Chunks of encoded rows. A chunk's key is not greater than any key in it, and greater than
     /// all keys in earlier chunks. The first chunk has the empty key.
-    pieces: BTreeMap<Bytes, Bytes>,
+    chunks: BTreeMap<Bytes, Bytes>,
     len: usize,
     /// Length of all keys and values together.
     bytes: u64,
 }
 
 /// The byte range of a row in its chunk, or its insertion point.
-struct Place {
+struct RowSpan {
     start: usize,
     /// End of the row. Equal to `start` if there is no such row.
     end: usize,
@@ -37,7 +37,7 @@ struct Place {
 
 impl Rows {
     pub(super) fn new(table: Table) -> Rows {
-        Rows { table, pieces: BTreeMap::new(), len: 0, bytes: 0 }
+        Rows { table, chunks: BTreeMap::new(), len: 0, bytes: 0 }
     }
 
     /// Number of rows.
@@ -52,8 +52,8 @@ impl Rows {
 
     /// The value of `key`, if present.
     pub fn get(&self, key: &[u8]) -> Option<Bytes> {
-        let (_, piece) = self.pieces.range::<[u8], _>(up_to(key)).next_back()?;
-        Some(piece.slice(find(piece, key).value?))
+        let (_, chunk) = self.chunks.range::<[u8], _>(up_to(key)).next_back()?;
+        Some(chunk.slice(find(chunk, key).value?))
     }
 
     /// Keys and values, in the order of keys.
@@ -63,24 +63,24 @@ impl Rows {
 
     /// Keys and values in the order of keys, beginning with the key `start` or the next one.
     pub fn iter_from<'a>(&'a self, start: &[u8]) -> impl Iterator<Item = (Bytes, Bytes)> + use<'a> {
-        let piece = self.pieces.range::<[u8], _>(up_to(start)).next_back();
-        let mut pieces = self.pieces.range::<[u8], _>((Bound::Excluded(start), Bound::Unbounded));
-        let mut piece = piece.map_or_else(Bytes::new, |(_, piece)| {
-            let place = find(piece, start);
-            piece.slice(place.start..)
+        let chunk = self.chunks.range::<[u8], _>(up_to(start)).next_back();
+        let mut chunks = self.chunks.range::<[u8], _>((Bound::Excluded(start), Bound::Unbounded));
+        let mut chunk = chunk.map_or_else(Bytes::new, |(_, chunk)| {
+            let span = find(chunk, start);
+            chunk.slice(span.start..)
         });
         std::iter::from_fn(move || {
-            while piece.is_empty() {
-                piece = pieces.next()?.1.clone();
+            while chunk.is_empty() {
+                chunk = chunks.next()?.1.clone();
             }
-            let row = decode_table_record(&mut piece).expect("rows are encoded here");
+            let row = decode_table_record(&mut chunk).expect("rows are encoded here");
             Some((row.key, row.value?))
         })
     }
 
     /// Encoded rows as a checkpoint stores them: one record after the other.
     pub(super) fn encoded(&self) -> impl Iterator<Item = &Bytes> {
-        self.pieces.values()
+        self.chunks.values()
     }
 
     /// Length of all keys and values together.
@@ -90,28 +90,28 @@ impl Rows {
 
     /// Sets a row, or removes it.
     pub(super) fn change(&mut self, key: &Bytes, value: Option<&Bytes>) {
-        if self.pieces.is_empty() {
-            self.pieces.insert(Bytes::new(), Bytes::new());
+        if self.chunks.is_empty() {
+            self.chunks.insert(Bytes::new(), Bytes::new());
         }
-        let mut around = self.pieces.range_mut::<[u8], _>(up_to(key));
-        let (fence, piece) = around.next_back().expect("the first is not greater than any key");
-        let place = find(piece, key);
-        if let Some(value) = &place.value {
+        let mut around = self.chunks.range_mut::<[u8], _>(up_to(key));
+        let (fence, chunk) = around.next_back().expect("the first is not greater than any key");
+        let span = find(chunk, key);
+        if let Some(value) = &span.value {
             self.len -= 1;
             self.bytes -= (key.len() + value.len()) as u64;
         } else if value.is_none() {
             return;
         }
         let added = value.map_or(0, |value| TABLE_HEADER_BYTES + key.len() + value.len());
-        let new_len = piece.len() + added - (place.end - place.start);
+        let new_len = chunk.len() + added - (span.end - span.start);
         let mut new = BytesMut::with_capacity(new_len);
-        new.extend_from_slice(&piece[..place.start]);
+        new.extend_from_slice(&chunk[..span.start]);
         if let Some(value) = value {
             encode_table_record(self.table, key, Some(value), &mut new);
             self.len += 1;
             self.bytes += (key.len() + value.len()) as u64;
         }
-        new.extend_from_slice(&piece[place.end..]);
+        new.extend_from_slice(&chunk[span.end..]);
         assert_eq!(new.len(), new_len, "length of a chunk of {:?}", self.table);
         assert!(
             self.len > 0 || self.bytes == 0,
@@ -119,18 +119,18 @@ impl Rows {
             self.table,
             self.bytes
         );
-        *piece = new.freeze();
-        if piece.is_empty() && !fence.is_empty() {
+        *chunk = new.freeze();
+        if chunk.is_empty() && !fence.is_empty() {
             let fence = fence.clone();
-            self.pieces.remove(&fence);
-        } else if piece.len() > PIECE_BYTES
-            && let Some(middle) = middle(piece)
+            self.chunks.remove(&fence);
+        } else if chunk.len() > CHUNK_BYTES
+            && let Some(middle) = split_offset(chunk)
         {
             // Copy both halves, so that neither keeps the whole chunk alive.
-            let upper = Bytes::copy_from_slice(&piece[middle..]);
-            *piece = Bytes::copy_from_slice(&piece[..middle]);
-            let fence = Bytes::copy_from_slice(row(&upper, 0).0);
-            let replaced = self.pieces.insert(fence, upper).map(|piece| piece.len());
+            let upper = Bytes::copy_from_slice(&chunk[middle..]);
+            *chunk = Bytes::copy_from_slice(&chunk[..middle]);
+            let fence = Bytes::copy_from_slice(parse_row(&upper, 0).0);
+            let replaced = self.chunks.insert(fence, upper).map(|chunk| chunk.len());
             assert_eq!(replaced, None, "two chunks of {:?} have the same key", self.table);
         }
     }
@@ -141,41 +141,41 @@ fn up_to(key: &[u8]) -> (Bound<&[u8]>, Bound<&[u8]>) {
 }
 
 /// Key, value and end of the row that begins at `start`.
-fn row(piece: &[u8], start: usize) -> (&[u8], std::ops::Range<usize>) {
+fn parse_row(chunk: &[u8], start: usize) -> (&[u8], std::ops::Range<usize>) {
     let word = |at: usize| {
-        let word = piece[start + at..start + at + 4].try_into().expect("four bytes");
+        let word = chunk[start + at..start + at + 4].try_into().expect("four bytes");
         u32::from_le_bytes(word) as usize
     };
     let key = start + TABLE_HEADER_BYTES;
     let value = key + word(4);
-    (&piece[key..value], value..value + word(8))
+    (&chunk[key..value], value..value + word(8))
 }
 
-fn find(piece: &[u8], key: &[u8]) -> Place {
+fn find(chunk: &[u8], key: &[u8]) -> RowSpan {
     let mut start = 0;
-    while start < piece.len() {
-        let (found, value) = row(piece, start);
+    while start < chunk.len() {
+        let (found, value) = parse_row(chunk, start);
         match found.cmp(key) {
             std::cmp::Ordering::Less => start = value.end,
             std::cmp::Ordering::Equal => {
-                return Place { start, end: value.end, value: Some(value) };
+                return RowSpan { start, end: value.end, value: Some(value) };
             }
             std::cmp::Ordering::Greater => break,
         }
     }
-    Place { start, end: start, value: None }
+    RowSpan { start, end: start, value: None }
 }
 
 /// Offset at which to split a chunk. `None` if it has a single row.
-fn middle(piece: &[u8]) -> Option<usize> {
-    let mut at = row(piece, 0).1.end;
-    while at < piece.len() / 2 {
-        at = row(piece, at).1.end;
+fn split_offset(chunk: &[u8]) -> Option<usize> {
+    let mut at = parse_row(chunk, 0).1.end;
+    while at < chunk.len() / 2 {
+        at = parse_row(chunk, at).1.end;
     }
-    (at < piece.len()).then_some(at)
+    (at < chunk.len()).then_some(at)
 }
 
-norn_words::fields! { Rows { table, pieces, len, bytes } }
+norn_words::fields! { Rows { table, chunks, len, bytes } }
 
 #[cfg(test)]
 mod tests {
@@ -198,32 +198,32 @@ mod tests {
         ) {
             let own = |(key, value): (&Bytes, &Bytes)| (key.clone(), value.clone());
             let mut rows = Rows::new(Table::Lease);
-            let mut twin: BTreeMap<Bytes, Bytes> = BTreeMap::new();
+            let mut model: BTreeMap<Bytes, Bytes> = BTreeMap::new();
             for (key, value) in changes {
                 rows.change(&key, value.as_ref());
                 match value {
-                    Some(value) => drop(twin.insert(key.clone(), value)),
-                    None => drop(twin.remove(&key)),
+                    Some(value) => drop(model.insert(key.clone(), value)),
+                    None => drop(model.remove(&key)),
                 }
-                prop_assert_eq!(rows.get(&key), twin.get(&key).cloned());
-                prop_assert_eq!(rows.len(), twin.len());
+                prop_assert_eq!(rows.get(&key), model.get(&key).cloned());
+                prop_assert_eq!(rows.len(), model.len());
             }
             let all: Vec<_> = rows.iter().collect();
-            let expected: Vec<_> = twin.iter().map(own).collect();
+            let expected: Vec<_> = model.iter().map(own).collect();
             prop_assert_eq!(&all, &expected);
             let from: Vec<_> = rows.iter_from(&start).collect();
-            prop_assert_eq!(from, twin.range(start..).map(own).collect::<Vec<_>>());
-            let bytes = twin.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
+            prop_assert_eq!(from, model.range(start..).map(own).collect::<Vec<_>>());
+            let bytes = model.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
             prop_assert_eq!(rows.bytes(), bytes as u64);
-            for piece in rows.encoded() {
-                prop_assert!(piece.len() <= PIECE_BYTES || middle(piece).is_none());
+            for chunk in rows.encoded() {
+                prop_assert!(chunk.len() <= CHUNK_BYTES || split_offset(chunk).is_none());
             }
             // Rows decoded from a checkpoint are the rows of the table.
             let mut again = Rows::new(Table::Lease);
-            for piece in rows.encoded() {
-                let mut piece = piece.clone();
-                while !piece.is_empty() {
-                    let record = decode_table_record(&mut piece).expect("encoded rows");
+            for chunk in rows.encoded() {
+                let mut chunk = chunk.clone();
+                while !chunk.is_empty() {
+                    let record = decode_table_record(&mut chunk).expect("encoded rows");
                     again.change(&record.key, record.value.as_ref());
                 }
             }

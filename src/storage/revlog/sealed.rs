@@ -15,11 +15,11 @@ fn header<'a>(magic: [u8; 8], parts: impl Iterator<Item = &'a Bytes>) -> Bytes {
         len += part.len() as u64;
         crc = crc32c::crc32c_append(crc, part);
     }
-    header_of(magic, len, crc)
+    encode_header(magic, len, crc)
 }
 
 /// Header of a sealed file whose body has this length and checksum.
-fn header_of(magic: [u8; 8], len: u64, crc: u32) -> Bytes {
+fn encode_header(magic: [u8; 8], len: u64, crc: u32) -> Bytes {
     let mut header = BytesMut::with_capacity(HEADER_BYTES);
     header.put_slice(&magic);
     header.put_u64_le(len);
@@ -52,18 +52,18 @@ pub(super) fn write(
 
 /// Writes a sealed file incrementally, with the header last.
 #[derive(Debug)]
-pub(super) struct Pieces {
+pub(super) struct SealedWriter {
     file: FileName,
     /// Length of the body so far.
     bytes: u64,
     crc: u32,
 }
 
-impl Pieces {
+impl SealedWriter {
     /// Emits the creation of the file.
-    pub(super) fn create(file: FileName, ops: &mut Vec<DiskOp>) -> Pieces {
+    pub(super) fn create(file: FileName, ops: &mut Vec<DiskOp>) -> SealedWriter {
         ops.push(DiskOp::Create { file: file.clone() });
-        Pieces { file, bytes: 0, crc: 0 }
+        SealedWriter { file, bytes: 0, crc: 0 }
     }
 
     /// Emits the write of the next chunk.
@@ -77,7 +77,7 @@ impl Pieces {
     /// Emits the header, which makes the file valid, and the sync. Returns the file's name and
     /// length.
     pub(super) fn finish(self, magic: [u8; 8], ops: &mut Vec<DiskOp>) -> (FileName, u64) {
-        let data = header_of(magic, self.bytes, self.crc);
+        let data = encode_header(magic, self.bytes, self.crc);
         ops.push(DiskOp::Write { file: self.file.clone(), offset: 0, data });
         ops.push(DiskOp::Sync { file: self.file.clone() });
         ops.push(DiskOp::Close { file: self.file.clone() });
@@ -85,7 +85,7 @@ impl Pieces {
     }
 
     /// Closes the unfinished file. Returns its name, so that the caller can remove it.
-    pub(super) fn give_up(self, ops: &mut Vec<DiskOp>) -> FileName {
+    pub(super) fn abort(self, ops: &mut Vec<DiskOp>) -> FileName {
         ops.push(DiskOp::Close { file: self.file.clone() });
         self.file
     }
@@ -143,4 +143,4 @@ pub(super) fn visit_body(
     Ok(())
 }
 
-norn_words::fields! { Pieces { file, bytes, crc } }
+norn_words::fields! { SealedWriter { file, bytes, crc } }

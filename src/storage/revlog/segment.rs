@@ -79,7 +79,7 @@ impl SegmentName {
 
 /// Slots per 60 kB buffer of a `.live` file. The allocator reuses buffers of this size, whereas
 /// megabytes at once would be fresh pages that the kernel must zero.
-const LIVE_PART_SLOTS: usize = 3_000;
+const LIVE_CHUNK_SLOTS: usize = 3_000;
 
 /// The version that means that no `.live` file has been written.
 pub(super) const NO_VERSION: u32 = u32::MAX;
@@ -103,9 +103,9 @@ pub(super) struct Segment {
     pub(super) live_records: u64,
     pub(super) live_bytes: u64,
     /// Dead-record counts: in total, in the newest `.live` file, and in the durable checkpoint.
-    pub(super) deaths: u64,
-    pub(super) deaths_saved: u64,
-    pub(super) deaths_durable: u64,
+    pub(super) dead_count: u64,
+    pub(super) dead_count_saved: u64,
+    pub(super) dead_count_durable: u64,
     /// Version of the `.live` file in the durable checkpoint, and of the newest one emitted.
     pub(super) live_version: u32,
     pub(super) live_version_emitted: u32,
@@ -115,11 +115,11 @@ pub(super) struct Segment {
     /// as sealed.
     pub(super) live_durable: Option<u64>,
     /// Whether GC found a corrupt record here, and so leaves the segment alone.
-    pub(super) spoilt: bool,
+    pub(super) is_corrupt: bool,
     /// Whether the file is damaged outside its live records, so that the collector must copy it.
     pub(super) needs_rewrite: bool,
     /// Index of the slot found last. Callers often want the next one.
-    found: AtomicU32,
+    last_found: AtomicU32,
 }
 
 impl Segment {
@@ -141,16 +141,16 @@ impl Segment {
             slots: Arc::default(),
             live_records: 0,
             live_bytes: 0,
-            deaths: 0,
-            deaths_saved: 0,
-            deaths_durable: 0,
+            dead_count: 0,
+            dead_count_saved: 0,
+            dead_count_durable: 0,
             live_version: NO_VERSION,
             live_version_emitted: NO_VERSION,
             live_covers: 0,
             live_durable: None,
-            spoilt: false,
+            is_corrupt: false,
             needs_rewrite: false,
-            found: AtomicU32::new(0),
+            last_found: AtomicU32::new(0),
         }
     }
 
@@ -162,7 +162,7 @@ impl Segment {
     }
 
     /// Sets all slots at once.
-    pub(super) fn take_slots(&mut self, slots: Vec<Slot>) {
+    pub(super) fn set_slots(&mut self, slots: Vec<Slot>) {
         self.live_records = slots.len() as u64;
         self.live_bytes = records_bytes(&slots);
         self.slots = Arc::new(slots);
@@ -170,13 +170,13 @@ impl Segment {
 
     /// The slot index of a live revision.
     pub(super) fn find(&self, revision: (i64, i64)) -> Option<usize> {
-        let next = self.found.load(Ordering::Relaxed) as usize + 1;
+        let next = self.last_found.load(Ordering::Relaxed) as usize + 1;
         let at = match self.slots.get(next) {
             Some(slot) if slot.revision() == revision => next,
             _ => self.search(revision)?,
         };
         debug_assert_eq!(self.slots[at].revision(), revision, "{}: slot {at} is found", self.file);
-        self.found.store(at as u32, Ordering::Relaxed);
+        self.last_found.store(at as u32, Ordering::Relaxed);
         (!self.slots[at].is_dead()).then_some(at)
     }
 
@@ -184,7 +184,7 @@ impl Segment {
     /// evenly spaced, so the first guess lands close, and the probes around it hit the CPU cache,
     /// unlike a binary search of a large segment.
     fn search(&self, revision: (i64, i64)) -> Option<usize> {
-        let (guess, last) = self.guess(revision)?;
+        let (guess, last) = self.interpolate(revision)?;
         let (mut from, mut to, mut step) = (guess, guess, 4);
         while from > 0 && self.slots[from].revision() > revision {
             from = from.saturating_sub(step);
@@ -200,7 +200,7 @@ impl Segment {
     }
 
     /// The interpolated slot index of a revision, and the last index. `None`: not in this segment.
-    fn guess(&self, revision: (i64, i64)) -> Option<(usize, usize)> {
+    fn interpolate(&self, revision: (i64, i64)) -> Option<(usize, usize)> {
         let last = self.slots.len().checked_sub(1)?;
         let (low, high) = (self.slots[0].revision().0, self.slots[last].revision().0);
         if revision.0 < low || revision.0 > high {
@@ -211,8 +211,8 @@ impl Segment {
     }
 
     /// Prefetches the slot that [`Segment::find`] probes first. The result is meaningless.
-    pub(super) fn touch(&self, revision: (i64, i64)) -> u32 {
-        self.guess(revision).map_or(0, |(guess, _)| self.slots[guess].offset)
+    pub(super) fn prefetch(&self, revision: (i64, i64)) -> u32 {
+        self.interpolate(revision).map_or(0, |(guess, _)| self.slots[guess].offset)
     }
 
     /// Bytes that are neither live revisions nor the header of the file: dead revisions, and
@@ -226,17 +226,17 @@ impl Segment {
             return false;
         };
         let slot = &mut Arc::make_mut(&mut self.slots)[at];
-        slot.die();
-        self.deaths += 1;
+        slot.mark_dead();
+        self.dead_count += 1;
         self.live_records -= 1;
         self.live_bytes -= slot.record_len() as u64;
         true
     }
 
     /// Whether the next checkpoint needs a new `.live` file for this segment.
-    pub(super) fn has_unsaved(&self, active: u64) -> bool {
+    pub(super) fn needs_live_file(&self, active: u64) -> bool {
         let has_grown = self.uid != active && self.live_covers < self.bytes;
-        has_grown || self.deaths != self.deaths_saved
+        has_grown || self.dead_count != self.dead_count_saved
     }
 
     /// Version of the next `.live` file. Collected segments begin with version 0. `NO_VERSION` is
@@ -271,8 +271,8 @@ impl Segment {
     pub(super) fn live_body(&mut self, version: u32) -> Vec<Bytes> {
         let head = self.live_head(version);
         let count = self.slots.len();
-        let parts = (0..count).step_by(LIVE_PART_SLOTS);
-        let slots = parts.map(|at| self.live_slots(at..count.min(at + LIVE_PART_SLOTS)));
+        let parts = (0..count).step_by(LIVE_CHUNK_SLOTS);
+        let slots = parts.map(|at| self.live_slots(at..count.min(at + LIVE_CHUNK_SLOTS)));
         std::iter::once(head).chain(slots).collect()
     }
 
@@ -349,7 +349,7 @@ pub(super) fn live_slots(slots: &[Slot]) -> Bytes {
 
 /// Bytes of a segment that were read ahead, and their offset.
 #[derive(Default)]
-pub(super) struct Chunk {
+pub(super) struct ReadAhead {
     pub(super) offset: u64,
     pub(super) bytes: Bytes,
 }
@@ -357,12 +357,12 @@ pub(super) struct Chunk {
 norn_words::fields! { SegmentName { first, last, generation } }
 // The slots are written separately, because there may be millions.
 norn_words::fields! { Segment {
-    name, file, uid, bytes, written, chain, low, live_records, live_bytes, deaths, deaths_saved,
-    deaths_durable, live_version, live_version_emitted, live_covers, live_durable, spoilt,
+    name, file, uid, bytes, written, chain, low, live_records, live_bytes, dead_count, dead_count_saved,
+    dead_count_durable, live_version, live_version_emitted, live_covers, live_durable, is_corrupt,
     needs_rewrite,
 } else {
     slots = Arc::default(),
-    found = AtomicU32::new(0),
+    last_found = AtomicU32::new(0),
 } }
 
 #[cfg(test)]

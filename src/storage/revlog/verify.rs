@@ -66,13 +66,13 @@ impl<R: DiskRead> RevisionLog<R> {
     pub fn rewrite(&mut self, file: &FileName, ops: &mut Vec<DiskOp>) {
         if self.images.files.last() == Some(file) {
             self.images.files.pop();
-            (self.images.deaths, self.images.bytes) = (None, 0);
+            (self.images.dead_count, self.images.bytes) = (None, 0);
             ops.push(DiskOp::Remove { file: file.clone() });
         }
         for segment in &mut self.segments {
             segment.needs_rewrite |= segment.file == *file;
             if segment.name.live_file(&self.dir, segment.live_version) == *file {
-                segment.deaths_saved = u64::MAX;
+                segment.dead_count_saved = u64::MAX;
             }
         }
     }
@@ -91,7 +91,7 @@ impl FileCheck {
             }
             Content::Segment { name, written, chain, .. } => (name, written, chain),
         };
-        let mut window = Window::new(disk, file, written);
+        let mut window = ChunkedReader::new(disk, file, written);
         let header = window.bytes(0, SEGMENT_HEADER_BYTES)?;
         let mut chain = chain_of_header(&header, name)
             .ok_or_else(|| corrupt(file, 0, "damaged segment header"))?;
@@ -122,14 +122,14 @@ impl FileCheck {
         file: &FileName,
     ) -> Result<(), RevLogError> {
         let Content::Segment { written, slots, .. } = &self.0 else { return Ok(()) };
-        let mut window = Window::new(disk, file, *written);
+        let mut window = ChunkedReader::new(disk, file, *written);
         let on_disk = slots.iter().take_while(|slot| u64::from(slot.offset) < *written);
         on_disk.filter(|slot| !slot.is_dead()).try_for_each(|slot| window.check(slot))
     }
 }
 
 /// Reads the first `end` bytes of a file forwards, in chunks.
-struct Window<'a, D> {
+struct ChunkedReader<'a, D> {
     disk: &'a D,
     file: &'a FileName,
     end: u64,
@@ -137,9 +137,9 @@ struct Window<'a, D> {
     chunk_at: u64,
 }
 
-impl<'a, D: DiskRead> Window<'a, D> {
-    fn new(disk: &'a D, file: &'a FileName, end: u64) -> Window<'a, D> {
-        Window { disk, file, end, chunk: Bytes::new(), chunk_at: 0 }
+impl<'a, D: DiskRead> ChunkedReader<'a, D> {
+    fn new(disk: &'a D, file: &'a FileName, end: u64) -> ChunkedReader<'a, D> {
+        ChunkedReader { disk, file, end, chunk: Bytes::new(), chunk_at: 0 }
     }
 
     fn bytes(&mut self, at: u64, len: u64) -> Result<Bytes, RevLogError> {

@@ -4,7 +4,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::wire::{self, Field, Fields};
 
-use super::{WalSnapshot, WalState};
+use super::{WalHardState, WalSnapshot};
 
 /// Type of a record. The numbers are those on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,7 +70,7 @@ impl Encoder {
         self.frame(kind, self.crc, Some(data));
     }
 
-    pub(super) fn state(&mut self, state: &WalState) {
+    pub(super) fn state(&mut self, state: &WalHardState) {
         let mut data = std::mem::take(&mut self.scratch);
         data.clear();
         wire::put_varint_field(&mut data, 1, state.term);
@@ -151,7 +151,7 @@ pub(super) struct RawRecord {
 
 pub(super) fn parse_record(record: Bytes) -> Option<RawRecord> {
     let (mut kind, mut crc, mut data) = (None, None, Bytes::new());
-    let mut fields = Fields::of(record);
+    let mut fields = Fields::new(record);
     while let Some(field) = fields.next().ok()? {
         match field {
             Field::Varint(1, value) => kind = Some(value),
@@ -195,9 +195,9 @@ pub(super) fn self_described_len(start: &Bytes) -> Option<u64> {
     None
 }
 
-pub(super) fn parse_state(data: Bytes) -> Option<WalState> {
-    let mut state = WalState::default();
-    let mut fields = Fields::of(data);
+pub(super) fn parse_state(data: Bytes) -> Option<WalHardState> {
+    let mut state = WalHardState::default();
+    let mut fields = Fields::new(data);
     while let Some(field) = fields.next().ok()? {
         match field {
             Field::Varint(1, term) => state.term = term,
@@ -213,7 +213,7 @@ pub(super) fn parse_state(data: Bytes) -> Option<WalState> {
 
 pub(super) fn parse_snapshot(data: Bytes) -> Option<WalSnapshot> {
     let mut snapshot = WalSnapshot { index: 0, term: 0, conf_state: Bytes::new() };
-    let mut fields = Fields::of(data);
+    let mut fields = Fields::new(data);
     while let Some(field) = fields.next().ok()? {
         match field {
             Field::Varint(1, index) => snapshot.index = index,
@@ -228,7 +228,7 @@ pub(super) fn parse_snapshot(data: Bytes) -> Option<WalSnapshot> {
 /// Term and index of an encoded raftpb.Entry.
 pub(super) fn parse_entry(data: Bytes) -> Option<(u64, u64)> {
     let (mut term, mut index) = (0, 0);
-    let mut fields = Fields::of(data);
+    let mut fields = Fields::new(data);
     while let Some(field) = fields.next().ok()? {
         match field {
             // Normal, ConfChange, ConfChangeV2; anything else may be a state whose type has a

@@ -15,7 +15,7 @@ use bytes::{Buf, Bytes};
 use crate::disk::{DiskRead, FileName};
 
 use super::frame::{self, FRAME_HEADER_BYTES, FrameHeader, RawRecord, RecordKind};
-use super::{WalError, WalState};
+use super::{WalError, WalHardState};
 
 /// Whether the records after `from` prove that the bytes at `from` had been synced.
 pub(super) fn was_synced(
@@ -27,7 +27,7 @@ pub(super) fn was_synced(
     // At most one segment, and only after a torn write or damage.
     let len = usize::try_from(file_bytes - from).unwrap_or(usize::MAX);
     let mut rest = disk.read_at(file, from, len)?;
-    let mut writes = Writes::default();
+    let mut writes = SyncDetector::default();
     // The running checksum is unknown after a hole. Each record verifies the next one.
     let mut crc = None;
     while rest.len() >= FRAME_HEADER_BYTES as usize {
@@ -60,15 +60,15 @@ pub(super) fn record_at(bytes: &Bytes) -> Option<(RawRecord, usize)> {
 
 /// Finds the end of a synced write in a sequence of intact records.
 #[derive(Default)]
-struct Writes {
+struct SyncDetector {
     /// An entry or a snapshot was seen, so the current write ends with a sync.
     must_sync: bool,
     /// The last record ended a write that was synced.
     has_synced: bool,
-    state: Option<WalState>,
+    state: Option<WalHardState>,
 }
 
-impl Writes {
+impl SyncDetector {
     /// Takes the next record. Returns whether it was written after a sync of earlier records.
     fn follows_a_sync(&mut self, record: &RawRecord) -> bool {
         let kind = RecordKind::parse(record.kind);

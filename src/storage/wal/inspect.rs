@@ -4,7 +4,7 @@
 use crate::disk::{DiskRead, FileName};
 
 use super::frame::{self, FRAME_HEADER_BYTES, FrameHeader, RecordKind};
-use super::scan::{self, Collector, Tail};
+use super::scan::{self, ReplayBuilder, Tail};
 use super::segment::{self, SegmentName};
 use super::{Replay, WalError, WalMark, WalPosition, WalSnapshot, hole};
 
@@ -28,8 +28,8 @@ impl InspectedWal {
         start: WalPosition,
     ) -> Result<InspectedWal, WalError> {
         let segments = segment::list(disk, dir)?;
-        let first = segment::covering(&segments, dir, start.index)?;
-        let mut collector = Collector::new(start);
+        let first = segment::find_start_segment(&segments, dir, start.index)?;
+        let mut collector = ReplayBuilder::new(start);
         let mut tail =
             scan::scan(disk, dir, &segments[first..], &mut |record| collector.take(record))?;
         check_end(disk, &mut tail)?;

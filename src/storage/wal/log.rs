@@ -4,14 +4,14 @@ use bytes::Bytes;
 
 use crate::disk::{Disk, DiskError, DiskOp, DiskRead, FileName};
 use crate::quarantine;
-use crate::write_again::write_again;
+use crate::rewrite_unsynced::rewrite_range;
 
 use super::frame::{Encoder, RecordKind};
 use super::inspect::{self, InspectedWal};
 use super::scan::{self, Record, Tail};
 use super::segment::{self, SegmentName};
 use super::{
-    Replay, Save, WalEntry, WalError, WalMark, WalOptions, WalPosition, WalSnapshot, WalState,
+    Replay, Save, WalEntry, WalError, WalHardState, WalMark, WalOptions, WalPosition, WalSnapshot,
 };
 
 /// An open WAL.
@@ -32,7 +32,7 @@ pub struct Wal {
     opts: WalOptions,
     metadata: Bytes,
     /// The last state written, repeated at the head of every segment.
-    state: Option<WalState>,
+    state: Option<WalHardState>,
     encoder: Encoder,
     /// Segments by sequence, never empty. The last one is the tail.
     segments: Vec<SegmentName>,
@@ -40,7 +40,7 @@ pub struct Wal {
     released: usize,
     offset: u64,
     last_index: u64,
-    spare: Spare,
+    spare: SpareSegment,
     /// A purged segment that will become the next spare, under its new name and with its old
     /// length. At most one: the next purge comes after the next cut.
     recycled: Option<FileName>,
@@ -49,7 +49,7 @@ pub struct Wal {
     spares: u64,
 }
 
-enum Spare {
+enum SpareSegment {
     Absent,
     /// Making the spare failed. The next attempt takes the same name, and empties the file first.
     Failed(FileName),
@@ -66,7 +66,7 @@ enum Spare {
 /// out of space, but is rarely used: once the zeroed part is full and the spare is ready, the log
 /// cuts over to the spare, which was zeroed in the background. Zeroing the rest during appends
 /// would need ordering between the two disk queues.
-const FIRST_SEGMENT_SHARE: u64 = 16;
+const FIRST_SEGMENT_ZEROED_DIVISOR: u64 = 16;
 
 /// A single zeroing must not hold up the queue for long.
 const ZERO_CHUNK_BYTES: u64 = 4 << 20;
@@ -101,7 +101,7 @@ impl Wal {
         let mut ops =
             vec![DiskOp::MakeDir { dir: dir.clone() }, DiskOp::Create { file: file.clone() }];
         ops.push(DiskOp::Reserve { file: file.clone(), len: opts.segment_bytes });
-        zero(&file, 0, opts.segment_bytes / FIRST_SEGMENT_SHARE, &mut ops);
+        emit_zeroes(&file, 0, opts.segment_bytes / FIRST_SEGMENT_ZEROED_DIVISOR, &mut ops);
         ops.push(DiskOp::Write { file: file.clone(), offset: 0, data: head });
         ops.push(DiskOp::Sync { file: file.clone() });
         ops.push(DiskOp::Close { file: file.clone() });
@@ -121,7 +121,7 @@ impl Wal {
             released: 0,
             offset,
             last_index: 0,
-            spare: Spare::Absent,
+            spare: SpareSegment::Absent,
             recycled: None,
             spares: 0,
         })
@@ -151,7 +151,7 @@ impl Wal {
         }
         if let Some(repair) = &replay.repaired {
             let mut ops = Vec::new();
-            let copy = quarantine::reserve_beside(disk, &repair.file, &mut ops)?;
+            let copy = quarantine::reserve_wal_copy(disk, &repair.file, &mut ops)?;
             assert_eq!(copy, repair.copy, "name of the copy of a torn segment");
             ops.iter().try_for_each(|op| disk.execute(op))?;
             quarantine::copy(disk, &repair.file, 0, &copy)?;
@@ -168,18 +168,18 @@ impl Wal {
             released: first,
             offset: tail.offset,
             last_index,
-            spare: Spare::Absent,
+            spare: SpareSegment::Absent,
             recycled: None,
             spares: 0,
         };
-        wal.settle_tail(disk, &tail)?;
+        wal.repair_and_sync_tail(disk, &tail)?;
         Ok((wal, replay))
     }
 
     /// Makes the records that were read durable, and fills the rest of the file with zeros.
-    fn settle_tail(&mut self, disk: &mut impl Disk, tail: &Tail) -> Result<(), WalError> {
+    fn repair_and_sync_tail(&mut self, disk: &mut impl Disk, tail: &Tail) -> Result<(), WalError> {
         let file = tail.file.clone();
-        write_again(disk, &file, tail.unproven_from..tail.offset)?;
+        rewrite_range(disk, &file, tail.unproven_from..tail.offset)?;
         let mut ops = Vec::new();
         if !tail.saw_metadata {
             // Later starts may begin with this file, so it needs its head.
@@ -193,7 +193,7 @@ impl Wal {
             // could leave the old bytes partly zeroed, which looks like corruption.
             ops.push(DiskOp::SetLen { file: file.clone(), len: self.offset });
             ops.push(DiskOp::Sync { file: file.clone() });
-            zero(&file, self.offset, self.opts.segment_bytes, &mut ops);
+            emit_zeroes(&file, self.offset, self.opts.segment_bytes, &mut ops);
             match std::mem::take(&mut ops).iter().try_for_each(|op| disk.execute(op)) {
                 // The zeros only make syncs faster, so a full disk need not prevent a start.
                 Err(DiskError::NoSpace { .. }) => {
@@ -203,7 +203,7 @@ impl Wal {
             }
         }
         if !tail.saw_metadata {
-            self.head();
+            self.encode_segment_head();
             let data = self.encoder.take();
             self.offset = data.len() as u64;
             ops.push(DiskOp::Write { file: file.clone(), offset: 0, data });
@@ -269,7 +269,7 @@ impl Wal {
         let segments = segment::list(disk, dir)?;
         let first = segments.first().map_or(0, |first| first.index);
         // Checks that no file is missing; the first one covers its own beginning.
-        let _ = segment::covering(&segments[..segments.len().min(1)], dir, first)?;
+        let _ = segment::find_start_segment(&segments[..segments.len().min(1)], dir, first)?;
         Ok(segments)
     }
 
@@ -306,18 +306,19 @@ impl Wal {
 
     fn is_full(&self) -> bool {
         self.offset >= self.opts.segment_bytes
-            || (self.offset >= self.written_bytes() && matches!(self.spare, Spare::Ready(_)))
+            || (self.offset >= self.prezeroed_bytes()
+                && matches!(self.spare, SpareSegment::Ready(_)))
     }
 
     /// Number of bytes of the tail that were written with zeros before it became the tail.
-    fn written_bytes(&self) -> u64 {
+    fn prezeroed_bytes(&self) -> u64 {
         let is_first = self.segments.last().is_some_and(|tail| tail.sequence == 0);
-        self.opts.segment_bytes / if is_first { FIRST_SEGMENT_SHARE } else { 1 }
+        self.opts.segment_bytes / if is_first { FIRST_SEGMENT_ZEROED_DIVISOR } else { 1 }
     }
 
     fn cut(&mut self, ops: &mut Vec<DiskOp>) {
         self.seal_tail(ops);
-        self.head();
+        self.encode_segment_head();
         self.begin_segment(self.last_index + 1, ops);
     }
 
@@ -332,8 +333,8 @@ impl Wal {
         let old = self.tail();
         let sequence = self.segments.last().expect("there is a tail").sequence + 1;
         let name = SegmentName { sequence, index };
-        let tmp = match std::mem::replace(&mut self.spare, Spare::Absent) {
-            Spare::Ready(tmp) => tmp,
+        let tmp = match std::mem::replace(&mut self.spare, SpareSegment::Absent) {
+            SpareSegment::Ready(tmp) => tmp,
             other => {
                 self.spare = other;
                 let tmp = self.next_spare();
@@ -352,16 +353,16 @@ impl Wal {
     }
 
     /// Emits a self-contained segment: recovery needs no earlier one.
-    fn begin_at(
+    fn begin_segment_at_snapshot(
         &mut self,
         snapshot: &WalSnapshot,
         entries: &[WalEntry],
-        state: WalState,
+        state: WalHardState,
         ops: &mut Vec<DiskOp>,
     ) {
         assert!(snapshot.index <= state.commit, "{snapshot:?} is not committed in {state:?}");
         self.state = Some(state);
-        self.head();
+        self.encode_segment_head();
         self.encoder.snapshot(snapshot);
         entries.iter().for_each(|entry| self.encoder.record(RecordKind::Entry, &entry.data));
         self.last_index = entries.last().map_or(snapshot.index, |entry| entry.index);
@@ -370,9 +371,9 @@ impl Wal {
 
     /// Emits the end of the log at a snapshot, which supersedes all entries. The earlier segments
     /// stay until they are purged.
-    pub fn skip_to(&mut self, snapshot: &WalSnapshot, state: WalState, ops: &mut Vec<DiskOp>) {
+    pub fn skip_to(&mut self, snapshot: &WalSnapshot, state: WalHardState, ops: &mut Vec<DiskOp>) {
         self.seal_tail(ops);
-        self.begin_at(snapshot, &[], state, ops);
+        self.begin_segment_at_snapshot(snapshot, &[], state, ops);
     }
 
     /// Emits the replacement of all segments, some of which are damaged, by a new one. `snapshot`
@@ -382,10 +383,10 @@ impl Wal {
         &mut self,
         snapshot: &WalSnapshot,
         entries: &[WalEntry],
-        state: WalState,
+        state: WalHardState,
         ops: &mut Vec<DiskOp>,
     ) {
-        self.begin_at(snapshot, entries, state, ops);
+        self.begin_segment_at_snapshot(snapshot, entries, state, ops);
         self.released = 0;
         for old in self.segments.drain(..self.segments.len() - 1) {
             ops.push(DiskOp::Remove { file: old.file(&self.dir) });
@@ -415,7 +416,7 @@ impl Wal {
     }
 
     /// Encodes the records with which every segment but the first begins.
-    fn head(&mut self) {
+    fn encode_segment_head(&mut self) {
         self.encoder.crc_record();
         self.encoder.record(RecordKind::Metadata, &self.metadata);
         if let Some(state) = self.state {
@@ -428,8 +429,8 @@ impl Wal {
     /// the tail is four fifths full.
     pub fn prepare(&mut self, ops: &mut Vec<DiskOp>) -> bool {
         let segment_bytes = self.opts.segment_bytes;
-        let (file, zeroed) = match std::mem::replace(&mut self.spare, Spare::Absent) {
-            Spare::Absent => match self.recycled.take() {
+        let (file, zeroed) = match std::mem::replace(&mut self.spare, SpareSegment::Absent) {
+            SpareSegment::Absent => match self.recycled.take() {
                 Some(file) => {
                     // The old name is gone durably. All old bytes are overwritten before the file
                     // gets a new name.
@@ -442,11 +443,11 @@ impl Wal {
                     (file, 0)
                 }
             },
-            Spare::Failed(file) => {
+            SpareSegment::Failed(file) => {
                 ops.push(DiskOp::Create { file: file.clone() });
                 (file, 0)
             }
-            Spare::Partial(file, zeroed) if self.spare_is_due(zeroed) => (file, zeroed),
+            SpareSegment::Partial(file, zeroed) if self.spare_is_due(zeroed) => (file, zeroed),
             other => {
                 self.spare = other;
                 return false;
@@ -459,11 +460,11 @@ impl Wal {
         );
         let piece = (segment_bytes / self.opts.spare_pieces.max(1)).max(1);
         let to = (zeroed + piece).min(segment_bytes);
-        zero(&file, zeroed, to, ops);
+        emit_zeroes(&file, zeroed, to, ops);
         if to == segment_bytes {
             ops.push(DiskOp::Sync { file: file.clone() });
         }
-        self.spare = Spare::Preparing(file, to);
+        self.spare = SpareSegment::Preparing(file, to);
         true
     }
 
@@ -471,31 +472,31 @@ impl Wal {
     /// fills, so it is ready in time without starving other users of the disk or CPU.
     fn spare_is_due(&self, zeroed: u64) -> bool {
         let filled = u128::from(self.offset) * u128::from(self.opts.segment_bytes);
-        4 * u128::from(zeroed) * u128::from(self.written_bytes()) <= 5 * filled
+        4 * u128::from(zeroed) * u128::from(self.prezeroed_bytes()) <= 5 * filled
     }
 
     /// Reports that the operations of [`Wal::prepare`] have completed (`ok`), or have failed. After
     /// a failure, `prepare` emits them anew.
-    pub fn prepared(&mut self, ok: bool) {
-        self.spare = match std::mem::replace(&mut self.spare, Spare::Absent) {
-            Spare::Preparing(file, to) if ok && to < self.opts.segment_bytes => {
-                Spare::Partial(file, to)
+    pub fn complete_prepare(&mut self, ok: bool) {
+        self.spare = match std::mem::replace(&mut self.spare, SpareSegment::Absent) {
+            SpareSegment::Preparing(file, to) if ok && to < self.opts.segment_bytes => {
+                SpareSegment::Partial(file, to)
             }
-            Spare::Preparing(file, _) if ok => Spare::Ready(file),
-            Spare::Preparing(file, _) => Spare::Failed(file),
+            SpareSegment::Preparing(file, _) if ok => SpareSegment::Ready(file),
+            SpareSegment::Preparing(file, _) => SpareSegment::Failed(file),
             other => other,
         };
     }
 
     /// Gives up the spare and the recycled segment to free their space. The caller removes the
     /// returned files, and must not run operations that [`Wal::prepare`] emitted for them.
-    pub fn give_up_spare(&mut self) -> Vec<FileName> {
-        let spare = match std::mem::replace(&mut self.spare, Spare::Absent) {
-            Spare::Absent => None,
-            Spare::Failed(file)
-            | Spare::Preparing(file, _)
-            | Spare::Partial(file, _)
-            | Spare::Ready(file) => Some(file),
+    pub fn discard_spare(&mut self) -> Vec<FileName> {
+        let spare = match std::mem::replace(&mut self.spare, SpareSegment::Absent) {
+            SpareSegment::Absent => None,
+            SpareSegment::Failed(file)
+            | SpareSegment::Preparing(file, _)
+            | SpareSegment::Partial(file, _)
+            | SpareSegment::Ready(file) => Some(file),
         };
         spare.into_iter().chain(self.recycled.take()).collect()
     }
@@ -572,7 +573,7 @@ impl Wal {
     }
 }
 
-fn zero(file: &FileName, mut offset: u64, to: u64, ops: &mut Vec<DiskOp>) {
+fn emit_zeroes(file: &FileName, mut offset: u64, to: u64, ops: &mut Vec<DiskOp>) {
     while offset < to {
         let len = (to - offset).min(ZERO_CHUNK_BYTES);
         ops.push(DiskOp::Zero { file: file.clone(), offset, len });
@@ -589,7 +590,7 @@ norn_words::fields! { Wal {
     dir, opts, metadata, state, encoder, segments, released, offset, last_index, spare, recycled,
     spares,
 } }
-norn_words::variants! { Spare:
+norn_words::variants! { SpareSegment:
     0 Absent;
     1 Failed (0 value);
     2 Preparing (0 first, 1 second);

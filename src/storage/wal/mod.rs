@@ -112,7 +112,7 @@ impl fmt::Display for WalMark {
 
 /// raftpb.HardState.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct WalState {
+pub struct WalHardState {
     /// The current term.
     pub term: u64,
     /// The member voted for in that term, or 0.
@@ -149,7 +149,7 @@ pub struct Save<'a> {
     /// The entries to append. They replace any at the same or a higher index.
     pub entries: &'a [WalEntry],
     /// The state, if it has changed.
-    pub state: Option<WalState>,
+    pub state: Option<WalHardState>,
     /// A snapshot marker to record.
     pub snapshot: Option<WalSnapshot>,
     /// Must be true for entries, a changed term or vote, and snapshots; a commit-only change needs
@@ -163,7 +163,7 @@ pub struct Replay {
     /// The metadata record's contents.
     pub metadata: Bytes,
     /// The last hard state written, if any.
-    pub state: Option<WalState>,
+    pub state: Option<WalHardState>,
     /// Entries after the start position: contiguous, later writes have replaced earlier ones.
     pub entries: Vec<WalEntry>,
     /// Whether the snapshot record of the start position was there.
@@ -253,6 +253,6 @@ impl From<DiskError> for WalError {
 }
 
 norn_words::fields! { WalOptions { segment_bytes, spare_pieces } }
-norn_words::fields! { WalState { term, vote, commit } }
+norn_words::fields! { WalHardState { term, vote, commit } }
 norn_words::fields! { WalSnapshot { index, term, conf_state } }
 norn_words::fields! { WalMark { sequence, offset, crc } }

@@ -40,24 +40,24 @@ impl SalvagedWal {
     pub fn scan(disk: &impl DiskRead, dir: &FileName) -> SalvagedWal {
         let mut scanner = Scanner::default();
         let segments = segment::list(disk, dir).unwrap_or_else(|error| {
-            scanner.wal.damage.push(Damage::of_file(dir, error));
+            scanner.wal.damage.push(Damage::whole_file(dir, error));
             Vec::new()
         });
         if segments.is_empty() {
-            scanner.wal.damage.push(Damage::of_file(dir, "no WAL files"));
-            scanner.skip();
+            scanner.wal.damage.push(Damage::whole_file(dir, "no WAL files"));
+            scanner.mark_gap();
         }
         let mut before: Option<u64> = None;
         for name in segments {
             let file = name.file(dir);
             if before.is_some_and(|before| before.wrapping_add(1) != name.sequence) {
-                scanner.wal.damage.push(Damage::of_file(&file, "the file before it is missing"));
-                scanner.skip();
+                scanner.wal.damage.push(Damage::whole_file(&file, "the file before it is missing"));
+                scanner.mark_gap();
             }
             before = Some(name.sequence);
             match read_file(disk, &file, &mut scanner.wal.damage) {
                 Some(bytes) => scanner.scan_file(&file, &bytes),
-                None => scanner.skip(),
+                None => scanner.mark_gap(),
             }
         }
         scanner.wal
@@ -79,8 +79,8 @@ impl Scanner {
         // The zeros at the end are preallocated space.
         let used = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
         if used == 0 {
-            self.wal.damage.push(Damage::of_file(file, "empty"));
-            self.skip();
+            self.wal.damage.push(Damage::whole_file(file, "empty"));
+            self.mark_gap();
         }
         let (mut at, mut is_in_damage) = (0, false);
         while at < used {
@@ -92,14 +92,14 @@ impl Scanner {
                 self.wal.is_end_damaged = false;
             } else if !is_in_damage {
                 self.wal.damage.push(Damage::at(file, at, "damaged records"));
-                self.skip();
+                self.mark_gap();
             }
             (at, is_in_damage) = (next, !is_intact);
         }
     }
 
     /// Notes that records may be missing here.
-    fn skip(&mut self) {
+    fn mark_gap(&mut self) {
         self.wal.is_end_damaged = true;
         self.commit_before_damage.get_or_insert(self.wal.commit);
     }
@@ -110,8 +110,10 @@ impl Scanner {
         if kind == Some(RecordKind::Crc) && is_first {
             let continues = self.wal.metadata.is_none() || self.crcs.contains(&record.crc);
             if !continues && !self.wal.is_end_damaged {
-                self.wal.damage.push(Damage::of_file(file, "does not continue the file before it"));
-                self.skip();
+                self.wal
+                    .damage
+                    .push(Damage::whole_file(file, "does not continue the file before it"));
+                self.mark_gap();
             }
             self.crcs = [record.crc, self.crcs[0]];
             return true;

@@ -6,7 +6,7 @@ use crate::disk::{DiskRead, FileName};
 
 use super::frame::{self, FRAME_HEADER_BYTES, FrameHeader, RecordKind};
 use super::segment::SegmentName;
-use super::{Repair, Replay, WalEntry, WalError, WalMark, WalPosition, WalState};
+use super::{Repair, Replay, WalEntry, WalError, WalHardState, WalMark, WalPosition};
 
 /// A record with a valid checksum, and its location.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,15 +57,15 @@ pub(super) struct Tail {
 /// the last save can be missing from the disk. Save boundaries are not visible: saves with no state
 /// between them count as one.
 #[derive(Default)]
-struct Unproven {
+struct UnprovenTail {
     from: u64,
     /// Offset of the first state in the current run of states. `None`: the last record was not a
     /// state.
     states_from: Option<u64>,
 }
 
-impl Unproven {
-    fn take(&mut self, record: &Record) {
+impl UnprovenTail {
+    fn observe(&mut self, record: &Record) {
         if record.kind == RecordKind::State {
             self.states_from.get_or_insert(record.offset);
         } else if let Some(states_from) = self.states_from.take() {
@@ -86,18 +86,18 @@ pub(super) fn scan(
     for (at, segment) in segments.iter().enumerate() {
         let mut reader = Reader::open(disk, segment.file(dir), at + 1 == segments.len(), crc)?;
         let mut saw_metadata = false;
-        let mut unproven = Unproven::default();
+        let mut unproven = UnprovenTail::default();
         let mut last_frame_bytes = 0;
         let torn = loop {
             match reader.next()? {
-                Step::Record(record) => {
+                ReadStep::Record(record) => {
                     saw_metadata |= record.kind == RecordKind::Metadata;
-                    unproven.take(&record);
+                    unproven.observe(&record);
                     last_frame_bytes = reader.offset - record.offset;
                     visit(record)?;
                 }
-                Step::End => break None,
-                Step::Torn(what) => break Some(what),
+                ReadStep::End => break None,
+                ReadStep::Torn(what) => break Some(what),
             }
         };
         assert!(
@@ -140,7 +140,7 @@ pub(crate) fn verify_segment(
     until: Option<WalMark>,
 ) -> Result<(), WalError> {
     let mut reader = Reader::open(disk, file.clone(), false, 0)?;
-    while let Step::Record(record) = reader.next()? {
+    while let ReadStep::Record(record) = reader.next()? {
         // Checksums do not cover the type of a record.
         let data = record.data.clone();
         let is_of_its_type = match record.kind {
@@ -167,10 +167,10 @@ pub(crate) fn verify_segment(
 const HEAD_BYTES_MAX: u64 = 32;
 
 /// Builds a [`Replay`] from the records after a position.
-pub(super) struct Collector {
+pub(super) struct ReplayBuilder {
     start: WalPosition,
     metadata: Option<Bytes>,
-    state: Option<WalState>,
+    state: Option<WalHardState>,
     entries: Vec<WalEntry>,
     snapshot_found: bool,
     /// Snapshot records after the start.
@@ -179,9 +179,9 @@ pub(super) struct Collector {
     pub(super) last_index: u64,
 }
 
-impl Collector {
-    pub(super) fn new(start: WalPosition) -> Collector {
-        Collector {
+impl ReplayBuilder {
+    pub(super) fn new(start: WalPosition) -> ReplayBuilder {
+        ReplayBuilder {
             start,
             metadata: None,
             state: None,
@@ -299,12 +299,12 @@ impl Collector {
             copy: FileName::new(format!("{}.broken", tail.file)),
             reason,
         });
-        let Collector { state, entries, snapshot_found, .. } = self;
+        let ReplayBuilder { state, entries, snapshot_found, .. } = self;
         Ok(Replay { metadata, state, entries, snapshot_found, repaired })
     }
 }
 
-enum Step {
+enum ReadStep {
     Record(Record),
     End,
     Torn(&'static str),
@@ -335,21 +335,21 @@ impl<'a, D: DiskRead> Reader<'a, D> {
         Ok(Reader { disk, file, file_bytes, is_last, crc, offset: 0, chunk, chunk_at })
     }
 
-    fn next(&mut self) -> Result<Step, WalError> {
+    fn next(&mut self) -> Result<ReadStep, WalError> {
         let left = self.file_bytes - self.offset;
         if left == 0 {
-            return Ok(Step::End);
+            return Ok(ReadStep::End);
         }
         let Some(mut raw) = self.bytes(self.offset, FRAME_HEADER_BYTES.min(left))? else {
-            return self.unfinished("the file ends within a frame header");
+            return self.torn_or_corrupt("the file ends within a frame header");
         };
         if left < FRAME_HEADER_BYTES {
             // Less than a header of zeros is the end of preallocated space like any other.
             let zero = raw.iter().all(|byte| *byte == 0);
             return if zero {
-                Ok(Step::End)
+                Ok(ReadStep::End)
             } else {
-                self.unfinished("the file ends within a frame header")
+                self.torn_or_corrupt("the file ends within a frame header")
             };
         }
         let raw = raw.get_u64_le();
@@ -360,7 +360,7 @@ impl<'a, D: DiskRead> Reader<'a, D> {
             {
                 return Err(self.corrupt("the length of an intact record is zero"));
             }
-            return Ok(Step::End);
+            return Ok(ReadStep::End);
         }
         let header = FrameHeader::parse(raw);
         let body_at = self.offset + FRAME_HEADER_BYTES;
@@ -369,10 +369,10 @@ impl<'a, D: DiskRead> Reader<'a, D> {
             if self.intact_record_len()?.is_some_and(|len| len != header.len) {
                 return Err(self.corrupt("the length of an intact record is damaged"));
             }
-            return self.unfinished("a record reaches beyond the end of the file");
+            return self.torn_or_corrupt("a record reaches beyond the end of the file");
         }
         let Some(body) = self.bytes(body_at, header.len + header.padding)? else {
-            return self.unfinished("a record reaches beyond the end of the file");
+            return self.torn_or_corrupt("a record reaches beyond the end of the file");
         };
         match self.check(&header, &body) {
             Ok((kind, crc, data)) => {
@@ -384,13 +384,13 @@ impl<'a, D: DiskRead> Reader<'a, D> {
                     "a frame ends at byte {}",
                     self.offset
                 );
-                Ok(Step::Record(record))
+                Ok(ReadStep::Record(record))
             }
             Err(what) => {
                 if self.intact_record_len()?.is_some() {
                     Err(self.corrupt("the frame header of an intact record is damaged"))
                 } else if self.is_last && self.is_torn(&header, &body)? {
-                    Ok(Step::Torn(what))
+                    Ok(ReadStep::Torn(what))
                 } else {
                     Err(self.corrupt(what))
                 }
@@ -476,8 +476,8 @@ impl<'a, D: DiskRead> Reader<'a, D> {
         Ok(intact.then_some(len))
     }
 
-    fn unfinished(&self, what: &'static str) -> Result<Step, WalError> {
-        if self.is_last { Ok(Step::Torn(what)) } else { Err(self.corrupt(what)) }
+    fn torn_or_corrupt(&self, what: &'static str) -> Result<ReadStep, WalError> {
+        if self.is_last { Ok(ReadStep::Torn(what)) } else { Err(self.corrupt(what)) }
     }
 
     fn corrupt(&self, what: &'static str) -> WalError {

@@ -37,7 +37,7 @@ pub(super) fn list(disk: &impl DiskRead, dir: &FileName) -> Result<Vec<SegmentNa
 
 /// Index of the first segment to read for entries after `index`: the last one that may hold the
 /// next entry. Checks that sequences are consecutive from there on.
-pub(super) fn covering(
+pub(super) fn find_start_segment(
     names: &[SegmentName],
     dir: &FileName,
     index: u64,
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_etcds() {
+    fn segment_names_match_etcd() {
         let name = SegmentName { sequence: 10, index: 0x1234 };
         let file = name.file(&FileName::new("member/wal"));
         assert_eq!(file.as_str(), "member/wal/000000000000000a-0000000000001234.wal");

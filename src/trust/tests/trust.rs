@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-use norn_trust::{Authorities, Certificate, Judge, Pair, Purpose, provider};
+use norn_trust::{CertVerifier, Certificate, KeyPairPaths, Purpose, TrustStore, provider};
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, CustomExtension, DnType,
     ExtendedKeyUsagePurpose, GeneralSubtree, IsCa, KeyPair, NameConstraints, SignatureAlgorithm,
@@ -18,9 +18,9 @@ const NOW: i64 = 1_797_500_000;
 
 type Issuer = CertifiedIssuer<'static, KeyPair>;
 /// A modification of the default certificate parameters.
-type Change = fn(&mut CertificateParams);
+type ParamsEdit = fn(&mut CertificateParams);
 
-fn params(name: &str, change: Change) -> CertificateParams {
+fn params(name: &str, change: ParamsEdit) -> CertificateParams {
     let hosts = ["localhost".to_owned(), "127.0.0.1".to_owned()];
     let mut params = CertificateParams::new(hosts).unwrap();
     params.distinguished_name.push(DnType::CommonName, name);
@@ -28,76 +28,76 @@ fn params(name: &str, change: Change) -> CertificateParams {
     params
 }
 
-fn is_authority(params: &mut CertificateParams) {
+fn make_ca(params: &mut CertificateParams) {
     params.subject_alt_names.clear();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
 }
 
-fn root(change: Change) -> Issuer {
+fn root_ca(change: ParamsEdit) -> Issuer {
     let key = KeyPair::generate().unwrap();
-    let mut params = params("root", is_authority);
+    let mut params = params("root", make_ca);
     change(&mut params);
     CertifiedIssuer::self_signed(params, key).unwrap()
 }
 
-fn below(issuer: &Issuer, change: Change) -> Issuer {
+fn intermediate_ca(issuer: &Issuer, change: ParamsEdit) -> Issuer {
     let key = KeyPair::generate().unwrap();
-    let mut params = params("between", is_authority);
+    let mut params = params("between", make_ca);
     change(&mut params);
     CertifiedIssuer::signed_by(params, key, issuer).unwrap()
 }
 
-fn leaf(issuer: &Issuer, change: Change) -> Certificate {
+fn leaf(issuer: &Issuer, change: ParamsEdit) -> Certificate {
     let key = KeyPair::generate().unwrap();
     let made = params("leaf", change).signed_by(&key, issuer).unwrap();
-    Certificate::read(made.der()).unwrap()
+    Certificate::from_der(made.der()).unwrap()
 }
 
-fn read(issuer: &Issuer) -> Certificate {
-    Certificate::read(issuer.der()).unwrap()
+fn parse_cert(issuer: &Issuer) -> Certificate {
+    Certificate::from_der(issuer.der()).unwrap()
 }
 
-fn trusting(issuers: &[&Issuer]) -> Authorities {
+fn trust_store_with(issuers: &[&Issuer]) -> TrustStore {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("trusted.pem");
     let text = issuers.iter().map(|issuer| issuer.pem()).collect::<Vec<_>>().join("some text\r\n");
     fs::write(&path, text).unwrap();
-    Authorities::in_file(path.to_str().unwrap()).unwrap()
+    TrustStore::from_file(path.to_str().unwrap()).unwrap()
 }
 
 #[track_caller]
-fn assert_refused(judged: Result<(), norn_trust::Refusal>, text: &str) {
-    let refusal = judged.expect_err(text);
-    assert!(refusal.text.contains(text), "no {text:?} in {refusal:?}");
+fn assert_rejected(result: Result<(), norn_trust::VerifyError>, text: &str) {
+    let error = result.expect_err(text);
+    assert!(error.text.contains(text), "no {text:?} in {error:?}");
 }
 
 #[test]
-fn leaves() {
-    let issuer = root(|_| {});
-    let authorities = trusting(&[&issuer]);
-    let check = |change: Change, purpose: Purpose| {
-        authorities.check(&leaf(&issuer, change), &[], purpose, Some("localhost"), NOW)
+fn verifies_leaf_usage_validity_and_names() {
+    let issuer = root_ca(|_| {});
+    let store = trust_store_with(&[&issuer]);
+    let check = |change: ParamsEdit, purpose: Purpose| {
+        store.verify(&leaf(&issuer, change), &[], purpose, Some("localhost"), NOW)
     };
     for change in [
         |_| {},
-        is_named_authority,
+        make_ca_with_sans,
         |params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::Any],
         |params| {
             let oid = &[1, 2, 3, 4];
             params.custom_extensions.push(CustomExtension::from_oid_content(oid, vec![5, 0]));
         },
-    ] as [Change; 4]
+    ] as [ParamsEdit; 4]
     {
         assert_eq!(check(change, Purpose::Server), Ok(()));
         assert_eq!(check(change, Purpose::Client), Ok(()));
     }
-    let for_clients: Change =
+    let for_clients: ParamsEdit =
         |params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     assert_eq!(check(for_clients, Purpose::Client), Ok(()));
-    assert_refused(check(for_clients, Purpose::Server), "incompatible key usage");
+    assert_rejected(check(for_clients, Purpose::Server), "incompatible key usage");
     for (change, text) in [
         (
-            (|params| params.not_after = date_time_ymd(2021, 1, 1)) as Change,
+            (|params| params.not_after = date_time_ymd(2021, 1, 1)) as ParamsEdit,
             "x509: certificate has expired or is not yet valid: current time 2026-12-17T",
         ),
         (|params| params.not_before = date_time_ymd(2040, 1, 1), "is before 2040-01-01T00:00:00Z"),
@@ -121,31 +121,34 @@ fn leaves() {
             "x509: unhandled critical extension",
         ),
     ] {
-        assert_refused(check(change, Purpose::Server), text);
+        assert_rejected(check(change, Purpose::Server), text);
     }
 }
 
-fn is_named_authority(params: &mut CertificateParams) {
+fn make_ca_with_sans(params: &mut CertificateParams) {
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
 }
 
 #[test]
-fn chains() {
-    let issuer = root(|_| {});
-    let authorities = trusting(&[&issuer]);
-    let between = below(&issuer, |_| {});
-    let last = below(&between, |_| {});
+fn verifies_chains_and_intermediate_constraints() {
+    let issuer = root_ca(|_| {});
+    let store = trust_store_with(&[&issuer]);
+    let intermediate = intermediate_ca(&issuer, |_| {});
+    let last = intermediate_ca(&intermediate, |_| {});
     let own = leaf(&last, |_| {});
-    let check = |own: &Certificate, shown: &[Certificate]| {
-        authorities.check(own, shown, Purpose::Client, None, NOW)
+    let check = |own: &Certificate, presented: &[Certificate]| {
+        store.verify(own, presented, Purpose::Client, None, NOW)
     };
     // The order does not matter, nor whether the trusted certificate is among them.
-    assert_eq!(check(&own, &[read(&issuer), read(&between), read(&last)]), Ok(()));
-    assert_refused(check(&own, &[read(&last)]), "certificate signed by unknown authority");
+    assert_eq!(
+        check(&own, &[parse_cert(&issuer), parse_cert(&intermediate), parse_cert(&last)]),
+        Ok(())
+    );
+    assert_rejected(check(&own, &[parse_cert(&last)]), "certificate signed by unknown authority");
 
     for (change, text) in [
         (
-            (|params| params.is_ca = IsCa::ExplicitNoCa) as Change,
+            (|params| params.is_ca = IsCa::ExplicitNoCa) as ParamsEdit,
             "parent certificate cannot sign this kind of certificate",
         ),
         (
@@ -163,77 +166,78 @@ fn chains() {
             "DNS name \"localhost\" is not permitted by any constraint",
         ),
     ] {
-        let between = below(&issuer, change);
-        assert_refused(check(&leaf(&between, |_| {}), &[read(&between)]), text);
+        let intermediate = intermediate_ca(&issuer, change);
+        assert_rejected(check(&leaf(&intermediate, |_| {}), &[parse_cert(&intermediate)]), text);
     }
 
-    let short = root(|params| params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0)));
-    let authorities = trusting(&[&short]);
-    let (near, between) = (leaf(&short, |_| {}), below(&short, |_| {}));
-    let far = leaf(&between, |_| {});
-    assert_eq!(authorities.check(&near, &[], Purpose::Client, None, NOW), Ok(()));
-    let judged = authorities.check(&far, &[read(&between)], Purpose::Client, None, NOW);
-    assert_refused(judged, "too many intermediates for path length constraint");
+    let short = root_ca(|params| params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0)));
+    let store = trust_store_with(&[&short]);
+    let (near, intermediate) = (leaf(&short, |_| {}), intermediate_ca(&short, |_| {}));
+    let far = leaf(&intermediate, |_| {});
+    assert_eq!(store.verify(&near, &[], Purpose::Client, None, NOW), Ok(()));
+    let result = store.verify(&far, &[parse_cert(&intermediate)], Purpose::Client, None, NOW);
+    assert_rejected(result, "too many intermediates for path length constraint");
 }
 
 /// The certificate has no issuer, or none that is trusted.
 #[test]
-fn a_certificate_that_is_trusted_itself() {
-    let alone = root(|params| params.is_ca = IsCa::ExplicitNoCa);
-    let between = below(&root(|_| {}), |_| {});
-    let authorities = trusting(&[&alone, &between]);
-    for own in [&alone, &between] {
-        assert_eq!(authorities.check(&read(own), &[], Purpose::Client, None, NOW), Ok(()));
+fn directly_trusted_certificate_is_accepted() {
+    let alone = root_ca(|params| params.is_ca = IsCa::ExplicitNoCa);
+    let intermediate = intermediate_ca(&root_ca(|_| {}), |_| {});
+    let store = trust_store_with(&[&alone, &intermediate]);
+    for own in [&alone, &intermediate] {
+        assert_eq!(store.verify(&parse_cert(own), &[], Purpose::Client, None, NOW), Ok(()));
     }
     // A directly trusted certificate is not a CA for others.
-    let judged = authorities.check(&leaf(&alone, |_| {}), &[], Purpose::Client, None, NOW);
-    assert_refused(judged, "x509: certificate signed by unknown authority (possibly because of");
-    let old = root(|params| params.not_after = date_time_ymd(2021, 1, 1));
-    let judged = trusting(&[&old]).check(&read(&old), &[], Purpose::Client, None, NOW);
-    assert_refused(judged, "has expired");
+    let result = store.verify(&leaf(&alone, |_| {}), &[], Purpose::Client, None, NOW);
+    assert_rejected(result, "x509: certificate signed by unknown authority (possibly because of");
+    let old = root_ca(|params| params.not_after = date_time_ymd(2021, 1, 1));
+    let result =
+        trust_store_with(&[&old]).verify(&parse_cert(&old), &[], Purpose::Client, None, NOW);
+    assert_rejected(result, "has expired");
 }
 
 /// X.509 version 1 certificates from a version 1 CA, with 1,024-bit keys.
 #[test]
-fn certificates_of_old() {
-    let authorities = Authorities::in_file(&format!("{FIXTURES}/authority-1.pem")).unwrap();
+fn accepts_v1_certificates_and_small_keys() {
+    let store = TrustStore::from_file(&format!("{FIXTURES}/authority-1.pem")).unwrap();
     let now = 2_000_000_000;
     for name in ["version-1", "small"] {
         let file = format!("{FIXTURES}/{name}.pem");
         let own = rustls::pki_types::CertificateDer::from_pem_file(file).unwrap();
-        let own = Certificate::read(&own).unwrap();
-        assert_eq!(authorities.check(&own, &[], Purpose::Client, None, now), Ok(()), "{name}");
-        let judged = Authorities::default().check(&own, &[], Purpose::Client, None, now);
-        assert_refused(judged, "x509: certificate signed by unknown authority");
+        let own = Certificate::from_der(&own).unwrap();
+        assert_eq!(store.verify(&own, &[], Purpose::Client, None, now), Ok(()), "{name}");
+        let result = TrustStore::default().verify(&own, &[], Purpose::Client, None, now);
+        assert_rejected(result, "x509: certificate signed by unknown authority");
     }
 }
 
 use rustls::pki_types::pem::PemObject as _;
 
-fn written(dir: &Path, name: &str, cert: &str, key: &str) -> Pair {
+fn write_key_pair(dir: &Path, name: &str, cert: &str, key: &str) -> KeyPairPaths {
     let file = |end: &str, text: &str| {
         let path = dir.join(format!("{name}.{end}"));
         fs::write(&path, text).unwrap();
         path.to_str().unwrap().to_owned()
     };
-    Pair { cert: file("pem", cert), key: file("key", key) }
+    KeyPairPaths { cert: file("pem", cert), key: file("key", key) }
 }
 
 /// Runs a handshake in which both sides present and trust this certificate.
-fn shake(pair: &Pair, version: &'static rustls::SupportedProtocolVersion) {
+fn handshake(pair: &KeyPairPaths, version: &'static rustls::SupportedProtocolVersion) {
     let provider = Arc::new(provider());
-    let authorities = Arc::new(Authorities::in_file(&pair.cert).unwrap());
-    let judge = || Arc::new(Judge::new(Some(Arc::clone(&authorities)), None));
+    let store = Arc::new(TrustStore::from_file(&pair.cert).unwrap());
+    let verifier = || Arc::new(CertVerifier::new(Some(Arc::clone(&store)), None));
     let server = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&[version])
         .unwrap()
-        .with_client_cert_verifier(judge())
+        .with_client_cert_verifier(verifier())
         .with_cert_resolver(pair.read().unwrap());
     let client = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[version])
         .unwrap()
         .dangerous()
-        .with_custom_certificate_verifier(judge())
+        .with_custom_certificate_verifier(verifier())
         .with_client_cert_resolver(pair.read().unwrap());
     let mut client = ClientConnection::new(client.into(), "localhost".try_into().unwrap()).unwrap();
     let mut server = ServerConnection::new(server.into()).unwrap();
@@ -251,12 +255,12 @@ fn shake(pair: &Pair, version: &'static rustls::SupportedProtocolVersion) {
 }
 
 #[test]
-fn keys_of_every_kind_shake_hands() {
+fn handshake_works_with_every_key_type() {
     let dir = tempfile::tempdir().unwrap();
     let small = fs::read_to_string(format!("{FIXTURES}/small.pem")).unwrap();
     let mut pairs = vec![
-        written(dir.path(), "pkcs1", &small, &fixture("small-pkcs1.key")),
-        written(dir.path(), "pkcs8", &small, &fixture("small.key")),
+        write_key_pair(dir.path(), "pkcs1", &small, &fixture("small-pkcs1.key")),
+        write_key_pair(dir.path(), "pkcs8", &small, &fixture("small.key")),
     ];
     for (name, algorithm) in [
         ("P-256", &rcgen::PKCS_ECDSA_P256_SHA256 as &'static SignatureAlgorithm),
@@ -266,11 +270,11 @@ fn keys_of_every_kind_shake_hands() {
     ] {
         let key = KeyPair::generate_for(algorithm).unwrap();
         let cert = params(name, |_| {}).self_signed(&key).unwrap().pem();
-        pairs.push(written(dir.path(), name, &cert, &key.serialize_pem()));
+        pairs.push(write_key_pair(dir.path(), name, &cert, &key.serialize_pem()));
     }
     for pair in &pairs {
-        shake(pair, &version::TLS12);
-        shake(pair, &version::TLS13);
+        handshake(pair, &version::TLS12);
+        handshake(pair, &version::TLS13);
     }
 }
 
@@ -279,7 +283,7 @@ fn fixture(name: &str) -> String {
 }
 
 #[test]
-fn files_that_are_no_use() {
+fn invalid_pem_files_give_descriptive_errors() {
     let dir = tempfile::tempdir().unwrap();
     let (cert, key) = (fixture("small.pem"), fixture("small.key"));
     let other = KeyPair::generate().unwrap().serialize_pem();
@@ -298,13 +302,13 @@ fn files_that_are_no_use() {
     .into_iter()
     .enumerate()
     {
-        let pair = written(dir.path(), &format!("pair{at}"), cert, key);
+        let pair = write_key_pair(dir.path(), &format!("pair{at}"), cert, key);
         let error = pair.read().unwrap_err();
         assert!(error.contains(text) && error.contains(&format!("pair{at}.")), "{text}: {error}");
     }
-    let pair = Pair { cert: missing.clone(), key: missing.clone() };
+    let pair = KeyPairPaths { cert: missing.clone(), key: missing.clone() };
     assert_eq!(pair.read().unwrap_err(), format!("open {missing}: no such file or directory"));
-    let mixed = written(dir.path(), "mixed", &format!("{cert}{key}"), &key);
-    let error = Authorities::in_file(&mixed.cert).unwrap_err();
+    let mixed = write_key_pair(dir.path(), "mixed", &format!("{cert}{key}"), &key);
+    let error = TrustStore::from_file(&mixed.cert).unwrap_err();
     assert!(error.contains("mixed.pem has a PRIVATE KEY between its certificates"), "{error}");
 }

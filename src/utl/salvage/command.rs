@@ -3,32 +3,33 @@
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use norn_command::exit::Outcome;
-use norn_command::flags::Line;
+use norn_command::exit::CommandResult;
+use norn_command::flags::CommandLine;
 
 use super::error::SalvageError;
-use super::salvaged::{AuthLoss, Salvaged};
-use crate::arguments::{error, one_argument, patience, required};
-use crate::layered_disk::Place;
+use super::salvaged::{AuthLossPolicy, SalvagedData};
+use crate::arguments::{command_error, lock_timeout, one_argument, required};
+use crate::layered_disk::DataDirPaths;
 use crate::layered_disk::lock::DirectoryLock;
 use crate::recover::BUMP_AFTER_LOSS;
 use crate::{database, placeholder, replace};
 
-pub(crate) fn run(line: &Line) -> Outcome {
-    let data_dir = placeholder::resolve(one_argument(line, "salvage")?).map_err(error)?;
+pub(crate) fn run(line: &CommandLine) -> CommandResult {
+    let data_dir = placeholder::resolve(one_argument(line, "salvage")?).map_err(command_error)?;
     let [output] = required(line, ["output"])?;
     let output = Path::new(output);
     let wal_dir = Some(line.text("wal-dir")).filter(|dir| !dir.is_empty()).map(PathBuf::from);
-    let place = Place { data_dir, wal_dir };
-    check_output(output, &place).map_err(error)?;
+    let place = DataDirPaths { data_dir, wal_dir };
+    check_output(output, &place).map_err(command_error)?;
     // Create it first, so that an unwritable location is reported before the slow work.
-    let temporary = replace::temporary_beside(output).map_err(error)?;
-    let auth_loss = if line.bool("accept-auth-loss") { AuthLoss::Accept } else { AuthLoss::Refuse };
-    let _lock = DirectoryLock::of_tool(&place, patience(line)).map_err(error)?;
-    let salvaged = Salvaged::read(&place, auth_loss).map_err(error)?;
-    salvaged.write(&temporary).map_err(error)?;
-    database::append_checksum(&temporary).map_err(error)?;
-    replace::rename_new(&temporary, output).map_err(error)?;
+    let temporary = replace::temporary_beside(output).map_err(command_error)?;
+    let auth_loss =
+        if line.bool("accept-auth-loss") { AuthLossPolicy::Accept } else { AuthLossPolicy::Refuse };
+    let _lock = DirectoryLock::for_tool(&place, lock_timeout(line)).map_err(command_error)?;
+    let salvaged = SalvagedData::read(&place, auth_loss).map_err(command_error)?;
+    salvaged.write(&temporary).map_err(command_error)?;
+    database::append_checksum(&temporary).map_err(command_error)?;
+    replace::rename_no_replace(&temporary, output).map_err(command_error)?;
     let bump = match salvaged.report.may_have_lost_writes() {
         true => format!(" \\\n    --bump-revision {BUMP_AFTER_LOSS} --mark-compacted"),
         false => String::new(),
@@ -48,10 +49,10 @@ pub(crate) fn run(line: &Line) -> Outcome {
         urls.join(","),
         output = output.display(),
     );
-    std::io::stdout().write_all(text.as_bytes()).map_err(error)
+    std::io::stdout().write_all(text.as_bytes()).map_err(command_error)
 }
 
-fn check_output(output: &Path, place: &Place) -> Result<(), SalvageError> {
+fn check_output(output: &Path, place: &DataDirPaths) -> Result<(), SalvageError> {
     if output.symlink_metadata().is_ok() {
         return Err(SalvageError::OutputExists { output: output.to_owned() });
     }

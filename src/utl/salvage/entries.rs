@@ -20,47 +20,51 @@ pub(super) fn after(wal: &SalvagedWal, index: u64, term: Option<u64>) -> Vec<&Wa
 }
 
 /// Decodes the request in an entry. Returns `None` for an empty entry or a membership change.
-pub(super) fn request(entry: &WalEntry) -> Option<(CommandHeader, Command)> {
+pub(super) fn decode_request(entry: &WalEntry) -> Option<(CommandHeader, Command)> {
     let entry = codec::decode_entry(entry.data.clone()).ok()?;
     (entry.kind == EntryKind::Normal).then(|| Command::decode(entry.data).ok()).flatten()
 }
 
 /// Whether the entry enables authentication, or comes from an authenticated user.
-pub(super) fn shows_auth(entry: &WalEntry) -> bool {
-    request(entry).is_some_and(|(header, command)| {
+pub(super) fn implies_auth(entry: &WalEntry) -> bool {
+    decode_request(entry).is_some_and(|(header, command)| {
         !header.username.is_empty() || matches!(command, Command::Auth(AuthRequest::Enable(_)))
     })
 }
 
 /// A write requested by an entry. In a transaction it may depend on a comparison.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Write {
+pub(super) enum RequestedWrite {
     Put { key: Bytes },
     Delete { key: Bytes, range_end: Bytes },
     Revoke { lease: i64 },
 }
 
-pub(super) fn writes(entry: &WalEntry) -> Vec<Write> {
+pub(super) fn writes(entry: &WalEntry) -> Vec<RequestedWrite> {
     let mut writes = Vec::new();
-    match request(entry).map(|(_, command)| command) {
-        Some(Command::Put(put)) => add(Request::RequestPut(put), &mut writes),
-        Some(Command::DeleteRange(delete)) => add(Request::RequestDeleteRange(delete), &mut writes),
-        Some(Command::Txn(txn)) => add(Request::RequestTxn(txn), &mut writes),
-        Some(Command::LeaseRevoke(revoke)) => writes.push(Write::Revoke { lease: revoke.id }),
+    match decode_request(entry).map(|(_, command)| command) {
+        Some(Command::Put(put)) => collect_writes(Request::RequestPut(put), &mut writes),
+        Some(Command::DeleteRange(delete)) => {
+            collect_writes(Request::RequestDeleteRange(delete), &mut writes)
+        }
+        Some(Command::Txn(txn)) => collect_writes(Request::RequestTxn(txn), &mut writes),
+        Some(Command::LeaseRevoke(revoke)) => {
+            writes.push(RequestedWrite::Revoke { lease: revoke.id })
+        }
         _ => {}
     }
     writes
 }
 
-fn add(request: Request, writes: &mut Vec<Write>) {
+fn collect_writes(request: Request, writes: &mut Vec<RequestedWrite>) {
     match request {
-        Request::RequestPut(put) => writes.push(Write::Put { key: put.key }),
+        Request::RequestPut(put) => writes.push(RequestedWrite::Put { key: put.key }),
         Request::RequestDeleteRange(pb::DeleteRangeRequest { key, range_end, .. }) => {
-            writes.push(Write::Delete { key, range_end });
+            writes.push(RequestedWrite::Delete { key, range_end });
         }
         Request::RequestTxn(txn) => {
             for request in txn.success.into_iter().chain(txn.failure).filter_map(|op| op.request) {
-                add(request, writes);
+                collect_writes(request, writes);
             }
         }
         Request::RequestRange(_) => {}

@@ -15,4 +15,4 @@ mod store;
 
 pub(crate) use command::run;
 pub(crate) use error::SalvageError;
-pub(crate) use salvaged::{AuthLoss, Salvaged};
+pub(crate) use salvaged::{AuthLossPolicy, SalvagedData};

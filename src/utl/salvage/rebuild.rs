@@ -20,16 +20,16 @@ use norn_storage::wal::WalEntry;
 use norn_storage::wal::salvage::SalvagedWal;
 use prost::Message as _;
 
-use super::entries::{self, Write};
-use super::replay::{Compactions, State, replay};
-use super::store::{SCHEDULED_COMPACTION, Store, revision};
+use super::entries::{self, RequestedWrite};
+use super::replay::{AppliedState, CompactionMode, replay};
+use super::store::{SCHEDULED_COMPACTION, SalvagedStore, revision};
 
 /// Maximum number of replays for filling gaps. Each one copies the whole store and fills all gaps
 /// up to the next damage in the WAL.
 const GAP_REPLAYS_MAX: usize = 16;
 
-pub(super) struct Rebuilt {
-    pub(super) state: State,
+pub(super) struct RebuildResult {
+    pub(super) state: AppliedState,
     /// Whether all changes of leases, users, roles and members up to that state are known.
     pub(super) has_all_tables: bool,
     /// Keys that may have been deleted, with the revision of the value that they have now.
@@ -45,15 +45,15 @@ pub(super) struct Rebuilt {
 /// Rebuilds the newest possible state. Afterwards the store lists only the gaps that remain.
 /// `databases` are those in `member/snap`.
 pub(super) fn rebuild(
-    store: &mut Store<'_>,
+    store: &mut SalvagedStore<'_>,
     wal: &SalvagedWal,
-    databases: Vec<State>,
-) -> Result<Rebuilt, String> {
+    databases: Vec<AppliedState>,
+) -> Result<RebuildResult, String> {
     let maybe_deleted = store.resolve_liveness()?;
     let mut rebuilder = Rebuilder { store, wal, has_inexact_records: false, failures: Vec::new() };
     if let Some(state) = rebuilder.replay_all(databases, !maybe_deleted.is_empty())? {
         rebuilder.store.log.gaps.clear();
-        return Ok(Rebuilt {
+        return Ok(RebuildResult {
             state,
             has_all_tables: true,
             maybe_deleted: BTreeMap::new(),
@@ -66,7 +66,7 @@ pub(super) fn rebuild(
 }
 
 struct Rebuilder<'a, 'disk> {
-    store: &'a mut Store<'disk>,
+    store: &'a mut SalvagedStore<'disk>,
     wal: &'a SalvagedWal,
     has_inexact_records: bool,
     failures: Vec<String>,
@@ -95,9 +95,9 @@ impl<'a> Rebuilder<'a, '_> {
     /// Method 1 of the module documentation. Returns `None` if it is unnecessary or impossible.
     fn replay_all(
         &mut self,
-        mut databases: Vec<State>,
+        mut databases: Vec<AppliedState>,
         has_doubts: bool,
-    ) -> Result<Option<State>, String> {
+    ) -> Result<Option<AppliedState>, String> {
         let log = &self.store.log;
         let last = &log.points[self.last_point()];
         let is_whole = log.gaps.is_empty() && last.has_all_tables && !has_doubts;
@@ -116,16 +116,16 @@ impl<'a> Rebuilder<'a, '_> {
         let mut starts = vec![start, 0];
         starts.dedup();
         starts.retain(|_| !is_whole);
-        let candidates = (newer.into_iter().map(Start::Database))
-            .chain(starts.into_iter().map(Start::Point))
-            .chain(databases.into_iter().rev().map(Start::Database));
+        let candidates = (newer.into_iter().map(ReplayBase::Database))
+            .chain(starts.into_iter().map(ReplayBase::Point))
+            .chain(databases.into_iter().rev().map(ReplayBase::Database));
         for candidate in candidates {
             let (base, entries) = match candidate {
-                Start::Database(base) => {
+                ReplayBase::Database(base) => {
                     let entries = entries::after(self.wal, base.index, None);
                     (base, entries)
                 }
-                Start::Point(at) => {
+                ReplayBase::Point(at) => {
                     let (point, entries) = (&self.store.log.points[at], self.entries_after(at));
                     let has_entry = self.wal.entries.contains_key(&point.applied_index);
                     let is_in_wal = has_entry || !entries.is_empty();
@@ -134,13 +134,13 @@ impl<'a> Rebuilder<'a, '_> {
                     }
                     let (tables, with_dead) =
                         (self.store.log.tables_at(at), !point.is_after_checkpoint);
-                    (self.store.state(at, &tables, point.last_main, with_dead)?, entries)
+                    (self.store.write_state(at, &tables, point.last_main, with_dead)?, entries)
                 }
             };
             if !leads_to_target(base.index, &entries) {
                 continue;
             }
-            let Some(state) = self.try_replay(&base, &entries, Compactions::Apply) else {
+            let Some(state) = self.try_replay(&base, &entries, CompactionMode::Apply) else {
                 continue;
             };
             let comparison = self.store.compare(&state, base.revision()?)?;
@@ -155,16 +155,16 @@ impl<'a> Rebuilder<'a, '_> {
     /// A failed replay does not end the salvage: the intact records are still worth having.
     fn try_replay(
         &mut self,
-        base: &State,
+        base: &AppliedState,
         entries: &[&WalEntry],
-        mode: Compactions,
-    ) -> Option<State> {
+        mode: CompactionMode,
+    ) -> Option<AppliedState> {
         let failed = |reason| format!("replay after entry {}: {reason}", base.index);
         replay(base, entries, mode).map_err(|reason| self.failures.push(failed(reason))).ok()
     }
 
     /// Method 2 of the module documentation.
-    fn patch(mut self) -> Result<Rebuilt, String> {
+    fn patch(mut self) -> Result<RebuildResult, String> {
         let at = self.last_point();
         let point = self.store.log.points[at].clone();
         self.fill_gaps(|gap| gap.point < at, point.applied_index)?;
@@ -176,15 +176,16 @@ impl<'a> Rebuilder<'a, '_> {
             let row = Bytes::copy_from_slice(&row[..len]);
             tables.insert((Table::Meta, SCHEDULED_COMPACTION.into()), row);
         }
-        let last_rebuilt = |store: &Store<'_>| store.rebuilt.keys().last().map_or(0, |at| at.main);
+        let last_rebuilt =
+            |store: &SalvagedStore<'_>| store.rebuilt.keys().last().map_or(0, |at| at.main);
 
         let entries = self.entries_after(at);
         let mut continued = None;
         if !entries.is_empty() {
             let last_main = point.last_main.max(last_rebuilt(self.store));
-            let base = self.store.state(at, &tables, last_main, false)?;
+            let base = self.store.write_state(at, &tables, last_main, false)?;
             // Do not discard intact records of a damaged last batch in favour of a shorter WAL.
-            if let Some(state) = self.try_replay(&base, &entries, Compactions::Apply)
+            if let Some(state) = self.try_replay(&base, &entries, CompactionMode::Apply)
                 && state.revision()? >= self.store.last_main()
                 && let comparison = self.store.compare(&state, last_main)?
                 && !comparison.differs
@@ -203,10 +204,10 @@ impl<'a> Rebuilder<'a, '_> {
                 self.fill_gaps(|gap| gap.point == at, u64::MAX)?;
                 maybe_deleted = self.store.resolve_liveness()?;
                 let last_main = self.store.last_main().max(last_rebuilt(self.store));
-                self.store.state(at, &tables, last_main, false)?
+                self.store.write_state(at, &tables, last_main, false)?
             }
         };
-        Ok(Rebuilt {
+        Ok(RebuildResult {
             state,
             has_all_tables: point.has_all_tables,
             maybe_deleted,
@@ -252,13 +253,15 @@ impl<'a> Rebuilder<'a, '_> {
         let is_exact = point.has_all_tables && log.gaps.iter().all(|gap| gap.point >= start);
         let tables = match point.has_all_tables {
             true => log.tables_at(start),
-            false => self.leases_for(entries),
+            false => self.fallback_tables(entries),
         };
         // Records that died in a later compaction were still live at this point.
         let with_dead = !point.is_after_checkpoint
             && (point.has_all_tables || point.last_main < self.store.compacted());
-        let base = self.store.state(start, &tables, point.last_main, with_dead)?;
-        let Some(state) = self.try_replay(&base, entries, Compactions::Skip) else { return Ok(()) };
+        let base = self.store.write_state(start, &tables, point.last_main, with_dead)?;
+        let Some(state) = self.try_replay(&base, entries, CompactionMode::Skip) else {
+            return Ok(());
+        };
         let comparison = self.store.compare(&state, point.last_main)?;
         let reached = state.revision()?;
         let last_point = self.last_point();
@@ -283,11 +286,11 @@ impl<'a> Rebuilder<'a, '_> {
 
     /// Builds tables for a replay from a point whose tables are unknown: every lease that may have
     /// existed then, no alarms, and authentication off.
-    fn leases_for(&self, entries: &[&WalEntry]) -> Tables {
+    fn fallback_tables(&self, entries: &[&WalEntry]) -> Tables {
         let mut tables = self.store.log.tables_at(self.last_point());
         tables.retain(|(table, _), _| *table == Table::Lease);
         for write in entries.iter().flat_map(|entry| entries::writes(entry)) {
-            if let Write::Revoke { lease: id } = write {
+            if let RequestedWrite::Revoke { lease: id } = write {
                 let lease = leasepb::Lease { id, ..leasepb::Lease::default() };
                 let key = Bytes::copy_from_slice(&id.to_be_bytes());
                 tables.insert((Table::Lease, key), lease.encode_to_vec().into());
@@ -298,7 +301,7 @@ impl<'a> Rebuilder<'a, '_> {
 }
 
 /// An undamaged state at which a replay can begin.
-enum Start {
+enum ReplayBase {
     Point(usize),
-    Database(State),
+    Database(AppliedState),
 }

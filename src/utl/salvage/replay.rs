@@ -12,14 +12,14 @@ use norn_storage::wal::WalEntry;
 use tempfile::TempDir;
 
 use super::entries;
+use crate::bootstrap::{self, InitialLog};
 use crate::database::Database;
-use crate::found::{self, Beginning};
-use crate::layered_disk::Place;
+use crate::layered_disk::DataDirPaths;
 use crate::offline_member::OfflineMember;
 use crate::{restore, source};
 
 /// The state after a raft entry. These fields take precedence over the values in the database.
-pub(super) struct State {
+pub(super) struct AppliedState {
     pub(super) database: PathBuf,
     pub(super) index: u64,
     pub(super) term: u64,
@@ -28,11 +28,11 @@ pub(super) struct State {
     pub(super) _scratch: Option<TempDir>,
 }
 
-impl State {
+impl AppliedState {
     /// The state in an existing database.
-    pub(super) fn of_file(path: &Path) -> Result<State, String> {
+    pub(super) fn from_file(path: &Path) -> Result<AppliedState, String> {
         let database = Database::open(path)?;
-        Ok(State {
+        Ok(AppliedState {
             database: path.to_owned(),
             index: database.meta_number(b"consistent_index")?,
             term: database.meta_number(b"term")?,
@@ -53,7 +53,7 @@ impl State {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Compactions {
+pub(super) enum CompactionMode {
     Apply,
     /// Every revision that the entries produce stays in the result.
     Skip,
@@ -61,54 +61,54 @@ pub(super) enum Compactions {
 
 /// Applies `entries`, which continue `base`.
 pub(super) fn replay(
-    base: &State,
+    base: &AppliedState,
     entries: &[&WalEntry],
-    compactions: Compactions,
-) -> Result<State, String> {
+    compactions: CompactionMode,
+) -> Result<AppliedState, String> {
     let pair = ["a", "b"].map(|name| Member::new(name, vec![format!("http://{name}:1")], "", None));
-    let mut beginning = Beginning::of_new_cluster("a", &pair, None)?;
+    let mut initial_log = InitialLog::for_new_cluster("a", &pair, None)?;
     let mut members = base.members.clone();
     for stored in entries {
         let entry = codec::decode_entry(stored.data.clone())
             .map_err(|error| format!("WAL entry {}: {error}", stored.index))?;
         if entry.kind != EntryKind::Normal {
-            change_members(&mut members, &entry);
+            apply_conf_change(&mut members, &entry);
             continue;
         }
-        match entries::request(stored).map(|(_, command)| command) {
-            Some(Command::Compaction(_)) if compactions == Compactions::Skip => continue,
+        match entries::decode_request(stored).map(|(_, command)| command) {
+            Some(Command::Compaction(_)) if compactions == CompactionMode::Skip => continue,
             Some(Command::ClusterMemberAttrSet(set)) => {
                 let attributes = set.member_attributes.unwrap_or_default();
                 members.set_attributes(set.member_id, attributes.name, attributes.client_urls);
             }
             _ => {}
         }
-        let (term, index) = (beginning.applied.term, beginning.state.commit + 1);
+        let (term, index) = (initial_log.applied.term, initial_log.state.commit + 1);
         let data = codec::encode_entry(&Entry { term: Term(term), index: Index(index), ..entry });
-        beginning.following.push(WalEntry { term, index, data });
-        beginning.state.commit = index;
+        initial_log.following.push(WalEntry { term, index, data });
+        initial_log.state.commit = index;
     }
-    let scratch = source::scratch()?;
-    let place = Place::new(&scratch.path().join("member-to-replay"));
+    let scratch = source::scratch_dir()?;
+    let place = DataDirPaths::new(&scratch.path().join("member-to-replay"));
     let pair = Members::new(pair, BTreeSet::new());
-    let edits = restore::membership_edits(&pair, beginning.applied);
-    found::write(&place, &beginning, &base.open()?, edits)?;
-    let mut member = OfflineMember::change(place.clone())?;
-    let (applied, commit) = (member.node().applied(), beginning.state.commit);
+    let edits = restore::membership_edits(&pair, initial_log.applied);
+    bootstrap::write_member(&place, &initial_log, &base.open()?, edits)?;
+    let mut member = OfflineMember::open_writable(place.clone())?;
+    let (applied, commit) = (member.node().applied(), initial_log.state.commit);
     if applied != commit {
         return Err(format!("{} WAL entries could not be applied", commit.abs_diff(applied)));
     }
     let database = scratch.path().join("db");
-    found::rename(&member.export()?, &database)?;
+    bootstrap::rename(&member.export()?, &database)?;
     drop(member);
     // Free the space early. Anything left is removed with the scratch directory.
     let _ = std::fs::remove_dir_all(&place.data_dir);
     let (index, term) = entries.last().map_or((base.index, base.term), |e| (e.index, e.term));
-    Ok(State { database, index, term, members, _scratch: Some(scratch) })
+    Ok(AppliedState { database, index, term, members, _scratch: Some(scratch) })
 }
 
 /// Applies a membership change, unless the cluster rejected it.
-fn change_members(members: &mut Members, entry: &Entry) {
+fn apply_conf_change(members: &mut Members, entry: &Entry) {
     let Ok(change) = codec::decode_conf_change(entry.data.clone()) else { return };
     let context: ChangeContext = serde_json::from_slice(&change.context).unwrap_or_default();
     if members.check(change.kind, change.node_id.0, &context, usize::MAX).is_ok() {

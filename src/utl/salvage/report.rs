@@ -11,9 +11,9 @@ use norn_storage::revlog::salvage::Gap;
 use norn_storage::wal::WalEntry;
 use norn_storage::wal::salvage::SalvagedWal;
 
-use super::entries::{self, Write};
-use super::rebuild::Rebuilt;
-use super::store::{Store, revision};
+use super::entries::{self, RequestedWrite};
+use super::rebuild::RebuildResult;
+use super::store::{SalvagedStore, revision};
 
 /// Lines for the operator, by section. Keys are quoted and escaped.
 #[derive(Debug, Default)]
@@ -28,7 +28,7 @@ pub(crate) struct Report {
 }
 
 /// The newest record of a key in the salvaged state.
-struct Newest {
+struct NewestRecord {
     revision: Revision,
     is_tombstone: bool,
     lease: i64,
@@ -36,15 +36,15 @@ struct Newest {
 
 impl Report {
     pub(super) fn new(
-        store: &Store<'_>,
+        store: &SalvagedStore<'_>,
         wal: &SalvagedWal,
-        rebuilt: &Rebuilt,
+        rebuilt: &RebuildResult,
     ) -> Result<Report, String> {
         let mut keys = BTreeMap::new();
         let database = rebuilt.state.open()?;
         database.scan_revisions(0, &mut |revision, is_tombstone, value| {
             if let Some(kv) = KeyValue::decode(value).ok().filter(|kv| !kv.key.is_empty()) {
-                let newest = Newest { revision, is_tombstone, lease: kv.lease };
+                let newest = NewestRecord { revision, is_tombstone, lease: kv.lease };
                 keys.insert(Bytes::copy_from_slice(&kv.key), newest);
             }
             ControlFlow::Continue(())
@@ -79,7 +79,8 @@ impl Report {
             }
         }
         let leases: BTreeSet<Bytes> = leases.into_iter().map(|(id, _)| id).collect();
-        for (key, Newest { lease, .. }) in keys.iter().filter(|(_, newest)| newest.lease != 0) {
+        for (key, NewestRecord { lease, .. }) in keys.iter().filter(|(_, newest)| newest.lease != 0)
+        {
             if !leases.contains(&lease.to_be_bytes()[..]) {
                 report.add_key(key, format!("never expires: its lease {lease:016x} is gone"));
             }
@@ -97,7 +98,7 @@ impl Report {
         self.affected_keys.push(format!("{} {what}", quote(key)));
     }
 
-    fn add_rebuilt(&mut self, store: &Store<'_>, rebuilt: &Rebuilt) {
+    fn add_rebuilt(&mut self, store: &SalvagedStore<'_>, rebuilt: &RebuildResult) {
         if !store.rebuilt.is_empty() {
             let count = store.rebuilt.len();
             self.recovered.push(format!("records rebuilt from the WAL: {count}"));
@@ -109,7 +110,7 @@ impl Report {
         }
     }
 
-    fn add_gaps(&mut self, store: &Store<'_>, keys: &BTreeMap<Bytes, Newest>) {
+    fn add_gaps(&mut self, store: &SalvagedStore<'_>, keys: &BTreeMap<Bytes, NewestRecord>) {
         let named = store.lost_in_image();
         let image_main = store.image.as_ref().map_or(0, |(main, _)| *main);
         let mut unnamed_up_to = None;
@@ -123,7 +124,7 @@ impl Report {
                 _ => ranges.push((first, last)),
             }
             for (at, (is_tombstone, key)) in named.range(first..=last) {
-                self.add_key(key, effect(keys.get(key), *at, Some(*is_tombstone)));
+                self.add_key(key, describe_key_loss(keys.get(key), *at, Some(*is_tombstone)));
             }
             if last.main <= image_main {
                 continue;
@@ -131,11 +132,11 @@ impl Report {
             unnamed_up_to = Some(last.main);
             if let Some(key) = key_in_remnant(gap) {
                 let at = Revision::new(first.main + i64::from(first < last && first.sub > 0), 0);
-                let effect = effect(keys.get(key), at, gap.is_tombstone);
+                let effect = describe_key_loss(keys.get(key), at, gap.is_tombstone);
                 self.add_key(key, format!("{effect} (name read from the damaged record)"));
             }
         }
-        self.lost.extend(ranges.into_iter().map(|(first, last)| describe(first, last)));
+        self.lost.extend(ranges.into_iter().map(|(first, last)| describe_lost_range(first, last)));
         if let Some(main) = unnamed_up_to {
             let which = match main {
                 i64::MAX => "any key".to_owned(),
@@ -147,7 +148,7 @@ impl Report {
         }
     }
 
-    fn add_wal(&mut self, wal: &SalvagedWal, rebuilt: &Rebuilt) {
+    fn add_wal(&mut self, wal: &SalvagedWal, rebuilt: &RebuildResult) {
         let applied = rebuilt.state.index;
         let last = wal.entries.keys().last().copied().unwrap_or(0);
         let last = wal.snapshots.iter().map(|at| at.index).fold(last.max(wal.commit), u64::max);
@@ -175,19 +176,21 @@ impl Report {
         }
     }
 
-    fn add_writes(&mut self, entries: Vec<&WalEntry>, fate: &str) {
+    fn add_writes(&mut self, entries: Vec<&WalEntry>, outcome: &str) {
         for entry in entries {
-            let fate = format!("in WAL entry {} {fate}", entry.index);
+            let outcome = format!("in WAL entry {} {outcome}", entry.index);
             for write in entries::writes(entry) {
                 self.affected_keys.push(match write {
-                    Write::Put { key } => format!("{}: a put {fate}", quote(&key)),
-                    Write::Delete { key, range_end } if range_end.is_empty() => {
-                        format!("{}: a deletion {fate}", quote(&key))
+                    RequestedWrite::Put { key } => format!("{}: a put {outcome}", quote(&key)),
+                    RequestedWrite::Delete { key, range_end } if range_end.is_empty() => {
+                        format!("{}: a deletion {outcome}", quote(&key))
                     }
-                    Write::Delete { key, range_end } => {
-                        format!("{} up to {}: a deletion {fate}", quote(&key), quote(&range_end))
+                    RequestedWrite::Delete { key, range_end } => {
+                        format!("{} up to {}: a deletion {outcome}", quote(&key), quote(&range_end))
                     }
-                    Write::Revoke { lease } => format!("lease {lease:016x}: its revocation {fate}"),
+                    RequestedWrite::Revoke { lease } => {
+                        format!("lease {lease:016x}: its revocation {outcome}")
+                    }
                 });
             }
         }
@@ -195,7 +198,11 @@ impl Report {
 }
 
 /// Describes what the loss of the record `lost` means for its key.
-fn effect(newest: Option<&Newest>, lost: Revision, is_tombstone: Option<bool>) -> String {
+fn describe_key_loss(
+    newest: Option<&NewestRecord>,
+    lost: Revision,
+    is_tombstone: Option<bool>,
+) -> String {
     let main = lost.main;
     match (newest.filter(|newest| newest.revision > lost || !newest.is_tombstone), is_tombstone) {
         (Some(newest), _) if newest.revision > lost => {
@@ -216,7 +223,7 @@ fn effect(newest: Option<&Newest>, lost: Revision, is_tombstone: Option<bool>) -
 
 /// Describes a range of lost records. If it starts within a transaction, that transaction may be
 /// complete.
-fn describe(first: Revision, last: Revision) -> String {
+fn describe_lost_range(first: Revision, last: Revision) -> String {
     let whole_from = first.main + i64::from(first.sub > 0);
     let whole = match last.main {
         i64::MAX => format!("any revisions from {whole_from} on"),

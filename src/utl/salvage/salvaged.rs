@@ -13,15 +13,15 @@ use prost::Message as _;
 
 use super::entries;
 use super::error::SalvageError;
-use super::rebuild::{Rebuilt, rebuild};
-use super::replay::State;
+use super::rebuild::{RebuildResult, rebuild};
+use super::replay::AppliedState;
 use super::report::Report;
-use super::store::Store;
-use crate::database::{self, Edit};
-use crate::found::Position;
-use crate::layered_disk::{LayeredDisk, Place};
-use crate::recover::Identity;
-use crate::source::{self, Source};
+use super::store::SalvagedStore;
+use crate::bootstrap::LogPosition;
+use crate::database::{self, BucketEdit};
+use crate::layered_disk::{DataDirPaths, LayeredDisk};
+use crate::recover::MemberIdentity;
+use crate::source::{self, SourceDatabase};
 use crate::{offline_member, placeholder, restore};
 
 const WAL_DIR: &str = "member/wal";
@@ -33,56 +33,59 @@ const ROOT: &str = "root";
 
 /// What to do if the result would have authentication off, and the member may have had it on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum AuthLoss {
+pub(crate) enum AuthLossPolicy {
     Refuse,
     Accept,
 }
 
 /// Everything that could be read from a data directory.
-pub(crate) struct Salvaged {
+pub(crate) struct SalvagedData {
     pub(crate) report: Report,
     /// The member according to the WAL, if the WAL identifies it.
-    pub(crate) identity: Option<Identity>,
-    state: State,
+    pub(crate) identity: Option<MemberIdentity>,
+    state: AppliedState,
     turns_auth_off: bool,
 }
 
-impl Salvaged {
+impl SalvagedData {
     /// Reads a data directory, which the caller has locked, without changing it.
-    pub(crate) fn read(place: &Place, auth_loss: AuthLoss) -> Result<Salvaged, SalvageError> {
+    pub(crate) fn read(
+        place: &DataDirPaths,
+        auth_loss: AuthLossPolicy,
+    ) -> Result<SalvagedData, SalvageError> {
         // Nothing writes through this disk. If something did, it would go to the scratch directory.
-        let scratch = source::scratch()?;
-        let disk = LayeredDisk::above(place.clone(), scratch.path());
-        let mut store = Store::scan(&disk, &FileName::new(REV_DIR));
+        let scratch = source::scratch_dir()?;
+        let disk = LayeredDisk::overlay(place.clone(), scratch.path());
+        let mut store = SalvagedStore::scan(&disk, &FileName::new(REV_DIR));
         let mut wal = SalvagedWal::scan(&disk, &FileName::new(WAL_DIR));
         let mut damage = std::mem::take(&mut store.log.damage);
-        if offline_member::is_of_etcd(place) {
+        if offline_member::is_etcd_dir(place) {
             damage.clear();
         }
         let identity = identify(&mut wal, &store);
         damage.append(&mut wal.damage);
-        let databases = databases(&disk, place, &mut damage);
+        let databases = find_databases(&disk, place, &mut damage);
 
         let rebuilt = rebuild(&mut store, &wal, databases)?;
         let data_dir = place.data_dir.clone();
         if rebuilt.state.index == 0 && store.log.records.is_empty() {
             return Err(SalvageError::NothingReadable { data_dir });
         }
-        let auth = Auth::of(&rebuilt, &wal)?;
-        if auth == Auth::MayHaveBeenOn && auth_loss == AuthLoss::Refuse {
+        let auth = AuthStatus::determine(&rebuilt, &wal)?;
+        if auth == AuthStatus::MayHaveBeenOn && auth_loss == AuthLossPolicy::Refuse {
             return Err(SalvageError::AuthLost { data_dir });
         }
 
         let mut report = Report::new(&store, &wal, &rebuilt)?;
-        report.damage = damage.iter().map(|damage| describe(damage, place)).collect();
+        report.damage = damage.iter().map(|damage| describe_damage(damage, place)).collect();
         report.recovered.push(auth.describe().to_owned());
         if wal.metadata.is_none() {
             let hint =
                 "whether the WAL is elsewhere: if so, name it with nornutl salvage --wal-dir";
             report.unknown.push(hint.to_owned());
         }
-        let turns_auth_off = auth == Auth::MayHaveBeenOn;
-        Ok(Salvaged { report, identity, state: rebuilt.state, turns_auth_off })
+        let turns_auth_off = auth == AuthStatus::MayHaveBeenOn;
+        Ok(SalvagedData { report, identity, state: rebuilt.state, turns_auth_off })
     }
 
     /// The member whose directory this is, if that is known.
@@ -96,28 +99,29 @@ impl Salvaged {
 
     /// Writes the database into the file `to`, which the caller has created.
     pub(crate) fn write(&self, to: &Path) -> Result<(), SalvageError> {
-        let State { index, term, members, .. } = &self.state;
-        let mut edits = restore::membership_edits(members, Position { index: *index, term: *term });
+        let AppliedState { index, term, members, .. } = &self.state;
+        let mut edits =
+            restore::membership_edits(members, LogPosition { index: *index, term: *term });
         if self.turns_auth_off {
-            edits.insert(Table::Auth.bucket(), Edit::default().put(AUTH_ENABLED, vec![0]));
+            edits.insert(Table::Auth.bucket(), BucketEdit::default().put(AUTH_ENABLED, vec![0]));
         }
         Ok(database::copy(&self.state.open()?.reader, to, edits)?)
     }
 
     /// Writes the database into a temporary directory.
-    pub(crate) fn to_source(&self) -> Result<Source, SalvageError> {
-        let scratch = source::scratch()?;
+    pub(crate) fn to_source(&self) -> Result<SourceDatabase, SalvageError> {
+        let scratch = source::scratch_dir()?;
         let path = scratch.path().join("db");
         self.write(&path)?;
-        Ok(Source::temporary(path, scratch))
+        Ok(SourceDatabase::temporary(path, scratch))
     }
 }
 
 /// Reads the IDs in the WAL. Discards the WAL if it belongs to a member that the store does not
 /// know.
-fn identify(wal: &mut SalvagedWal, store: &Store<'_>) -> Option<Identity> {
+fn identify(wal: &mut SalvagedWal, store: &SalvagedStore<'_>) -> Option<MemberIdentity> {
     let metadata = pb::Metadata::decode(wal.metadata.clone()?).ok()?;
-    let identity = Identity { id: metadata.node_id(), cluster_id: metadata.cluster_id() };
+    let identity = MemberIdentity { id: metadata.node_id(), cluster_id: metadata.cluster_id() };
     let last = store.log.points.len() - 1;
     let tables = store.log.tables_at(last);
     let mut known = (tables.keys())
@@ -130,14 +134,18 @@ fn identify(wal: &mut SalvagedWal, store: &Store<'_>) -> Option<Identity> {
     }
     let what = format!("not used: it is the WAL of member {own}, which the store does not know");
     *wal = SalvagedWal::default();
-    wal.damage.push(Damage::of_file(&FileName::new(WAL_DIR), what));
+    wal.damage.push(Damage::whole_file(&FileName::new(WAL_DIR), what));
     None
 }
 
 /// The databases in `member/snap`: etcd's, a restored one, or one that a leader has sent.
-fn databases(disk: &LayeredDisk, place: &Place, damage: &mut Vec<Damage>) -> Vec<State> {
+fn find_databases(
+    disk: &LayeredDisk,
+    place: &DataDirPaths,
+    damage: &mut Vec<Damage>,
+) -> Vec<AppliedState> {
     let dir = FileName::new(SNAP_DIR);
-    let names = disk.list(&dir).map_err(|error| damage.push(Damage::of_file(&dir, error)));
+    let names = disk.list(&dir).map_err(|error| damage.push(Damage::whole_file(&dir, error)));
     let mut databases = Vec::new();
     for name in names.unwrap_or_default() {
         let file = FileName::new(format!("{dir}/{name}"));
@@ -146,16 +154,16 @@ fn databases(disk: &LayeredDisk, place: &Place, damage: &mut Vec<Damage>) -> Vec
             name == "db" || name.ends_with(".snap.db") || name.starts_with("old-etcd-db-");
         if is_database && !placeholder::is_placeholder(&path) {
             // Reading the revision visits every page of the keys.
-            match State::of_file(&path).and_then(|state| state.revision().map(|_| state)) {
+            match AppliedState::from_file(&path).and_then(|state| state.revision().map(|_| state)) {
                 Ok(state) => databases.push(state),
-                Err(reason) => damage.push(Damage::of_file(&file, reason)),
+                Err(reason) => damage.push(Damage::whole_file(&file, reason)),
             }
         }
     }
     databases
 }
 
-fn describe(damage: &Damage, place: &Place) -> String {
+fn describe_damage(damage: &Damage, place: &DataDirPaths) -> String {
     let path = place.path(&damage.file);
     match damage.offset {
         Some(offset) => format!("{}, at byte {offset}: {}", path.display(), damage.what),
@@ -165,15 +173,15 @@ fn describe(damage: &Damage, place: &Place) -> String {
 
 /// What is known about authentication in the salvaged state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Auth {
+enum AuthStatus {
     On,
     OnWithLosses,
     Off,
     MayHaveBeenOn,
 }
 
-impl Auth {
-    fn of(rebuilt: &Rebuilt, wal: &SalvagedWal) -> Result<Auth, String> {
+impl AuthStatus {
+    fn determine(rebuilt: &RebuildResult, wal: &SalvagedWal) -> Result<AuthStatus, String> {
         let database = rebuilt.state.open()?;
         let value = |table: Table, key: &[u8]| {
             database.value(table.bucket(), key).map_err(|error| error.to_string())
@@ -184,21 +192,23 @@ impl Auth {
         let is_on = has_root && value(Table::Auth, AUTH_ENABLED)?.is_some_and(|on| on[..] == [1]);
         let mut unapplied = wal.entries.range(rebuilt.state.index + 1..);
         Ok(match (is_on, rebuilt.has_all_tables) {
-            (true, true) => Auth::On,
-            (true, false) => Auth::OnWithLosses,
-            (false, true) if !unapplied.any(|(_, entry)| entries::shows_auth(entry)) => Auth::Off,
-            (false, _) => Auth::MayHaveBeenOn,
+            (true, true) => AuthStatus::On,
+            (true, false) => AuthStatus::OnWithLosses,
+            (false, true) if !unapplied.any(|(_, entry)| entries::implies_auth(entry)) => {
+                AuthStatus::Off
+            }
+            (false, _) => AuthStatus::MayHaveBeenOn,
         })
     }
 
     fn describe(self) -> &'static str {
         match self {
-            Auth::On => "users and roles; authentication is on",
-            Auth::OnWithLosses => {
+            AuthStatus::On => "users and roles; authentication is on",
+            AuthStatus::OnWithLosses => {
                 "some users and roles; authentication is on. Check them: old passwords and permissions may be back"
             }
-            Auth::Off => "users and roles; authentication is off",
-            Auth::MayHaveBeenOn => {
+            AuthStatus::Off => "users and roles; authentication is off",
+            AuthStatus::MayHaveBeenOn => {
                 "WARNING: authentication is OFF, and may have been on. Check users and roles, and run nornctl auth enable \
                  before clients can connect"
             }

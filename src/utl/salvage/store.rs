@@ -11,7 +11,7 @@ use norn_storage::bbolt::BoltError;
 use norn_storage::revlog::Table;
 use norn_storage::revlog::salvage::{IntactRecord, Liveness, SalvagedLog, Tables};
 
-use super::replay::State;
+use super::replay::AppliedState;
 use crate::database;
 use crate::layered_disk::LayeredDisk;
 use crate::source;
@@ -21,7 +21,7 @@ pub(super) type Records = BTreeMap<Revision, (bool, Bytes)>;
 
 pub(super) const SCHEDULED_COMPACTION: &[u8] = b"scheduledCompactRev";
 
-pub(super) struct Store<'a> {
+pub(super) struct SalvagedStore<'a> {
     disk: &'a LayeredDisk,
     pub(super) log: SalvagedLog,
     /// The index image, and its revision.
@@ -34,13 +34,13 @@ pub(super) fn revision((main, sub): (i64, i64)) -> Revision {
     Revision::new(main, sub)
 }
 
-impl<'a> Store<'a> {
-    pub(super) fn scan(disk: &'a LayeredDisk, dir: &FileName) -> Store<'a> {
+impl<'a> SalvagedStore<'a> {
+    pub(super) fn scan(disk: &'a LayeredDisk, dir: &FileName) -> SalvagedStore<'a> {
         let mut log = SalvagedLog::scan(disk, dir);
         let image = log.index_image.take();
         let image =
-            image.and_then(|(main, bytes)| Some((main, norn_node::index_of_image(&bytes)?)));
-        Store { disk, log, image, rebuilt: Records::new() }
+            image.and_then(|(main, bytes)| Some((main, norn_node::decode_index_image(&bytes)?)));
+        SalvagedStore { disk, log, image, rebuilt: Records::new() }
     }
 
     fn read(&self, record: &IntactRecord) -> Result<Bytes, String> {
@@ -138,14 +138,14 @@ impl<'a> Store<'a> {
     }
 
     /// Writes the state at a point of the log, with the records up to `last_main`.
-    pub(super) fn state(
+    pub(super) fn write_state(
         &self,
         point: usize,
         tables: &Tables,
         last_main: i64,
         with_dead: bool,
-    ) -> Result<State, String> {
-        let scratch = source::scratch()?;
+    ) -> Result<AppliedState, String> {
+        let scratch = source::scratch_dir()?;
         let path = scratch.path().join("db");
         database::create(&path, |writer| {
             for table in Table::ALL {
@@ -187,13 +187,17 @@ impl<'a> Store<'a> {
         })?;
         let point = &self.log.points[point];
         let (index, term) = (point.applied_index, point.term);
-        Ok(State { index, term, _scratch: Some(scratch), ..State::of_file(&path)? })
+        Ok(AppliedState { index, term, _scratch: Some(scratch), ..AppliedState::from_file(&path)? })
     }
 
     /// Compares the result of a replay, after revision `from`, with the intact records.
-    pub(super) fn compare(&self, replayed: &State, from: i64) -> Result<Comparison, String> {
+    pub(super) fn compare(
+        &self,
+        replayed: &AppliedState,
+        from: i64,
+    ) -> Result<ReplayComparison, String> {
         let (records, gaps) = (&self.log.records, &self.log.gaps);
-        let mut result = Comparison::default();
+        let mut result = ReplayComparison::default();
         let mut seen = BTreeSet::new();
         let mut failed = None;
         let database = replayed.open()?;
@@ -228,7 +232,7 @@ impl<'a> Store<'a> {
 }
 
 #[derive(Default)]
-pub(super) struct Comparison {
+pub(super) struct ReplayComparison {
     pub(super) differs: bool,
     /// The last intact record that the replay has reproduced, before any difference.
     pub(super) last_equal: Revision,

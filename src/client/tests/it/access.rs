@@ -2,16 +2,16 @@
 
 use norn_client::{Access, Keys, Options};
 
-use crate::{PATIENCE, three};
+use crate::{TEST_TIMEOUT, three_member_cluster};
 
 #[tokio::test]
-async fn a_new_token_is_fetched_when_one_ends() {
-    let (mut cluster, client) = three();
+async fn invalidated_token_is_renewed() {
+    let (mut cluster, client) = three_member_cluster();
     client.add_user("root", "pw").await.expect("a user");
     client.add_role("root").await.expect("a role");
     client.grant_role("root", "root").await.expect("a role for the user");
-    let root = Options::new(cluster.endpoints()).user("root", "pw").limit(Some(PATIENCE));
-    let root = root.begin_with_first().client().expect("a client");
+    let root = Options::new(cluster.endpoints()).user("root", "pw").timeout(Some(TEST_TIMEOUT));
+    let root = root.start_with_first_endpoint().client().expect("a client");
     // Authentication is not enabled yet.
     root.put("a", "1").await.expect("all may write");
     root.enable_auth().await.expect("there is a root");
@@ -32,8 +32,8 @@ async fn a_new_token_is_fetched_when_one_ends() {
         root.get("a").await.expect("a new token");
         root.put("a", "4").await.expect("a new token");
         for value in ["3", "4"] {
-            let told = crate::in_time("an event", watch.next()).await.expect("no end");
-            assert_eq!(told.expect("no error").events[0].kv.value_text(), value);
+            let response = crate::with_timeout("an event", watch.next()).await.expect("no end");
+            assert_eq!(response.expect("no error").events[0].kv.value_text(), value);
         }
     }
     let wrong = Options::new(cluster.endpoints()).user("root", "wrong").client().expect("a client");

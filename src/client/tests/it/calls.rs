@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 use norn_client::{Client, Error};
 use norn_testing::Cluster;
 
-use crate::three;
+use crate::three_member_cluster;
 
 #[tokio::test]
-async fn a_call_goes_to_a_member_that_lives() {
-    let (mut cluster, client) = three();
+async fn call_fails_over_to_a_live_member() {
+    let (mut cluster, client) = three_member_cluster();
     client.put("a", "1").await.expect("all live");
     for dead in 0..3 {
         cluster.kill(dead);
@@ -21,8 +21,8 @@ async fn a_call_goes_to_a_member_that_lives() {
 }
 
 #[tokio::test]
-async fn a_silent_member_is_passed_over() {
-    let (mut cluster, client) = three();
+async fn unresponsive_member_is_skipped() {
+    let (mut cluster, client) = three_member_cluster();
     // A paused leader may delay a write, whichever member receives it.
     cluster.move_leader(1).await.expect("all live");
     cluster.pause(0);
@@ -31,7 +31,7 @@ async fn a_silent_member_is_passed_over() {
     assert!(began.elapsed() < Duration::from_secs(10), "it took {:?}", began.elapsed());
     cluster.resume(0);
     // The member stops responding while a request is in flight.
-    let client = client.at(cluster.endpoints()).expect("the same options");
+    let client = client.with_endpoints(cluster.endpoints()).expect("the same options");
     client.get("a").await.expect("all live");
     cluster.pause(0);
     let found = client.get("a").await.expect("another member answers");
@@ -39,13 +39,13 @@ async fn a_silent_member_is_passed_over() {
 }
 
 #[tokio::test]
-async fn a_member_without_a_leader_is_passed_over() {
-    let (mut cluster, client) = three();
+async fn member_without_a_leader_is_skipped() {
+    let (mut cluster, client) = three_member_cluster();
     client.put("a", "1").await.expect("all live");
     cluster.isolate(0);
     // A write could reach the member before it notices that it is isolated, and the client must not
     // resend such a write.
-    let alone = client.at(cluster.endpoints()[0].as_str()).expect("an endpoint");
+    let alone = client.with_endpoints(cluster.endpoints()[0].as_str()).expect("an endpoint");
     cluster
         .wait_for("a member that is alone", async |_| {
             let status = alone.status().await.expect("it answers");
@@ -53,19 +53,20 @@ async fn a_member_without_a_leader_is_passed_over() {
         })
         .await;
     client.put("a", "2").await.expect("the others have a leader");
-    let error = alone.within(Duration::from_secs(1)).put("a", "3").await.expect_err("it is alone");
+    let error =
+        alone.with_timeout(Duration::from_secs(1)).put("a", "3").await.expect_err("it is alone");
     assert!(matches!(error, Error::NotSent(_)), "{error:?}");
     let old = alone.get("a").serializable().await.expect("it may answer such a read");
     assert_eq!(old.expect("it was written").value_text(), "1");
 }
 
 #[tokio::test]
-async fn an_error_says_whether_the_call_may_have_happened() {
-    let (mut cluster, client) = three();
-    let client = client.at(cluster.endpoints()[0].as_str()).expect("an endpoint");
+async fn error_reports_whether_the_call_may_have_happened() {
+    let (mut cluster, client) = three_member_cluster();
+    let client = client.with_endpoints(cluster.endpoints()[0].as_str()).expect("an endpoint");
     client.put("a", "1").await.expect("all live");
     cluster.pause(0);
-    let quick = client.within(Duration::from_millis(500));
+    let quick = client.with_timeout(Duration::from_millis(500));
     let error = quick.put("a", "2").await.expect_err("the member says nothing");
     assert!(error.may_have_happened(), "{error:?}");
     cluster.kill(0);
@@ -79,16 +80,16 @@ async fn an_error_says_whether_the_call_may_have_happened() {
 }
 
 #[test]
-fn nothing_runs_after_the_client_is_gone() {
+fn dropping_the_client_stops_all_tasks() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.expect("a runtime").block_on(async {
-        let (cluster, client) = three();
+        let (cluster, client) = three_member_cluster();
         let session = client.session(Duration::from_secs(10)).await.expect("a session");
         let lock = session.lock("a").await.expect("nobody has it");
         let watch = client.watch("b").await.expect("a watch");
         drop((watch, lock, session, client));
         let metrics = tokio::runtime::Handle::current().metrics();
-        crate::in_time("all tasks end", async {
+        crate::with_timeout("all tasks end", async {
             while metrics.num_alive_tasks() > 0 {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
@@ -103,7 +104,7 @@ fn nothing_runs_after_the_client_is_gone() {
 
 /// The member exports all its data before it sends the first chunk.
 #[tokio::test]
-async fn a_snapshot_may_begin_later_than_calls_may_take() {
+async fn snapshot_is_not_limited_by_the_call_timeout() {
     let cluster = Cluster::start(1).expect("a member");
     let client = Client::new(cluster.endpoints()).expect("an endpoint");
     let value = "v".repeat(1_000);
@@ -112,11 +113,11 @@ async fn a_snapshot_may_begin_later_than_calls_may_take() {
         puts.fold(client.txn(), |txn, put| txn.then(put)).await.expect("all live");
     }
     // The export takes nearly twice this timeout, and a status call a thousandth of it.
-    let hasty = client.within(Duration::from_secs(1));
+    let hasty = client.with_timeout(Duration::from_secs(1));
     let mut snapshot = hasty.snapshot().await.expect("the first piece comes");
     let mut bytes = 0;
-    while let Some(piece) = snapshot.next().await.expect("the others follow") {
-        bytes += piece.len();
+    while let Some(chunk) = snapshot.next().await.expect("the others follow") {
+        bytes += chunk.len();
     }
     assert!(bytes > 1_000 * 100 * value.len(), "{bytes}");
 }

@@ -4,26 +4,26 @@ use std::time::Duration;
 
 use norn_client::{Error, prefix};
 
-use crate::{in_time, three};
+use crate::{three_member_cluster, with_timeout};
 
-const TIME: Duration = Duration::from_secs(10);
+const TTL: Duration = Duration::from_secs(10);
 
 #[tokio::test]
-async fn holders_follow_each_other() {
-    let (mut cluster, client) = three();
-    let (one, other) = (client.session(TIME).await, client.session(TIME).await);
+async fn lock_passes_to_the_next_waiter() {
+    let (mut cluster, client) = three_member_cluster();
+    let (one, other) = (client.session(TTL).await, client.session(TTL).await);
     let (one, other) = (one.expect("all live"), other.expect("all live"));
     let first = one.lock("a").await.expect("nobody has it");
     let mut second = Box::pin(other.lock("a"));
     assert!(tokio::time::timeout(Duration::from_millis(300), &mut second).await.is_err());
     cluster.kill(0);
     first.unlock().await.expect("two of three live");
-    let second = in_time("the second holder", second).await.expect("it is free");
+    let second = with_timeout("the second holder", second).await.expect("it is free");
     // The same session cannot get the lock twice.
     let third = tokio::time::timeout(Duration::from_millis(300), other.lock("a")).await;
     assert!(third.is_err());
     // A client that gave up waiting leaves no key behind.
-    in_time("the end of the third place", async {
+    with_timeout("the end of the third place", async {
         while client.range(prefix("a/")).await.expect("two of three live").count > 1 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -31,13 +31,13 @@ async fn holders_follow_each_other() {
     .await;
     assert!(second.is_held());
     client.delete(second.key()).await.expect("two of three live");
-    in_time("the loss", second.lost()).await;
+    with_timeout("the loss", second.lost()).await;
 }
 
 #[tokio::test]
-async fn a_waiting_session_that_ends_gets_no_lock() {
-    let (_cluster, client) = three();
-    let (one, other) = (client.session(TIME).await, client.session(TIME).await);
+async fn lock_wait_fails_when_the_session_is_lost() {
+    let (_cluster, client) = three_member_cluster();
+    let (one, other) = (client.session(TTL).await, client.session(TTL).await);
     let (one, other) = (one.expect("all live"), other.expect("all live"));
     let _first = one.lock("a").await.expect("nobody has it");
     let (waited, revoked) = tokio::join!(other.lock("a"), async {
@@ -51,13 +51,13 @@ async fn a_waiting_session_that_ends_gets_no_lock() {
 }
 
 #[tokio::test]
-async fn leaders_are_seen_by_all() {
-    let (mut cluster, client) = three();
-    let (one, other) = (client.session(TIME).await, client.session(TIME).await);
+async fn observer_sees_every_election_leader() {
+    let (mut cluster, client) = three_member_cluster();
+    let (one, other) = (client.session(TTL).await, client.session(TTL).await);
     let (one, other) = (one.expect("all live"), other.expect("all live"));
     let mut leaders = client.observe("e");
     let mut next = async |value: &str| {
-        let leader = in_time("a leader", leaders.next()).await.expect("two of three live");
+        let leader = with_timeout("a leader", leaders.next()).await.expect("two of three live");
         assert_eq!(leader.value_text(), value);
     };
     let first = one.campaign("e", "one").await.expect("nobody leads");

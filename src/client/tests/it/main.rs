@@ -13,16 +13,17 @@ use norn_client::{Client, Options};
 use norn_testing::Cluster;
 
 /// Longer than anything that these tests wait for, even on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts three members, and a client that tries the first one first.
-fn three() -> (Cluster, Client) {
+fn three_member_cluster() -> (Cluster, Client) {
     let cluster = Cluster::start(3).expect("three members");
-    let options = Options::new(cluster.endpoints()).begin_with_first().limit(Some(PATIENCE));
+    let options =
+        Options::new(cluster.endpoints()).start_with_first_endpoint().timeout(Some(TEST_TIMEOUT));
     (cluster, options.client().expect("a client"))
 }
 
-async fn in_time<T>(what: &str, work: impl Future<Output = T>) -> T {
-    let done = tokio::time::timeout(PATIENCE, work).await;
-    done.unwrap_or_else(|_| panic!("not within {PATIENCE:?}: {what}"))
+async fn with_timeout<T>(what: &str, work: impl Future<Output = T>) -> T {
+    let done = tokio::time::timeout(TEST_TIMEOUT, work).await;
+    done.unwrap_or_else(|_| panic!("not within {TEST_TIMEOUT:?}: {what}"))
 }

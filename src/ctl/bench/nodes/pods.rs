@@ -8,14 +8,14 @@ use norn_proto::etcdserverpb as pb;
 use norn_proto::etcdserverpb::request_op::Request;
 use prost::Message as _;
 
-use super::{Object, conditional, learn, update};
+use super::{Object, conditional_txn, record_revision, update_txn};
 use crate::requests::{GRANT, RANGE, TXN};
-use crate::status::Failure;
+use crate::status::CallFailure;
 use crate::unary::call;
-use crate::wire::Wire;
+use crate::wire::GrpcConnection;
 
 /// How long an apiserver uses one lease for its events, and the maximum number of events per lease.
-const LEASE_EVERY: Duration = Duration::from_secs(60);
+const LEASE_REUSE_DURATION: Duration = Duration::from_secs(60);
 const LEASE_EVENTS_MAX: f64 = 1_000.0;
 /// TTL of an event in seconds. Kubernetes defaults to an hour. It is shorter here so that a run
 /// reaches the steady state in which as many events expire as are created.
@@ -50,14 +50,14 @@ enum Step {
 }
 
 /// How often an apiserver switches to a new lease if it starts this many pods per second.
-pub fn lease_every(pods_per_second: f64) -> Duration {
+pub fn lease_interval(pods_per_second: f64) -> Duration {
     let events = STEPS.iter().filter(|step| **step == Step::Event).count() as f64;
     let seconds = LEASE_EVENTS_MAX / (events * pods_per_second);
-    Duration::from_secs_f64(seconds.min(LEASE_EVERY.as_secs_f64()))
+    Duration::from_secs_f64(seconds.min(LEASE_REUSE_DURATION.as_secs_f64()))
 }
 
 /// One pod being created and another being deleted.
-pub struct Change {
+pub struct PodReplacement {
     new: Object,
     old: Object,
     /// Number of steps that are done.
@@ -65,14 +65,14 @@ pub struct Change {
     event: u64,
 }
 
-impl Change {
+impl PodReplacement {
     /// Handles the response to the current step, and advances to the next.
-    pub fn learn(&mut self, answer: &[u8]) -> Result<(), Failure> {
+    pub fn on_response(&mut self, response: &[u8]) -> Result<(), CallFailure> {
         let step = STEPS[self.done];
         self.done += 1;
         match step {
-            Step::Create | Step::Update => learn(&mut self.new, answer),
-            Step::MarkOld | Step::DeleteOld => learn(&mut self.old, answer),
+            Step::Create | Step::Update => record_revision(&mut self.new, response),
+            Step::MarkOld | Step::DeleteOld => record_revision(&mut self.old, response),
             Step::Event | Step::ReadOld => Ok(()),
         }
     }
@@ -94,13 +94,13 @@ impl Pods {
         let mut pods =
             Pods { apiserver, all: VecDeque::new(), value, count: 0, events: 0, leases: 0 };
         for _ in 0..count {
-            let pod = pods.make();
+            let pod = pods.new_pod();
             pods.all.push_back(pod);
         }
         pods
     }
 
-    fn make(&mut self) -> Object {
+    fn new_pod(&mut self) -> Object {
         self.count += 1;
         let key = format!("/registry/pods/default/{}-{:09}", self.apiserver, self.count);
         Object { key, revision: 0 }
@@ -115,7 +115,10 @@ impl Pods {
     pub fn next_lease(&mut self) -> pb::LeaseGrantRequest {
         self.leases += 1;
         let id = self.lease() + 1;
-        pb::LeaseGrantRequest { ttl: EVENT_SECONDS + 2 * LEASE_EVERY.as_secs().cast_signed(), id }
+        pb::LeaseGrantRequest {
+            ttl: EVENT_SECONDS + 2 * LEASE_REUSE_DURATION.as_secs().cast_signed(),
+            id,
+        }
     }
 
     /// The lease of new events.
@@ -123,7 +126,7 @@ impl Pods {
         FIRST_LEASE + ((self.apiserver as i64) << 24) + self.leases
     }
 
-    pub async fn first_leases(&mut self, wire: &mut Wire) -> io::Result<()> {
+    pub async fn grant_initial_leases(&mut self, wire: &mut GrpcConnection) -> io::Result<()> {
         for _ in 0..2 {
             let grant = self.next_lease().encode_to_vec();
             // The lease may exist from an earlier run. Then it can be used as it is.
@@ -132,25 +135,25 @@ impl Pods {
         Ok(())
     }
 
-    pub fn change(&mut self) -> Change {
-        let new = self.make();
+    pub fn begin_replacement(&mut self) -> PodReplacement {
+        let new = self.new_pod();
         // There is nearly always an old pod: initially there is one for each pod created within an
         // hour.
-        let old = self.all.pop_front().unwrap_or_else(|| self.make());
+        let old = self.all.pop_front().unwrap_or_else(|| self.new_pod());
         self.events += STEPS.len() as u64;
-        Change { new, old, done: 0, event: self.events }
+        PodReplacement { new, old, done: 0, event: self.events }
     }
 
     /// The request for the current step. `None`: all steps are done.
-    pub fn request(&self, change: &Change) -> Option<(&'static str, Vec<u8>)> {
-        let Change { new, old, done, event } = change;
+    pub fn request(&self, change: &PodReplacement) -> Option<(&'static str, Vec<u8>)> {
+        let PodReplacement { new, old, done, event } = change;
         Some(match STEPS.get(*done)? {
-            Step::Create | Step::Update => (TXN, update(new, &self.value, 0)),
+            Step::Create | Step::Update => (TXN, update_txn(new, &self.value, 0)),
             Step::Event => {
                 let number = event + *done as u64;
                 let key = format!("/registry/events/default/{}-{number:09}", self.apiserver);
                 let event = Object { key, revision: 0 };
-                (TXN, update(&event, &self.value[..EVENT_BYTES], self.lease()))
+                (TXN, update_txn(&event, &self.value[..EVENT_BYTES], self.lease()))
             }
             Step::ReadOld => {
                 let read = pb::RangeRequest {
@@ -160,16 +163,16 @@ impl Pods {
                 };
                 (RANGE, read.encode_to_vec())
             }
-            Step::MarkOld => (TXN, update(old, &self.value, 0)),
+            Step::MarkOld => (TXN, update_txn(old, &self.value, 0)),
             Step::DeleteOld => {
                 let delete =
                     pb::DeleteRangeRequest { key: old.key.clone().into(), ..Default::default() };
-                (TXN, conditional(old, Request::RequestDeleteRange(delete)))
+                (TXN, conditional_txn(old, Request::RequestDeleteRange(delete)))
             }
         })
     }
 
-    pub fn end(&mut self, change: Change) {
+    pub fn finish_replacement(&mut self, change: PodReplacement) {
         self.all.push_back(change.new);
     }
 }

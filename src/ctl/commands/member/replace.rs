@@ -10,11 +10,11 @@ mod probe;
 use std::time::{Duration, Instant};
 
 use norn_client::{Client, Code, Error, EtcdError, Member, method};
-use norn_command::exit::{self, Exit, Outcome, bad_args, failed};
+use norn_command::exit::{self, CommandError, CommandResult, bad_args, failed};
 use norn_go as go;
 use norn_proto::etcdserverpb as pb;
 
-use self::plan::{Plan, RECOVER, Replacement, Request, label, same_urls};
+use self::plan::{Plan, RECOVER_HINT, ReplaceArgs, Replacement, label, same_urls};
 use self::probe::Probes;
 use crate::context::Context;
 
@@ -23,10 +23,11 @@ use crate::context::Context;
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-pub(crate) async fn replace(c: &Context) -> Outcome {
-    let request = request(c)?;
-    let client = c.client().await.map_err(|exit| Exit { after: no_quorum_hint(), ..exit })?;
-    let members = members(&client, &request).await?;
+pub(crate) async fn replace(c: &Context) -> CommandResult {
+    let request = parse_request(c)?;
+    let client =
+        c.client().await.map_err(|exit| CommandError { after: no_quorum_hint(), ..exit })?;
+    let members = fetch_members(&client, &request).await?;
     let probes = Probes::run(&client, &members, c.config.dial_timeout).await;
     let plan = plan::decide(&request, &members, &probes.liveness).or_else(failed)?;
     let replacement = match plan {
@@ -43,24 +44,24 @@ pub(crate) async fn replace(c: &Context) -> Outcome {
     // The endpoints of the command line may include the old member, and later the learner.
     let voters = members.iter().filter(|member| !member.is_learner);
     let urls: Vec<String> = voters.flat_map(|member| probes.endpoints_of(member.id)).collect();
-    let client = client.at(urls).or_else(failed)?;
+    let client = client.with_endpoints(urls).or_else(failed)?;
     let resume = format!(
         "If this is interrupted, use the same endpoints and credentials, and continue with:\n\n  {}\n",
-        command(&request, &replacement)
+        resume_command(&request, &replacement)
     );
     // Printed before the removal, after which the cluster no longer has the name and peer URLs.
     println!("{resume}");
-    let steps = Steps { client, probes, timeout: c.line.time("wait") };
-    steps.run(replacement).await.map_err(|exit| Exit { after: resume, ..exit })
+    let steps = ReplacementSteps { client, probes, timeout: c.line.duration("wait") };
+    steps.run(replacement).await.map_err(|exit| CommandError { after: resume, ..exit })
 }
 
-fn request(c: &Context) -> Outcome<Request> {
+fn parse_request(c: &Context) -> CommandResult<ReplaceArgs> {
     let target = match &c.line.args[..] {
         [target] if !target.is_empty() => target.clone(),
         _ => return bad_args("member replace needs one argument: the ID or name of the member"),
     };
     let urls = c.line.text("peer-urls").split(',').filter(|url| !url.is_empty());
-    let peer_urls: Vec<String> = urls.map(go::urls::normal).collect();
+    let peer_urls: Vec<String> = urls.map(go::urls::normalize).collect();
     // The cluster would refuse a bad URL only after the old member has been removed.
     for url in &peer_urls {
         go::urls::check(url).or_else(|error| bad_args(format!("--peer-urls: {error}")))?;
@@ -71,17 +72,17 @@ fn request(c: &Context) -> Outcome<Request> {
     }
     let name = Some(c.line.text("name").to_owned()).filter(|name| !name.is_empty());
     let learners_max = usize::try_from(c.line.int("max-learners")).unwrap_or(0);
-    Ok(Request { target, name, peer_urls, learners_max })
+    Ok(ReplaceArgs { target, name, peer_urls, learners_max })
 }
 
 fn no_quorum_hint() -> String {
     format!(
-        "Nothing was changed. --endpoints must name a running member. If the cluster has lost its quorum, {RECOVER}."
+        "Nothing was changed. --endpoints must name a running member. If the cluster has lost its quorum, {RECOVER_HINT}."
     )
 }
 
 /// The linearizable member list: a stale one could name the wrong member for removal.
-async fn members(client: &Client, request: &Request) -> Outcome<Vec<Member>> {
+async fn fetch_members(client: &Client, request: &ReplaceArgs) -> CommandResult<Vec<Member>> {
     let error = match client.members().await {
         Ok(members) => return Ok(members),
         Err(error @ Error::Refused(_)) => return failed(error),
@@ -94,11 +95,11 @@ async fn members(client: &Client, request: &Request) -> Outcome<Vec<Member>> {
         plan::check_size(request, &members).or_else(failed)?;
     }
     let message = format!("cannot read the member list: {error}");
-    Err(Exit { after: no_quorum_hint(), ..Exit::new(exit::ERROR, message) })
+    Err(CommandError { after: no_quorum_hint(), ..CommandError::new(exit::ERROR, message) })
 }
 
 /// The command line that continues this replacement from any step.
-fn command(request: &Request, replacement: &Replacement) -> String {
+fn resume_command(request: &ReplaceArgs, replacement: &Replacement) -> String {
     // An ID, unlike a name, can never mean the replacement.
     let old = replacement.remove.as_ref().map(|old| format!("{:x}", old.id));
     let mut line = format!("nornctl member replace {}", old.as_ref().unwrap_or(&request.target));
@@ -132,30 +133,30 @@ fn start_flags(members: &[Member], id: u64, replacement: &Replacement) -> String
 }
 
 /// Why an attempt of a step did not succeed.
-enum Failure {
+enum StepError {
     Transient(String),
     Permanent(String),
 }
 
-impl From<Error> for Failure {
-    fn from(error: Error) -> Failure {
-        let Some(status) = error.status() else { return Failure::Permanent(error.to_string()) };
+impl From<Error> for StepError {
+    fn from(error: Error) -> StepError {
+        let Some(status) = error.status() else { return StepError::Permanent(error.to_string()) };
         let message = status.message.clone();
         match status.code {
-            Code::PermissionDenied | Code::Unauthenticated => Failure::Permanent(format!(
+            Code::PermissionDenied | Code::Unauthenticated => StepError::Permanent(format!(
                 "{message}: use --user with a user that has the role root"
             )),
-            Code::InvalidArgument | Code::Unimplemented => Failure::Permanent(message),
-            _ if status.etcd_error() == Some(EtcdError::TooManyLearners) => Failure::Permanent(
+            Code::InvalidArgument | Code::Unimplemented => StepError::Permanent(message),
+            _ if status.etcd_error() == Some(EtcdError::TooManyLearners) => StepError::Permanent(
                 format!("{message}: promote or remove another learner (nornctl member list)"),
             ),
             // For example an unhealthy cluster, a learner that is not in sync, or a lost response.
-            _ => Failure::Transient(message),
+            _ => StepError::Transient(message),
         }
     }
 }
 
-struct Steps {
+struct ReplacementSteps {
     /// A client of the running voters.
     client: Client,
     probes: Probes,
@@ -163,8 +164,8 @@ struct Steps {
     timeout: Duration,
 }
 
-impl Steps {
-    async fn run(&self, replacement: Replacement) -> Outcome {
+impl ReplacementSteps {
+    async fn run(&self, replacement: Replacement) -> CommandResult {
         if let Some(old) = &replacement.remove {
             self.retry("removing the old member", async || self.remove(old.id).await).await?;
             println!("Removed member {}.", label(old));
@@ -189,19 +190,19 @@ impl Steps {
     async fn retry<T>(
         &self,
         step: &str,
-        mut attempt: impl AsyncFnMut() -> Result<T, Failure>,
-    ) -> Outcome<T> {
+        mut attempt: impl AsyncFnMut() -> Result<T, StepError>,
+    ) -> CommandResult<T> {
         let (start, mut backoff, mut printed) = (Instant::now(), BACKOFF_MIN, String::new());
         loop {
             let reason = match attempt().await {
                 Ok(value) => return Ok(value),
-                Err(Failure::Permanent(reason)) => {
+                Err(StepError::Permanent(reason)) => {
                     return failed(format!("{step} failed: {reason}"));
                 }
-                Err(Failure::Transient(reason)) => reason,
+                Err(StepError::Transient(reason)) => reason,
             };
             if start.elapsed() >= self.timeout {
-                let timeout = go::duration(self.timeout);
+                let timeout = go::format_duration(self.timeout);
                 return failed(format!("{step} timed out after {timeout} (--wait): {reason}"));
             }
             if reason != printed {
@@ -215,7 +216,7 @@ impl Steps {
 
     // Each attempt reads the member list first: an earlier one may have succeeded without a response.
 
-    async fn remove(&self, id: u64) -> Result<(), Failure> {
+    async fn remove(&self, id: u64) -> Result<(), StepError> {
         if self.client.members().await?.iter().any(|member| member.id == id) {
             self.client.remove_member(id).await?;
         }
@@ -223,7 +224,7 @@ impl Steps {
     }
 
     /// Returns the learner, and all members including it.
-    async fn add(&self, urls: &[String]) -> Result<(Member, Vec<Member>), Failure> {
+    async fn add(&self, urls: &[String]) -> Result<(Member, Vec<Member>), StepError> {
         let mut members = self.client.members().await?;
         if let Some(added) = members.iter().find(|member| same_urls(&member.peer_urls, urls)) {
             return Ok((added.clone(), members));
@@ -234,27 +235,30 @@ impl Steps {
         Ok((learner, members))
     }
 
-    async fn promote(&self, id: u64, name: Option<&str>) -> Result<Member, Failure> {
+    async fn promote(&self, id: u64, name: Option<&str>) -> Result<Member, StepError> {
         let members = self.client.members().await?;
         let Some(learner) = members.into_iter().find(|member| member.id == id) else {
-            return Err(Failure::Permanent(format!("member {id:x} has been removed meanwhile")));
+            return Err(StepError::Permanent(format!("member {id:x} has been removed meanwhile")));
         };
         if !learner.is_learner {
             return Ok(learner);
         }
         if learner.name.is_empty() {
-            return Err(Failure::Transient(format!("member {id:x} has not started yet")));
+            return Err(StepError::Transient(format!("member {id:x} has not started yet")));
         }
         if let Some(name) = name.filter(|name| *name != learner.name) {
-            return Err(Failure::Permanent(format!(
+            return Err(StepError::Permanent(format!(
                 "the learner has started as {}, not as {name}: if it is the replacement, pass --name={0}",
                 learner.name
             )));
         }
         // A follower would forward the request, but without a JWT or a certificate's user.
         let leader = self.probes.endpoints_of(self.client.status().await?.leader);
-        let leader =
-            if leader.is_empty() { self.client.clone() } else { self.client.at(leader)? };
+        let leader = if leader.is_empty() {
+            self.client.clone()
+        } else {
+            self.client.with_endpoints(leader)?
+        };
         let committed = leader.call(&method::STATUS, &pb::StatusRequest {}).await?.raft_index;
         self.check_applied(&learner, committed).await?;
         leader.promote_member(id).await?;
@@ -263,10 +267,10 @@ impl Steps {
 
     /// Checks that the learner is running and has applied the log up to `index`. The leader alone
     /// would also promote one that has 90% of the log and has crashed since.
-    async fn check_applied(&self, learner: &Member, index: u64) -> Result<(), Failure> {
+    async fn check_applied(&self, learner: &Member, index: u64) -> Result<(), StepError> {
         let mut problem = "does not respond at its client URLs";
         for url in &learner.client_urls {
-            let client = self.client.at(url.as_str())?;
+            let client = self.client.with_endpoints(url.as_str())?;
             match client.call(&method::STATUS, &pb::StatusRequest {}).await {
                 Ok(status) if status.header.is_none_or(|header| header.member_id != learner.id) => {
                 }
@@ -277,6 +281,6 @@ impl Steps {
                 Err(_) => {}
             }
         }
-        Err(Failure::Transient(format!("learner {} {problem}", label(learner))))
+        Err(StepError::Transient(format!("learner {} {problem}", label(learner))))
     }
 }

@@ -16,9 +16,9 @@ use norn_mvcc::{
 
 /// Records by revision, as the log would hold them.
 #[derive(Default)]
-pub struct Log(pub BTreeMap<Revision, (bool, Bytes)>);
+pub struct MemoryLog(pub BTreeMap<Revision, (bool, Bytes)>);
 
-impl Values for Log {
+impl Values for MemoryLog {
     type Error = String;
 
     fn read(&self, revision: Revision) -> Result<Bytes, String> {
@@ -44,7 +44,7 @@ impl Values for Log {
     }
 }
 
-impl Log {
+impl MemoryLog {
     pub fn add(&mut self, changes: &[Change]) {
         for change in changes {
             self.0.insert(change.revision, (change.tombstone, change.record.clone()));
@@ -192,32 +192,32 @@ fn range(a: u8, b: u8) -> KeyRange {
     }
 }
 
-pub struct Pair {
+pub struct StoreAndModel {
     pub store: Store,
-    pub log: Log,
+    pub log: MemoryLog,
     pub model: Model,
-    reading: Vec<Reading>,
+    pending_scans: Vec<PendingScan>,
 }
 
 /// A range scan that advances step by step between other actions, with the result expected from
 /// when it began.
-struct Reading {
+struct PendingScan {
     scan: RangeScan,
-    whole: RangeResult,
+    expected: RangeResult,
     kvs: Vec<Bytes>,
     measured: Option<usize>,
 }
 
-impl Reading {
+impl PendingScan {
     /// Runs the next step. Returns `true` when the scan is complete.
-    fn go_on(&mut self, store: &Store, log: &Log) -> Result<bool, Error<String>> {
+    fn step(&mut self, store: &Store, log: &MemoryLog) -> Result<bool, Error<String>> {
         if !self.scan.prepare(store, log, 3)? {
             return Ok(false);
         }
         if self.measured.is_none() {
             let (mut copy, mut bytes) = (self.scan.clone(), 0);
             while !copy.measure(store, log, 3, &mut |record| bytes += record)? {}
-            assert_eq!((copy.more(), copy.count()), (self.whole.more, self.whole.count));
+            assert_eq!((copy.more(), copy.count()), (self.expected.more, self.expected.count));
             self.measured = Some(bytes);
         }
         self.scan.read(store, log, 3, &mut self.kvs)
@@ -226,19 +226,24 @@ impl Reading {
     fn check(self) {
         let (more, count, revision) = (self.scan.more(), self.scan.count(), self.scan.revision());
         assert_eq!(self.measured, Some(self.kvs.iter().map(Bytes::len).sum()));
-        assert_eq!(RangeResult { kvs: self.kvs, more, count, revision }, self.whole);
+        assert_eq!(RangeResult { kvs: self.kvs, more, count, revision }, self.expected);
     }
 }
 
-impl Pair {
+impl StoreAndModel {
     /// An empty store and its model.
-    pub fn new() -> Pair {
+    pub fn new() -> StoreAndModel {
         let model = Model { current: 1, compacted: -1, ..Model::default() };
-        Pair { store: Store::new(), log: Log::default(), model, reading: Vec::new() }
+        StoreAndModel {
+            store: Store::new(),
+            log: MemoryLog::default(),
+            model,
+            pending_scans: Vec::new(),
+        }
     }
 
     pub fn run(&mut self, action: &Action) {
-        self.read_on();
+        self.advance_scans();
         match action {
             Action::Txn(ops) => self.txn(ops),
             Action::Range { a, b, back, limit, order, target, flags, bounds } => {
@@ -281,8 +286,9 @@ impl Pair {
                         );
                         assert_eq!(got.revision, self.model.current);
                         let scan = self.store.range_scan::<String>(&request).unwrap();
-                        let reading = Reading { scan, whole: got, kvs: Vec::new(), measured: None };
-                        self.reading.push(reading);
+                        let reading =
+                            PendingScan { scan, expected: got, kvs: Vec::new(), measured: None };
+                        self.pending_scans.push(reading);
                     }
                     (Err(Error::Compacted | Error::Future), Err(())) => {}
                     (got, want) => panic!("{request:?}: got {got:?}, want {want:?}"),
@@ -300,7 +306,7 @@ impl Pair {
                 }
             }
             Action::Events { a, b, back } => {
-                self.settle();
+                self.finish_compaction();
                 let from = (self.model.current + 1 - i64::from(*back))
                     .max(self.model.compacted + 1)
                     .max(1);
@@ -322,7 +328,7 @@ impl Pair {
                 let main = self.model.current - i64::from(*back);
                 // Members differ in how far their background compaction is; the hash must not.
                 let before = self.hash(main);
-                self.settle();
+                self.finish_compaction();
                 // After a finished compaction the hash comes from memory, with the previous
                 // compacted revision.
                 if let (Some(before), Some(after)) = (before, self.hash(main)) {
@@ -332,14 +338,14 @@ impl Pair {
         }
     }
 
-    fn read_on(&mut self) {
-        for mut reading in std::mem::take(&mut self.reading) {
-            match reading.go_on(&self.store, &self.log) {
+    fn advance_scans(&mut self) {
+        for mut reading in std::mem::take(&mut self.pending_scans) {
+            match reading.step(&self.store, &self.log) {
                 Ok(true) => reading.check(),
-                Ok(false) => self.reading.push(reading),
+                Ok(false) => self.pending_scans.push(reading),
                 // The compaction did not wait for this scan.
                 Err(Error::Compacted) => {
-                    assert!(reading.scan.main() < self.store.forgotten());
+                    assert!(reading.scan.main() < self.store.purged());
                 }
                 Err(error) => panic!("{error}"),
             }
@@ -401,7 +407,7 @@ impl Pair {
         progress != CompactProgress::Idle
     }
 
-    pub fn settle(&mut self) {
+    pub fn finish_compaction(&mut self) {
         while self.compact_step() {}
         if self.model.compacted > 0 {
             let kept: BTreeSet<Revision> = self.log.0.keys().copied().collect();
@@ -411,7 +417,7 @@ impl Pair {
 
     /// Discards everything but the log and rebuilds the store, as a restart does.
     pub fn restart(&mut self) {
-        self.reading.clear();
+        self.pending_scans.clear();
         let mut index = norn_mvcc::KeyIndex::new();
         let mut last = 1;
         for (revision, (tombstone, record)) in &self.log.0 {

@@ -6,12 +6,12 @@ use norn_proto::authpb::{Permission, permission};
 use norn_proto::etcdserverpb as pb;
 use prost::Message;
 
-use crate::world::{World, bytes, put, watch};
+use crate::world::{TestCluster, bytes, put_request, watch_request};
 
 /// The hash "secret", base64-encoded as in requests.
 const HASH: &str = "c2VjcmV0";
 
-fn add_user(world: &mut World, id: u64, name: &str) -> Result<(), Error> {
+fn add_user(world: &mut TestCluster, id: u64, name: &str) -> Result<(), Error> {
     let (name, hashed_password) = (name.to_owned(), HASH.to_owned());
     let request = pb::AuthUserAddRequest { name, hashed_password, ..Default::default() };
     let reply =
@@ -19,14 +19,21 @@ fn add_user(world: &mut World, id: u64, name: &str) -> Result<(), Error> {
     reply.map(|_| ())
 }
 
-fn grant_role(world: &mut World, id: u64, user: &str, role: &str) -> Result<(), Error> {
+fn grant_role(world: &mut TestCluster, id: u64, user: &str, role: &str) -> Result<(), Error> {
     let request = pb::AuthUserGrantRoleRequest { user: user.to_owned(), role: role.to_owned() };
     let method = Method::Auth(AuthCall::UserGrantRole);
     world.call::<pb::AuthUserGrantRoleResponse>(id, method, &request).map(|_| ())
 }
 
 /// Adds a role with one permission.
-fn add_role(world: &mut World, id: u64, name: &str, kind: permission::Type, key: &str, end: &str) {
+fn add_role(
+    world: &mut TestCluster,
+    id: u64,
+    name: &str,
+    kind: permission::Type,
+    key: &str,
+    end: &str,
+) {
     let request = pb::AuthRoleAddRequest { name: name.to_owned() };
     world.call::<pb::AuthRoleAddResponse>(id, Method::Auth(AuthCall::RoleAdd), &request).unwrap();
     let perm = Permission { perm_type: kind.into(), key: bytes(key), range_end: bytes(end) };
@@ -35,32 +42,32 @@ fn add_role(world: &mut World, id: u64, name: &str, kind: permission::Type, key:
     world.call::<pb::AuthRoleGrantPermissionResponse>(id, method, &request).unwrap();
 }
 
-fn enable(world: &mut World, id: u64) -> Result<(), Error> {
+fn enable_auth(world: &mut TestCluster, id: u64) -> Result<(), Error> {
     let request = pb::AuthEnableRequest {};
     let reply = world.call::<pb::AuthEnableResponse>(id, Method::Auth(AuthCall::Enable), &request);
     reply.map(|_| ())
 }
 
 /// Obtains a token as the server does after it has verified the password.
-fn authenticate(world: &mut World, id: u64, name: &str) -> Credentials {
+fn authenticate(world: &mut TestCluster, id: u64, name: &str) -> Credentials {
     let simple_token = format!("{:a>16}", name);
     let name = name.to_owned();
     let request = pb::InternalAuthenticateRequest { name, simple_token, password: String::new() };
-    let before = std::mem::replace(&mut world.by, Credentials::Server);
+    let before = std::mem::replace(&mut world.credentials, Credentials::Server);
     let method = Method::Auth(AuthCall::Authenticate);
     let reply = world.call::<pb::AuthenticateResponse>(id, method, &request).unwrap();
-    world.by = before;
+    world.credentials = before;
     Credentials::Token(reply.token.into())
 }
 
 /// A cluster with the users root and alice. Alice may write a..c and read b..e.
-fn guarded(count: u64, tune: impl Fn(&mut Config)) -> (World, u64) {
+fn cluster_with_auth(count: u64, tune: impl Fn(&mut Config)) -> (TestCluster, u64) {
     use permission::Type::{Read, Write};
-    let mut world = World::new(count, tune);
-    let leader = world.until_serving();
-    assert_eq!(enable(&mut world, leader), Err(Error::RootUserNotExist));
+    let mut world = TestCluster::new(count, tune);
+    let leader = world.run_until_serving();
+    assert_eq!(enable_auth(&mut world, leader), Err(Error::RootUserNotExist));
     add_user(&mut world, leader, "root").unwrap();
-    assert_eq!(enable(&mut world, leader), Err(Error::RootRoleNotExist));
+    assert_eq!(enable_auth(&mut world, leader), Err(Error::RootRoleNotExist));
     grant_role(&mut world, leader, "root", "root").unwrap();
     add_user(&mut world, leader, "alice").unwrap();
     assert_eq!(add_user(&mut world, leader, "alice"), Err(Error::UserAlreadyExist));
@@ -69,52 +76,53 @@ fn guarded(count: u64, tune: impl Fn(&mut Config)) -> (World, u64) {
     grant_role(&mut world, leader, "alice", "writer").unwrap();
     grant_role(&mut world, leader, "alice", "reader").unwrap();
     assert_eq!(grant_role(&mut world, leader, "alice", "nobody"), Err(Error::RoleNotFound));
-    enable(&mut world, leader).unwrap();
+    enable_auth(&mut world, leader).unwrap();
     (world, leader)
 }
 
-fn get(world: &mut World, id: u64, key: &str, end: &str) -> Result<i64, Error> {
+fn count_keys(world: &mut TestCluster, id: u64, key: &str, end: &str) -> Result<i64, Error> {
     let request = pb::RangeRequest { key: bytes(key), range_end: bytes(end), ..Default::default() };
     world.call::<pb::RangeResponse>(id, Method::Range, &request).map(|reply| reply.count)
 }
 
-fn write(world: &mut World, id: u64, request: &pb::PutRequest) -> Result<(), Error> {
+fn try_put(world: &mut TestCluster, id: u64, request: &pb::PutRequest) -> Result<(), Error> {
     world.call::<pb::PutResponse>(id, Method::Put, request).map(|_| ())
 }
 
 #[test]
-fn who_may_read_and_write_which_keys() {
-    let (mut world, id) = guarded(1, |_| {});
-    assert_eq!(write(&mut world, id, &put("a", "1")), Err(Error::UserEmpty));
-    assert_eq!(get(&mut world, id, "a", ""), Err(Error::UserEmpty));
-    world.by = authenticate(&mut world, id, "alice");
-    assert_eq!(write(&mut world, id, &put("a", "1")), Ok(()));
-    assert_eq!(write(&mut world, id, &put("c", "1")), Err(Error::PermissionDenied));
-    assert_eq!(get(&mut world, id, "b", "e"), Ok(0));
-    assert_eq!(get(&mut world, id, "a", "e"), Err(Error::PermissionDenied));
+fn permissions_limit_reads_and_writes() {
+    let (mut world, id) = cluster_with_auth(1, |_| {});
+    assert_eq!(try_put(&mut world, id, &put_request("a", "1")), Err(Error::UserEmpty));
+    assert_eq!(count_keys(&mut world, id, "a", ""), Err(Error::UserEmpty));
+    world.credentials = authenticate(&mut world, id, "alice");
+    assert_eq!(try_put(&mut world, id, &put_request("a", "1")), Ok(()));
+    assert_eq!(try_put(&mut world, id, &put_request("c", "1")), Err(Error::PermissionDenied));
+    assert_eq!(count_keys(&mut world, id, "b", "e"), Ok(0));
+    assert_eq!(count_keys(&mut world, id, "a", "e"), Err(Error::PermissionDenied));
     let serializable =
         pb::RangeRequest { key: bytes("a"), serializable: true, ..Default::default() };
     let reply = world.call::<pb::RangeResponse>(id, Method::Range, &serializable);
     assert_eq!(reply, Err(Error::PermissionDenied));
     // Returning the previous value requires read permission.
-    let prev_kv = |key| pb::PutRequest { prev_kv: true, ..put(key, "2") };
-    assert_eq!(write(&mut world, id, &prev_kv("a")), Err(Error::PermissionDenied));
-    assert_eq!(write(&mut world, id, &prev_kv("b")), Ok(()));
+    let prev_kv = |key| pb::PutRequest { prev_kv: true, ..put_request(key, "2") };
+    assert_eq!(try_put(&mut world, id, &prev_kv("a")), Err(Error::PermissionDenied));
+    assert_eq!(try_put(&mut world, id, &prev_kv("b")), Ok(()));
 
-    world.by = Credentials::Name("root".into());
-    assert_eq!(get(&mut world, id, "\0", "\0"), Ok(2));
-    world.by = Credentials::Name("mallory".into());
-    assert_eq!(get(&mut world, id, "b", ""), Err(Error::PermissionDenied));
+    world.credentials = Credentials::Name("root".into());
+    assert_eq!(count_keys(&mut world, id, "\0", "\0"), Ok(2));
+    world.credentials = Credentials::Name("mallory".into());
+    assert_eq!(count_keys(&mut world, id, "b", ""), Err(Error::PermissionDenied));
 }
 
 /// The branch that is not taken needs permissions too. Otherwise a client could use it to probe
 /// keys.
 #[test]
-fn a_transaction_needs_what_either_branch_needs() {
-    let (mut world, id) = guarded(1, |_| {});
-    let op =
-        |key| pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put(key, "v"))) };
-    world.by = authenticate(&mut world, id, "alice");
+fn txn_requires_permissions_for_both_branches() {
+    let (mut world, id) = cluster_with_auth(1, |_| {});
+    let op = |key| pb::RequestOp {
+        request: Some(pb::request_op::Request::RequestPut(put_request(key, "v"))),
+    };
+    world.credentials = authenticate(&mut world, id, "alice");
     let mut txn = |success: &[&'static str], failure: &[&'static str], compared: Option<&str>| {
         let compare = compared.map(|key| pb::Compare { key: bytes(key), ..Default::default() });
         let request = pb::TxnRequest {
@@ -133,21 +141,21 @@ fn a_transaction_needs_what_either_branch_needs() {
 
 /// Revoking a lease deletes its keys.
 #[test]
-fn a_lease_belongs_to_those_who_may_write_its_keys() {
-    let (mut world, id) = guarded(1, |_| {});
+fn lease_operations_require_write_access_to_its_keys() {
+    let (mut world, id) = cluster_with_auth(1, |_| {});
     let grant = pb::LeaseGrantRequest { ttl: 10, id: 7 };
     let refused = world.call::<pb::LeaseGrantResponse>(id, Method::LeaseGrant, &grant);
     assert_eq!(refused, Err(Error::UserEmpty));
     let alice = authenticate(&mut world, id, "alice");
     let root = authenticate(&mut world, id, "root");
-    world.by = alice.clone();
+    world.credentials = alice.clone();
     world.call::<pb::LeaseGrantResponse>(id, Method::LeaseGrant, &grant).unwrap();
-    let leased = |key| pb::PutRequest { lease: 7, ..put(key, "v") };
-    write(&mut world, id, &leased("a")).unwrap();
-    world.by = root.clone();
-    write(&mut world, id, &leased("x")).unwrap();
-    world.by = alice;
-    assert_eq!(write(&mut world, id, &leased("b")), Err(Error::PermissionDenied));
+    let leased = |key| pb::PutRequest { lease: 7, ..put_request(key, "v") };
+    try_put(&mut world, id, &leased("a")).unwrap();
+    world.credentials = root.clone();
+    try_put(&mut world, id, &leased("x")).unwrap();
+    world.credentials = alice;
+    assert_eq!(try_put(&mut world, id, &leased("b")), Err(Error::PermissionDenied));
     let renew = pb::LeaseKeepAliveRequest { id: 7 };
     let renewed = world.call::<pb::LeaseKeepAliveResponse>(id, Method::LeaseKeepAlive, &renew);
     assert_eq!(renewed, Err(Error::PermissionDenied));
@@ -155,144 +163,148 @@ fn a_lease_belongs_to_those_who_may_write_its_keys() {
     let revoked = world.call::<pb::LeaseRevokeResponse>(id, Method::LeaseRevoke, &revoke);
     assert_eq!(revoked, Err(Error::PermissionDenied));
     // The server still revokes the lease when it expires.
-    world.by = root;
+    world.credentials = root;
     world.run_until("the lease has ended", |world| world.node(id).lessor().is_empty());
-    assert_eq!(get(&mut world, id, "a", "z"), Ok(0));
+    assert_eq!(count_keys(&mut world, id, "a", "z"), Ok(0));
 }
 
 #[test]
-fn management_is_for_root() {
-    let (mut world, id) = guarded(1, |_| {});
+fn admin_calls_require_root() {
+    let (mut world, id) = cluster_with_auth(1, |_| {});
     let alice = authenticate(&mut world, id, "alice");
-    let roles = |world: &mut World, name: &str| {
+    let roles = |world: &mut TestCluster, name: &str| {
         let request = pb::AuthUserGetRequest { name: name.to_owned() };
         let method = Method::Auth(AuthCall::UserGet);
         world.call::<pb::AuthUserGetResponse>(id, method, &request).map(|reply| reply.roles)
     };
     assert_eq!(add_user(&mut world, id, "bob"), Err(Error::UserEmpty));
-    world.by = alice.clone();
+    world.credentials = alice.clone();
     assert_eq!(add_user(&mut world, id, "bob"), Err(Error::PermissionDenied));
     assert_eq!(roles(&mut world, "alice"), Ok(vec!["reader".to_owned(), "writer".to_owned()]));
     assert_eq!(roles(&mut world, "root"), Err(Error::PermissionDenied));
     for method in [Method::Compact, Method::MemberAdd, Method::Defragment, Method::Export] {
         let token = world.start_call_bytes(id, method, bytes(""));
-        let reply = world.finish::<pb::CompactionResponse>(id, token);
+        let reply = world.wait_for_response::<pb::CompactionResponse>(id, token);
         assert_eq!(reply, Err(Error::PermissionDenied), "{method:?}");
     }
 
-    world.by = authenticate(&mut world, id, "root");
+    world.credentials = authenticate(&mut world, id, "root");
     let delete = pb::AuthUserDeleteRequest { name: "root".to_owned() };
     let method = Method::Auth(AuthCall::UserDelete);
     let deleted = world.call::<pb::AuthUserDeleteResponse>(id, method, &delete);
     assert_eq!(deleted, Err(Error::InvalidAuthMgmt));
     let delete = pb::AuthUserDeleteRequest { name: "alice".to_owned() };
     world.call::<pb::AuthUserDeleteResponse>(id, method, &delete).unwrap();
-    world.by = alice;
-    assert_eq!(get(&mut world, id, "b", ""), Err(Error::InvalidAuthToken), "its tokens are gone");
+    world.credentials = alice;
+    assert_eq!(
+        count_keys(&mut world, id, "b", ""),
+        Err(Error::InvalidAuthToken),
+        "its tokens are gone"
+    );
 }
 
 #[test]
-fn a_watch_is_refused_in_words_and_lives_on_without_its_permission() {
-    let (mut world, id) = guarded(1, |_| {});
+fn watch_permission_is_checked_only_at_creation() {
+    let (mut world, id) = cluster_with_auth(1, |_| {});
     let by = authenticate(&mut world, id, "alice");
     let stream = StreamId(1);
     world.input(id, Input::WatchOpen { stream, by });
-    world.input(id, Input::WatchRequest { stream, body: watch("a", "", 0) });
-    world.input(id, Input::WatchRequest { stream, body: watch("b", "", 0) });
-    let answers = world.responses(id);
+    world.input(id, Input::WatchRequest { stream, body: watch_request("a", "", 0) });
+    world.input(id, Input::WatchRequest { stream, body: watch_request("b", "", 0) });
+    let responses = world.take_watch_responses(id);
     let refused = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
-    assert_eq!((answers[0].canceled, &*answers[0].cancel_reason), (true, refused));
-    assert_eq!((answers[0].watch_id, answers[1].watch_id), (-1, 0));
-    assert!(answers[1].created && !answers[1].canceled);
+    assert_eq!((responses[0].canceled, &*responses[0].cancel_reason), (true, refused));
+    assert_eq!((responses[0].watch_id, responses[1].watch_id), (-1, 0));
+    assert!(responses[1].created && !responses[1].canceled);
 
-    world.by = authenticate(&mut world, id, "root");
+    world.credentials = authenticate(&mut world, id, "root");
     let revoke = pb::AuthRoleDeleteRequest { role: "reader".to_owned() };
     let method = Method::Auth(AuthCall::RoleDelete);
     world.call::<pb::AuthRoleDeleteResponse>(id, method, &revoke).unwrap();
-    write(&mut world, id, &put("b", "v")).unwrap();
-    assert_eq!(world.responses(id).last().unwrap().events.len(), 1);
+    try_put(&mut world, id, &put_request("b", "v")).unwrap();
+    assert_eq!(world.take_watch_responses(id).last().unwrap().events.len(), 1);
 }
 
 #[test]
-fn a_token_is_good_at_every_member_until_nobody_uses_it() {
-    let (mut world, leader) = guarded(3, |config| config.auth_token_ttl_ms = 2_000);
+fn token_is_valid_on_every_member_until_it_idles_out() {
+    let (mut world, leader) = cluster_with_auth(3, |config| config.auth_token_ttl_ms = 2_000);
     let other = world.nodes.keys().copied().find(|id| *id != leader).unwrap();
     let token = authenticate(&mut world, leader, "alice");
-    world.by = token.clone();
-    assert_eq!(get(&mut world, other, "b", ""), Ok(0));
+    world.credentials = token.clone();
+    assert_eq!(count_keys(&mut world, other, "b", ""), Ok(0));
     // A token that is used on only one member expires on the others.
     for _ in 0..4 {
         world.run(1_000);
-        assert_eq!(get(&mut world, leader, "b", ""), Ok(0));
+        assert_eq!(count_keys(&mut world, leader, "b", ""), Ok(0));
     }
-    assert_eq!(get(&mut world, other, "b", ""), Err(Error::InvalidAuthToken));
+    assert_eq!(count_keys(&mut world, other, "b", ""), Err(Error::InvalidAuthToken));
     // A restart drops tokens but keeps users.
     world.crash(leader, 1);
     world.start(leader);
-    world.until_serving();
-    assert_eq!(get(&mut world, leader, "b", ""), Err(Error::InvalidAuthToken));
-    world.by = authenticate(&mut world, leader, "alice");
-    assert_eq!(get(&mut world, leader, "b", ""), Ok(0));
-    assert_eq!(get(&mut world, leader, "a", ""), Err(Error::PermissionDenied));
+    world.run_until_serving();
+    assert_eq!(count_keys(&mut world, leader, "b", ""), Err(Error::InvalidAuthToken));
+    world.credentials = authenticate(&mut world, leader, "alice");
+    assert_eq!(count_keys(&mut world, leader, "b", ""), Ok(0));
+    assert_eq!(count_keys(&mut world, leader, "a", ""), Err(Error::PermissionDenied));
 }
 
 /// Snapshots have no tokens: a member that installs one keeps those that it knows.
 #[test]
-fn a_token_survives_a_snapshot_that_its_member_installs() {
-    let (mut world, leader) = guarded(3, |config| {
+fn token_survives_snapshot_install() {
+    let (mut world, leader) = cluster_with_auth(3, |config| {
         config.snapshot_count = 50;
         config.checkpoint_interval_ms = 0;
         config.catch_up_entries = 20;
     });
-    let behind = world.nodes.keys().copied().find(|id| *id != leader).unwrap();
+    let lagging = world.nodes.keys().copied().find(|id| *id != leader).unwrap();
     let alice = authenticate(&mut world, leader, "alice");
-    world.by = alice.clone();
-    assert_eq!(get(&mut world, behind, "b", ""), Ok(0));
-    let others: Vec<u64> = world.nodes.keys().copied().filter(|id| *id != behind).collect();
-    world.cut.extend(others.iter().flat_map(|id| [(*id, behind), (behind, *id)]));
+    world.credentials = alice.clone();
+    assert_eq!(count_keys(&mut world, lagging, "b", ""), Ok(0));
+    let others: Vec<u64> = world.nodes.keys().copied().filter(|id| *id != lagging).collect();
+    world.blocked_links.extend(others.iter().flat_map(|id| [(*id, lagging), (lagging, *id)]));
     for i in 0..300 {
-        write(&mut world, leader, &put("b", &i.to_string())).unwrap();
+        try_put(&mut world, leader, &put_request("b", &i.to_string())).unwrap();
     }
     // The entries that the member needs are no longer in any log, so it gets a snapshot.
-    let applied = world.node(behind).applied();
+    let applied = world.node(lagging).applied();
     assert!(others.iter().all(|id| world.node(*id).raft().storage().first_index().0 > applied + 1));
-    world.cut.clear();
-    world.run_until("the snapshot", |world| world.node(behind).applied() > applied + 200);
-    world.until_serving();
-    assert_eq!(get(&mut world, behind, "b", ""), Ok(1));
-    assert_eq!(get(&mut world, behind, "a", ""), Err(Error::PermissionDenied));
+    world.blocked_links.clear();
+    world.run_until("the snapshot", |world| world.node(lagging).applied() > applied + 200);
+    world.run_until_serving();
+    assert_eq!(count_keys(&mut world, lagging, "b", ""), Ok(1));
+    assert_eq!(count_keys(&mut world, lagging, "a", ""), Err(Error::PermissionDenied));
 }
 
 /// A client may use a token before the member has applied the entry that made it.
 #[test]
-fn a_token_that_comes_too_early_is_waited_for() {
-    let (mut world, leader) = guarded(3, |_| {});
+fn member_waits_for_a_token_from_an_unapplied_entry() {
+    let (mut world, leader) = cluster_with_auth(3, |_| {});
     let late = world.nodes.keys().copied().find(|id| *id != leader).unwrap();
     let (from, to) = ((leader, late), (late, leader));
-    world.cut.extend([from, to]);
-    world.by = authenticate(&mut world, leader, "alice");
+    world.blocked_links.extend([from, to]);
+    world.credentials = authenticate(&mut world, leader, "alice");
     let serializable =
         pb::RangeRequest { key: bytes("b"), serializable: true, ..Default::default() };
-    let asked = world.start_call(late, Method::Range, &serializable);
+    let pending = world.start_call(late, Method::Range, &serializable);
     world.run(100);
-    assert!(!world.nodes[&late].seen.replies.contains_key(&asked), "it cannot know yet");
-    world.cut.clear();
-    assert!(world.finish::<pb::RangeResponse>(late, asked).is_ok());
+    assert!(!world.nodes[&late].outputs.replies.contains_key(&pending), "it cannot know yet");
+    world.blocked_links.clear();
+    assert!(world.wait_for_response::<pb::RangeResponse>(late, pending).is_ok());
     // A token with an index that is never reached is eventually rejected.
-    world.by = Credentials::Token("abcdefghijklmnop.99999999".into());
-    assert_eq!(get(&mut world, late, "b", ""), Err(Error::InvalidAuthToken));
+    world.credentials = Credentials::Token("abcdefghijklmnop.99999999".into());
+    assert_eq!(count_keys(&mut world, late, "b", ""), Err(Error::InvalidAuthToken));
 }
 
 /// The permissions at the time of the proposal do not count.
 #[test]
-fn the_log_is_judged_as_it_is_applied() {
-    let (mut world, id) = guarded(1, |_| {});
+fn permissions_are_checked_at_apply_time() {
+    let (mut world, id) = cluster_with_auth(1, |_| {});
     let alice = authenticate(&mut world, id, "alice");
     let root = authenticate(&mut world, id, "root");
     let (running, now) = (world.nodes.get_mut(&id).unwrap(), world.now);
     let revoke =
         pb::AuthUserRevokeRoleRequest { name: "alice".to_owned(), role: "writer".to_owned() };
-    let (first, second) = (norn_node::Token(1 << 40), norn_node::Token(1 << 41));
+    let (first, second) = (norn_node::CallId(1 << 40), norn_node::CallId(1 << 41));
     let inputs = [
         Input::Call {
             token: first,
@@ -303,13 +315,13 @@ fn the_log_is_judged_as_it_is_applied() {
         Input::Call {
             token: second,
             method: Method::Put,
-            body: put("a", "v").encode_to_vec().into(),
+            body: put_request("a", "v").encode_to_vec().into(),
             by: alice,
         },
     ];
-    running.host.turn(now, inputs, &mut running.seen);
-    world.run_until("both are answered", |w| w.nodes[&id].seen.replies.contains_key(&second));
-    let replies = &world.nodes[&id].seen.replies;
+    running.host.turn(now, inputs, &mut running.outputs);
+    world.run_until("both are answered", |w| w.nodes[&id].outputs.replies.contains_key(&second));
+    let replies = &world.nodes[&id].outputs.replies;
     assert!(replies[&first].is_ok());
     assert_eq!(replies[&second], Err(Error::AuthOldRevision));
 }

@@ -5,23 +5,23 @@ use norn_proto::etcdserverpb as pb;
 use norn_raft::{Entry, Index, Message, MessageKind, NodeId, ProgressState};
 use norn_storage::{DiskQueue, DiskRead, FileName, MemDisk};
 
-use crate::world::{Seen, World, bytes, put};
+use crate::world::{NodeOutputs, TestCluster, bytes, put_request};
 
-fn three() -> (World, u64) {
-    let mut world = World::new(3, |config| {
+fn three_node_cluster() -> (TestCluster, u64) {
+    let mut world = TestCluster::new(3, |config| {
         config.snapshot_count = 50;
         config.checkpoint_interval_ms = 0;
         config.catch_up_entries = 20;
     });
-    let leader = world.until_serving();
+    let leader = world.run_until_serving();
     (world, leader)
 }
 
-fn followers(world: &World, leader: u64) -> Vec<u64> {
+fn followers(world: &TestCluster, leader: u64) -> Vec<u64> {
     world.nodes.keys().copied().filter(|id| *id != leader).collect()
 }
 
-fn until_equal(world: &mut World) {
+fn run_until_converged(world: &mut TestCluster) {
     world.run_until("all nodes applied the same", |w| {
         let mut applied = w.nodes.keys().map(|id| w.node(*id).applied());
         let first = applied.next();
@@ -37,8 +37,8 @@ fn until_equal(world: &mut World) {
 }
 
 #[test]
-fn nobody_else_speaks_for_a_member_or_its_disk() {
-    let (mut world, leader) = three();
+fn peer_messages_from_self_or_local_threads_are_ignored() {
+    let (mut world, leader) = three_node_cluster();
     let before = world.node(leader).raft().status();
     for (from, kind) in [
         (NodeId::LOCAL_APPLY_THREAD, MessageKind::StorageApplyResp),
@@ -61,7 +61,7 @@ fn nobody_else_speaks_for_a_member_or_its_disk() {
 
 #[test]
 fn writes_through_any_member_are_read_through_any_other() {
-    let (mut world, leader) = three();
+    let (mut world, leader) = three_node_cluster();
     let ids: Vec<u64> = world.nodes.keys().copied().collect();
     for (i, id) in ids.iter().enumerate() {
         world.put(*id, "k", &i.to_string());
@@ -70,12 +70,12 @@ fn writes_through_any_member_are_read_through_any_other() {
         }
     }
     assert_eq!(world.leader(), Some(leader));
-    until_equal(&mut world);
+    run_until_converged(&mut world);
 }
 
 #[test]
-fn a_new_leader_takes_over_with_everything() {
-    let (mut world, leader) = three();
+fn new_leader_has_all_committed_writes() {
+    let (mut world, leader) = three_node_cluster();
     for i in 0..30 {
         world.put(leader, &format!("k{i}"), "v");
     }
@@ -92,18 +92,18 @@ fn a_new_leader_takes_over_with_everything() {
     world.start(leader);
     world.run_until("the old leader follows", |w| w.node(leader).has_leader());
     assert_eq!(world.get(leader, "k0").as_deref(), Some("new"));
-    until_equal(&mut world);
+    run_until_converged(&mut world);
 }
 
 #[test]
-fn a_cut_off_leader_acknowledges_nothing_and_reads_nothing() {
-    let (mut world, leader) = three();
+fn partitioned_leader_fails_writes_and_reads() {
+    let (mut world, leader) = three_node_cluster();
     world.put(leader, "k", "before");
     for other in followers(&world, leader) {
-        world.cut.insert((leader, other));
-        world.cut.insert((other, leader));
+        world.blocked_links.insert((leader, other));
+        world.blocked_links.insert((other, leader));
     }
-    let write = world.start_call(leader, Method::Put, &put("k", "lost"));
+    let write = world.start_call(leader, Method::Put, &put_request("k", "lost"));
     let read = world.start_call(
         leader,
         Method::Range,
@@ -112,50 +112,50 @@ fn a_cut_off_leader_acknowledges_nothing_and_reads_nothing() {
     let other = followers(&world, leader)[0];
     world.run_until("another leader", |w| w.leader().is_some_and(|id| id != leader));
     world.put(other, "k", "after");
-    let lost = world.finish::<pb::PutResponse>(leader, write);
+    let lost = world.wait_for_response::<pb::PutResponse>(leader, write);
     assert!(lost.is_err(), "{lost:?}");
-    let stale = world.finish::<pb::RangeResponse>(leader, read);
+    let stale = world.wait_for_response::<pb::RangeResponse>(leader, read);
     assert!(stale.is_err(), "{stale:?}");
-    world.cut.clear();
+    world.blocked_links.clear();
     world.run(2_000);
     assert_eq!(world.get(leader, "k").as_deref(), Some("after"));
-    until_equal(&mut world);
+    run_until_converged(&mut world);
 }
 
 /// The other members may have closed their connections to this one meanwhile, so its first message
 /// may be lost.
 #[test]
-fn a_member_that_stood_still_keeps_writes_until_the_leader_answers() {
-    let (mut world, leader) = three();
+fn stalled_follower_holds_writes_until_it_hears_from_the_leader() {
+    let (mut world, leader) = three_node_cluster();
     let follower = followers(&world, leader)[0];
     world.now = world.now + 7_000;
-    world.cut.insert((follower, leader));
-    let write = world.start_call(follower, Method::Put, &put("k", "waits"));
-    world.settle();
-    world.cut.clear();
-    let written = world.finish::<pb::PutResponse>(follower, write);
+    world.blocked_links.insert((follower, leader));
+    let write = world.start_call(follower, Method::Put, &put_request("k", "waits"));
+    world.deliver_all();
+    world.blocked_links.clear();
+    let written = world.wait_for_response::<pb::PutResponse>(follower, write);
     assert!(written.is_ok(), "{written:?}");
 }
 
 #[test]
-fn a_member_left_behind_gets_a_snapshot() {
-    let (mut world, leader) = three();
+fn lagging_member_receives_a_snapshot() {
+    let (mut world, leader) = three_node_cluster();
     let behind = followers(&world, leader)[0];
     world.crash(behind, 1);
     for i in 0..300 {
         world.put(leader, &format!("k{}", i % 40), &"v".repeat(i % 90));
     }
     world.start(behind);
-    until_equal(&mut world);
+    run_until_converged(&mut world);
     assert_eq!(world.get(behind, "k1"), world.get(leader, "k1"));
     // The state is as durable as if the member had applied every entry.
     world.crash(behind, 2);
     world.start(behind);
-    until_equal(&mut world);
+    run_until_converged(&mut world);
 }
 
 /// Adds a learner and starts it.
-fn with_learner(world: &mut World, leader: u64) -> u64 {
+fn add_learner(world: &mut TestCluster, leader: u64) -> u64 {
     world.run(6_000);
     for from in followers(world, leader) {
         world.input(leader, Input::PeerActive { id: from, active: true });
@@ -173,15 +173,15 @@ fn with_learner(world: &mut World, leader: u64) -> u64 {
 }
 
 #[test]
-fn members_come_and_go() {
-    let (mut world, leader) = three();
+fn members_are_added_promoted_and_removed() {
+    let (mut world, leader) = three_node_cluster();
     let others = followers(&world, leader);
-    let learner = with_learner(&mut world, leader);
+    let learner = add_learner(&mut world, leader);
     let second =
         pb::MemberAddRequest { peer_ur_ls: vec!["http://n5:2380".into()], is_learner: true };
     let error = world.call::<pb::MemberAddResponse>(leader, Method::MemberAdd, &second);
     assert_eq!(error.unwrap_err(), Error::TooManyLearners);
-    until_equal(&mut world);
+    run_until_converged(&mut world);
     let refused = world.call::<pb::RangeResponse>(
         learner,
         Method::Range,
@@ -199,27 +199,30 @@ fn members_come_and_go() {
     world.run(500);
     world.nodes.remove(&others[0]);
     assert_eq!(world.get(others[1], "from").as_deref(), Some("four"));
-    until_equal(&mut world);
+    run_until_converged(&mut world);
 }
 
 #[test]
-fn a_learner_is_told_of_many_writes_at_once() {
-    let (mut world, leader) = three();
-    let learner = with_learner(&mut world, leader);
-    until_equal(&mut world);
+fn appends_to_a_learner_are_batched() {
+    let (mut world, leader) = three_node_cluster();
+    let learner = add_learner(&mut world, leader);
+    run_until_converged(&mut world);
     world.run(1_000);
-    let matched = |world: &World, id: u64| {
+    let matched = |world: &TestCluster, id: u64| {
         let mut all = world.node(leader).raft().progress();
         all.find(|(member, _)| member.0 == id).unwrap().1.matched.0
     };
-    let put_all = |world: &mut World, values: &[String]| {
+    let put_all = |world: &mut TestCluster, values: &[String]| {
         let calls: Vec<_> = values
             .iter()
-            .map(|value| world.start_call(leader, Method::Put, &put("k", value)))
+            .map(|value| world.start_call(leader, Method::Put, &put_request("k", value)))
             .collect();
-        world.settle();
+        world.deliver_all();
         for call in calls {
-            assert!(world.nodes[&leader].seen.replies.contains_key(&call), "writes do not wait for the learner");
+            assert!(
+                world.nodes[&leader].outputs.replies.contains_key(&call),
+                "writes do not wait for the learner"
+            );
         }
     };
     let before = matched(&world, learner);
@@ -234,29 +237,29 @@ fn a_learner_is_told_of_many_writes_at_once() {
     put_all(&mut world, &["v".repeat(70_000)]);
     assert_eq!(matched(&world, learner), before + 21, "a full batch is sent immediately");
     world.run(20);
-    until_equal(&mut world);
+    run_until_converged(&mut world);
 }
 
 #[test]
 fn a_learner_catches_up_twice_as_fast_as_the_log_grows() {
     const KB: usize = 1_000;
-    let (mut world, leader) = three();
-    let learner = with_learner(&mut world, leader);
-    until_equal(&mut world);
+    let (mut world, leader) = three_node_cluster();
+    let learner = add_learner(&mut world, leader);
+    run_until_converged(&mut world);
     world.run(1_000);
     let value = "v".repeat(10 * KB);
-    let put_some = |world: &mut World, values: usize| {
+    let put_some = |world: &mut TestCluster, values: usize| {
         for _ in 0..values {
-            world.start_call(leader, Method::Put, &put("k", &value));
-            world.settle();
+            world.start_call(leader, Method::Put, &put_request("k", &value));
+            world.deliver_all();
         }
     };
-    let behind = |w: &World| w.node(leader).applied() - w.node(learner).applied();
+    let behind = |w: &TestCluster| w.node(leader).applied() - w.node(learner).applied();
     put_some(&mut world, 400);
     assert!((390..400).contains(&behind(&world)), "no time has passed");
     // Returns how many values the learner receives while the log grows by `values` every 10 ms, six
     // times.
-    let gets = |world: &mut World, values: usize| {
+    let gets = |world: &mut TestCluster, values: usize| {
         world.run(10);
         let before = world.node(learner).applied();
         for _ in 0..6 {
@@ -269,40 +272,40 @@ fn a_learner_catches_up_twice_as_fast_as_the_log_grows() {
     assert_eq!(gets(&mut world, 1), 16, "10 kB, and 16 KiB more");
     assert_eq!(gets(&mut world, 10), 120, "as much again");
     assert!(behind(&world) > 150);
-    world.most_at_once.clear();
+    world.max_bytes_per_turn.clear();
     world.run(200);
-    let most = world.most_at_once[&(leader, learner)] / KB;
+    let most = world.max_bytes_per_turn[&(leader, learner)] / KB;
     assert!((262..=320).contains(&most), "clients are idle: {most}");
-    until_equal(&mut world);
+    run_until_converged(&mut world);
 }
 
 #[test]
-fn a_promoted_learner_is_sent_first_what_waited_for_company() {
-    let (mut world, leader) = three();
-    let learner = with_learner(&mut world, leader);
-    until_equal(&mut world);
+fn promotion_flushes_batched_appends() {
+    let (mut world, leader) = three_node_cluster();
+    let learner = add_learner(&mut world, leader);
+    run_until_converged(&mut world);
     world.run(1_000);
-    world.start_call(leader, Method::Put, &put("k", "waits"));
-    world.settle();
+    world.start_call(leader, Method::Put, &put_request("k", "waits"));
+    world.deliver_all();
     let promote = pb::MemberPromoteRequest { id: learner };
     let promoted = world.start_call(leader, Method::MemberPromote, &promote);
-    world.settle();
-    world.start_call(leader, Method::Put, &put("k", "is sent at once"));
-    let state = |world: &World| {
+    world.deliver_all();
+    world.start_call(leader, Method::Put, &put_request("k", "is sent at once"));
+    let state = |world: &TestCluster| {
         let mut all = world.node(leader).raft().progress();
         all.find(|(member, _)| member.0 == learner).unwrap().1.state
     };
     while world.deliver() {
         assert_eq!(state(&world), ProgressState::Replicate, "nothing seems lost");
     }
-    let _: pb::MemberPromoteResponse = world.finish(leader, promoted).unwrap();
+    let _: pb::MemberPromoteResponse = world.wait_for_response(leader, promoted).unwrap();
     world.run(20);
-    until_equal(&mut world);
+    run_until_converged(&mut world);
 }
 
 #[test]
 fn leadership_moves_on_request() {
-    let (mut world, leader) = three();
+    let (mut world, leader) = three_node_cluster();
     let target = followers(&world, leader)[1];
     let request = pb::MoveLeaderRequest { target_id: target };
     let _: pb::MoveLeaderResponse = world.call(leader, Method::MoveLeader, &request).unwrap();
@@ -312,15 +315,15 @@ fn leadership_moves_on_request() {
 }
 
 #[test]
-fn a_leader_with_a_slow_disk_answers_about_a_lease_when_it_has_caught_up() {
+fn lease_calls_wait_for_a_slow_leader_to_catch_up() {
     // After an election timeout, it would transfer the leadership.
-    let mut world = World::new(3, |config| config.election_ticks = 50);
-    let leader = world.until_serving();
+    let mut world = TestCluster::new(3, |config| config.election_ticks = 50);
+    let leader = world.run_until_serving();
     let follower = followers(&world, leader)[0];
     world.disks[&leader].defer(true);
     let grant = pb::LeaseGrantRequest { id: 7, ttl: 600 };
     let _: pb::LeaseGrantResponse = world.call(follower, Method::LeaseGrant, &grant).unwrap();
-    let leased = pb::PutRequest { lease: 7, ..put("k", "v") };
+    let leased = pb::PutRequest { lease: 7, ..put_request("k", "v") };
     let _: pb::PutResponse = world.call(follower, Method::Put, &leased).unwrap();
     assert!(world.node(leader).applied() < world.node(follower).applied());
 
@@ -337,16 +340,16 @@ fn a_leader_with_a_slow_disk_answers_about_a_lease_when_it_has_caught_up() {
     let asked = world.start_call(leader, Method::LeaseTimeToLive, &ask);
     let renewed = world.start_call(leader, Method::LeaseKeepAlive, &renew);
     world.disks[&leader].defer(false);
-    let reply: pb::LeaseTimeToLiveResponse = world.finish(leader, asked).unwrap();
+    let reply: pb::LeaseTimeToLiveResponse = world.wait_for_response(leader, asked).unwrap();
     assert_eq!((reply.granted_ttl, &reply.keys[..]), (600, &[bytes("k")][..]));
-    let reply: pb::LeaseKeepAliveResponse = world.finish(leader, renewed).unwrap();
+    let reply: pb::LeaseKeepAliveResponse = world.wait_for_response(leader, renewed).unwrap();
     assert_eq!(reply.ttl, 600);
 }
 
 /// A member that persisted only some of the initial members would never learn of the others.
 #[test]
-fn a_founding_cut_short_is_done_again() {
-    let whole = World::new(3, |config| config.wal_segment_bytes = 8 << 10);
+fn interrupted_bootstrap_is_repeated() {
+    let whole = TestCluster::new(3, |config| config.wal_segment_bytes = 8 << 10);
     let id = whole.nodes.keys().copied().next().unwrap();
     let config = whole.configs[&id].clone();
     let mut disk = MemDisk::new();
@@ -354,24 +357,24 @@ fn a_founding_cut_short_is_done_again() {
     let reader = disk.clone();
     let node = Node::open(&mut disk, reader, config.clone(), whole.now).unwrap();
     let mut host = Host::new(node, disk.clone());
-    host.turn(whole.now, [Input::Wake], &mut Seen::default());
+    host.turn(whole.now, [Input::Wake], &mut NodeOutputs::default());
     assert!(disk.step(DiskQueue::Log), "the initial members are being written");
     for mut image in disk.crash_images() {
         let reader = image.clone();
         let node = Node::open(&mut image, reader, config.clone(), whole.now).unwrap();
         let mut host = Host::new(node, image);
-        host.turn(whole.now, [Input::Wake], &mut Seen::default());
+        host.turn(whole.now, [Input::Wake], &mut NodeOutputs::default());
         assert_eq!(host.node().members().iter().count(), 3);
     }
 }
 
 #[test]
-fn members_of_a_busy_cluster_take_their_checkpoints_in_turn() {
-    let mut world = World::new(3, |config| {
+fn checkpoints_are_staggered_across_members() {
+    let mut world = TestCluster::new(3, |config| {
         (config.snapshot_count, config.checkpoint_interval_ms) = (10, u64::from(u32::MAX));
         config.snapshots_max = 1000;
     });
-    let leader = world.until_serving();
+    let leader = world.run_until_serving();
     for i in 0..400 {
         world.put(leader, "key", &i.to_string());
     }
@@ -392,45 +395,46 @@ fn members_of_a_busy_cluster_take_their_checkpoints_in_turn() {
 
 #[test]
 fn a_membership_change_waits_for_a_leader_as_long_as_its_caller_does() {
-    let (mut world, leader) = three();
-    let (patient, other) = (followers(&world, leader)[0], followers(&world, leader)[1]);
+    let (mut world, leader) = three_node_cluster();
+    let (member, other) = (followers(&world, leader)[0], followers(&world, leader)[1]);
     world.crash(leader, 7);
-    world.cut.insert((patient, other));
-    world.cut.insert((other, patient));
-    world.run_until("no leader", |w| !w.node(patient).has_leader());
+    world.blocked_links.insert((member, other));
+    world.blocked_links.insert((other, member));
+    world.run_until("no leader", |w| !w.node(member).has_leader());
     let update = |url: &str| pb::MemberUpdateRequest { id: leader, peer_ur_ls: vec![url.into()] };
-    let given_up = world.start_call(patient, Method::MemberUpdate, &update("http://early:1"));
-    let waits = world.start_call(patient, Method::MemberUpdate, &update("http://late:1"));
+    let cancelled = world.start_call(member, Method::MemberUpdate, &update("http://early:1"));
+    let waits = world.start_call(member, Method::MemberUpdate, &update("http://late:1"));
     world.run(20_000);
-    world.input(patient, Input::Overdue { token: given_up });
-    let answer = world.finish::<pb::MemberUpdateResponse>(patient, given_up);
+    world.input(member, Input::Overdue { token: cancelled });
+    let response = world.wait_for_response::<pb::MemberUpdateResponse>(member, cancelled);
     // The change never reached a leader, so the client may safely retry.
-    assert_eq!(answer.unwrap_err(), Error::DeadlineExceeded);
+    assert_eq!(response.unwrap_err(), Error::DeadlineExceeded);
 
-    world.cut.clear();
-    let members = world.finish::<pb::MemberUpdateResponse>(patient, waits).unwrap().members;
+    world.blocked_links.clear();
+    let members =
+        world.wait_for_response::<pb::MemberUpdateResponse>(member, waits).unwrap().members;
     let urls = |id: u64| members.iter().find(|m| m.id == id).unwrap().peer_ur_ls.clone();
     assert_eq!(urls(leader), ["http://late:1"]);
-    assert_eq!(world.node(patient).waiting_calls(), 0);
+    assert_eq!(world.node(member).waiting_calls(), 0);
 }
 
 /// The log uses etcd's wording, which operators search for.
 #[test]
-fn a_leader_that_stood_still_and_a_read_that_waits_are_in_the_log() {
-    let (mut world, leader) = three();
-    let is_said = |world: &World, text: &str| {
-        world.nodes[&leader].seen.events.iter().any(
-            |event| matches!(event, NodeEvent::Log { text: said, .. } if said.starts_with(text)),
+fn late_heartbeats_and_slow_read_index_are_logged() {
+    let (mut world, leader) = three_node_cluster();
+    let is_logged = |world: &TestCluster, text: &str| {
+        world.nodes[&leader].outputs.events.iter().any(
+            |event| matches!(event, NodeEvent::Log { text: logged, .. } if logged.starts_with(text)),
         )
     };
     let (late, waits) =
         ("leader failed to send out heartbeat on time", "waiting for ReadIndex response took");
-    assert!(!is_said(&world, late) && !is_said(&world, waits));
+    assert!(!is_logged(&world, late) && !is_logged(&world, waits));
     world.now = world.now + 500;
     world.input(leader, Input::Wake);
-    assert!(is_said(&world, late));
+    assert!(is_logged(&world, late));
     for other in followers(&world, leader) {
-        world.cut.extend([(leader, other), (other, leader)]);
+        world.blocked_links.extend([(leader, other), (other, leader)]);
     }
     world.start_call(
         leader,
@@ -438,7 +442,7 @@ fn a_leader_that_stood_still_and_a_read_that_waits_are_in_the_log() {
         &pb::RangeRequest { key: bytes("k"), ..Default::default() },
     );
     world.run(400);
-    assert!(!is_said(&world, waits));
+    assert!(!is_logged(&world, waits));
     world.run(200);
-    assert!(is_said(&world, waits));
+    assert!(is_logged(&world, waits));
 }

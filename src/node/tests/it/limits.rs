@@ -1,17 +1,17 @@
 //! Limits: requests that an overloaded node rejects, and how long callers have to wait.
 
 use norn_node::{
-    AuthCall, Chunk, Command, CommandHeader, Config, Error, Input, Limits, Method, RangeStream,
-    StreamId,
+    AuthCall, Command, CommandHeader, Config, Error, Input, Limits, Method, RangeStream, StreamId,
+    StreamStep,
 };
 use norn_proto::{etcdserverpb as pb, membershippb};
 use norn_raft::{Entry, Message, MessageKind, NodeId};
 
-use crate::world::{World, bytes, put, watch};
+use crate::world::{TestCluster, bytes, put_request, watch_request};
 
-fn three(tune: impl Fn(&mut Config)) -> (World, u64, [u64; 2]) {
-    let mut world = World::new(3, tune);
-    let leader = world.until_serving();
+fn three_node_cluster(tune: impl Fn(&mut Config)) -> (TestCluster, u64, [u64; 2]) {
+    let mut world = TestCluster::new(3, tune);
+    let leader = world.run_until_serving();
     let mut others = world.nodes.keys().copied().filter(|id| *id != leader);
     let others = [others.next().unwrap(), others.next().unwrap()];
     (world, leader, others)
@@ -19,17 +19,17 @@ fn three(tune: impl Fn(&mut Config)) -> (World, u64, [u64; 2]) {
 
 /// Returns the error of a call that is rejected immediately, or `None` if it is pending or has
 /// succeeded.
-fn refusal(
-    world: &mut World,
+fn immediate_error(
+    world: &mut TestCluster,
     id: u64,
     method: Method,
     request: &impl prost::Message,
 ) -> Option<Error> {
     let token = world.start_call(id, method, request);
-    world.nodes[&id].seen.replies.get(&token).and_then(|reply| reply.clone().err())
+    world.nodes[&id].outputs.replies.get(&token).and_then(|reply| reply.clone().err())
 }
 
-fn gap(world: &World, id: u64) -> u64 {
+fn apply_gap(world: &TestCluster, id: u64) -> u64 {
     world.node(id).raft().committed().0 - world.node(id).applied()
 }
 
@@ -38,9 +38,9 @@ fn serializable(key: &str) -> pb::RangeRequest {
 }
 
 #[test]
-fn a_member_that_applies_too_slowly_takes_no_proposals() {
+fn large_apply_gap_rejects_proposals() {
     assert_eq!(Limits::default().apply_gap, 5_000, "etcd's");
-    let (mut world, leader, [follower, _]) = three(|config| {
+    let (mut world, leader, [follower, _]) = three_node_cluster(|config| {
         config.limits.apply_gap = 5;
         config.strict_reconfig_check = false;
     });
@@ -49,85 +49,99 @@ fn a_member_that_applies_too_slowly_takes_no_proposals() {
     assert_eq!(granted.id, 7);
     world.run(100);
     world.disks[&leader].defer(true);
-    while gap(&world, leader) < 5 {
+    while apply_gap(&world, leader) < 5 {
         world.put(follower, "k", "v");
         world.run(20);
     }
-    assert_eq!(gap(&world, leader), 5);
-    assert_eq!(refusal(&mut world, leader, Method::Put, &put("k", "w")), None, "just not too many");
+    assert_eq!(apply_gap(&world, leader), 5);
+    assert_eq!(
+        immediate_error(&mut world, leader, Method::Put, &put_request("k", "w")),
+        None,
+        "just not too many"
+    );
     world.put(follower, "k", "v");
     world.run(20);
-    assert!(gap(&world, leader) > 5);
+    assert!(apply_gap(&world, leader) > 5);
     let full = Some(Error::TooManyRequests);
-    let mut told = |method, request: &dyn Fn(&mut World, Method) -> Option<Error>| {
-        assert_eq!(request(&mut world, method), full, "{method:?}");
-    };
-    told(Method::Put, &|w, m| refusal(w, leader, m, &put("k", "v")));
+    let mut assert_rejected =
+        |method, request: &dyn Fn(&mut TestCluster, Method) -> Option<Error>| {
+            assert_eq!(request(&mut world, method), full, "{method:?}");
+        };
+    assert_rejected(Method::Put, &|w, m| immediate_error(w, leader, m, &put_request("k", "v")));
     let delete = pb::DeleteRangeRequest { key: bytes("k"), ..Default::default() };
-    told(Method::DeleteRange, &|w, m| refusal(w, leader, m, &delete));
-    let op = pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put("k", "v"))) };
+    assert_rejected(Method::DeleteRange, &|w, m| immediate_error(w, leader, m, &delete));
+    let op =
+        pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put_request("k", "v"))) };
     let txn = pb::TxnRequest { success: vec![op], ..Default::default() };
-    told(Method::Txn, &|w, m| refusal(w, leader, m, &txn));
+    assert_rejected(Method::Txn, &|w, m| immediate_error(w, leader, m, &txn));
     let compact = pb::CompactionRequest { revision: 2, physical: false };
-    told(Method::Compact, &|w, m| refusal(w, leader, m, &compact));
+    assert_rejected(Method::Compact, &|w, m| immediate_error(w, leader, m, &compact));
     let grant = pb::LeaseGrantRequest { id: 8, ttl: 600 };
-    told(Method::LeaseGrant, &|w, m| refusal(w, leader, m, &grant));
-    told(Method::LeaseRevoke, &|w, m| refusal(w, leader, m, &pb::LeaseRevokeRequest { id: 7 }));
-    told(Method::Alarm, &|w, m| refusal(w, leader, m, &pb::AlarmRequest::default()));
-    told(Method::Auth(AuthCall::Status), &|w, m| refusal(w, leader, m, &pb::AuthStatusRequest {}));
+    assert_rejected(Method::LeaseGrant, &|w, m| immediate_error(w, leader, m, &grant));
+    assert_rejected(Method::LeaseRevoke, &|w, m| {
+        immediate_error(w, leader, m, &pb::LeaseRevokeRequest { id: 7 })
+    });
+    assert_rejected(Method::Alarm, &|w, m| {
+        immediate_error(w, leader, m, &pb::AlarmRequest::default())
+    });
+    assert_rejected(Method::Auth(AuthCall::Status), &|w, m| {
+        immediate_error(w, leader, m, &pb::AuthStatusRequest {})
+    });
     // Reads, calls that do not use the log, and membership changes are not rejected.
     let _: pb::RangeResponse = world.call(leader, Method::Range, &serializable("k")).unwrap();
-    let sure = pb::RangeRequest { key: bytes("k"), ..Default::default() };
-    assert_eq!(refusal(&mut world, leader, Method::Range, &sure), None);
+    let linearizable = pb::RangeRequest { key: bytes("k"), ..Default::default() };
+    assert_eq!(immediate_error(&mut world, leader, Method::Range, &linearizable), None);
     let _: pb::StatusResponse = world.call(leader, Method::Status, &pb::StatusRequest {}).unwrap();
     let add = pb::MemberAddRequest { peer_ur_ls: vec!["http://n4:2380".into()], is_learner: true };
-    assert_eq!(refusal(&mut world, leader, Method::MemberAdd, &add), None);
+    assert_eq!(immediate_error(&mut world, leader, Method::MemberAdd, &add), None);
     // Each member decides for itself, and accepts proposals again once it has caught up.
     world.put(follower, "k", "last");
     world.disks[&leader].defer(false);
-    world.run_until("the leader has applied", |w| gap(w, leader) == 0);
+    world.run_until("the leader has applied", |w| apply_gap(w, leader) == 0);
     world.put(leader, "k", "v");
 }
 
 #[test]
-fn a_member_that_comes_back_is_sent_so_much_at_once() {
-    let (mut world, leader, [behind, _]) = three(|config| {
+fn inflight_bytes_to_a_lagging_member_are_limited() {
+    let (mut world, leader, [behind, _]) = three_node_cluster(|config| {
         config.message_bytes_max = 2_000;
         config.limits.inflight_bytes = 10_000;
     });
-    world.cut.extend([(leader, behind), (behind, leader)]);
+    world.blocked_links.extend([(leader, behind), (behind, leader)]);
     for _ in 0..100 {
         world.put(leader, "k", &"v".repeat(1_000));
     }
-    world.cut.clear();
-    let on_the_way = |world: &World| {
-        let all = world.node(leader).holdings();
+    world.blocked_links.clear();
+    let in_flight = |world: &TestCluster| {
+        let all = world.node(leader).resource_usage();
         all.iter().find(|held| held.what == "entries on their way to a member").unwrap().count
     };
     let mut most = 0;
-    while gap(&world, behind) > 0 || world.node(behind).applied() < world.node(leader).applied() {
+    while apply_gap(&world, behind) > 0
+        || world.node(behind).applied() < world.node(leader).applied()
+    {
         if !world.deliver() {
             world.run(10);
         }
-        most = most.max(on_the_way(&world));
+        most = most.max(in_flight(&world));
     }
     assert!((8_000..=12_000).contains(&most), "{most}");
 }
 
 #[test]
-fn a_turn_sends_so_much_to_a_member_and_no_more() {
-    let (mut world, leader, [behind, _]) = three(|config| {
+fn bytes_sent_per_turn_are_limited() {
+    let (mut world, leader, [behind, _]) = three_node_cluster(|config| {
         config.message_bytes_max = 2_000;
         config.limits.turn_bytes = 10_000;
     });
-    world.cut.extend([(leader, behind), (behind, leader)]);
+    world.blocked_links.extend([(leader, behind), (behind, leader)]);
     for _ in 0..100 {
         world.put(leader, "k", &"v".repeat(1_000));
     }
-    world.cut.clear();
-    world.most_at_once.clear();
-    let waits = |world: &World| {
-        let all = world.node(leader).holdings();
+    world.blocked_links.clear();
+    world.max_bytes_per_turn.clear();
+    let waits = |world: &TestCluster| {
+        let all = world.node(leader).resource_usage();
         let what = "entries that have not left for a member";
         all.iter().find(|held| held.what == what).unwrap().count
     };
@@ -139,22 +153,26 @@ fn a_turn_sends_so_much_to_a_member_and_no_more() {
     }
     let mut turns = 0;
     while waits(&world) > 0 {
-        assert_eq!(world.node(leader).deadline(), world.now, "the remainder is due in the next turn");
+        assert_eq!(
+            world.node(leader).deadline(),
+            world.now,
+            "the remainder is due in the next turn"
+        );
         world.input(leader, Input::Wake);
         turns += 1;
     }
     assert!((8..=12).contains(&turns), "{turns}");
-    assert!((8_000..=12_000).contains(&world.most_at_once[&(leader, behind)]));
-    world.settle();
+    assert!((8_000..=12_000).contains(&world.max_bytes_per_turn[&(leader, behind)]));
+    world.deliver_all();
     assert_eq!(world.node(behind).applied(), world.node(leader).applied());
 }
 
 #[test]
 fn a_lease_costs_64_bytes_of_the_quota() {
     const QUOTA: u64 = 30_000;
-    let mut world = World::new(1, |config| config.quota_bytes = QUOTA as i64);
-    let id = world.until_serving();
-    let left = |world: &World| QUOTA.saturating_sub(world.node(id).db_bytes().0);
+    let mut world = TestCluster::new(1, |config| config.quota_bytes = QUOTA as i64);
+    let id = world.run_until_serving();
+    let left = |world: &TestCluster| QUOTA.saturating_sub(world.node(id).db_bytes().0);
     while left(&world) > 2_000 {
         world.put(id, "k", &"v".repeat(1_000));
     }
@@ -176,17 +194,17 @@ fn a_lease_costs_64_bytes_of_the_quota() {
 
 /// Both requests were admitted while there was space for one.
 #[test]
-fn what_overruns_the_quota_when_applied_is_done_and_answered_with_no_space() {
+fn write_over_quota_at_apply_is_applied_but_returns_no_space() {
     const QUOTA: u64 = 60_000;
-    let mut world = World::new(1, |config| config.quota_bytes = QUOTA as i64);
-    let id = world.until_serving();
+    let mut world = TestCluster::new(1, |config| config.quota_bytes = QUOTA as i64);
+    let id = world.run_until_serving();
     let value = "v".repeat((QUOTA - world.node(id).db_bytes().0) as usize * 2 / 3);
     world.disks[&id].defer(true);
-    let first = world.start_call(id, Method::Put, &put("first", &value));
-    let second = world.start_call(id, Method::Put, &put("second", &value));
+    let first = world.start_call(id, Method::Put, &put_request("first", &value));
+    let second = world.start_call(id, Method::Put, &put_request("second", &value));
     world.disks[&id].defer(false);
-    let _: pb::PutResponse = world.finish(id, first).unwrap();
-    let over = world.finish::<pb::PutResponse>(id, second);
+    let _: pb::PutResponse = world.wait_for_response(id, first).unwrap();
+    let over = world.wait_for_response::<pb::PutResponse>(id, second);
     assert_eq!(over.unwrap_err(), Error::NoSpace);
     assert_eq!(world.get(id, "second"), Some(value), "members of other sizes have it, too");
     world.run(100);
@@ -194,17 +212,17 @@ fn what_overruns_the_quota_when_applied_is_done_and_answered_with_no_space() {
 }
 
 /// Starts a put on `id` while the disks of `slow` are stalled, and returns its error.
-fn lost_put(world: &mut World, id: u64, slow: [u64; 2]) -> Error {
+fn timed_out_put(world: &mut TestCluster, id: u64, slow: [u64; 2]) -> Error {
     for disk in slow {
         world.disks[&disk].defer(true);
     }
     let began = world.now;
-    let token = world.start_call(id, Method::Put, &put("k", "v"));
-    world.settle();
+    let token = world.start_call(id, Method::Put, &put_request("k", "v"));
+    world.deliver_all();
     let limit = world.configs[&id].request_timeout_ms();
     world.run(limit - 200);
-    assert!(!world.nodes[&id].seen.replies.contains_key(&token), "too early");
-    let error = world.finish::<pb::PutResponse>(id, token).unwrap_err();
+    assert!(!world.nodes[&id].outputs.replies.contains_key(&token), "too early");
+    let error = world.wait_for_response::<pb::PutResponse>(id, token).unwrap_err();
     assert!(world.now.since(began) < limit + 200, "too late");
     for disk in slow {
         world.disks[&disk].defer(false);
@@ -213,46 +231,46 @@ fn lost_put(world: &mut World, id: u64, slow: [u64; 2]) -> Error {
     error
 }
 
-fn connect(world: &mut World, from: u64, to: u64, active: bool) {
+fn set_peer_active(world: &mut TestCluster, from: u64, to: u64, active: bool) {
     world.input(from, Input::PeerActive { id: to, active });
 }
 
 #[test]
-fn a_lost_write_ends_with_what_may_have_been_the_cause() {
-    let (mut world, leader, [a, b]) = three(|_| {});
+fn write_timeout_error_names_the_likely_cause() {
+    let (mut world, leader, [a, b]) = three_node_cluster(|_| {});
     assert_eq!(Config::new("n", "http://n:1").request_timeout_ms(), 7_000);
     // The election must be so long ago that it cannot be the cause.
     world.run(3_000);
     // The leader needs one of the others for a quorum.
-    let lost = lost_put(&mut world, leader, [a, b]);
+    let lost = timed_out_put(&mut world, leader, [a, b]);
     assert_eq!(lost, Error::TimeoutDueToConnectionLost);
-    connect(&mut world, leader, a, true);
-    assert_eq!(lost_put(&mut world, leader, [a, b]), Error::Timeout);
+    set_peer_active(&mut world, leader, a, true);
+    assert_eq!(timed_out_put(&mut world, leader, [a, b]), Error::Timeout);
     // A connection that was lost meanwhile counts as a new one.
     for disk in [a, b] {
         world.disks[&disk].defer(true);
     }
-    let token = world.start_call(leader, Method::Put, &put("k", "v"));
+    let token = world.start_call(leader, Method::Put, &put_request("k", "v"));
     world.run(1_000);
-    connect(&mut world, leader, a, false);
-    connect(&mut world, leader, a, true);
-    let lost = world.finish::<pb::PutResponse>(leader, token);
+    set_peer_active(&mut world, leader, a, false);
+    set_peer_active(&mut world, leader, a, true);
+    let lost = world.wait_for_response::<pb::PutResponse>(leader, token);
     assert_eq!(lost.unwrap_err(), Error::TimeoutDueToConnectionLost);
     for disk in [a, b] {
         world.disks[&disk].defer(false);
     }
     world.run(1_000);
     // A follower needs the leader, whatever other connections it has.
-    connect(&mut world, a, b, true);
-    let lost = lost_put(&mut world, a, [leader, b]);
+    set_peer_active(&mut world, a, b, true);
+    let lost = timed_out_put(&mut world, a, [leader, b]);
     assert_eq!(lost, Error::TimeoutDueToConnectionLost);
-    connect(&mut world, a, leader, true);
-    assert_eq!(lost_put(&mut world, a, [leader, b]), Error::Timeout);
+    set_peer_active(&mut world, a, leader, true);
+    assert_eq!(timed_out_put(&mut world, a, [leader, b]), Error::Timeout);
     assert_eq!(world.leader(), Some(leader), "all the time");
 }
 
 #[test]
-fn writes_lost_with_the_leader_end_soon_after_the_next_election() {
+fn writes_lost_with_the_leader_fail_soon_after_the_election() {
     // Elections come after one to two times the timeout, depending on the seed.
     for seed in 0..8 {
         lose_the_leader(seed);
@@ -260,58 +278,58 @@ fn writes_lost_with_the_leader_end_soon_after_the_next_election() {
 }
 
 fn lose_the_leader(seed: u64) {
-    let (mut world, leader, others) = three(|config| config.seed += seed << 40);
+    let (mut world, leader, others) = three_node_cluster(|config| config.seed += seed << 40);
     world.run(3_000);
     for from in others {
-        world.cut.extend([(leader, from), (from, leader)]);
+        world.blocked_links.extend([(leader, from), (from, leader)]);
     }
     let mut calls: Vec<(u64, _)> = Vec::new();
     while !others.into_iter().any(|id| world.node(id).is_leader()) {
         for id in others {
             if world.node(id).has_leader() {
-                calls.push((id, world.start_call(id, Method::Put, &put("k", "lost"))));
+                calls.push((id, world.start_call(id, Method::Put, &put_request("k", "lost"))));
             }
         }
         world.run(100);
     }
     let elected = world.now;
     assert!(calls.len() >= 10, "{}", calls.len());
-    let after = others.map(|id| (id, world.start_call(id, Method::Put, &put("k", "new"))));
+    let after = others.map(|id| (id, world.start_call(id, Method::Put, &put_request("k", "new"))));
     for (id, token) in calls {
-        let lost = world.finish::<pb::PutResponse>(id, token).unwrap_err();
+        let lost = world.wait_for_response::<pb::PutResponse>(id, token).unwrap_err();
         assert_eq!(lost, Error::TimeoutDueToLeaderFail);
     }
     let limit = 2 * world.configs[&leader].election_ms();
     assert!(world.now.since(elected) < limit, "{} ms", world.now.since(elected));
     for (id, token) in after {
-        world.finish::<pb::PutResponse>(id, token).expect("the new leader takes writes");
+        world.wait_for_response::<pb::PutResponse>(id, token).expect("the new leader takes writes");
     }
     assert_eq!(world.get(others[0], "k").as_deref(), Some("new"));
 }
 
 #[test]
 fn a_write_for_a_dead_leader_waits_for_the_next_one() {
-    let (mut world, leader, others) = three(|_| {});
+    let (mut world, leader, others) = three_node_cluster(|_| {});
     for id in others {
-        connect(&mut world, id, leader, true);
+        set_peer_active(&mut world, id, leader, true);
     }
     world.crash(leader, 1);
     for id in others {
-        connect(&mut world, id, leader, false);
+        set_peer_active(&mut world, id, leader, false);
         assert!(world.node(id).has_leader(), "the others do not know yet that it is dead");
     }
-    let calls = others.map(|id| (id, world.start_call(id, Method::Put, &put("k", "v"))));
+    let calls = others.map(|id| (id, world.start_call(id, Method::Put, &put_request("k", "v"))));
     for (id, token) in calls {
-        world.finish::<pb::PutResponse>(id, token).expect("the write is done");
+        world.wait_for_response::<pb::PutResponse>(id, token).expect("the write is done");
     }
 }
 
 #[test]
-fn a_leader_that_is_heard_gets_writes_without_a_connection() {
-    let (mut world, leader, others) = three(|_| {});
+fn writes_are_forwarded_while_heartbeats_arrive_without_a_stream() {
+    let (mut world, leader, others) = three_node_cluster(|_| {});
     for id in others {
-        connect(&mut world, id, leader, true);
-        connect(&mut world, id, leader, false);
+        set_peer_active(&mut world, id, leader, true);
+        set_peer_active(&mut world, id, leader, false);
     }
     let began = world.now;
     for id in others {
@@ -323,20 +341,20 @@ fn a_leader_that_is_heard_gets_writes_without_a_connection() {
 }
 
 #[test]
-fn a_write_without_a_leader_ends_as_if_its_client_had_had_enough() {
-    let (mut world, leader, [a, b]) = three(|_| {});
+fn write_without_a_leader_fails_with_deadline_exceeded() {
+    let (mut world, leader, [a, b]) = three_node_cluster(|_| {});
     world.nodes.remove(&a);
     world.nodes.remove(&b);
     world.run_until("no leader", |w| !w.node(leader).has_leader());
     let read = pb::RangeRequest { key: bytes("k"), ..Default::default() };
     let began = world.now;
-    let write = world.start_call(leader, Method::Put, &put("k", "v"));
+    let write = world.start_call(leader, Method::Put, &put_request("k", "v"));
     let read = world.start_call(leader, Method::Range, &read);
-    let given_up = world.start_call(leader, Method::Put, &put("k", "v"));
-    world.input(leader, Input::Forget { token: given_up });
-    let lost = world.finish::<pb::PutResponse>(leader, write);
+    let cancelled = world.start_call(leader, Method::Put, &put_request("k", "v"));
+    world.input(leader, Input::Forget { token: cancelled });
+    let lost = world.wait_for_response::<pb::PutResponse>(leader, write);
     assert_eq!(lost.unwrap_err(), Error::DeadlineExceeded);
-    let lost = world.finish::<pb::RangeResponse>(leader, read);
+    let lost = world.wait_for_response::<pb::RangeResponse>(leader, read);
     assert_eq!(lost.unwrap_err(), Error::Timeout);
     let took = world.now.since(began);
     assert!((7_000..7_200).contains(&took), "{took} ms");
@@ -345,8 +363,9 @@ fn a_write_without_a_leader_ends_as_if_its_client_had_had_enough() {
 
 /// Returns how long the leader takes to finish a completed downgrade, or `None` if it never does.
 /// The target is the current version, because no older members are available here.
-fn downgraded_after(every_ms: Option<u64>) -> Option<u64> {
-    let (mut world, leader, others) = three(|config| config.downgrade_check_ms = every_ms);
+fn time_to_finish_downgrade(every_ms: Option<u64>) -> Option<u64> {
+    let (mut world, leader, others) =
+        three_node_cluster(|config| config.downgrade_check_ms = every_ms);
     world.run(3_000);
     let set = membershippb::DowngradeInfoSetRequest { enabled: true, ver: "3.7.0".into() };
     let header = CommandHeader { id: 1, ..CommandHeader::default() };
@@ -359,8 +378,8 @@ fn downgraded_after(every_ms: Option<u64>) -> Option<u64> {
             ..Message::new(MessageKind::Prop, NodeId(leader))
         }),
     );
-    world.settle();
-    let is_enabled = |world: &mut World| {
+    world.deliver_all();
+    let is_enabled = |world: &mut TestCluster| {
         let status: pb::StatusResponse =
             world.call(leader, Method::Status, &pb::StatusRequest {}).unwrap();
         status.downgrade_info.unwrap().enabled
@@ -381,25 +400,25 @@ fn downgraded_after(every_ms: Option<u64>) -> Option<u64> {
 }
 
 #[test]
-fn a_complete_downgrade_is_ended_when_it_is_looked_at() {
+fn downgrade_finishes_at_the_next_check() {
     assert_eq!(Config::new("n", "http://n:1").downgrade_check_ms, Some(5_000));
-    let often = downgraded_after(Some(500)).unwrap();
+    let often = time_to_finish_downgrade(Some(500)).unwrap();
     assert!(often <= 700, "{often} ms");
     // The downgrade begins at the same moment of the interval each time.
-    let seldom = downgraded_after(Some(17_000)).unwrap();
+    let seldom = time_to_finish_downgrade(Some(17_000)).unwrap();
     assert!((700..=17_200).contains(&seldom), "{seldom} ms");
-    assert_eq!(downgraded_after(None), None);
+    assert_eq!(time_to_finish_downgrade(None), None);
 }
 
 #[test]
-fn a_leader_waits_a_second_for_its_own_application() {
-    let (mut world, leader, [follower, _]) = three(|_| {});
+fn lease_call_waits_one_second_for_the_applied_index() {
+    let (mut world, leader, [follower, _]) = three_node_cluster(|_| {});
     let grant = pb::LeaseGrantRequest { id: 7, ttl: 600 };
     let _: pb::LeaseGrantResponse = world.call(leader, Method::LeaseGrant, &grant).unwrap();
     world.disks[&leader].defer(true);
     world.put(follower, "k", "v");
     world.run(20);
-    assert!(gap(&world, leader) > 0);
+    assert!(apply_gap(&world, leader) > 0);
     let began = world.now;
     let ask = pb::LeaseTimeToLiveRequest { id: 7, keys: true };
     let late = world.call::<pb::LeaseTimeToLiveResponse>(leader, Method::LeaseTimeToLive, &ask);
@@ -410,8 +429,8 @@ fn a_leader_waits_a_second_for_its_own_application() {
 
 #[test]
 fn a_long_stream_comes_in_chunks_of_bounded_size() {
-    let mut world = World::new(1, |_| {});
-    let member = world.until_serving();
+    let mut world = TestCluster::new(1, |_| {});
+    let member = world.run_until_serving();
     let (keys, value) = (800, "v".repeat(10_000));
     for n in 0..keys {
         world.put(member, &format!("k{n:04}"), &value);
@@ -421,46 +440,48 @@ fn a_long_stream_comes_in_chunks_of_bounded_size() {
     let (mut chunks, mut bytes) = (0, 0);
     loop {
         match stream.next(world.node(member)).unwrap() {
-            Chunk::Later => {}
-            Chunk::Message(chunk) => {
+            StreamStep::Later => {}
+            StreamStep::Message(chunk) => {
                 assert!(chunk.len() < 1 << 20, "chunk {chunks} has {} bytes", chunk.len());
                 (chunks, bytes) = (chunks + 1, bytes + chunk.len());
             }
-            Chunk::Over => break,
+            StreamStep::Over => break,
         }
     }
     assert!(bytes > keys * value.len(), "{bytes}");
 }
 
 #[test]
-fn writes_go_on_while_the_previous_values_of_many_deleted_keys_are_read() {
+fn large_prev_kv_watch_event_does_not_block_writes() {
     use pb::watch_request::RequestUnion;
     const KEYS: usize = 1_000;
-    let mut world = World::new(1, |_| {});
-    let id = world.until_serving();
+    let mut world = TestCluster::new(1, |_| {});
+    let id = world.run_until_serving();
     for i in 0..KEYS {
         world.put(id, &format!("k{i:04}"), &i.to_string());
     }
     let stream = StreamId(1);
-    let ask = |world: &mut World, request| {
+    let ask = |world: &mut TestCluster, request| {
         let body =
             prost::Message::encode_to_vec(&pb::WatchRequest { request_union: Some(request) });
         world.input(id, Input::WatchRequest { stream, body: body.into() });
     };
-    world.input(id, Input::WatchOpen { stream, by: world.by.clone() });
+    world.input(id, Input::WatchOpen { stream, by: world.credentials.clone() });
     for _ in 0..2 {
-        world.input(id, Input::WatchRequest { stream, body: watch("k", "l", 0) });
+        world.input(id, Input::WatchRequest { stream, body: watch_request("k", "l", 0) });
     }
-    assert_eq!(world.responses(id).len(), 2);
+    assert_eq!(world.take_watch_responses(id).len(), 2);
     let all = pb::DeleteRangeRequest { key: bytes("k"), range_end: bytes("l"), prev_kv: false };
     world.call::<pb::DeleteRangeResponse>(id, Method::DeleteRange, &all).unwrap();
     let revision = world.put(id, "k", "later");
     ask(&mut world, RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
-    assert_eq!(world.responses(id).len(), 0, "the put did not wait for the watchers");
+    assert_eq!(world.take_watch_responses(id).len(), 0, "the put did not wait for the watchers");
     assert_eq!(world.node(id).deadline(), world.now, "they are served without a pause");
     ask(&mut world, RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id: 1 }));
     world.run(2_000);
-    let [canceled, deleted, later, progress] = &world.responses(id)[..] else { panic!("not four") };
+    let [canceled, deleted, later, progress] = &world.take_watch_responses(id)[..] else {
+        panic!("not four")
+    };
     assert!(canceled.canceled && canceled.watch_id == 1);
     let values = deleted.events.iter().map(|event| event.prev_kv.clone().unwrap().value);
     assert!(values.eq((0..KEYS).map(|i| i.to_string())));
@@ -471,11 +492,12 @@ fn writes_go_on_while_the_previous_values_of_many_deleted_keys_are_read() {
 /// Returns the duration of a compaction in milliseconds, with a concurrent put every 10 ms. Each
 /// key has two revisions.
 fn compaction_ms(keys: usize, tune: impl Fn(&mut Config)) -> u64 {
-    let mut world = World::new(1, tune);
-    let id = world.until_serving();
+    let mut world = TestCluster::new(1, tune);
+    let id = world.run_until_serving();
     for first in (0..2 * keys).step_by(100) {
         let op = |i| {
-            let request = pb::request_op::Request::RequestPut(put(&format!("k{}", i % keys), "v"));
+            let request =
+                pb::request_op::Request::RequestPut(put_request(&format!("k{}", i % keys), "v"));
             pb::RequestOp { request: Some(request) }
         };
         let txn = pb::TxnRequest {

@@ -5,16 +5,16 @@ use norn_node::{Config, Error, Host, Inspection, Method, Node, RepairSource};
 use norn_proto::etcdserverpb as pb;
 use norn_storage::{Disk, DiskOp, DiskRead, FileName, MemDisk};
 
-use crate::world::{Running, World, put};
+use crate::world::{RunningNode, TestCluster, put_request};
 
 /// Configures small segments so that the start of the WAL is purged early.
-fn small(config: &mut Config) {
+fn small_segments(config: &mut Config) {
     (config.snapshot_count, config.checkpoint_interval_ms) = (10, 0);
     (config.wal_segment_bytes, config.revlog_segment_bytes) = (4 << 10, 4 << 10);
     (config.wals_max, config.image_debt_bytes) = (2, 1);
 }
 
-fn fill(world: &mut World, leader: u64, keys: std::ops::Range<u32>) {
+fn put_keys(world: &mut TestCluster, leader: u64, keys: std::ops::Range<u32>) {
     for key in keys {
         world.put(leader, &format!("key-{key}"), &format!("value-{key}-{}", "v".repeat(100)));
         world.run(10);
@@ -27,19 +27,19 @@ fn files(disk: &MemDisk, dir: &str) -> Vec<FileName> {
     disk.list(&dir).unwrap().iter().map(|name| dir.join(name)).collect()
 }
 
-fn inspect(world: &World, id: u64) -> Result<Inspection<MemDisk>, String> {
+fn inspect(world: &TestCluster, id: u64) -> Result<Inspection<MemDisk>, String> {
     Inspection::new(world.disks[&id].clone(), &world.configs[&id]).map_err(|error| error.0)
 }
 
-fn damage_checkpoint(world: &World, id: u64) {
+fn damage_checkpoint(world: &TestCluster, id: u64) {
     assert!(world.disks[&id].flip_bit(&FileName::new("member/rev/checkpoint"), 30, 1));
 }
 
 /// Copies a snapshot of `donor` to where a server stores a fetched one.
-fn fetch(world: &mut World, id: u64, donor: u64) {
+fn fetch_snapshot_from(world: &mut TestCluster, id: u64, donor: u64) {
     let token = world.start_call_bytes(donor, Method::Export, Bytes::new());
-    world.run_until("the export", |world| world.nodes[&donor].seen.replies.contains_key(&token));
-    let name = world.nodes[&donor].seen.replies[&token].clone().unwrap();
+    world.run_until("the export", |world| world.nodes[&donor].outputs.replies.contains_key(&token));
+    let name = world.nodes[&donor].outputs.replies[&token].clone().unwrap();
     let export = FileName::new(String::from_utf8_lossy(&name));
     let data = world.disks[&donor].read_at(&export, 0, usize::MAX).unwrap();
     let file = world.configs[&id].fetched_database_file();
@@ -55,9 +55,9 @@ fn fetch(world: &mut World, id: u64, donor: u64) {
 }
 
 #[test]
-fn a_start_without_the_wal_is_refused_and_writes_nothing() {
-    let mut world = World::new(1, small);
-    let id = world.until_serving();
+fn start_without_wal_fails_and_writes_nothing() {
+    let mut world = TestCluster::new(1, small_segments);
+    let id = world.run_until_serving();
     world.put(id, "key", "value");
     world.crash(id, 1);
     let mut disk = world.disks[&id].clone();
@@ -67,16 +67,16 @@ fn a_start_without_the_wal_is_refused_and_writes_nothing() {
     assert!(error.0.contains("no write-ahead log in elsewhere"), "{error}");
     assert_eq!(disk.ops(), before);
     world.start(id);
-    world.until_serving();
+    world.run_until_serving();
     assert_eq!(world.get(id, "key").as_deref(), Some("value"));
 }
 
 /// The identity file protects the last writes, which no later record vouches for.
 #[test]
-fn no_zeroed_sector_of_the_wal_passes_for_its_end() {
-    let mut world = World::new(1, |config| config.wal_segment_bytes = 64 << 10);
-    let id = world.until_serving();
-    fill(&mut world, id, 0..20);
+fn zeroed_wal_sector_is_not_mistaken_for_the_end() {
+    let mut world = TestCluster::new(1, |config| config.wal_segment_bytes = 64 << 10);
+    let id = world.run_until_serving();
+    put_keys(&mut world, id, 0..20);
     let last = world.node(id).raft().last_index();
     let (wal, mut refused) = (files(&world.disks[&id], "member/wal").remove(0), 0);
     for offset in (0..8 << 10).step_by(512) {
@@ -94,12 +94,12 @@ fn no_zeroed_sector_of_the_wal_passes_for_its_end() {
 
 #[test]
 fn a_rebuild_from_a_complete_wal_survives_a_crash_at_each_step() {
-    let mut world = World::new(1, |config| {
-        small(config);
+    let mut world = TestCluster::new(1, |config| {
+        small_segments(config);
         config.wals_max = 0;
     });
-    let id = world.until_serving();
-    fill(&mut world, id, 0..60);
+    let id = world.run_until_serving();
+    put_keys(&mut world, id, 0..60);
     let hash = world.hash(id);
     world.crash(id, 1);
     damage_checkpoint(&world, id);
@@ -113,7 +113,7 @@ fn a_rebuild_from_a_complete_wal_survives_a_crash_at_each_step() {
         disk.crash(sync);
         world.disks.insert(id, disk);
         world.start(id);
-        world.until_serving();
+        world.run_until_serving();
         assert_eq!(world.hash(id), hash, "sync {sync}");
         assert!(!files(&world.disks[&id], "member/quarantine/000001-rev").is_empty());
         if is_done {
@@ -127,21 +127,22 @@ fn a_rebuild_from_a_complete_wal_survives_a_crash_at_each_step() {
 #[test]
 fn a_repair_from_a_peer_survives_a_crash_at_each_step() {
     for missed in [0, 30] {
-        let mut world = World::new(3, small);
-        let leader = world.until_serving();
+        let mut world = TestCluster::new(3, small_segments);
+        let leader = world.run_until_serving();
         let id = *world.nodes.keys().find(|id| **id != leader).unwrap();
-        fill(&mut world, leader, 0..120);
-        let promised = world.node(id).raft().storage().hard_state();
+        put_keys(&mut world, leader, 0..120);
+        let persisted = world.node(id).raft().storage().hard_state();
         world.crash(id, 1);
         damage_checkpoint(&world, id);
-        fill(&mut world, leader, 200..200 + missed);
+        put_keys(&mut world, leader, 200..200 + missed);
         let inspection = inspect(&world, id).unwrap();
         assert!(inspection.missing_state().unwrap().contains("checkpoint: corrupt at byte"));
         assert_eq!(inspection.members().len(), 3);
-        fetch(&mut world, id, leader);
+        fetch_snapshot_from(&mut world, id, leader);
         let before = world.disks[&id].snapshot_image();
         // Each iteration rolls the disk back, so keep the member partitioned from the leader.
-        world.cut = world.nodes.keys().flat_map(|other| [(id, *other), (*other, id)]).collect();
+        world.blocked_links =
+            world.nodes.keys().flat_map(|other| [(id, *other), (*other, id)]).collect();
         for sync in 1.. {
             let mut disk = before.snapshot_image();
             disk.freeze_at_sync(sync);
@@ -151,7 +152,7 @@ fn a_repair_from_a_peer_survives_a_crash_at_each_step() {
             world.disks.insert(id, disk);
             world.start(id);
             let found = world.node(id).raft().storage().hard_state();
-            assert_eq!((found.term, found.vote), (promised.term, promised.vote), "sync {sync}");
+            assert_eq!((found.term, found.vote), (persisted.term, persisted.vote), "sync {sync}");
             world.run(300);
             assert_eq!(world.hash(id), world.hash(leader), "sync {sync}");
             if is_done {
@@ -159,7 +160,7 @@ fn a_repair_from_a_peer_survives_a_crash_at_each_step() {
                 break;
             }
         }
-        world.cut.clear();
+        world.blocked_links.clear();
         world.run(500);
         world.put(id, "after", "the repair");
         assert_eq!(world.hash(id), world.hash(leader));
@@ -168,9 +169,9 @@ fn a_repair_from_a_peer_survives_a_crash_at_each_step() {
 
 #[test]
 fn every_file_is_rewritten_from_memory() {
-    let mut world = World::new(1, small);
-    let id = world.until_serving();
-    fill(&mut world, id, 0..65);
+    let mut world = TestCluster::new(1, small_segments);
+    let id = world.run_until_serving();
+    put_keys(&mut world, id, 0..65);
     let hash = world.hash(id);
     for ending in [".wal", ".seg", ".live", ".idx", ".snap", "checkpoint", "identity"] {
         let disk = world.disks[&id].clone();
@@ -181,10 +182,10 @@ fn every_file_is_rewritten_from_memory() {
         assert!(disk.flip_bit(target.file(), 30, 1));
         assert!(target.verify(&disk).unwrap_err().is_damage(), "{ending}");
         assert_eq!(target.verify_live_revisions(&disk), Ok(()));
-        let Running { host, seen } = world.nodes.remove(&id).unwrap();
+        let RunningNode { host, outputs: seen } = world.nodes.remove(&id).unwrap();
         let (mut node, own_disk) = host.into_parts();
         node.rewrite(target);
-        world.nodes.insert(id, Running { host: Host::new(node, own_disk), seen });
+        world.nodes.insert(id, RunningNode { host: Host::new(node, own_disk), outputs: seen });
         world.run_until("the rewrite", |world| !world.node(id).is_rewriting());
         world.run(200);
         for target in world.node(id).scrub_targets() {
@@ -193,15 +194,15 @@ fn every_file_is_rewritten_from_memory() {
         world.crash(id, 1);
         assert_eq!(inspect(&world, id).unwrap().repair_source(), None, "{ending}");
         world.start(id);
-        world.until_serving();
+        world.run_until_serving();
         assert_eq!(world.hash(id), hash, "{ending}");
     }
 }
 
 #[test]
 fn a_leader_with_a_stalled_disk_steps_down_and_revokes_no_renewed_lease() {
-    let mut world = World::new(3, |_| {});
-    let stalled = world.until_serving();
+    let mut world = TestCluster::new(3, |_| {});
+    let stalled = world.run_until_serving();
     let other = *world.nodes.keys().find(|id| **id != stalled).unwrap();
     let grant = pb::LeaseGrantRequest { id: 7, ttl: 2 };
     world.call::<pb::LeaseGrantResponse>(stalled, Method::LeaseGrant, &grant).unwrap();
@@ -216,7 +217,7 @@ fn a_leader_with_a_stalled_disk_steps_down_and_revokes_no_renewed_lease() {
     assert!(world.leader().is_some_and(|leader| leader != stalled));
     assert!(world.node(other).lessor().contains(7));
     assert!(world.node(stalled).disk_stall_ms() >= 5_000);
-    let refused = world.call::<pb::PutResponse>(stalled, Method::Put, &put("second", "2"));
+    let refused = world.call::<pb::PutResponse>(stalled, Method::Put, &put_request("second", "2"));
     assert_eq!(refused, Err(Error::TimeoutWaitAppliedIndex));
 
     world.disks[&stalled].defer(false);
@@ -228,13 +229,13 @@ fn a_leader_with_a_stalled_disk_steps_down_and_revokes_no_renewed_lease() {
 /// No other member would be a better leader.
 #[test]
 fn the_leader_stays_while_all_disks_stall() {
-    let mut world = World::new(3, |_| {});
-    let leader = world.until_serving();
+    let mut world = TestCluster::new(3, |_| {});
+    let leader = world.run_until_serving();
     let term = world.node(leader).raft().term();
     world.disks.values().for_each(|disk| disk.defer(true));
-    let token = world.start_call(leader, Method::Put, &put("key", "value"));
+    let token = world.start_call(leader, Method::Put, &put_request("key", "value"));
     world.run(4_000);
     world.disks.values().for_each(|disk| disk.defer(false));
-    world.finish::<pb::PutResponse>(leader, token).unwrap();
+    world.wait_for_response::<pb::PutResponse>(leader, token).unwrap();
     assert_eq!((world.leader(), world.node(leader).raft().term()), (Some(leader), term));
 }

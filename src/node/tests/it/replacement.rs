@@ -4,19 +4,19 @@ use norn_node::{Config, Method, NodeEvent};
 use norn_proto::etcdserverpb as pb;
 use norn_storage::{DiskRead, FileName};
 
-use crate::world::{World, bytes, put};
+use crate::world::{TestCluster, bytes, put_request};
 
 /// Delay between two steps of the installation while clients are active.
 const PAUSE_MS: u64 = 1_000;
 
-struct Behind {
-    world: World,
+struct LaggingCluster {
+    world: TestCluster,
     leader: u64,
-    behind: u64,
+    lagging: u64,
     third: u64,
 }
 
-fn tuned(config: &mut Config) {
+fn configure(config: &mut Config) {
     (config.snapshot_count, config.catch_up_entries) = (50, 20);
     config.checkpoint_interval_ms = 0;
     // The pause of an installation is a fifth of this.
@@ -24,120 +24,121 @@ fn tuned(config: &mut Config) {
 }
 
 /// A three-node cluster in which one member has started to install a multi-step snapshot.
-fn behind() -> Behind {
-    let mut world = World::new(3, tuned);
-    let leader = world.until_serving();
+fn cluster_installing_snapshot() -> LaggingCluster {
+    let mut world = TestCluster::new(3, configure);
+    let leader = world.run_until_serving();
     let others: Vec<u64> = world.nodes.keys().copied().filter(|id| *id != leader).collect();
-    let (behind, third) = (others[0], others[1]);
-    world.put(behind, "old", "state");
-    world.put(behind, "large", &"v".repeat(100_000));
+    let (lagging, third) = (others[0], others[1]);
+    world.put(lagging, "old", "state");
+    world.put(lagging, "large", &"v".repeat(100_000));
     world.run(100);
-    world.crash(behind, 1);
+    world.crash(lagging, 1);
     for i in 0..700 {
         world.put(leader, &format!("k{i:03}"), "value");
     }
-    world.start(behind);
-    let mut all = Behind { world, leader, behind, third };
-    while !all.is_taking_in() {
-        all.ask();
+    world.start(lagging);
+    let mut cluster = LaggingCluster { world, leader, lagging, third };
+    while !cluster.is_installing() {
+        cluster.send_read();
     }
-    all
+    cluster
 }
 
-impl Behind {
+impl LaggingCluster {
     /// Sends a read to the lagging member so that it throttles the installation.
-    fn ask(&mut self) {
+    fn send_read(&mut self) {
         let read = pb::RangeRequest { key: bytes("old"), serializable: true, ..Default::default() };
-        let read = self.world.call::<pb::RangeResponse>(self.behind, Method::Range, &read).unwrap();
+        let read =
+            self.world.call::<pb::RangeResponse>(self.lagging, Method::Range, &read).unwrap();
         assert_eq!(read.kvs[0].value, "state", "it serves its old state");
         self.world.run(10);
     }
 
-    fn is_taking_in(&self) -> bool {
-        let node = self.world.node(self.behind);
+    fn is_installing(&self) -> bool {
+        let node = self.world.node(self.lagging);
         node.raft().last_index().0 > node.applied() + 600
     }
 
-    fn until_equal(&mut self) {
+    fn run_until_converged(&mut self) {
         self.world.run_until("all applied the same", |world| {
             let mut applied = world.nodes.keys().map(|id| world.node(*id).applied());
             let first = applied.next();
             applied.all(|other| Some(other) == first)
         });
-        assert_eq!(self.world.hash(self.behind), self.world.hash(self.leader));
+        assert_eq!(self.world.hash(self.lagging), self.world.hash(self.leader));
     }
 
     fn dirs(&self) -> Vec<String> {
-        self.world.disks[&self.behind].list(&FileName::new("member")).unwrap()
+        self.world.disks[&self.lagging].list(&FileName::new("member")).unwrap()
     }
 }
 
 #[test]
-fn a_member_counts_while_it_takes_in_a_database() {
-    let mut all = behind();
+fn member_counts_toward_quorum_during_snapshot_install() {
+    let mut cluster = cluster_installing_snapshot();
     // The lagging member is now needed for a quorum.
-    all.world.crash(all.third, 2);
+    cluster.world.crash(cluster.third, 2);
     for i in 0..100 {
-        all.world.put(all.leader, &format!("more{i}"), "value");
-        all.ask();
+        cluster.world.put(cluster.leader, &format!("more{i}"), "value");
+        cluster.send_read();
     }
-    assert!(all.is_taking_in() && all.world.leader() == Some(all.leader));
-    all.until_equal();
-    all.world.start(all.third);
-    all.until_equal();
-    assert!(!all.dirs().iter().any(|name| name.starts_with("rev.")), "{:?}", all.dirs());
+    assert!(cluster.is_installing() && cluster.world.leader() == Some(cluster.leader));
+    cluster.run_until_converged();
+    cluster.world.start(cluster.third);
+    cluster.run_until_converged();
+    assert!(!cluster.dirs().iter().any(|name| name.starts_with("rev.")), "{:?}", cluster.dirs());
 }
 
 #[test]
-fn a_crash_at_any_piece_loses_nothing() {
-    for pieces in 0..8 {
-        let mut all = behind();
-        for _ in 0..pieces * PAUSE_MS / 10 {
-            if all.is_taking_in() {
-                all.ask();
+fn crash_at_any_install_step_loses_nothing() {
+    for steps in 0..8 {
+        let mut cluster = cluster_installing_snapshot();
+        for _ in 0..steps * PAUSE_MS / 10 {
+            if cluster.is_installing() {
+                cluster.send_read();
             }
         }
-        all.world.crash(all.behind, pieces);
-        all.world.start(all.behind);
-        all.until_equal();
-        all.world.run_until("a leader", |world| world.node(all.behind).has_leader());
-        assert_eq!(all.world.get(all.behind, "k699").as_deref(), Some("value"));
+        cluster.world.crash(cluster.lagging, steps);
+        cluster.world.start(cluster.lagging);
+        cluster.run_until_converged();
+        cluster.world.run_until("a leader", |world| world.node(cluster.lagging).has_leader());
+        assert_eq!(cluster.world.get(cluster.lagging, "k699").as_deref(), Some("value"));
     }
 }
 
 #[test]
-fn without_room_for_two_states_the_old_one_goes_first() {
-    let mut all = behind();
-    let disk = all.world.disks[&all.behind].clone();
+fn old_state_is_removed_first_when_disk_space_is_short() {
+    let mut cluster = cluster_installing_snapshot();
+    let disk = cluster.world.disks[&cluster.lagging].clone();
     // The next state has the large value as well, and its history.
     disk.limit_bytes(Some(disk.used_bytes() + 80_000));
-    all.world.run(3 * PAUSE_MS);
-    assert!(!all.is_taking_in());
-    let events = &all.world.nodes[&all.behind].seen.events;
-    let told = |event: &NodeEvent| matches!(event, NodeEvent::Log { text, .. } if text.contains("no space"));
-    assert!(events.iter().any(told), "{events:?}");
+    cluster.world.run(3 * PAUSE_MS);
+    assert!(!cluster.is_installing());
+    let events = &cluster.world.nodes[&cluster.lagging].outputs.events;
+    let is_no_space_log = |event: &NodeEvent| matches!(event, NodeEvent::Log { text, .. } if text.contains("no space"));
+    assert!(events.iter().any(is_no_space_log), "{events:?}");
     disk.limit_bytes(None);
     let written: pb::PutResponse =
-        all.world.call(all.behind, Method::Put, &put("after", "it")).unwrap();
+        cluster.world.call(cluster.lagging, Method::Put, &put_request("after", "it")).unwrap();
     assert!(written.header.unwrap().revision > 700);
-    all.until_equal();
+    cluster.run_until_converged();
 }
 
 #[test]
-fn a_member_catches_up_although_much_is_written_while_its_database_is_made() {
+fn member_catches_up_despite_writes_during_snapshot_export() {
     const LOG_BYTES: usize = 20_000;
-    let mut world = World::new(3, |config| {
+    let mut world = TestCluster::new(3, |config| {
         (config.limits.log_bytes, config.work_pause_ms) = (LOG_BYTES, 200);
     });
-    let leader = world.until_serving();
-    let behind = world.nodes.keys().copied().find(|id| *id != leader).unwrap();
-    world.crash(behind, 1);
+    let leader = world.run_until_serving();
+    let lagging = world.nodes.keys().copied().find(|id| *id != leader).unwrap();
+    world.crash(lagging, 1);
     for i in 0..200 {
         world.put(leader, &format!("k{i}"), &"v".repeat(10_000));
     }
-    world.start(behind);
-    let kept = |world: &World| {
-        let mut holdings = world.node(leader).holdings().into_iter();
+    world.start(lagging);
+    let kept = |world: &TestCluster| {
+        let mut holdings = world.node(leader).resource_usage().into_iter();
         holdings.find(|held| held.what == "applied entries in memory").unwrap().count
     };
     let mut most = 0;
@@ -146,14 +147,14 @@ fn a_member_catches_up_although_much_is_written_while_its_database_is_made() {
         world.run(10);
         most = kept(&world).max(most);
     }
-    assert_eq!(world.node(behind).applied(), world.node(leader).applied());
+    assert_eq!(world.node(lagging).applied(), world.node(leader).applied());
     assert!(most > 2 * LOG_BYTES && kept(&world) <= LOG_BYTES, "{most}, then {}", kept(&world));
 }
 
 #[test]
 fn a_short_absence_needs_no_snapshot_of_a_large_database() {
-    let mut world = World::new(3, |config| config.catch_up_entries = 20);
-    let leader = world.until_serving();
+    let mut world = TestCluster::new(3, |config| config.catch_up_entries = 20);
+    let leader = world.run_until_serving();
     for i in 0..17 {
         world.put(leader, &format!("k{i}"), &"v".repeat(1 << 20));
     }

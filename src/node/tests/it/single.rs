@@ -1,22 +1,22 @@
 //! A single node: requests, durability, leases, watches, alarms.
 
 use bytes::Bytes;
-use norn_node::{Credentials, Error, Input, Method, ShortRange, StreamId, Token};
+use norn_node::{CallId, Credentials, Error, Input, Method, ShortRange, StreamId};
 use norn_proto::etcdserverpb as pb;
 use norn_storage::{DiskRead as _, FileName};
 use prost::Message;
 
-use crate::world::{World, bytes, put, watch};
+use crate::world::{TestCluster, bytes, put_request, watch_request};
 
-fn one() -> (World, u64) {
-    let mut world = World::new(1, |_| {});
-    let id = world.until_serving();
+fn single_node() -> (TestCluster, u64) {
+    let mut world = TestCluster::new(1, |_| {});
+    let id = world.run_until_serving();
     (world, id)
 }
 
 #[test]
 fn put_get_restart() {
-    let (mut world, id) = one();
+    let (mut world, id) = single_node();
     assert_eq!(world.put(id, "foo", "bar"), 2);
     assert_eq!(world.put(id, "foo", "baz"), 3);
     assert_eq!(world.get(id, "foo").as_deref(), Some("baz"));
@@ -24,7 +24,7 @@ fn put_get_restart() {
     for seed in 0..20 {
         world.crash(id, seed);
         world.start(id);
-        world.until_serving();
+        world.run_until_serving();
         assert_eq!(world.get(id, "foo").as_deref(), Some("baz"), "seed {seed}");
         assert_eq!(world.hash(id), hash);
     }
@@ -32,8 +32,8 @@ fn put_get_restart() {
 }
 
 #[test]
-fn a_read_between_two_turns_says_what_a_turn_says() {
-    let (mut world, id) = one();
+fn read_between_turns_matches_read_in_a_turn() {
+    let (mut world, id) = single_node();
     for number in 0..1_500 {
         world.put(id, &format!("k{number:04}"), &format!("{}", number % 7));
     }
@@ -66,29 +66,29 @@ fn a_read_between_two_turns_says_what_a_turn_says() {
     for (request, is_short) in
         short.iter().map(|r| (r, true)).chain(long.iter().map(|r| (r, false)))
     {
-        let range = ShortRange::read(request.encode_to_vec().into()).expect("a valid request");
+        let range = ShortRange::decode(request.encode_to_vec().into()).expect("a valid request");
         assert_eq!(range.is_linearizable(), !request.serializable);
-        let beside = range.answer(world.node(id));
-        assert_eq!(beside.is_some(), is_short, "{request:?}");
-        if let Some(beside) = beside {
-            let beside = beside.map(|reply| pb::RangeResponse::decode(reply).unwrap());
-            assert_eq!(beside, world.call(id, Method::Range, request), "{request:?}");
+        let direct = range.try_serve(world.node(id));
+        assert_eq!(direct.is_some(), is_short, "{request:?}");
+        if let Some(direct) = direct {
+            let direct = direct.map(|reply| pb::RangeResponse::decode(reply).unwrap());
+            assert_eq!(direct, world.call(id, Method::Range, request), "{request:?}");
         }
     }
     for malformed in [key(""), pb::RangeRequest { sort_order: 9, ..key("k") }] {
-        assert!(ShortRange::read(malformed.encode_to_vec().into()).is_none());
+        assert!(ShortRange::decode(malformed.encode_to_vec().into()).is_none());
     }
 }
 
 #[test]
 fn acknowledged_writes_survive_any_crash() {
-    let mut world = World::new(1, |config| {
+    let mut world = TestCluster::new(1, |config| {
         config.snapshot_count = 20;
         config.checkpoint_interval_ms = 0;
         config.wal_segment_bytes = 4_000;
         config.revlog_segment_bytes = 3_000;
     });
-    let id = world.until_serving();
+    let id = world.run_until_serving();
     let mut last = 1;
     for round in 0..40u64 {
         for i in 0..7 {
@@ -102,64 +102,68 @@ fn acknowledged_writes_survive_any_crash() {
         let hash = world.hash(id);
         world.crash(id, round);
         world.start(id);
-        world.until_serving();
+        world.run_until_serving();
         assert_eq!(world.hash(id), hash, "round {round}");
     }
 }
 
-fn puts(world: &mut World, id: u64, count: usize) {
+fn put_n_times(world: &mut TestCluster, id: u64, count: usize) {
     for _ in 0..count {
         world.put(id, "key", "a value that is of some length");
     }
 }
 
-fn checkpoints(world: &World, id: u64) -> usize {
+fn checkpoint_count(world: &TestCluster, id: u64) -> usize {
     let names = world.disks[&id].list(&FileName::new("member/snap")).unwrap();
     names.iter().filter(|name| name.ends_with(".snap")).count()
 }
 
 #[test]
-fn a_checkpoint_of_many_leases_waits_until_it_is_worth_it() {
-    let mut world = World::new(1, |config| {
+fn large_checkpoint_is_deferred_until_amortized() {
+    let mut world = TestCluster::new(1, |config| {
         config.snapshot_count = 10;
         config.checkpoint_interval_ms = 0;
         config.snapshots_max = 1000;
     });
-    let id = world.until_serving();
+    let id = world.run_until_serving();
     for lease in 1..=500 {
         let r = pb::LeaseGrantRequest { id: lease, ttl: 1000 };
         let _: pb::LeaseGrantResponse = world.call(id, Method::LeaseGrant, &r).unwrap();
     }
     // Earlier checkpoints do not count: the test begins with one that has all leases.
-    let before = checkpoints(&world, id);
-    while checkpoints(&world, id) == before {
-        puts(&mut world, id, 1);
+    let before = checkpoint_count(&world, id);
+    while checkpoint_count(&world, id) == before {
+        put_n_times(&mut world, id, 1);
     }
-    let with_all = checkpoints(&world, id);
-    puts(&mut world, id, 50);
-    assert_eq!(checkpoints(&world, id), with_all, "it would write more than was appended");
-    puts(&mut world, id, 60);
-    assert_eq!(checkpoints(&world, id), with_all + 1, "forced at ten times the snapshot count");
+    let with_all = checkpoint_count(&world, id);
+    put_n_times(&mut world, id, 50);
+    assert_eq!(checkpoint_count(&world, id), with_all, "it would write more than was appended");
+    put_n_times(&mut world, id, 60);
+    assert_eq!(
+        checkpoint_count(&world, id),
+        with_all + 1,
+        "forced at ten times the snapshot count"
+    );
 }
 
 #[test]
-fn checkpoints_rest_but_not_for_ever() {
-    let mut world = World::new(1, |config| {
+fn checkpoint_interval_is_overridden_by_entry_count() {
+    let mut world = TestCluster::new(1, |config| {
         config.snapshot_count = 10;
         config.snapshots_max = 1000;
     });
-    let id = world.until_serving();
+    let id = world.run_until_serving();
     world.run(1_500);
-    puts(&mut world, id, 40);
-    let first = checkpoints(&world, id);
+    put_n_times(&mut world, id, 40);
+    let first = checkpoint_count(&world, id);
     assert!(first > 0, "the interval has passed and there are ten entries");
-    puts(&mut world, id, 50);
-    assert_eq!(checkpoints(&world, id), first, "no time has passed");
-    puts(&mut world, id, 60);
-    assert_eq!(checkpoints(&world, id), first + 1, "forced at ten times the snapshot count");
+    put_n_times(&mut world, id, 50);
+    assert_eq!(checkpoint_count(&world, id), first, "no time has passed");
+    put_n_times(&mut world, id, 60);
+    assert_eq!(checkpoint_count(&world, id), first + 1, "forced at ten times the snapshot count");
     world.run(1_500);
-    puts(&mut world, id, 40);
-    assert_eq!(checkpoints(&world, id), first + 2, "the interval has passed again");
+    put_n_times(&mut world, id, 40);
+    assert_eq!(checkpoint_count(&world, id), first + 2, "the interval has passed again");
 }
 
 /// `prost::Message` cannot be a trait object.
@@ -175,67 +179,70 @@ impl<M: prost::Message> Encode for M {
 
 /// Freeing a million entries at once would stall all clients.
 #[test]
-fn the_log_in_memory_is_forgotten_in_pieces() {
+fn in_memory_log_is_truncated_incrementally() {
     let entries = 40_000;
-    let mut world = World::new(1, |config| {
+    let mut world = TestCluster::new(1, |config| {
         (config.memory_entries, config.catch_up_entries) = (entries, 10);
     });
-    let id = world.until_serving();
-    let first = |world: &World| world.node(id).raft().storage().first_index().0;
+    let id = world.run_until_serving();
+    let first = |world: &TestCluster| world.node(id).raft().storage().first_index().0;
     while first(&world) == 1 {
         assert!(world.node(id).applied() <= entries + 1);
-        puts(&mut world, id, 1);
+        put_n_times(&mut world, id, 1);
     }
     // The put and its completed write were a turn each.
     assert!(first(&world) <= 1 + 2 * 8_192);
-    let mut pieces = Vec::new();
+    let mut steps = Vec::new();
     while world.node(id).deadline() <= world.now {
         let before = first(&world);
         world.input(id, Input::Wake);
-        pieces.push(first(&world) - before);
+        steps.push(first(&world) - before);
     }
-    assert!(pieces.len() > 1 && pieces.iter().all(|count| *count <= 8_192), "{pieces:?}");
-    assert_eq!(first(&world) + 9, world.node(id).applied(), "and all of it: {pieces:?}");
+    assert!(steps.len() > 1 && steps.iter().all(|count| *count <= 8_192), "{steps:?}");
+    assert_eq!(first(&world) + 9, world.node(id).applied(), "and all of it: {steps:?}");
 }
 
 #[test]
-fn refusals_have_etcds_errors() {
-    let (mut world, id) = one();
+fn invalid_requests_return_etcd_errors() {
+    let (mut world, id) = single_node();
     let big = "v".repeat(1_572_864 + 1);
     let many = |n: usize| pb::TxnRequest {
         success: (0..n)
             .map(|i| pb::RequestOp {
-                request: Some(pb::request_op::Request::RequestPut(put(&format!("k{i}"), "v"))),
+                request: Some(pb::request_op::Request::RequestPut(put_request(
+                    &format!("k{i}"),
+                    "v",
+                ))),
             })
             .collect(),
         ..Default::default()
     };
     let mut refused = |method, request: &dyn Encode| {
         let token = world.start_call_bytes(id, method, request.encoded());
-        world.finish::<pb::EmptyResponse>(id, token).unwrap_err()
+        world.wait_for_response::<pb::EmptyResponse>(id, token).unwrap_err()
     };
-    assert_eq!(refused(Method::Put, &put("", "v")), Error::EmptyKey);
-    assert_eq!(refused(Method::Put, &put("k", &big)), Error::RequestTooLarge);
+    assert_eq!(refused(Method::Put, &put_request("", "v")), Error::EmptyKey);
+    assert_eq!(refused(Method::Put, &put_request("k", &big)), Error::RequestTooLarge);
     assert_eq!(refused(Method::Txn, &many(129)), Error::TooManyOps);
     let future = pb::RangeRequest { key: bytes("k"), revision: 100, ..Default::default() };
     assert_eq!(refused(Method::Range, &future), Error::FutureRevision);
-    let lost = pb::PutRequest { lease: 77, ..put("k", "v") };
+    let lost = pb::PutRequest { lease: 77, ..put_request("k", "v") };
     assert_eq!(refused(Method::Put, &lost), Error::LeaseNotFound);
     let _: pb::TxnResponse = world.call(id, Method::Txn, &many(128)).unwrap();
 }
 
 #[test]
 fn leases_expire_with_their_keys_in_one_revision() {
-    let (mut world, id) = one();
+    let (mut world, id) = single_node();
     let grant = pb::LeaseGrantRequest { ttl: 3, id: 9 };
     let granted: pb::LeaseGrantResponse = world.call(id, Method::LeaseGrant, &grant).unwrap();
     assert_eq!((granted.id, granted.ttl), (9, 3));
     for key in ["b", "a", "c"] {
-        let request = pb::PutRequest { lease: 9, ..put(key, "v") };
+        let request = pb::PutRequest { lease: 9, ..put_request(key, "v") };
         let _: pb::PutResponse = world.call(id, Method::Put, &request).unwrap();
     }
     world.input(id, Input::WatchOpen { stream: StreamId(1), by: Credentials::None });
-    world.input(id, Input::WatchRequest { stream: StreamId(1), body: watch("a", "z", 0) });
+    world.input(id, Input::WatchRequest { stream: StreamId(1), body: watch_request("a", "z", 0) });
     world.run(2_000);
     let renew = pb::LeaseKeepAliveRequest { id: 9 };
     let renewed: pb::LeaseKeepAliveResponse =
@@ -244,14 +251,15 @@ fn leases_expire_with_their_keys_in_one_revision() {
     // The remaining time survives a restart in full: nothing expires early.
     world.crash(id, 3);
     world.start(id);
-    world.until_serving();
+    world.run_until_serving();
     world.input(id, Input::WatchOpen { stream: StreamId(1), by: Credentials::None });
-    world.input(id, Input::WatchRequest { stream: StreamId(1), body: watch("a", "z", 0) });
+    world.input(id, Input::WatchRequest { stream: StreamId(1), body: watch_request("a", "z", 0) });
     world.run(2_900);
     assert_eq!(world.get(id, "a").as_deref(), Some("v"));
     world.run(2_500);
     assert_eq!(world.get(id, "a"), None);
-    let events: Vec<_> = world.responses(id).into_iter().flat_map(|r| r.events).collect();
+    let events: Vec<_> =
+        world.take_watch_responses(id).into_iter().flat_map(|r| r.events).collect();
     let seen: Vec<_> = events
         .iter()
         .map(|e| {
@@ -272,16 +280,16 @@ fn leases_expire_with_their_keys_in_one_revision() {
 }
 
 #[test]
-fn watchers_get_history_then_the_present() {
-    let (mut world, id) = one();
+fn watch_delivers_history_then_live_events() {
+    let (mut world, id) = single_node();
     for i in 0..3000 {
         world.put(id, &format!("k{:04}", i % 50), &i.to_string());
     }
     world.input(id, Input::WatchOpen { stream: StreamId(7), by: Credentials::None });
-    world.input(id, Input::WatchRequest { stream: StreamId(7), body: watch("k", "l", 2) });
+    world.input(id, Input::WatchRequest { stream: StreamId(7), body: watch_request("k", "l", 2) });
     world.put(id, "k9999", "live");
     world.run(100);
-    let responses = world.responses(id);
+    let responses = world.take_watch_responses(id);
     assert!(responses[0].created);
     assert_eq!(revisions(&responses), (2..=3002).collect::<Vec<_>>());
     for event in responses.iter().flat_map(|r| &r.events) {
@@ -291,15 +299,15 @@ fn watchers_get_history_then_the_present() {
 }
 
 #[test]
-fn a_slow_watcher_costs_nothing_and_loses_nothing() {
-    let (mut world, id) = one();
+fn slow_watcher_has_a_bounded_queue_and_loses_no_events() {
+    let (mut world, id) = single_node();
     let stream = StreamId(1);
     world.input(id, Input::WatchOpen { stream, by: Credentials::None });
-    world.input(id, Input::WatchRequest { stream, body: watch("k", "l", 0) });
+    world.input(id, Input::WatchRequest { stream, body: watch_request("k", "l", 0) });
     for i in 0..1000 {
         world.put(id, "k", &i.to_string());
     }
-    let first = world.responses(id);
+    let first = world.take_watch_responses(id);
     assert!(first.len() <= norn_node::RESPONSES_IN_FLIGHT_MAX, "{}", first.len());
     let responses = drain(&mut world, id, stream, first);
     assert_eq!(revisions(&responses), (2..=1001).collect::<Vec<_>>());
@@ -307,17 +315,17 @@ fn a_slow_watcher_costs_nothing_and_loses_nothing() {
 
 /// With large values, both the unconsumed bytes and each catch-up step are bounded.
 #[test]
-fn a_slow_watcher_of_large_values_costs_some_megabytes() {
+fn slow_watcher_of_large_values_uses_bounded_memory() {
     const VALUE: usize = 300_000;
-    let (mut world, id) = one();
+    let (mut world, id) = single_node();
     let stream = StreamId(1);
     world.input(id, Input::WatchOpen { stream, by: Credentials::None });
-    world.input(id, Input::WatchRequest { stream, body: watch("k", "l", 0) });
+    world.input(id, Input::WatchRequest { stream, body: watch_request("k", "l", 0) });
     for _ in 0..120 {
         world.put(id, "k", &"v".repeat(VALUE));
     }
     let limits = *world.node(id).watchers().limits();
-    let first = world.responses(id);
+    let first = world.take_watch_responses(id);
     // Each response has the previous value, too.
     let live: usize = first.iter().map(Message::encoded_len).sum();
     assert!(live >= limits.bytes_in_flight && live < limits.bytes_in_flight + 3 * VALUE, "{live}");
@@ -331,7 +339,7 @@ fn a_slow_watcher_of_large_values_costs_some_megabytes() {
 
 /// Consumes all responses, including those that consuming others releases.
 fn drain(
-    world: &mut World,
+    world: &mut TestCluster,
     id: u64,
     stream: StreamId,
     first: Vec<pb::WatchResponse>,
@@ -341,7 +349,7 @@ fn drain(
         world.input(id, Input::WatchDrained { stream, count: next.len() });
         all.append(&mut next);
         world.run(20);
-        next = world.responses(id);
+        next = world.take_watch_responses(id);
     }
     all
 }
@@ -352,8 +360,8 @@ fn revisions(responses: &[pb::WatchResponse]) -> Vec<i64> {
 }
 
 #[test]
-fn compacted_watch_is_told_so() {
-    let (mut world, id) = one();
+fn watch_from_compacted_revision_is_canceled() {
+    let (mut world, id) = single_node();
     for i in 0..10 {
         world.put(id, "k", &i.to_string());
     }
@@ -361,26 +369,26 @@ fn compacted_watch_is_told_so() {
     let _: pb::CompactionResponse = world.call(id, Method::Compact, &r).unwrap();
     let stream = StreamId(1);
     world.input(id, Input::WatchOpen { stream, by: Credentials::None });
-    world.input(id, Input::WatchRequest { stream, body: watch("k", "", 5) });
+    world.input(id, Input::WatchRequest { stream, body: watch_request("k", "", 5) });
     world.run(50);
-    let responses = world.responses(id);
+    let responses = world.take_watch_responses(id);
     assert!(responses[0].created && !responses[0].canceled);
     assert!(responses[1].canceled);
     assert_eq!(responses[1].compact_revision, 8);
     assert_eq!(responses[1].header.as_ref().unwrap().revision, 0);
-    world.input(id, Input::WatchRequest { stream, body: watch("k", "", 8) });
+    world.input(id, Input::WatchRequest { stream, body: watch_request("k", "", 8) });
     world.run(50);
-    let events: usize = world.responses(id).iter().map(|r| r.events.len()).sum();
+    let events: usize = world.take_watch_responses(id).iter().map(|r| r.events.len()).sum();
     assert_eq!(events, 4, "the compacted revision itself can be watched");
 }
 
 #[test]
 fn full_quota_raises_the_alarm_and_deletes_still_work() {
-    let mut world = World::new(1, |config| config.quota_bytes = 60_000);
-    let id = world.until_serving();
+    let mut world = TestCluster::new(1, |config| config.quota_bytes = 60_000);
+    let id = world.run_until_serving();
     let mut refused = None;
     for i in 0..100 {
-        let request = put(&format!("k{i}"), &"v".repeat(2_000));
+        let request = put_request(&format!("k{i}"), &"v".repeat(2_000));
         match world.call::<pb::PutResponse>(id, Method::Put, &request) {
             Ok(_) => {}
             Err(error) => {
@@ -392,7 +400,7 @@ fn full_quota_raises_the_alarm_and_deletes_still_work() {
     assert_eq!(refused, Some(Error::NoSpace));
     world.run(200);
     assert_eq!(world.node(id).alarms().count(), 1);
-    let small = world.call::<pb::PutResponse>(id, Method::Put, &put("a", "b"));
+    let small = world.call::<pb::PutResponse>(id, Method::Put, &put_request("a", "b"));
     assert_eq!(small.unwrap_err(), Error::NoSpace);
     let delete =
         pb::DeleteRangeRequest { key: bytes("k"), range_end: bytes("l"), ..Default::default() };
@@ -401,11 +409,11 @@ fn full_quota_raises_the_alarm_and_deletes_still_work() {
 }
 
 #[test]
-fn a_compaction_pauses_while_somebody_asks_and_only_then() {
-    let mut world = World::new(1, |config| {
+fn compaction_is_throttled_only_under_client_load() {
+    let mut world = TestCluster::new(1, |config| {
         (config.compact_records, config.compact_pause_ms) = (100, 60_000);
     });
-    let id = world.until_serving();
+    let id = world.run_until_serving();
     for i in 0..600 {
         world.put(id, &format!("k{:03}", i % 300), &i.to_string());
     }
@@ -422,14 +430,14 @@ fn a_compaction_pauses_while_somebody_asks_and_only_then() {
 }
 
 #[test]
-fn an_image_pauses_while_somebody_asks_and_only_then() {
-    let mut world = World::new(1, |config| {
+fn index_image_is_throttled_only_under_client_load() {
+    let mut world = TestCluster::new(1, |config| {
         (config.snapshot_count, config.checkpoint_interval_ms) = (10, 0);
         (config.image_debt_bytes, config.image_step_bytes) = (1, 60);
         config.work_pause_ms = 60_000;
     });
-    let id = world.until_serving();
-    let whole = |world: &World| {
+    let id = world.run_until_serving();
+    let whole = |world: &TestCluster| {
         let names = world.disks[&id].list(&FileName::new("member/rev")).unwrap();
         names.iter().filter(|name| name.ends_with(".idx")).count()
     };
@@ -445,22 +453,22 @@ fn an_image_pauses_while_somebody_asks_and_only_then() {
 
 /// A step limited only by its record count could be gigabytes if the records are large.
 #[test]
-fn an_export_goes_in_pieces_and_pauses_while_somebody_asks() {
-    let mut world = World::new(1, |config| config.work_pause_ms = 60_000);
-    let id = world.until_serving();
+fn export_is_incremental_and_throttled_under_client_load() {
+    let mut world = TestCluster::new(1, |config| config.work_pause_ms = 60_000);
+    let id = world.run_until_serving();
     let value = "v".repeat(100_000);
     for i in 0..60 {
         world.put(id, &format!("k{i:02}"), &value);
     }
     world.run(61_000);
-    let exported = |world: &World| {
+    let exported = |world: &TestCluster| {
         let file = FileName::new("member/snap/tmp-export-1");
         world.disks[&id].len(&file).unwrap().unwrap_or(0)
     };
     world.input(
         id,
         Input::Call {
-            token: Token(u64::MAX),
+            token: CallId(u64::MAX),
             method: Method::Export,
             body: Bytes::new(),
             by: Credentials::None,
@@ -481,11 +489,11 @@ fn an_export_goes_in_pieces_and_pauses_while_somebody_asks() {
 /// Hashing a million keys takes a second. Other requests must be served meanwhile, and revisions
 /// compacted meanwhile must remain readable for the hash.
 #[test]
-fn a_hash_goes_in_pieces_and_a_compaction_waits_for_it() {
-    let mut world = World::new(1, |config| {
+fn hash_is_incremental_and_delays_compaction() {
+    let mut world = TestCluster::new(1, |config| {
         (config.compact_records, config.compact_pause_ms) = (10, 0);
     });
-    let id = world.until_serving();
+    let id = world.run_until_serving();
     for i in 0..300 {
         world.put(id, &format!("k{:02}", i % 30), &i.to_string());
     }
@@ -500,11 +508,11 @@ fn a_hash_goes_in_pieces_and_a_compaction_waits_for_it() {
         world.put(id, "other", &i.to_string());
     }
     assert_eq!(world.node(id).counters().keys_compacted, 0);
-    let reply: pb::HashKvResponse = world.finish(id, hash).unwrap();
+    let reply: pb::HashKvResponse = world.wait_for_response(id, hash).unwrap();
     assert_eq!((reply.hash, reply.hash_revision), whole);
     assert_eq!((reply.compact_revision, reply.header.unwrap().revision), (-1, whole.1));
     // This hash may be computed between two steps of the delayed compaction.
-    let _: pb::HashResponse = world.finish(id, all).unwrap();
+    let _: pb::HashResponse = world.wait_for_response(id, all).unwrap();
     world.run(1_000);
     assert!(world.node(id).counters().keys_compacted > 200);
     let mut hash_all = || world.call::<pb::HashResponse>(id, Method::Hash, &pb::HashRequest {});
@@ -518,11 +526,11 @@ fn a_hash_goes_in_pieces_and_a_compaction_waits_for_it() {
 /// Listing a million keys takes seconds, or longer for a slow client. Other clients must be served
 /// meanwhile, and the keys that they delete must remain readable for the range.
 #[test]
-fn a_long_range_shows_one_revision_and_a_compaction_waits_for_it() {
-    let mut world = World::new(1, |config| {
+fn long_range_reads_one_revision_and_delays_compaction() {
+    let mut world = TestCluster::new(1, |config| {
         (config.compact_records, config.compact_pause_ms) = (10, 0);
     });
-    let id = world.until_serving();
+    let id = world.run_until_serving();
     for i in 0..300 {
         world.put(id, &format!("k{:02}", i % 50), &i.to_string());
     }
@@ -549,13 +557,13 @@ fn a_long_range_shows_one_revision_and_a_compaction_waits_for_it() {
     world.run(1_000);
     // No client reads the revisions that the first compaction removed.
     assert_eq!(world.node(id).counters().keys_compacted, 250);
-    let txn: pb::TxnResponse = world.finish(id, txn).unwrap();
+    let txn: pb::TxnResponse = world.wait_for_response(id, txn).unwrap();
     assert_eq!((txn.header.unwrap().revision, txn.succeeded), (301, true));
     let of_txn = txn.responses.into_iter().map(|op| match op.response {
         Some(pb::response_op::Response::ResponseRange(range)) => range,
         other => panic!("{other:?}"),
     });
-    let alone = ranges.map(|token| world.finish(id, token).unwrap());
+    let alone = ranges.map(|token| world.wait_for_response(id, token).unwrap());
     for (reply, is_sorted) in alone.into_iter().chain(of_txn).zip([false, true, false, true]) {
         assert_eq!((reply.header.unwrap().revision, reply.count, reply.more), (301, 50, false));
         let values: Vec<u32> = reply
@@ -575,12 +583,12 @@ fn a_long_range_shows_one_revision_and_a_compaction_waits_for_it() {
 
 /// kube-apiserver paginates with this limit. Chunking each page would double its cost.
 #[test]
-fn a_thousand_keys_of_more_are_answered_at_once() {
-    let (mut world, id) = one();
+fn page_of_a_thousand_keys_is_not_chunked() {
+    let (mut world, id) = single_node();
     for i in 0..1_002 {
         world.put(id, &format!("k{i:04}"), "");
     }
-    for (limit, in_pieces) in [(1_000, false), (0, true)] {
+    for (limit, is_chunked) in [(1_000, false), (0, true)] {
         let part = pb::RangeRequest {
             key: bytes("k"),
             range_end: bytes("l"),
@@ -589,15 +597,15 @@ fn a_thousand_keys_of_more_are_answered_at_once() {
         };
         let token = world.start_call(id, Method::Range, &part);
         world.run(20);
-        assert_eq!(world.is_in_pieces(id, token), in_pieces, "limit {limit}");
-        let reply: pb::RangeResponse = world.finish(id, token).unwrap();
+        assert_eq!(world.is_chunked(id, token), is_chunked, "limit {limit}");
+        let reply: pb::RangeResponse = world.wait_for_response(id, token).unwrap();
         assert_eq!((reply.count, reply.more), (1_002, limit > 0));
     }
 }
 
 #[test]
 fn compactions_survive_restarts_with_equal_hashes() {
-    let (mut world, id) = one();
+    let (mut world, id) = single_node();
     for i in 0..200 {
         world.put(id, &format!("k{}", i % 17), &i.to_string());
     }
@@ -605,7 +613,7 @@ fn compactions_survive_restarts_with_equal_hashes() {
     let _: pb::CompactionResponse = world.call(id, Method::Compact, &r).unwrap();
     world.crash(id, 1);
     world.start(id);
-    world.until_serving();
+    world.run_until_serving();
     world.run(1_000);
     let old = pb::RangeRequest { key: bytes("k1"), revision: 149, ..Default::default() };
     let error = world.call::<pb::RangeResponse>(id, Method::Range, &old).unwrap_err();
@@ -618,18 +626,18 @@ fn compactions_survive_restarts_with_equal_hashes() {
 /// The node must not keep serving reads from the part of the data that is still readable.
 #[test]
 fn a_node_that_cannot_read_its_disk_stops() {
-    let mut world = World::new(1, |config| config.cache_bytes = 0);
-    let id = world.until_serving();
+    let mut world = TestCluster::new(1, |config| config.cache_bytes = 0);
+    let id = world.run_until_serving();
     world.put(id, "k", "v");
     world.run(1_000);
-    world.nodes.get_mut(&id).unwrap().seen.may_fail = true;
+    world.nodes.get_mut(&id).unwrap().outputs.may_fail = true;
     world.disks[&id].fail_read(1);
     let request = pb::RangeRequest { key: bytes("k"), serializable: true, ..Default::default() };
     let error = world.call::<pb::RangeResponse>(id, Method::Range, &request).unwrap_err();
     let file = world.disks[&id].unreadable().unwrap();
     assert!(file.as_str().starts_with("member/rev/"), "{file}");
     assert!(error.to_string().contains(file.as_str()), "{error}");
-    assert_eq!(world.nodes[&id].seen.failed, Some(error.to_string()));
+    assert_eq!(world.nodes[&id].outputs.failed, Some(error.to_string()));
     let token = world.start_call(id, Method::Range, &request);
-    assert!(!world.nodes[&id].seen.replies.contains_key(&token));
+    assert!(!world.nodes[&id].outputs.replies.contains_key(&token));
 }

@@ -9,7 +9,7 @@ use norn_node::{Config, Node, NodeEvent, Time};
 use norn_raft::NodeId;
 use norn_storage::{Completion, Disk, DiskBatch, DiskError, DiskOp, DiskRead, FileName, MemDisk};
 
-use crate::world::World;
+use crate::world::TestCluster;
 
 /// First member of the cluster with learners.
 const FIRST: u64 = 0x4647_58db_f502_4b7f;
@@ -18,20 +18,20 @@ const RESTORED: u64 = 0x7fca_0fab_6f07_5885;
 /// Member of a cluster with etcd's default URLs.
 const DEFAULT: u64 = 0x8e9e_05c5_2164_694d;
 
-fn recorded(name: &str) -> PathBuf {
+fn fixture_path(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/data/etcd-3.5.1").join(name)
 }
 
 /// Loads a fixture directory into a `MemDisk`.
-fn disk_of(name: &str) -> MemDisk {
+fn load_fixture(name: &str) -> MemDisk {
     let mut disk = MemDisk::new();
     for dir in ["member/wal", "member/snap"] {
         disk.execute(&DiskOp::MakeDir { dir: FileName::new(dir) }).unwrap();
-        for entry in fs::read_dir(recorded(name).join(dir)).unwrap() {
+        for entry in fs::read_dir(fixture_path(name).join(dir)).unwrap() {
             let entry = entry.unwrap();
             let file = FileName::new(format!("{dir}/{}", entry.file_name().to_str().unwrap()));
             let data = Bytes::from(fs::read(entry.path()).unwrap());
-            write(&mut disk, file, data);
+            write_file(&mut disk, file, data);
         }
     }
     for dir in ["member/wal", "member/snap", "member", ""] {
@@ -40,7 +40,7 @@ fn disk_of(name: &str) -> MemDisk {
     disk
 }
 
-fn write(disk: &mut MemDisk, file: FileName, data: Bytes) {
+fn write_file(disk: &mut MemDisk, file: FileName, data: Bytes) {
     disk.execute(&DiskOp::Create { file: file.clone() }).unwrap();
     disk.execute(&DiskOp::Write { file: file.clone(), offset: 0, data }).unwrap();
     disk.execute(&DiskOp::Sync { file }).unwrap();
@@ -53,21 +53,21 @@ fn config() -> Config {
     config
 }
 
-fn world_of(id: u64, disk: MemDisk) -> World {
-    let mut world = World::new(0, |_| {});
+fn cluster_on_disk(id: u64, disk: MemDisk) -> TestCluster {
+    let mut world = TestCluster::new(0, |_| {});
     world.disks.insert(id, disk);
     world.configs.insert(id, config());
     world.start(id);
     world
 }
 
-fn names(disk: &MemDisk) -> Vec<String> {
+fn snap_dir_names(disk: &MemDisk) -> Vec<String> {
     disk.list(&FileName::new("member/snap")).unwrap()
 }
 
 #[test]
 fn learners_that_were_promoted_are_voters() {
-    let world = world_of(FIRST, disk_of("learners"));
+    let world = cluster_on_disk(FIRST, load_fixture("learners"));
     let node = world.node(FIRST);
     assert_eq!(node.members().voters().count(), 3, "{:?}", node.members());
     let state = node.raft().conf_state();
@@ -76,10 +76,10 @@ fn learners_that_were_promoted_are_voters() {
 }
 
 #[test]
-fn what_was_corrected_is_said() {
-    let mut world = world_of(FIRST, disk_of("learners"));
+fn membership_corrections_are_logged() {
+    let mut world = cluster_on_disk(FIRST, load_fixture("learners"));
     world.run(10);
-    let events = &world.nodes[&FIRST].seen.events;
+    let events = &world.nodes[&FIRST].outputs.events;
     let corrected = events.iter().filter(|event| match event {
         NodeEvent::Log { text, fields, .. } => {
             text.contains("corrected") && fields.iter().any(|(_, value)| value.contains("learner"))
@@ -90,9 +90,9 @@ fn what_was_corrected_is_said() {
 }
 
 #[test]
-fn members_of_the_cluster_that_a_backup_is_from_are_gone() {
-    let mut world = world_of(RESTORED, disk_of("restored"));
-    world.until_serving();
+fn restored_cluster_has_no_members_of_the_original() {
+    let mut world = cluster_on_disk(RESTORED, load_fixture("restored"));
+    world.run_until_serving();
     assert_eq!(world.node(RESTORED).members().len(), 1);
     assert_eq!(world.get(RESTORED, "a").as_deref(), Some("b"));
     assert_eq!(world.get(RESTORED, "z12").as_deref(), Some("v"));
@@ -100,9 +100,9 @@ fn members_of_the_cluster_that_a_backup_is_from_are_gone() {
 }
 
 #[test]
-fn entries_of_the_old_store_are_applied() {
-    let mut world = world_of(DEFAULT, disk_of("killed"));
-    world.until_serving();
+fn v2_store_entries_are_applied() {
+    let mut world = cluster_on_disk(DEFAULT, load_fixture("killed"));
+    world.run_until_serving();
     let member = world.node(DEFAULT).members().member(DEFAULT).unwrap();
     assert_eq!(member.client_urls, ["http://localhost:2379"]);
     assert_eq!(world.put(DEFAULT, "a", "1"), 2);
@@ -111,41 +111,42 @@ fn entries_of_the_old_store_are_applied() {
 /// Without the snapshot file, the log's own record says who votes, and the database has the URLs.
 #[test]
 fn a_lost_snapshot_file_does_not_matter() {
-    let mut disk = disk_of("learners");
-    for name in names(&disk).iter().filter(|name| name.ends_with(".snap")) {
+    let mut disk = load_fixture("learners");
+    for name in snap_dir_names(&disk).iter().filter(|name| name.ends_with(".snap")) {
         let file = FileName::new(format!("member/snap/{name}"));
         disk.execute(&DiskOp::Remove { file }).unwrap();
     }
-    let world = world_of(FIRST, disk);
+    let world = cluster_on_disk(FIRST, disk);
     assert_eq!(world.node(FIRST).raft().conf_state().voters.len(), 3);
 }
 
 /// A snapshot file without a record in the log may be from any time.
 #[test]
-fn a_snapshot_file_without_its_record_is_not_believed() {
-    let mut disk = disk_of("restored");
-    let newest = names(&disk).into_iter().filter(|name| name.ends_with(".snap")).max().unwrap();
+fn snapshot_file_without_wal_record_is_ignored() {
+    let mut disk = load_fixture("restored");
+    let newest =
+        snap_dir_names(&disk).into_iter().filter(|name| name.ends_with(".snap")).max().unwrap();
     let body = disk.read_at(&FileName::new(format!("member/snap/{newest}")), 0, 1 << 20).unwrap();
     let file = FileName::new("member/snap/0000000000000009-00000000000000ff.snap");
-    write(&mut disk, file, body);
-    let mut world = world_of(RESTORED, disk);
-    world.until_serving();
+    write_file(&mut disk, file, body);
+    let mut world = cluster_on_disk(RESTORED, disk);
+    world.run_until_serving();
     assert_eq!(world.get(RESTORED, "z12").as_deref(), Some("v"));
 }
 
 /// etcd's database is renamed to mark it as old, and the next start does not need it.
 #[test]
-fn the_database_is_renamed_and_what_comes_later_is_kept() {
-    let mut world = world_of(RESTORED, disk_of("restored"));
-    world.until_serving();
+fn takeover_renames_the_database_and_keeps_later_writes() {
+    let mut world = cluster_on_disk(RESTORED, load_fixture("restored"));
+    world.run_until_serving();
     let is_old = |name: &String| name.starts_with("old-etcd-db-at-entry-");
-    let there = names(&world.disks[&RESTORED]);
+    let there = snap_dir_names(&world.disks[&RESTORED]);
     assert!(there.iter().any(is_old) && !there.contains(&"db".to_owned()), "{there:?}");
     world.put(RESTORED, "later", "1");
     for seed in 0..5 {
         world.crash(RESTORED, seed);
         world.start(RESTORED);
-        world.until_serving();
+        world.run_until_serving();
         assert_eq!(world.get(RESTORED, "later").as_deref(), Some("1"));
     }
 }
@@ -153,32 +154,33 @@ fn the_database_is_renamed_and_what_comes_later_is_kept() {
 /// An earlier version left the database where it was after a takeover. A stale or damaged one does
 /// not matter.
 #[test]
-fn a_database_that_was_left_behind_is_not_believed() {
-    let db = disk_of("restored").read_at(&FileName::new("member/snap/db"), 0, 1 << 20).unwrap();
+fn leftover_etcd_database_is_ignored() {
+    let db =
+        load_fixture("restored").read_at(&FileName::new("member/snap/db"), 0, 1 << 20).unwrap();
     for stale in [db, Bytes::from_static(b"no database")] {
-        let mut world = world_of(RESTORED, disk_of("restored"));
-        world.until_serving();
+        let mut world = cluster_on_disk(RESTORED, load_fixture("restored"));
+        world.run_until_serving();
         world.put(RESTORED, "later", "1");
         world.run(1_000);
         world.crash(RESTORED, 1);
         let disk = world.disks.get_mut(&RESTORED).unwrap();
-        write(disk, FileName::new("member/snap/db"), stale);
+        write_file(disk, FileName::new("member/snap/db"), stale);
         world.start(RESTORED);
-        world.until_serving();
+        world.run_until_serving();
         assert_eq!(world.get(RESTORED, "later").as_deref(), Some("1"));
-        assert!(!names(&world.disks[&RESTORED]).contains(&"db".to_owned()));
+        assert!(!snap_dir_names(&world.disks[&RESTORED]).contains(&"db".to_owned()));
     }
 }
 
 /// A disk that fails permanently after `left` operations.
-struct Dying {
+struct FailingDisk {
     disk: MemDisk,
     left: usize,
 }
 
-norn_storage::reads_through! { Dying, disk }
+norn_storage::reads_through! { FailingDisk, disk }
 
-impl Disk for Dying {
+impl Disk for FailingDisk {
     fn execute(&mut self, op: &DiskOp) -> Result<(), DiskError> {
         self.left = self.left.checked_sub(1).ok_or(DiskError::Latched)?;
         self.disk.execute(op)
@@ -194,19 +196,19 @@ impl Disk for Dying {
 }
 
 #[test]
-fn a_takeover_that_is_interrupted_anywhere_is_done_again() {
+fn interrupted_takeover_is_repeated() {
     let mut is_done = false;
     let mut left = 0;
     while !is_done {
-        let disk = disk_of("restored");
-        let mut dying = Dying { disk: disk.clone(), left };
+        let disk = load_fixture("restored");
+        let mut dying = FailingDisk { disk: disk.clone(), left };
         let opened = Node::open(&mut dying, disk.clone(), config(), Time::from_ms(1));
         is_done = opened.is_ok();
         drop(opened);
         let mut disk = dying.disk;
         disk.crash(left as u64);
-        let mut world = world_of(RESTORED, disk);
-        world.until_serving();
+        let mut world = cluster_on_disk(RESTORED, disk);
+        world.run_until_serving();
         assert_eq!(world.get(RESTORED, "z12").as_deref(), Some("v"), "{left} operations");
         assert_eq!(world.node(RESTORED).store().current(), 14, "{left} operations");
         let state = world.node(RESTORED).raft().conf_state();

@@ -5,41 +5,41 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use norn_node::{
-    Config, Credentials, Error, Host, Input, Member, Method, Node, NodeEvent, Piece, Ports,
-    RangePieces, Start, StreamId, Time, Token,
+    CallId, ChunkedRange, Config, Credentials, Error, Host, Input, Member, Method, Node, NodeEvent,
+    Ports, RangeStep, Start, StreamId, Time,
 };
 use norn_proto::etcdserverpb as pb;
 use norn_raft::Message;
 use norn_storage::{DiskRead, FileName, MemDisk};
 use prost::Message as _;
 
-pub struct World {
+pub struct TestCluster {
     pub now: Time,
-    pub nodes: BTreeMap<u64, Running>,
+    pub nodes: BTreeMap<u64, RunningNode>,
     pub disks: BTreeMap<u64, MemDisk>,
     pub configs: BTreeMap<u64, Config>,
     /// Pairs (from, to) of members between which all messages are lost.
-    pub cut: BTreeSet<(u64, u64)>,
+    pub blocked_links: BTreeSet<(u64, u64)>,
     /// The most payload bytes that any one turn sent, per (from, to) pair.
-    pub most_at_once: BTreeMap<(u64, u64), usize>,
+    pub max_bytes_per_turn: BTreeMap<(u64, u64), usize>,
     /// Credentials of the next calls and watch streams.
-    pub by: Credentials,
+    pub credentials: Credentials,
     network: VecDeque<Message>,
     next_token: u64,
 }
 
-pub struct Running {
+pub struct RunningNode {
     pub host: Host<MemDisk, MemDisk>,
-    pub seen: Seen,
+    pub outputs: NodeOutputs,
 }
 
 /// Everything that a node has output.
 #[derive(Default)]
-pub struct Seen {
+pub struct NodeOutputs {
     sent: Vec<Message>,
-    pub replies: BTreeMap<Token, Result<Bytes, Error>>,
+    pub replies: BTreeMap<CallId, Result<Bytes, Error>>,
     /// Chunked ranges, which are read when a test finishes the call.
-    pub ranges: BTreeMap<Token, RangePieces>,
+    pub ranges: BTreeMap<CallId, ChunkedRange>,
     pub watch: Vec<(StreamId, pb::WatchResponse)>,
     pub events: Vec<NodeEvent>,
     /// Why the node failed, if it has. A failure panics unless `may_fail` is set.
@@ -47,17 +47,17 @@ pub struct Seen {
     pub may_fail: bool,
 }
 
-impl Ports for Seen {
+impl Ports for NodeOutputs {
     fn send(&mut self, messages: Vec<Message>) {
         self.sent.extend(messages);
     }
 
-    fn reply(&mut self, token: Token, result: Result<Bytes, Error>) {
+    fn reply(&mut self, token: CallId, result: Result<Bytes, Error>) {
         assert!(self.replies.insert(token, result).is_none(), "{token:?} was answered twice");
     }
 
-    fn range(&mut self, token: Token, pieces: RangePieces) {
-        assert!(self.ranges.insert(token, pieces).is_none(), "{token:?} was answered twice");
+    fn range(&mut self, token: CallId, range: ChunkedRange) {
+        assert!(self.ranges.insert(token, range).is_none(), "{token:?} was answered twice");
     }
 
     fn watch(&mut self, stream: StreamId, response: Bytes) {
@@ -73,20 +73,20 @@ impl Ports for Seen {
     }
 }
 
-impl World {
+impl TestCluster {
     /// Starts a cluster of `count` initial members.
-    pub fn new(count: u64, tune: impl Fn(&mut Config)) -> World {
+    pub fn new(count: u64, tune: impl Fn(&mut Config)) -> TestCluster {
         let members: Vec<Member> = (1..=count)
             .map(|i| Member::new(&format!("n{i}"), vec![format!("http://n{i}:2380")], "t", None))
             .collect();
-        let mut world = World {
+        let mut world = TestCluster {
             now: Time::from_ms(1),
             nodes: BTreeMap::new(),
             disks: BTreeMap::new(),
             configs: BTreeMap::new(),
-            cut: BTreeSet::new(),
-            most_at_once: BTreeMap::new(),
-            by: Credentials::None,
+            blocked_links: BTreeSet::new(),
+            max_bytes_per_turn: BTreeMap::new(),
+            credentials: Credentials::None,
             network: VecDeque::new(),
             next_token: 0,
         };
@@ -114,8 +114,10 @@ impl World {
         let config = config.clone();
         let node = Node::open(&mut disk, self.disks[&id].clone(), config, self.now).unwrap();
         assert_eq!(node.id(), id);
-        let running =
-            Running { host: Host::new(node, disk).with_long_ranges(), seen: Seen::default() };
+        let running = RunningNode {
+            host: Host::new(node, disk).with_long_ranges(),
+            outputs: NodeOutputs::default(),
+        };
         self.nodes.insert(id, running);
     }
 
@@ -131,23 +133,23 @@ impl World {
 
     pub fn input(&mut self, id: u64, input: Input) {
         let running = self.nodes.get_mut(&id).unwrap();
-        running.host.turn(self.now, [input], &mut running.seen);
-        self.collect(id);
+        running.host.turn(self.now, [input], &mut running.outputs);
+        self.collect_outputs(id);
     }
 
-    fn collect(&mut self, id: u64) {
-        let seen = &mut self.nodes.get_mut(&id).unwrap().seen;
+    fn collect_outputs(&mut self, id: u64) {
+        let outputs = &mut self.nodes.get_mut(&id).unwrap().outputs;
         let mut sent: BTreeMap<_, usize> = BTreeMap::new();
-        for message in &seen.sent {
+        for message in &outputs.sent {
             let bytes: usize = message.entries.iter().map(|entry| entry.data.len()).sum();
             *sent.entry((id, message.to.0)).or_default() += bytes;
         }
         for (pair, bytes) in sent {
-            let most = self.most_at_once.entry(pair).or_default();
+            let most = self.max_bytes_per_turn.entry(pair).or_default();
             *most = bytes.max(*most);
         }
-        self.network.extend(seen.sent.drain(..));
-        let snapshots: Vec<(Message, FileName)> = seen
+        self.network.extend(outputs.sent.drain(..));
+        let snapshots: Vec<(Message, FileName)> = outputs
             .events
             .extract_if(.., |e| matches!(e, NodeEvent::SendSnapshot { .. }))
             .map(|event| match event {
@@ -156,15 +158,15 @@ impl World {
             })
             .collect();
         for (message, file) in snapshots {
-            self.carry_snapshot(id, message, file);
+            self.transfer_snapshot(id, message, file);
         }
     }
 
-    fn carry_snapshot(&mut self, from: u64, message: Message, file: FileName) {
+    fn transfer_snapshot(&mut self, from: u64, message: Message, file: FileName) {
         let to = message.to.0;
         let index = message.snapshot.as_ref().unwrap().index;
         let body = self.disks[&from].read_at(&file, 0, usize::MAX).unwrap();
-        let ok = self.nodes.contains_key(&to) && !self.cut.contains(&(from, to));
+        let ok = self.nodes.contains_key(&to) && !self.blocked_links.contains(&(from, to));
         if ok {
             use norn_storage::{Disk, DiskOp};
             let file = FileName::new(format!("member/snap/{:016x}.snap.db", index.0));
@@ -184,7 +186,7 @@ impl World {
     }
 
     /// Delivers messages until there are none.
-    pub fn settle(&mut self) {
+    pub fn deliver_all(&mut self) {
         while self.deliver() {}
     }
 
@@ -192,7 +194,7 @@ impl World {
     pub fn deliver(&mut self) -> bool {
         let Some(message) = self.network.pop_front() else { return false };
         let (from, to) = (message.from.0, message.to.0);
-        if self.nodes.contains_key(&to) && !self.cut.contains(&(from, to)) {
+        if self.nodes.contains_key(&to) && !self.blocked_links.contains(&(from, to)) {
             self.input(to, Input::Peer(message));
         }
         true
@@ -207,12 +209,12 @@ impl World {
             for id in ids {
                 self.input(id, Input::Wake);
             }
-            self.settle();
+            self.deliver_all();
         }
     }
 
     /// Runs until `done`, for at most a minute.
-    pub fn run_until(&mut self, what: &str, done: impl Fn(&World) -> bool) {
+    pub fn run_until(&mut self, what: &str, done: impl Fn(&TestCluster) -> bool) {
         for _ in 0..6_000 {
             if done(self) {
                 return;
@@ -227,7 +229,7 @@ impl World {
     }
 
     /// Runs until every node has published itself and a leader is ready. Returns the leader.
-    pub fn until_serving(&mut self) -> u64 {
+    pub fn run_until_serving(&mut self) -> u64 {
         self.run_until("all nodes serve", |w| {
             w.nodes
                 .keys()
@@ -237,36 +239,36 @@ impl World {
         self.leader().unwrap()
     }
 
-    pub fn start_call(&mut self, id: u64, method: Method, request: &impl prost::Message) -> Token {
+    pub fn start_call(&mut self, id: u64, method: Method, request: &impl prost::Message) -> CallId {
         self.start_call_bytes(id, method, request.encode_to_vec().into())
     }
 
-    pub fn start_call_bytes(&mut self, id: u64, method: Method, body: Bytes) -> Token {
+    pub fn start_call_bytes(&mut self, id: u64, method: Method, body: Bytes) -> CallId {
         self.next_token += 1;
-        let token = Token(self.next_token);
-        self.input(id, Input::Call { token, method, body, by: self.by.clone() });
+        let token = CallId(self.next_token);
+        self.input(id, Input::Call { token, method, body, by: self.credentials.clone() });
         token
     }
 
     /// Whether the response is a chunked range.
-    pub fn is_in_pieces(&self, id: u64, token: Token) -> bool {
-        self.nodes[&id].seen.ranges.contains_key(&token)
+    pub fn is_chunked(&self, id: u64, token: CallId) -> bool {
+        self.nodes[&id].outputs.ranges.contains_key(&token)
     }
 
-    pub fn finish<M: prost::Message + Default>(
+    pub fn wait_for_response<M: prost::Message + Default>(
         &mut self,
         id: u64,
-        token: Token,
+        token: CallId,
     ) -> Result<M, Error> {
-        let seen = |w: &World| {
-            let seen = &w.nodes[&id].seen;
-            seen.replies.contains_key(&token) || seen.ranges.contains_key(&token)
+        let outputs = |w: &TestCluster| {
+            let outputs = &w.nodes[&id].outputs;
+            outputs.replies.contains_key(&token) || outputs.ranges.contains_key(&token)
         };
-        self.run_until("a reply", seen);
+        self.run_until("a reply", outputs);
         let running = self.nodes.get_mut(&id).unwrap();
-        let reply = match running.seen.ranges.remove(&token) {
-            Some(pieces) => read(running.host.node(), pieces),
-            None => running.seen.replies.remove(&token).unwrap(),
+        let reply = match running.outputs.ranges.remove(&token) {
+            Some(range) => read_chunked_range(running.host.node(), range),
+            None => running.outputs.replies.remove(&token).unwrap(),
         };
         reply.map(|bytes| M::decode(bytes).unwrap())
     }
@@ -278,11 +280,11 @@ impl World {
         request: &impl prost::Message,
     ) -> Result<M, Error> {
         let token = self.start_call(id, method, request);
-        self.finish(id, token)
+        self.wait_for_response(id, token)
     }
 
     pub fn put(&mut self, id: u64, key: &str, value: &str) -> i64 {
-        let reply: pb::PutResponse = self.call(id, Method::Put, &put(key, value)).unwrap();
+        let reply: pb::PutResponse = self.call(id, Method::Put, &put_request(key, value)).unwrap();
         reply.header.unwrap().revision
     }
 
@@ -301,9 +303,9 @@ impl World {
         (reply.hash, reply.hash_revision)
     }
 
-    pub fn responses(&mut self, id: u64) -> Vec<pb::WatchResponse> {
-        let seen = &mut self.nodes.get_mut(&id).unwrap().seen;
-        std::mem::take(&mut seen.watch).into_iter().map(|(_, response)| response).collect()
+    pub fn take_watch_responses(&mut self, id: u64) -> Vec<pb::WatchResponse> {
+        let outputs = &mut self.nodes.get_mut(&id).unwrap().outputs;
+        std::mem::take(&mut outputs.watch).into_iter().map(|(_, response)| response).collect()
     }
 }
 
@@ -311,11 +313,11 @@ pub fn bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }
 
-pub fn put(key: &str, value: &str) -> pb::PutRequest {
+pub fn put_request(key: &str, value: &str) -> pb::PutRequest {
     pb::PutRequest { key: bytes(key), value: bytes(value), ..Default::default() }
 }
 
-pub fn watch(key: &str, end: &str, start: i64) -> Bytes {
+pub fn watch_request(key: &str, end: &str, start: i64) -> Bytes {
     let create = pb::WatchCreateRequest {
         key: bytes(key),
         range_end: bytes(end),
@@ -330,14 +332,14 @@ pub fn watch(key: &str, end: &str, start: i64) -> Bytes {
 }
 
 /// Reads a chunked range to its end.
-fn read(node: &Node<MemDisk>, mut pieces: RangePieces) -> Result<Bytes, Error> {
+fn read_chunked_range(node: &Node<MemDisk>, mut range: ChunkedRange) -> Result<Bytes, Error> {
     let (mut length, mut all) = (None, Vec::new());
     loop {
-        match pieces.next(node)? {
-            Piece::Later => {}
-            Piece::Length(bytes) => assert!(length.replace(bytes).is_none() && all.is_empty()),
-            Piece::Bytes(bytes) => all.extend_from_slice(&bytes),
-            Piece::Over => {
+        match range.next(node)? {
+            RangeStep::Later => {}
+            RangeStep::Length(bytes) => assert!(length.replace(bytes).is_none() && all.is_empty()),
+            RangeStep::Bytes(bytes) => all.extend_from_slice(&bytes),
+            RangeStep::Over => {
                 assert_eq!(length, Some(all.len() as u64));
                 return Ok(all.into());
             }

@@ -11,7 +11,7 @@ use norn_raft::{
     ConfState, Config, Entry, HardState, Index, MemStorage, Message, NodeId, RawNode, Ready,
     Snapshot, Term, codec,
 };
-use norn_storage::wal::{Save, Wal, WalEntry, WalOptions, WalPosition, WalState};
+use norn_storage::wal::{Save, Wal, WalEntry, WalHardState, WalOptions, WalPosition};
 use norn_storage::{Disk, DiskError, FileName};
 
 pub const VOTERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
@@ -41,7 +41,7 @@ impl Replica {
         }
         // This also truncates a write that a crash has torn.
         let (wal, replay) = Wal::open(disk, dir, WalPosition::default(), options)?;
-        let WalState { term, vote, commit } = replay.state.unwrap_or_default();
+        let WalHardState { term, vote, commit } = replay.state.unwrap_or_default();
         let hard_state = HardState { term: Term(term), vote: NodeId(vote), commit: Index(commit) };
         let entries = replay.entries.into_iter().map(|entry| codec::decode_entry(entry.data));
         let conf_state = ConfState { voters: VOTERS.to_vec(), ..ConfState::default() };
@@ -80,7 +80,7 @@ impl Replica {
             data: codec::encode_entry(entry),
         };
         let entries: Vec<WalEntry> = ready.entries.iter().map(encode).collect();
-        let state = ready.hard_state.map(|state| WalState {
+        let state = ready.hard_state.map(|state| WalHardState {
             term: state.term.0,
             vote: state.vote.0,
             commit: state.commit.0,

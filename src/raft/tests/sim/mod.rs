@@ -48,7 +48,7 @@ pub fn id(n: u64) -> NodeId {
 }
 
 /// Settings with an election timeout of ten ticks and everything optional turned off.
-pub fn plain() -> Config {
+pub fn base_config() -> Config {
     Config { check_quorum: false, pre_vote: false, ..Config::new(NodeId(1), 7) }
 }
 
@@ -89,7 +89,7 @@ impl Sim {
     }
 
     /// Hosts 1..=`count`, all of them voters.
-    pub fn of(count: u64, settings: Config) -> Sim {
+    pub fn with_voters(count: u64, settings: Config) -> Sim {
         let all: Vec<u64> = (1..=count).collect();
         Sim::new(count, &all, settings)
     }
@@ -136,11 +136,11 @@ impl Sim {
         let storage = MemStorage::recovered(snapshot, storage.hard_state(), entries);
         let reborn = self.start(n, storage, restarts);
         *self.host(n) = reborn;
-        self.check();
+        self.check_invariants();
     }
 
     /// Processes one `Ready`. In async mode, queues the storage work instead of doing it.
-    pub fn work(&mut self, n: u64) {
+    pub fn process_ready(&mut self, n: u64) {
         if !self.raw(n).has_ready() {
             return;
         }
@@ -173,11 +173,11 @@ impl Sim {
         if !is_async {
             self.raw(n).advance();
         }
-        self.check();
+        self.check_invariants();
     }
 
     /// Runs one task of the append thread.
-    pub fn append_thread(&mut self, n: u64) {
+    pub fn step_append_thread(&mut self, n: u64) {
         let host = self.host(n);
         if host.append_work.is_empty() {
             return;
@@ -190,7 +190,7 @@ impl Sim {
     }
 
     /// Runs one task of the apply thread.
-    pub fn apply_thread(&mut self, n: u64) {
+    pub fn step_apply_thread(&mut self, n: u64) {
         if self.host(n).apply_work.is_empty() {
             return;
         }
@@ -207,7 +207,7 @@ impl Sim {
                 self.network.push(response);
             }
         }
-        self.check();
+        self.check_invariants();
     }
 
     fn apply(&mut self, n: u64, entries: Vec<Entry>) {
@@ -237,7 +237,7 @@ impl Sim {
             let message = codec::decode_message(bytes).expect("our own encoding");
             let _ = self.raw(to).step(message);
         }
-        self.check();
+        self.check_invariants();
     }
 
     /// Delivers all messages between `members` until the group is quiescent, and drops the rest.
@@ -248,9 +248,9 @@ impl Sim {
                     || !self.host(n).append_work.is_empty()
                     || !self.host(n).apply_work.is_empty()
                 {
-                    self.work(n);
-                    self.append_thread(n);
-                    self.apply_thread(n);
+                    self.process_ready(n);
+                    self.step_append_thread(n);
+                    self.step_apply_thread(n);
                 }
             }
             let inside = |m: &Message| members.contains(&m.from.0) && members.contains(&m.to.0);
@@ -263,7 +263,7 @@ impl Sim {
         panic!("the group does not settle");
     }
 
-    pub fn everyone(&self) -> Vec<u64> {
+    pub fn all_ids(&self) -> Vec<u64> {
         (1..=self.hosts.len() as u64).collect()
     }
 
@@ -305,7 +305,7 @@ impl Sim {
     }
 
     /// Checks raft's invariants on all hosts.
-    pub fn check(&mut self) {
+    pub fn check_invariants(&mut self) {
         let newest_term = self.hosts.iter().map(|host| host.raw.term()).max().unwrap_or_default();
         for host in &self.hosts {
             let raw = &host.raw;
@@ -334,8 +334,8 @@ impl Sim {
     }
 
     /// Checks that a new entry gets committed once all hosts are up and nothing is lost any more.
-    pub fn make_progress(&mut self) {
-        let all = self.everyone();
+    pub fn assert_makes_progress(&mut self) {
+        let all = self.all_ids();
         for round in 0..400 {
             for &n in &all {
                 // A removed leader that is not stopped keeps leading forever (thesis section

@@ -11,8 +11,8 @@ use norn_node::{Credentials, Error, Method, StreamId};
 
 use super::user_from_certificate;
 use crate::connections::metadata::Metadata;
-use crate::connections::reply::Part;
-use crate::formats::signed_tokens::Claims;
+use crate::connections::reply::BodyPart;
+use crate::formats::jwt::Claims;
 use crate::machine::runtime::sync::mpsc;
 use crate::machine::runtime::time;
 use crate::members::core::Core;
@@ -21,6 +21,7 @@ use crate::members::core::Core;
 #[derive(Clone)]
 pub struct Caller {
     pub core: Rc<Core>,
+    #[doc(alias = "credentials")]
     pub by: Credentials,
 }
 
@@ -35,11 +36,11 @@ impl Deref for Caller {
 impl Caller {
     /// Like [`Core::call`], on behalf of the client.
     pub async fn call(&self, method: Method, body: Bytes) -> Result<Bytes, Error> {
-        self.core.call_by(self.by.clone(), method, body).await
+        self.core.call_as(self.by.clone(), method, body).await
     }
 
     /// Like [`Core::open_watch`], on behalf of the client.
-    pub fn open_watch(&self) -> (StreamId, mpsc::UnboundedReceiver<Part>) {
+    pub fn open_watch(&self) -> (StreamId, mpsc::UnboundedReceiver<BodyPart>) {
         self.core.open_watch(self.by.clone())
     }
 
@@ -47,31 +48,31 @@ impl Caller {
     pub(crate) fn open_watch_for(
         &self,
         takes_several: bool,
-    ) -> (StreamId, mpsc::UnboundedReceiver<Part>) {
-        self.core.open_watch_for(self.by.clone(), takes_several)
+    ) -> (StreamId, mpsc::UnboundedReceiver<BodyPart>) {
+        self.core.open_watch_with(self.by.clone(), takes_several)
     }
 }
 
 /// A JWT and its expiry time. The stream that uses it may outlive it.
 #[derive(Clone, Debug)]
-pub struct Expiring {
+pub struct ExpiringToken {
     token: Arc<str>,
     /// Unix time.
-    end: Duration,
+    expires_at: Duration,
 }
 
-impl Expiring {
+impl ExpiringToken {
     /// The token of a streaming call. `None` if the call has no valid JWT.
-    pub fn of(core: &Core, headers: &impl Metadata) -> Option<Expiring> {
+    pub fn from_metadata(core: &Core, headers: &impl Metadata) -> Option<ExpiringToken> {
         let (tokens, token) = (core.signed_tokens.as_ref()?, token(headers)?);
-        let (_, end) = tokens.claims_and_end(token, time::unix())?;
-        Some(Expiring { token: token.into(), end })
+        let (_, end) = tokens.claims_and_expiry(token, time::unix())?;
+        Some(ExpiringToken { token: token.into(), expires_at: end })
     }
 
     /// Once the token has expired, returns credentials that the node rejects, because it does not
     /// know the token.
-    pub fn ended(&self) -> Option<Credentials> {
-        (self.end <= time::unix()).then(|| Credentials::Token(Arc::clone(&self.token)))
+    pub fn expired_credentials(&self) -> Option<Credentials> {
+        (self.expires_at <= time::unix()).then(|| Credentials::Token(Arc::clone(&self.token)))
     }
 }
 
@@ -87,14 +88,14 @@ fn token(headers: &impl Metadata) -> Option<&str> {
 /// connection. While authentication is off there are none, because no check needs them.
 pub fn credentials(core: &Core, headers: &impl Metadata, extensions: &Extensions) -> Credentials {
     match core.with_node(|node| node.is_auth_enabled()) {
-        true => lasting_credentials(core, headers, extensions),
+        true => stream_credentials(core, headers, extensions),
         false => Credentials::None,
     }
 }
 
 /// Credentials of a stream. They are read even while authentication is off, because it may be
 /// turned on before the stream ends.
-pub fn lasting_credentials(
+pub fn stream_credentials(
     core: &Core,
     headers: &impl Metadata,
     extensions: &Extensions,

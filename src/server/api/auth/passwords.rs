@@ -12,7 +12,7 @@ use prost::Message;
 
 use super::Caller;
 use crate::connections::reply::Status;
-use crate::formats::signed_tokens::Claims;
+use crate::formats::jwt::Claims;
 use crate::machine::runtime::{self, time};
 use crate::members::core::Core;
 
@@ -36,7 +36,7 @@ pub async fn add_user(caller: &Caller, message: Bytes) -> Result<Bytes, Status> 
     Ok(caller.call(method, request.encode_to_vec().into()).await?)
 }
 
-pub async fn change(caller: &Caller, message: Bytes) -> Result<Bytes, Status> {
+pub async fn change_password(caller: &Caller, message: Bytes) -> Result<Bytes, Status> {
     let mut request: pb::AuthUserChangePasswordRequest = decode(message)?;
     // As in etcd, without a password the hash in the client's request is used.
     if !request.password.is_empty() {
@@ -58,7 +58,7 @@ pub async fn authenticate(caller: &Caller, message: Bytes) -> Result<Bytes, Stat
         let (known, password) =
             (String::from_utf8_lossy(known).into_owned(), request.password.clone());
         let is_right = move || bcrypt::verify(password, &known).unwrap_or(false);
-        if !runtime::compute(is_right).await {
+        if !runtime::run_blocking(is_right).await {
             return Err(Error::AuthFailed.into());
         }
         let authenticate = pb::InternalAuthenticateRequest {
@@ -67,7 +67,7 @@ pub async fn authenticate(caller: &Caller, message: Bytes) -> Result<Bytes, Stat
             // to store.
             simple_token: match caller.core.signed_tokens {
                 Some(_) => String::new(),
-                None => letters(&runtime::secret()),
+                None => token_letters(&runtime::secure_random()),
             },
             // The log needs no password.
             password: String::new(),
@@ -76,13 +76,13 @@ pub async fn authenticate(caller: &Caller, message: Bytes) -> Result<Bytes, Stat
         let reply = caller.core.call(method, authenticate.encode_to_vec().into()).await?;
         let now = caller.with_node(|node| node.auth_revision());
         if now.to_be_bytes() == *revision {
-            return signed(&caller.core, request.name, now, reply);
+            return attach_jwt(&caller.core, request.name, now, reply);
         }
     }
 }
 
 /// Puts a JWT into the reply, if the server uses JWTs.
-fn signed(core: &Core, user: String, revision: u64, reply: Bytes) -> Result<Bytes, Status> {
+fn attach_jwt(core: &Core, user: String, revision: u64, reply: Bytes) -> Result<Bytes, Status> {
     let Some(tokens) = &core.signed_tokens else { return Ok(reply) };
     let token = tokens.issue(&Claims { user, revision }, time::unix()).ok_or_else(|| {
         Status::new(Code::Unknown, "auth: token signing attempted with verify-only key")
@@ -96,14 +96,14 @@ async fn hash(core: &Rc<Core>, password: String) -> Result<String, Status> {
     if password.len() > PASSWORD_BYTES_MAX {
         return Err(Status::new(Code::Unknown, "bcrypt: password length exceeds 72 bytes"));
     }
-    let (cost, salt) = (core.bcrypt_cost, runtime::secret());
-    let hashed = runtime::compute(move || bcrypt::hash_with_salt(password, cost, salt)).await;
+    let (cost, salt) = (core.bcrypt_cost, runtime::secure_random());
+    let hashed = runtime::run_blocking(move || bcrypt::hash_with_salt(password, cost, salt)).await;
     let hashed = hashed.map_err(|error| Status::new(Code::Unknown, format!("bcrypt: {error}")))?;
     Ok(BASE64_STANDARD.encode(hashed.format_for_version(bcrypt::Version::TwoA)))
 }
 
 /// Maps random bytes to letters. 256 is not a multiple of 52, so there is a slight bias: 5.6 of 5.7
 /// bits per letter remain.
-fn letters(secret: &[u8; 16]) -> String {
+fn token_letters(secret: &[u8; 16]) -> String {
     secret.iter().map(|byte| char::from(TOKEN_LETTERS[usize::from(*byte) % 52])).collect()
 }

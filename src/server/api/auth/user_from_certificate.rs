@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use http::Extensions;
 
-use crate::connections::tls::Secured;
+use crate::connections::tls::TlsPeerIdentity;
 use crate::members::core::Core;
 
 /// The user's name from a client's certificate. `None`: `--client-cert-auth` is off, or there is no
 /// name.
 pub fn user_from_certificate(core: &Core, extensions: &Extensions) -> Option<Arc<str>> {
-    let secured = extensions.get::<Secured>().filter(|_| core.certificates_name_users)?;
+    let secured = extensions.get::<TlsPeerIdentity>().filter(|_| core.certificates_name_users)?;
     secured.common_name.clone().filter(|name| !name.is_empty())
 }

@@ -6,48 +6,48 @@ use std::task::{Context, Poll, ready};
 
 use futures_util::Stream;
 
-use crate::connections::reply::{Body, Part, frame_lengths};
+use crate::connections::reply::{Body, BodyPart, frame_lengths};
 use crate::members::core::Core;
-use crate::telemetry::metrics::Started;
+use crate::telemetry::metrics::StartedCall;
 
 /// A response stream that records metrics for its messages and its end.
-pub struct Counted {
+pub struct MeteredStream {
     core: Rc<Core>,
     /// `None`: the stream has ended.
-    call: Option<Started>,
+    call: Option<StartedCall>,
     body: Body,
 }
 
-impl Stream for Counted {
-    type Item = Part;
+impl Stream for MeteredStream {
+    type Item = BodyPart;
 
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Part>> {
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<BodyPart>> {
         let part = ready!(self.body.poll_part(cx));
         match (&part, self.call) {
-            (Some(Part::Message(frames)), Some(call)) => {
+            (Some(BodyPart::Message(frames)), Some(call)) => {
                 let mut metrics = self.core.grpc_metrics.borrow_mut();
-                frame_lengths(frames).for_each(|len| metrics.sent(call.route, len));
+                frame_lengths(frames).for_each(|len| metrics.record_sent(call.route, len));
             }
-            (Some(Part::End(status)), Some(_)) => self.end(status.code),
+            (Some(BodyPart::End(status)), Some(_)) => self.end(status.code),
             _ => {}
         }
         Poll::Ready(part)
     }
 }
 
-impl Counted {
-    pub fn body(core: Rc<Core>, call: Started, body: Body) -> Body {
-        Body::pulled(Counted { core, call: Some(call), body })
+impl MeteredStream {
+    pub fn body(core: Rc<Core>, call: StartedCall, body: Body) -> Body {
+        Body::from_stream(MeteredStream { core, call: Some(call), body })
     }
 
     fn end(&mut self, code: u8) {
         if let Some(call) = self.call.take() {
-            self.core.grpc_metrics.borrow_mut().handled(call, code);
+            self.core.grpc_metrics.borrow_mut().record_handled(call, code);
         }
     }
 }
 
-impl Drop for Counted {
+impl Drop for MeteredStream {
     fn drop(&mut self) {
         // The client cancelled before the end.
         self.end(norn_node::Code::Canceled as u8);

@@ -1,7 +1,7 @@
 //! The size limit of a client's messages.
 
 use crate::connections::compression::Compression;
-pub use crate::connections::grpc_frames::{Frames, check_len};
+pub use crate::connections::grpc_frames::{MessageReader, check_len};
 use crate::members::core::Core;
 
 /// Bytes allowed above `--max-request-bytes` for the encoding of a message. The value is etcd's.
@@ -12,8 +12,8 @@ pub fn message_bytes_max(core: &Core) -> usize {
     core.with_node(|node| node.config().request_bytes_max) + OVERHEAD_BYTES
 }
 
-impl Frames {
-    pub fn new(core: &Core, compression: Compression) -> Frames {
-        Frames::with_limit(message_bytes_max(core), compression)
+impl MessageReader {
+    pub fn new(core: &Core, compression: Compression) -> MessageReader {
+        MessageReader::with_limit(message_bytes_max(core), compression)
     }
 }

@@ -8,7 +8,7 @@ use norn_node::Code;
 use prost::Message;
 
 use super::streams::decode;
-use crate::connections::reply::{Body, Part, Status, framed};
+use crate::connections::reply::{Body, BodyPart, Status, framed};
 use crate::machine::runtime::sync::mpsc;
 use crate::machine::runtime::{self, task};
 use crate::members::core::{Core, Phase};
@@ -47,7 +47,7 @@ pub fn watch(core: &Rc<Core>, message: Bytes) -> Result<Body, Status> {
     let first = framed(if is_known(message)? { SERVING } else { SERVICE_UNKNOWN });
     let mut phase = core.phase();
     task::spawn_local(async move {
-        if sender.send(Part::Message(first)).await.is_err() {
+        if sender.send(BodyPart::Message(first)).await.is_err() {
             return;
         }
         // The stream stays open until the client or the server ends.

@@ -41,7 +41,7 @@ async fn renew_at_leader(caller: &Caller, message: Bytes) -> Result<Bytes, Statu
         Bytes::from(reply.encode_to_vec())
     };
     let call = (Method::LeaseKeepAlive, message.clone());
-    at_leader(caller, call, "/leases", message.clone(), from_leader, not_found).await
+    call_or_forward(caller, call, "/leases", message.clone(), from_leader, not_found).await
 }
 
 pub async fn time_to_live(caller: &Caller, message: Bytes) -> Result<Bytes, Status> {
@@ -64,7 +64,7 @@ pub async fn time_to_live(caller: &Caller, message: Bytes) -> Result<Bytes, Stat
     };
     let call = (Method::LeaseTimeToLive, message);
     let body = forwarded.encode_to_vec().into();
-    at_leader(caller, call, "/leases/internal", body, from_leader, not_found).await
+    call_or_forward(caller, call, "/leases/internal", body, from_leader, not_found).await
 }
 
 pub(super) fn header(core: &Core) -> pb::ResponseHeader {
@@ -79,7 +79,7 @@ pub(super) fn header(core: &Core) -> pb::ResponseHeader {
 
 /// Tries the local node first. While this member is not the leader, it also forwards the call,
 /// retrying until one of them responds.
-async fn at_leader(
+async fn call_or_forward(
     caller: &Caller,
     (method, message): (Method, Bytes),
     path: &str,
@@ -88,7 +88,7 @@ async fn at_leader(
     not_found: impl Fn() -> Bytes,
 ) -> Result<Bytes, Status> {
     let timeout_ms = caller.with_node(|node| node.config().request_timeout_ms());
-    let tries = async {
+    let attempts = async {
         loop {
             match caller.call(method, message.clone()).await {
                 Err(Error::NotPrimaryLessor) => {}
@@ -96,12 +96,13 @@ async fn at_leader(
             }
             for url in leader_urls(caller) {
                 let body = forwarded.clone();
-                let asked = caller.transport.post_body(&url, path, "application/protobuf", body);
-                let answer = runtime::select! {
-                    answer = asked => answer,
-                    () = leader_changes(caller) => break,
+                let pending =
+                    caller.transport.post_pooled(&url, path, "application/protobuf", body);
+                let response = runtime::select! {
+                    response = pending => response,
+                    () = wait_for_leader_change(caller) => break,
                 };
-                match answer {
+                match response {
                     Ok((200, body)) => {
                         if let Some(reply) = from_leader(body) {
                             return Ok(reply);
@@ -114,7 +115,7 @@ async fn at_leader(
             time::sleep(FORWARD_RETRY).await;
         }
     };
-    match time::timeout(Duration::from_millis(timeout_ms), tries).await {
+    match time::timeout(Duration::from_millis(timeout_ms), attempts).await {
         Ok(result) => result,
         Err(_) if caller.with_node(|node| node.has_leader()) => Err(Error::Timeout.into()),
         Err(_) => Err(Error::NoLeader.into()),
@@ -123,10 +124,10 @@ async fn at_leader(
 
 /// Resolves when the leader changes. A leader that has lost power never responds, and a short lease
 /// would expire before the request times out.
-async fn leader_changes(core: &Core) {
+async fn wait_for_leader_change(core: &Core) {
     let leader = || core.with_node(|node| node.raft().leader());
-    let asked = leader();
-    while leader() == asked {
+    let pending = leader();
+    while leader() == pending {
         time::sleep(FORWARD_RETRY).await;
     }
 }
@@ -142,7 +143,7 @@ fn leader_urls(core: &Core) -> Vec<String> {
 }
 
 /// Promotion errors that a retry would not change.
-const PROMOTION_REFUSED: [Error; 7] = [
+const PERMANENT_PROMOTION_ERRORS: [Error; 7] = [
     Error::LearnerNotReady,
     Error::MemberNotLearner,
     Error::MemberNotEnoughStarted,
@@ -162,7 +163,7 @@ pub async fn promote(caller: &Caller, message: Bytes) -> Result<Bytes, Status> {
         Credentials::Token(token) => Some(&**token),
         _ => None,
     };
-    let tries = async {
+    let attempts = async {
         loop {
             match caller.call(Method::MemberPromote, message.clone()).await {
                 Err(Error::NotLeader) => {}
@@ -170,7 +171,7 @@ pub async fn promote(caller: &Caller, message: Bytes) -> Result<Bytes, Status> {
             }
             for url in leader_urls(caller) {
                 let path = format!("/members/promote/{id}");
-                match caller.transport.post_for(&url, &path, token).await {
+                match caller.transport.post_with_token(&url, &path, token).await {
                     Ok((200, _)) => {
                         // A linearizable list returns the new members once this member has applied
                         // the change.
@@ -182,8 +183,8 @@ pub async fn promote(caller: &Caller, message: Bytes) -> Result<Bytes, Status> {
                     // Other errors may be transient: that member may have lost leadership.
                     Ok((_, body)) => {
                         let text = String::from_utf8_lossy(&body).into_owned();
-                        let is_said = |error: &&Error| text.contains(&error.to_string());
-                        if let Some(error) = PROMOTION_REFUSED.iter().find(is_said) {
+                        let is_mentioned = |error: &&Error| text.contains(&error.to_string());
+                        if let Some(error) = PERMANENT_PROMOTION_ERRORS.iter().find(is_mentioned) {
                             return Err(error.clone().into());
                         }
                     }
@@ -193,7 +194,7 @@ pub async fn promote(caller: &Caller, message: Bytes) -> Result<Bytes, Status> {
             time::sleep(FORWARD_RETRY).await;
         }
     };
-    match time::timeout(Duration::from_millis(timeout_ms), tries).await {
+    match time::timeout(Duration::from_millis(timeout_ms), attempts).await {
         Ok(result) => result,
         Err(_) => Err(Error::Timeout.into()),
     }

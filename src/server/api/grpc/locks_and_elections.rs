@@ -13,17 +13,17 @@ use prost::Message;
 use super::streams;
 use crate::api::auth::Caller;
 pub use crate::connections::grpc_methods::Recipe;
-use crate::connections::reply::{Body, FRAME_HEAD_BYTES, Part, Status, framed};
+use crate::connections::reply::{Body, BodyPart, FRAME_HEAD_BYTES, Status, framed};
 use crate::machine::runtime::sync::mpsc;
 use crate::machine::runtime::{self, task};
 
 /// TTL in seconds of the lease for a client that provides none.
 const LEASE_TTL: i64 = 60;
 /// Number of responses buffered for a slow observer before the observation pauses.
-const LEADERS_MAX: usize = 4;
+const OBSERVE_BUFFER: usize = 4;
 
 pub async fn run(caller: &Caller, recipe: Recipe, message: Bytes) -> Result<Bytes, Status> {
-    let inner = Inner(caller);
+    let inner = RecipeClient(caller);
     Ok(match recipe {
         Recipe::Lock => inner.lock(decode(message)?).await?.encode_to_vec(),
         Recipe::Unlock => inner.unlock(decode(message)?).await?.encode_to_vec(),
@@ -41,47 +41,51 @@ fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
 
 /// An error within a recipe. Its code is lost, as in etcd, where recipes are clients of their own
 /// server.
-fn unknown(error: impl std::fmt::Display) -> Status {
+fn unknown_status(error: impl std::fmt::Display) -> Status {
     Status::new(Code::Unknown, error.to_string())
 }
 
 /// An in-process client that runs the recipes.
-struct Inner<'a>(&'a Caller);
+struct RecipeClient<'a>(&'a Caller);
 
 /// A client's key in the queue of a lock or election.
-struct Place {
+struct QueueEntry {
     key: Bytes,
     /// Revision that created the key. It decides the order in the queue.
     revision: i64,
     lease: i64,
 }
 
-impl Inner<'_> {
+impl RecipeClient<'_> {
     async fn lock(&self, request: lock::LockRequest) -> Result<lock::LockResponse, Status> {
-        let lease = self.lease(request.lease).await?;
-        let prefix = prefix(&request.name);
-        let key = key(&prefix, lease);
-        let oldest = range(first(&prefix));
+        let lease = self.lease_or_grant(request.lease).await?;
+        let prefix = queue_prefix(&request.name);
+        let key = queue_key(&prefix, lease);
+        let oldest = range_op(oldest_key_request(&prefix));
         let reply = self
             .txn(pb::TxnRequest {
-                compare: vec![made_at(&key, 0)],
-                success: vec![put(&key, Bytes::new(), lease), oldest.clone()],
-                failure: vec![range(one(&key)), oldest],
+                compare: vec![create_revision_is(&key, 0)],
+                success: vec![put_op(&key, Bytes::new(), lease), oldest.clone()],
+                failure: vec![range_op(get_request(&key)), oldest],
             })
             .await?;
-        let mine = if reply.succeeded { header_revision(&reply) } else { made(&reply, 0) };
-        let owner = listed(&reply, 1).first().map(|kv| kv.create_revision);
+        let mine = if reply.succeeded {
+            header_revision(&reply)
+        } else {
+            first_create_revision(&reply, 0)
+        };
+        let owner = range_result_kvs(&reply, 1).first().map(|kv| kv.create_revision);
         let header = if owner.is_none_or(|owner| owner == mine) {
             reply.header
         } else {
             // A client that stops waiting leaves the queue.
-            let place = Place { key: key.clone(), revision: mine, lease };
-            let mut leave = Leave { caller: self.0, leaves: Some(delete(&place.key)) };
-            self.wait_for_older(&prefix, place.revision).await?;
-            let reply = self.range(one(&place.key)).await?;
-            leave.leaves = None;
+            let entry = QueueEntry { key: key.clone(), revision: mine, lease };
+            let mut guard = QueueGuard { caller: self.0, cleanup: Some(delete_txn(&entry.key)) };
+            self.wait_for_older(&prefix, entry.revision).await?;
+            let reply = self.range(get_request(&entry.key)).await?;
+            guard.cleanup = None;
             if reply.kvs.is_empty() {
-                return Err(unknown("mutex: session is expired"));
+                return Err(unknown_status("mutex: session is expired"));
             }
             reply.header
         };
@@ -98,34 +102,38 @@ impl Inner<'_> {
         &self,
         request: election::CampaignRequest,
     ) -> Result<election::CampaignResponse, Status> {
-        let lease = self.lease(request.lease).await?;
-        let prefix = prefix(&request.name);
-        let key = key(&prefix, lease);
+        let lease = self.lease_or_grant(request.lease).await?;
+        let prefix = queue_prefix(&request.name);
+        let key = queue_key(&prefix, lease);
         let reply = self
             .txn(pb::TxnRequest {
-                compare: vec![made_at(&key, 0)],
-                success: vec![put(&key, request.value.clone(), lease)],
-                failure: vec![range(one(&key))],
+                compare: vec![create_revision_is(&key, 0)],
+                success: vec![put_op(&key, request.value.clone(), lease)],
+                failure: vec![range_op(get_request(&key))],
             })
             .await?;
-        let revision = if reply.succeeded { header_revision(&reply) } else { made(&reply, 0) };
-        let place = Place { key, revision, lease };
-        let mut leave = Leave { caller: self.0, leaves: Some(resignation(&place)) };
-        let says_else = |kv: &mvccpb::KeyValue| kv.value != request.value;
-        if !reply.succeeded && listed(&reply, 0).first().is_some_and(says_else) {
-            self.put_as_leader(&place, request.value).await?;
+        let revision = if reply.succeeded {
+            header_revision(&reply)
+        } else {
+            first_create_revision(&reply, 0)
+        };
+        let entry = QueueEntry { key, revision, lease };
+        let mut guard = QueueGuard { caller: self.0, cleanup: Some(resign_txn(&entry)) };
+        let has_other_value = |kv: &mvccpb::KeyValue| kv.value != request.value;
+        if !reply.succeeded && range_result_kvs(&reply, 0).first().is_some_and(has_other_value) {
+            self.put_as_leader(&entry, request.value).await?;
         }
-        self.wait_for_older(&prefix, place.revision).await?;
-        leave.leaves = None;
+        self.wait_for_older(&prefix, entry.revision).await?;
+        guard.cleanup = None;
         Ok(election::CampaignResponse {
             // This is the header of the first transaction, not of the moment of winning, as in
             // etcd.
             header: reply.header,
             leader: Some(election::LeaderKey {
                 name: request.name,
-                key: place.key,
-                rev: place.revision,
-                lease: place.lease,
+                key: entry.key,
+                rev: entry.revision,
+                lease: entry.lease,
             }),
         })
     }
@@ -134,8 +142,8 @@ impl Inner<'_> {
         &self,
         request: election::ProclaimRequest,
     ) -> Result<election::ProclaimResponse, Status> {
-        let place = self.place(request.leader).await?;
-        let header = self.put_as_leader(&place, request.value).await?;
+        let entry = self.entry_from_leader_key(request.leader).await?;
+        let header = self.put_as_leader(&entry, request.value).await?;
         Ok(election::ProclaimResponse { header })
     }
 
@@ -143,8 +151,8 @@ impl Inner<'_> {
         &self,
         request: election::ResignRequest,
     ) -> Result<election::ResignResponse, Status> {
-        let place = self.place(request.leader).await?;
-        let reply = self.txn(resignation(&place)).await?;
+        let entry = self.entry_from_leader_key(request.leader).await?;
+        let reply = self.txn(resign_txn(&entry)).await?;
         Ok(election::ResignResponse { header: reply.header })
     }
 
@@ -152,37 +160,40 @@ impl Inner<'_> {
         &self,
         request: election::LeaderRequest,
     ) -> Result<election::LeaderResponse, Status> {
-        let mut reply = self.range(first(&prefix(&request.name))).await?;
-        let kv = reply.kvs.pop().ok_or_else(|| unknown("election: no leader"))?;
+        let mut reply = self.range(oldest_key_request(&queue_prefix(&request.name))).await?;
+        let kv = reply.kvs.pop().ok_or_else(|| unknown_status("election: no leader"))?;
         Ok(election::LeaderResponse { header: reply.header, kv: Some(kv) })
     }
 
     async fn put_as_leader(
         &self,
-        place: &Place,
+        entry: &QueueEntry,
         value: Bytes,
     ) -> Result<Option<pb::ResponseHeader>, Status> {
         let reply = self
             .txn(pb::TxnRequest {
-                compare: vec![made_at(&place.key, place.revision)],
-                success: vec![put(&place.key, value, place.lease)],
+                compare: vec![create_revision_is(&entry.key, entry.revision)],
+                success: vec![put_op(&entry.key, value, entry.lease)],
                 failure: Vec::new(),
             })
             .await?;
         if !reply.succeeded {
-            return Err(unknown("election: not leader"));
+            return Err(unknown_status("election: not leader"));
         }
         Ok(reply.header)
     }
 
-    async fn place(&self, leader: Option<election::LeaderKey>) -> Result<Place, Status> {
-        let leader = leader.ok_or_else(|| unknown("\"leader\" field must be provided"))?;
-        let lease = self.lease(leader.lease).await?;
-        Ok(Place { key: leader.key, revision: leader.rev, lease })
+    async fn entry_from_leader_key(
+        &self,
+        leader: Option<election::LeaderKey>,
+    ) -> Result<QueueEntry, Status> {
+        let leader = leader.ok_or_else(|| unknown_status("\"leader\" field must be provided"))?;
+        let lease = self.lease_or_grant(leader.lease).await?;
+        Ok(QueueEntry { key: leader.key, revision: leader.rev, lease })
     }
 
     /// Returns the given lease, or grants a new one. Only the client renews it.
-    async fn lease(&self, given: i64) -> Result<i64, Status> {
+    async fn lease_or_grant(&self, given: i64) -> Result<i64, Status> {
         if given != 0 {
             return Ok(given);
         }
@@ -194,17 +205,18 @@ impl Inner<'_> {
     /// Waits until no key under the prefix is older than `revision`. It watches only its immediate
     /// predecessor, so each deletion wakes one client instead of all.
     async fn wait_for_older(&self, prefix: &Bytes, revision: i64) -> Result<(), Status> {
-        let youngest = pb::RangeRequest {
+        let predecessor = pb::RangeRequest {
             limit: 1,
             max_create_revision: revision - 1,
             sort_order: range_request::SortOrder::Descend as i32,
-            ..first(prefix)
+            ..oldest_key_request(prefix)
         };
         loop {
-            let reply = self.range(youngest.clone()).await?;
+            let reply = self.range(predecessor.clone()).await?;
             let Some(before) = reply.kvs.first() else { return Ok(()) };
             let since = reply.header.map_or(0, |header| header.revision);
-            let mut watcher = Watcher::open(self.0, before.key.clone(), Bytes::new(), since);
+            let mut watcher =
+                InternalWatcher::open(self.0, before.key.clone(), Bytes::new(), since);
             while !watcher.next().await?.events.iter().any(is_delete) {}
         }
     }
@@ -222,8 +234,9 @@ impl Inner<'_> {
         method: Method,
         request: &impl Message,
     ) -> Result<M, Status> {
-        let reply = self.0.call(method, request.encode_to_vec().into()).await.map_err(unknown)?;
-        M::decode(reply).map_err(unknown)
+        let reply =
+            self.0.call(method, request.encode_to_vec().into()).await.map_err(unknown_status)?;
+        M::decode(reply).map_err(unknown_status)
     }
 }
 
@@ -231,36 +244,36 @@ impl Inner<'_> {
 /// those of the next leader.
 pub fn observe(caller: &Caller, message: Bytes) -> Result<Body, Status> {
     let request: election::LeaderRequest = streams::decode(message)?;
-    let (sender, parts) = mpsc::channel(LEADERS_MAX);
+    let (sender, parts) = mpsc::channel(OBSERVE_BUFFER);
     let caller = caller.clone();
     task::spawn_local(async move {
-        let prefix = prefix(&request.name);
-        let gone = sender.clone();
+        let prefix = queue_prefix(&request.name);
+        let closed_probe = sender.clone();
         let status = runtime::select! {
             // `follow_leader` only ends with an error, and etcd has one message for all of them.
-            _ = follow(&caller, &prefix, &sender) => unknown("election: observe closed early"),
-            () = gone.closed() => Status::OK,
+            _ = follow_leader(&caller, &prefix, &sender) => unknown_status("election: observe closed early"),
+            () = closed_probe.closed() => Status::OK,
         };
-        let _ = gone.send(Part::End(status)).await;
+        let _ = closed_probe.send(BodyPart::End(status)).await;
     });
     Ok(Body::Stream(parts))
 }
 
-async fn follow(
+async fn follow_leader(
     caller: &Caller,
     prefix: &Bytes,
-    sender: &mpsc::Sender<Part>,
+    sender: &mpsc::Sender<BodyPart>,
 ) -> Result<(), Status> {
     loop {
-        let mut reply = Inner(caller).range(first(prefix)).await?;
+        let mut reply = RecipeClient(caller).range(oldest_key_request(prefix)).await?;
         let header = reply.header.unwrap_or_default();
         let (header, kv) = match reply.kvs.pop() {
             Some(kv) => (header, kv),
-            None => first_put(caller, prefix, header.revision).await?,
+            None => wait_for_first_put(caller, prefix, header.revision).await?,
         };
         let (key, since) = (kv.key.clone(), header.revision + 1);
-        tell(sender, header, kv).await?;
-        let mut watcher = Watcher::open(caller, key, Bytes::new(), since);
+        send_leader(sender, header, kv).await?;
+        let mut watcher = InternalWatcher::open(caller, key, Bytes::new(), since);
         let mut leads = true;
         while leads {
             let response = watcher.next().await?;
@@ -268,7 +281,7 @@ async fn follow(
             for event in response.events {
                 leads = !is_delete(&event);
                 match event.kv {
-                    Some(kv) if leads => tell(sender, header, kv).await?,
+                    Some(kv) if leads => send_leader(sender, header, kv).await?,
                     _ => break,
                 }
             }
@@ -277,12 +290,12 @@ async fn follow(
 }
 
 /// Returns the first key that is put under a prefix. There was none at `revision`.
-async fn first_put(
+async fn wait_for_first_put(
     caller: &Caller,
     prefix: &Bytes,
     revision: i64,
 ) -> Result<(pb::ResponseHeader, mvccpb::KeyValue), Status> {
-    let mut watcher = Watcher::open(caller, prefix.clone(), prefix_end(prefix), revision);
+    let mut watcher = InternalWatcher::open(caller, prefix.clone(), prefix_end(prefix), revision);
     loop {
         let response = watcher.next().await?;
         let header = response.header.unwrap_or_default();
@@ -294,26 +307,26 @@ async fn first_put(
     }
 }
 
-async fn tell(
-    sender: &mpsc::Sender<Part>,
+async fn send_leader(
+    sender: &mpsc::Sender<BodyPart>,
     header: pb::ResponseHeader,
     kv: mvccpb::KeyValue,
 ) -> Result<(), Status> {
     let response = election::LeaderResponse { header: Some(header), kv: Some(kv) };
-    let part = Part::Message(framed(&response.encode_to_vec()));
-    sender.send(part).await.map_err(|_| unknown("the observer has gone"))
+    let part = BodyPart::Message(framed(&response.encode_to_vec()));
+    sender.send(part).await.map_err(|_| unknown_status("the observer has gone"))
 }
 
 /// Removes a client's key from the queue if it stops waiting: it cancelled, timed out or hit an
 /// error.
-struct Leave<'a> {
+struct QueueGuard<'a> {
     caller: &'a Caller,
-    leaves: Option<pb::TxnRequest>,
+    cleanup: Option<pb::TxnRequest>,
 }
 
-impl Drop for Leave<'_> {
+impl Drop for QueueGuard<'_> {
     fn drop(&mut self) {
-        if let Some(request) = self.leaves.take() {
+        if let Some(request) = self.cleanup.take() {
             let caller = self.caller.clone();
             task::spawn_local(async move {
                 // If the call fails, the key is deleted when its lease expires.
@@ -324,41 +337,46 @@ impl Drop for Leave<'_> {
 }
 
 /// An internal watch stream with a single watch.
-struct Watcher<'a> {
+struct InternalWatcher<'a> {
     caller: &'a Caller,
     stream: StreamId,
-    parts: mpsc::UnboundedReceiver<Part>,
+    parts: mpsc::UnboundedReceiver<BodyPart>,
 }
 
-impl Watcher<'_> {
-    fn open(caller: &Caller, key: Bytes, range_end: Bytes, start_revision: i64) -> Watcher<'_> {
+impl InternalWatcher<'_> {
+    fn open(
+        caller: &Caller,
+        key: Bytes,
+        range_end: Bytes,
+        start_revision: i64,
+    ) -> InternalWatcher<'_> {
         let (stream, parts) = caller.open_watch();
         let create =
             pb::WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
         let request = pb::watch_request::RequestUnion::CreateRequest(create);
         let body = pb::WatchRequest { request_union: Some(request) }.encode_to_vec().into();
         caller.input(Input::WatchRequest { stream, body });
-        Watcher { caller, stream, parts }
+        InternalWatcher { caller, stream, parts }
     }
 
     async fn next(&mut self) -> Result<pb::WatchResponse, Status> {
-        let Some(Part::Message(frame)) = self.parts.recv().await else {
-            return Err(unknown(Error::Stopped));
+        let Some(BodyPart::Message(frame)) = self.parts.recv().await else {
+            return Err(unknown_status(Error::Stopped));
         };
-        self.caller.watch_taken(self.stream);
+        self.caller.watch_response_consumed(self.stream);
         let response =
-            pb::WatchResponse::decode(frame.slice(FRAME_HEAD_BYTES..)).map_err(unknown)?;
+            pb::WatchResponse::decode(frame.slice(FRAME_HEAD_BYTES..)).map_err(unknown_status)?;
         if response.compact_revision != 0 {
-            return Err(unknown(Error::Compacted));
+            return Err(unknown_status(Error::Compacted));
         }
         if response.canceled {
-            return Err(unknown(response.cancel_reason));
+            return Err(unknown_status(response.cancel_reason));
         }
         Ok(response)
     }
 }
 
-impl Drop for Watcher<'_> {
+impl Drop for InternalWatcher<'_> {
     fn drop(&mut self) {
         self.caller.close_watch(self.stream);
     }
@@ -369,7 +387,7 @@ fn is_delete(event: &mvccpb::Event) -> bool {
 }
 
 /// The prefix of all keys of a queue.
-fn prefix(name: &Bytes) -> Bytes {
+fn queue_prefix(name: &Bytes) -> Bytes {
     [name, b"/".as_slice()].concat().into()
 }
 
@@ -382,19 +400,19 @@ fn prefix_end(prefix: &Bytes) -> Bytes {
 }
 
 /// The key of a lease in a queue: the lease id in hexadecimal, with its sign.
-fn key(prefix: &Bytes, lease: i64) -> Bytes {
+fn queue_key(prefix: &Bytes, lease: i64) -> Bytes {
     let mut id = String::new();
     let sign = if lease < 0 { "-" } else { "" };
     let _ = write!(id, "{sign}{:x}", lease.unsigned_abs());
     [prefix, id.as_bytes()].concat().into()
 }
 
-fn one(key: &Bytes) -> pb::RangeRequest {
+fn get_request(key: &Bytes) -> pb::RangeRequest {
     pb::RangeRequest { key: key.clone(), ..Default::default() }
 }
 
 /// A request for the oldest key under a prefix.
-fn first(prefix: &Bytes) -> pb::RangeRequest {
+fn oldest_key_request(prefix: &Bytes) -> pb::RangeRequest {
     pb::RangeRequest {
         key: prefix.clone(),
         range_end: prefix_end(prefix),
@@ -405,11 +423,11 @@ fn first(prefix: &Bytes) -> pb::RangeRequest {
     }
 }
 
-fn range(request: pb::RangeRequest) -> pb::RequestOp {
+fn range_op(request: pb::RangeRequest) -> pb::RequestOp {
     pb::RequestOp { request: Some(request_op::Request::RequestRange(request)) }
 }
 
-fn put(key: &Bytes, value: Bytes, lease: i64) -> pb::RequestOp {
+fn put_op(key: &Bytes, value: Bytes, lease: i64) -> pb::RequestOp {
     let request = pb::PutRequest { key: key.clone(), value, lease, ..Default::default() };
     pb::RequestOp { request: Some(request_op::Request::RequestPut(request)) }
 }
@@ -419,21 +437,21 @@ fn delete_op(key: &Bytes) -> pb::RequestOp {
     pb::RequestOp { request: Some(request_op::Request::RequestDeleteRange(request)) }
 }
 
-fn delete(key: &Bytes) -> pb::TxnRequest {
+fn delete_txn(key: &Bytes) -> pb::TxnRequest {
     pb::TxnRequest { success: vec![delete_op(key)], ..Default::default() }
 }
 
 /// A transaction that deletes the entry's key if it still has the same create revision.
-fn resignation(place: &Place) -> pb::TxnRequest {
+fn resign_txn(entry: &QueueEntry) -> pb::TxnRequest {
     pb::TxnRequest {
-        compare: vec![made_at(&place.key, place.revision)],
-        success: vec![delete_op(&place.key)],
+        compare: vec![create_revision_is(&entry.key, entry.revision)],
+        success: vec![delete_op(&entry.key)],
         failure: Vec::new(),
     }
 }
 
 /// A comparison that the key has this create revision; 0 means that it does not exist.
-fn made_at(key: &Bytes, revision: i64) -> pb::Compare {
+fn create_revision_is(key: &Bytes, revision: i64) -> pb::Compare {
     pb::Compare {
         result: compare::CompareResult::Equal as i32,
         target: compare::CompareTarget::Create as i32,
@@ -448,7 +466,7 @@ fn header_revision(reply: &pb::TxnResponse) -> i64 {
 }
 
 /// The keys that the operation at index `at` of a transaction returned.
-fn listed(reply: &pb::TxnResponse, at: usize) -> &[mvccpb::KeyValue] {
+fn range_result_kvs(reply: &pb::TxnResponse, at: usize) -> &[mvccpb::KeyValue] {
     match reply.responses.get(at).and_then(|op| op.response.as_ref()) {
         Some(response_op::Response::ResponseRange(reply)) => &reply.kvs,
         _ => &[],
@@ -456,8 +474,8 @@ fn listed(reply: &pb::TxnResponse, at: usize) -> &[mvccpb::KeyValue] {
 }
 
 /// The create revision of the first of those keys, or 0 if there is none.
-fn made(reply: &pb::TxnResponse, at: usize) -> i64 {
-    listed(reply, at).first().map_or(0, |kv| kv.create_revision)
+fn first_create_revision(reply: &pb::TxnResponse, at: usize) -> i64 {
+    range_result_kvs(reply, at).first().map_or(0, |kv| kv.create_revision)
 }
 
 #[cfg(test)]
@@ -465,11 +483,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_the_lease_in_hexadecimal() {
-        let prefix = prefix(&Bytes::from_static(b"name"));
-        assert_eq!(key(&prefix, 0x2d70_96a7), "name/2d7096a7");
-        assert_eq!(key(&prefix, -255), "name/-ff");
-        assert_eq!(key(&prefix, i64::MIN), "name/-8000000000000000");
+    fn queue_key_is_the_lease_in_hex() {
+        let prefix = queue_prefix(&Bytes::from_static(b"name"));
+        assert_eq!(queue_key(&prefix, 0x2d70_96a7), "name/2d7096a7");
+        assert_eq!(queue_key(&prefix, -255), "name/-ff");
+        assert_eq!(queue_key(&prefix, i64::MIN), "name/-8000000000000000");
         assert_eq!(prefix_end(&prefix), "name0");
     }
 }

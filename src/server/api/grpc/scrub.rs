@@ -8,30 +8,36 @@ use norn_proto::etcdserverpb as pb;
 use norn_proto::nornpb::{ScrubRequest, ScrubResponse};
 use prost::Message;
 
-use super::framing::Frames;
+use super::framing::MessageReader;
 use crate::api::auth::Caller;
-use crate::connections::http2_stream::{self, Inbound, Respond, refuse};
-use crate::connections::reply::{Body, Part, Status, framed, response};
+use crate::connections::http2_stream::{self, RequestBody, Responder, send_status};
+use crate::connections::reply::{Body, BodyPart, Status, framed, grpc_response};
 use crate::members::repair::scrub;
 
 pub(super) const PATH: &str = "/nornpb.Maintenance/Scrub";
 
 /// Runs a scrub to its end, even if the client goes away.
-pub(super) async fn serve(caller: Caller, mut frames: Frames, mut body: Inbound, respond: Respond) {
+pub(super) async fn serve(
+    caller: Caller,
+    mut frames: MessageReader,
+    mut body: RequestBody,
+    respond: Responder,
+) {
     match run(&caller, &mut frames, &mut body).await {
         Ok(report) => {
-            let parts = [Part::Message(framed(&report.encode_to_vec())), Part::End(Status::OK)];
-            let body = Body::pulled(futures_util::stream::iter(parts));
-            http2_stream::send(respond, response(body)).await;
+            let parts =
+                [BodyPart::Message(framed(&report.encode_to_vec())), BodyPart::End(Status::OK)];
+            let body = Body::from_stream(futures_util::stream::iter(parts));
+            http2_stream::send(respond, grpc_response(body)).await;
         }
-        Err(status) => refuse(respond, &status),
+        Err(status) => send_status(respond, &status),
     }
 }
 
 async fn run(
     caller: &Caller,
-    frames: &mut Frames,
-    body: &mut Inbound,
+    frames: &mut MessageReader,
+    body: &mut RequestBody,
 ) -> Result<ScrubResponse, Status> {
     let message = poll_fn(|cx| frames.poll_message(body, cx)).await;
     let message = message.unwrap_or_else(|| Err(Status::new(Code::Internal, "unexpected EOF")))?;
@@ -40,7 +46,7 @@ async fn run(
     // A scrub requires the same permission as HashKV. Hashing a future revision checks it at no
     // cost.
     let probe = pb::HashKvRequest { revision: i64::MAX }.encode_to_vec().into();
-    match core.call_by(caller.by.clone(), Method::HashKv, probe).await {
+    match core.call_as(caller.by.clone(), Method::HashKv, probe).await {
         Ok(_) | Err(Error::FutureRevision) => {}
         Err(error) => return Err(error.into()),
     }

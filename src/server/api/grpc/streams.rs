@@ -10,18 +10,18 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use futures_util::stream::{iter, poll_fn};
 use futures_util::{Stream, StreamExt as _};
-use norn_node::{Chunk, Code, Credentials, Error, Input, Method, RangeStream, StreamId};
+use norn_node::{Code, Credentials, Error, Input, Method, RangeStream, StreamId, StreamStep};
 use norn_proto::etcdserverpb as pb;
 use norn_storage::{DiskRead, FileName};
 use prost::Message;
 use sha2::{Digest, Sha256};
 
+use super::generator::generate;
 pub use super::leader_calls::{downgrade, promote, time_to_live};
 use super::leader_calls::{header, renew};
-use super::made_parts::made_by;
-use super::question::{Question, Source};
+use super::request_stream::{MessageSource, RequestStream};
 use crate::api::auth::Caller;
-use crate::connections::reply::{Body, Part, Status, frame_head, frame_lengths, framed};
+use crate::connections::reply::{Body, BodyPart, Status, frame_head, frame_lengths, framed};
 use crate::connections::threads::shared_node::SharedNode;
 use crate::machine::runtime::disk::Reader;
 use crate::machine::runtime::sync::mpsc;
@@ -38,12 +38,12 @@ pub use crate::compat::health_watch;
 const PARTS_MAX: usize = 4;
 /// Bytes of a range that are read on this thread before another thread reads the rest. Most ranges
 /// are smaller, and waking another thread costs as much as reading a hundred keys.
-const BEGINNING_BYTES: usize = 512 << 10;
+const INLINE_RANGE_BYTES: usize = 512 << 10;
 /// Bytes per message of a snapshot, as etcd sends them.
 const BLOB_BYTES: usize = 32 << 10;
 /// Number of consecutive checks without a leader after which a stream that requires one ends.
 /// Checks are one election timeout apart.
-const LEADERLESS_MAX: u32 = 3;
+const LEADERLESS_CHECKS_MAX: u32 = 3;
 /// Number of watch requests passed to the node between checks for backpressure. Each has at most
 /// one response, so this and `RESPONSES_IN_FLIGHT_MAX` bound what a client that never reads can
 /// leave buffered.
@@ -52,18 +52,18 @@ const WATCH_REQUESTS_MAX: usize = 64;
 /// request.
 const RENEWALS_MAX: usize = 32;
 
-pub fn watch(question: Question, needs_leader: bool) -> Body {
-    let core = Rc::clone(&question.caller.core);
+pub fn watch(requests_in: RequestStream, needs_leader: bool) -> Body {
+    let core = Rc::clone(&requests_in.caller.core);
     // In-process callers take one response at a time.
-    let takes_several = matches!(question.source, Source::Client { .. });
-    let (stream, parts) = question.caller.open_watch_for(takes_several);
+    let accepts_batches = matches!(requests_in.source, MessageSource::Client { .. });
+    let (stream, parts) = requests_in.caller.open_watch_for(accepts_batches);
     let reader = Rc::clone(&core);
     task::spawn_local(async move {
-        let requests = read_watch(&reader, question, stream);
+        let requests = read_watch_requests(&reader, requests_in, stream);
         if needs_leader {
             runtime::select! {
                 () = requests => {}
-                () = leaderless(Rc::clone(&reader)) => {
+                () = wait_until_leaderless(Rc::clone(&reader)) => {
                     reader.end_watch(stream, Error::NoLeader.into());
                 }
             }
@@ -71,7 +71,7 @@ pub fn watch(question: Question, needs_leader: bool) -> Body {
             requests.await;
         }
     });
-    Body::pulled(WatchResponses { core, stream, parts })
+    Body::from_stream(WatchResponses { core, stream, parts })
 }
 
 /// The responses of one watch stream. Consuming one frees capacity for another. Dropping this
@@ -81,16 +81,16 @@ struct WatchResponses {
     stream: StreamId,
     /// The channel is unbounded but stays short: at `RESPONSES_IN_FLIGHT_MAX` the node stops
     /// sending events, and no more requests are read.
-    parts: mpsc::UnboundedReceiver<Part>,
+    parts: mpsc::UnboundedReceiver<BodyPart>,
 }
 
 impl Stream for WatchResponses {
-    type Item = Part;
+    type Item = BodyPart;
 
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Part>> {
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<BodyPart>> {
         let part = ready!(self.parts.poll_recv(cx));
-        if let Some(Part::Message(frames)) = &part {
-            self.core.watch_took(self.stream, frame_lengths(frames).count());
+        if let Some(BodyPart::Message(frames)) = &part {
+            self.core.watch_responses_consumed(self.stream, frame_lengths(frames).count());
         }
         Poll::Ready(part)
     }
@@ -105,41 +105,41 @@ impl Drop for WatchResponses {
 /// Reads the requests of a watch stream until the client half-closes. It pauses while too many
 /// responses are buffered, and HTTP/2 flow control then stops the client. A half-closed stream
 /// still gets its events without this task.
-async fn read_watch(core: &Rc<Core>, mut question: Question, stream: StreamId) {
-    let mut given = 0;
-    while let Some(next) = question.next().await {
-        let body = match next.and_then(checked::<pb::WatchRequest>) {
+async fn read_watch_requests(core: &Rc<Core>, mut requests_in: RequestStream, stream: StreamId) {
+    let mut submitted = 0;
+    while let Some(next) = requests_in.next().await {
+        let body = match next.and_then(validate_message::<pb::WatchRequest>) {
             Ok(body) => body,
             Err(status) => {
                 core.grpc_metrics.borrow_mut().stream_failed(StreamFailure::WatchReceive);
                 return core.end_watch(stream, status);
             }
         };
-        if let Credentials::Token(_) = question.caller.by {
+        if let Credentials::Token(_) = requests_in.caller.by {
             // The node learns of a token later than the member that issued it, so this call waits
             // until it has caught up. If the token is invalid, the node rejects the watch request.
-            let known = question.caller.call(Method::Identify, Bytes::new()).await;
+            let known = requests_in.caller.call(Method::Identify, Bytes::new()).await;
             if let Err(error) = known
-                && question.has_expired()
+                && requests_in.has_expired()
                 && creates_watch(&body)
             {
                 // Clients match responses to requests by order, so earlier responses go first.
-                core.watch_room(stream).await;
-                core.answer_watch(stream, &refusal(core, &error));
+                core.wait_for_watch_capacity(stream).await;
+                core.send_watch_response(stream, &watch_rejection(core, &error));
                 continue;
             }
         }
         core.input(Input::WatchRequest { stream, body });
-        given += 1;
-        if given == WATCH_REQUESTS_MAX {
-            core.watch_room(stream).await;
-            given = 0;
+        submitted += 1;
+        if submitted == WATCH_REQUESTS_MAX {
+            core.wait_for_watch_capacity(stream).await;
+            submitted = 0;
         }
     }
 }
 
 /// The response to a client that may not create this watch.
-fn refusal(core: &Core, error: &Error) -> Bytes {
+fn watch_rejection(core: &Core, error: &Error) -> Bytes {
     let response = pb::WatchResponse {
         header: Some(header(core)),
         watch_id: -1,
@@ -174,31 +174,32 @@ pub fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
 ///
 /// # Errors
 /// The bytes are not a valid message.
-pub fn checked<M: Message + Default>(message: Bytes) -> Result<Bytes, Status> {
+pub fn validate_message<M: Message + Default>(message: Bytes) -> Result<Bytes, Status> {
     decode::<M>(message.clone()).map(|_| message)
 }
 
 /// Resolves when the cluster has had no leader for too long.
-async fn leaderless(core: Rc<Core>) {
-    let mut looks = 0;
+async fn wait_until_leaderless(core: Rc<Core>) {
+    let mut checks = 0;
     let every = Duration::from_millis(core.with_node(|node| node.config().election_ms()));
-    while looks < LEADERLESS_MAX {
+    while checks < LEADERLESS_CHECKS_MAX {
         time::sleep(every).await;
-        looks = if core.with_node(|node| node.has_leader()) { 0 } else { looks + 1 };
+        checks = if core.with_node(|node| node.has_leader()) { 0 } else { checks + 1 };
     }
 }
 
 /// Serves a LeaseKeepAlive stream. Responses are produced when the connection polls for them, so a
 /// renewal needs no task or queue.
-pub fn keep_alive(question: Question, needs_leader: bool) -> Body {
-    let core = Rc::clone(&question.caller.core);
-    let leaderless = needs_leader.then(|| Box::pin(leaderless(Rc::clone(&core))));
-    let mut stream = KeepAlives { core, question, leaderless, is_answering: false };
-    Body::pulled(made_by(async move |hand| {
+pub fn keep_alive(requests_in: RequestStream, needs_leader: bool) -> Body {
+    let core = Rc::clone(&requests_in.caller.core);
+    let leaderless = needs_leader.then(|| Box::pin(wait_until_leaderless(Rc::clone(&core))));
+    let mut stream =
+        KeepAliveStream { core, requests: requests_in, leaderless, is_renewing: false };
+    Body::from_stream(generate(async move |yielder| {
         loop {
             let (replies, end) = stream.next().await;
             for reply in replies {
-                hand.over(Part::Message(framed(&reply))).await;
+                yielder.send(BodyPart::Message(framed(&reply))).await;
             }
             if let Some(status) = end {
                 return status;
@@ -208,27 +209,30 @@ pub fn keep_alive(question: Question, needs_leader: bool) -> Body {
 }
 
 /// The renewals of one stream, which are served in order.
-struct KeepAlives<L> {
+struct KeepAliveStream<L> {
     core: Rc<Core>,
-    question: Question,
+    requests: RequestStream,
     /// Resolves when the cluster has had no leader for too long. `None` if the client does not
     /// require a leader.
     leaderless: Option<Pin<Box<L>>>,
-    is_answering: bool,
+    is_renewing: bool,
 }
 
-impl<L: Future<Output = ()>> KeepAlives<L> {
+impl<L: Future<Output = ()>> KeepAliveStream<L> {
     /// Returns the next responses, and the status if the stream ends after them. Renewals that
     /// arrive together share a turn. A client with many leases sends them all at once, and gives up
     /// on those without a response within seconds.
     async fn next(&mut self) -> (Vec<Bytes>, Option<Status>) {
-        let KeepAlives { core, question, leaderless, is_answering } = self;
-        let answers = async {
+        let KeepAliveStream { core, requests: requests_in, leaderless, is_renewing: is_answering } =
+            self;
+        let responses = async {
             let (mut renewals, mut end) = (Vec::new(), None);
-            let mut next = Some(question.next().await);
-            while let Some(said) = next {
-                match said.map(|said| said.and_then(checked::<pb::LeaseKeepAliveRequest>)) {
-                    Some(Ok(message)) => renewals.push((question.caller.clone(), message)),
+            let mut next = Some(requests_in.next().await);
+            while let Some(received) = next {
+                match received.map(|received| {
+                    received.and_then(validate_message::<pb::LeaseKeepAliveRequest>)
+                }) {
+                    Some(Ok(message)) => renewals.push((requests_in.caller.clone(), message)),
                     Some(Err(status)) => {
                         core.grpc_metrics.borrow_mut().stream_failed(StreamFailure::LeaseReceive);
                         end = Some(status);
@@ -239,7 +243,7 @@ impl<L: Future<Output = ()>> KeepAlives<L> {
                         break;
                     }
                 }
-                next = if renewals.len() < RENEWALS_MAX { question.next_if_there() } else { None };
+                next = if renewals.len() < RENEWALS_MAX { requests_in.try_next() } else { None };
             }
             *is_answering = !renewals.is_empty();
             let renewed =
@@ -256,21 +260,21 @@ impl<L: Future<Output = ()>> KeepAlives<L> {
             }
             (replies, end)
         };
-        let answers = match leaderless {
-            None => answers.await,
+        let responses = match leaderless {
+            None => responses.await,
             Some(leaderless) => runtime::select! {
-                answers = answers => answers,
+                responses = responses => responses,
                 () = leaderless => (Vec::new(), Some(Error::NoLeader.into())),
             },
         };
-        self.is_answering = false;
-        answers
+        self.is_renewing = false;
+        responses
     }
 }
 
-impl<L> Drop for KeepAlives<L> {
+impl<L> Drop for KeepAliveStream<L> {
     fn drop(&mut self) {
-        if self.is_answering {
+        if self.is_renewing {
             // The client has gone.
             self.core.grpc_metrics.borrow_mut().stream_failed(StreamFailure::LeaseSend);
         }
@@ -280,47 +284,48 @@ impl<L> Drop for KeepAlives<L> {
 pub async fn range(caller: &Caller, message: Bytes) -> Result<Body, Status> {
     let encoded = message.clone();
     let request: pb::RangeRequest = decode(message)?;
-    let mut stream = RangeStream::new(&request)?.with_heads(frame_head);
+    let mut stream = RangeStream::new(&request)?.with_length_prefix(frame_head);
     if !stream.is_serializable {
         caller.call(Method::Barrier, Bytes::new()).await?;
     }
     caller.call(Method::MayRead, encoded).await?;
-    let (core, node) = (Rc::clone(&caller.core), caller.readable());
-    let (mut begun, mut bytes) = (Vec::new(), 0);
-    while bytes < BEGINNING_BYTES {
-        let end = match core.has_read(next_chunk(&node, &mut stream).await) {
+    let (core, node) = (Rc::clone(&caller.core), caller.shared_node());
+    let (mut first_parts, mut bytes) = (Vec::new(), 0);
+    while bytes < INLINE_RANGE_BYTES {
+        let end = match core.check_read_result(next_chunk(&node, &mut stream).await) {
             Ok(Some(chunk)) => {
                 bytes += chunk.len();
-                begun.push(Part::Message(chunk));
+                first_parts.push(BodyPart::Message(chunk));
                 continue;
             }
             Ok(None) => Status::OK,
             // An error before the first chunk fails the whole call, so no stream is opened until
             // then.
-            Err(error) if begun.is_empty() => return Err(error.into()),
+            Err(error) if first_parts.is_empty() => return Err(error.into()),
             Err(error) => error.into(),
         };
-        begun.push(Part::End(end));
-        return Ok(Body::pulled(iter(begun)));
+        first_parts.push(BodyPart::End(end));
+        return Ok(Body::from_stream(iter(first_parts)));
     }
     let (sender, mut parts) = mpsc::channel(PARTS_MAX);
     task::spawn_local(async move {
         // `send_chunks` also reports an error to the client.
-        let _ = core.has_read(runtime::beside(chunks(node, stream, sender)).await);
+        let _ =
+            core.check_read_result(runtime::run_on_helper(send_chunks(node, stream, sender)).await);
     });
-    Ok(Body::pulled(iter(begun).chain(poll_fn(move |cx| parts.poll_recv(cx)))))
+    Ok(Body::from_stream(iter(first_parts).chain(poll_fn(move |cx| parts.poll_recv(cx)))))
 }
 
 /// Sends the remaining chunks of a range.
-async fn chunks(
+async fn send_chunks(
     node: Arc<SharedNode>,
     mut stream: RangeStream,
-    sender: mpsc::Sender<Part>,
+    sender: mpsc::Sender<BodyPart>,
 ) -> Result<(), Error> {
     let end = loop {
         match next_chunk(&node, &mut stream).await {
             Ok(Some(chunk)) => {
-                if sender.send(Part::Message(chunk)).await.is_err() {
+                if sender.send(BodyPart::Message(chunk)).await.is_err() {
                     return Ok(());
                 }
             }
@@ -329,7 +334,7 @@ async fn chunks(
         }
     };
     let status = end.as_ref().map_or_else(|error| error.clone().into(), |()| Status::OK);
-    let _ = sender.send(Part::End(status)).await;
+    let _ = sender.send(BodyPart::End(status)).await;
     end
 }
 
@@ -338,10 +343,10 @@ async fn next_chunk(node: &SharedNode, stream: &mut RangeStream) -> Result<Optio
     loop {
         // Lets other tasks run first.
         task::yield_now().await;
-        match node.look_between_turns(|node| stream.next(node)).await? {
-            Chunk::Later => {}
-            Chunk::Message(chunk) => return Ok(Some(chunk)),
-            Chunk::Over => return Ok(None),
+        match node.read_between_turns(|node| stream.next(node)).await? {
+            StreamStep::Later => {}
+            StreamStep::Message(chunk) => return Ok(Some(chunk)),
+            StreamStep::Over => return Ok(None),
         }
     }
 }
@@ -355,7 +360,7 @@ pub async fn snapshot(caller: &Caller) -> Result<Body, Status> {
     let (sender, parts) = mpsc::channel(PARTS_MAX);
     let core = Rc::clone(&caller.core);
     task::spawn_local(async move {
-        runtime::beside(send_file(core.reader(), file.clone(), version, sender)).await;
+        runtime::run_on_helper(send_file(core.reader(), file.clone(), version, sender)).await;
         core.disk_metrics.export.observe(began.elapsed());
         core.input(Input::ExportDone { file });
     });
@@ -363,16 +368,16 @@ pub async fn snapshot(caller: &Caller) -> Result<Body, Status> {
 }
 
 /// Sends a file, its hash, and the end of the call.
-async fn send_file(reader: Reader, file: FileName, version: String, parts: mpsc::Sender<Part>) {
+async fn send_file(reader: Reader, file: FileName, version: String, parts: mpsc::Sender<BodyPart>) {
     let sent = send_blobs(&reader, &file, &version, &parts).await;
-    let _ = parts.send(Part::End(sent.err().unwrap_or(Status::OK))).await;
+    let _ = parts.send(BodyPart::End(sent.err().unwrap_or(Status::OK))).await;
 }
 
 async fn send_blobs(
     reader: &Reader,
     file: &FileName,
     version: &str,
-    parts: &mpsc::Sender<Part>,
+    parts: &mpsc::Sender<BodyPart>,
 ) -> Result<(), Status> {
     let failed = |error: norn_storage::DiskError| Status::new(Code::Internal, error.to_string());
     let len = reader.len(file).map_err(failed)?.unwrap_or(0);
@@ -394,12 +399,12 @@ async fn send_blobs(
             version: version.to_owned(),
             ..Default::default()
         };
-        if parts.send(Part::Message(framed(&message.encode_to_vec()))).await.is_err() {
+        if parts.send(BodyPart::Message(framed(&message.encode_to_vec()))).await.is_err() {
             return Ok(());
         }
     }
     let blob = Bytes::copy_from_slice(&hash.finalize());
     let message = pb::SnapshotResponse { blob, version: version.to_owned(), ..Default::default() };
-    let _ = parts.send(Part::Message(framed(&message.encode_to_vec()))).await;
+    let _ = parts.send(BodyPart::Message(framed(&message.encode_to_vec()))).await;
     Ok(())
 }

@@ -16,7 +16,7 @@ use super::{debug, gateway, paths, websocket};
 use crate::api::auth::user_from_certificate;
 use crate::config::ServerConfig;
 use crate::connections::reply::{Body, JSON, PLAIN, page};
-use crate::connections::tls::Secured;
+use crate::connections::tls::TlsPeerIdentity;
 use crate::members::core::Core;
 
 /// Serves a client's HTTP request: a gateway call, a debug page, or health, version and metrics.
@@ -24,34 +24,34 @@ pub async fn serve<B>(core: Rc<Core>, config: &ServerConfig, request: Request<B>
 where
     B: http_body::Body<Data = Bytes> + 'static,
 {
-    if let Some(refused) = paths::refused(request.uri()) {
+    if let Some(refused) = paths::reject_invalid(request.uri()) {
         return refused;
     }
-    if let Some(refused) = foreign_host(config, &request) {
+    if let Some(refused) = reject_unlisted_host(config, &request) {
         return refused;
     }
     let origin = allowed_origin(config, request.headers());
-    let is_gateways = config.gateway && gateway::serves(request.uri().path());
-    if is_gateways
+    let is_gateway_path = config.gateway && gateway::is_gateway_path(request.uri().path());
+    if is_gateway_path
         && core.with_node(|node| node.is_auth_enabled())
         && user_from_certificate(&core, request.extensions()).is_some()
     {
-        return page(400, PLAIN, format!("{NAME_IGNORED}\n"));
+        return page(400, PLAIN, format!("{COMMON_NAME_IGNORED}\n"));
     }
-    let folder = config.gateway.then_some(gateway::FOLDER);
-    let elsewhere = paths::elsewhere(request.method(), request.uri(), folder);
+    let folder = config.gateway.then_some(gateway::PATH_PREFIX);
+    let redirect = paths::redirect_to_canonical(request.method(), request.uri(), folder);
     let mut response = if request.method() == HttpMethod::OPTIONS {
         Response::new(Body::empty())
-    } else if let Some(elsewhere) = elsewhere {
-        elsewhere
-    } else if is_gateways && websocket::is_asked(request.headers()) {
-        websocket::begin(&request)
-    } else if is_gateways {
+    } else if let Some(redirect) = redirect {
+        redirect
+    } else if is_gateway_path && websocket::is_upgrade_request(request.headers()) {
+        websocket::handshake(&request)
+    } else if is_gateway_path {
         gateway::serve(&core, request).await
     } else if let Some(page) = debug::serve(&core, config, request.uri()).await {
         page
     } else {
-        look(&core, &request).await
+        serve_status_endpoints(&core, &request).await
     };
     // CORS headers are meaningless after an upgrade to a WebSocket.
     if let Some(origin) = origin
@@ -69,9 +69,9 @@ where
 
 /// Rejects a request for a host that is not in `--host-whitelist`. This protects against DNS
 /// rebinding.
-fn foreign_host<B>(config: &ServerConfig, request: &Request<B>) -> Option<Response<Body>> {
+fn reject_unlisted_host<B>(config: &ServerConfig, request: &Request<B>) -> Option<Response<Body>> {
     // With TLS the certificate has already proved the server's name.
-    if request.extensions().get::<Secured>().is_some() {
+    if request.extensions().get::<TlsPeerIdentity>().is_some() {
         return None;
     }
     let named = request.headers().get(HOST).and_then(|host| host.to_str().ok());
@@ -93,7 +93,7 @@ fn foreign_host<B>(config: &ServerConfig, request: &Request<B>) -> Option<Respon
 
 /// etcd's error for a client certificate at the gateway. The gateway is a client of its own, so the
 /// certificate's user would be ignored.
-const NAME_IGNORED: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected";
+const COMMON_NAME_IGNORED: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected";
 
 /// The value of `Access-Control-Allow-Origin`. `None` if the origin is not allowed.
 fn allowed_origin(config: &ServerConfig, headers: &HeaderMap) -> Option<HeaderValue> {
@@ -106,21 +106,21 @@ fn allowed_origin(config: &ServerConfig, headers: &HeaderMap) -> Option<HeaderVa
 }
 
 /// Serves the health, version and metrics endpoints.
-pub async fn look<B>(core: &Rc<Core>, request: &Request<B>) -> Response<Body> {
-    let path = paths::unescaped(request.uri().path()).unwrap_or_default();
+pub async fn serve_status_endpoints<B>(core: &Rc<Core>, request: &Request<B>) -> Response<Body> {
+    let path = paths::percent_decode(request.uri().path()).unwrap_or_default();
     let query = request.uri().query().unwrap_or_default().to_owned();
     let is_get = request.method() == HttpMethod::GET;
     match path.as_str() {
-        "/version" | "/health" if !is_get => not_allowed(),
+        "/version" | "/health" if !is_get => method_not_allowed(),
         "/version" => page(200, JSON, version(core)),
         "/health" => health(core, &query).await,
         "/metrics" => {
-            let text = crate::telemetry::metrics::page(&**core);
+            let text = crate::telemetry::metrics::render(&**core);
             page(200, "text/plain; version=0.0.4; charset=utf-8; escaping=underscores", text)
         }
-        _ => match probe(&path) {
-            Some(_) if !is_get => not_allowed(),
-            Some((kind, check)) => probes(core, kind, check, &query).await,
+        _ => match parse_probe_path(&path) {
+            Some(_) if !is_get => method_not_allowed(),
+            Some((kind, check)) => serve_probe(core, kind, check, &query).await,
             None => not_found(),
         },
     }
@@ -133,7 +133,7 @@ fn not_found() -> Response<Body> {
 }
 
 /// The checks of `livez` or `readyz`.
-fn checks(kind: &str) -> Option<&'static [&'static str]> {
+fn probe_checks(kind: &str) -> Option<&'static [&'static str]> {
     match kind {
         "livez" => Some(&["serializable_read"]),
         "readyz" => {
@@ -144,18 +144,19 @@ fn checks(kind: &str) -> Option<&'static [&'static str]> {
 }
 
 /// Parses a path such as `/readyz` or `/readyz/CHECK`. Without `CHECK`, all checks are selected.
-fn probe(path: &str) -> Option<(&'static str, Option<&str>)> {
+fn parse_probe_path(path: &str) -> Option<(&'static str, Option<&str>)> {
     let path = path.strip_prefix('/')?;
     let (kind, check) = match path.split_once('/') {
         None => (path, None),
         Some((kind, check)) => (kind, Some(check)),
     };
     let kind = ["livez", "readyz"].into_iter().find(|known| *known == kind)?;
-    let is_known = check.is_none_or(|check| checks(kind).unwrap_or_default().contains(&check));
+    let is_known =
+        check.is_none_or(|check| probe_checks(kind).unwrap_or_default().contains(&check));
     is_known.then_some((kind, check))
 }
 
-fn not_allowed() -> Response<Body> {
+fn method_not_allowed() -> Response<Body> {
     let mut response = page(405, PLAIN, "Method Not Allowed\n");
     let headers = response.headers_mut();
     headers.insert(http::header::ALLOW, http::HeaderValue::from_static("GET"));
@@ -175,17 +176,20 @@ pub fn version(core: &Core) -> String {
 }
 
 async fn health(core: &Rc<Core>, query: &str) -> Response<Body> {
-    let excluded = paths::asked(query, "exclude");
-    let serializable = paths::asked(query, "serializable");
+    let excluded = paths::query_values(query, "exclude");
+    let serializable = paths::query_values(query, "serializable");
     let is_serializable = serializable.first().is_some_and(|value| value == "true");
-    let reason = match alarm(core, |name| excluded.iter().any(|other| other == name)) {
+    let reason = match first_active_alarm(core, |name| excluded.iter().any(|other| other == name)) {
         Some(alarm) => Some(format!("ALARM {alarm}")),
         None if !is_serializable && !core.with_node(|node| node.has_leader()) => {
             Some("RAFT NO LEADER".to_owned())
         }
-        None => read(core, is_serializable).await.err().map(|error| format!("RANGE ERROR:{error}")),
+        None => probe_read(core, is_serializable)
+            .await
+            .err()
+            .map(|error| format!("RANGE ERROR:{error}")),
     };
-    core.health_metrics.answered(reason.is_none());
+    core.health_metrics.record_health(reason.is_none());
     match reason {
         None => page(200, PLAIN, "{\"health\":\"true\",\"reason\":\"\"}"),
         Some(reason) => {
@@ -199,7 +203,7 @@ async fn health(core: &Rc<Core>, query: &str) -> Response<Body> {
     }
 }
 
-fn alarm(core: &Core, is_excluded: impl Fn(&str) -> bool) -> Option<&'static str> {
+fn first_active_alarm(core: &Core, is_excluded: impl Fn(&str) -> bool) -> Option<&'static str> {
     core.with_node(|node| {
         node.alarms()
             .map(|(_, kind)| match pb::AlarmType::try_from(kind) {
@@ -211,7 +215,7 @@ fn alarm(core: &Core, is_excluded: impl Fn(&str) -> bool) -> Option<&'static str
     })
 }
 
-async fn read(core: &Rc<Core>, is_serializable: bool) -> Result<Bytes, Error> {
+async fn probe_read(core: &Rc<Core>, is_serializable: bool) -> Result<Bytes, Error> {
     if !is_serializable {
         return core.call(Method::Barrier, Bytes::new()).await;
     }
@@ -225,27 +229,27 @@ async fn read(core: &Rc<Core>, is_serializable: bool) -> Result<Bytes, Error> {
     core.call(Method::Range, request.encode_to_vec().into()).await
 }
 
-async fn probes(
+async fn serve_probe(
     core: &Rc<Core>,
     kind: &'static str,
     only: Option<&str>,
     query: &str,
 ) -> Response<Body> {
-    let excluded = paths::asked(query, "exclude");
-    let is_verbose = !paths::asked(query, "verbose").is_empty();
+    let excluded = paths::query_values(query, "exclude");
+    let is_verbose = !paths::query_values(query, "verbose").is_empty();
     let mut lines = String::new();
     let mut failed = false;
-    for check in checks(kind).unwrap_or_default() {
+    for check in probe_checks(kind).unwrap_or_default() {
         // A check that is named in the path is not excluded.
-        let is_meant = match only {
+        let is_selected = match only {
             Some(only) => only == *check,
             None => !excluded.iter().any(|name| name == check),
         };
-        if !is_meant {
+        if !is_selected {
             continue;
         }
         let result = match *check {
-            "data_corruption" => match alarm(core, |name| name != "CORRUPT") {
+            "data_corruption" => match first_active_alarm(core, |name| name != "CORRUPT") {
                 Some(_) => Err("alarm activated: CORRUPT".to_owned()),
                 None => Ok(()),
             },
@@ -253,10 +257,12 @@ async fn probes(
                 true => Err("not supported for learner".to_owned()),
                 false => Ok(()),
             },
-            "linearizable_read" => read(core, false).await.map(drop).map_err(|e| e.to_string()),
-            _ => read(core, true).await.map(drop).map_err(|e| e.to_string()),
+            "linearizable_read" => {
+                probe_read(core, false).await.map(drop).map_err(|e| e.to_string())
+            }
+            _ => probe_read(core, true).await.map(drop).map_err(|e| e.to_string()),
         };
-        core.health_metrics.checked(kind, check, result.is_ok());
+        core.health_metrics.record_check(kind, check, result.is_ok());
         match result {
             Ok(()) => lines.push_str(&format!("[+]{check} ok\n")),
             Err(error) => {

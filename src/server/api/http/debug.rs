@@ -9,7 +9,7 @@ use norn_raft::{ProgressState, Role};
 use serde_json::{Map, Value, json};
 
 use super::paths;
-use super::profiles::{MOMENTS, Moment, status_bytes};
+use super::profiles::{INSTANT_PROFILES, InstantProfile, proc_status_bytes};
 use crate::config::ServerConfig;
 use crate::connections::reply::{Body, PLAIN, page};
 use crate::machine::runtime::profile::Sampling;
@@ -22,7 +22,7 @@ const PPROF: &str = "/debug/pprof/";
 /// interrupts the thread.
 const PROFILE_SECONDS: u64 = 30;
 const PROFILE_SECONDS_MAX: u64 = 600;
-const SERVED: &[(&str, &str)] = &[
+const PPROF_PAGES: &[(&str, &str)] = &[
     ("cmdline", "The command line of this process"),
     ("profile", "CPU profile, over the seconds given as ?seconds=N: go tool pprof reads it"),
     ("symbol", "Looks up no program counters: profiles have names"),
@@ -31,19 +31,19 @@ const SERVED: &[(&str, &str)] = &[
 pub async fn serve(core: &Core, config: &ServerConfig, uri: &Uri) -> Option<Response<Body>> {
     let path = uri.path();
     if path == "/debug/vars" {
-        return Some(page(200, "application/json; charset=utf-8", variables(core)));
+        return Some(page(200, "application/json; charset=utf-8", expvar_json(core)));
     }
     let is_tracing = matches!(path, "/debug/requests" | "/debug/events") && config.is_debugging;
     if is_tracing {
-        let rows = if path == "/debug/requests" { requests(core) } else { String::new() };
-        return Some(page(200, HTML, table(path, &rows)));
+        let rows = if path == "/debug/requests" { request_table_rows(core) } else { String::new() };
+        return Some(page(200, HTML, html_table(path, &rows)));
     }
     let name = path.strip_prefix(PPROF)?;
     if !config.pprof && !config.is_debugging {
         return None;
     }
     Some(match name {
-        "" => page(200, HTML, index()),
+        "" => page(200, HTML, pprof_index()),
         "cmdline" => page(200, PLAIN, arguments().join("\0")),
         // The response of a Go program without symbols.
         "symbol" => page(200, PLAIN, "num_symbols: 0\n"),
@@ -51,11 +51,11 @@ pub async fn serve(core: &Core, config: &ServerConfig, uri: &Uri) -> Option<Resp
         // Traces exist only in Go's runtime.
         "trace" => page(501, PLAIN, format!("Norn makes no trace: there is {PPROF}profile.\n")),
         name => {
-            let moment = Moment::take(name, core)?;
-            if is_for_people(uri.query().unwrap_or_default()) {
-                page(200, PLAIN, moment.text())
+            let moment = InstantProfile::take(name, core)?;
+            if wants_text(uri.query().unwrap_or_default()) {
+                page(200, PLAIN, moment.to_text())
             } else {
-                attachment(name, moment.file())
+                attachment(name, moment.to_pprof())
             }
         }
     })
@@ -64,7 +64,7 @@ pub async fn serve(core: &Core, config: &ServerConfig, uri: &Uri) -> Option<Resp
 /// Measures where CPU time goes, for `seconds` of the query.
 pub async fn profile(query: &str) -> Response<Body> {
     // As in Go, a value that is not a number counts as missing.
-    let seconds = number(query, "seconds").filter(|seconds| *seconds > 0);
+    let seconds = query_number(query, "seconds").filter(|seconds| *seconds > 0);
     let seconds = seconds.map_or(PROFILE_SECONDS, i64::unsigned_abs);
     if seconds > PROFILE_SECONDS_MAX {
         let text = format!("profile duration exceeds {PROFILE_SECONDS_MAX} seconds\n");
@@ -101,38 +101,38 @@ fn attachment(name: &str, profile: Vec<u8>) -> Response<Body> {
 }
 
 /// Whether the query has `debug=1` or more, which asks for text instead of a file.
-fn is_for_people(query: &str) -> bool {
-    number(query, "debug").is_some_and(|level| level != 0)
+fn wants_text(query: &str) -> bool {
+    query_number(query, "debug").is_some_and(|level| level != 0)
 }
 
-fn number(query: &str, name: &str) -> Option<i64> {
-    paths::asked(query, name).first()?.parse().ok()
+fn query_number(query: &str, name: &str) -> Option<i64> {
+    paths::query_values(query, name).first()?.parse().ok()
 }
 
-fn index() -> String {
+fn pprof_index() -> String {
     let row = |(name, what): &(&str, &str)| {
         format!("<tr><td><a href='{name}'>{name}</a></td><td>{what}</td></tr>\n")
     };
-    let rows: String = SERVED.iter().chain(MOMENTS).map(row).collect();
-    table(PPROF, &rows)
+    let rows: String = PPROF_PAGES.iter().chain(INSTANT_PROFILES).map(row).collect();
+    html_table(PPROF, &rows)
 }
 
 /// A table with the number of requests per method, and how they ended.
-fn requests(core: &Core) -> String {
+fn request_table_rows(core: &Core) -> String {
     let mut rows =
         String::from("<tr><th>request</th><th>active</th><th>OK</th><th>failed</th></tr>\n");
-    for asked in core.grpc_metrics.borrow().requests() {
-        let (service, method) = (asked.labels.service, asked.labels.method);
-        let active = asked.started.saturating_sub(asked.ok + asked.failed);
+    for counts in core.grpc_metrics.borrow().call_counts() {
+        let (service, method) = (counts.labels.service, counts.labels.method);
+        let active = counts.started.saturating_sub(counts.ok + counts.failed);
         rows.push_str(&format!(
             "<tr><td>{service}/{method}</td><td>{active}</td><td>{}</td><td>{}</td></tr>\n",
-            asked.ok, asked.failed
+            counts.ok, counts.failed
         ));
     }
     rows
 }
 
-fn table(title: &str, rows: &str) -> String {
+fn html_table(title: &str, rows: &str) -> String {
     format!(
         "<html>\n<head>\n<title>{title}</title>\n</head>\n<body>\n{title}\n<table>\n{rows}</table>\n\
          </body>\n</html>\n"
@@ -141,20 +141,20 @@ fn table(title: &str, rows: &str) -> String {
 
 /// The variables of Go's `expvar`, as JSON. `memstats` describes Go's runtime; here it holds the
 /// system's figures for the process.
-fn variables(core: &Core) -> String {
+fn expvar_json(core: &Core) -> String {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     let limit = limit.unwrap_or(u64::MAX);
-    let (resident, own) = (status_bytes("VmRSS:"), status_bytes("RssAnon:"));
+    let (resident, own) = (proc_status_bytes("VmRSS:"), proc_status_bytes("RssAnon:"));
     let memory = json!({ "Alloc": own, "Sys": resident, "HeapAlloc": own, "HeapInuse": own });
     let arguments = Value::from(arguments());
-    let raft = raft(core);
+    let raft = raft_status_json(core);
     format!(
         "{{\n\"cmdline\": {arguments},\n\"file_descriptor_limit\": {limit},\n\"memstats\": {memory},\n\
          \"raft.status\": {raft}\n}}\n"
     )
 }
 
-fn raft(core: &Core) -> String {
+fn raft_status_json(core: &Core) -> String {
     core.with_node(|node| {
         let status = node.raft().status();
         let role = match status.role {

@@ -21,19 +21,19 @@ use serde_json::json;
 use super::paths;
 use crate::api::grpc::framing::{check_len, message_bytes_max};
 use crate::api::grpc::{self, Reply};
-use crate::connections::reply::{Body, FRAME_HEAD_BYTES, JSON, Part, Status, page};
-use crate::formats::json::values::Values;
-use crate::formats::json::{self, Shapes};
+use crate::connections::reply::{Body, BodyPart, FRAME_HEAD_BYTES, JSON, Status, page};
+use crate::formats::json::values::JsonSplitter;
+use crate::formats::json::{self, MethodTypes};
 use crate::machine::runtime::sync::mpsc;
 use crate::machine::runtime::task;
 use crate::members::core::Core;
 
 /// Number of stream requests buffered for the call before reading the body pauses.
-const QUESTIONS_MAX: usize = 4;
+const REQUEST_BUFFER: usize = 4;
 /// Factor by which JSON may be larger than the message: base64 and field names take space.
-pub const JSON_TIMES: usize = 2;
+pub const JSON_SIZE_FACTOR: usize = 2;
 const FORM: &str = "application/x-www-form-urlencoded";
-const METADATA: &str = "grpc-metadata-";
+const METADATA_PREFIX: &str = "grpc-metadata-";
 const GRPC_CONTENT_TYPE: HeaderName = HeaderName::from_static("grpc-metadata-content-type");
 
 /// Path, service and method.
@@ -93,24 +93,24 @@ const BINDINGS: &[(&str, &str, &str)] = &[
 ];
 
 /// Prefix of the gateway's paths.
-pub const FOLDER: &str = "/v3/";
+pub const PATH_PREFIX: &str = "/v3/";
 
 /// Whether a path belongs to the gateway.
-pub fn serves(path: &str) -> bool {
-    let path = paths::current(path);
-    let folder = path.split('/').nth(1).and_then(paths::unescaped);
+pub fn is_gateway_path(path: &str) -> bool {
+    let path = paths::without_v3beta(path);
+    let folder = path.split('/').nth(1).and_then(paths::percent_decode);
     folder.as_deref() == Some("v3") && path.matches('/').count() > 1
 }
 
 /// The path without `/v3`.
-fn below(path: &str) -> Option<String> {
-    let path = paths::unescaped(&paths::current(path))?;
+fn strip_version(path: &str) -> Option<String> {
+    let path = paths::percent_decode(&paths::without_v3beta(path))?;
     path.strip_prefix("/v3").map(str::to_owned)
 }
 
 /// The service and method of a path.
-pub fn bound(path: &str) -> Option<(&'static str, &'static str)> {
-    let path = below(path)?;
+pub fn method_for_path(path: &str) -> Option<(&'static str, &'static str)> {
+    let path = strip_version(path)?;
     let entry = BINDINGS.iter().find(|(bound, _, _)| *bound == path)?;
     Some((entry.1, entry.2))
 }
@@ -121,67 +121,72 @@ where
 {
     let (mut head, body) = request.into_parts();
     let mut body = Box::pin(body);
-    if let Some(method) = other_method(&head) {
+    if let Some(method) = overridden_method(&head) {
         // The body holds the form. It is drained, not treated as a request.
         while let Some(Ok(_)) = body.frame().await {}
         head.method = method;
     }
-    let Some((service, method)) = bound(head.uri.path()) else {
-        return refused(&Status::new(Code::NotFound, "Not Found"));
+    let Some((service, method)) = method_for_path(head.uri.path()) else {
+        return error_response(&Status::new(Code::NotFound, "Not Found"));
     };
     if head.method != Method::POST {
-        return refused(&Status::new(Code::Unimplemented, "Method Not Allowed"));
+        return error_response(&Status::new(Code::Unimplemented, "Method Not Allowed"));
     }
-    let shapes = Shapes::of(service, method);
+    let descriptors = MethodTypes::lookup(service, method);
     let at = grpc::route(&format!("/{service}/{method}"));
-    let (Some(shapes), Ok(at)) = (shapes, at) else {
-        return refused(&Status::new(Code::Internal, format!("{service}/{method} has no descriptor")));
+    let (Some(descriptors), Ok(at)) = (descriptors, at) else {
+        return error_response(&Status::new(
+            Code::Internal,
+            format!("{service}/{method} has no descriptor"),
+        ));
     };
-    let Metadata { headers, deadline } = match metadata(&head.headers) {
+    let GatewayMetadata { headers, deadline } = match extract_metadata(&head.headers) {
         Ok(metadata) => metadata,
-        Err(text) => return refused(&Status::new(Code::InvalidArgument, text)),
+        Err(text) => return error_response(&Status::new(Code::InvalidArgument, text)),
     };
-    let (sender, given) = mpsc::channel(QUESTIONS_MAX);
+    let (sender, given) = mpsc::channel(REQUEST_BUFFER);
     let bytes_max = message_bytes_max(core);
-    if shapes.asks_many {
-        task::spawn_local(read_all(body, shapes.question, bytes_max, sender));
+    if descriptors.asks_many {
+        task::spawn_local(read_request_stream(body, descriptors.question, bytes_max, sender));
     } else {
-        match read_one(body, &shapes.question, bytes_max).await {
+        match read_unary_request(body, &descriptors.question, bytes_max).await {
             // The channel is empty, so this cannot fail.
             Ok(question) => drop(sender.try_send(question)),
-            Err(status) => return refused(&status),
+            Err(status) => return error_response(&status),
         }
     }
     if deadline == Some(Duration::ZERO) {
-        return refused(&Error::DeadlineExceeded.into());
+        return error_response(&Error::DeadlineExceeded.into());
     }
     let needs_leader = headers.get(grpc::HAS_LEADER).is_some_and(|value| value == "true");
     match grpc::call(core, at, given, &headers, deadline, needs_leader).await {
-        Ok(Reply::Message(message)) => match json::encode(&shapes.answer, message) {
-            Ok(json) => answered(Body::text(json)),
-            Err(text) => refused(&Status::new(Code::Internal, text)),
+        Ok(Reply::Message(message)) => match json::encode(&descriptors.answer, message) {
+            Ok(json) => json_response(Body::text(json)),
+            Err(text) => error_response(&Status::new(Code::Internal, text)),
         },
-        Ok(Reply::Stream(body)) => Lines::begin(body, shapes.answer).await,
+        Ok(Reply::Stream(body)) => JsonLines::begin(body, descriptors.answer).await,
         // A stream reports an error as a line too.
-        Err(status) if shapes.answers_many => refused_with(&status, &error_line(&status)),
-        Err(status) => refused(&status),
+        Err(status) if descriptors.answers_many => {
+            error_response_with_body(&status, &error_line(&status))
+        }
+        Err(status) => error_response(&status),
     }
 }
 
 /// The method in `X-HTTP-Method-Override`. It applies only to forms, whose clients can only send
 /// POST.
-fn other_method(head: &http::request::Parts) -> Option<Method> {
+fn overridden_method(head: &http::request::Parts) -> Option<Method> {
     let is_form = head.headers.get(CONTENT_TYPE).is_some_and(|value| value == FORM);
     let other = head.headers.get("x-http-method-override").filter(|other| !other.is_empty())?;
-    let is_asked = is_form && head.method == Method::POST;
+    let is_override = is_form && head.method == Method::POST;
     // An invalid method becomes one that is not POST, and so the request is refused.
     let name = other.to_str().unwrap_or("-").to_ascii_uppercase();
-    is_asked.then(|| Method::from_bytes(name.as_bytes()).unwrap_or(Method::TRACE))
+    is_override.then(|| Method::from_bytes(name.as_bytes()).unwrap_or(Method::TRACE))
 }
 
 /// A client's headers for gRPC: the deadline, the token, and all headers with the prefix
 /// `Grpc-Metadata-`.
-pub struct Metadata {
+pub struct GatewayMetadata {
     pub headers: HeaderMap,
     pub deadline: Option<Duration>,
 }
@@ -189,12 +194,12 @@ pub struct Metadata {
 /// # Errors
 /// A message for the client: a timeout or a binary header is malformed, or there are too many
 /// headers.
-pub fn metadata(given: &HeaderMap) -> Result<Metadata, String> {
+pub fn extract_metadata(given: &HeaderMap) -> Result<GatewayMetadata, String> {
     let mut headers = HeaderMap::new();
     for (name, value) in given {
         let name = match name.as_str() {
             "authorization" => name.clone(),
-            other => match other.strip_prefix(METADATA).map(HeaderName::try_from) {
+            other => match other.strip_prefix(METADATA_PREFIX).map(HeaderName::try_from) {
                 Some(Ok(name)) => name,
                 _ => continue,
             },
@@ -209,7 +214,7 @@ pub fn metadata(given: &HeaderMap) -> Result<Metadata, String> {
     let nanos = timeout_ns(&text).ok_or_else(|| format!("invalid grpc-timeout: {text}"))?;
     // A negative timeout expires immediately. 0 means no timeout.
     let deadline = (nanos != 0).then(|| Duration::from_nanos(nanos.try_into().unwrap_or(0)));
-    Ok(Metadata { headers, deadline })
+    Ok(GatewayMetadata { headers, deadline })
 }
 
 /// Reads a timeout in nanoseconds. Large numbers overflow as in Go.
@@ -250,130 +255,130 @@ fn check_binary(name: &HeaderName, value: &HeaderValue) -> Result<(), String> {
 
 /// Reads the single request of a body. The body is drained, but everything after the first JSON
 /// value is ignored. An empty body is the empty message.
-async fn read_one<B>(
+async fn read_unary_request<B>(
     mut body: Pin<Box<B>>,
-    shape: &MessageDescriptor,
+    descriptor: &MessageDescriptor,
     bytes_max: usize,
 ) -> Result<Bytes, Status>
 where
     B: http_body::Body<Data = Bytes>,
 {
     let invalid = |text: String| Status::new(Code::InvalidArgument, text);
-    let json_max = bytes_max * JSON_TIMES;
-    let mut values = Values::default();
-    let mut question = None;
+    let json_max = bytes_max * JSON_SIZE_FACTOR;
+    let mut values = JsonSplitter::default();
+    let mut request = None;
     while let Some(frame) = body.frame().await {
         let gone = |_| Status::new(Code::Canceled, "the client has gone");
         let Ok(data) = frame.map_err(gone)?.into_data() else { continue };
-        if question.is_some() {
+        if request.is_some() {
             continue;
         }
         values.push(&data);
         if let Some(json) = values.next_value().map_err(invalid)? {
-            question = Some(json::decode(shape, &json).map_err(invalid)?);
-            values = Values::default();
+            request = Some(json::decode(descriptor, &json).map_err(invalid)?);
+            values = JsonSplitter::default();
         }
         // The final length is unknown here, so the error names the limit of the JSON text.
-        check_len(values.held(), json_max)
+        check_len(values.buffered_len(), json_max)
             .map_err(|_| check_len(json_max, bytes_max).err().map_or(Status::OK, Status::from))?;
     }
-    match question {
-        Some(question) => Ok(question),
+    match request {
+        Some(request) => Ok(request),
         None => match values.last_value().map_err(invalid)? {
-            Some(json) => json::decode(shape, &json).map_err(invalid),
+            Some(json) => json::decode(descriptor, &json).map_err(invalid),
             None => Ok(Bytes::new()),
         },
     }
 }
 
 /// Reads the requests of a stream one by one, until the body ends or a request is invalid.
-async fn read_all<B>(
+async fn read_request_stream<B>(
     mut body: Pin<Box<B>>,
-    shape: MessageDescriptor,
+    descriptor: MessageDescriptor,
     bytes_max: usize,
     to: mpsc::Sender<Bytes>,
 ) where
     B: http_body::Body<Data = Bytes>,
 {
-    let mut values = Values::default();
-    let mut is_over = false;
-    while !is_over {
+    let mut values = JsonSplitter::default();
+    let mut is_done = false;
+    while !is_done {
         match body.frame().await {
             Some(Ok(frame)) => frame.data_ref().into_iter().for_each(|data| values.push(data)),
             Some(Err(_)) => return,
-            None => is_over = true,
+            None => is_done = true,
         }
         loop {
-            let next = if is_over { values.last_value() } else { values.next_value() };
+            let next = if is_done { values.last_value() } else { values.next_value() };
             let json = match next {
                 Ok(Some(json)) => json,
                 Ok(None) => break,
                 Err(_) => return,
             };
-            let Ok(question) = json::decode(&shape, &json) else { return };
-            if to.send(question).await.is_err() {
+            let Ok(request) = json::decode(&descriptor, &json) else { return };
+            if to.send(request).await.is_err() {
                 return;
             }
         }
-        if values.held() > bytes_max * JSON_TIMES {
+        if values.buffered_len() > bytes_max * JSON_SIZE_FACTOR {
             return;
         }
     }
 }
 
 /// The responses of a stream as newline-delimited JSON.
-pub struct Lines {
-    answers: Body,
-    shape: MessageDescriptor,
+pub struct JsonLines {
+    responses: Body,
+    descriptor: MessageDescriptor,
     /// The first response, which was read before the HTTP response started.
     first: Option<Bytes>,
-    is_over: bool,
+    is_done: bool,
 }
 
-impl Lines {
+impl JsonLines {
     /// Starts the HTTP response for a stream. It waits for the first message, because the HTTP
     /// status depends on it.
-    async fn begin(answers: Body, shape: MessageDescriptor) -> Response<Body> {
-        let mut lines = Lines { answers, shape, first: None, is_over: false };
-        match poll_fn(|cx| lines.answers.poll_part(cx)).await {
-            Some(Part::End(status)) if status.code != 0 => {
-                refused_with(&status, &error_line(&status))
+    async fn begin(responses: Body, descriptor: MessageDescriptor) -> Response<Body> {
+        let mut lines = JsonLines { responses, descriptor, first: None, is_done: false };
+        match poll_fn(|cx| lines.responses.poll_part(cx)).await {
+            Some(BodyPart::End(status)) if status.code != 0 => {
+                error_response_with_body(&status, &error_line(&status))
             }
-            Some(Part::Message(frame)) => {
-                lines.first = Some(lines.line(&frame));
-                answered(Body::pulled(lines))
+            Some(BodyPart::Message(frame)) => {
+                lines.first = Some(lines.encode_line(&frame));
+                json_response(Body::from_stream(lines))
             }
             // A stream without responses has no content type.
-            _ => Response::new(Body::pulled(Lines { is_over: true, ..lines })),
+            _ => Response::new(Body::from_stream(JsonLines { is_done: true, ..lines })),
         }
     }
 
-    fn line(&mut self, frame: &Bytes) -> Bytes {
-        match json::encode(&self.shape, frame.slice(FRAME_HEAD_BYTES..)) {
+    fn encode_line(&mut self, frame: &Bytes) -> Bytes {
+        match json::encode(&self.descriptor, frame.slice(FRAME_HEAD_BYTES..)) {
             Ok(json) => format!("{{\"result\":{}}}\n", json::escaped_for_html(json)).into(),
             Err(text) => {
-                self.is_over = true;
+                self.is_done = true;
                 error_line(&Status::new(Code::Internal, text))
             }
         }
     }
 }
 
-impl Stream for Lines {
-    type Item = Part;
+impl Stream for JsonLines {
+    type Item = BodyPart;
 
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Part>> {
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<BodyPart>> {
         if let Some(first) = self.first.take() {
-            return Poll::Ready(Some(Part::Raw(first)));
+            return Poll::Ready(Some(BodyPart::Raw(first)));
         }
-        if self.is_over {
+        if self.is_done {
             return Poll::Ready(None);
         }
-        Poll::Ready(match ready!(self.answers.poll_part(cx)) {
-            Some(Part::Message(frame)) => Some(Part::Raw(self.line(&frame))),
-            Some(Part::End(status)) if status.code != 0 => {
-                self.is_over = true;
-                Some(Part::Raw(error_line(&status)))
+        Poll::Ready(match ready!(self.responses.poll_part(cx)) {
+            Some(BodyPart::Message(frame)) => Some(BodyPart::Raw(self.encode_line(&frame))),
+            Some(BodyPart::End(status)) if status.code != 0 => {
+                self.is_done = true;
+                Some(BodyPart::Raw(error_line(&status)))
             }
             _ => None,
         })
@@ -385,7 +390,7 @@ fn error_line(status: &Status) -> Bytes {
     format!("{}\n", json::escaped_for_html(error.to_string())).into()
 }
 
-fn answered(body: Body) -> Response<Body> {
+fn json_response(body: Body) -> Response<Body> {
     let mut response = Response::new(body);
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(JSON));
@@ -393,12 +398,12 @@ fn answered(body: Body) -> Response<Body> {
     response
 }
 
-fn refused(status: &Status) -> Response<Body> {
+fn error_response(status: &Status) -> Response<Body> {
     let text = json!({ "code": status.code, "message": status.message });
-    refused_with(status, &text.to_string().into())
+    error_response_with_body(status, &text.to_string().into())
 }
 
-fn refused_with(status: &Status, text: &Bytes) -> Response<Body> {
+fn error_response_with_body(status: &Status, text: &Bytes) -> Response<Body> {
     let mut response = page(http_status(status.code).as_u16(), JSON, text.clone());
     if status.code == Code::Unauthenticated as u8
         && let Ok(message) = HeaderValue::from_str(&status.message)
@@ -432,23 +437,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_path_leads_to_a_call_with_a_shape() {
+    fn every_binding_has_a_route_and_descriptors() {
         for (path, service, method) in BINDINGS {
-            assert!(Shapes::of(service, method).is_some(), "{path}");
+            assert!(MethodTypes::lookup(service, method).is_some(), "{path}");
             assert!(grpc::route(&format!("/{service}/{method}")).is_ok(), "{path}");
-            assert_eq!(below(&format!("/v3{path}")).as_deref(), Some(*path));
-            assert_eq!(below(&format!("/v3beta{path}")).as_deref(), Some(*path));
+            assert_eq!(strip_version(&format!("/v3{path}")).as_deref(), Some(*path));
+            assert_eq!(strip_version(&format!("/v3beta{path}")).as_deref(), Some(*path));
         }
         for own in ["/v3/", "/v3/kv/put", "/v3beta/kv/put", "/%76%33/no"] {
-            assert!(serves(own), "{own}");
+            assert!(is_gateway_path(own), "{own}");
         }
         for other in ["/v3", "/v3beta", "/v3x/kv/put", "/health", "/v2/keys", "/v3%2fkv/put"] {
-            assert!(!serves(other), "{other}");
+            assert!(!is_gateway_path(other), "{other}");
         }
     }
 
     #[test]
-    fn timeouts_are_go_s() {
+    fn timeouts_are_parsed_as_in_go() {
         assert_eq!((timeout_ns("5S"), timeout_ns("-2u")), (Some(5_000_000_000), Some(-2_000)));
         assert_eq!(
             (timeout_ns("S"), timeout_ns("5"), timeout_ns("x"), timeout_ns("é")),

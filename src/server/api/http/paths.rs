@@ -3,12 +3,12 @@
 
 use http::header::{CONNECTION, CONTENT_TYPE, HeaderValue, LOCATION};
 use http::{Method, Response, Uri};
-pub use norn_go::urls::unescaped;
+pub use norn_go::urls::percent_decode;
 
 use crate::connections::reply::{Body, PLAIN, page};
 
 /// The path of a request, with the old prefix `/v3beta/` replaced.
-pub fn current(path: &str) -> String {
+pub fn without_v3beta(path: &str) -> String {
     match path.strip_prefix("/v3beta/") {
         Some(rest) => format!("/v3/{rest}"),
         None => path.to_owned(),
@@ -16,8 +16,8 @@ pub fn current(path: &str) -> String {
 }
 
 /// The error response for a path with invalid escapes. `None` if the path is valid.
-pub fn refused(uri: &Uri) -> Option<Response<Body>> {
-    let is_plain = unescaped(uri.path()).is_some();
+pub fn reject_invalid(uri: &Uri) -> Option<Response<Body>> {
+    let is_plain = percent_decode(uri.path()).is_some();
     (!is_plain).then(|| {
         let mut response = page(400, PLAIN, "400 Bad Request");
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
@@ -27,12 +27,16 @@ pub fn refused(uri: &Uri) -> Option<Response<Body>> {
 
 /// The redirect for a path that is not canonical, if one is needed. `folder` is a served directory
 /// with its trailing slash.
-pub fn elsewhere(method: &Method, uri: &Uri, folder: Option<&str>) -> Option<Response<Body>> {
-    let path = current(uri.path());
-    let clean = cleaned(&path);
+pub fn redirect_to_canonical(
+    method: &Method,
+    uri: &Uri,
+    folder: Option<&str>,
+) -> Option<Response<Body>> {
+    let path = without_v3beta(uri.path());
+    let clean = clean_path(&path);
     let to = match folder {
         Some(folder) if folder.strip_suffix('/') == Some(&clean) => folder.to_owned(),
-        _ if clean != path => escaped(&clean),
+        _ if clean != path => escape_path(&clean),
         _ => return None,
     };
     let query = uri.query().filter(|query| !query.is_empty());
@@ -51,22 +55,22 @@ pub fn elsewhere(method: &Method, uri: &Uri, folder: Option<&str>) -> Option<Res
 }
 
 /// Removes empty segments, `.` and `..` from a path.
-fn cleaned(path: &str) -> String {
-    let mut steps = Vec::new();
-    for step in path.split('/') {
-        match step {
+fn clean_path(path: &str) -> String {
+    let mut segments = Vec::new();
+    for segment in path.split('/') {
+        match segment {
             "" | "." => {}
-            ".." => drop(steps.pop()),
-            step => steps.push(step),
+            ".." => drop(segments.pop()),
+            segment => segments.push(segment),
         }
     }
-    let end = if path.ends_with('/') && !steps.is_empty() { "/" } else { "" };
-    format!("/{}{end}", steps.join("/"))
+    let end = if path.ends_with('/') && !segments.is_empty() { "/" } else { "" };
+    format!("/{}{end}", segments.join("/"))
 }
 
 /// Escapes a path like Go's net/url. Escapes in the path are escaped again, because Go treats the
 /// cleaned path as plain text.
-fn escaped(path: &str) -> String {
+fn escape_path(path: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~$&+,/:;=@".contains(&byte);
     let mut out = String::with_capacity(path.len());
     for byte in path.bytes() {
@@ -88,11 +92,11 @@ fn html_escaped(text: &str) -> String {
 }
 
 /// All values of a name in a query.
-pub fn asked(query: &str, name: &str) -> Vec<String> {
+pub fn query_values(query: &str, name: &str) -> Vec<String> {
     let pairs = query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
     // Go drops pairs that it cannot decode, and pairs with a semicolon.
     let pairs = pairs.filter(|(key, value)| !key.contains(';') && !value.contains(';'));
-    let plain = |text: &str| unescaped(&text.replace('+', " "));
+    let plain = |text: &str| percent_decode(&text.replace('+', " "));
     pairs
         .filter_map(|(key, value)| Some((plain(key)?, plain(value)?)))
         .filter(|(key, _)| key == name)
@@ -116,17 +120,20 @@ mod tests {
             ("/a/.", "/a"),
         ];
         for (path, clean) in cases {
-            assert_eq!(cleaned(path), clean, "{path}");
+            assert_eq!(clean_path(path), clean, "{path}");
         }
-        assert_eq!(unescaped("/r%61nge%2f"), Some("/range/".to_owned()));
-        assert_eq!((unescaped("/%6"), unescaped("/%zz"), unescaped("/%+1")), (None, None, None));
+        assert_eq!(percent_decode("/r%61nge%2f"), Some("/range/".to_owned()));
+        assert_eq!(
+            (percent_decode("/%6"), percent_decode("/%zz"), percent_decode("/%+1")),
+            (None, None, None)
+        );
     }
 
     #[test]
-    fn of_a_query_goes_what_go_cannot_read() {
+    fn malformed_query_parameters_are_dropped() {
         let query = "a=1&b=%32+x&a=3;&a=%z&a&ab=4";
         assert_eq!(
-            (asked(query, "a"), asked(query, "b")),
+            (query_values(query, "a"), query_values(query, "b")),
             (vec!["1".into(), "".into()], vec!["2 x".into()])
         );
     }

@@ -18,10 +18,10 @@ use prost::Message;
 use super::client_api;
 use crate::connections::dialer::CLUSTER_ID;
 use crate::connections::reply::{Body, JSON, PLAIN, page};
-use crate::machine::runtime::disk::Received;
+use crate::machine::runtime::disk::SnapshotReceiver;
 use crate::machine::runtime::time::{self, Instant};
 use crate::members::core::Core;
-use crate::members::peer::codec::{BadHead, SnapshotHead, StreamKind};
+use crate::members::peer::codec::{SnapshotHeaderDecoder, SnapshotHeaderError, StreamKind};
 use crate::members::peer::transport::{hex_header, snapshot_index};
 use crate::members::repair::transfer;
 
@@ -55,15 +55,15 @@ async fn route(
     let is = |wanted: HttpMethod| *method == wanted;
     match path {
         "/version" if is(HttpMethod::GET) => page(200, JSON, client_api::version(core)),
-        "/members" if is(HttpMethod::GET) => page(200, JSON, members(core)),
+        "/members" if is(HttpMethod::GET) => page(200, JSON, members_json(core)),
         "/raft/probing" if is(HttpMethod::GET) => {
             let now = norn_go::timestamp(time::unix());
             page(200, JSON, format!("{{\"OK\":true,\"Now\":\"{now}\"}}\n"))
         }
-        "/raft" if is(HttpMethod::POST) => raft(core, request).await,
-        "/raft/snapshot" if is(HttpMethod::POST) => snapshot(core, request).await,
-        "/leases" if is(HttpMethod::POST) => lease(core, request).await,
-        "/leases/internal" if is(HttpMethod::POST) => lease_internal(core, request).await,
+        "/raft" if is(HttpMethod::POST) => serve_raft_message(core, request).await,
+        "/raft/snapshot" if is(HttpMethod::POST) => receive_snapshot(core, request).await,
+        "/leases" if is(HttpMethod::POST) => serve_lease_renewal(core, request).await,
+        "/leases/internal" if is(HttpMethod::POST) => serve_lease_time_to_live(core, request).await,
         "/members/hashkv" if is(HttpMethod::GET) => hash_kv(core, request).await,
         "/downgrade/enabled" if is(HttpMethod::GET) => downgrade_enabled(core).await,
         transfer::PATH if is(HttpMethod::GET) => transfer::serve(core, request.headers()),
@@ -82,7 +82,7 @@ async fn route(
                 if !is(HttpMethod::GET) {
                     return page(405, PLAIN, "Method Not Allowed\n");
                 }
-                return stream(core, rest, request.headers());
+                return serve_stream(core, rest, request.headers());
             }
             if let Some(id) = path.strip_prefix("/members/promote/") {
                 if !is(HttpMethod::POST) {
@@ -107,7 +107,7 @@ async fn downgrade_enabled(core: &Core) -> Response<Body> {
     }
 }
 
-fn members(core: &Core) -> String {
+fn members_json(core: &Core) -> String {
     core.with_node(|node| {
         let members = node.members_in_log();
         let members: Vec<String> = members.iter().map(norn_node::Member::to_json).collect();
@@ -150,19 +150,19 @@ fn check_versions(headers: &HeaderMap) -> Result<(), Box<Response<Body>>> {
 }
 
 /// Records the sender's URLs. It may need a response before this member's log knows it.
-fn meet(core: &Core, headers: &HeaderMap) {
+fn record_sender_urls(core: &Core, headers: &HeaderMap) {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
     let from = text("X-Server-From").and_then(|id| u64::from_str_radix(id, 16).ok());
     if let (Some(from), Some(urls)) = (from, text("X-PeerURLs").filter(|urls| !urls.is_empty())) {
-        core.transport.meet(from, urls);
+        core.transport.add_unknown_peer(from, urls);
     }
 }
 
-fn stream(core: &Rc<Core>, path: &str, headers: &HeaderMap) -> Response<Body> {
+fn serve_stream(core: &Rc<Core>, path: &str, headers: &HeaderMap) -> Response<Body> {
     if let Err(refused) = check_versions(headers) {
         return *refused;
     }
-    meet(core, headers);
+    record_sender_urls(core, headers);
     let parsed = path.split_once('/').and_then(|(kind, id)| {
         let kind = match kind {
             "msgapp" => StreamKind::MsgApp,
@@ -194,11 +194,11 @@ async fn read_body(request: Request<Incoming>, max: usize) -> Result<Bytes, u16>
     }
 }
 
-async fn raft(core: &Rc<Core>, request: Request<Incoming>) -> Response<Body> {
+async fn serve_raft_message(core: &Rc<Core>, request: Request<Incoming>) -> Response<Body> {
     if let Err(refused) = check_versions(request.headers()) {
         return *refused;
     }
-    meet(core, request.headers());
+    record_sender_urls(core, request.headers());
     let body = match read_body(request, POST_BYTES_MAX).await {
         Ok(body) => body,
         Err(status) => return page(status, PLAIN, "error reading raft message\n"),
@@ -210,11 +210,11 @@ async fn raft(core: &Rc<Core>, request: Request<Incoming>) -> Response<Body> {
     if let Some(refused) = check_addresses(core, &message) {
         return refused;
     }
-    if core.transport.knows(message.from.0) {
+    if core.transport.has_peer(message.from.0) {
         core.transport.metrics.received(message.from.0, len);
     }
     core.input(Input::Peer(message));
-    empty(204)
+    empty_response(204)
 }
 
 /// Rejects messages from removed members, and those addressed to another member. Status 403 makes
@@ -230,7 +230,7 @@ fn check_addresses(core: &Core, message: &norn_raft::Message) -> Option<Response
     None
 }
 
-fn empty(status: u16) -> Response<Body> {
+fn empty_response(status: u16) -> Response<Body> {
     let mut response = Response::new(Body::empty());
     *response.status_mut() =
         http::StatusCode::from_u16(status).unwrap_or(http::StatusCode::NO_CONTENT);
@@ -239,19 +239,21 @@ fn empty(status: u16) -> Response<Body> {
 
 /// Receives a database from the leader. It is stored in the snapshot directory and synced before
 /// raft is notified.
-async fn snapshot(core: &Rc<Core>, request: Request<Incoming>) -> Response<Body> {
+async fn receive_snapshot(core: &Rc<Core>, request: Request<Incoming>) -> Response<Body> {
     if let Err(refused) = check_versions(request.headers()) {
         return *refused;
     }
-    meet(core, request.headers());
+    record_sender_urls(core, request.headers());
     let mut body = request.into_body();
-    let mut head = SnapshotHead::default();
+    let mut head = SnapshotHeaderDecoder::default();
     let (message, first) = loop {
-        match head.take() {
+        match head.try_decode() {
             Ok(Some(found)) => break found,
             Ok(None) => {}
-            Err(BadHead::TooLarge) => return page(400, PLAIN, "snapshot message too large\n"),
-            Err(BadHead::NoSnapshot) => {
+            Err(SnapshotHeaderError::TooLarge) => {
+                return page(400, PLAIN, "snapshot message too large\n");
+            }
+            Err(SnapshotHeaderError::NoSnapshot) => {
                 return page(400, PLAIN, "failed to decode raft message\n");
             }
         }
@@ -271,15 +273,15 @@ async fn snapshot(core: &Rc<Core>, request: Request<Incoming>) -> Response<Body>
     let name = FileName::new(format!("member/snap/{index:016x}.snap.db"));
     let (from, metrics) = (message.from.0, &core.transport.metrics);
     let began = Instant::now();
-    metrics.snapshot_comes(from);
-    let stored = store(core, &name, first, body).await;
+    metrics.snapshot_receive_started(from);
+    let stored = save_database(core, &name, first, body).await;
     metrics.snapshot_received(from, began.elapsed(), stored.is_ok());
     match stored {
         Ok(len) => {
             metrics.received(from, len);
             core.disk_metrics.received.observe(began.elapsed());
             core.input(Input::SnapshotReceived { message, file: name });
-            empty(204)
+            empty_response(204)
         }
         Err(error) => {
             let text = error.to_string();
@@ -290,13 +292,13 @@ async fn snapshot(core: &Rc<Core>, request: Request<Incoming>) -> Response<Body>
     }
 }
 
-async fn store(
+async fn save_database(
     core: &Core,
     name: &FileName,
     first: Bytes,
     mut body: Incoming,
 ) -> Result<usize, Box<dyn std::error::Error>> {
-    let mut file = Received::create(core.data_dir(), name)?;
+    let mut file = SnapshotReceiver::create(core.data_dir(), name)?;
     file.write(&first).await?;
     let mut len = first.len();
     while let Some(frame) = body.frame().await {
@@ -313,7 +315,7 @@ async fn store(
 
 const NOT_APPLIED: &str = "waiting for node to catch up its applied index has timed out\n";
 
-async fn lease(core: &Rc<Core>, request: Request<Incoming>) -> Response<Body> {
+async fn serve_lease_renewal(core: &Rc<Core>, request: Request<Incoming>) -> Response<Body> {
     let body = match read_body(request, LEASE_BYTES_MAX).await {
         Ok(body) => body,
         Err(status) => return page(status, PLAIN, "error reading body\n"),
@@ -334,7 +336,7 @@ async fn lease(core: &Rc<Core>, request: Request<Incoming>) -> Response<Body> {
     }
 }
 
-async fn lease_internal(core: &Rc<Core>, request: Request<Incoming>) -> Response<Body> {
+async fn serve_lease_time_to_live(core: &Rc<Core>, request: Request<Incoming>) -> Response<Body> {
     let body = match read_body(request, LEASE_BYTES_MAX).await {
         Ok(body) => body,
         Err(status) => return page(status, PLAIN, "error reading body\n"),
@@ -370,8 +372,8 @@ async fn promote(core: &Rc<Core>, id: &str, headers: &HeaderMap) -> Response<Bod
     let body = pb::MemberPromoteRequest { id }.encode_to_vec().into();
     let token = headers.get(AUTHORIZATION).and_then(|token| token.to_str().ok());
     let by = token.map_or(Credentials::None, |token| Credentials::Token(token.into()));
-    match core.call_by(by, Method::MemberPromote, body).await {
-        Ok(_) => page(200, JSON, members(core)),
+    match core.call_as(by, Method::MemberPromote, body).await {
+        Ok(_) => page(200, JSON, members_json(core)),
         Err(error @ Error::MemberNotFound) => page(404, PLAIN, format!("{error}\n")),
         Err(error @ (Error::MemberNotLearner | Error::LearnerNotReady)) => {
             page(412, PLAIN, format!("{error}\n"))

@@ -22,18 +22,18 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Error, Message};
 
-use super::gateway::{self, JSON_TIMES};
+use super::gateway::{self, JSON_SIZE_FACTOR};
 use crate::api::grpc::framing::message_bytes_max;
-use crate::connections::reply::{Body, PLAIN, Part, page};
+use crate::connections::reply::{Body, BodyPart, PLAIN, page};
 use crate::machine::runtime;
 use crate::machine::runtime::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use crate::machine::runtime::sync::{mpsc, watch};
 use crate::members::core::Core;
 
 /// Number of messages buffered for the call before reading pauses.
-const SAID_MAX: usize = 4;
+const INBOUND_BUFFER: usize = 4;
 /// Number of lines buffered for sending before the call pauses.
-const LINES_MAX: usize = 4;
+const OUTBOUND_BUFFER: usize = 4;
 /// Size of a connection's read buffer. It is small, because there may be many connections, and most
 /// of them send little.
 const READ_BYTES: usize = 4 << 10;
@@ -43,60 +43,63 @@ const ACCEPT_SALT: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
 /// An accepted upgrade request. The call then runs on the connection itself.
 #[derive(Clone, Debug)]
-pub struct Call {
+pub struct UpgradedCall {
     uri: Uri,
     headers: HeaderMap,
 }
 
-pub fn is_asked(headers: &HeaderMap) -> bool {
-    lists(headers, CONNECTION, "upgrade") && lists(headers, UPGRADE, "websocket")
+pub fn is_upgrade_request(headers: &HeaderMap) -> bool {
+    header_contains(headers, CONNECTION, "upgrade")
+        && header_contains(headers, UPGRADE, "websocket")
 }
 
-fn lists(headers: &HeaderMap, name: HeaderName, wanted: &str) -> bool {
+fn header_contains(headers: &HeaderMap, name: HeaderName, wanted: &str) -> bool {
     let values = headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
     values.flat_map(|value| value.split(',')).any(|word| word.trim().eq_ignore_ascii_case(wanted))
 }
 
 /// Responds to an upgrade request. With status 101, the response has a [`Call`] in its extensions,
 /// which takes over the connection.
-pub fn begin<B>(request: &Request<B>) -> Response<Body> {
+pub fn handshake<B>(request: &Request<B>) -> Response<Body> {
     let headers = request.headers();
     if request.method() != Method::GET {
-        return refused(StatusCode::METHOD_NOT_ALLOWED);
+        return error_response(StatusCode::METHOD_NOT_ALLOWED);
     }
     // HTTP/1.0 has no upgrades.
-    let key = headers.get(SEC_WEBSOCKET_KEY).filter(|key| is_key(key));
-    let speaks =
-        lists(headers, SEC_WEBSOCKET_VERSION, "13") && request.version() == Version::HTTP_11;
-    let Some(key) = key.filter(|_| speaks) else { return refused(StatusCode::BAD_REQUEST) };
+    let key = headers.get(SEC_WEBSOCKET_KEY).filter(|key| is_valid_key(key));
+    let is_supported = header_contains(headers, SEC_WEBSOCKET_VERSION, "13")
+        && request.version() == Version::HTTP_11;
+    let Some(key) = key.filter(|_| is_supported) else {
+        return error_response(StatusCode::BAD_REQUEST);
+    };
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     response
         .extensions_mut()
-        .insert(Call { uri: request.uri().clone(), headers: forwarded(headers) });
-    let says = response.headers_mut();
-    says.insert(UPGRADE, HeaderValue::from_static("websocket"));
-    says.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
-    if let Ok(accept) = HeaderValue::from_str(&accept(key.as_bytes())) {
-        says.insert(SEC_WEBSOCKET_ACCEPT, accept);
+        .insert(UpgradedCall { uri: request.uri().clone(), headers: forwarded_headers(headers) });
+    let response_headers = response.headers_mut();
+    response_headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
+    response_headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
+    if let Ok(accept) = HeaderValue::from_str(&accept_key(key.as_bytes())) {
+        response_headers.insert(SEC_WEBSOCKET_ACCEPT, accept);
     }
     if headers.get(SEC_WEBSOCKET_PROTOCOL).is_some_and(|p| p.as_bytes().starts_with(b"Bearer")) {
-        says.insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static("Bearer"));
+        response_headers.insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static("Bearer"));
     }
     response
 }
 
 /// Whether a key is 16 bytes in base64.
-fn is_key(key: &HeaderValue) -> bool {
+fn is_valid_key(key: &HeaderValue) -> bool {
     BASE64_STANDARD.decode(key.as_bytes()).is_ok_and(|key| key.len() == 16)
 }
 
-fn accept(key: &[u8]) -> String {
+fn accept_key(key: &[u8]) -> String {
     let digest = Sha1::new().chain_update(key).chain_update(ACCEPT_SALT).finalize();
     BASE64_STANDARD.encode(digest)
 }
 
-fn refused(status: StatusCode) -> Response<Body> {
+fn error_response(status: StatusCode) -> Response<Body> {
     let text = format!("{}\n", status.canonical_reason().unwrap_or_default());
     let mut response = page(status.as_u16(), PLAIN, text);
     let headers = response.headers_mut();
@@ -107,7 +110,7 @@ fn refused(status: StatusCode) -> Response<Body> {
 
 /// Headers for the call: only the client's token. It comes from a cookie, or from the subprotocol,
 /// which is the only header that a script in a browser may set.
-fn forwarded(headers: &HeaderMap) -> HeaderMap {
+fn forwarded_headers(headers: &HeaderMap) -> HeaderMap {
     let text = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
     let protocol = text(SEC_WEBSOCKET_PROTOCOL).map(|protocols| {
         let token = protocols.split_once("Bearer,").map(|(_, token)| token.trim_matches(' '));
@@ -128,61 +131,61 @@ fn forwarded(headers: &HeaderMap) -> HeaderMap {
 pub async fn serve<S>(
     core: Rc<Core>,
     stream: S,
-    ahead: Bytes,
-    call: Call,
+    buffered: Bytes,
+    call: UpgradedCall,
     mut stop: watch::Receiver<bool>,
 ) where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     // A message may be as long as the body of a request. Writes are not buffered here, because the
     // connection below does that.
-    let bytes_max = message_bytes_max(&core) * JSON_TIMES;
+    let bytes_max = message_bytes_max(&core) * JSON_SIZE_FACTOR;
     let config = WebSocketConfig::default()
         .read_buffer_size(READ_BYTES)
         .write_buffer_size(0)
         .max_message_size(Some(bytes_max))
         .max_frame_size(Some(bytes_max));
     let mut socket =
-        WebSocketStream::from_partially_read(stream, ahead.to_vec(), Role::Server, Some(config))
+        WebSocketStream::from_partially_read(stream, buffered.to_vec(), Role::Server, Some(config))
             .await;
     runtime::select! {
-        () = converse(&core, &mut socket, call) => {}
+        () = relay_messages(&core, &mut socket, call) => {}
         _ = stop.wait_for(|stop| *stop) => {}
     }
     // A client that sent a close frame has had its reply. Others get none.
     let _ = socket.get_mut().shutdown().await;
 }
 
-async fn converse<S>(core: &Rc<Core>, socket: &mut WebSocketStream<S>, call: Call)
+async fn relay_messages<S>(core: &Rc<Core>, socket: &mut WebSocketStream<S>, call: UpgradedCall)
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let (said, body) = mpsc::channel(SAID_MAX);
-    let (lines, mut to_say) = mpsc::channel(LINES_MAX);
+    let (inbound, body) = mpsc::channel(INBOUND_BUFFER);
+    let (lines, mut outbound) = mpsc::channel(OUTBOUND_BUFFER);
     let mut request = Request::new(Body::Stream(body));
     *request.method_mut() = Method::POST;
     *request.uri_mut() = call.uri;
     *request.headers_mut() = call.headers;
-    let mut answering = pin!(answer(core, request, lines));
-    let mut is_answered = false;
+    let mut responding = pin!(run_call(core, request, lines));
+    let mut is_done = false;
     // A message that waits for channel capacity.
-    let mut heard: Option<Bytes> = None;
+    let mut received: Option<Bytes> = None;
     loop {
         runtime::select! {
-            () = answering.as_mut(), if !is_answered => is_answered = true,
-            line = to_say.recv() => match line {
+            () = responding.as_mut(), if !is_done => is_done = true,
+            line = outbound.recv() => match line {
                 Some(line) => if socket.send(Message::text(line)).await.is_err() { return },
                 None => return,
             },
-            room = said.reserve(), if heard.is_some() => {
+            permit = inbound.reserve(), if received.is_some() => {
                 // The call may have stopped reading. Then the message is dropped.
-                if let (Ok(room), Some(heard)) = (room, heard.take()) {
-                    room.send(Part::Raw(heard));
+                if let (Ok(permit), Some(received)) = (permit, received.take()) {
+                    permit.send(BodyPart::Raw(received));
                 }
             }
-            message = socket.next(), if heard.is_none() => match message {
-                Some(Ok(Message::Text(text))) => heard = Some(line(text.as_bytes())),
-                Some(Ok(Message::Binary(bytes))) => heard = Some(line(&bytes)),
+            message = socket.next(), if received.is_none() => match message {
+                Some(Ok(Message::Text(text))) => received = Some(with_newline(text.as_bytes())),
+                Some(Ok(Message::Binary(bytes))) => received = Some(with_newline(&bytes)),
                 Some(Ok(Message::Close(_))) => {
                     // The library replies to the client's close frame while we keep reading.
                     while let Some(Ok(_)) = socket.next().await {}
@@ -190,8 +193,8 @@ where
                 }
                 Some(Ok(_)) => {}
                 Some(Err(error)) => {
-                    if let Some(farewell) = farewell(&error) {
-                        let _ = socket.send(Message::Close(Some(farewell))).await;
+                    if let Some(close) = close_frame_for(&error) {
+                        let _ = socket.send(Message::Close(Some(close))).await;
                     }
                     return;
                 }
@@ -201,14 +204,14 @@ where
     }
 }
 
-fn line(message: &[u8]) -> Bytes {
+fn with_newline(message: &[u8]) -> Bytes {
     [message, b"\n"].concat().into()
 }
 
 /// Runs the call and sends its response line by line, without line endings.
-async fn answer(core: &Rc<Core>, request: Request<Body>, lines: mpsc::Sender<String>) {
+async fn run_call(core: &Rc<Core>, request: Request<Body>, lines: mpsc::Sender<String>) {
     let mut body = gateway::serve(core, request).await.into_body();
-    while let Some(Part::Raw(text)) = poll_fn(|cx| body.poll_part(cx)).await {
+    while let Some(BodyPart::Raw(text)) = poll_fn(|cx| body.poll_part(cx)).await {
         let text = String::from_utf8_lossy(&text);
         for line in text.lines().filter(|line| !line.is_empty()) {
             if lines.send(line.to_owned()).await.is_err() {
@@ -219,7 +222,7 @@ async fn answer(core: &Rc<Core>, request: Request<Body>, lines: mpsc::Sender<Str
 }
 
 /// The close frame for a client that violates the protocol. `None` if the connection is broken.
-fn farewell(error: &Error) -> Option<CloseFrame> {
+fn close_frame_for(error: &Error) -> Option<CloseFrame> {
     let protocol = |reason: String| CloseFrame { code: CloseCode::Protocol, reason: reason.into() };
     Some(match error {
         Error::Protocol(error) => protocol(match error {
@@ -249,15 +252,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_key_is_answered_as_the_standard_says() {
-        assert_eq!(accept(b"dGhlIHNhbXBsZSBub25jZQ=="), "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
+    fn accept_key_matches_the_rfc_example() {
+        assert_eq!(accept_key(b"dGhlIHNhbXBsZSBub25jZQ=="), "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
     }
 
     #[test]
     fn a_token_comes_as_subprotocol_or_cookie() {
         let token = |name: HeaderName, value: &'static str| {
             let headers = HeaderMap::from_iter([(name, HeaderValue::from_static(value))]);
-            let forwarded = forwarded(&headers);
+            let forwarded = forwarded_headers(&headers);
             forwarded.get(AUTHORIZATION).map(|token| token.to_str().unwrap().to_owned())
         };
         let is = |token: &str| Some(token.to_owned());

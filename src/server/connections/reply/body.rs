@@ -13,7 +13,7 @@ use crate::machine::runtime::sync::mpsc;
 
 /// A part of a response that is streamed.
 #[derive(Debug)]
-pub enum Part {
+pub enum BodyPart {
     /// One gRPC message with its prefix. In a watch stream it may be several, if the reader accepts
     /// that.
     Message(Bytes),
@@ -24,14 +24,14 @@ pub enum Part {
 
 pub enum Body {
     Full(Option<Bytes>),
-    Stream(mpsc::Receiver<Part>),
+    Stream(mpsc::Receiver<BodyPart>),
     /// A stream that produces each part on demand.
-    Pulled(Pin<Box<dyn Stream<Item = Part>>>),
+    Pulled(Pin<Box<dyn Stream<Item = BodyPart>>>),
 }
 
 impl Body {
     /// Creates a body whose parts are produced on demand.
-    pub fn pulled(parts: impl Stream<Item = Part> + 'static) -> Body {
+    pub fn from_stream(parts: impl Stream<Item = BodyPart> + 'static) -> Body {
         Body::Pulled(Box::pin(parts))
     }
 
@@ -44,9 +44,9 @@ impl Body {
     }
 
     /// Returns the next part. `None`: there are no more.
-    pub fn poll_part(&mut self, cx: &mut Context<'_>) -> Poll<Option<Part>> {
+    pub fn poll_part(&mut self, cx: &mut Context<'_>) -> Poll<Option<BodyPart>> {
         match self {
-            Body::Full(bytes) => Poll::Ready(bytes.take().map(Part::Raw)),
+            Body::Full(bytes) => Poll::Ready(bytes.take().map(BodyPart::Raw)),
             Body::Stream(parts) => parts.poll_recv(cx),
             Body::Pulled(parts) => parts.as_mut().poll_next(cx),
         }
@@ -61,9 +61,9 @@ impl http_body::Body for Body {
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        let frame = |part: Part| match part {
-            Part::Message(bytes) | Part::Raw(bytes) => Frame::data(bytes),
-            Part::End(status) => Frame::trailers(status.trailers()),
+        let frame = |part: BodyPart| match part {
+            BodyPart::Message(bytes) | BodyPart::Raw(bytes) => Frame::data(bytes),
+            BodyPart::End(status) => Frame::trailers(status.trailers()),
         };
         self.get_mut().poll_part(cx).map(|part| part.map(|part| Ok(frame(part))))
     }

@@ -2,7 +2,7 @@
 
 use http::HeaderMap;
 use http::header::HeaderValue;
-use norn_grpc::call::Refusal;
+use norn_grpc::call::ErrorStatus;
 use norn_grpc::call::status::{percent_decoded, percent_encoded};
 use norn_node::{Code, Error};
 
@@ -19,8 +19,8 @@ impl From<Error> for Status {
     }
 }
 
-impl From<Refusal> for Status {
-    fn from(Refusal { code, message }: Refusal) -> Status {
+impl From<ErrorStatus> for Status {
+    fn from(ErrorStatus { code, message }: ErrorStatus) -> Status {
         Status { code, message }
     }
 }
@@ -33,7 +33,7 @@ impl Status {
     }
 
     /// Reads the status from the trailers of a response. `None`: there is none.
-    pub fn said_in(trailers: &HeaderMap) -> Option<Status> {
+    pub fn from_trailers(trailers: &HeaderMap) -> Option<Status> {
         let code = trailers.get("grpc-status")?.to_str().ok()?.parse().ok()?;
         let message =
             trailers.get("grpc-message").map(|message| percent_decoded(message.as_bytes()));
@@ -57,11 +57,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_said_is_understood() {
+    fn status_round_trips_through_trailers() {
         for message in ["", "etcdserver: no leader", "100% öde\n%4"] {
             let status = Status::new(Code::Unavailable, message);
-            assert_eq!(Status::said_in(&status.trailers()), Some(status));
+            assert_eq!(Status::from_trailers(&status.trailers()), Some(status));
         }
-        assert_eq!(Status::said_in(&HeaderMap::new()), None);
+        assert_eq!(Status::from_trailers(&HeaderMap::new()), None);
     }
 }

@@ -18,13 +18,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use norn_grpc::Head;
+use norn_grpc::RequestHead;
 use norn_node::{Error, ShortRange};
 
 use super::shared_node::SharedNode;
-use crate::connections::grpc_timeout::{self, GRACE};
-use crate::connections::letters::{ALL, Answered, Id, MayRead, News};
-use crate::connections::mailbox::Post;
+use crate::connections::grpc_timeout::{self, DEADLINE_GRACE};
+use crate::connections::mailbox::BatchSender;
+use crate::connections::messages::{
+    BarrierResult, ConnectionEvent, ConnectionId, NO_CONNECTION, ServedRead,
+};
 use crate::connections::reply::FRAME_HEAD_BYTES;
 use crate::machine::runtime::sync::Notify;
 use crate::machine::runtime::task;
@@ -32,124 +34,129 @@ use crate::machine::runtime::time::{self, Instant};
 
 const PATH: &[u8] = b"/etcdserverpb.KV/Range";
 /// Maximum size of a request that is served here. Keys are much shorter.
-const QUESTION_BYTES_MAX: usize = 64 << 10;
+const REQUEST_BYTES_MAX: usize = 64 << 10;
 /// Maximum number of pending reads per thread. Further ones go to the node thread, which applies
 /// admission control.
 const WAITING_MAX: usize = 50_000;
 /// Longest time that a batch may delay the node's next turn, and the number of single-key reads
 /// that fit into it. A short range can take longer. Clients served together tend to return
 /// together, and then share a barrier again.
-const LOOK_MAX: Duration = Duration::from_micros(30);
+const LOCK_HOLD_MAX: Duration = Duration::from_micros(30);
 const READS_MAX: usize = 32;
 /// Interval between scans for expired reads. It is also the longest delay before the node thread
 /// learns of served reads.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+const SWEEP_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A fully received call.
-pub struct Call {
-    pub from: Rc<dyn Caller>,
+pub struct ReceivedCall {
+    pub from: Rc<dyn ReadResponder>,
     pub stream: u32,
-    pub head: Arc<Head>,
+    pub head: Arc<RequestHead>,
     pub data: Bytes,
 }
 
 /// The connection of a call. Exactly one method is called for each call that was accepted.
-pub trait Caller {
-    fn answer(&self, stream: u32, message: Result<Bytes, Error>);
+pub trait ReadResponder {
+    fn respond(&self, stream: u32, message: Result<Bytes, Error>);
 
     /// Forwards the call to the node thread.
-    fn pass_on(&self, stream: u32, head: Arc<Head>, data: Bytes);
+    fn forward(&self, stream: u32, head: Arc<RequestHead>, data: Bytes);
 }
 
 /// Serves the reads of one I/O thread.
-pub struct Reads {
+pub struct LocalReads {
     node: Arc<SharedNode>,
-    post: Rc<Post<(Id, News)>>,
+    sender: Rc<BatchSender<(ConnectionId, ConnectionEvent)>>,
     /// Reads that wait for their barrier, by round, oldest first.
-    rounds: RefCell<VecDeque<Round>>,
+    rounds: RefCell<VecDeque<BarrierRound>>,
     last_round: Cell<u64>,
     /// Reads that may be served.
-    ready: RefCell<VecDeque<Read>>,
-    came: Notify,
+    ready: RefCell<VecDeque<QueuedRead>>,
+    has_ready: Notify,
     /// Number of reads in `rounds` and `ready`.
     waiting: Cell<usize>,
     /// Wakes the [`sweep`](Self::sweep) task.
-    has_loose_ends: Notify,
+    needs_sweep: Notify,
 }
 
-struct Round {
+struct BarrierRound {
     number: u64,
     /// The value of [`Post::carried`] when the barrier request was queued.
-    carried: u64,
-    reads: Vec<Read>,
+    delivery_count: u64,
+    reads: Vec<QueuedRead>,
 }
 
-struct Read {
-    call: Call,
+struct QueuedRead {
+    call: ReceivedCall,
     range: ShortRange,
-    question: Bytes,
-    asked_at: Instant,
+    request: Bytes,
+    received_at: Instant,
     /// When the client has certainly timed out.
-    given_up_at: Option<Instant>,
+    deadline: Option<Instant>,
 }
 
-impl Reads {
-    pub fn new(node: Arc<SharedNode>, post: Rc<Post<(Id, News)>>) -> Rc<Reads> {
-        let reads = Rc::new(Reads {
+impl LocalReads {
+    pub fn new(
+        node: Arc<SharedNode>,
+        sender: Rc<BatchSender<(ConnectionId, ConnectionEvent)>>,
+    ) -> Rc<LocalReads> {
+        let reads = Rc::new(LocalReads {
             node,
-            post,
+            sender,
             rounds: RefCell::default(),
             last_round: Cell::new(0),
             ready: RefCell::default(),
-            came: Notify::new(),
+            has_ready: Notify::new(),
             waiting: Cell::new(0),
-            has_loose_ends: Notify::new(),
+            needs_sweep: Notify::new(),
         });
-        task::spawn_local(Rc::clone(&reads).answer());
-        task::spawn_local(Rc::clone(&reads).look_after());
+        task::spawn_local(Rc::clone(&reads).serve_ready());
+        task::spawn_local(Rc::clone(&reads).sweep());
         reads
     }
 
     /// Accepts a call that this thread can serve, or returns it.
-    pub fn take(&self, call: Call) -> Option<Call> {
+    pub fn try_accept(&self, call: ReceivedCall) -> Option<ReceivedCall> {
         if self.waiting.get() >= WAITING_MAX {
             return Some(call);
         }
-        let Some((range, timeout)) = read(&call.head, &call.data) else { return Some(call) };
+        let Some((range, timeout)) = parse_local_read(&call.head, &call.data) else {
+            return Some(call);
+        };
         let asked_at = Instant::now();
-        let given_up_at =
-            timeout.and_then(|timeout| asked_at.checked_add(timeout.saturating_add(GRACE)));
-        let question = call.data.slice(FRAME_HEAD_BYTES..);
+        let deadline = timeout
+            .and_then(|timeout| asked_at.checked_add(timeout.saturating_add(DEADLINE_GRACE)));
+        let request = call.data.slice(FRAME_HEAD_BYTES..);
         let is_linearizable = range.is_linearizable();
-        let read = Read { call, range, question, asked_at, given_up_at };
+        let read = QueuedRead { call, range, request, received_at: asked_at, deadline };
         self.waiting.set(self.waiting.get() + 1);
         if is_linearizable {
-            self.ask(read);
+            self.request_barrier(read);
         } else {
             self.ready.borrow_mut().push_back(read);
-            self.came.notify_one();
+            self.has_ready.notify_one();
         }
         None
     }
 
     /// Requests a read barrier. Reads that arrive before the request is delivered share it.
-    fn ask(&self, read: Read) {
-        if read.given_up_at.is_some() {
-            self.has_loose_ends.notify_one();
+    fn request_barrier(&self, read: QueuedRead) {
+        if read.deadline.is_some() {
+            self.needs_sweep.notify_one();
         }
-        let (mut rounds, carried) = (self.rounds.borrow_mut(), self.post.carried());
-        if let Some(last) = rounds.back_mut().filter(|last| last.carried == carried) {
+        let (mut rounds, delivery_count) = (self.rounds.borrow_mut(), self.sender.delivery_count());
+        if let Some(last) = rounds.back_mut().filter(|last| last.delivery_count == delivery_count) {
             return last.reads.push(read);
         }
         let number = self.last_round.get() + 1;
         self.last_round.set(number);
-        rounds.push_back(Round { number, carried, reads: vec![read] });
-        self.post.send((ALL, News::MayRead { round: number }));
+        rounds.push_back(BarrierRound { number, delivery_count, reads: vec![read] });
+        self.sender.send((NO_CONNECTION, ConnectionEvent::MayRead { round: number }));
     }
 
     /// Handles the result of a read barrier: serves the round's reads, fails them, or forwards them
     /// to the node thread.
-    pub fn hear(&self, round: u64, allowed: MayRead) {
+    pub fn handle_barrier_result(&self, round: u64, allowed: BarrierResult) {
         let mut rounds = self.rounds.borrow_mut();
         let Some(at) = rounds.iter().position(|waiting| waiting.number == round) else { return };
         let reads = rounds.remove(at).map(|round| round.reads).unwrap_or_default();
@@ -157,103 +164,107 @@ impl Reads {
         match allowed {
             Some(Ok(())) => {
                 self.ready.borrow_mut().extend(reads);
-                self.came.notify_one();
+                self.has_ready.notify_one();
             }
             Some(Err(error)) => {
-                self.end(None, reads.into_iter().map(|read| (read, Err(error.clone()))));
+                self.complete(None, reads.into_iter().map(|read| (read, Err(error.clone()))));
             }
-            None => self.pass_on(reads),
+            None => self.forward(reads),
         }
     }
 
     /// Serves ready reads in batches, letting the node's turns and other connections run in
     /// between.
-    async fn answer(self: Rc<Reads>) {
+    async fn serve_ready(self: Rc<LocalReads>) {
         loop {
-            self.came.notified().await;
+            self.has_ready.notified().await;
             while !self.ready.borrow().is_empty() {
-                let answers = self.node.look_between_turns(|node| {
+                let responses = self.node.read_between_turns(|node| {
                     let began = Instant::now();
-                    let (mut ready, mut answers) = (self.ready.borrow_mut(), Vec::new());
-                    while answers.len() < READS_MAX
+                    let (mut ready, mut responses) = (self.ready.borrow_mut(), Vec::new());
+                    while responses.len() < READS_MAX
                         && let Some(read) = ready.pop_front()
                     {
-                        let (answer, is_quick) = (read.range.answer(node), read.range.is_one_key());
-                        answers.push((read, answer));
-                        if !is_quick && began.elapsed() >= LOOK_MAX {
+                        let (response, is_quick) =
+                            (read.range.try_serve(node), read.range.is_single_key());
+                        responses.push((read, response));
+                        if !is_quick && began.elapsed() >= LOCK_HOLD_MAX {
                             break;
                         }
                     }
-                    let share = began.elapsed() / answers.len().max(1) as u32;
-                    (answers, share)
+                    let share = began.elapsed() / responses.len().max(1) as u32;
+                    (responses, share)
                 });
-                let (answers, share) = answers.await;
+                let (responses, share) = responses.await;
                 let (done, others): (Vec<_>, Vec<_>) =
-                    answers.into_iter().partition(|(_, answer)| answer.is_some());
-                let done = done.into_iter().filter_map(|(read, answer)| Some((read, answer?)));
-                self.end(Some(share), done);
-                self.pass_on(others.into_iter().map(|(read, _)| read));
+                    responses.into_iter().partition(|(_, response)| response.is_some());
+                let done = done.into_iter().filter_map(|(read, response)| Some((read, response?)));
+                self.complete(Some(share), done);
+                self.forward(others.into_iter().map(|(read, _)| read));
                 task::yield_now().await;
             }
         }
     }
 
     /// Forwards these reads to the node thread.
-    fn pass_on(&self, reads: impl IntoIterator<Item = Read>) {
+    fn forward(&self, reads: impl IntoIterator<Item = QueuedRead>) {
         for read in reads {
             self.waiting.set(self.waiting.get() - 1);
-            let Call { from, stream, head, data } = read.call;
-            from.pass_on(stream, head, data);
+            let ReceivedCall { from, stream, head, data } = read.call;
+            from.forward(stream, head, data);
         }
     }
 
     /// Sends responses and reports them to the node thread. `read_in` is the time that each took to
     /// read.
-    fn end(
+    fn complete(
         &self,
         read_in: Option<Duration>,
-        answers: impl Iterator<Item = (Read, Result<Bytes, Error>)>,
+        responses: impl Iterator<Item = (QueuedRead, Result<Bytes, Error>)>,
     ) {
-        let answered = answers.map(|(read, answer)| {
-            let Read { call, question, asked_at, .. } = read;
+        let answered = responses.map(|(read, response)| {
+            let QueuedRead { call, request, received_at: asked_at, .. } = read;
             self.waiting.set(self.waiting.get() - 1);
-            let length = answer.as_ref().map(Bytes::len).map_err(Error::clone);
-            call.from.answer(call.stream, answer);
-            Answered { head: call.head, question, asked_at, read_in, answer: length }
+            let length = response.as_ref().map(Bytes::len).map_err(Error::clone);
+            call.from.respond(call.stream, response);
+            ServedRead { head: call.head, question: request, asked_at, read_in, answer: length }
         });
-        let answered: Vec<Answered> = answered.collect();
+        let answered: Vec<ServedRead> = answered.collect();
         if !answered.is_empty() {
-            self.post.send_later((ALL, News::Answered(answered)));
-            self.has_loose_ends.notify_one();
+            self.sender.send_later((NO_CONNECTION, ConnectionEvent::Answered(answered)));
+            self.needs_sweep.notify_one();
         }
     }
 
     /// Fails reads whose deadline passed while no leader was reachable, and flushes deferred
     /// messages.
-    async fn look_after(self: Rc<Reads>) {
+    async fn sweep(self: Rc<LocalReads>) {
         loop {
-            self.has_loose_ends.notified().await;
-            time::sleep(LOOK_INTERVAL).await;
+            self.needs_sweep.notified().await;
+            time::sleep(SWEEP_INTERVAL).await;
             let now = Instant::now();
             let mut overdue = Vec::new();
             let mut has_more = false;
             for round in &mut *self.rounds.borrow_mut() {
-                let is_over = |read: &mut Read| read.given_up_at.is_some_and(|at| at <= now);
-                overdue.extend(round.reads.extract_if(.., is_over));
-                has_more |= round.reads.iter().any(|read| read.given_up_at.is_some());
+                let is_expired = |read: &mut QueuedRead| read.deadline.is_some_and(|at| at <= now);
+                overdue.extend(round.reads.extract_if(.., is_expired));
+                has_more |= round.reads.iter().any(|read| read.deadline.is_some());
             }
             if has_more {
-                self.has_loose_ends.notify_one();
+                self.needs_sweep.notify_one();
             }
-            self.post.flush();
-            self.end(None, overdue.into_iter().map(|read| (read, Err(Error::DeadlineExceeded))));
+            self.sender.flush();
+            self.complete(
+                None,
+                overdue.into_iter().map(|read| (read, Err(Error::DeadlineExceeded))),
+            );
         }
     }
 }
 
 /// Parses a request that this thread can serve, with its timeout. `None` for any other request, or
 /// one that needs the node thread.
-fn read(head: &Head, data: &Bytes) -> Option<(ShortRange, Option<Duration>)> {
+fn parse_local_read(head: &RequestHead, data: &Bytes) -> Option<(ShortRange, Option<Duration>)> {
     let (mut is_grpc, mut has_timeout) = (false, false);
     for (name, value) in head.iter() {
         let is_plain = match name {
@@ -278,9 +289,9 @@ fn read(head: &Head, data: &Bytes) -> Option<(ShortRange, Option<Duration>)> {
     let timeout = if has_timeout { grpc_timeout::read(head).ok()? } else { None };
     let mut body = data.clone();
     let (flag, len) = (body.try_get_u8().ok()?, body.try_get_u32().ok()?);
-    let is_whole = flag == 0 && len as usize == body.len() && body.len() <= QUESTION_BYTES_MAX;
+    let is_whole = flag == 0 && len as usize == body.len() && body.len() <= REQUEST_BYTES_MAX;
     if !is_grpc || !is_whole || timeout.is_some_and(|timeout| timeout.is_zero()) {
         return None;
     }
-    Some((ShortRange::read(body)?, timeout))
+    Some((ShortRange::decode(body)?, timeout))
 }

@@ -15,58 +15,58 @@ use crate::machine::runtime::sync::Notify;
 const WAITS_MAX: usize = 2;
 /// Number of spins before each wait. They take a few microseconds, like a turn of a lightly loaded
 /// server, and a wakeup takes longer.
-const LOOKS_MAX: usize = 100;
+const SPINS_MAX: usize = 100;
 
 pub struct SharedNode {
     node: RwLock<Node<Reader>>,
     /// Wakes tasks that wait for the end of a turn.
-    turned: Notify,
+    turn_ended: Notify,
 }
 
 impl SharedNode {
     pub fn new(node: Node<Reader>) -> SharedNode {
-        SharedNode { node: RwLock::new(node), turned: Notify::new() }
+        SharedNode { node: RwLock::new(node), turn_ended: Notify::new() }
     }
 
     /// Reads the node from its own thread. That is the only writer, so this never waits.
-    pub fn look<T>(&self, look: impl FnOnce(&Node<Reader>) -> T) -> T {
-        look(&self.node.read().unwrap_or_else(PoisonError::into_inner))
+    pub fn read<T>(&self, read: impl FnOnce(&Node<Reader>) -> T) -> T {
+        read(&self.node.read().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Reads the node from another thread, whose other tasks keep running during a turn. If a turn
     /// has panicked, the state may be inconsistent: this then never resolves, and the process
     /// exits.
-    pub async fn look_between_turns<T>(&self, mut look: impl FnMut(&Node<Reader>) -> T) -> T {
+    pub async fn read_between_turns<T>(&self, mut read: impl FnMut(&Node<Reader>) -> T) -> T {
         for _ in 0..WAITS_MAX {
-            let mut turned = pin!(self.turned.notified());
+            let mut turn_ended = pin!(self.turn_ended.notified());
             // From here on, the end of a turn cannot be missed.
-            turned.as_mut().enable();
-            for _ in 0..LOOKS_MAX {
+            turn_ended.as_mut().enable();
+            for _ in 0..SPINS_MAX {
                 if let Ok(node) = self.node.try_read() {
-                    return look(&node);
+                    return read(&node);
                 }
                 spin_loop();
             }
-            turned.await;
+            turn_ended.await;
         }
         if let Ok(node) = self.node.read() {
-            return look(&node);
+            return read(&node);
         }
         pending().await
     }
 
     /// Locks the node for its next turn, waiting until no other thread reads it.
-    pub fn take(&self) -> RwLockWriteGuard<'_, Node<Reader>> {
+    pub fn lock_for_turn(&self) -> RwLockWriteGuard<'_, Node<Reader>> {
         self.node.write().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Wakes all tasks that wait for the end of a turn.
-    pub fn turned(&self) {
-        self.turned.notify_waiters();
+    pub fn notify_turn_end(&self) {
+        self.turn_ended.notify_waiters();
     }
 
     /// Resolves at the end of the next turn.
-    pub fn next_end(&self) -> impl Future<Output = ()> + '_ {
-        self.turned.notified()
+    pub fn next_turn_end(&self) -> impl Future<Output = ()> + '_ {
+        self.turn_ended.notified()
     }
 }

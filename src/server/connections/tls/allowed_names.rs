@@ -1,25 +1,28 @@
 //! Certificate checks beyond the chain of trust: allowed names and revoked serial numbers.
 
-use norn_trust::{Certificate, Revoked, Rule};
+use norn_trust::{CertPolicy, Certificate, RevocationList};
 
 use super::Options;
 
 /// The values of `--…-allowed-cn`, `--…-allowed-hostname` and `--…-crl-file`.
 #[derive(Debug)]
-pub struct Rules {
+pub struct PeerCertPolicy {
     common_names: Vec<String>,
     hostnames: Vec<String>,
     /// Path of the CRL. It applies to incoming connections, not to members that we dial.
     crl_file: String,
 }
 
-impl Rules {
-    pub fn for_comers(options: &Options) -> Rules {
-        Rules { crl_file: options.crl_file.clone(), ..Rules::for_dialled(options) }
+impl PeerCertPolicy {
+    pub fn for_incoming(options: &Options) -> PeerCertPolicy {
+        PeerCertPolicy {
+            crl_file: options.crl_file.clone(),
+            ..PeerCertPolicy::for_outgoing(options)
+        }
     }
 
-    pub fn for_dialled(options: &Options) -> Rules {
-        Rules {
+    pub fn for_outgoing(options: &Options) -> PeerCertPolicy {
+        PeerCertPolicy {
             common_names: options.allowed_cns.clone(),
             hostnames: options.allowed_hostnames.clone(),
             crl_file: String::new(),
@@ -39,9 +42,9 @@ impl Rules {
     }
 }
 
-impl Rule for Rules {
-    fn check(&self, shown: &[Certificate]) -> Result<(), String> {
-        if !shown.first().is_some_and(|own| self.allows(own)) {
+impl CertPolicy for PeerCertPolicy {
+    fn check(&self, presented: &[Certificate]) -> Result<(), String> {
+        if !presented.first().is_some_and(|own| self.allows(own)) {
             return Err("client certificate authentication failed".to_owned());
         }
         if self.crl_file.is_empty() {
@@ -49,11 +52,11 @@ impl Rule for Rules {
         }
         // The list is read again each time, so a revoked certificate is refused from the next
         // connection on.
-        let revoked = Revoked::read(&self.crl_file)?;
-        match shown.iter().find(|certificate| revoked.contains(certificate)) {
+        let revoked = RevocationList::read(&self.crl_file)?;
+        match presented.iter().find(|certificate| revoked.contains(certificate)) {
             None => Ok(()),
             Some(certificate) => {
-                Err(format!("transport: certificate serial {} revoked", certificate.serial_text()))
+                Err(format!("transport: certificate serial {} revoked", certificate.serial_hex()))
             }
         }
     }

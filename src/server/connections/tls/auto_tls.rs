@@ -7,7 +7,7 @@ use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::Path;
 use std::time::Duration;
 
-use norn_trust::Pair;
+use norn_trust::KeyPairPaths;
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, KeyPair, KeyUsagePurpose};
 
 use super::Options;
@@ -22,7 +22,7 @@ const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
 ///
 /// # Errors
 /// The certificate cannot be generated. The message is for the operator.
-pub fn with_own_certificate(
+pub fn with_self_signed_certificate(
     options: &Options,
     dir: &Path,
     urls: &[String],
@@ -39,7 +39,7 @@ pub fn with_own_certificate(
         return Ok(options);
     }
     let path = |name: &str| dir.join(name).to_string_lossy().into_owned();
-    let pair = Pair { cert: path("cert.pem"), key: path("key.pem") };
+    let pair = KeyPairPaths { cert: path("cert.pem"), key: path("key.pem") };
     let is_there = Path::new(&pair.cert).exists() && Path::new(&pair.key).exists();
     match pair.read() {
         Ok(_) => {}
@@ -49,7 +49,7 @@ pub fn with_own_certificate(
                 let fields = [("path", (&pair.cert).into()), ("error", (&error).into())];
                 log.warn(text, &fields);
             }
-            make(&pair, dir, urls, options.auto_years)
+            generate_certificate(&pair, dir, urls, options.auto_years)
                 .map_err(|error| format!("failed to get self-signed certs: {error}"))?;
             let fields = [("path", (&pair.cert).into())];
             log.info("created cert file", &fields);
@@ -59,7 +59,12 @@ pub fn with_own_certificate(
     Ok(options)
 }
 
-fn make(pair: &Pair, dir: &Path, urls: &[String], years: u64) -> io::Result<()> {
+fn generate_certificate(
+    pair: &KeyPairPaths,
+    dir: &Path,
+    urls: &[String],
+    years: u64,
+) -> io::Result<()> {
     let mut hosts: Vec<String> = urls.iter().map(|url| host(url).to_owned()).collect();
     hosts.retain(|host| !host.is_empty() && !host.contains('/'));
     hosts.sort();

@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-use super::Names;
-use crate::machine::runtime::net::{addresses_of, name_of};
+use super::CertNames;
+use crate::machine::runtime::net::{resolve, reverse_lookup};
 
 /// Matches the address against the certificate's IP SANs, and then against its DNS names: the
 /// reverse lookup of the address must match one, or one must resolve to the address. A certificate
@@ -11,8 +11,8 @@ use crate::machine::runtime::net::{addresses_of, name_of};
 ///
 /// # Errors
 /// The address does not match. The message is for the log.
-pub async fn check(names: &Names, from: IpAddr) -> Result<(), String> {
-    let Names { ip_addresses, dns_names, .. } = names;
+pub async fn check(names: &CertNames, from: IpAddr) -> Result<(), String> {
+    let CertNames { ip_addresses, dns_names, .. } = names;
     let from = from.to_canonical();
     if ip_addresses.contains(&from) || (ip_addresses.is_empty() && dns_names.is_empty()) {
         return Ok(());
@@ -21,13 +21,13 @@ pub async fn check(names: &Names, from: IpAddr) -> Result<(), String> {
         let listed: Vec<String> = ip_addresses.iter().map(ToString::to_string).collect();
         return Err(format!("x509: certificate is valid for {}, not {from}", listed.join(", ")));
     }
-    if let Some(name) = name_of(from).await
-        && dns_names.iter().any(|pattern| is_like(&name, pattern))
+    if let Some(name) = reverse_lookup(from).await
+        && dns_names.iter().any(|pattern| matches_pattern(&name, pattern))
     {
         return Ok(());
     }
     for name in dns_names.iter().filter(|name| !name.starts_with("*.")) {
-        if addresses_of(name).await.contains(&from) {
+        if resolve(name).await.contains(&from) {
             return Ok(());
         }
     }
@@ -36,7 +36,7 @@ pub async fn check(names: &Names, from: IpAddr) -> Result<(), String> {
     Err(format!("tls: {from:?} does not match any of DNSNames [{listed}]"))
 }
 
-fn is_like(name: &str, pattern: &str) -> bool {
+fn matches_pattern(name: &str, pattern: &str) -> bool {
     let name = name.strip_suffix('.').unwrap_or(name);
     match pattern.strip_prefix('*') {
         Some(end) if end.starts_with('.') => name.ends_with(end),
@@ -49,10 +49,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn origins() {
+    fn peer_address_is_checked_against_sans() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let check = |ips: &[&str], dns: &[&str], from: &str| {
-            let names = Names {
+            let names = CertNames {
                 common_name: None,
                 dns_names: dns.iter().map(|name| (*name).to_owned()).collect(),
                 ip_addresses: ips.iter().map(|ip| ip.parse().unwrap()).collect(),
@@ -69,8 +69,12 @@ mod tests {
     }
 
     #[test]
-    fn names_and_patterns() {
-        assert!(is_like("a.example.", "a.example") && is_like("a.example", "*.example"));
-        assert!(!is_like("a.example", "b.example") && !is_like("aexample", "*.example"));
+    fn wildcard_matches_by_suffix() {
+        assert!(
+            matches_pattern("a.example.", "a.example") && matches_pattern("a.example", "*.example")
+        );
+        assert!(
+            !matches_pattern("a.example", "b.example") && !matches_pattern("aexample", "*.example")
+        );
     }
 }

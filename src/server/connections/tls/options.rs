@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use norn_trust::{Authorities, Pair};
+use norn_trust::{KeyPairPaths, TrustStore};
 use rustls::crypto::CryptoProvider;
 use rustls::{SupportedProtocolVersion, version};
 
@@ -10,9 +10,9 @@ use crate::log::{Log, Value};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Options {
-    pub own: Pair,
+    pub own: KeyPairPaths,
     /// The client certificate and key for dialing. If empty, `own` is used.
-    pub dialling: Pair,
+    pub dialling: KeyPairPaths,
     pub trusted_ca_file: String,
     pub client_cert_auth: bool,
     /// Path of the CRL, or empty for none.
@@ -21,29 +21,31 @@ pub struct Options {
     pub allowed_cns: Vec<String>,
     pub allowed_hostnames: Vec<String>,
     /// Whether a member may connect from an address that its certificate does not name.
+    #[doc(alias = "skip_client_san_verification")]
     pub skips_origin: bool,
     /// Whether we make a self-signed certificate, which the other side cannot verify.
     pub is_auto: bool,
     pub auto_years: u64,
-    pub versions: Versions,
+    pub versions: TlsVersions,
     /// Cipher suites for TLS 1.2. Empty: all that the library has.
     pub suites: Vec<String>,
     /// Whether we offer HTTP/2 when dialling.
     pub speaks_http2: bool,
     /// Whether to skip verification of the certificates of servers that we dial.
+    #[doc(alias = "insecure_skip_verify")]
     pub trusts_everybody: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Versions {
+pub struct TlsVersions {
     pub needs_13: bool,
     pub ends_at_12: bool,
 }
 
-impl Versions {
+impl TlsVersions {
     /// # Errors
     /// A version is unknown, or the lowest is above the highest.
-    pub fn read(min: &str, max: &str) -> Result<Versions, String> {
+    pub fn read(min: &str, max: &str) -> Result<TlsVersions, String> {
         for text in [min, max] {
             if !["", "TLS1.2", "TLS1.3"].contains(&text) {
                 return Err(format!(
@@ -51,7 +53,7 @@ impl Versions {
                 ));
             }
         }
-        let versions = Versions { needs_13: min == "TLS1.3", ends_at_12: max == "TLS1.2" };
+        let versions = TlsVersions { needs_13: min == "TLS1.3", ends_at_12: max == "TLS1.2" };
         if versions.needs_13 && versions.ends_at_12 {
             return Err("min version (TLS1.3) is greater than max version (TLS1.2)".into());
         }
@@ -78,13 +80,13 @@ impl Options {
     }
 
     pub(super) fn check_pairs(&self) -> Result<(), String> {
-        let Pair { cert, key } = &self.own;
+        let KeyPairPaths { cert, key } = &self.own;
         if cert.is_empty() || key.is_empty() {
             return Err(format!(
                 "KeyFile and CertFile must both be present[key: {key}, cert: {cert}]"
             ));
         }
-        let Pair { cert, key } = &self.dialling;
+        let KeyPairPaths { cert, key } = &self.dialling;
         if cert.is_empty() != key.is_empty() {
             return Err(format!(
                 "ClientKeyFile and ClientCertFile must both be present or both absent: \
@@ -107,16 +109,16 @@ impl Options {
     }
 
     /// The trusted CAs: those in the file, or else the system's.
-    pub(super) fn authorities(&self) -> Result<Arc<Authorities>, String> {
+    pub(super) fn trust_store(&self) -> Result<Arc<TrustStore>, String> {
         let authorities = match self.trusted_ca_file.as_str() {
-            "" => Authorities::of_system(),
-            path => Authorities::in_file(path)?,
+            "" => TrustStore::from_system(),
+            path => TrustStore::from_file(path)?,
         };
         Ok(Arc::new(authorities))
     }
 
     pub(super) fn protocol_versions(&self) -> Vec<&'static SupportedProtocolVersion> {
-        let Versions { needs_13, ends_at_12 } = self.versions;
+        let TlsVersions { needs_13, ends_at_12 } = self.versions;
         let versions = [(!needs_13, &version::TLS12), (!ends_at_12, &version::TLS13)];
         versions.into_iter().filter(|(is_on, _)| *is_on).map(|(_, version)| version).collect()
     }
@@ -144,7 +146,7 @@ impl Options {
 
     /// Suites that were asked for, but that our TLS library does not have.
     pub fn missing_suites(&self) -> Vec<String> {
-        let missing = |name: &&String| !OFFERED.contains(&full_name(name).as_str());
+        let missing = |name: &&String| !SUPPORTED_SUITES.contains(&full_name(name).as_str());
         self.suites.iter().filter(missing).cloned().collect()
     }
 }
@@ -160,10 +162,10 @@ fn full_name(name: &str) -> String {
 /// Whether Go's TLS has this suite, by either name.
 fn is_suite(name: &str) -> bool {
     let name = full_name(name);
-    OFFERED.contains(&name.as_str()) || KNOWN.contains(&name.as_str())
+    SUPPORTED_SUITES.contains(&name.as_str()) || UNSUPPORTED_SUITES.contains(&name.as_str())
 }
 
-const OFFERED: &[&str] = &[
+const SUPPORTED_SUITES: &[&str] = &[
     "TLS_AES_128_GCM_SHA256",
     "TLS_AES_256_GCM_SHA384",
     "TLS_CHACHA20_POLY1305_SHA256",
@@ -177,7 +179,7 @@ const OFFERED: &[&str] = &[
 
 /// Suites that Go's TLS has and `rustls` does not. They lack forward secrecy, or use CBC, whose
 /// padding has leaked data.
-const KNOWN: &[&str] = &[
+const UNSUPPORTED_SUITES: &[&str] = &[
     "TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA",
     "TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA256",
     "TLS_ECDHE_ECDSA_WITH_AES_256_CBC_SHA",
@@ -201,9 +203,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_and_suites() {
+    fn options_restrict_versions_and_suites() {
         let options = |needs_13, suites: &[&str]| Options {
-            versions: Versions { needs_13, ends_at_12: false },
+            versions: TlsVersions { needs_13, ends_at_12: false },
             suites: suites.iter().map(|name| (*name).to_owned()).collect(),
             ..Options::default()
         };
@@ -222,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_offered_is_what_there_is() {
+    fn supported_suites_match_the_provider() {
         let provider = Options::default().provider();
         let mut there: Vec<&str> =
             provider.cipher_suites.iter().filter_map(|suite| suite.suite().as_str()).collect();
@@ -231,6 +233,6 @@ mod tests {
         let short = |name: &&str| name.replace("TLS13_", "TLS_");
         let mut there: Vec<String> = there.iter().map(short).collect();
         there.sort();
-        assert_eq!(there, OFFERED);
+        assert_eq!(there, SUPPORTED_SUITES);
     }
 }

@@ -4,15 +4,15 @@ use tokio_rustls::TlsStream;
 
 use crate::machine::runtime::either::Either;
 use crate::machine::runtime::net::Stream;
-use crate::machine::runtime::write_buffer::Pipe;
+use crate::machine::runtime::write_buffer::CorkableStream;
 
-pub type Wire = Either<Stream, Box<TlsStream<Stream>>>;
+pub type MaybeTlsStream = Either<Stream, Box<TlsStream<Stream>>>;
 
 /// TLS forms its own records, so writes cannot be corked.
-impl Pipe for Box<TlsStream<Stream>> {}
+impl CorkableStream for Box<TlsStream<Stream>> {}
 
-impl Wire {
-    pub fn plain(stream: Stream) -> Wire {
+impl MaybeTlsStream {
+    pub fn plain(stream: Stream) -> MaybeTlsStream {
         Either::One(stream)
     }
 
@@ -20,14 +20,14 @@ impl Wire {
     ///
     /// # Errors
     /// The system cannot register another event source.
-    pub fn settle(&mut self) -> std::io::Result<()> {
+    pub fn register_here(&mut self) -> std::io::Result<()> {
         match self {
-            Either::One(stream) => stream.settle(),
-            Either::Other(stream) => stream.get_mut().0.settle(),
+            Either::One(stream) => stream.register_here(),
+            Either::Other(stream) => stream.get_mut().0.register_here(),
         }
     }
 
-    pub fn tls(stream: impl Into<TlsStream<Stream>>) -> Wire {
+    pub fn tls(stream: impl Into<TlsStream<Stream>>) -> MaybeTlsStream {
         Either::Other(Box::new(stream.into()))
     }
 }

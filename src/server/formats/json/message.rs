@@ -11,7 +11,7 @@ use prost_reflect::{
     Cardinality, DynamicMessage, FieldDescriptor, Kind as Type, MessageDescriptor, Value,
 };
 
-use super::tokens::{Kind, Token, Tokens, is_word};
+use super::tokens::{Kind, Token, Tokenizer, is_literal_byte};
 use super::values::Json;
 
 /// Maximum nesting depth of messages, as in prost. etcd allows 10,000, which only a hostile client
@@ -22,17 +22,20 @@ const DIGITS_MAX: usize = 20;
 
 /// # Errors
 /// A message for the client that names the first invalid field.
-pub fn message(shape: &MessageDescriptor, json: &Json) -> Result<DynamicMessage, String> {
-    Reader { tokens: Tokens::of(json), depth: 0 }.message(shape)
+pub fn parse_message(
+    descriptor: &MessageDescriptor,
+    json: &Json,
+) -> Result<DynamicMessage, String> {
+    MessageParser { tokens: Tokenizer::from_json(json), depth: 0 }.message(descriptor)
 }
 
-struct Reader<'a> {
-    tokens: Tokens<'a>,
+struct MessageParser<'a> {
+    tokens: Tokenizer<'a>,
     depth: usize,
 }
 
-impl Reader<'_> {
-    fn message(&mut self, shape: &MessageDescriptor) -> Result<DynamicMessage, String> {
+impl MessageParser<'_> {
+    fn message(&mut self, descriptor: &MessageDescriptor) -> Result<DynamicMessage, String> {
         if self.depth == DEPTH_MAX {
             return Err("proto: exceeded max recursion depth".to_owned());
         }
@@ -41,17 +44,17 @@ impl Reader<'_> {
         if token.kind != Kind::ObjectOpen {
             return Err(self.unexpected(&token));
         }
-        let mut message = DynamicMessage::new(shape.clone());
-        let mut seen = Seen::default();
+        let mut message = DynamicMessage::new(descriptor.clone());
+        let mut seen = SeenFields::default();
         loop {
             let token = self.tokens.next_token()?;
             match &token.kind {
                 Kind::ObjectClose => break,
                 Kind::Name(name) => {
-                    let named = shape.get_field_by_json_name(name);
-                    match named.or_else(|| shape.get_field_by_name(name)) {
+                    let named = descriptor.get_field_by_json_name(name);
+                    match named.or_else(|| descriptor.get_field_by_name(name)) {
                         Some(field) => self.field(&mut message, &field, &token, &mut seen)?,
-                        None => self.pass_over()?,
+                        None => self.skip_value()?,
                     }
                 }
                 _ => return Err(self.unexpected(&token)),
@@ -66,7 +69,7 @@ impl Reader<'_> {
         message: &mut DynamicMessage,
         field: &FieldDescriptor,
         name: &Token<'_>,
-        seen: &mut Seen,
+        seen: &mut SeenFields,
     ) -> Result<(), String> {
         if !seen.fields.insert(field.number()) {
             return Err(self.tokens.error(name.at, &format!("duplicate field {}", name.raw)));
@@ -108,8 +111,8 @@ impl Reader<'_> {
 
     /// Reads one value of a field. `None`: an enum value with an unknown name.
     fn value(&mut self, field: &FieldDescriptor) -> Result<Option<Value>, String> {
-        if let Type::Message(shape) = field.kind() {
-            return self.message(&shape).map(|message| Some(Value::Message(message)));
+        if let Type::Message(descriptor) = field.kind() {
+            return self.message(&descriptor).map(|message| Some(Value::Message(message)));
         }
         let token = self.tokens.next_token()?;
         if let (Type::Enum(names), Kind::String(name)) = (field.kind(), &token.kind) {
@@ -125,7 +128,7 @@ impl Reader<'_> {
     }
 
     /// Skips the value of an unknown field.
-    fn pass_over(&mut self) -> Result<(), String> {
+    fn skip_value(&mut self) -> Result<(), String> {
         let mut open = 0;
         loop {
             match self.tokens.next_token()?.kind {
@@ -146,21 +149,21 @@ impl Reader<'_> {
 
 /// The fields that the message already has.
 #[derive(Default)]
-struct Seen {
+struct SeenFields {
     fields: BTreeSet<u32>,
     oneofs: BTreeSet<String>,
 }
 
 fn scalar(kind: &Type, token: &Token<'_>) -> Option<Value> {
     Some(match (kind, &token.kind) {
-        (Type::Bool, Kind::Bool(is_so)) => Value::Bool(*is_so),
+        (Type::Bool, Kind::Bool(value)) => Value::Bool(*value),
         (Type::Int32 | Type::Sint32 | Type::Sfixed32, _) => Value::I32(integer(token)?),
         (Type::Int64 | Type::Sint64 | Type::Sfixed64, _) => Value::I64(integer(token)?),
         (Type::Uint32 | Type::Fixed32, _) => Value::U32(integer(token)?),
         (Type::Uint64 | Type::Fixed64, _) => Value::U64(integer(token)?),
         (Type::Enum(_), Kind::Number) => Value::EnumNumber(integer(token)?),
         (Type::String, Kind::String(text)) => Value::String(text.clone().into_owned()),
-        (Type::Bytes, Kind::String(text)) => Value::Bytes(bytes(text)?.into()),
+        (Type::Bytes, Kind::String(text)) => Value::Bytes(decode_base64(text)?.into()),
         // No request message has a floating-point field.
         _ => return None,
     })
@@ -173,7 +176,7 @@ fn integer<N: std::str::FromStr>(token: &Token<'_>) -> Option<N> {
         Kind::String(text) if text.trim().len() == text.len() => &text[..number_len(text)?],
         _ => return None,
     };
-    normal(number)?.parse().ok()
+    normalize_integer(number)?.parse().ok()
 }
 
 /// Length in bytes of the number at the start of a text. `None`: there is none.
@@ -198,11 +201,11 @@ fn number_len(text: &str) -> Option<usize> {
         }
         at += digits(at);
     }
-    byte(at).is_none_or(|next| !is_word(next)).then_some(at)
+    byte(at).is_none_or(|next| !is_literal_byte(next)).then_some(at)
 }
 
 /// Rewrites a number without fraction and exponent. `None` if it is not an integer.
-fn normal(number: &str) -> Option<String> {
+fn normalize_integer(number: &str) -> Option<String> {
     let (sign, rest) = match number.strip_prefix('-') {
         Some(rest) => ("-", rest),
         None => ("", number),
@@ -237,7 +240,7 @@ const LENIENT: GeneralPurposeConfig =
     GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true);
 
 /// Decodes base64 of either alphabet, with or without padding.
-fn bytes(text: &str) -> Option<Vec<u8>> {
+fn decode_base64(text: &str) -> Option<Vec<u8>> {
     let alphabet: &Alphabet = if text.contains(['-', '_']) { &URL_SAFE } else { &STANDARD };
     let padding = match text.len() % 4 {
         0 => DecodePaddingMode::RequireCanonical,

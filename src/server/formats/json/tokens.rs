@@ -30,14 +30,14 @@ pub struct Token<'a> {
     pub at: usize,
 }
 
-pub struct Tokens<'a> {
+pub struct Tokenizer<'a> {
     text: &'a [u8],
     at: usize,
 }
 
-impl<'a> Tokens<'a> {
-    pub fn of(json: &'a Json) -> Tokens<'a> {
-        Tokens { text: json.as_bytes(), at: 0 }
+impl<'a> Tokenizer<'a> {
+    pub fn from_json(json: &'a Json) -> Tokenizer<'a> {
+        Tokenizer { text: json.as_bytes(), at: 0 }
     }
 
     /// First byte of the next token.
@@ -50,7 +50,7 @@ impl<'a> Tokens<'a> {
     /// # Errors
     /// A string is not valid Unicode.
     pub fn next_token(&mut self) -> Result<Token<'a>, String> {
-        let first = self.peek().ok_or_else(ends_early)?;
+        let first = self.peek().ok_or_else(unexpected_eof)?;
         let at = self.at;
         let (kind, len) = match first {
             b'{' => (Kind::ObjectOpen, 1),
@@ -62,7 +62,7 @@ impl<'a> Tokens<'a> {
             b'f' => (Kind::Bool(false), 5),
             b'"' => return self.string(),
             _ => {
-                let within = |byte: &u8| is_word(*byte);
+                let within = |byte: &u8| is_literal_byte(*byte);
                 (
                     Kind::Number,
                     self.text[at..].iter().take_while(|byte| within(byte)).count().max(1),
@@ -70,7 +70,7 @@ impl<'a> Tokens<'a> {
             }
         };
         self.at = (at + len).min(self.text.len());
-        let raw = str::from_utf8(&self.text[at..self.at]).map_err(|_| ends_early())?;
+        let raw = str::from_utf8(&self.text[at..self.at]).map_err(|_| unexpected_eof())?;
         Ok(Token { kind, raw, at })
     }
 
@@ -92,7 +92,7 @@ impl<'a> Tokens<'a> {
         loop {
             let rest = text.get(at..).unwrap_or_default();
             let len = rest.iter().position(|byte| matches!(byte, b'"' | b'\\'));
-            let len = len.ok_or_else(ends_early)?;
+            let len = len.ok_or_else(unexpected_eof)?;
             let plain = str::from_utf8(&rest[..len])
                 .map_err(|_| self.syntax_error(begins, "invalid UTF-8 in string"))?;
             // A string without escapes is not copied.
@@ -110,7 +110,7 @@ impl<'a> Tokens<'a> {
             at += len;
         }
         self.at = at + 1;
-        let raw = str::from_utf8(&text[begins..self.at]).map_err(|_| ends_early())?;
+        let raw = str::from_utf8(&text[begins..self.at]).map_err(|_| unexpected_eof())?;
         let kind = if self.is_colon_next() { Kind::Name(whole) } else { Kind::String(whole) };
         Ok(Token { kind, raw, at: begins })
     }
@@ -122,21 +122,22 @@ impl<'a> Tokens<'a> {
             self.syntax_error(string, &text)
         };
         let rest = &self.text[at..];
-        let plain = match rest.get(1).ok_or_else(ends_early)? {
+        let plain = match rest.get(1).ok_or_else(unexpected_eof)? {
             b'b' => '\x08',
             b'f' => '\x0c',
             b'n' => '\n',
             b'r' => '\r',
             b't' => '\t',
             b'u' => {
-                let escape = rest.get(..6).ok_or_else(ends_early)?;
-                let first = hex(escape).ok_or_else(|| wrong(escape))?;
+                let escape = rest.get(..6).ok_or_else(unexpected_eof)?;
+                let first = parse_unicode_escape(escape).ok_or_else(|| wrong(escape))?;
                 if let Some(c) = char::from_u32(first) {
                     return Ok((c, 6));
                 }
                 // This is the first half of a surrogate pair, so the second must follow.
-                let escape = rest.get(6..12).ok_or_else(ends_early)?;
-                let second = hex(escape).filter(|half| (0xdc00..0xe000).contains(half));
+                let escape = rest.get(6..12).ok_or_else(unexpected_eof)?;
+                let second =
+                    parse_unicode_escape(escape).filter(|half| (0xdc00..0xe000).contains(half));
                 let pair = second
                     .filter(|_| first < 0xdc00)
                     .map(|second| 0x10000 + ((first - 0xd800) << 10) + (second - 0xdc00));
@@ -151,26 +152,26 @@ impl<'a> Tokens<'a> {
     fn is_colon_next(&mut self) -> bool {
         let space = |byte: &&u8| matches!(byte, b' ' | b'\t' | b'\r' | b'\n');
         let after = self.at + self.text[self.at..].iter().take_while(space).count();
-        let is_so = self.text.get(after) == Some(&b':');
-        if is_so {
+        let is_colon = self.text.get(after) == Some(&b':');
+        if is_colon {
             self.at = after + 1;
         }
-        is_so
+        is_colon
     }
 }
 
-fn ends_early() -> String {
+fn unexpected_eof() -> String {
     "proto: unexpected EOF".to_owned()
 }
 
 /// Reads `\u` and four digits.
-fn hex(escape: &[u8]) -> Option<u32> {
+fn parse_unicode_escape(escape: &[u8]) -> Option<u32> {
     let digits = escape.strip_prefix(b"\\u")?;
     digits.iter().try_fold(0, |sum, digit| Some(sum * 16 + char::from(*digit).to_digit(16)?))
 }
 
 /// Whether this byte can continue a number or a literal.
-pub fn is_word(byte: u8) -> bool {
+pub fn is_literal_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'+' | b'.' | b'_')
 }
 
@@ -188,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn positions() {
+    fn position_counts_lines_and_characters() {
         let text = "a\né{\n".as_bytes();
         let at = |at| position(text, at);
         assert_eq!((at(0), at(1), at(2), at(4), at(6)), ((1, 1), (1, 2), (2, 1), (2, 2), (3, 1)));

@@ -19,22 +19,22 @@ impl Json {
 
 /// Splits a byte stream into JSON values.
 #[derive(Debug, Default)]
-pub struct Values {
+pub struct JsonSplitter {
     /// Bytes from the start of the current value on. Earlier ones are dropped.
-    said: BytesMut,
+    buffer: BytesMut,
     /// Number of bytes in `buffer` that were already scanned.
-    seen: usize,
-    scan: Scan,
+    scanned: usize,
+    scan: Scanner,
 }
 
-impl Values {
+impl JsonSplitter {
     pub fn push(&mut self, data: &[u8]) {
-        self.said.extend_from_slice(data);
+        self.buffer.extend_from_slice(data);
     }
 
     /// Number of buffered bytes.
-    pub fn held(&self) -> usize {
-        self.said.len()
+    pub fn buffered_len(&self) -> usize {
+        self.buffer.len()
     }
 
     /// The next value. `None`: it is not complete yet.
@@ -42,15 +42,15 @@ impl Values {
     /// # Errors
     /// A message for the client. Nothing more can be read after an error.
     pub fn next_value(&mut self) -> Result<Option<Json>, String> {
-        if self.seen == 0 {
-            let blank = self.said.iter().take_while(|byte| is_space(**byte)).count();
-            self.said.advance(blank);
+        if self.scanned == 0 {
+            let blank = self.buffer.iter().take_while(|byte| is_space(**byte)).count();
+            self.buffer.advance(blank);
         }
-        while let Some(byte) = self.said.get(self.seen) {
+        while let Some(byte) = self.buffer.get(self.scanned) {
             match self.scan.step(*byte)? {
-                Step::More => self.seen += 1,
-                Step::Ends => return Ok(Some(self.take(self.seen + 1))),
-                Step::Ended => return Ok(Some(self.take(self.seen))),
+                ScanStep::More => self.scanned += 1,
+                ScanStep::Ends => return Ok(Some(self.take(self.scanned + 1))),
+                ScanStep::Ended => return Ok(Some(self.take(self.scanned))),
             }
         }
         Ok(None)
@@ -64,18 +64,18 @@ impl Values {
     pub fn last_value(&mut self) -> Result<Option<Json>, String> {
         match self.next_value()? {
             Some(value) => Ok(Some(value)),
-            None if self.said.is_empty() => Ok(None),
+            None if self.buffer.is_empty() => Ok(None),
             None => match self.scan.step(b' ') {
-                Ok(Step::Ended) => Ok(Some(self.take(self.said.len()))),
+                Ok(ScanStep::Ended) => Ok(Some(self.take(self.buffer.len()))),
                 _ => Err("unexpected EOF".to_owned()),
             },
         }
     }
 
     fn take(&mut self, len: usize) -> Json {
-        self.seen = 0;
-        self.scan = Scan::default();
-        Json(self.said.split_to(len).freeze())
+        self.scanned = 0;
+        self.scan = Scanner::default();
+        Json(self.buffer.split_to(len).freeze())
     }
 }
 
@@ -84,7 +84,7 @@ fn is_space(byte: u8) -> bool {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
+enum ScanStep {
     More,
     /// The value ends with this byte.
     Ends,
@@ -94,7 +94,7 @@ enum Step {
 
 /// What an open array or object expects next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Open {
+enum OpenContext {
     Key,
     Value,
     Element,
@@ -102,7 +102,7 @@ enum Open {
 
 /// The scanner's state: what may come next.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Expects {
+enum ScanState {
     #[default]
     Value,
     ElementOrEnd,
@@ -128,150 +128,157 @@ enum Expects {
 }
 
 #[derive(Debug, Default)]
-struct Scan {
-    expects: Expects,
-    open: Vec<Open>,
+struct Scanner {
+    expects: ScanState,
+    open: Vec<OpenContext>,
 }
 
-impl Scan {
-    fn step(&mut self, byte: u8) -> Result<Step, String> {
+impl Scanner {
+    fn step(&mut self, byte: u8) -> Result<ScanStep, String> {
         let next = match self.expects {
-            Expects::Value | Expects::ElementOrEnd | Expects::Key | Expects::KeyOrEnd
+            ScanState::Value | ScanState::ElementOrEnd | ScanState::Key | ScanState::KeyOrEnd
                 if is_space(byte) =>
             {
                 self.expects
             }
-            Expects::ElementOrEnd if byte == b']' => return self.after_value(byte),
-            Expects::Value | Expects::ElementOrEnd => return self.begin(byte),
-            Expects::KeyOrEnd if byte == b'}' => {
-                self.now(Open::Value);
+            ScanState::ElementOrEnd if byte == b']' => return self.after_value(byte),
+            ScanState::Value | ScanState::ElementOrEnd => return self.begin(byte),
+            ScanState::KeyOrEnd if byte == b'}' => {
+                self.set_context(OpenContext::Value);
                 return self.after_value(byte);
             }
-            Expects::Key | Expects::KeyOrEnd if byte == b'"' => Expects::InString,
-            Expects::Key | Expects::KeyOrEnd => {
-                return wrong(byte, "looking for beginning of object key string");
+            ScanState::Key | ScanState::KeyOrEnd if byte == b'"' => ScanState::InString,
+            ScanState::Key | ScanState::KeyOrEnd => {
+                return invalid_character(byte, "looking for beginning of object key string");
             }
-            Expects::AfterValue => return self.after_value(byte),
-            Expects::InString => match byte {
-                b'"' => Expects::AfterValue,
-                b'\\' => Expects::Escaped,
-                ..0x20 => return wrong(byte, "in string literal"),
-                _ => Expects::InString,
+            ScanState::AfterValue => return self.after_value(byte),
+            ScanState::InString => match byte {
+                b'"' => ScanState::AfterValue,
+                b'\\' => ScanState::Escaped,
+                ..0x20 => return invalid_character(byte, "in string literal"),
+                _ => ScanState::InString,
             },
-            Expects::Escaped => match byte {
-                b'b' | b'f' | b'n' | b'r' | b't' | b'\\' | b'/' | b'"' => Expects::InString,
-                b'u' => Expects::Hex(4),
-                _ => return wrong(byte, "in string escape code"),
+            ScanState::Escaped => match byte {
+                b'b' | b'f' | b'n' | b'r' | b't' | b'\\' | b'/' | b'"' => ScanState::InString,
+                b'u' => ScanState::Hex(4),
+                _ => return invalid_character(byte, "in string escape code"),
             },
-            Expects::Hex(_) if !byte.is_ascii_hexdigit() => {
-                return wrong(byte, "in \\u hexadecimal character escape");
+            ScanState::Hex(_) if !byte.is_ascii_hexdigit() => {
+                return invalid_character(byte, "in \\u hexadecimal character escape");
             }
-            Expects::Hex(1) => Expects::InString,
-            Expects::Hex(more) => Expects::Hex(more - 1),
-            Expects::Word(word, at) => {
+            ScanState::Hex(1) => ScanState::InString,
+            ScanState::Hex(more) => ScanState::Hex(more - 1),
+            ScanState::Word(word, at) => {
                 let letter = word.as_bytes()[at];
                 if byte != letter {
-                    let place = format!("in literal {word} (expecting '{}')", letter as char);
-                    return wrong(byte, &place);
+                    let context = format!("in literal {word} (expecting '{}')", letter as char);
+                    return invalid_character(byte, &context);
                 }
                 let is_whole = at + 1 == word.len();
-                if is_whole { Expects::AfterValue } else { Expects::Word(word, at + 1) }
+                if is_whole { ScanState::AfterValue } else { ScanState::Word(word, at + 1) }
             }
-            Expects::AfterMinus => match byte {
-                b'0' => Expects::AfterZero,
-                b'1'..=b'9' => Expects::Digits,
-                _ => return wrong(byte, "in numeric literal"),
+            ScanState::AfterMinus => match byte {
+                b'0' => ScanState::AfterZero,
+                b'1'..=b'9' => ScanState::Digits,
+                _ => return invalid_character(byte, "in numeric literal"),
             },
-            Expects::Digits if byte.is_ascii_digit() => Expects::Digits,
-            Expects::Digits | Expects::AfterZero => match byte {
-                b'.' => Expects::FirstDecimal,
-                b'e' | b'E' => Expects::AfterE,
+            ScanState::Digits if byte.is_ascii_digit() => ScanState::Digits,
+            ScanState::Digits | ScanState::AfterZero => match byte {
+                b'.' => ScanState::FirstDecimal,
+                b'e' | b'E' => ScanState::AfterE,
                 _ => return self.after_value(byte),
             },
-            Expects::FirstDecimal if byte.is_ascii_digit() => Expects::Decimals,
-            Expects::FirstDecimal => {
-                return wrong(byte, "after decimal point in numeric literal");
+            ScanState::FirstDecimal if byte.is_ascii_digit() => ScanState::Decimals,
+            ScanState::FirstDecimal => {
+                return invalid_character(byte, "after decimal point in numeric literal");
             }
-            Expects::Decimals => match byte {
-                b'0'..=b'9' => Expects::Decimals,
-                b'e' | b'E' => Expects::AfterE,
+            ScanState::Decimals => match byte {
+                b'0'..=b'9' => ScanState::Decimals,
+                b'e' | b'E' => ScanState::AfterE,
                 _ => return self.after_value(byte),
             },
-            Expects::AfterE if matches!(byte, b'+' | b'-') => Expects::FirstOfExponent,
-            Expects::AfterE | Expects::FirstOfExponent if byte.is_ascii_digit() => {
-                Expects::Exponent
+            ScanState::AfterE if matches!(byte, b'+' | b'-') => ScanState::FirstOfExponent,
+            ScanState::AfterE | ScanState::FirstOfExponent if byte.is_ascii_digit() => {
+                ScanState::Exponent
             }
-            Expects::AfterE | Expects::FirstOfExponent => {
-                return wrong(byte, "in exponent of numeric literal");
+            ScanState::AfterE | ScanState::FirstOfExponent => {
+                return invalid_character(byte, "in exponent of numeric literal");
             }
-            Expects::Exponent if byte.is_ascii_digit() => Expects::Exponent,
-            Expects::Exponent => return self.after_value(byte),
+            ScanState::Exponent if byte.is_ascii_digit() => ScanState::Exponent,
+            ScanState::Exponent => return self.after_value(byte),
         };
         self.expects = next;
-        Ok(Step::More)
+        Ok(ScanStep::More)
     }
 
-    fn begin(&mut self, byte: u8) -> Result<Step, String> {
+    fn begin(&mut self, byte: u8) -> Result<ScanStep, String> {
         self.expects = match byte {
-            b'{' => self.opened(Open::Key, Expects::KeyOrEnd, byte)?,
-            b'[' => self.opened(Open::Element, Expects::ElementOrEnd, byte)?,
-            b'"' => Expects::InString,
-            b'-' => Expects::AfterMinus,
-            b'0' => Expects::AfterZero,
-            b'1'..=b'9' => Expects::Digits,
-            b't' => Expects::Word("true", 1),
-            b'f' => Expects::Word("false", 1),
-            b'n' => Expects::Word("null", 1),
-            _ => return wrong(byte, "looking for beginning of value"),
+            b'{' => self.push_context(OpenContext::Key, ScanState::KeyOrEnd, byte)?,
+            b'[' => self.push_context(OpenContext::Element, ScanState::ElementOrEnd, byte)?,
+            b'"' => ScanState::InString,
+            b'-' => ScanState::AfterMinus,
+            b'0' => ScanState::AfterZero,
+            b'1'..=b'9' => ScanState::Digits,
+            b't' => ScanState::Word("true", 1),
+            b'f' => ScanState::Word("false", 1),
+            b'n' => ScanState::Word("null", 1),
+            _ => return invalid_character(byte, "looking for beginning of value"),
         };
-        Ok(Step::More)
+        Ok(ScanStep::More)
     }
 
-    fn opened(&mut self, open: Open, then: Expects, byte: u8) -> Result<Expects, String> {
+    fn push_context(
+        &mut self,
+        open: OpenContext,
+        then: ScanState,
+        byte: u8,
+    ) -> Result<ScanState, String> {
         if self.open.len() == DEPTH_MAX {
-            return wrong(byte, "exceeded max depth");
+            return invalid_character(byte, "exceeded max depth");
         }
         self.open.push(open);
         Ok(then)
     }
 
     /// Changes what the innermost array or object needs next.
-    fn now(&mut self, open: Open) {
+    fn set_context(&mut self, open: OpenContext) {
         if let Some(last) = self.open.last_mut() {
             *last = open;
         }
     }
 
-    fn after_value(&mut self, byte: u8) -> Result<Step, String> {
-        let Some(open) = self.open.last().copied() else { return Ok(Step::Ended) };
+    fn after_value(&mut self, byte: u8) -> Result<ScanStep, String> {
+        let Some(open) = self.open.last().copied() else { return Ok(ScanStep::Ended) };
         self.expects = match (open, byte) {
-            (_, byte) if is_space(byte) => Expects::AfterValue,
-            (Open::Key, b':') => {
-                self.now(Open::Value);
-                Expects::Value
+            (_, byte) if is_space(byte) => ScanState::AfterValue,
+            (OpenContext::Key, b':') => {
+                self.set_context(OpenContext::Value);
+                ScanState::Value
             }
-            (Open::Value, b',') => {
-                self.now(Open::Key);
-                Expects::Key
+            (OpenContext::Value, b',') => {
+                self.set_context(OpenContext::Key);
+                ScanState::Key
             }
-            (Open::Element, b',') => Expects::Value,
-            (Open::Value, b'}') | (Open::Element, b']') => {
+            (OpenContext::Element, b',') => ScanState::Value,
+            (OpenContext::Value, b'}') | (OpenContext::Element, b']') => {
                 self.open.pop();
                 if self.open.is_empty() {
-                    return Ok(Step::Ends);
+                    return Ok(ScanStep::Ends);
                 }
-                Expects::AfterValue
+                ScanState::AfterValue
             }
-            (Open::Key, _) => return wrong(byte, "after object key"),
-            (Open::Value, _) => return wrong(byte, "after object key:value pair"),
-            (Open::Element, _) => return wrong(byte, "after array element"),
+            (OpenContext::Key, _) => return invalid_character(byte, "after object key"),
+            (OpenContext::Value, _) => {
+                return invalid_character(byte, "after object key:value pair");
+            }
+            (OpenContext::Element, _) => return invalid_character(byte, "after array element"),
         };
-        Ok(Step::More)
+        Ok(ScanStep::More)
     }
 }
 
-fn wrong<T>(byte: u8, place: &str) -> Result<T, String> {
-    Err(format!("invalid character {} {place}", quote_byte(byte)))
+fn invalid_character<T>(byte: u8, context: &str) -> Result<T, String> {
+    Err(format!("invalid character {} {context}", quote_byte(byte)))
 }
 
 #[cfg(test)]
@@ -279,11 +286,11 @@ mod tests {
     use super::*;
 
     /// Returns all values of an input that arrives in chunks of this length.
-    fn values(text: &[u8], piece: usize) -> (Vec<Vec<u8>>, Result<(), String>) {
-        let mut values = Values::default();
+    fn split_values(text: &[u8], chunk: usize) -> (Vec<Vec<u8>>, Result<(), String>) {
+        let mut values = JsonSplitter::default();
         let mut got = Vec::new();
-        for piece in text.chunks(piece) {
-            values.push(piece);
+        for chunk in text.chunks(chunk) {
+            values.push(chunk);
             loop {
                 match values.next_value() {
                     Ok(Some(value)) => got.push(value.as_bytes().to_vec()),
@@ -302,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_the_same_however_they_are_cut() {
+    fn values_are_split_across_chunk_boundaries() {
         let text = br#" {"a":[1,-0.5e+3,"x\"\u00e9]",{}],"b":null}[ ]7 "s"true {"k" : [ [] ] } 12"#;
         let expected: [&[u8]; 7] = [
             br#"{"a":[1,-0.5e+3,"x\"\u00e9]",{}],"b":null}"#,
@@ -313,14 +320,14 @@ mod tests {
             br#"{"k" : [ [] ] }"#,
             b"12",
         ];
-        for piece in 1..=text.len() {
-            let (got, end) = values(text, piece);
+        for chunk in 1..=text.len() {
+            let (got, end) = split_values(text, chunk);
             assert_eq!((got.as_slice(), end), (&expected.map(<[u8]>::to_vec)[..], Ok(())));
         }
     }
 
     #[test]
-    fn what_is_no_json_is_refused_in_go_s_words() {
+    fn invalid_json_has_gos_errors() {
         let cases: &[(&[u8], &str)] = &[
             (b"x", "invalid character 'x' looking for beginning of value"),
             (b"'", "invalid character '\\'' looking for beginning of value"),
@@ -348,19 +355,23 @@ mod tests {
             (b"nul", "unexpected EOF"),
         ];
         for (text, expected) in cases {
-            assert_eq!(values(text, 1), (Vec::new(), Err((*expected).to_owned())), "{text:?}");
+            assert_eq!(
+                split_values(text, 1),
+                (Vec::new(), Err((*expected).to_owned())),
+                "{text:?}"
+            );
         }
         // The rest after a complete value belongs to the next value.
-        assert_eq!(values(b"{}x", 3).0, [b"{}"]);
-        assert_eq!(values(b" \n", 1), (Vec::new(), Ok(())));
+        assert_eq!(split_values(b"{}x", 3).0, [b"{}"]);
+        assert_eq!(split_values(b" \n", 1), (Vec::new(), Ok(())));
     }
 
     #[test]
     fn depth_is_bounded() {
         let deep = "[".repeat(DEPTH_MAX);
-        assert_eq!(values(deep.as_bytes(), 1 << 20).1, Err("unexpected EOF".to_owned()));
+        assert_eq!(split_values(deep.as_bytes(), 1 << 20).1, Err("unexpected EOF".to_owned()));
         let deeper = "[".repeat(DEPTH_MAX + 1);
         let text = "invalid character '[' exceeded max depth";
-        assert_eq!(values(deeper.as_bytes(), 1 << 20).1, Err(text.to_owned()));
+        assert_eq!(split_values(deeper.as_bytes(), 1 << 20).1, Err(text.to_owned()));
     }
 }

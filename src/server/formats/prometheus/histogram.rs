@@ -15,7 +15,7 @@ pub struct Histogram {
 }
 
 /// A snapshot of a histogram.
-pub struct Reading {
+pub struct HistogramSnapshot {
     pub counts: Vec<u64>,
     pub count: u64,
     pub sum: f64,
@@ -74,8 +74,8 @@ impl Histogram {
         self.sum_ns.store(sum.saturating_mul(1_000_000_000), Ordering::Relaxed);
     }
 
-    pub fn read(&self) -> Reading {
-        Reading {
+    pub fn read(&self) -> HistogramSnapshot {
+        HistogramSnapshot {
             counts: self.counts.iter().map(|count| count.load(Ordering::Relaxed)).collect(),
             count: self.count.load(Ordering::Relaxed),
             sum: self.sum_ns.load(Ordering::Relaxed) as f64 / 1e9,
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bound_belongs_to_its_bucket() {
+    fn bucket_bounds_are_inclusive() {
         let histogram = Histogram::exponential(0.001, 2.0, 3);
         for ms in [1, 2, 3, 9] {
             histogram.observe(Duration::from_millis(ms));

@@ -8,14 +8,14 @@ use super::histogram::Histogram;
 
 /// A metrics page: the text of each metric family by name.
 #[derive(Default)]
-pub struct Page {
+pub struct MetricsPage {
     families: BTreeMap<&'static str, String>,
 }
 
 /// Names and values of labels, in alphabetical order of the names.
 pub type Labels<'a> = &'a [(&'a str, &'a str)];
 
-impl Page {
+impl MetricsPage {
     pub fn counter(&mut self, name: &'static str, help: &str, value: u64) {
         self.counters(name, help).sample(&[], value as f64);
     }
@@ -45,7 +45,7 @@ impl Page {
         debug_assert!(text.is_empty(), "{name} is there twice");
         let head = text.len();
         let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}");
-        Family { name, bare: text.len() - head, text }
+        Family { name, header_len: text.len() - head, text }
     }
 
     pub fn finish(self) -> String {
@@ -58,12 +58,12 @@ pub struct Family<'a> {
     name: &'static str,
     text: &'a mut String,
     /// Length of the text before the first sample.
-    bare: usize,
+    header_len: usize,
 }
 
 impl Family<'_> {
     pub fn sample(&mut self, labels: Labels<'_>, value: f64) -> &mut Self {
-        self.line("", labels, None, &number(value));
+        self.line("", labels, None, &format_number(value));
         self
     }
 
@@ -72,10 +72,10 @@ impl Family<'_> {
         let mut below = 0;
         for (bound, count) in histogram.bounds().iter().zip(&read.counts) {
             below += count;
-            self.line("_bucket", labels, Some(&number(*bound)), &below.to_string());
+            self.line("_bucket", labels, Some(&format_number(*bound)), &below.to_string());
         }
         self.line("_bucket", labels, Some("+Inf"), &read.count.to_string());
-        self.line("_sum", labels, None, &number(read.sum));
+        self.line("_sum", labels, None, &format_number(read.sum));
         self.line("_count", labels, None, &read.count.to_string());
         self
     }
@@ -99,7 +99,7 @@ impl Family<'_> {
 
 impl Drop for Family<'_> {
     fn drop(&mut self) {
-        if self.text.len() == self.bare {
+        if self.text.len() == self.header_len {
             self.text.clear();
         }
     }
@@ -111,7 +111,7 @@ fn escaped(value: &str) -> String {
 
 /// Formats a number like Go's `%g` with as many digits as needed. Numbers from a million on, and
 /// below a ten-thousandth, have an exponent.
-pub fn number(value: f64) -> String {
+pub fn format_number(value: f64) -> String {
     if value == 0.0 {
         return "0".to_owned();
     }
@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_gos() {
+    fn numbers_are_formatted_as_in_go() {
         for (value, text) in [
             (0.0, "0"),
             (1.0, "1"),
@@ -149,13 +149,13 @@ mod tests {
             (1.844_674_407_370_955_2e19, "1.8446744073709552e+19"),
             (f64::INFINITY, "+Inf"),
         ] {
-            assert_eq!(number(value), text);
+            assert_eq!(format_number(value), text);
         }
     }
 
     #[test]
-    fn families_are_in_order_and_empty_ones_are_not_there() {
-        let mut page = Page::default();
+    fn families_are_sorted_and_empty_ones_omitted() {
+        let mut page = MetricsPage::default();
         page.gauge("b", "Second.", 2.0);
         page.counters("a", "First.").sample(&[("x", "1\"2"), ("y", "z")], 1.0);
         page.counters("c", "Nothing.");

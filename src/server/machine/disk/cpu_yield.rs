@@ -10,25 +10,25 @@ use std::time::{Duration, Instant};
 
 /// Longest time for which other threads wait for the core. It may be slightly more, because the
 /// clock is only checked at yield points.
-const RUN: Duration = Duration::from_micros(500);
+const TIME_SLICE: Duration = Duration::from_micros(500);
 /// Length of a pause, the shortest that the system can do. Waiting threads have the core by then. A
 /// timer is about 50 us late, so the pauses cost a sixth of the time when no thread waits.
-const REST: Duration = Duration::from_micros(50);
+const PAUSE: Duration = Duration::from_micros(50);
 
 thread_local! {
     static RUNS_SINCE: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
 /// Makes the current thread pause from now on wherever it calls [`if_due`].
-pub fn begin() {
+pub fn enable() {
     RUNS_SINCE.set(Some(Instant::now()));
 }
 
 /// Pauses if this thread has called [`enable`] and has used up its time slice.
 pub fn if_due() {
     let Some(since) = RUNS_SINCE.get() else { return };
-    if since.elapsed() >= RUN {
-        sleep(REST);
+    if since.elapsed() >= TIME_SLICE {
+        sleep(PAUSE);
         RUNS_SINCE.set(Some(Instant::now()));
     }
 }
@@ -37,28 +37,28 @@ pub fn if_due() {
 mod tests {
     use super::*;
 
-    fn rests() -> bool {
+    fn does_pause() -> bool {
         let before = RUNS_SINCE.get();
         if_due();
         RUNS_SINCE.get() != before
     }
 
     #[test]
-    fn a_thread_that_asked_for_it_rests_again_and_again() {
+    fn only_enabled_threads_pause_repeatedly() {
         let spin = || {
             let since = Instant::now();
-            while since.elapsed() < RUN {}
+            while since.elapsed() < TIME_SLICE {}
         };
         spin();
-        assert!(!rests(), "yielding is not enabled");
-        begin();
+        assert!(!does_pause(), "yielding is not enabled");
+        enable();
         spin();
-        assert!(rests());
+        assert!(does_pause());
         spin();
-        assert!(rests(), "and again");
+        assert!(does_pause(), "and again");
         std::thread::spawn(move || {
             spin();
-            assert!(!rests(), "yielding is per thread");
+            assert!(!does_pause(), "yielding is per thread");
         })
         .join()
         .unwrap();

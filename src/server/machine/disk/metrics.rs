@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::repair_metrics::RepairMetrics;
-use crate::formats::prometheus::{Histogram, Page};
+use crate::formats::prometheus::{Histogram, MetricsPage};
 
 /// Kind of a file, by its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,7 +15,7 @@ enum FileKind {
 }
 
 impl FileKind {
-    fn of(file: &str) -> FileKind {
+    fn from_name(file: &str) -> FileKind {
         if file.ends_with(".wal") || file.contains("/wal/") {
             FileKind::Log
         } else if file.ends_with(".snap") || file.contains(".snap.") {
@@ -69,8 +69,8 @@ impl Default for DiskMetrics {
 }
 
 impl DiskMetrics {
-    pub fn wrote(&self, took: Duration, bytes: usize, file: &str) {
-        match FileKind::of(file) {
+    pub fn record_write(&self, took: Duration, bytes: usize, file: &str) {
+        match FileKind::from_name(file) {
             FileKind::Log => {
                 self.log_write.observe(took);
                 self.log_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
@@ -82,7 +82,7 @@ impl DiskMetrics {
 
     /// Returns and resets the slowest WAL sync if it took longer than `longest`, so that each is
     /// reported once.
-    pub fn slow_sync(&self, longest: Duration) -> Option<Duration> {
+    pub fn take_slow_sync(&self, longest: Duration) -> Option<Duration> {
         let slowest = Duration::from_nanos(self.slowest_sync_ns.load(Ordering::Relaxed));
         (slowest > longest).then(|| {
             self.slowest_sync_ns.store(0, Ordering::Relaxed);
@@ -90,12 +90,12 @@ impl DiskMetrics {
         })
     }
 
-    pub fn synced(&self, took: Duration, file: &str) {
-        if let FileKind::Log = FileKind::of(file) {
+    pub fn record_sync(&self, took: Duration, file: &str) {
+        if let FileKind::Log = FileKind::from_name(file) {
             let ns = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
             self.slowest_sync_ns.fetch_max(ns, Ordering::Relaxed);
         }
-        match FileKind::of(file) {
+        match FileKind::from_name(file) {
             FileKind::Log => &self.log_sync,
             FileKind::Snapshot => &self.snapshot_sync,
             FileKind::Bulk => &self.bulk_sync,
@@ -104,7 +104,7 @@ impl DiskMetrics {
     }
 
     /// Writes the metrics. etcd's backend commit is a sync of the revision log here.
-    pub(crate) fn write(&self, page: &mut Page) {
+    pub(crate) fn write(&self, page: &mut MetricsPage) {
         self.repair.write(page);
         let mut show = |name, help, histogram| page.histogram(name, help, histogram);
         show(
@@ -170,10 +170,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_say_what_a_file_is_for() {
-        assert_eq!(FileKind::of("member/wal/0000000000000000-0000000000000000.wal"), FileKind::Log);
-        assert_eq!(FileKind::of("member/wal/0.tmp"), FileKind::Log);
-        assert_eq!(FileKind::of("member/snap/1-2.snap"), FileKind::Snapshot);
-        assert_eq!(FileKind::of("member/rev/1.seg"), FileKind::Bulk);
+    fn file_kind_is_derived_from_the_name() {
+        assert_eq!(
+            FileKind::from_name("member/wal/0000000000000000-0000000000000000.wal"),
+            FileKind::Log
+        );
+        assert_eq!(FileKind::from_name("member/wal/0.tmp"), FileKind::Log);
+        assert_eq!(FileKind::from_name("member/snap/1-2.snap"), FileKind::Snapshot);
+        assert_eq!(FileKind::from_name("member/rev/1.seg"), FileKind::Bulk);
     }
 }

@@ -9,17 +9,17 @@ use std::sync::Arc;
 use norn_storage::FileName;
 use tokio::task::JoinHandle;
 
-use super::writer::begin_writing;
+use super::writer::start_writeback;
 
 /// Bytes per sync. During a sync as many more are accepted, and then the sender waits. This bounds
 /// dirty data, so WAL syncs never wait long. Smaller steps would cost more, since each sync has a
 /// fixed cost.
 const SYNC_BYTES: u64 = 4 << 20;
 /// Bytes after which writeback is started. A concurrent WAL sync waits for no more than this.
-const BEGUN_BYTES: u64 = 64 << 10;
+const WRITEBACK_BYTES: u64 = 64 << 10;
 
 #[derive(Debug)]
-pub struct Received {
+pub struct SnapshotReceiver {
     file: Arc<File>,
     /// Bytes written so far, bytes whose writeback was started, and bytes whose sync was started.
     written: u64,
@@ -30,27 +30,35 @@ pub struct Received {
     target: PathBuf,
 }
 
-impl Received {
+impl SnapshotReceiver {
     /// Creates the temporary file. `name` is relative to the data directory.
-    pub fn create(data_dir: &Path, name: &FileName) -> std::io::Result<Received> {
+    pub fn create(data_dir: &Path, name: &FileName) -> std::io::Result<SnapshotReceiver> {
         let target = data_dir.join(name.as_str());
         // Files with the prefix `tmp` are removed at the next start.
         let temporary = target.with_file_name(format!("tmp-received-{}", name.base()));
         let file = Arc::new(File::create(&temporary)?);
-        Ok(Received { file, written: 0, begun: 0, synced: 0, sync: None, temporary, target })
+        Ok(SnapshotReceiver {
+            file,
+            written: 0,
+            begun: 0,
+            synced: 0,
+            sync: None,
+            temporary,
+            target,
+        })
     }
 
     /// Appends data. It may wait for an earlier sync.
     pub async fn write(&mut self, data: &[u8]) -> std::io::Result<()> {
         (&*self.file).write_all(data)?;
         self.written += data.len() as u64;
-        if self.written - self.begun >= BEGUN_BYTES {
-            begin_writing(&self.file, self.begun, (self.written - self.begun) as usize);
+        if self.written - self.begun >= WRITEBACK_BYTES {
+            start_writeback(&self.file, self.begun, (self.written - self.begun) as usize);
             self.begun = self.written;
         }
         if self.written - self.synced >= SYNC_BYTES {
             self.synced = self.written;
-            self.synced().await?;
+            self.wait_for_sync().await?;
             let file = Arc::clone(&self.file);
             self.sync = Some(tokio::task::spawn_blocking(move || file.sync_data()));
         }
@@ -58,7 +66,7 @@ impl Received {
     }
 
     /// Waits for the pending sync.
-    async fn synced(&mut self) -> std::io::Result<()> {
+    async fn wait_for_sync(&mut self) -> std::io::Result<()> {
         match self.sync.take() {
             Some(sync) => sync.await?,
             None => Ok(()),
@@ -67,7 +75,7 @@ impl Received {
 
     /// Syncs the rest, and gives the file its final name.
     pub async fn finish(mut self) -> Result<(), Box<dyn std::error::Error>> {
-        self.synced().await?;
+        self.wait_for_sync().await?;
         tokio::task::spawn_blocking(move || {
             self.file.sync_all()?;
             std::fs::rename(&self.temporary, &self.target)?;

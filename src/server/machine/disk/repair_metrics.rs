@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use norn_node::RepairSource;
 
-use crate::formats::prometheus::Page;
+use crate::formats::prometheus::MetricsPage;
 
 #[derive(Debug, Default)]
 pub(crate) struct RepairMetrics {
@@ -25,7 +25,13 @@ pub(crate) struct RepairMetrics {
 }
 
 impl RepairMetrics {
-    pub(crate) fn scrubbed(&self, unix: Duration, bytes: u64, damaged: usize, unrepaired: usize) {
+    pub(crate) fn record_scrub(
+        &self,
+        unix: Duration,
+        bytes: u64,
+        damaged: usize,
+        unrepaired: usize,
+    ) {
         self.scrubs.fetch_add(1, Relaxed);
         self.scrubbed_bytes.fetch_add(bytes, Relaxed);
         self.last_scrub_s.store(unix.as_secs(), Relaxed);
@@ -35,21 +41,21 @@ impl RepairMetrics {
         }
     }
 
-    pub(crate) fn found_damage(&self) {
+    pub(crate) fn record_damage(&self) {
         self.damage_found.fetch_add(1, Relaxed);
     }
 
-    pub(crate) fn rewrote_file(&self) {
+    pub(crate) fn record_rewrite(&self) {
         self.from_memory.fetch_add(1, Relaxed);
     }
 
-    pub(crate) fn rebuilt_store(&self, source: RepairSource) {
+    pub(crate) fn record_rebuild(&self, source: RepairSource) {
         let counter = if source == RepairSource::Wal { &self.from_wal } else { &self.from_peer };
         counter.fetch_add(1, Relaxed);
     }
 
     /// Counts a restart for a repair. Returns how many there were since the last clean scrub.
-    pub(crate) fn restarts(&self) -> u64 {
+    pub(crate) fn record_restart(&self) -> u64 {
         self.restarts.fetch_add(1, Relaxed) + 1
     }
 
@@ -57,7 +63,7 @@ impl RepairMetrics {
         self.unrepaired.load(Relaxed) > 0
     }
 
-    pub(super) fn write(&self, page: &mut Page) {
+    pub(super) fn write(&self, page: &mut MetricsPage) {
         let of = |counter: &AtomicU64| counter.load(Relaxed);
         page.counter("norn_scrubs_total", "Scrubs that have ended.", of(&self.scrubs));
         page.counter(

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use norn_files::lock::Presence;
-use norn_files::{LayeredDisk, failed};
+use norn_files::{LayeredDisk, to_disk_error};
 use norn_storage::scrub::{ScrubError, ScrubTarget};
 use norn_storage::{Disk, DiskError, DiskRead, FileName, quarantine};
 use rustix::fs::{Advice, Mode, OFlags};
@@ -44,13 +44,13 @@ pub(crate) async fn in_background<T: Send + 'static>(
             let result = work(&|| !sender.is_closed());
             let _ = sender.send(result);
         }));
-    spawned.map_err(|error| failed(&name, "spawn", &error))?;
+    spawned.map_err(|error| to_disk_error(&name, "spawn", &error))?;
     result.await.map_err(|_| DiskError::Latched)
 }
 
 /// Verifies a file as stored on the device, bypassing the page cache. Returns the bytes read.
 pub(crate) async fn verify(reader: &FileReader, target: ScrubTarget) -> Result<u64, ScrubError> {
-    let path = reader.root.place.path(target.file());
+    let path = reader.root.paths.path(target.file());
     in_background(move |is_wanted| {
         let open = |flags| {
             rustix::fs::open(&path, OFlags::RDONLY | OFlags::CLOEXEC | flags, Mode::empty())
@@ -59,8 +59,9 @@ pub(crate) async fn verify(reader: &FileReader, target: ScrubTarget) -> Result<u
             Err(Errno::INVAL) => (open(OFlags::empty()), false),
             opened => (opened, true),
         };
-        let file =
-            File::from(opened.map_err(|error| failed(target.file(), "open", &error.into()))?);
+        let file = File::from(
+            opened.map_err(|error| to_disk_error(target.file(), "open", &error.into()))?,
+        );
         let (bytes, resumed) = (Cell::new(0), Cell::new(Instant::now()));
         let reader = DeviceReader { file, is_direct, is_wanted, bytes, resumed };
         target.verify(&reader).map(|()| reader.bytes.get())
@@ -74,20 +75,20 @@ pub(crate) async fn preserve(
     target: &ScrubTarget,
     quarantine_dir: FileName,
 ) -> Result<FileName, DiskError> {
-    let (place, file, is_wal) = (reader.root.place.clone(), target.file().clone(), target.is_wal());
+    let (paths, file, is_wal) = (reader.root.paths.clone(), target.file().clone(), target.is_wal());
     in_background(move |_| {
-        let (mut disk, mut ops) = (LayeredDisk::plain(place.clone()), Vec::new());
+        let (mut disk, mut ops) = (LayeredDisk::plain(paths.clone()), Vec::new());
         let to = match is_wal {
-            true => quarantine::reserve_beside(&disk, &file, &mut ops)?,
+            true => quarantine::reserve_wal_copy(&disk, &file, &mut ops)?,
             false => quarantine::reserve(&disk, &quarantine_dir, file.base(), &mut ops)?,
         };
         ops.iter().try_for_each(|op| disk.execute(op))?;
         // A link needs no space, and no read of a sector that may be unreadable. The identity file
         // is the only one that is replaced in place.
-        let (from, copy) = (place.path(&file), place.path(&to));
+        let (from, copy) = (paths.path(&file), paths.path(&to));
         if file.base() == norn_storage::identity::FILE || std::fs::hard_link(&from, &copy).is_err()
         {
-            std::fs::copy(from, copy).map_err(|error| failed(&file, "copy", &error))?;
+            std::fs::copy(from, copy).map_err(|error| to_disk_error(&file, "copy", &error))?;
         }
         Ok(to)
     })
@@ -96,7 +97,7 @@ pub(crate) async fn preserve(
 
 /// Free space on the file system of the store. `None`: it is unknown.
 pub(crate) async fn free_bytes(reader: &FileReader) -> Option<u64> {
-    let dir = reader.root.place.data_dir.join("member");
+    let dir = reader.root.paths.data_dir.join("member");
     let stat = in_background(move |_| rustix::fs::statvfs(dir)).await.ok()?.ok()?;
     // Some file systems report no size at all.
     (stat.f_blocks > 0).then(|| stat.f_bavail.saturating_mul(stat.f_frsize))
@@ -143,7 +144,7 @@ impl DiskRead for DeviceReader<'_> {
     }
 
     fn len(&self, name: &FileName) -> Result<Option<u64>, DiskError> {
-        let metadata = self.file.metadata().map_err(|error| failed(name, "stat", &error))?;
+        let metadata = self.file.metadata().map_err(|error| to_disk_error(name, "stat", &error))?;
         Ok(metadata.is_file().then_some(metadata.len()))
     }
 
@@ -162,7 +163,7 @@ impl DiskRead for DeviceReader<'_> {
             let read = self.read_aligned(buffer, at - skipped as u64).map_err(|error| {
                 // An invalid request says nothing about the medium.
                 let is_invalid = error.kind() == io::ErrorKind::InvalidInput;
-                failed(name, if is_invalid { "read directly from" } else { "read" }, &error)
+                to_disk_error(name, if is_invalid { "read directly from" } else { "read" }, &error)
             })?;
             if read <= skipped {
                 break;

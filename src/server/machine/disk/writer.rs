@@ -14,53 +14,53 @@ use std::time::Instant;
 use norn_files::lock::DirectoryLock;
 use norn_storage::{DiskBatch, DiskError, DiskOp, DiskQueue, FileName};
 
-use super::{Root, cpu_yield, failed, not_ours};
+use super::{SharedDisk, cpu_yield, lock_error, to_disk_error};
 
 /// Chunk size of large writes. A write allocates memory page by page, and a non-preemptive kernel
 /// keeps the core until the system call returns, which would also delay the WAL thread. Consecutive
 /// WAL writes are not limited by this.
-const PIECE_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 /// Unsynced bytes after which a file is synced automatically. Otherwise the kernel writes back a
 /// lot at once and WAL syncs wait for it: a spare WAL segment is 64 MB of zeros. Temporary files
 /// are exempt, because most are removed before any writeback.
-const PACE_BYTES: u64 = 1 << 20;
+const AUTO_SYNC_BYTES: u64 = 1 << 20;
 /// Size from which a bulk write starts writeback at once instead of at its sync. A megabyte written
 /// back in one go delays a WAL sync for its whole duration. With 60 MB/s of bulk writes, the p99 of
 /// a WAL sync was 1.7 ms without this and 0.3 ms with it.
-const BEGUN_BYTES: usize = 32 << 10;
+const WRITEBACK_BYTES: usize = 32 << 10;
 /// Bytes of a removed file that are freed at once.
 const FREE_BYTES: u64 = 1 << 20;
 /// Number of buffers in one vectored write. The kernel takes at most 1024.
-const PIECES_MAX: usize = 256;
+const IO_SLICES_MAX: usize = 256;
 
 /// Executes disk operations for one thread, and keeps its write handles.
 #[derive(Debug)]
-pub(super) struct Writer {
-    root: Arc<Root>,
-    files: HashMap<FileName, Open>,
+pub(super) struct FileWriter {
+    root: Arc<SharedDisk>,
+    files: HashMap<FileName, OpenFile>,
     /// The value of [`Root::names`] for which the handles are valid.
-    names: u64,
+    namespace_version: u64,
     /// Whether the current batch is of the bulk queue, which no client waits for.
     is_bulk: bool,
     lock: Arc<DirectoryLock>,
 }
 
 #[derive(Debug)]
-struct Open {
+struct OpenFile {
     file: File,
     /// Bytes written since the file was opened or last synced.
     unsynced: u64,
 }
 
-impl From<File> for Open {
-    fn from(file: File) -> Open {
-        Open { file, unsynced: 0 }
+impl From<File> for OpenFile {
+    fn from(file: File) -> OpenFile {
+        OpenFile { file, unsynced: 0 }
     }
 }
 
-impl Writer {
-    pub(super) fn new(root: Arc<Root>, lock: Arc<DirectoryLock>) -> Writer {
-        Writer { root, files: HashMap::new(), names: 0, is_bulk: false, lock }
+impl FileWriter {
+    pub(super) fn new(root: Arc<SharedDisk>, lock: Arc<DirectoryLock>) -> FileWriter {
+        FileWriter { root, files: HashMap::new(), namespace_version: 0, is_bulk: false, lock }
     }
 
     /// Closes all handles. They are opened again when needed.
@@ -77,14 +77,14 @@ impl Writer {
         }
         let bytes_max = match batch.queue {
             DiskQueue::Log => usize::MAX,
-            DiskQueue::Bulk => PIECE_BYTES,
+            DiskQueue::Bulk => CHUNK_BYTES,
         };
         self.is_bulk = batch.queue == DiskQueue::Bulk;
         let mut ops = &batch.ops[..];
         while let Some(op) = ops.first() {
             cpu_yield::if_due();
-            let run = contiguous(ops, bytes_max);
-            let result = if run > 1 { self.write_run(&ops[..run]) } else { self.run(op) };
+            let run = count_contiguous_writes(ops, bytes_max);
+            let result = if run > 1 { self.write_vectored(&ops[..run]) } else { self.run(op) };
             if let Err(error) = result {
                 if !matches!(error, DiskError::NoSpace { .. }) {
                     self.root.latched.store(true, Ordering::Release);
@@ -97,9 +97,9 @@ impl Writer {
     }
 
     /// Writes contiguous chunks with one system call.
-    fn write_run(&mut self, ops: &[DiskOp]) -> Result<(), DiskError> {
+    fn write_vectored(&mut self, ops: &[DiskOp]) -> Result<(), DiskError> {
         let Some(DiskOp::Write { file, offset, .. }) = ops.first() else { return Ok(()) };
-        self.look_for_names();
+        self.drop_stale_handles();
         let started = Instant::now();
         let slices: Vec<IoSlice<'_>> = ops
             .iter()
@@ -110,7 +110,7 @@ impl Writer {
             .collect();
         let handle = self.handle(file)?;
         let mut written = rustix::io::pwritev(handle, &slices, *offset)
-            .map_err(|error| failed(file, "write", &error.into()))?;
+            .map_err(|error| to_disk_error(file, "write", &error.into()))?;
         // After a short write, the rest is written slice by slice.
         let mut at = *offset;
         for slice in &slices {
@@ -119,35 +119,40 @@ impl Writer {
             if done < slice.len() {
                 handle
                     .write_all_at(&slice[done..], at + done as u64)
-                    .map_err(|error| failed(file, "write", &error))?;
+                    .map_err(|error| to_disk_error(file, "write", &error))?;
             }
             at += slice.len() as u64;
         }
         let bytes = (at - *offset) as usize;
-        self.root.metrics.wrote(started.elapsed(), bytes, file.as_str());
-        self.begin(file, *offset, bytes)?;
-        self.pace(file, bytes as u64)
+        self.root.metrics.record_write(started.elapsed(), bytes, file.as_str());
+        self.maybe_start_writeback(file, *offset, bytes)?;
+        self.sync_if_due(file, bytes as u64)
     }
 
     /// Whether a write of this size starts writeback before it is synced. Temporary files are
     /// exempt, as for [`AUTO_SYNC_BYTES`].
-    fn begins(&self, file: &FileName, bytes: usize) -> bool {
-        self.is_bulk && bytes >= BEGUN_BYTES && !file.is_temporary()
+    fn needs_writeback(&self, file: &FileName, bytes: usize) -> bool {
+        self.is_bulk && bytes >= WRITEBACK_BYTES && !file.is_temporary()
     }
 
-    fn begin(&mut self, file: &FileName, at: u64, bytes: usize) -> Result<(), DiskError> {
-        if self.begins(file, bytes) {
-            begin_writing(self.handle(file)?, at, bytes);
+    fn maybe_start_writeback(
+        &mut self,
+        file: &FileName,
+        at: u64,
+        bytes: usize,
+    ) -> Result<(), DiskError> {
+        if self.needs_writeback(file, bytes) {
+            start_writeback(self.handle(file)?, at, bytes);
         }
         Ok(())
     }
 
     /// Counts written bytes, and syncs the file when there are enough of them.
-    fn pace(&mut self, file: &FileName, bytes: u64) -> Result<(), DiskError> {
+    fn sync_if_due(&mut self, file: &FileName, bytes: u64) -> Result<(), DiskError> {
         let needs_none = self.root.no_sync || file.is_temporary();
         let open = self.open(file)?;
         open.unsynced += bytes;
-        if open.unsynced < PACE_BYTES || needs_none {
+        if open.unsynced < AUTO_SYNC_BYTES || needs_none {
             return Ok(());
         }
         open.unsynced = 0;
@@ -156,23 +161,23 @@ impl Writer {
 
     /// Drops all handles if another thread has renamed or removed files since, because they may be
     /// stale.
-    fn look_for_names(&mut self) {
-        let names = self.root.names.load(Ordering::Acquire);
-        if names != self.names {
+    fn drop_stale_handles(&mut self) {
+        let names = self.root.namespace_version.load(Ordering::Acquire);
+        if names != self.namespace_version {
             self.files.clear();
-            self.names = names;
+            self.namespace_version = names;
         }
     }
 
     pub(super) fn run(&mut self, op: &DiskOp) -> Result<(), DiskError> {
-        self.look_for_names();
+        self.drop_stale_handles();
         let result = self.run_one(op);
         if matches!(op, DiskOp::Create { .. } | DiskOp::Rename { .. } | DiskOp::Remove { .. }) {
             // Our own change keeps our own handles valid, unless another thread made a change in
             // between.
-            let before = self.root.names.fetch_add(1, Ordering::AcqRel);
-            if before == self.names {
-                self.names = before + 1;
+            let before = self.root.namespace_version.fetch_add(1, Ordering::AcqRel);
+            if before == self.namespace_version {
+                self.namespace_version = before + 1;
             }
         }
         result
@@ -184,56 +189,56 @@ impl Writer {
                 let mut builder = std::fs::DirBuilder::new();
                 builder.recursive(true).mode(0o700);
                 builder
-                    .create(self.root.place.path(dir))
-                    .map_err(|error| failed(dir, "create", &error))
+                    .create(self.root.paths.path(dir))
+                    .map_err(|error| to_disk_error(dir, "create", &error))
             }
             DiskOp::Create { file } => {
-                self.root.forget(file);
+                self.root.close_reader(file);
                 let handle = OpenOptions::new()
                     .create(true)
                     .truncate(true)
                     .write(true)
                     .mode(0o600)
-                    .open(self.root.place.path(file))
-                    .map_err(|error| failed(file, "create", &error))?;
+                    .open(self.root.paths.path(file))
+                    .map_err(|error| to_disk_error(file, "create", &error))?;
                 self.files.insert(file.clone(), handle.into());
                 Ok(())
             }
             DiskOp::Write { file, offset, data } => {
                 let started = Instant::now();
-                let begins = self.begins(file, data.len());
+                let begins = self.needs_writeback(file, data.len());
                 let handle = self.handle(file)?;
                 let mut at = *offset;
-                let result = data.chunks(PIECE_BYTES).try_for_each(|piece| {
+                let result = data.chunks(CHUNK_BYTES).try_for_each(|chunk| {
                     cpu_yield::if_due();
-                    handle.write_all_at(piece, at)?;
+                    handle.write_all_at(chunk, at)?;
                     if begins {
-                        begin_writing(handle, at, piece.len());
+                        start_writeback(handle, at, chunk.len());
                     }
-                    at += piece.len() as u64;
+                    at += chunk.len() as u64;
                     Ok(())
                 });
-                self.root.metrics.wrote(started.elapsed(), data.len(), file.as_str());
-                result.map_err(|error| failed(file, "write", &error))?;
-                self.pace(file, data.len() as u64)
+                self.root.metrics.record_write(started.elapsed(), data.len(), file.as_str());
+                result.map_err(|error| to_disk_error(file, "write", &error))?;
+                self.sync_if_due(file, data.len() as u64)
             }
             DiskOp::Zero { file, offset, len } => {
-                let zeros = vec![0; PIECE_BYTES.min(*len as usize)];
+                let zeros = vec![0; CHUNK_BYTES.min(*len as usize)];
                 let mut at = 0;
                 while at < *len {
                     cpu_yield::if_due();
                     let n = (*len - at).min(zeros.len() as u64) as usize;
                     self.handle(file)?
                         .write_all_at(&zeros[..n], offset + at)
-                        .map_err(|error| failed(file, "zero", &error))?;
-                    self.begin(file, offset + at, n)?;
-                    self.pace(file, n as u64)?;
+                        .map_err(|error| to_disk_error(file, "zero", &error))?;
+                    self.maybe_start_writeback(file, offset + at, n)?;
+                    self.sync_if_due(file, n as u64)?;
                     at += n as u64;
                 }
                 Ok(())
             }
             DiskOp::SetLen { file, len } => {
-                self.handle(file)?.set_len(*len).map_err(|error| failed(file, "cut", &error))
+                self.handle(file)?.set_len(*len).map_err(|error| to_disk_error(file, "cut", &error))
             }
             DiskOp::Reserve { file, len } => {
                 let handle = self.handle(file)?;
@@ -247,7 +252,7 @@ impl Writer {
                     }
                     other => other,
                 }
-                .map_err(|error| failed(file, "reserve", &error))
+                .map_err(|error| to_disk_error(file, "reserve", &error))
             }
             DiskOp::Sync { file } => {
                 if self.root.no_sync {
@@ -257,29 +262,29 @@ impl Writer {
                 let open = self.open(file)?;
                 open.unsynced = 0;
                 let result = open.file.sync_data();
-                self.root.metrics.synced(started.elapsed(), file.as_str());
+                self.root.metrics.record_sync(started.elapsed(), file.as_str());
                 result.map_err(|error| sync_failed(file, &error))
             }
             DiskOp::Rename { from, to } => {
-                let source = self.root.place.path(from);
-                let target = self.root.place.path(to);
+                let source = self.root.paths.path(from);
+                let target = self.root.paths.path(to);
                 match std::fs::rename(source, &target) {
                     // The file was renamed before, by a batch that is submitted again.
                     Err(error) if error.kind() == io::ErrorKind::NotFound && target.exists() => {}
-                    result => result.map_err(|error| failed(from, "rename", &error))?,
+                    result => result.map_err(|error| to_disk_error(from, "rename", &error))?,
                 }
-                self.renamed(from, to);
-                self.lock.keep_up().map_err(not_ours)
+                self.move_handles(from, to);
+                self.lock.refresh().map_err(lock_error)
             }
             DiskOp::Remove { file } => {
                 self.files.remove(file);
-                self.root.forget(file);
-                let path = self.root.place.path(file);
+                self.root.close_reader(file);
+                let path = self.root.paths.path(file);
                 let removed =
                     if path.is_dir() { std::fs::remove_dir(path) } else { remove_file(&path) };
                 match removed {
                     Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                        Err(failed(file, "remove", &error))
+                        Err(to_disk_error(file, "remove", &error))
                     }
                     _ => Ok(()),
                 }
@@ -288,8 +293,8 @@ impl Writer {
                 if self.root.no_sync {
                     return Ok(());
                 }
-                let handle = File::open(self.root.place.path(dir))
-                    .map_err(|error| failed(dir, "open", &error))?;
+                let handle = File::open(self.root.paths.path(dir))
+                    .map_err(|error| to_disk_error(dir, "open", &error))?;
                 handle.sync_all().map_err(|error| sync_failed(dir, &error))
             }
             DiskOp::Close { file } => {
@@ -300,15 +305,15 @@ impl Writer {
     }
 
     /// Moves handles to the new name of their file, or of the directory that contains it.
-    fn renamed(&mut self, from: &FileName, to: &FileName) {
-        self.root.forget(from);
-        self.root.forget(to);
+    fn move_handles(&mut self, from: &FileName, to: &FileName) {
+        self.root.close_reader(from);
+        self.root.close_reader(to);
         self.files.remove(to);
         if let Some(handle) = self.files.remove(from) {
             self.files.insert(to.clone(), handle);
         }
         let prefix = format!("{from}/");
-        self.root.forget_below(&prefix);
+        self.root.close_readers_under(&prefix);
         let inside: Vec<FileName> =
             self.files.keys().filter(|name| name.as_str().starts_with(&prefix)).cloned().collect();
         for name in inside {
@@ -323,9 +328,9 @@ impl Writer {
         self.open(name).map(|open| &open.file)
     }
 
-    fn open(&mut self, name: &FileName) -> Result<&mut Open, DiskError> {
+    fn open(&mut self, name: &FileName) -> Result<&mut OpenFile, DiskError> {
         if !self.files.contains_key(name) {
-            let path = self.root.place.path(name);
+            let path = self.root.paths.path(name);
             let file = match OpenOptions::new().write(true).open(&path) {
                 // The WAL must stay writable until the member has rewritten it from memory.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -333,7 +338,7 @@ impl Writer {
                 }
                 opened => opened,
             };
-            let file = file.map_err(|error| failed(name, "open", &error))?;
+            let file = file.map_err(|error| to_disk_error(name, "open", &error))?;
             self.files.insert(name.clone(), file.into());
         }
         Ok(self.files.get_mut(name).expect("inserted above"))
@@ -344,7 +349,7 @@ impl Writer {
 ///
 /// `DONTNEED` triggers writeback and evicts only clean pages, so the data just written stays
 /// cached.
-pub(crate) fn begin_writing(file: &File, at: u64, bytes: usize) {
+pub(crate) fn start_writeback(file: &File, at: u64, bytes: usize) {
     let len = NonZeroU64::new(bytes as u64);
     // The call is only advice. If the system ignores it, the next sync writes everything.
     let _ = rustix::fs::fadvise(file, at, len, rustix::fs::Advice::DontNeed);
@@ -357,11 +362,11 @@ fn sync_failed(file: &FileName, error: &io::Error) -> DiskError {
 }
 
 /// Number of leading writes that are contiguous in the same file.
-fn contiguous(ops: &[DiskOp], bytes_max: usize) -> usize {
+fn count_contiguous_writes(ops: &[DiskOp], bytes_max: usize) -> usize {
     let mut end = None;
     let mut bytes = 0;
     ops.iter()
-        .take(PIECES_MAX)
+        .take(IO_SLICES_MAX)
         .take_while(|op| {
             let DiskOp::Write { file, offset, data } = op else { return false };
             let begins = (file, *offset);
@@ -404,25 +409,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn writes_that_continue_each_other_are_one() {
+    fn contiguous_writes_are_coalesced() {
         let write = |file: &str, offset, data: &'static [u8]| DiskOp::Write {
             file: name(file),
             offset,
             data: Bytes::from_static(data),
         };
         let ops = [write("a", 0, b"one"), write("a", 3, b"two"), write("a", 7, b"x")];
-        assert_eq!(contiguous(&ops, usize::MAX), 2, "a gap");
+        assert_eq!(count_contiguous_writes(&ops, usize::MAX), 2, "a gap");
         assert_eq!(
-            (contiguous(&ops, 6), contiguous(&ops, 5)),
+            (count_contiguous_writes(&ops, 6), count_contiguous_writes(&ops, 5)),
             (2, 1),
             "as many bytes as asked for"
         );
         assert_eq!(
-            contiguous(&[write("a", 0, b"one"), write("b", 3, b"two")], usize::MAX),
+            count_contiguous_writes(&[write("a", 0, b"one"), write("b", 3, b"two")], usize::MAX),
             1,
             "another file"
         );
-        assert_eq!(contiguous(&[DiskOp::Sync { file: name("a") }], usize::MAX), 0);
+        assert_eq!(count_contiguous_writes(&[DiskOp::Sync { file: name("a") }], usize::MAX), 0);
 
         let dir = tempfile::tempdir().unwrap();
         let mut disk = open(dir.path());
@@ -438,15 +443,15 @@ mod tests {
 
     /// Large writes are split into chunks, but the file has all of the data.
     #[test]
-    fn large_writes_and_zeros_are_whole() {
+    fn chunked_writes_and_zeroing_are_complete() {
         let dir = tempfile::tempdir().unwrap();
         let mut disk = open(dir.path());
         let file = name("a");
-        let len = 3 * PIECE_BYTES + 17;
+        let len = 3 * CHUNK_BYTES + 17;
         // No two chunks have the same content.
         let mut content: Vec<u8> = (0..len as u32).flat_map(u32::to_le_bytes).take(len).collect();
         let (first, rest) = content.split_at(10);
-        let (zeroed, zeros) = (1_000, 2 * PIECE_BYTES + 5);
+        let (zeroed, zeros) = (1_000, 2 * CHUNK_BYTES + 5);
         let write = |offset: u64, data: &[u8]| DiskOp::Write {
             file: file.clone(),
             offset,
@@ -489,7 +494,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removed_file_is_whole_under_its_other_name() {
+    fn removal_keeps_a_hard_linked_file_intact() {
         let dir = tempfile::tempdir().unwrap();
         let mut disk = open(dir.path());
         let file = name("member/a");

@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::write_buffer::Pipe;
+use super::write_buffer::CorkableStream;
 
 #[derive(Debug)]
 pub enum Either<A, B> {
@@ -24,7 +24,7 @@ macro_rules! either {
     };
 }
 
-impl<A: Pipe, B: Pipe> AsyncRead for Either<A, B> {
+impl<A: CorkableStream, B: CorkableStream> AsyncRead for Either<A, B> {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -34,7 +34,7 @@ impl<A: Pipe, B: Pipe> AsyncRead for Either<A, B> {
     }
 }
 
-impl<A: Pipe, B: Pipe> AsyncWrite for Either<A, B> {
+impl<A: CorkableStream, B: CorkableStream> AsyncWrite for Either<A, B> {
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -64,7 +64,7 @@ impl<A: Pipe, B: Pipe> AsyncWrite for Either<A, B> {
     }
 }
 
-impl<A: Pipe, B: Pipe> Pipe for Either<A, B> {
+impl<A: CorkableStream, B: CorkableStream> CorkableStream for Either<A, B> {
     fn poll_write_more(
         &mut self,
         cx: &mut Context<'_>,

@@ -6,7 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use prost::Message as _;
 
 /// Name and unit of a value that each sample has.
-pub type Kind = (&'static str, &'static str);
+pub type SampleType = (&'static str, &'static str);
 
 /// A function on a stack. One code location can have several: the function itself, and those it was
 /// inlined into.
@@ -29,17 +29,17 @@ impl Frame {
 /// A profile to which samples are added.
 pub struct ProfileFile {
     profile: Profile,
-    strings: Strings,
+    strings: StringTable,
     function_ids: BTreeMap<(i64, i64), u64>,
     location_ids: BTreeMap<Vec<(u64, i64)>, u64>,
 }
 
 impl ProfileFile {
-    pub fn new(kinds: &[Kind]) -> ProfileFile {
-        let mut strings = Strings::default();
-        let mut kind = |(kind, unit): &Kind| ValueType {
-            kind: strings.number(kind),
-            unit: strings.number(unit),
+    pub fn new(kinds: &[SampleType]) -> ProfileFile {
+        let mut strings = StringTable::default();
+        let mut kind = |(kind, unit): &SampleType| ValueType {
+            kind: strings.intern(kind),
+            unit: strings.intern(unit),
         };
         let sample_types: Vec<ValueType> = kinds.iter().map(&mut kind).collect();
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -57,7 +57,7 @@ impl ProfileFile {
 
     /// Sets the times of a profile that began at `began` and ends now. `period` is the time between
     /// two samples, in the unit of the last kind of value.
-    pub fn timed(&mut self, began: SystemTime, period: i64) {
+    pub fn set_timing(&mut self, began: SystemTime, period: i64) {
         let nanos =
             |length: std::time::Duration| i64::try_from(length.as_nanos()).unwrap_or(i64::MAX);
         self.profile.time_nanos = nanos(began.duration_since(UNIX_EPOCH).unwrap_or_default());
@@ -68,10 +68,10 @@ impl ProfileFile {
     /// Adds a stack, innermost location first, with one value per sample type. `thread` is the name
     /// of its thread.
     pub fn sample(&mut self, stack: &[Vec<Frame>], values: Vec<i64>, thread: Option<&str>) {
-        let locations = stack.iter().map(|place| self.location(place)).collect();
+        let locations = stack.iter().map(|frames| self.location(frames)).collect();
         let label = thread.map(|name| Label {
-            key: self.strings.number("thread"),
-            text: self.strings.number(name),
+            key: self.strings.intern("thread"),
+            text: self.strings.intern(name),
         });
         self.profile.samples.push(Sample {
             locations,
@@ -85,9 +85,9 @@ impl ProfileFile {
         self.profile.encode_to_vec()
     }
 
-    fn location(&mut self, place: &[Frame]) -> u64 {
+    fn location(&mut self, frames: &[Frame]) -> u64 {
         let lines: Vec<(u64, i64)> =
-            place.iter().map(|frame| (self.function(frame), frame.line)).collect();
+            frames.iter().map(|frame| (self.function(frame), frame.line)).collect();
         let locations = &mut self.profile.locations;
         let id = locations.len() as u64 + 1;
         *self.location_ids.entry(lines).or_insert_with_key(|lines| {
@@ -98,31 +98,31 @@ impl ProfileFile {
     }
 
     fn function(&mut self, frame: &Frame) -> u64 {
-        let (name, file) = (self.strings.number(&frame.name), self.strings.number(&frame.file));
+        let (name, file) = (self.strings.intern(&frame.name), self.strings.intern(&frame.file));
         let functions = &mut self.profile.functions;
         let id = functions.len() as u64 + 1;
         *self.function_ids.entry((name, file)).or_insert_with(|| {
-            let system_name = self.strings.number(&frame.system_name);
+            let system_name = self.strings.intern(&frame.system_name);
             functions.push(Function { id, name, system_name, file });
             id
         })
     }
 }
 
-struct Strings {
+struct StringTable {
     texts: Vec<String>,
     numbers: BTreeMap<String, i64>,
 }
 
-impl Default for Strings {
+impl Default for StringTable {
     /// The first string of a profile must be empty.
-    fn default() -> Strings {
-        Strings { texts: vec![String::new()], numbers: BTreeMap::from([(String::new(), 0)]) }
+    fn default() -> StringTable {
+        StringTable { texts: vec![String::new()], numbers: BTreeMap::from([(String::new(), 0)]) }
     }
 }
 
-impl Strings {
-    fn number(&mut self, text: &str) -> i64 {
+impl StringTable {
+    fn intern(&mut self, text: &str) -> i64 {
         if let Some(number) = self.numbers.get(text) {
             return *number;
         }

@@ -51,7 +51,7 @@ pub mod task {
 }
 
 pub mod disk {
-    pub use crate::machine::disk::received_snapshot::Received;
+    pub use crate::machine::disk::received_snapshot::SnapshotReceiver;
     pub(crate) use crate::machine::disk::scrub::{
         free_bytes, in_background, presence, preserve, verify,
     };
@@ -59,23 +59,23 @@ pub mod disk {
     pub(crate) use norn_files::lock::misplaced_wal;
 
     /// The flight recorder needs no copy of real files.
-    pub const MIRROR: Option<norn_flight::Mirror> = None;
+    pub const MIRROR: Option<norn_flight::MirrorFn> = None;
 }
 
 pub mod signal {
     use tokio::signal::unix::{Signal, SignalKind, signal};
 
     /// The two signals that ask the process to shut down.
-    pub struct Ends {
+    pub struct ShutdownSignals {
         terminate: Signal,
         interrupt: Signal,
     }
 
-    impl Ends {
+    impl ShutdownSignals {
         /// Catches the signals. From now on they no longer end the process by themselves.
-        pub fn catch() -> std::io::Result<Ends> {
+        pub fn catch() -> std::io::Result<ShutdownSignals> {
             let terminate = signal(SignalKind::terminate())?;
-            Ok(Ends { terminate, interrupt: signal(SignalKind::interrupt())? })
+            Ok(ShutdownSignals { terminate, interrupt: signal(SignalKind::interrupt())? })
         }
 
         /// Waits for the next signal. Returns its number and its name.
@@ -93,7 +93,7 @@ pub mod signal {
 /// # Errors
 /// The runtime cannot be created, or the program or one of its tasks or threads has panicked.
 pub fn block_on<F: Future>(program: F) -> std::io::Result<F::Output> {
-    let runtime = load::runtime(&load::Load::here())?;
+    let runtime = load::runtime(&load::ThreadLoad::current())?;
     let supervisor = Arc::new(Supervisor::default());
     let until_panic = async {
         select! {
@@ -112,12 +112,12 @@ pub fn seed() -> u64 {
 }
 
 /// Cryptographically secure random bytes.
-pub fn secret() -> [u8; 16] {
+pub fn secure_random() -> [u8; 16] {
     rand::random()
 }
 
 /// Runs a long computation on a blocking thread.
-pub async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     // Two at a time, because this thread and the one that writes the log need cores, too.
     static AT_ONCE: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(2);
     let _turn = AT_ONCE.acquire().await.expect("the semaphore is never closed");
@@ -130,7 +130,7 @@ const HELPERS_MAX: usize = 4;
 
 /// Runs a task on a small shared pool of helper threads. They yield the CPU often, because the node
 /// thread and the WAL thread may need their cores. Dropping the future cancels the task.
-pub async fn beside<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> T {
+pub async fn run_on_helper<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> T {
     static HELPERS: OnceLock<Option<Runtime>> = OnceLock::new();
     let helpers = HELPERS.get_or_init(|| {
         // This thread and the one that writes the log need cores, too.
@@ -138,7 +138,7 @@ pub async fn beside<T: Send + 'static>(work: impl Future<Output = T> + Send + 's
         Builder::new_multi_thread()
             .worker_threads(threads.clamp(1, HELPERS_MAX))
             .thread_name("norn-clients")
-            .on_thread_start(cpu_yield::begin)
+            .on_thread_start(cpu_yield::enable)
             .build()
             .ok()
     });
@@ -177,17 +177,17 @@ pub fn stderr() -> std::io::Stderr {
 }
 
 /// A hook where the simulator shrinks the node's size limits. It does nothing on real machines.
-pub fn shape(config: Config) -> Config {
+pub fn adjust_config(config: Config) -> Config {
     config
 }
 
 /// Hooks through which the simulator observes the node: its inputs, its messages, and its state
 /// after each turn.
 #[inline(always)]
-pub fn takes(_: &[Input]) {}
+pub fn observe_inputs(_: &[Input]) {}
 
 #[inline(always)]
-pub fn sends(_: &[Message]) {}
+pub fn observe_messages(_: &[Message]) {}
 
 #[inline(always)]
-pub fn turned<R: norn_node::Reader>(_: &Node<R>) {}
+pub fn observe_turn<R: norn_node::Reader>(_: &Node<R>) {}

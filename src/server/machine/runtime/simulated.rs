@@ -15,10 +15,10 @@
 mod address;
 mod clock;
 mod connection;
+mod corruption;
 pub mod disk;
 pub mod load;
 pub mod net;
-mod nonsense;
 pub mod signal;
 pub mod time;
 
@@ -28,8 +28,8 @@ use std::future::Future;
 use std::time::Duration;
 
 pub use clock::Clock;
+pub use corruption::Corruption;
 use madsim::task::NodeId;
-pub use nonsense::Nonsense;
 use norn_node::{Config, Input, Node};
 use norn_raft::Message;
 use norn_storage::MemDisk;
@@ -58,7 +58,7 @@ pub(crate) use select;
 pub type Host = usize;
 
 /// The source of all random decisions in a simulation, and the observer of its events.
-pub trait Fate {
+pub trait Environment {
     /// Latency of one segment on a link.
     fn link_delay(&mut self, from: Host, to: Host) -> Duration;
     /// Bandwidth of one connection on a link, in bytes per second. `None` means unlimited.
@@ -75,24 +75,33 @@ pub trait Fate {
     fn disk_delay(&mut self, host: Host) -> Duration;
     /// Reports that the disk failed during a write that is not the node's. A node that writes
     /// nothing itself would never notice.
+    #[doc(alias = "on_disk_failure")]
     fn disk_stopped(&mut self, host: Host);
     /// The seed of a process that starts.
     fn seed(&mut self, host: Host) -> u64;
     /// Changes the limits of a node that starts.
+    #[doc(alias = "adjust_config")]
     fn shape(&mut self, config: Config) -> Config;
     /// Observes the node after each turn.
+    #[doc(alias = "on_turn")]
     fn turned(&mut self, host: Host, node: &Node<disk::Reader>);
     /// Observes a log line of a process.
+    #[doc(alias = "on_log_line")]
     fn said(&mut self, host: Host, line: &str);
     /// Observes data being sent.
+    #[doc(alias = "on_data_sent")]
     fn carried(&mut self, from: Host, to: Host, data: &[u8]);
     /// Reports that data was corrupted in transit.
+    #[doc(alias = "on_data_corrupted")]
     fn spoilt(&mut self, from: Host, to: Host);
     /// Reports that a reader kept reading after corrupt data as if it were valid.
+    #[doc(alias = "on_corruption_accepted")]
     fn swallowed(&mut self, from: Host, to: Host);
     /// Observes the inputs that a node is about to handle.
+    #[doc(alias = "on_inputs")]
     fn takes(&mut self, host: Host, inputs: &[Input]);
     /// Observes the messages that a node sends to other members.
+    #[doc(alias = "on_messages")]
     fn sends(&mut self, host: Host, messages: &[Message]);
 }
 
@@ -101,11 +110,11 @@ struct Machine {
     disk: MemDisk,
     is_powered: bool,
     process: Option<NodeId>,
-    ends: signal::Wish,
+    shutdown_signal: signal::PendingSignal,
 }
 
 struct World {
-    fate: Box<dyn Fate>,
+    fate: Box<dyn Environment>,
     machines: Vec<Machine>,
     /// Processes by madsim node, including those that have ended.
     processes: BTreeMap<NodeId, Host>,
@@ -118,12 +127,12 @@ thread_local! {
 
 /// # Panics
 /// There is no world on this thread, because no simulation started the caller.
-fn with<T>(act: impl FnOnce(&mut World) -> T) -> T {
+fn with_world<T>(act: impl FnOnce(&mut World) -> T) -> T {
     WORLD.with_borrow_mut(|world| act(world.as_mut().expect("a world was made")))
 }
 
 /// Like [`with_world`], for destructors, which may run after the world has ended.
-fn with_if_any(act: impl FnOnce(&mut World)) {
+fn with_world_if_any(act: impl FnOnce(&mut World)) {
     let _ = WORLD.try_with(|world| {
         if let Ok(mut world) = world.try_borrow_mut()
             && let Some(world) = world.as_mut()
@@ -139,37 +148,41 @@ pub fn now() -> Duration {
 }
 
 /// The machine of the current task. `None`: the task belongs to the simulation itself.
-pub fn here() -> Option<Host> {
+pub fn current_host() -> Option<Host> {
     let node = madsim::plugin::node();
-    with(|world| world.processes.get(&node).copied())
+    with_world(|world| world.processes.get(&node).copied())
 }
 
 /// Makes an empty world on this thread. It replaces the one before.
-pub fn begin(fate: Box<dyn Fate>) {
-    let world =
-        World { fate, machines: Vec::new(), processes: BTreeMap::new(), net: net::Net::default() };
+pub fn begin(env: Box<dyn Environment>) {
+    let world = World {
+        fate: env,
+        machines: Vec::new(),
+        processes: BTreeMap::new(),
+        net: net::Net::default(),
+    };
     WORLD.set(Some(world));
 }
 
 /// Ends the world and returns its [`Environment`].
-pub fn end() -> Option<Box<dyn Fate>> {
+pub fn end() -> Option<Box<dyn Environment>> {
     WORLD.take().map(|world| world.fate)
 }
 
 /// Calls a function with the world's [`Environment`].
-pub fn with_fate<T>(act: impl FnOnce(&mut dyn Fate) -> T) -> T {
-    with(|world| act(world.fate.as_mut()))
+pub fn with_environment<T>(act: impl FnOnce(&mut dyn Environment) -> T) -> T {
+    with_world(|world| act(world.fate.as_mut()))
 }
 
 /// Adds a machine. Its address is [`net::address`].
 pub fn add_machine(clock: Clock) -> Host {
-    with(|world| {
+    with_world(|world| {
         world.machines.push(Machine {
             clock,
             disk: MemDisk::new(),
             is_powered: true,
             process: None,
-            ends: signal::Wish::default(),
+            shutdown_signal: signal::PendingSignal::default(),
         });
         world.machines.len() - 1
     })
@@ -181,12 +194,12 @@ where
     F: Future<Output = ()> + 'static,
 {
     let node = madsim::runtime::Handle::current().create_node().name(name).build();
-    with(|world| {
+    with_world(|world| {
         let machine = &mut world.machines[host];
         assert!(machine.process.is_none(), "one process at a time");
         machine.process = Some(node.id());
         machine.is_powered = true;
-        machine.ends = signal::Wish::default();
+        machine.shutdown_signal = signal::PendingSignal::default();
         world.processes.insert(node.id(), host);
     });
     node.spawn(async move {
@@ -198,7 +211,7 @@ where
 
 /// How a process is killed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Death {
+pub enum CrashKind {
     /// The process is killed. Its machine closes its connections, and keeps everything it wrote.
     Process,
     /// The machine loses power, without notifying its peers. `seed` decides how much unsynced data
@@ -207,14 +220,14 @@ pub enum Death {
 }
 
 /// Kills the process of a machine immediately.
-pub fn kill(host: Host, death: Death, seed: u64) {
-    let node = with(|world| {
-        world.net.abandon(host, death == Death::Process, world.fate.as_mut());
+pub fn kill(host: Host, death: CrashKind, seed: u64) {
+    let node = with_world(|world| {
+        world.net.on_process_end(host, death == CrashKind::Process, world.fate.as_mut());
         let machine = &mut world.machines[host];
-        machine.is_powered = death == Death::Process;
+        machine.is_powered = death == CrashKind::Process;
         match death {
-            Death::Process => machine.disk.kill(seed),
-            Death::Power => machine.disk.crash(seed),
+            CrashKind::Process => machine.disk.kill(seed),
+            CrashKind::Power => machine.disk.crash(seed),
         }
         machine.process.take()
     });
@@ -225,34 +238,34 @@ pub fn kill(host: Host, death: Death, seed: u64) {
 
 /// Pauses all tasks of a machine's process. Time goes on.
 pub fn pause(host: Host) {
-    if let Some(node) = with(|world| world.machines[host].process) {
+    if let Some(node) = with_world(|world| world.machines[host].process) {
         madsim::runtime::Handle::current().pause(node);
     }
 }
 
 pub fn resume(host: Host) {
-    if let Some(node) = with(|world| world.machines[host].process) {
+    if let Some(node) = with_world(|world| world.machines[host].process) {
         madsim::runtime::Handle::current().resume(node);
     }
 }
 
 /// Asks a process to end (SIGTERM).
 pub fn terminate(host: Host) {
-    with(|world| world.machines[host].ends.make());
+    with_world(|world| world.machines[host].shutdown_signal.raise());
 }
 
 pub fn is_running(host: Host) -> bool {
-    with(|world| world.machines[host].process.is_some())
+    with_world(|world| world.machines[host].process.is_some())
 }
 
 /// Returns the machine's disk, so that it can be made to fail.
 pub fn disk_of(host: Host) -> MemDisk {
-    with(|world| world.machines[host].disk.clone())
+    with_world(|world| world.machines[host].disk.clone())
 }
 
 /// Replaces the disk of a machine by an empty one. The machine must have no process.
 pub fn replace_disk(host: Host) {
-    with(|world| {
+    with_world(|world| {
         let machine = &mut world.machines[host];
         assert!(machine.process.is_none(), "a process of machine {host} uses its disk");
         machine.disk = MemDisk::new();
@@ -260,41 +273,41 @@ pub fn replace_disk(host: Host) {
 }
 
 /// Moves a machine's clock forward.
-pub fn jump(host: Host, by: Duration) {
+pub fn jump_clock(host: Host, by: Duration) {
     let at = now();
-    with(|world| world.machines[host].clock.jump(at, by));
+    with_world(|world| world.machines[host].clock.jump(at, by));
 }
 
 /// Sets a machine's wall clock back. Its monotonic clock goes on as before.
-pub fn set_back(host: Host, by: Duration) {
-    with(|world| world.machines[host].clock.set_back(by));
+pub fn set_wall_clock_back(host: Host, by: Duration) {
+    with_world(|world| world.machines[host].clock.set_back(by));
 }
 
 /// Changes the rate of a machine's clock. `ppm` is how much it is too fast, in parts per million.
-pub fn set_rate(host: Host, ppm: i64) {
+pub fn set_clock_rate(host: Host, ppm: i64) {
     let at = now();
-    with(|world| world.machines[host].clock.set_rate(at, ppm));
+    with_world(|world| world.machines[host].clock.set_rate(at, ppm));
 }
 
 /// Cuts links. Each leads from one machine to another, in one direction.
 pub fn cut(links: impl IntoIterator<Item = (Host, Host)>) {
-    with(|world| world.net.cut(links));
+    with_world(|world| world.net.cut(links));
 }
 
 /// Repairs all links.
-pub fn mend() {
-    with(|world| world.net.mend(world.fate.as_mut()));
+pub fn heal_links() {
+    with_world(|world| world.net.heal(world.fate.as_mut()));
 }
 
 /// Corrupts the next data from one machine to another, at a position where the reader can detect
 /// it. `None` cancels that.
-pub fn spoil(from: Host, to: Host, nonsense: Option<Nonsense>) {
-    with(|world| world.net.spoil(from, to, nonsense));
+pub fn corrupt_next(from: Host, to: Host, corruption: Option<Corruption>) {
+    with_world(|world| world.net.corrupt_next(from, to, corruption));
 }
 
 /// Breaks all connections between two machines.
-pub fn sever(a: Host, b: Host) {
-    with(|world| world.net.sever(a, b));
+pub fn reset_connections(a: Host, b: Host) {
+    with_world(|world| world.net.reset_between(a, b));
 }
 
 /// Fails, because the simulation starts programs itself.
@@ -306,20 +319,20 @@ pub fn block_on<F: Future>(_: F) -> std::io::Result<F::Output> {
 }
 
 pub fn seed() -> u64 {
-    let host = here();
-    with(|world| host.map_or(1, |host| world.fate.seed(host)))
+    let host = current_host();
+    with_world(|world| host.map_or(1, |host| world.fate.seed(host)))
 }
 
 /// Random bytes for secrets. They are predictable from the simulation's seed.
-pub fn secret() -> [u8; 16] {
+pub fn secure_random() -> [u8; 16] {
     (u128::from(seed()) << 64 | u128::from(seed())).to_be_bytes()
 }
 
-pub async fn compute<T>(work: impl FnOnce() -> T) -> T {
+pub async fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
     work()
 }
 
-pub async fn beside<T>(work: impl Future<Output = T>) -> T {
+pub async fn run_on_helper<T>(work: impl Future<Output = T>) -> T {
     work.await
 }
 
@@ -329,17 +342,17 @@ pub fn lock_memory() -> Result<(), String> {
 }
 
 /// The log output of the current machine.
-pub fn stderr() -> LogOf {
-    LogOf(here())
+pub fn stderr() -> HostLog {
+    HostLog(current_host())
 }
 
-pub struct LogOf(Option<Host>);
+pub struct HostLog(Option<Host>);
 
-impl std::io::Write for LogOf {
+impl std::io::Write for HostLog {
     fn write(&mut self, line: &[u8]) -> std::io::Result<usize> {
         if let Some(host) = self.0 {
             let text = String::from_utf8_lossy(line);
-            with(|world| world.fate.said(host, text.trim_end()));
+            with_world(|world| world.fate.said(host, text.trim_end()));
         }
         Ok(line.len())
     }
@@ -349,24 +362,24 @@ impl std::io::Write for LogOf {
     }
 }
 
-pub fn shape(config: Config) -> Config {
-    with(|world| world.fate.shape(config))
+pub fn adjust_config(config: Config) -> Config {
+    with_world(|world| world.fate.shape(config))
 }
 
-pub fn takes(inputs: &[Input]) {
-    if let Some(host) = here() {
-        with(|world| world.fate.takes(host, inputs));
+pub fn observe_inputs(inputs: &[Input]) {
+    if let Some(host) = current_host() {
+        with_world(|world| world.fate.takes(host, inputs));
     }
 }
 
-pub fn sends(messages: &[Message]) {
-    if let Some(host) = here() {
-        with(|world| world.fate.sends(host, messages));
+pub fn observe_messages(messages: &[Message]) {
+    if let Some(host) = current_host() {
+        with_world(|world| world.fate.sends(host, messages));
     }
 }
 
-pub fn turned(node: &Node<disk::Reader>) {
-    if let Some(host) = here() {
-        with(|world| world.fate.turned(host, node));
+pub fn observe_turn(node: &Node<disk::Reader>) {
+    if let Some(host) = current_host() {
+        with_world(|world| world.fate.turned(host, node));
     }
 }

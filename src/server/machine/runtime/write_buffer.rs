@@ -15,20 +15,20 @@ use tokio::net::TcpStream;
 const BUFFERED_MAX: usize = 32 << 10;
 /// Size from which data is written directly. Copying it into the buffer would cost more than a
 /// system call.
-const PASSED_MIN: usize = 8 << 10;
+const DIRECT_WRITE_BYTES_MIN: usize = 8 << 10;
 /// Maximum number of slices in one vectored write. HTTP/2 passes two per frame: header and payload.
-const PIECES_MAX: usize = 8;
+const IO_SLICES_MAX: usize = 8;
 
 /// A stream that may support corking (`MSG_MORE`). Most types do not, and send everything at once.
-pub trait Pipe: AsyncRead + AsyncWrite + Unpin {
+pub trait CorkableStream: AsyncRead + AsyncWrite + Unpin {
     /// Writes, but lets the kernel hold back a TCP segment that is not full. The next write or
     /// [`push`](Self::push) completes it.
     fn poll_write_more(
         &mut self,
         cx: &mut Context<'_>,
-        pieces: &[IoSlice<'_>],
+        slices: &[IoSlice<'_>],
     ) -> Poll<std::io::Result<usize>> {
-        Pin::new(self).poll_write_vectored(cx, pieces)
+        Pin::new(self).poll_write_vectored(cx, slices)
     }
 
     /// Sends what [`poll_write_more`](Self::poll_write_more) held back.
@@ -38,19 +38,19 @@ pub trait Pipe: AsyncRead + AsyncWrite + Unpin {
 }
 
 /// Unix sockets have no segments, so nothing is held back.
-impl Pipe for tokio::net::UnixStream {}
+impl CorkableStream for tokio::net::UnixStream {}
 
-impl Pipe for TcpStream {
+impl CorkableStream for TcpStream {
     fn poll_write_more(
         &mut self,
         cx: &mut Context<'_>,
-        pieces: &[IoSlice<'_>],
+        slices: &[IoSlice<'_>],
     ) -> Poll<std::io::Result<usize>> {
         loop {
             ready!(self.poll_write_ready(cx))?;
             let sent = self.try_io(Interest::WRITABLE, || {
                 let flags = SendFlags::MORE | SendFlags::NOSIGNAL;
-                Ok(sendmsg(&*self, pieces, &mut SendAncillaryBuffer::default(), flags)?)
+                Ok(sendmsg(&*self, slices, &mut SendAncillaryBuffer::default(), flags)?)
             });
             match sent {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
@@ -68,18 +68,18 @@ impl Pipe for TcpStream {
 
 /// Bytes of a connection that the kernel does not have yet.
 #[derive(Debug)]
-struct Output<S> {
+struct BufferedStream<S> {
     stream: S,
     /// Bytes read to detect the protocol, which the connection has yet to read.
-    ahead: Vec<u8>,
+    peeked: Vec<u8>,
     buffer: Vec<u8>,
     /// Bytes of `buffer` that are already written.
     written: usize,
     /// Whether the kernel holds back a segment.
-    is_held: bool,
+    is_corked: bool,
 }
 
-impl<S: Pipe> Output<S> {
+impl<S: CorkableStream> BufferedStream<S> {
     /// Writes everything that was collected.
     fn poll_drain(&mut self, cx: &mut Context<'_>) -> Poll<std::io::Result<()>> {
         while self.written < self.buffer.len() {
@@ -88,9 +88,9 @@ impl<S: Pipe> Output<S> {
                 0 => return Poll::Ready(Err(ErrorKind::WriteZero.into())),
                 count => self.written += count,
             }
-            self.is_held = false;
+            self.is_corked = false;
         }
-        if std::mem::take(&mut self.is_held) {
+        if std::mem::take(&mut self.is_corked) {
             self.stream.push()?;
         }
         self.written = 0;
@@ -101,35 +101,35 @@ impl<S: Pipe> Output<S> {
 
     /// Buffers small writes. Large ones are written directly, after the buffer. Returns the number
     /// of bytes accepted.
-    fn poll_take(
+    fn poll_write_buffered(
         &mut self,
         cx: &mut Context<'_>,
-        pieces: &[IoSlice<'_>],
+        slices: &[IoSlice<'_>],
     ) -> Poll<std::io::Result<usize>> {
-        let len: usize = pieces.iter().map(|piece| piece.len()).sum();
-        if len >= PASSED_MIN {
-            return self.poll_pass(cx, pieces);
+        let len: usize = slices.iter().map(|slice| slice.len()).sum();
+        if len >= DIRECT_WRITE_BYTES_MIN {
+            return self.poll_write_direct(cx, slices);
         }
         if self.buffer.len() + len > BUFFERED_MAX {
             ready!(self.poll_drain(cx))?;
         }
-        pieces.iter().for_each(|piece| self.buffer.extend_from_slice(piece));
+        slices.iter().for_each(|slice| self.buffer.extend_from_slice(slice));
         Poll::Ready(Ok(len))
     }
 
-    fn poll_pass(
+    fn poll_write_direct(
         &mut self,
         cx: &mut Context<'_>,
-        pieces: &[IoSlice<'_>],
+        slices: &[IoSlice<'_>],
     ) -> Poll<std::io::Result<usize>> {
         loop {
             let rest = &self.buffer[self.written..];
-            let mut all = [IoSlice::new(rest); 1 + PIECES_MAX];
-            let count = pieces.len().min(PIECES_MAX);
-            all[1..=count].copy_from_slice(&pieces[..count]);
+            let mut all = [IoSlice::new(rest); 1 + IO_SLICES_MAX];
+            let count = slices.len().min(IO_SLICES_MAX);
+            all[1..=count].copy_from_slice(&slices[..count]);
             let all = &all[usize::from(rest.is_empty())..=count];
             let taken = ready!(self.stream.poll_write_more(cx, all))?;
-            self.is_held = true;
+            self.is_corked = true;
             let own = taken.min(rest.len());
             self.written += own;
             if self.written == self.buffer.len() {
@@ -149,44 +149,44 @@ impl<S: Pipe> Output<S> {
 /// flushes after each response of a few hundred bytes. That is ignored: only [`Flusher`] writes,
 /// after the connection has been polled. This takes a call from 10.0 to 4.7 us.
 #[derive(Debug)]
-pub struct WriteBuffer<S>(Rc<RefCell<Output<S>>>);
+pub struct WriteBuffer<S>(Rc<RefCell<BufferedStream<S>>>);
 
 /// The half that writes out what a [`WriteBuffer`] holds.
 #[derive(Debug)]
-pub struct Flush<S>(Rc<RefCell<Output<S>>>);
+pub struct Flusher<S>(Rc<RefCell<BufferedStream<S>>>);
 
-impl<S: Pipe> WriteBuffer<S> {
-    pub fn new(stream: S) -> (WriteBuffer<S>, Flush<S>) {
-        let output = Rc::new(RefCell::new(Output {
+impl<S: CorkableStream> WriteBuffer<S> {
+    pub fn new(stream: S) -> (WriteBuffer<S>, Flusher<S>) {
+        let output = Rc::new(RefCell::new(BufferedStream {
             stream,
-            ahead: Vec::new(),
+            peeked: Vec::new(),
             buffer: Vec::new(),
             written: 0,
-            is_held: false,
+            is_corked: false,
         }));
-        (WriteBuffer(Rc::clone(&output)), Flush(output))
+        (WriteBuffer(Rc::clone(&output)), Flusher(output))
     }
 }
 
-impl<S: Pipe> WriteBuffer<S> {
+impl<S: CorkableStream> WriteBuffer<S> {
     /// Whether the stream begins with these bytes. They can still be read afterwards.
     pub async fn begins_with(&mut self, bytes: &[u8]) -> std::io::Result<bool> {
-        let mut piece = vec![0; bytes.len()];
-        let mut ahead = Vec::new();
-        while ahead.len() < bytes.len() && bytes.starts_with(&ahead) {
-            let room = &mut piece[ahead.len()..];
-            match self.read(room).await? {
+        let mut slice = vec![0; bytes.len()];
+        let mut peeked = Vec::new();
+        while peeked.len() < bytes.len() && bytes.starts_with(&peeked) {
+            let capacity = &mut slice[peeked.len()..];
+            match self.read(capacity).await? {
                 0 => break,
-                count => ahead.extend_from_slice(&room[..count]),
+                count => peeked.extend_from_slice(&capacity[..count]),
             }
         }
-        let is_so = ahead == bytes;
-        self.0.borrow_mut().ahead = ahead;
-        Ok(is_so)
+        let matches = peeked == bytes;
+        self.0.borrow_mut().peeked = peeked;
+        Ok(matches)
     }
 }
 
-impl<S: Pipe> Flush<S> {
+impl<S: CorkableStream> Flusher<S> {
     /// Returns the stream and the bytes that were peeked.
     ///
     /// # Panics
@@ -194,11 +194,11 @@ impl<S: Pipe> Flush<S> {
     pub fn into_parts(self) -> (S, Vec<u8>) {
         let output = Rc::into_inner(self.0).expect("the other half is gone").into_inner();
         assert!(output.buffer.is_empty(), "{} bytes are not written", output.buffer.len());
-        (output.stream, output.ahead)
+        (output.stream, output.peeked)
     }
 
     /// Runs a connection, and flushes its writes whenever it waits.
-    pub async fn behind<F: Future>(&self, connection: F) -> F::Output {
+    pub async fn run_with_flush<F: Future>(&self, connection: F) -> F::Output {
         let mut connection = pin!(connection);
         let output = poll_fn(|cx| {
             let polled = connection.as_mut().poll(cx);
@@ -214,38 +214,38 @@ impl<S: Pipe> Flush<S> {
     }
 }
 
-impl<S: Pipe> AsyncRead for WriteBuffer<S> {
+impl<S: CorkableStream> AsyncRead for WriteBuffer<S> {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<std::io::Result<()>> {
         let mut output = self.0.borrow_mut();
-        if !output.ahead.is_empty() {
-            let count = output.ahead.len().min(buf.remaining());
-            buf.put_slice(&output.ahead[..count]);
-            output.ahead.drain(..count);
+        if !output.peeked.is_empty() {
+            let count = output.peeked.len().min(buf.remaining());
+            buf.put_slice(&output.peeked[..count]);
+            output.peeked.drain(..count);
             return Poll::Ready(Ok(()));
         }
         Pin::new(&mut output.stream).poll_read(cx, buf)
     }
 }
 
-impl<S: Pipe> AsyncWrite for WriteBuffer<S> {
+impl<S: CorkableStream> AsyncWrite for WriteBuffer<S> {
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<std::io::Result<usize>> {
-        self.0.borrow_mut().poll_take(cx, &[IoSlice::new(buf)])
+        self.0.borrow_mut().poll_write_buffered(cx, &[IoSlice::new(buf)])
     }
 
     fn poll_write_vectored(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        pieces: &[IoSlice<'_>],
+        slices: &[IoSlice<'_>],
     ) -> Poll<std::io::Result<usize>> {
-        self.0.borrow_mut().poll_take(cx, pieces)
+        self.0.borrow_mut().poll_write_buffered(cx, slices)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -273,54 +273,58 @@ mod tests {
     /// A fake socket. It reads from `input`, accepts up to `capacity` bytes, and records its calls
     /// if that is unlimited.
     #[derive(Debug, Default)]
-    struct Kernel {
+    struct FakeSocket {
         got: Vec<u8>,
         calls: Vec<String>,
-        room: Option<usize>,
-        said: VecDeque<&'static [u8]>,
+        capacity: Option<usize>,
+        input: VecDeque<&'static [u8]>,
     }
 
-    impl Kernel {
-        fn swallow(&mut self, how: &str, pieces: &[IoSlice<'_>]) -> Poll<std::io::Result<usize>> {
-            let all: Vec<u8> = pieces.iter().flat_map(|piece| piece.iter().copied()).collect();
-            let count = match self.room {
+    impl FakeSocket {
+        fn accept_write(
+            &mut self,
+            how: &str,
+            slices: &[IoSlice<'_>],
+        ) -> Poll<std::io::Result<usize>> {
+            let all: Vec<u8> = slices.iter().flat_map(|slice| slice.iter().copied()).collect();
+            let count = match self.capacity {
                 Some(0) => return Poll::Pending,
-                Some(room) => all.len().min(room),
+                Some(capacity) => all.len().min(capacity),
                 None => all.len(),
             };
-            self.room = self.room.map(|room| room - count);
+            self.capacity = self.capacity.map(|capacity| capacity - count);
             self.got.extend_from_slice(&all[..count]);
-            if self.room.is_none() {
+            if self.capacity.is_none() {
                 self.calls.push(format!("{how} {count}"));
             }
             Poll::Ready(Ok(count))
         }
     }
 
-    impl AsyncRead for Kernel {
+    impl AsyncRead for FakeSocket {
         fn poll_read(
             mut self: Pin<&mut Self>,
             _: &mut Context<'_>,
             buf: &mut ReadBuf<'_>,
         ) -> Poll<std::io::Result<()>> {
-            if let Some(mut piece) = self.said.pop_front() {
-                let rest = piece.split_off(buf.remaining().min(piece.len())..).unwrap_or_default();
-                buf.put_slice(piece);
+            if let Some(mut slice) = self.input.pop_front() {
+                let rest = slice.split_off(buf.remaining().min(slice.len())..).unwrap_or_default();
+                buf.put_slice(slice);
                 if !rest.is_empty() {
-                    self.said.push_front(rest);
+                    self.input.push_front(rest);
                 }
             }
             Poll::Ready(Ok(()))
         }
     }
 
-    impl AsyncWrite for Kernel {
+    impl AsyncWrite for FakeSocket {
         fn poll_write(
             mut self: Pin<&mut Self>,
             _: &mut Context<'_>,
             buf: &[u8],
         ) -> Poll<std::io::Result<usize>> {
-            self.swallow("write", &[IoSlice::new(buf)])
+            self.accept_write("write", &[IoSlice::new(buf)])
         }
 
         fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<std::io::Result<()>> {
@@ -332,13 +336,13 @@ mod tests {
         }
     }
 
-    impl Pipe for Kernel {
+    impl CorkableStream for FakeSocket {
         fn poll_write_more(
             &mut self,
             _: &mut Context<'_>,
-            pieces: &[IoSlice<'_>],
+            slices: &[IoSlice<'_>],
         ) -> Poll<std::io::Result<usize>> {
-            self.swallow("more", pieces)
+            self.accept_write("more", slices)
         }
 
         fn push(&mut self) -> std::io::Result<()> {
@@ -347,24 +351,24 @@ mod tests {
         }
     }
 
-    fn write(stream: &mut WriteBuffer<Kernel>, pieces: &[&[u8]]) -> Poll<usize> {
-        let pieces: Vec<IoSlice<'_>> = pieces.iter().map(|piece| IoSlice::new(piece)).collect();
+    fn write(stream: &mut WriteBuffer<FakeSocket>, slices: &[&[u8]]) -> Poll<usize> {
+        let slices: Vec<IoSlice<'_>> = slices.iter().map(|slice| IoSlice::new(slice)).collect();
         let mut cx = Context::from_waker(Waker::noop());
-        Pin::new(stream).poll_write_vectored(&mut cx, &pieces).map(|written| written.unwrap())
+        Pin::new(stream).poll_write_vectored(&mut cx, &slices).map(|written| written.unwrap())
     }
 
-    fn drain(flush: &Flush<Kernel>) -> Poll<()> {
+    fn drain(flush: &Flusher<FakeSocket>) -> Poll<()> {
         let mut cx = Context::from_waker(Waker::noop());
         flush.0.borrow_mut().poll_drain(&mut cx).map(|drained| drained.unwrap())
     }
 
-    fn calls(flush: &Flush<Kernel>) -> Vec<String> {
+    fn calls(flush: &Flusher<FakeSocket>) -> Vec<String> {
         std::mem::take(&mut flush.0.borrow_mut().stream.calls)
     }
 
     #[test]
-    fn small_pieces_leave_together_and_large_ones_as_they_are() {
-        let (mut stream, flush) = WriteBuffer::new(Kernel::default());
+    fn small_writes_are_buffered_and_large_ones_are_direct() {
+        let (mut stream, flush) = WriteBuffer::new(FakeSocket::default());
         for _ in 0..10 {
             assert_eq!(write(&mut stream, &[b"head", b"body"]), Poll::Ready(8));
         }
@@ -372,67 +376,79 @@ mod tests {
         assert_eq!(drain(&flush), Poll::Ready(()));
         assert_eq!(calls(&flush), ["write 80"]);
 
-        let large = vec![7; PASSED_MIN];
+        let large = vec![7; DIRECT_WRITE_BYTES_MIN];
         assert_eq!(write(&mut stream, &[b"head"]), Poll::Ready(4));
-        assert_eq!(write(&mut stream, &[b"head", &large]), Poll::Ready(4 + PASSED_MIN));
-        assert_eq!(calls(&flush), [format!("more {}", 8 + PASSED_MIN)]);
+        assert_eq!(write(&mut stream, &[b"head", &large]), Poll::Ready(4 + DIRECT_WRITE_BYTES_MIN));
+        assert_eq!(calls(&flush), [format!("more {}", 8 + DIRECT_WRITE_BYTES_MIN)]);
         assert_eq!(drain(&flush), Poll::Ready(()));
         assert_eq!(calls(&flush), ["push"], "nothing stays behind");
-        assert_eq!(write(&mut stream, &[&large]), Poll::Ready(PASSED_MIN));
+        assert_eq!(write(&mut stream, &[&large]), Poll::Ready(DIRECT_WRITE_BYTES_MIN));
         assert_eq!(write(&mut stream, &[b"tail"]), Poll::Ready(4));
         assert_eq!(drain(&flush), Poll::Ready(()));
-        assert_eq!(calls(&flush), [format!("more {PASSED_MIN}"), "write 4".to_owned()]);
+        assert_eq!(calls(&flush), [format!("more {DIRECT_WRITE_BYTES_MIN}"), "write 4".to_owned()]);
     }
 
     #[test]
-    fn a_full_kernel_loses_nothing_and_repeats_nothing() {
+    fn short_writes_lose_and_repeat_nothing() {
         // However much the kernel takes at a time, the bytes must arrive once and in order.
-        for room in [1, 3, 100, PASSED_MIN - 1, PASSED_MIN, PASSED_MIN + 5, BUFFERED_MAX] {
+        for capacity in [
+            1,
+            3,
+            100,
+            DIRECT_WRITE_BYTES_MIN - 1,
+            DIRECT_WRITE_BYTES_MIN,
+            DIRECT_WRITE_BYTES_MIN + 5,
+            BUFFERED_MAX,
+        ] {
             let (mut stream, flush) =
-                WriteBuffer::new(Kernel { room: Some(0), ..Kernel::default() });
-            let said: Vec<u8> = (0..BUFFERED_MAX + PASSED_MIN).map(|n| (n % 251) as u8).collect();
-            let mut rest = &said[..];
-            let mut lengths = [5, 700, PASSED_MIN + 10, 40, PASSED_MIN].into_iter().cycle();
+                WriteBuffer::new(FakeSocket { capacity: Some(0), ..FakeSocket::default() });
+            let input: Vec<u8> =
+                (0..BUFFERED_MAX + DIRECT_WRITE_BYTES_MIN).map(|n| (n % 251) as u8).collect();
+            let mut rest = &input[..];
+            let mut lengths = [5, 700, DIRECT_WRITE_BYTES_MIN + 10, 40, DIRECT_WRITE_BYTES_MIN]
+                .into_iter()
+                .cycle();
             while !rest.is_empty() {
-                let mut piece = &rest[..lengths.next().unwrap().min(rest.len())];
-                rest = &rest[piece.len()..];
-                while !piece.is_empty() {
+                let mut slice = &rest[..lengths.next().unwrap().min(rest.len())];
+                rest = &rest[slice.len()..];
+                while !slice.is_empty() {
                     match write(
                         &mut stream,
-                        &[&piece[..piece.len() / 2], &piece[piece.len() / 2..]],
+                        &[&slice[..slice.len() / 2], &slice[slice.len() / 2..]],
                     ) {
-                        Poll::Ready(count) => piece = &piece[count..],
-                        Poll::Pending => flush.0.borrow_mut().stream.room = Some(room),
+                        Poll::Ready(count) => slice = &slice[count..],
+                        Poll::Pending => flush.0.borrow_mut().stream.capacity = Some(capacity),
                     }
                 }
             }
             while drain(&flush).is_pending() {
-                flush.0.borrow_mut().stream.room = Some(room);
+                flush.0.borrow_mut().stream.capacity = Some(capacity);
             }
-            assert!(flush.0.borrow().stream.got == said, "room for {room}");
+            assert!(flush.0.borrow().stream.got == input, "room for {capacity}");
         }
     }
 
     #[test]
-    fn what_was_read_to_look_is_read_again() {
-        let looks = |text: &'static [u8], step: usize| {
-            let said = text.chunks(step).collect();
-            let (mut stream, _flush) = WriteBuffer::new(Kernel { said, ..Kernel::default() });
+    fn peeked_bytes_are_read_again() {
+        let starts_with = |text: &'static [u8], step: usize| {
+            let input = text.chunks(step).collect();
+            let (mut stream, _flush) =
+                WriteBuffer::new(FakeSocket { input, ..FakeSocket::default() });
             let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
             runtime.block_on(async {
-                let is_so = stream.begins_with(b"PRI *").await.unwrap();
+                let matches = stream.begins_with(b"PRI *").await.unwrap();
                 let mut rest = Vec::new();
                 stream.read_to_end(&mut rest).await.unwrap();
                 assert_eq!(rest, text);
-                is_so
+                matches
             })
         };
         for step in 1..20 {
-            assert!(looks(b"PRI * HTTP/2.0", step));
-            assert!(looks(b"PRI *", step));
-            assert!(!looks(b"PRI", step));
-            assert!(!looks(b"PUT /", step));
-            assert!(!looks(b"", step));
+            assert!(starts_with(b"PRI * HTTP/2.0", step));
+            assert!(starts_with(b"PRI *", step));
+            assert!(!starts_with(b"PRI", step));
+            assert!(!starts_with(b"PUT /", step));
+            assert!(!starts_with(b"", step));
         }
     }
 }

@@ -26,11 +26,11 @@ pub async fn check_before_serving(core: &Rc<Core>) -> Result<(), String> {
     let id = hex(core.transport.id());
     let fields = [("local-member-id", Value::Text(&id))];
     core.log.info("starting initial corruption check", &fields);
-    let own = data_hash::own(core, 0).await?;
+    let own = data_hash::local_hash(core, 0).await?;
     let mut differing = 0;
-    for (peer, urls) in data_hash::others(core) {
+    for (peer, urls) in data_hash::other_members(core) {
         let peer = hex(peer);
-        let theirs = match data_hash::of_member(core, &urls, own.revision).await {
+        let theirs = match data_hash::fetch_from_member(core, &urls, own.revision).await {
             Ok(theirs) => theirs,
             Err(error) => {
                 let text = "failed hash kv request";
@@ -47,7 +47,7 @@ pub async fn check_before_serving(core: &Rc<Core>) -> Result<(), String> {
             ("remote-peer-revision", theirs.revision.into()),
             ("remote-peer-hash", i64::from(theirs.hash).into()),
         ];
-        if theirs.contradicts(&own) {
+        if theirs.conflicts_with(&own) {
             core.log.warn("found different hash values from remote peer", &fields);
             differing += 1;
         } else if theirs.compacted != own.compacted {
@@ -66,8 +66,8 @@ pub async fn check_before_serving(core: &Rc<Core>) -> Result<(), String> {
 
 /// Runs the check of `--corrupt-check-time` for the life of the server: while this member leads, it
 /// compares the newest data.
-pub async fn watch_newest(core: Rc<Core>, every: Duration) {
-    let interval = norn_go::duration(every);
+pub async fn run_periodic_check(core: Rc<Core>, every: Duration) {
+    let interval = norn_go::format_duration(every);
     let fields = [("interval", (&interval).into())];
     core.log.info("enabled corruption checking", &fields);
     loop {
@@ -81,11 +81,11 @@ pub async fn watch_newest(core: Rc<Core>, every: Duration) {
 }
 
 async fn compare_newest(core: &Rc<Core>) -> Result<(), String> {
-    let first = data_hash::own(core, 0).await?;
-    let mut answers = Vec::new();
-    for (id, urls) in data_hash::others(core) {
-        match data_hash::of_member(core, &urls, first.revision).await {
-            Ok(hash) => answers.push((id, hash)),
+    let first = data_hash::local_hash(core, 0).await?;
+    let mut peer_hashes = Vec::new();
+    for (id, urls) in data_hash::other_members(core) {
+        match data_hash::fetch_from_member(core, &urls, first.revision).await {
+            Ok(hash) => peer_hashes.push((id, hash)),
             Err(error) => {
                 let id = hex(id);
                 let fields = [("remote-peer-id", (&id).into()), ("error", (&error).into())];
@@ -94,37 +94,41 @@ async fn compare_newest(core: &Rc<Core>) -> Result<(), String> {
         }
     }
     core.call(Method::Barrier, Bytes::new()).await.map_err(|error| error.to_string())?;
-    let second = data_hash::own(core, 0).await?;
+    let second = data_hash::local_hash(core, 0).await?;
     // `second.compacted` may be older: the hash stored by a compaction names the previous
     // compaction.
     let compacted = core.with_node(|node| node.store().compacted());
-    if let Some(id) = offender(core.transport.id(), &first, &second, compacted, &answers) {
-        raise(core, id).await?;
+    if let Some(id) =
+        find_corrupt_member(core.transport.id(), &first, &second, compacted, &peer_hashes)
+    {
+        raise_corrupt_alarm(core, id).await?;
     }
-    let count = [("number-of-peers-checked", Value::Number(answers.len() as i64))];
+    let count = [("number-of-peers-checked", Value::Number(peer_hashes.len() as i64))];
     core.log.info("finished peer corruption check", &count);
     Ok(())
 }
 
 /// The first member whose data cannot be right. One is enough, because the alarm stops writes on
 /// all members. `compacted` is the revision of the cluster's last compaction.
-fn offender(
+fn find_corrupt_member(
     own: u64,
     first: &DataHash,
     second: &DataHash,
     compacted: i64,
-    answers: &[(u64, DataHash)],
+    peer_hashes: &[(u64, DataHash)],
 ) -> Option<u64> {
-    if first.contradicts(second) {
+    if first.conflicts_with(second) {
         return Some(own);
     }
     let is_wrong = |theirs: &DataHash| {
-        theirs.newest > second.newest || theirs.compacted > compacted || theirs.contradicts(first)
+        theirs.newest > second.newest
+            || theirs.compacted > compacted
+            || theirs.conflicts_with(first)
     };
-    answers.iter().find(|(_, theirs)| is_wrong(theirs)).map(|(id, _)| *id)
+    peer_hashes.iter().find(|(_, theirs)| is_wrong(theirs)).map(|(id, _)| *id)
 }
 
-async fn raise(core: &Core, member_id: u64) -> Result<(), String> {
+async fn raise_corrupt_alarm(core: &Core, member_id: u64) -> Result<(), String> {
     let id = hex(member_id);
     let fields = [("member-id", (&id).into())];
     core.log.error("found data corruption; raising the alarm CORRUPT", &fields);
@@ -140,8 +144,8 @@ async fn raise(core: &Core, member_id: u64) -> Result<(), String> {
 /// Runs the check of `--feature-gates=CompactHashCheck=true` for the life of the server: while this
 /// member leads, it compares the hashes stored by the last compactions. Every member already has
 /// them, so the check is cheap.
-pub async fn watch_compactions(core: Rc<Core>, every: Duration) {
-    let interval = norn_go::duration(every);
+pub async fn run_compact_hash_check(core: Rc<Core>, every: Duration) {
+    let interval = norn_go::format_duration(every);
     let fields = [("interval", (&interval).into())];
     core.log.info("enabled compact hash checking", &fields);
     // Up to this revision all members had the same data.
@@ -163,16 +167,16 @@ async fn compare_compactions(core: &Rc<Core>, verified: &mut i64) -> Result<(), 
         let hashes = node.store().compaction_hashes().copied();
         hashes.filter(|hash| hash.hash_revision > *verified).collect()
     });
-    let others = data_hash::others(core);
+    let others = data_hash::other_members(core);
     let mut checked = 0;
     for own in hashes {
         let (revision, compacted) = (own.hash_revision, own.compact_revision);
         checked += 1;
-        let mut answers = BTreeMap::from([(core.transport.id(), own.hash)]);
+        let mut peer_hashes = BTreeMap::from([(core.transport.id(), own.hash)]);
         for (id, urls) in &others {
-            match data_hash::of_member(core, urls, revision).await {
+            match data_hash::fetch_from_member(core, urls, revision).await {
                 Ok(theirs) if theirs.compacted == compacted => {
-                    answers.insert(*id, theirs.hash);
+                    peer_hashes.insert(*id, theirs.hash);
                 }
                 other => {
                     let reason =
@@ -187,12 +191,12 @@ async fn compare_compactions(core: &Rc<Core>, verified: &mut i64) -> Result<(), 
                 }
             }
         }
-        if answers.len() <= others.len() {
+        if peer_hashes.len() <= others.len() {
             let text = "skipped revision in compaction hash check; was not able to check all peers";
             core.log.warn(text, &[("revision", revision.into())]);
             continue;
         }
-        let minority = minority(&answers);
+        let minority = minority(&peer_hashes);
         if minority.is_empty() {
             *verified = revision;
             let text = "successfully checked hash on whole cluster";
@@ -204,7 +208,7 @@ async fn compare_compactions(core: &Rc<Core>, verified: &mut i64) -> Result<(), 
         }
         core.log.error("Detected compaction hash mismatch", &[("revision", revision.into())]);
         for id in minority {
-            raise(core, id).await?;
+            raise_corrupt_alarm(core, id).await?;
         }
         break;
     }
@@ -215,11 +219,11 @@ async fn compare_compactions(core: &Rc<Core>, verified: &mut i64) -> Result<(), 
 
 /// The members whose hash differs from the majority's. Without a majority the result is the invalid
 /// member id 0.
-fn minority(answers: &BTreeMap<u64, u32>) -> Vec<u64> {
-    let count = |hash: u32| answers.values().filter(|other| **other == hash).count();
-    match answers.values().find(|hash| count(**hash) > answers.len() / 2) {
+fn minority(peer_hashes: &BTreeMap<u64, u32>) -> Vec<u64> {
+    let count = |hash: u32| peer_hashes.values().filter(|other| **other == hash).count();
+    match peer_hashes.values().find(|hash| count(**hash) > peer_hashes.len() / 2) {
         Some(right) => {
-            let others = answers.iter().filter(|(_, hash)| *hash != right);
+            let others = peer_hashes.iter().filter(|(_, hash)| *hash != right);
             others.map(|(id, _)| *id).collect()
         }
         None => vec![0],
@@ -239,10 +243,10 @@ mod tests {
     }
 
     #[test]
-    fn one_offender_is_named() {
+    fn first_corrupt_member_is_found() {
         let good = hash(1, 10, 5);
         let find = |second: DataHash, theirs: DataHash| {
-            offender(1, &good, &second, 5, &[(2, good), (3, theirs)])
+            find_corrupt_member(1, &good, &second, 5, &[(2, good), (3, theirs)])
         };
         assert_eq!(find(good, good), None);
         assert_eq!(find(hash(2, 10, 5), good), Some(1));
@@ -259,11 +263,11 @@ mod tests {
     #[test]
     fn a_compaction_of_the_newest_revision_raises_no_alarm() {
         let left = hash(1, 10, 5);
-        assert_eq!(offender(1, &left, &left, 10, &[(2, hash(2, 10, 10))]), None);
+        assert_eq!(find_corrupt_member(1, &left, &left, 10, &[(2, hash(2, 10, 10))]), None);
     }
 
     #[test]
-    fn the_majority_is_right() {
+    fn members_that_differ_from_the_majority_are_reported() {
         let of = |hashes: &[u32]| minority(&(1..).zip(hashes.iter().copied()).collect());
         assert!(of(&[7, 7, 7]).is_empty());
         assert_eq!(of(&[7, 8, 7]), [2]);

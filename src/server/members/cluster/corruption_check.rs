@@ -17,31 +17,31 @@ use crate::machine::runtime::time;
 use crate::members::core::Core;
 
 /// How often to check which members are connected and due for a comparison.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between comparisons with a member that stays connected. A member that reconnects is
 /// compared immediately.
-const COMPARE_EVERY_MS: u64 = 300_000;
+const COMPARE_INTERVAL_MS: u64 = 300_000;
 /// Largest store that is hashed on demand, which costs some CPU time. Larger stores are compared by
 /// the hashes that compaction computes anyway.
 const HASHED_BYTES_MAX: u64 = 4 << 20;
 /// Time after which a compaction on the leader is assumed to have finished on the other members
 /// too.
-const COMPACTED_FOR_MS: u64 = 60_000;
+const COMPACTION_SETTLE_MS: u64 = 60_000;
 /// First version that computes the same hash. Older members use a different one.
 const SAME_HASH_SINCE: (u64, u64) = (3, 6);
 
 /// The last comparison with one member.
-struct Compared {
+struct LastComparison {
     at: Time,
     revision: i64,
 }
 
 /// Runs the check for the lifetime of the server, whenever this member is the leader.
-pub async fn watch(core: Rc<Core>) {
+pub async fn run(core: Rc<Core>) {
     let mut compared = BTreeMap::new();
     let mut compacted = (0, core.now());
     loop {
-        time::sleep(LOOK_EVERY).await;
+        time::sleep(POLL_INTERVAL).await;
         if !core.with_node(|node| node.is_leader()) {
             compared.clear();
             continue;
@@ -50,15 +50,15 @@ pub async fn watch(core: Rc<Core>) {
         if known != compacted.0 {
             compacted = (known, core.now());
         }
-        let Some((revision, since)) = comparable(&core, compacted) else { continue };
-        for (id, urls) in members(&core, since) {
+        let Some((revision, since)) = pick_revision(&core, compacted) else { continue };
+        for (id, urls) in connected_members(&core, since) {
             let active = core.with_node(|node| node.active_since(id)).unwrap_or_default();
-            let is_known = compared.get(&id).is_some_and(|last: &Compared| {
-                let is_recent = core.now().since(last.at) < COMPARE_EVERY_MS;
+            let is_known = compared.get(&id).is_some_and(|last: &LastComparison| {
+                let is_recent = core.now().since(last.at) < COMPARE_INTERVAL_MS;
                 last.at > active && (is_recent || last.revision == revision)
             });
             if !is_known && compare(&core, id, &urls, revision).await.is_some() {
-                compared.insert(id, Compared { at: core.now(), revision });
+                compared.insert(id, LastComparison { at: core.now(), revision });
             }
         }
     }
@@ -66,38 +66,38 @@ pub async fn watch(core: Rc<Core>) {
 
 /// Picks a revision that is cheap to compare. Members that have been connected since the returned
 /// time can hash it cheaply too.
-fn comparable(core: &Core, (compacted, since): (i64, Time)) -> Option<(i64, Time)> {
+fn pick_revision(core: &Core, (compacted, since): (i64, Time)) -> Option<(i64, Time)> {
     core.with_node(|node| {
         let store = node.store();
         if node.db_bytes().1 <= HASHED_BYTES_MAX {
             return Some((store.current(), core.now()));
         }
-        let is_done = core.now().since(since) >= COMPACTED_FOR_MS;
+        let is_done = core.now().since(since) >= COMPACTION_SETTLE_MS;
         (is_done && store.compaction_hash(compacted).is_some()).then_some((compacted, since))
     })
 }
 
 /// Ids and peer URLs of the members that have been connected at least since `since`.
-fn members(core: &Core, since: Time) -> Vec<(u64, Vec<String>)> {
+fn connected_members(core: &Core, since: Time) -> Vec<(u64, Vec<String>)> {
     core.with_node(|node| {
         let others = node.members().iter().filter(|member| member.id != node.id());
-        let asked = others.filter(|member| {
-            let is_there = node.active_since(member.id).is_some_and(|active| active <= since);
-            is_there && node.version_of(member.id) >= Some(SAME_HASH_SINCE)
+        let eligible = others.filter(|member| {
+            let is_connected = node.active_since(member.id).is_some_and(|active| active <= since);
+            is_connected && node.version_of(member.id) >= Some(SAME_HASH_SINCE)
         });
-        asked.map(|member| (member.id, member.peer_urls.clone())).collect()
+        eligible.map(|member| (member.id, member.peer_urls.clone())).collect()
     })
 }
 
 /// Compares hashes with one member and logs a mismatch. Returns `None` if no comparable hash was
 /// obtained.
 async fn compare(core: &Rc<Core>, id: u64, urls: &[String], revision: i64) -> Option<()> {
-    let theirs = data_hash::of_member(core, urls, revision).await.ok()?;
-    let ours = data_hash::own(core, revision).await.ok()?;
+    let theirs = data_hash::fetch_from_member(core, urls, revision).await.ok()?;
+    let ours = data_hash::local_hash(core, revision).await.ok()?;
     if ours.compacted != theirs.compacted {
         return None;
     }
-    if ours.contradicts(&theirs) {
+    if ours.conflicts_with(&theirs) {
         let own = format!("{:x}", core.transport.id());
         let fields = [
             ("revision", Value::Number(revision)),

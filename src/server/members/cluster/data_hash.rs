@@ -24,7 +24,7 @@ pub struct DataHash {
 
 impl DataHash {
     /// Whether two members hold different data, although both hashed the same revisions.
-    pub fn contradicts(&self, other: &DataHash) -> bool {
+    pub fn conflicts_with(&self, other: &DataHash) -> bool {
         self.revision == other.revision
             && self.compacted == other.compacted
             && self.hash != other.hash
@@ -37,7 +37,7 @@ impl DataHash {
 ///
 /// # Errors
 /// The revision is compacted, or does not exist yet.
-pub async fn own(core: &Core, revision: i64) -> Result<DataHash, String> {
+pub async fn local_hash(core: &Core, revision: i64) -> Result<DataHash, String> {
     let body = pb::HashKvRequest { revision }.encode_to_vec().into();
     let reply = core.call(Method::HashKv, body).await.map_err(|error| error.to_string())?;
     let reply = pb::HashKvResponse::decode(reply).map_err(|error| error.to_string())?;
@@ -52,21 +52,21 @@ pub async fn own(core: &Core, revision: i64) -> Result<DataHash, String> {
 
 /// Whether the hash at `revision` depends on whether a member has compacted there yet.
 pub fn is_ambiguous(core: &Core, revision: i64, compacted: i64) -> bool {
-    core.with_node(|node| node.store().has_two_hashes(revision, compacted))
+    core.with_node(|node| node.store().is_hash_ambiguous(revision, compacted))
 }
 
 /// Fetches the hash of a peer, trying its URLs in order.
 ///
 /// # Errors
 /// The member is down, is lagging, or has compacted the revision.
-pub async fn of_member(
+pub async fn fetch_from_member(
     core: &Rc<Core>,
     urls: &[String],
     revision: i64,
 ) -> Result<DataHash, String> {
     let mut reason = "it has no peer URL".to_owned();
     for url in urls {
-        match at(core, url, revision).await {
+        match fetch_from_url(core, url, revision).await {
             Ok(hash) => return Ok(hash),
             Err(error) => reason = error,
         }
@@ -74,10 +74,10 @@ pub async fn of_member(
     Err(reason)
 }
 
-async fn at(core: &Rc<Core>, url: &str, revision: i64) -> Result<DataHash, String> {
+async fn fetch_from_url(core: &Rc<Core>, url: &str, revision: i64) -> Result<DataHash, String> {
     let body = format!("{{\"revision\":{revision}}}").into();
-    let answer = core.transport.get_with(url, "/members/hashkv", body).await;
-    let (status, body) = answer.map_err(|error| error.to_string())?;
+    let response = core.transport.get_with_body(url, "/members/hashkv", body).await;
+    let (status, body) = response.map_err(|error| error.to_string())?;
     if status != 200 {
         return Err(String::from_utf8_lossy(&body).trim().to_owned());
     }
@@ -96,7 +96,7 @@ async fn at(core: &Rc<Core>, url: &str, revision: i64) -> Result<DataHash, Strin
 }
 
 /// Ids and peer URLs of all other members.
-pub fn others(core: &Core) -> Vec<(u64, Vec<String>)> {
+pub fn other_members(core: &Core) -> Vec<(u64, Vec<String>)> {
     core.with_node(|node| {
         let others = node.members().iter().filter(|member| member.id != node.id());
         others.map(|member| (member.id, member.peer_urls.clone())).collect()

@@ -10,7 +10,7 @@ use norn_node::Member;
 use norn_proto::etcdserverpb as pb;
 use pb::range_request::{SortOrder, SortTarget};
 
-use super::other_cluster::{LOOK_AGAIN, OtherCluster};
+use super::registry_client::{POLL_INTERVAL, RegistryClient};
 use super::same_address;
 use crate::config::ServerConfig;
 use crate::config::discovery::{Discovery, Registry};
@@ -19,32 +19,35 @@ use crate::machine::runtime::time;
 
 /// Maximum backoff while the discovery service is unreachable. The backoff starts at one second and
 /// doubles.
-const RETRY_MAX: Duration = Duration::from_secs(256);
+const MAX_BACKOFF: Duration = Duration::from_secs(256);
 const RETRIES_MAX: u32 = 8;
 
 /// Returns the configuration with the initial cluster filled in.
 ///
 /// # Errors
 /// Discovery failed. The message is etcd's.
-pub async fn complete(config: &ServerConfig, log: &Rc<Log>) -> Result<ServerConfig, String> {
+pub async fn resolve_initial_cluster(
+    config: &ServerConfig,
+    log: &Rc<Log>,
+) -> Result<ServerConfig, String> {
     let (text, token) = match &config.discovery {
         Discovery::Flags => return Ok(config.clone()),
         Discovery::Domain { domain, service_name } => {
-            (by_domain(config, domain, service_name, log).await?, config.token.clone())
+            (discover_from_dns(config, domain, service_name, log).await?, config.token.clone())
         }
         Discovery::Registry(registry) => {
-            (by_registry(config, registry, log).await?, registry.token.clone())
+            (discover_from_registry(config, registry, log).await?, registry.token.clone())
         }
     };
     Ok(ServerConfig {
-        initial_cluster: norn_go::urls::members(&text)?,
+        initial_cluster: norn_go::urls::parse_initial_cluster(&text)?,
         initial_cluster_text: text,
         token,
         ..config.clone()
     })
 }
 
-async fn by_domain(
+async fn discover_from_dns(
     config: &ServerConfig,
     domain: &str,
     service_name: &str,
@@ -61,7 +64,8 @@ async fn by_domain(
         let mut is_own = false;
         for own in &config.advertise_peer_urls {
             is_own |=
-                same_address::are_same(std::slice::from_ref(own), std::slice::from_ref(&url)).await;
+                same_address::urls_match(std::slice::from_ref(own), std::slice::from_ref(&url))
+                    .await;
         }
         let name = if is_own {
             has_own = true;
@@ -83,12 +87,12 @@ async fn by_domain(
 }
 
 /// This cluster's key prefix in the discovery service.
-struct Place<'a> {
+struct DiscoveryClient<'a> {
     registry: &'a Registry,
-    cluster: OtherCluster,
+    cluster: RegistryClient,
 }
 
-impl Place<'_> {
+impl DiscoveryClient<'_> {
     fn key(&self, rest: &str) -> String {
         format!("/_etcd/registry/{}/{rest}", self.registry.token)
     }
@@ -100,7 +104,7 @@ impl Place<'_> {
                 return Ok(reply);
             }
             time::sleep(wait).await;
-            wait = (wait * 2).min(RETRY_MAX);
+            wait = (wait * 2).min(MAX_BACKOFF);
         }
         Err("discovery: too many retries".to_owned())
     }
@@ -133,33 +137,33 @@ impl Place<'_> {
     }
 }
 
-async fn by_registry(
+async fn discover_from_registry(
     config: &ServerConfig,
     registry: &Registry,
     log: &Rc<Log>,
 ) -> Result<String, String> {
     let endpoints = registry.endpoints.join(",");
     log.info("Bootstrapping cluster using v3 discovery", &[("endpoints", (&endpoints).into())]);
-    let place = Place { registry, cluster: OtherCluster::new(registry).await? };
+    let discovery = DiscoveryClient { registry, cluster: RegistryClient::new(registry).await? };
     let own = Member::new(&config.name, config.advertise_peer_urls.clone(), &registry.token, None);
     let own_id = format!("{:x}", own.id);
-    let size = place.size().await?;
-    let is_in =
+    let size = discovery.size().await?;
+    let is_registered =
         |members: &[(String, String)]| members.iter().take(size).any(|(id, _)| *id == own_id);
-    let mut members = place.members().await?;
-    if members.len() >= size && !is_in(&members) {
+    let mut members = discovery.members().await?;
+    if members.len() >= size && !is_registered(&members) {
         return Err("discovery: cluster is full".to_owned());
     }
-    if !is_in(&members) {
+    if !is_registered(&members) {
         let urls = config.advertise_peer_urls.iter().map(|url| format!("{}={url}", config.name));
         let request = pb::PutRequest {
-            key: place.key(&format!("members/{own_id}")).into(),
+            key: discovery.key(&format!("members/{own_id}")).into(),
             value: urls.collect::<Vec<_>>().join(",").into(),
             ..Default::default()
         };
-        place.cluster.call(&method::PUT, &request).await?;
+        discovery.cluster.call(&method::PUT, &request).await?;
         log.info("register member itself succeeded", &[("memberId", (&own_id).into())]);
-        members = place.members().await?;
+        members = discovery.members().await?;
     }
     while members.len() < size {
         let found = i64::try_from(members.len()).unwrap_or(i64::MAX);
@@ -168,12 +172,13 @@ async fn by_registry(
             "waiting for peers from discovery service",
             &[("clusterSize", needed.into()), ("found-peers", found.into())],
         );
-        time::sleep(LOOK_AGAIN).await;
-        members = place.members().await?;
+        time::sleep(POLL_INTERVAL).await;
+        members = discovery.members().await?;
     }
-    if !is_in(&members) {
+    if !is_registered(&members) {
         return Err("discovery: cluster is full".to_owned());
     }
-    let founders: Vec<String> = members.into_iter().take(size).map(|(_, text)| text).collect();
-    Ok(founders.join(","))
+    let initial_members: Vec<String> =
+        members.into_iter().take(size).map(|(_, text)| text).collect();
+    Ok(initial_members.join(","))
 }

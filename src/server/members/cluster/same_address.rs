@@ -3,30 +3,30 @@
 
 use std::net::IpAddr;
 
-use crate::machine::runtime::net::addresses_of;
+use crate::machine::runtime::net::resolve;
 use norn_go::urls::{address, host, socket_path};
 
 /// Whether two lists have the same URLs in any order, or URLs with the same addresses.
-pub async fn are_same(some: &[String], others: &[String]) -> bool {
+pub async fn urls_match(some: &[String], others: &[String]) -> bool {
     if some.len() != others.len() {
         return false;
     }
     let (mut some, mut others) = (some.to_vec(), others.to_vec());
     some.sort();
     others.sort();
-    some == others || places(&some).await == places(&others).await
+    some == others || resolve_all(&some).await == resolve_all(&others).await
 }
 
-async fn places(urls: &[String]) -> Vec<String> {
-    let mut places = Vec::new();
+async fn resolve_all(urls: &[String]) -> Vec<String> {
+    let mut resolved = Vec::new();
     for url in urls {
-        places.push(place(url).await);
+        resolved.push(resolve_url(url).await);
     }
-    places.sort();
-    places
+    resolved.sort();
+    resolved
 }
 
-async fn place(url: &str) -> String {
+async fn resolve_url(url: &str) -> String {
     let name = host(url);
     // `localhost` is a different machine on every host, so it is compared literally, as etcd does.
     if socket_path(url).is_some() || name == "localhost" {
@@ -34,7 +34,7 @@ async fn place(url: &str) -> String {
     }
     let ip = match name.parse::<IpAddr>() {
         Ok(ip) => Some(ip),
-        Err(_) => first_of(addresses_of(name).await),
+        Err(_) => preferred_address(resolve(name).await),
     };
     let scheme = url.split_once(':').map_or("", |(scheme, _)| scheme);
     let port = address(url).rsplit_once(':').map_or("", |(_, port)| port);
@@ -42,7 +42,7 @@ async fn place(url: &str) -> String {
 }
 
 /// The address that Go picks from several: the first IPv4 address, or else the first of all.
-pub fn first_of(addresses: Vec<IpAddr>) -> Option<IpAddr> {
+pub fn preferred_address(addresses: Vec<IpAddr>) -> Option<IpAddr> {
     addresses.iter().find(|ip| ip.is_ipv4()).or(addresses.first()).copied()
 }
 
@@ -51,9 +51,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spellings_of_an_address_are_one_place() {
+    fn equivalent_ip_spellings_match() {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        let same = |a: &str, b: &str| runtime.block_on(are_same(&[a.to_owned()], &[b.to_owned()]));
+        let same =
+            |a: &str, b: &str| runtime.block_on(urls_match(&[a.to_owned()], &[b.to_owned()]));
         assert!(same(
             "http://[2001:db8:0:f7:0e5f:7a4b:72e8:fa3a]:1",
             "http://[2001:db8:0:f7:e5f:7a4b:72e8:fa3a]:1"

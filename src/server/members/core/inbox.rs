@@ -4,20 +4,20 @@
 
 use std::collections::VecDeque;
 
-use norn_node::{Input, Method, StreamId, Token};
+use norn_node::{CallId, Input, Method, StreamId};
 
 /// Limits on normal-priority inputs per turn: their number, and the bytes of their requests.
 /// Together with the connections' work between turns, this takes about a tenth of a heartbeat
 /// interval. With 250 calls per turn, the throughput of a thousand clients dropped by 10%.
-const CROWD_MAX: usize = 1_000;
-const CROWD_BYTES_MAX: usize = 4 << 20;
+const BATCH_INPUTS_MAX: usize = 1_000;
+const BATCH_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Default)]
 pub struct Inbox {
     urgent: Vec<Input>,
     /// Normal-priority inputs in arrival order. The order matters: a call's cancellation must
     /// follow the call.
-    crowd: VecDeque<Input>,
+    normal: VecDeque<Input>,
     /// Total number of normal-priority inputs taken so far.
     taken: u64,
 }
@@ -43,17 +43,17 @@ impl Inbox {
         if is_urgent(&input) {
             self.urgent.push(input);
         } else {
-            self.crowd.push_back(input);
+            self.normal.push_back(input);
         }
     }
 
     pub fn is_empty(&self) -> bool {
-        self.urgent.is_empty() && self.crowd.is_empty()
+        self.urgent.is_empty() && self.normal.is_empty()
     }
 
     /// Sequence number of the last normal-priority input, for [`Inbox::has_taken`].
-    pub fn last(&self) -> u64 {
-        self.taken + self.crowd.len() as u64
+    pub fn last_sequence(&self) -> u64 {
+        self.taken + self.normal.len() as u64
     }
 
     pub fn has_taken(&self, last: u64) -> bool {
@@ -62,28 +62,28 @@ impl Inbox {
 
     /// Records that a connection consumed responses of a watch stream. Consecutive records for one
     /// stream are merged.
-    pub fn drained(&mut self, stream: StreamId, taken: usize) {
-        match self.crowd.back_mut() {
+    pub fn push_watch_drained(&mut self, stream: StreamId, taken: usize) {
+        match self.normal.back_mut() {
             Some(Input::WatchDrained { stream: last, count }) if *last == stream => *count += taken,
-            _ => self.crowd.push_back(Input::WatchDrained { stream, count: taken }),
+            _ => self.normal.push_back(Input::WatchDrained { stream, count: taken }),
         }
     }
 
     /// Takes the inputs for one turn, dropping calls whose caller is gone.
-    pub fn take(&mut self, is_wanted: impl Fn(Token) -> bool) -> Vec<Input> {
+    pub fn take(&mut self, is_wanted: impl Fn(CallId) -> bool) -> Vec<Input> {
         let mut inputs = std::mem::take(&mut self.urgent);
         let mut bytes = 0;
-        let more = self.crowd.iter().take(CROWD_MAX).take_while(|input| {
-            let has_room = bytes < CROWD_BYTES_MAX;
+        let more = self.normal.iter().take(BATCH_INPUTS_MAX).take_while(|input| {
+            let fits = bytes < BATCH_BYTES_MAX;
             if let Input::Call { body, .. } = input {
                 bytes += body.len();
             }
-            has_room
+            fits
         });
         let count = more.count();
         self.taken += count as u64;
-        let crowd = self.crowd.drain(..count);
-        inputs.extend(crowd.filter(|input| match input {
+        let normal = self.normal.drain(..count);
+        inputs.extend(normal.filter(|input| match input {
             Input::Call { token, .. } => is_wanted(*token),
             _ => true,
         }));
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     fn call(token: u64, method: Method) -> Input {
-        Input::Call { token: Token(token), method, body: Bytes::new(), by: Credentials::Server }
+        Input::Call { token: CallId(token), method, body: Bytes::new(), by: Credentials::Server }
     }
 
     fn tokens(inputs: &[Input]) -> Vec<u64> {
@@ -111,40 +111,40 @@ mod tests {
     }
 
     #[test]
-    fn a_crowd_is_taken_in_turns_and_a_lease_does_not_wait_for_it() {
+    fn backlog_is_split_across_turns_and_keep_alives_skip_it() {
         let mut inbox = Inbox::default();
-        let crowd = CROWD_MAX as u64 + 2;
-        (1..=crowd).for_each(|token| inbox.push(call(token, Method::Put)));
-        let last = inbox.last();
+        let normal = BATCH_INPUTS_MAX as u64 + 2;
+        (1..=normal).for_each(|token| inbox.push(call(token, Method::Put)));
+        let last = inbox.last_sequence();
         inbox.push(Input::Unreachable { id: 7 });
         inbox.push(call(9_999, Method::LeaseKeepAlive));
         let first = inbox.take(|_| true);
         assert!(matches!(first[0], Input::Unreachable { id: 7 }));
         assert_eq!(tokens(&first)[..3], [9_999, 1, 2]);
-        assert_eq!(first.len(), CROWD_MAX + 2);
+        assert_eq!(first.len(), BATCH_INPUTS_MAX + 2);
         assert!(!inbox.has_taken(last));
-        assert_eq!(tokens(&inbox.take(|_| true)), [crowd - 1, crowd]);
+        assert_eq!(tokens(&inbox.take(|_| true)), [normal - 1, normal]);
         assert!(inbox.has_taken(last) && inbox.is_empty());
     }
 
     #[test]
-    fn long_calls_are_a_crowd_sooner() {
+    fn batch_is_limited_by_request_bytes() {
         let mut inbox = Inbox::default();
         for token in 1..=5 {
-            let body = Bytes::from(vec![0; CROWD_BYTES_MAX / 2]);
+            let body = Bytes::from(vec![0; BATCH_BYTES_MAX / 2]);
             let (method, by) = (Method::Put, Credentials::Server);
-            inbox.push(Input::Call { token: Token(token), method, body, by });
+            inbox.push(Input::Call { token: CallId(token), method, body, by });
         }
         let turns: Vec<_> = (0..3).map(|_| tokens(&inbox.take(|_| true))).collect();
         assert_eq!(turns, [vec![1, 2], vec![3, 4], vec![5]]);
     }
 
     #[test]
-    fn what_nobody_waits_for_is_not_begun() {
+    fn cancelled_calls_are_dropped() {
         let mut inbox = Inbox::default();
         inbox.push(call(1, Method::Put));
         inbox.push(call(2, Method::Put));
-        inbox.push(Input::Forget { token: Token(1) });
-        assert_eq!(tokens(&inbox.take(|token| token == Token(2))), [2, 1]);
+        inbox.push(Input::Forget { token: CallId(1) });
+        assert_eq!(tokens(&inbox.take(|token| token == CallId(2))), [2, 1]);
     }
 }

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use norn_node::{Error, Time, Token};
+use norn_node::{CallId, Error, Time};
 
-use super::answer::Answer;
-pub use crate::connections::grpc_timeout::GRACE;
+use super::responder::UnaryResponder;
+pub use crate::connections::grpc_timeout::DEADLINE_GRACE;
 use crate::machine::runtime::sync::oneshot;
-use crate::telemetry::metrics::Asked;
+use crate::telemetry::metrics::RequestInfo;
 
 /// Maximum number of pending calls. Further calls are rejected: each costs memory, and none would
 /// complete in time.
@@ -17,8 +17,8 @@ const CALLS_MAX: usize = 200_000;
 
 /// The time, measured from server start, by which a client with this timeout has certainly given
 /// up. Rounded up because it is compared with the node's clock, which is rounded down.
-pub fn given_up_at(now: Duration, timeout: Duration) -> Time {
-    let at = now.saturating_add(timeout).saturating_add(GRACE);
+pub fn client_deadline(now: Duration, timeout: Duration) -> Time {
+    let at = now.saturating_add(timeout).saturating_add(DEADLINE_GRACE);
     Time::from_ms(millis(at).saturating_add(1))
 }
 
@@ -29,29 +29,29 @@ fn millis(duration: Duration) -> u64 {
 /// The recipient of a call's result.
 pub enum Waiter {
     Task(oneshot::Sender<Result<Bytes, Error>>),
-    Client(Answer),
+    Client(UnaryResponder),
 }
 
-struct Call {
-    token: Token,
+struct PendingCall {
+    token: CallId,
     waiter: Waiter,
-    asked: Asked,
+    info: RequestInfo,
     deadline: Option<Time>,
     is_overdue: bool,
 }
 
 /// Number of low bits of a call ID that hold its index in `slots`. The high bits are a sequence
 /// number that is never reused.
-const PLACE_BITS: u32 = 20;
-const _: () = assert!(CALLS_MAX <= 1 << PLACE_BITS);
+const SLOT_BITS: u32 = 20;
+const _: () = assert!(CALLS_MAX <= 1 << SLOT_BITS);
 
 /// Pending calls, indexed by call ID.
 #[derive(Default)]
 pub struct PendingCalls {
-    places: Vec<Option<Call>>,
+    slots: Vec<Option<PendingCall>>,
     free: Vec<u32>,
-    deadlines: BTreeSet<(Time, Token)>,
-    tokens: u64,
+    deadlines: BTreeSet<(Time, CallId)>,
+    last_sequence: u64,
 }
 
 impl PendingCalls {
@@ -59,21 +59,21 @@ impl PendingCalls {
     pub fn add(
         &mut self,
         waiter: Waiter,
-        asked: Asked,
+        info: RequestInfo,
         deadline: Option<Time>,
-    ) -> Result<Token, Waiter> {
-        let place = match self.free.pop() {
-            Some(place) => place,
-            None if self.places.len() >= CALLS_MAX => return Err(waiter),
+    ) -> Result<CallId, Waiter> {
+        let slot = match self.free.pop() {
+            Some(slot) => slot,
+            None if self.slots.len() >= CALLS_MAX => return Err(waiter),
             None => {
-                self.places.push(None);
-                self.places.len() as u32 - 1
+                self.slots.push(None);
+                self.slots.len() as u32 - 1
             }
         };
-        self.tokens += 1;
-        let token = Token(self.tokens << PLACE_BITS | u64::from(place));
-        self.places[place as usize] =
-            Some(Call { token, waiter, asked, deadline, is_overdue: false });
+        self.last_sequence += 1;
+        let token = CallId(self.last_sequence << SLOT_BITS | u64::from(slot));
+        self.slots[slot as usize] =
+            Some(PendingCall { token, waiter, info, deadline, is_overdue: false });
         if let Some(deadline) = deadline {
             self.deadlines.insert((deadline, token));
         }
@@ -81,35 +81,35 @@ impl PendingCalls {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.free.len() == self.places.len()
+        self.free.len() == self.slots.len()
     }
 
-    fn place(token: Token) -> usize {
-        (token.0 & ((1 << PLACE_BITS) - 1)) as usize
+    fn slot_index(token: CallId) -> usize {
+        (token.0 & ((1 << SLOT_BITS) - 1)) as usize
     }
 
     /// Whether the call is still pending and its deadline has not passed.
-    pub fn is_wanted(&self, token: Token) -> bool {
-        let call = self.places.get(PendingCalls::place(token)).and_then(Option::as_ref);
+    pub fn is_live(&self, token: CallId) -> bool {
+        let call = self.slots.get(PendingCalls::slot_index(token)).and_then(Option::as_ref);
         call.is_some_and(|call| call.token == token && !call.is_overdue)
     }
 
-    pub fn take(&mut self, token: Token) -> Option<(Waiter, Asked)> {
-        let place = PendingCalls::place(token);
-        let call = self.places.get_mut(place)?.take_if(|call| call.token == token)?;
-        self.free.push(place as u32);
+    pub fn take(&mut self, token: CallId) -> Option<(Waiter, RequestInfo)> {
+        let slot = PendingCalls::slot_index(token);
+        let call = self.slots.get_mut(slot)?.take_if(|call| call.token == token)?;
+        self.free.push(slot as u32);
         if let Some(deadline) = call.deadline {
             self.deadlines.remove(&(deadline, token));
         }
-        Some((call.waiter, call.asked))
+        Some((call.waiter, call.info))
     }
 
     /// Returns the next call whose deadline has passed, once. The call stays in the table until the
     /// node completes it.
-    pub fn overdue(&mut self, now: Time) -> Option<Token> {
+    pub fn pop_overdue(&mut self, now: Time) -> Option<CallId> {
         let (_, token) = *self.deadlines.first().filter(|(deadline, _)| *deadline <= now)?;
         self.deadlines.pop_first();
-        if let Some(call) = self.places[PendingCalls::place(token)].as_mut() {
+        if let Some(call) = self.slots[PendingCalls::slot_index(token)].as_mut() {
             call.is_overdue = true;
         }
         Some(token)
@@ -122,8 +122,8 @@ impl PendingCalls {
 
     /// Removes all calls. The sequence counter is kept so that no call ID is reused.
     pub fn take_all(&mut self) -> PendingCalls {
-        let tokens = self.tokens;
-        std::mem::replace(self, PendingCalls { tokens, ..PendingCalls::default() })
+        let tokens = self.last_sequence;
+        std::mem::replace(self, PendingCalls { last_sequence: tokens, ..PendingCalls::default() })
     }
 
     /// The old name of [`into_waiters`](Self::into_waiters), for programs that were written for
@@ -134,7 +134,7 @@ impl PendingCalls {
     }
 
     pub fn into_waiters(self) -> impl Iterator<Item = Waiter> {
-        self.places.into_iter().flatten().map(|call| call.waiter)
+        self.slots.into_iter().flatten().map(|call| call.waiter)
     }
 }
 
@@ -142,8 +142,8 @@ impl PendingCalls {
 mod tests {
     use super::*;
 
-    fn asked() -> Asked {
-        Asked::new(norn_node::Method::Put, &[])
+    fn request_info() -> RequestInfo {
+        RequestInfo::new(norn_node::Method::Put, &[])
     }
 
     fn waiter() -> Waiter {
@@ -151,33 +151,34 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_answered_once_and_never_comes_again() {
+    fn call_id_completes_once_and_is_not_reused() {
         let mut calls = PendingCalls::default();
-        let first = calls.add(waiter(), asked(), None).ok().unwrap();
+        let first = calls.add(waiter(), request_info(), None).ok().unwrap();
         assert!(calls.take(first).is_some());
         assert!(calls.take(first).is_none());
-        let second = calls.add(waiter(), asked(), None).ok().unwrap();
+        let second = calls.add(waiter(), request_info(), None).ok().unwrap();
         assert_ne!(first, second);
         assert!(calls.take(first).is_none(), "the slot holds another call now");
         assert!(calls.take(second).is_some());
     }
 
     #[test]
-    fn the_first_deadline_is_the_first_to_expire() {
+    fn calls_expire_in_deadline_order() {
         let mut calls = PendingCalls::default();
         let at = |ms| Some(Time::from_ms(ms));
-        let late = calls.add(waiter(), asked(), at(30)).ok().unwrap();
-        let early = calls.add(waiter(), asked(), at(10)).ok().unwrap();
-        let answered = calls.add(waiter(), asked(), at(5)).ok().unwrap();
-        calls.add(waiter(), asked(), None).ok().unwrap();
+        let late = calls.add(waiter(), request_info(), at(30)).ok().unwrap();
+        let early = calls.add(waiter(), request_info(), at(10)).ok().unwrap();
+        let answered = calls.add(waiter(), request_info(), at(5)).ok().unwrap();
+        calls.add(waiter(), request_info(), None).ok().unwrap();
         assert!(calls.take(answered).is_some());
         assert_eq!(calls.deadline(), at(10));
-        assert!(calls.is_wanted(early) && !calls.is_wanted(answered));
-        assert!(calls.overdue(Time::from_ms(9)).is_none());
-        let overdue: Vec<Token> = std::iter::from_fn(|| calls.overdue(Time::from_ms(30))).collect();
+        assert!(calls.is_live(early) && !calls.is_live(answered));
+        assert!(calls.pop_overdue(Time::from_ms(9)).is_none());
+        let overdue: Vec<CallId> =
+            std::iter::from_fn(|| calls.pop_overdue(Time::from_ms(30))).collect();
         assert_eq!(overdue, [early, late]);
         assert_eq!(calls.deadline(), None);
-        assert!(!calls.is_wanted(early));
+        assert!(!calls.is_live(early));
         assert!(calls.take(early).is_some(), "an overdue call stays pending until it completes");
         assert_eq!(calls.into_waiters().count(), 2);
     }

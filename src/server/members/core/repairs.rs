@@ -25,7 +25,7 @@ pub(crate) struct Repairs {
     /// Asks the server to restart, so that the start replaces the store.
     pub(crate) restart: Notify,
     /// Triggers an immediate scrub.
-    pub(crate) suspect: Notify,
+    pub(crate) scrub_now: Notify,
 }
 
 impl Default for Repairs {
@@ -35,7 +35,7 @@ impl Default for Repairs {
             scrub_requests: Semaphore::new(SCRUB_REQUESTS_MAX),
             transfers: Arc::new(Semaphore::new(TRANSFERS_MAX)),
             restart: Notify::new(),
-            suspect: Notify::new(),
+            scrub_now: Notify::new(),
         }
     }
 }
@@ -45,7 +45,7 @@ impl Core {
     pub(crate) fn export_failed(&self, error: &Error) {
         // A member with an unrepaired file scrubs often enough.
         if matches!(error, Error::Storage(_)) && !self.disk_metrics.repair.has_unrepaired() {
-            self.repairs.suspect.notify_one();
+            self.repairs.scrub_now.notify_one();
         }
     }
 
@@ -56,7 +56,7 @@ impl Core {
             self.log.warn("the flight recorder has stopped; the member keeps running", &fields);
             drop(recorder);
         }
-        self.node.take().rewrite(target);
+        self.node.lock_for_turn().rewrite(target);
         self.wake.notify_one();
     }
 
@@ -66,7 +66,7 @@ impl Core {
 
     /// Writes markers for the next start. The server must be closed. `is_suspect` means that a
     /// scrub found a damaged revision.
-    pub(crate) fn leave_markers(&self, is_suspect: bool) -> Result<(), DiskError> {
+    pub(crate) fn write_restart_markers(&self, is_suspect: bool) -> Result<(), DiskError> {
         let mut disk = self.disk.borrow_mut();
         // Drain the completions of the last batches.
         while norn_storage::Disk::poll(&mut *disk).is_some() {}

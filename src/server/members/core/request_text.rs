@@ -13,7 +13,7 @@ use prost::Message as _;
 const TEXT_MAX: usize = 1_000;
 
 /// Describes a request. Returns an empty string for methods with nothing to show.
-pub fn request_text(method: Method, body: &Bytes) -> String {
+pub fn describe_request(method: Method, body: &Bytes) -> String {
     let body = body.clone();
     let request = match method {
         Method::Range => pb::RangeRequest::decode(body).map(Request::RequestRange),
@@ -24,7 +24,7 @@ pub fn request_text(method: Method, body: &Bytes) -> String {
         Method::Txn => pb::TxnRequest::decode(body).map(Request::RequestTxn),
         _ => return String::new(),
     };
-    let mut text = request.map(|request| operation(&request)).unwrap_or_default();
+    let mut text = request.map(|request| describe_operation(&request)).unwrap_or_default();
     if let Some((end, _)) = text.char_indices().nth(TEXT_MAX) {
         text.truncate(end);
         text.push_str("...");
@@ -32,7 +32,7 @@ pub fn request_text(method: Method, body: &Bytes) -> String {
     text
 }
 
-fn operation(request: &Request) -> String {
+fn describe_operation(request: &Request) -> String {
     let mut text = String::new();
     let mut field = |name: &str, value: String| {
         let space = if text.is_empty() { "" } else { " " };
@@ -69,7 +69,7 @@ fn operation(request: &Request) -> String {
             }
             for (name, branch) in [("success", &txn.success), ("failure", &txn.failure)] {
                 for request in branch.iter().filter_map(|op| op.request.as_ref()) {
-                    field(name, format!("<{}>", operation(request)));
+                    field(name, format!("<{}>", describe_operation(request)));
                 }
             }
         }
@@ -86,18 +86,18 @@ mod tests {
         let put =
             pb::PutRequest { key: "a\n".into(), value: "secret".into(), ..Default::default() };
         let body = put.encode_to_vec().into();
-        assert_eq!(request_text(Method::Put, &body), r#"key:"a\n" value_size:6"#);
+        assert_eq!(describe_request(Method::Put, &body), r#"key:"a\n" value_size:6"#);
         let txn = pb::TxnRequest {
             compare: vec![pb::Compare { key: "c".into(), ..Default::default() }],
             success: vec![pb::RequestOp { request: Some(Request::RequestPut(put)) }],
             ..Default::default()
         };
         assert_eq!(
-            request_text(Method::Txn, &txn.encode_to_vec().into()),
+            describe_request(Method::Txn, &txn.encode_to_vec().into()),
             r#"compare:<key:"c"> success:<key:"a\n" value_size:6>"#
         );
         let long = pb::RangeRequest { key: vec![b'k'; 5_000].into(), ..Default::default() };
-        assert!(request_text(Method::Range, &long.encode_to_vec().into()).len() < 1_010);
-        assert_eq!(request_text(Method::Put, &Bytes::from_static(b"\xff")), "");
+        assert!(describe_request(Method::Range, &long.encode_to_vec().into()).len() < 1_010);
+        assert_eq!(describe_request(Method::Put, &Bytes::from_static(b"\xff")), "");
     }
 }

@@ -17,25 +17,26 @@ const KEEP_ALIVE: [u8; 2] = [0x08, 0x08];
 
 /// Size at which a new chunk is started. A member that catches up is sent megabytes at once. In a
 /// single buffer, they were copied on every reallocation, which took half of the leader's time.
-const PIECE_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 
 /// Maximum size of the message that precedes a snapshot's database. Many times what a cluster with
 /// very many members and a large v2 store needs.
-const SNAPSHOT_HEAD_BYTES_MAX: u64 = 64 << 20;
+const SNAPSHOT_HEADER_BYTES_MAX: u64 = 64 << 20;
 
 /// Decodes the header of a posted snapshot: a length-prefixed raft message. The database follows
 /// it.
 #[derive(Debug, Default)]
-pub struct SnapshotHead(BytesMut);
+pub struct SnapshotHeaderDecoder(BytesMut);
 
 /// Why a posted snapshot is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BadHead {
+pub enum SnapshotHeaderError {
     TooLarge,
+    #[doc(alias = "NotASnapshot")]
     NoSnapshot,
 }
 
-impl SnapshotHead {
+impl SnapshotHeaderDecoder {
     pub fn push(&mut self, bytes: &[u8]) {
         self.0.extend_from_slice(bytes);
     }
@@ -44,11 +45,11 @@ impl SnapshotHead {
     ///
     /// # Errors
     /// The length exceeds the limit, or the bytes are not a snapshot message.
-    pub fn take(&mut self) -> Result<Option<(Message, Bytes)>, BadHead> {
+    pub fn try_decode(&mut self) -> Result<Option<(Message, Bytes)>, SnapshotHeaderError> {
         let Some(len) = self.0.first_chunk() else { return Ok(None) };
         let len = u64::from_be_bytes(*len);
-        if len > SNAPSHOT_HEAD_BYTES_MAX {
-            return Err(BadHead::TooLarge);
+        if len > SNAPSHOT_HEADER_BYTES_MAX {
+            return Err(SnapshotHeaderError::TooLarge);
         }
         if (self.0.len() as u64) < 8 + len {
             return Ok(None);
@@ -58,7 +59,7 @@ impl SnapshotHead {
         let message = codec::decode_message(bytes.split_to(len as usize).freeze());
         match message {
             Ok(message) if message.kind == MessageKind::Snap => Ok(Some((message, bytes.freeze()))),
-            _ => Err(BadHead::NoSnapshot),
+            _ => Err(SnapshotHeaderError::NoSnapshot),
         }
     }
 }
@@ -92,7 +93,7 @@ impl StreamKind {
 
 /// Where the last append ended. Both ends of a `msgapp` stream track it, so it need not be sent.
 #[derive(Clone, Copy, Debug, Default)]
-struct Position {
+struct AppendPosition {
     term: u64,
     index: u64,
 }
@@ -100,74 +101,74 @@ struct Position {
 #[derive(Clone, Debug)]
 pub struct Encoder {
     kind: StreamKind,
-    at: Position,
+    at: AppendPosition,
 }
 
 impl Encoder {
     pub fn new(kind: StreamKind) -> Encoder {
-        Encoder { kind, at: Position::default() }
+        Encoder { kind, at: AppendPosition::default() }
     }
 
-    pub fn encode(&mut self, message: &Message, out: &mut Pieces) {
+    pub fn encode(&mut self, message: &Message, out: &mut ChunkedBuffer) {
         if self.kind == StreamKind::Message {
             return put_message(message, out);
         }
-        let goes_on = message.index.0 == self.at.index
+        let is_continuation = message.index.0 == self.at.index
             && message.log_term.0 == self.at.term
             && message.term.0 == self.at.term;
-        if goes_on {
-            let head = out.room(9);
-            head.put_u8(1);
-            head.put_u64(message.entries.len() as u64);
+        if is_continuation {
+            let header = out.reserve(9);
+            header.put_u8(1);
+            header.put_u64(message.entries.len() as u64);
             for entry in &message.entries {
                 let len = codec::entry_len(entry);
-                let body = out.room(8 + len);
+                let body = out.reserve(8 + len);
                 body.put_u64(len as u64);
                 codec::encode_entry_into(entry, body);
             }
-            out.room(8).put_u64(message.commit.0);
+            out.reserve(8).put_u64(message.commit.0);
             self.at.index += message.entries.len() as u64;
         } else {
-            out.room(1).put_u8(2);
+            out.reserve(1).put_u8(2);
             put_message(message, out);
             self.at = position_after(message);
         }
     }
 }
 
-fn position_after(message: &Message) -> Position {
+fn position_after(message: &Message) -> AppendPosition {
     let index = message.entries.last().map_or(message.index.0, |entry| entry.index.0);
-    Position { term: message.term.0, index }
+    AppendPosition { term: message.term.0, index }
 }
 
-fn put_message(message: &Message, out: &mut Pieces) {
+fn put_message(message: &Message, out: &mut ChunkedBuffer) {
     let len = codec::message_len(message);
-    let body = out.room(8 + len);
+    let body = out.reserve(8 + len);
     body.put_u64(len as u64);
     codec::encode_message_into(message, body);
 }
 
 /// Output buffer for a stream, split into chunks. A chunk may end between any two writes.
 #[derive(Clone, Debug, Default)]
-pub struct Pieces {
-    whole: Vec<Bytes>,
-    open: Vec<u8>,
+pub struct ChunkedBuffer {
+    finished: Vec<Bytes>,
+    current: Vec<u8>,
 }
 
-impl Pieces {
+impl ChunkedBuffer {
     /// Returns a buffer with capacity for `len` more bytes.
-    fn room(&mut self, len: usize) -> &mut Vec<u8> {
-        if !self.open.is_empty() && self.open.len() + len > PIECE_BYTES {
-            let next = Vec::with_capacity(PIECE_BYTES.max(len));
-            self.whole.push(std::mem::replace(&mut self.open, next).into());
+    fn reserve(&mut self, len: usize) -> &mut Vec<u8> {
+        if !self.current.is_empty() && self.current.len() + len > CHUNK_BYTES {
+            let next = Vec::with_capacity(CHUNK_BYTES.max(len));
+            self.finished.push(std::mem::replace(&mut self.current, next).into());
         }
-        self.open.reserve(len);
-        &mut self.open
+        self.current.reserve(len);
+        &mut self.current
     }
 
-    pub fn into_whole(mut self) -> Vec<Bytes> {
-        self.whole.push(self.open.into());
-        self.whole
+    pub fn into_chunks(mut self) -> Vec<Bytes> {
+        self.finished.push(self.current.into());
+        self.finished
     }
 }
 
@@ -175,7 +176,7 @@ impl Pieces {
 #[derive(Debug)]
 pub struct Decoder {
     kind: StreamKind,
-    at: Position,
+    at: AppendPosition,
     from: NodeId,
     to: NodeId,
     buffer: BytesMut,
@@ -183,14 +184,14 @@ pub struct Decoder {
 
 /// The stream contains bytes that no member would send.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BadStream(pub String);
+pub struct StreamDecodeError(pub String);
 
 impl Decoder {
     /// Creates a decoder for the stream from member `from` to the local member `to`.
     pub fn new(kind: StreamKind, from: u64, to: u64) -> Decoder {
         Decoder {
             kind,
-            at: Position::default(),
+            at: AppendPosition::default(),
             from: NodeId(from),
             to: NodeId(to),
             buffer: BytesMut::new(),
@@ -201,10 +202,10 @@ impl Decoder {
         self.buffer.extend_from_slice(data);
     }
 
-    pub fn next_message(&mut self) -> Result<Option<Message>, BadStream> {
+    pub fn next_message(&mut self) -> Result<Option<Message>, StreamDecodeError> {
         loop {
             let step = match self.kind {
-                StreamKind::Message => self.next_whole(0)?,
+                StreamKind::Message => self.next_full_message(0)?,
                 StreamKind::MsgApp => match self.buffer.first() {
                     None => return Ok(None),
                     Some(0) => {
@@ -213,13 +214,13 @@ impl Decoder {
                     }
                     Some(1) => self.next_append()?,
                     Some(2) => {
-                        let step = self.next_whole(1)?;
+                        let step = self.next_full_message(1)?;
                         if let Some(message) = &step {
                             self.at = position_after(message);
                         }
                         step
                     }
-                    Some(kind) => return Err(BadStream(format!("message type {kind}"))),
+                    Some(kind) => return Err(StreamDecodeError(format!("message type {kind}"))),
                 },
             };
             match step {
@@ -229,30 +230,30 @@ impl Decoder {
         }
     }
 
-    fn next_whole(&mut self, skip: usize) -> Result<Option<Message>, BadStream> {
+    fn next_full_message(&mut self, skip: usize) -> Result<Option<Message>, StreamDecodeError> {
         let Some(len) = peek_u64(&self.buffer, skip) else { return Ok(None) };
-        let len = checked(len)?;
+        let len = checked_len(len)?;
         if self.buffer.len() < skip + 8 + len {
             return Ok(None);
         }
         self.buffer.advance(skip + 8);
         let bytes = self.buffer.split_to(len).freeze();
-        let message = codec::decode_message(bytes).map_err(|e| BadStream(e.to_string()))?;
+        let message = codec::decode_message(bytes).map_err(|e| StreamDecodeError(e.to_string()))?;
         Ok(Some(message))
     }
 
-    fn next_append(&mut self) -> Result<Option<Message>, BadStream> {
+    fn next_append(&mut self) -> Result<Option<Message>, StreamDecodeError> {
         let Some(count) = peek_u64(&self.buffer, 1) else { return Ok(None) };
         if count > MESSAGE_BYTES_MAX / 8 {
-            return Err(BadStream(format!("{count} entries")));
+            return Err(StreamDecodeError(format!("{count} entries")));
         }
         // First check that all bytes have arrived, and only then consume them.
         let mut end = 9;
         for _ in 0..count {
             let Some(len) = peek_u64(&self.buffer, end) else { return Ok(None) };
-            end += 8 + checked(len)?;
+            end += 8 + checked_len(len)?;
             if end as u64 > MESSAGE_BYTES_MAX {
-                return Err(BadStream("entries of more than 512 MiB".into()));
+                return Err(StreamDecodeError("entries of more than 512 MiB".into()));
             }
             if self.buffer.len() < end {
                 return Ok(None);
@@ -260,14 +261,17 @@ impl Decoder {
         }
         let Some(commit) = peek_u64(&self.buffer, end) else { return Ok(None) };
         let Some(last) = self.at.index.checked_add(count) else {
-            return Err(BadStream(format!("{count} entries after index {}", self.at.index)));
+            return Err(StreamDecodeError(format!(
+                "{count} entries after index {}",
+                self.at.index
+            )));
         };
         self.buffer.advance(9);
         let mut entries = Vec::new();
         for _ in 0..count {
             let len = self.buffer.get_u64() as usize;
             let bytes = self.buffer.split_to(len).freeze();
-            entries.push(codec::decode_entry(bytes).map_err(|e| BadStream(e.to_string()))?);
+            entries.push(codec::decode_entry(bytes).map_err(|e| StreamDecodeError(e.to_string()))?);
         }
         self.buffer.advance(8);
         let message = Message {
@@ -286,9 +290,9 @@ impl Decoder {
     }
 }
 
-fn checked(len: u64) -> Result<usize, BadStream> {
+fn checked_len(len: u64) -> Result<usize, StreamDecodeError> {
     if len > MESSAGE_BYTES_MAX {
-        return Err(BadStream(format!("message of {len} bytes")));
+        return Err(StreamDecodeError(format!("message of {len} bytes")));
     }
     Ok(len as usize)
 }
@@ -325,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn streams_carry_messages_in_any_pieces() {
+    fn messages_round_trip_at_any_chunk_size() {
         let heartbeat = Message {
             kind: MessageKind::Heartbeat,
             to: NodeId(2),
@@ -353,8 +357,8 @@ mod tests {
             for step in [1, 2, 7, 1000] {
                 let mut decoder = Decoder::new(kind, 1, 2);
                 let mut got = Vec::new();
-                for piece in wire.chunks(step) {
-                    decoder.push(piece);
+                for chunk in wire.chunks(step) {
+                    decoder.push(chunk);
                     while let Some(message) = decoder.next_message().unwrap() {
                         got.push(message);
                     }
@@ -365,38 +369,42 @@ mod tests {
     }
 
     fn encoded(encoder: &mut Encoder, message: &Message) -> Vec<Bytes> {
-        let mut pieces = Pieces::default();
-        encoder.encode(message, &mut pieces);
-        pieces.into_whole()
+        let mut chunks = ChunkedBuffer::default();
+        encoder.encode(message, &mut chunks);
+        chunks.into_chunks()
     }
 
     #[test]
-    fn what_a_member_missed_goes_in_pieces() {
+    fn large_append_is_split_into_chunks() {
         let mut large = append(3, 3, 12, 2_000, 10);
-        large.entries[7].data = Bytes::from(vec![8; 3 * PIECE_BYTES]);
+        large.entries[7].data = Bytes::from(vec![8; 3 * CHUNK_BYTES]);
         for (kind, first) in [(StreamKind::MsgApp, 12), (StreamKind::Message, 0)] {
             let mut encoder = Encoder::new(kind);
-            encoder.at = Position { term: 3, index: first };
-            let pieces = encoded(&mut encoder, &large);
+            encoder.at = AppendPosition { term: 3, index: first };
+            let chunks = encoded(&mut encoder, &large);
             if kind == StreamKind::MsgApp {
-                let sizes: Vec<usize> = pieces.iter().map(Bytes::len).collect();
-                let (longest, others) = (3 * PIECE_BYTES, PIECE_BYTES - 2_100..=PIECE_BYTES);
+                let sizes: Vec<usize> = chunks.iter().map(Bytes::len).collect();
+                let (longest, others) = (3 * CHUNK_BYTES, CHUNK_BYTES - 2_100..=CHUNK_BYTES);
                 assert_eq!(sizes.iter().filter(|len| **len > longest).count(), 1, "{sizes:?}");
                 let like_others = sizes.iter().filter(|len| others.contains(*len)).count();
                 assert!(like_others > 25 && like_others + 3 >= sizes.len(), "{sizes:?}");
             }
             let mut decoder = Decoder::new(kind, 1, 2);
-            decoder.at = Position { term: 3, index: first };
-            for piece in pieces {
-                assert_eq!(decoder.next_message(), Ok(None), "no message until all chunks have arrived");
-                decoder.push(&piece);
+            decoder.at = AppendPosition { term: 3, index: first };
+            for chunk in chunks {
+                assert_eq!(
+                    decoder.next_message(),
+                    Ok(None),
+                    "no message until all chunks have arrived"
+                );
+                decoder.push(&chunk);
             }
             assert!(decoder.next_message() == Ok(Some(large.clone())));
         }
     }
 
     #[test]
-    fn lengths_are_not_believed() {
+    fn oversized_lengths_and_unknown_types_are_rejected() {
         let mut decoder = Decoder::new(StreamKind::Message, 1, 2);
         decoder.push(&[0xff; 8]);
         assert!(decoder.next_message().is_err());

@@ -11,29 +11,29 @@ use http::Request;
 use http_body_util::Full;
 use hyper::client::conn::http1::SendRequest;
 
-use crate::connections::dialer::{ANSWER_TIMEOUT, Dialer, Failure, exchange_on};
-use crate::machine::open_files::Shares;
+use crate::connections::dialer::{DialError, Dialer, RESPONSE_TIMEOUT, exchange_on};
+use crate::machine::open_files::FdBudget;
 use crate::machine::runtime::sync::Semaphore;
 use crate::machine::runtime::time::{self, Instant};
 
 /// How long an idle connection is kept. Members close it after five seconds.
-const IDLE_MAX: Duration = Duration::from_secs(3);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A follower uses at most `1 / SHARE_DIVISOR` of the peer connections that a member accepts, so
 /// six followers still leave capacity for raft's streams. Further requests wait for a connection.
-const SHARE: usize = 10;
+const SHARE_DIVISOR: usize = 10;
 
 /// Connections, keyed by URL.
 #[derive(Default)]
-pub(super) struct Pool(RefCell<BTreeMap<String, Rc<Connections>>>);
+pub(super) struct ConnectionPool(RefCell<BTreeMap<String, Rc<UrlConnections>>>);
 
-struct Connections {
+struct UrlConnections {
     /// One permit per request in flight.
-    room: Semaphore,
+    permits: Semaphore,
     /// Idle connections, each with the time it became idle.
     idle: RefCell<Vec<(SendRequest<Full<Bytes>>, Instant)>>,
 }
 
-impl Pool {
+impl ConnectionPool {
     /// Like [`Dialer::exchange`]. The request must be safe to retry, because the member may have
     /// just closed the connection.
     pub(super) async fn exchange(
@@ -41,34 +41,35 @@ impl Pool {
         dialer: &Dialer,
         url: &str,
         request: Request<Full<Bytes>>,
-    ) -> Result<(u16, Bytes, u64), Failure> {
+    ) -> Result<(u16, Bytes, u64), DialError> {
         let connections =
             Rc::clone(self.0.borrow_mut().entry(url.to_owned()).or_insert_with(|| {
-                let room = Semaphore::new(Shares::now().members / SHARE);
-                Rc::new(Connections { room, idle: RefCell::default() })
+                let permits = Semaphore::new(FdBudget::current().members / SHARE_DIVISOR);
+                Rc::new(UrlConnections { permits, idle: RefCell::default() })
             }));
-        let asked = async {
-            let _permit = connections.room.acquire().await?;
+        let round_trip = async {
+            let _permit = connections.permits.acquire().await?;
             let kept = connections.idle.borrow_mut().pop();
             let mut sender = match kept.filter(|(sender, _)| !sender.is_closed()) {
                 Some((sender, _)) => sender,
                 None => Box::pin(dialer.connect(url)).await?,
             };
             sender.ready().await?;
-            let answer = exchange_on(&mut sender, request).await?;
+            let response = exchange_on(&mut sender, request).await?;
             connections.idle.borrow_mut().push((sender, Instant::now()));
-            Ok(answer)
+            Ok(response)
         };
-        let answer = time::timeout(ANSWER_TIMEOUT, asked).await.unwrap_or_else(|e| Err(e.into()));
+        let response =
+            time::timeout(RESPONSE_TIMEOUT, round_trip).await.unwrap_or_else(|e| Err(e.into()));
         // The other connections have probably broken, too.
-        answer.inspect_err(|_| connections.idle.borrow_mut().clear())
+        response.inspect_err(|_| connections.idle.borrow_mut().clear())
     }
 
     /// Closes idle connections. Call it at least every two seconds.
     pub(super) fn close_idle(&self) {
         self.0.borrow_mut().retain(|_, connections| {
             let mut idle = connections.idle.borrow_mut();
-            idle.retain(|(_, since)| since.elapsed() < IDLE_MAX);
+            idle.retain(|(_, since)| since.elapsed() < IDLE_TIMEOUT);
             !idle.is_empty() || Rc::strong_count(connections) > 1
         });
     }

@@ -16,11 +16,11 @@ use norn_node::{Input, Member, SERVER_VERSION, parse_version};
 use norn_raft::{Message, MessageKind, NodeId, codec};
 use norn_storage::{DiskRead, FileName};
 
-use super::codec::{Decoder, Encoder, Pieces, StreamKind};
-use super::pool::Pool;
+use super::codec::{ChunkedBuffer, Decoder, Encoder, StreamKind};
+use super::pool::ConnectionPool;
 use crate::connections::dialer::{self, Dialer};
-use crate::connections::reply::{Body, Part};
-use crate::log::repeats::Repeats;
+use crate::connections::reply::{Body, BodyPart};
+use crate::log::throttle::LogThrottle;
 use crate::log::{Log, Value};
 use crate::machine::runtime::disk::Reader;
 use crate::machine::runtime::sync::mpsc;
@@ -40,80 +40,82 @@ const POSTS_MAX: usize = 4;
 /// its peer has opened the streams.
 const WAITING_POSTS_MAX: usize = 64;
 /// Maximum number of unknown senders that are remembered. Far more than ever join at once.
-const STRANGERS_MAX: usize = 16;
+const UNKNOWN_PEERS_MAX: usize = 16;
 /// Time after which a silent stream counts as broken.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time between two keep-alives. Three fit into [`READ_TIMEOUT`].
-const KEEP_ALIVE_EVERY: Duration = Duration::from_millis(1_667);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(1_667);
 /// Sends messages by POST to a member that has no open stream, like etcd's pipeline.
 #[derive(Default)]
-struct Posts {
-    under_way: Cell<usize>,
+struct Pipeline {
+    in_flight: Cell<usize>,
     waiting: RefCell<VecDeque<Message>>,
     /// Number of messages that the member has accepted.
-    taken: Cell<u64>,
+    accepted: Cell<u64>,
     /// The last message's connection and its URL. With TLS, a new connection takes three round
     /// trips, which can be longer than an election.
     idle: RefCell<Option<(String, SendRequest<Full<Bytes>>)>>,
 }
 
-impl Posts {
+impl Pipeline {
     /// Keeps the connection for the next message. Returns whether the member accepted this one.
-    fn keep(&self, url: &str, sender: SendRequest<Full<Bytes>>, status: StatusCode) -> bool {
+    fn finish_post(&self, url: &str, sender: SendRequest<Full<Bytes>>, status: StatusCode) -> bool {
         self.idle.replace(Some((url.to_owned(), sender)));
-        let is_taken = status == StatusCode::NO_CONTENT;
-        self.taken.set(self.taken.get() + u64::from(is_taken));
-        is_taken
+        let is_accepted = status == StatusCode::NO_CONTENT;
+        self.accepted.set(self.accepted.get() + u64::from(is_accepted));
+        is_accepted
     }
 }
 
 /// Time from the start of one attempt to open a stream to the start of the next.
-const REDIAL_AFTER: Duration = Duration::from_millis(100);
-const VERSIONS_EVERY: Duration = Duration::from_secs(4);
+const REDIAL_INTERVAL: Duration = Duration::from_millis(100);
+const VERSION_POLL_INTERVAL: Duration = Duration::from_secs(4);
 /// Time between two probes: a second less than [`READ_TIMEOUT`], as in etcd.
-const PROBE_EVERY: Duration = Duration::from_secs(4);
+const PROBE_INTERVAL: Duration = Duration::from_secs(4);
 /// Size of the chunks in which a snapshot is read and sent.
-const SNAPSHOT_PIECE: usize = 256 << 10;
+const SNAPSHOT_CHUNK_BYTES: usize = 256 << 10;
 /// Delay between chunks while clients are active. It limits a snapshot to 200 MB/s, a small share
 /// of this thread's capacity.
 const SNAPSHOT_PAUSE: Duration = Duration::from_millis(1);
 /// A snapshot transfer is aborted after this long without progress. The receiver may have lost
 /// power and would never respond.
-const SNAPSHOT_STALL: Duration = Duration::from_secs(20);
+const SNAPSHOT_STALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum number of bytes read from the error body when a member rejects a snapshot.
-const REFUSAL_BYTES_MAX: usize = 1 << 10;
+const ERROR_BODY_BYTES_MAX: usize = 1 << 10;
 /// Oldest cluster version that we can talk to.
 const MIN_CLUSTER_VERSION: &str = "3.0.0";
 
 /// What the transport needs from the local member.
-pub trait Local {
+pub trait LocalMember {
     fn input(&self, input: Input);
     fn log(&self) -> &Log;
     /// Returns another handle for reading the disk.
     fn reader(&self) -> Reader;
     fn knows_cluster_version(&self) -> bool;
     /// Whether clients have sent requests recently.
+    #[doc(alias = "has_recent_requests")]
     fn is_asked(&self) -> bool {
         true
     }
     /// Records that a peer reported this member as removed from the cluster.
+    #[doc(alias = "mark_removed")]
     fn removed(&self);
 }
 
 /// The sending end of a stream that a peer has opened.
-struct Writer {
-    parts: mpsc::Sender<Part>,
+struct StreamWriter {
+    parts: mpsc::Sender<BodyPart>,
     encoder: Encoder,
 }
 
 struct Peer {
     urls: Vec<String>,
-    writers: BTreeMap<StreamKind, Writer>,
+    writers: BTreeMap<StreamKind, StreamWriter>,
     /// Tasks that read the member's streams, and the task that probes it.
     readers: Vec<JoinHandle<()>>,
     /// Number of the member's streams that are currently being read.
     live_streams: Rc<Cell<usize>>,
-    posts: Rc<Posts>,
+    pipeline: Rc<Pipeline>,
 }
 
 impl Drop for Peer {
@@ -127,7 +129,7 @@ impl Drop for Peer {
 pub struct Transport {
     pub metrics: NetworkMetrics,
     pub dialer: Dialer,
-    pub(super) pool: Pool,
+    pub(super) pool: ConnectionPool,
     id: Cell<u64>,
     cluster_id: Cell<u64>,
     /// The local member's peer URLs, sent to peers so that they can reach it.
@@ -139,14 +141,14 @@ pub struct Transport {
     /// Senders that belong to the cluster but are not in the local log yet, because they joined
     /// while this member was down. One of them may be the leader, and without responding to it this
     /// member would never learn of them.
-    strangers: RefCell<BTreeMap<u64, Stranger>>,
+    unknown_peers: RefCell<BTreeMap<u64, UnknownPeer>>,
     /// Throttles repeated log lines about streams that cannot be opened.
-    troubles: Repeats,
+    dial_errors: LogThrottle,
 }
 
-struct Stranger {
+struct UnknownPeer {
     urls: Vec<String>,
-    posts: Rc<Posts>,
+    pipeline: Rc<Pipeline>,
 }
 
 impl Transport {
@@ -154,15 +156,15 @@ impl Transport {
         Rc::new(Transport {
             metrics: NetworkMetrics::default(),
             dialer,
-            pool: Pool::default(),
+            pool: ConnectionPool::default(),
             id: Cell::new(0),
             cluster_id: Cell::new(0),
             urls,
             peers: RefCell::default(),
             remotes: RefCell::default(),
             removed: RefCell::default(),
-            strangers: RefCell::default(),
-            troubles: Repeats::default(),
+            unknown_peers: RefCell::default(),
+            dial_errors: LogThrottle::default(),
         })
     }
 
@@ -185,13 +187,13 @@ impl Transport {
         self.removed.borrow().contains(&id)
     }
 
-    pub fn knows(&self, id: u64) -> bool {
+    pub fn has_peer(&self, id: u64) -> bool {
         self.peers.borrow().contains_key(&id)
     }
 
     pub fn set_members(
         self: &Rc<Self>,
-        local: &Rc<impl Local + 'static>,
+        local: &Rc<impl LocalMember + 'static>,
         members: Vec<Member>,
         removed: Vec<u64>,
     ) {
@@ -200,11 +202,11 @@ impl Transport {
         wanted.extend(members.into_iter().map(|m| (m.id, m.peer_urls)));
         wanted.retain(|id, _| *id != self.id() && !self.is_removed(*id));
         let mut peers = self.peers.borrow_mut();
-        self.strangers
+        self.unknown_peers
             .borrow_mut()
             .retain(|id, _| !wanted.contains_key(id) && !self.is_removed(*id));
-        let is_there = |urls: &Vec<String>, peer: &Peer| *urls == peer.urls;
-        peers.retain(|id, peer| wanted.get(id).is_some_and(|urls| is_there(urls, peer)));
+        let is_unchanged = |urls: &Vec<String>, peer: &Peer| *urls == peer.urls;
+        peers.retain(|id, peer| wanted.get(id).is_some_and(|urls| is_unchanged(urls, peer)));
         for (id, urls) in wanted {
             if peers.contains_key(&id) {
                 continue;
@@ -221,44 +223,44 @@ impl Transport {
                 };
                 task::spawn_local(reader.run())
             });
-            let posts = Rc::default();
+            let pipeline = Rc::default();
             let prober = Rc::clone(self).probe(id, urls.clone());
             let readers: Vec<_> = readers.into_iter().chain([task::spawn_local(prober)]).collect();
             let writers = BTreeMap::new();
-            peers.insert(id, Peer { urls, writers, readers, live_streams, posts });
+            peers.insert(id, Peer { urls, writers, readers, live_streams, pipeline });
         }
     }
 
     /// Remembers the ID and URLs of a request's sender if it is not a known peer.
-    pub fn meet(&self, from: u64, urls: &str) {
+    pub fn add_unknown_peer(&self, from: u64, urls: &str) {
         let is_known = self.peers.borrow().contains_key(&from) || from == self.id();
-        let mut strangers = self.strangers.borrow_mut();
-        if is_known || self.is_removed(from) || strangers.len() >= STRANGERS_MAX {
+        let mut unknown_peers = self.unknown_peers.borrow_mut();
+        if is_known || self.is_removed(from) || unknown_peers.len() >= UNKNOWN_PEERS_MAX {
             return;
         }
         let urls = urls.split(',').map(str::to_owned).collect();
-        strangers.entry(from).or_insert_with(|| Stranger { urls, posts: Rc::default() });
+        unknown_peers.entry(from).or_insert_with(|| UnknownPeer { urls, pipeline: Rc::default() });
     }
 
     /// Creates the outgoing stream that a peer has requested.
-    pub fn attach(&self, peer: u64, kind: StreamKind) -> Option<mpsc::Receiver<Part>> {
+    pub fn attach(&self, peer: u64, kind: StreamKind) -> Option<mpsc::Receiver<BodyPart>> {
         let mut peers = self.peers.borrow_mut();
         let peer = peers.get_mut(&peer)?;
         let (parts, receiver) = mpsc::channel(QUEUE_MAX);
         let encoder = Encoder::new(kind);
-        peer.writers.insert(kind, Writer { parts, encoder });
+        peer.writers.insert(kind, StreamWriter { parts, encoder });
         Some(receiver)
     }
 
     /// Sends the messages of one turn.
-    pub fn send(self: &Rc<Self>, local: &Rc<impl Local + 'static>, messages: Vec<Message>) {
-        let mut pieces: BTreeMap<(u64, StreamKind), Pieces> = BTreeMap::new();
+    pub fn send(self: &Rc<Self>, local: &Rc<impl LocalMember + 'static>, messages: Vec<Message>) {
+        let mut chunks: BTreeMap<(u64, StreamKind), ChunkedBuffer> = BTreeMap::new();
         let mut peers = self.peers.borrow_mut();
         for message in messages {
             let to = message.to.0;
             let Some(peer) = peers.get_mut(&to) else {
-                if let Some(stranger) = self.strangers.borrow().get(&to) {
-                    self.post(local, &stranger.urls, &stranger.posts, message);
+                if let Some(unknown_peer) = self.unknown_peers.borrow().get(&to) {
+                    self.post(local, &unknown_peer.urls, &unknown_peer.pipeline, message);
                 }
                 continue;
             };
@@ -269,18 +271,18 @@ impl Transport {
             };
             match peer.writers.get_mut(&kind) {
                 Some(writer) => {
-                    writer.encoder.encode(&message, pieces.entry((to, kind)).or_default());
+                    writer.encoder.encode(&message, chunks.entry((to, kind)).or_default());
                 }
-                None => self.post(local, &peer.urls, &peer.posts, message),
+                None => self.post(local, &peer.urls, &peer.pipeline, message),
             }
         }
-        for ((to, kind), pieces) in pieces {
+        for ((to, kind), chunks) in chunks {
             let Some(peer) = peers.get_mut(&to) else { continue };
             let Some(writer) = peer.writers.get_mut(&kind) else { continue };
-            let pieces = pieces.into_whole();
-            let len = pieces.iter().map(Bytes::len).sum();
-            let mut pieces = pieces.into_iter();
-            if pieces.all(|piece| writer.parts.try_send(Part::Raw(piece)).is_ok()) {
+            let chunks = chunks.into_chunks();
+            let len = chunks.iter().map(Bytes::len).sum();
+            let mut chunks = chunks.into_iter();
+            if chunks.all(|chunk| writer.parts.try_send(BodyPart::Raw(chunk)).is_ok()) {
                 self.metrics.sent(to, len);
             } else {
                 // The queue is full or closed. The decoder is now out of sync with the encoder, so
@@ -294,16 +296,16 @@ impl Transport {
 
     fn post(
         self: &Rc<Self>,
-        local: &Rc<impl Local + 'static>,
+        local: &Rc<impl LocalMember + 'static>,
         urls: &[String],
-        posts: &Rc<Posts>,
+        pipeline: &Rc<Pipeline>,
         message: Message,
     ) {
         let to = message.to.0;
-        if posts.under_way.get() >= POSTS_MAX {
+        if pipeline.in_flight.get() >= POSTS_MAX {
             // Queue the message, because raft does not resend proposals. A lost one would keep its
             // client waiting until the request times out.
-            let mut waiting = posts.waiting.borrow_mut();
+            let mut waiting = pipeline.waiting.borrow_mut();
             if waiting.len() < WAITING_POSTS_MAX {
                 return waiting.push_back(message);
             }
@@ -311,29 +313,29 @@ impl Transport {
             self.metrics.send_failed(to);
             return local.input(Input::Unreachable { id: to });
         }
-        posts.under_way.set(posts.under_way.get() + 1);
-        let (posts, transport) = (Rc::clone(posts), Rc::clone(self));
+        pipeline.in_flight.set(pipeline.in_flight.get() + 1);
+        let (pipeline, transport) = (Rc::clone(pipeline), Rc::clone(self));
         let (local, urls) = (Rc::clone(local), urls.to_vec());
         task::spawn_local(async move {
             let mut next = Some(message);
             while let Some(message) = next {
                 let mut body = Vec::new();
                 codec::encode_message_into(&message, &mut body);
-                let (len, taken) = (body.len(), posts.taken.get());
+                let (len, taken) = (body.len(), pipeline.accepted.get());
                 let is_proposal = message.kind == MessageKind::Prop;
-                if transport.try_post(&urls, &posts, body.into(), is_proposal).await {
+                if transport.try_post(&urls, &pipeline, body.into(), is_proposal).await {
                     transport.metrics.sent(to, len);
                 } else {
                     // The queued messages would fail too, unless the member has accepted others in
                     // the meantime.
-                    let is_silent = posts.taken.get() == taken;
-                    let lost = 1 + if is_silent { posts.waiting.take().len() } else { 0 };
+                    let is_silent = pipeline.accepted.get() == taken;
+                    let lost = 1 + if is_silent { pipeline.waiting.take().len() } else { 0 };
                     (0..lost).for_each(|_| transport.metrics.send_failed(to));
                     local.input(Input::Unreachable { id: to });
                 }
-                next = posts.waiting.borrow_mut().pop_front();
+                next = pipeline.waiting.borrow_mut().pop_front();
             }
-            posts.under_way.set(posts.under_way.get() - 1);
+            pipeline.in_flight.set(pipeline.in_flight.get() - 1);
         });
     }
 
@@ -344,23 +346,23 @@ impl Transport {
     async fn try_post(
         &self,
         urls: &[String],
-        posts: &Posts,
+        pipeline: &Pipeline,
         body: Bytes,
         is_proposal: bool,
     ) -> bool {
         let request = |url: &str| {
-            self.sign(dialer::request("POST", url, "/raft"))
+            self.add_peer_headers(dialer::request("POST", url, "/raft"))
                 .header("Content-Type", "application/protobuf")
                 .body(Full::new(body.clone()))
         };
         let sent = async {
             if !is_proposal
-                && let Some((url, mut sender)) = posts.idle.take()
+                && let Some((url, mut sender)) = pipeline.idle.take()
                 && sender.ready().await.is_ok()
                 && let Ok(request) = request(&url)
             {
                 match sender.try_send_request(request).await {
-                    Ok(response) => return posts.keep(&url, sender, response.status()),
+                    Ok(response) => return pipeline.finish_post(&url, sender, response.status()),
                     // The member had closed the connection and has not seen the message.
                     Err(error) if error.message().is_some() => {}
                     Err(_) => return false,
@@ -371,7 +373,8 @@ impl Transport {
                 let Ok(request) = request(url) else { continue };
                 let Ok(mut sender) = self.dialer.connect(url).await else { continue };
                 let response = sender.send_request(request).await;
-                return response.is_ok_and(|response| posts.keep(url, sender, response.status()));
+                return response
+                    .is_ok_and(|response| pipeline.finish_post(url, sender, response.status()));
             }
             false
         };
@@ -379,7 +382,7 @@ impl Transport {
     }
 
     /// Adds the headers that all requests between members have.
-    fn sign(&self, request: http::request::Builder) -> http::request::Builder {
+    fn add_peer_headers(&self, request: http::request::Builder) -> http::request::Builder {
         request
             .header("X-Server-From", format!("{:x}", self.id()))
             .header("X-Server-Version", SERVER_VERSION)
@@ -390,7 +393,7 @@ impl Transport {
 
     pub fn send_snapshot(
         self: &Rc<Self>,
-        local: &Rc<impl Local + 'static>,
+        local: &Rc<impl LocalMember + 'static>,
         message: Message,
         file: FileName,
     ) {
@@ -405,7 +408,7 @@ impl Transport {
                 ("bytes", Value::Number(len.cast_signed())),
             ];
             local.log().info("sending database snapshot", &fields);
-            transport.metrics.snapshot_begins(to);
+            transport.metrics.snapshot_send_started(to);
             let began = Instant::now();
             let mut failures = Vec::new();
             let mut ok = false;
@@ -440,22 +443,22 @@ impl Transport {
 
     async fn try_snapshot(
         &self,
-        local: &Rc<impl Local + 'static>,
+        local: &Rc<impl LocalMember + 'static>,
         url: &str,
         message: &Message,
         file: &FileName,
-    ) -> Result<(), dialer::Failure> {
+    ) -> Result<(), dialer::DialError> {
         let (parts, body) = mpsc::channel(4);
         let mut sender = self.dialer.connect::<Body>(url).await?;
-        let mut head = Vec::new();
-        codec::encode_message_into(message, &mut head);
-        let mut first = (head.len() as u64).to_be_bytes().to_vec();
-        first.extend_from_slice(&head);
+        let mut header = Vec::new();
+        codec::encode_message_into(message, &mut header);
+        let mut first = (header.len() as u64).to_be_bytes().to_vec();
+        first.extend_from_slice(&header);
         let reader = local.reader();
         // The length prevents the receiver from mistaking a truncated file for a complete one.
         let len = first.len() as u64 + reader.len(file)?.unwrap_or(0);
         let request = self
-            .sign(dialer::request("POST", url, "/raft/snapshot"))
+            .add_peer_headers(dialer::request("POST", url, "/raft/snapshot"))
             .header("Content-Type", "application/octet-stream")
             .header("Content-Length", len)
             .body(Body::Stream(body))?;
@@ -463,13 +466,13 @@ impl Transport {
         let count = Rc::clone(&taken);
         let (file, asked) = (file.clone(), Rc::clone(local));
         let feed = task::spawn_local(async move {
-            if parts.send(Part::Raw(first.into())).await.is_err() {
+            if parts.send(BodyPart::Raw(first.into())).await.is_err() {
                 return;
             }
             let mut at = 0;
-            while let Ok(piece) = reader.read_at(&file, at, SNAPSHOT_PIECE) {
-                at += piece.len() as u64;
-                if piece.is_empty() || parts.send(Part::Raw(piece)).await.is_err() {
+            while let Ok(chunk) = reader.read_at(&file, at, SNAPSHOT_CHUNK_BYTES) {
+                at += chunk.len() as u64;
+                if chunk.is_empty() || parts.send(BodyPart::Raw(chunk)).await.is_err() {
                     return;
                 }
                 count.set(at);
@@ -482,7 +485,7 @@ impl Transport {
             let mut before = None;
             while before != Some(taken.get()) {
                 before = Some(taken.get());
-                time::sleep(SNAPSHOT_STALL).await;
+                time::sleep(SNAPSHOT_STALL_TIMEOUT).await;
             }
         };
         let response = runtime::select! {
@@ -498,19 +501,19 @@ impl Transport {
         if status == 204 {
             return Ok(());
         }
-        let said = http_body_util::Limited::new(response.into_body(), REFUSAL_BYTES_MAX);
-        let said = said.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
-        Err(format!("status {status}: {}", String::from_utf8_lossy(&said).trim_end()).into())
+        let error_body = http_body_util::Limited::new(response.into_body(), ERROR_BODY_BYTES_MAX);
+        let error_body = error_body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
+        Err(format!("status {status}: {}", String::from_utf8_lossy(&error_body).trim_end()).into())
     }
 
     /// Sends keep-alives, so that idle streams stay open.
     pub async fn keep_alive(self: Rc<Self>) {
         loop {
-            time::sleep(KEEP_ALIVE_EVERY).await;
+            time::sleep(KEEP_ALIVE_INTERVAL).await;
             self.pool.close_idle();
             for peer in self.peers.borrow_mut().values_mut() {
                 peer.writers.retain(|kind, writer| {
-                    writer.parts.try_send(Part::Raw(kind.keep_alive())).is_ok()
+                    writer.parts.try_send(BodyPart::Raw(kind.keep_alive())).is_ok()
                 });
             }
         }
@@ -519,17 +522,17 @@ impl Transport {
     /// Probes a member for as long as it is a peer, and records the round-trip time.
     async fn probe(self: Rc<Self>, peer: u64, urls: Vec<String>) {
         for url in urls.iter().cycle() {
-            time::sleep(PROBE_EVERY).await;
+            time::sleep(PROBE_INTERVAL).await;
             let began = Instant::now();
             if let Ok((200, _)) = self.get(url, "/raft/probing").await {
-                self.metrics.answered(peer, began.elapsed());
+                self.metrics.record_round_trip(peer, began.elapsed());
             }
         }
     }
 
     /// Polls the other members for their versions. The leader derives the cluster version from
     /// them.
-    pub async fn watch_versions(self: Rc<Self>, local: Rc<impl Local>) {
+    pub async fn poll_versions(self: Rc<Self>, local: Rc<impl LocalMember>) {
         loop {
             let peers: Vec<(u64, Vec<String>)> =
                 self.peers.borrow().iter().map(|(id, peer)| (*id, peer.urls.clone())).collect();
@@ -543,7 +546,8 @@ impl Transport {
                 }
                 local.input(Input::PeerVersion { id, version });
             }
-            let pause = if local.knows_cluster_version() { VERSIONS_EVERY } else { REDIAL_AFTER };
+            let pause =
+                if local.knows_cluster_version() { VERSION_POLL_INTERVAL } else { REDIAL_INTERVAL };
             time::sleep(pause).await;
         }
     }
@@ -572,48 +576,49 @@ struct StreamReader<L> {
     live_streams: Rc<Cell<usize>>,
 }
 
-impl<L: Local> StreamReader<L> {
+impl<L: LocalMember> StreamReader<L> {
     async fn run(self) {
-        let mut turn = 0;
+        let mut attempt = 0;
         loop {
             // The delay counts from the start of the attempt, so a stream that breaks later is
             // reopened immediately. It may have been closed because this member was removed, which
             // it only learns from a new attempt while its clients are waiting.
-            let pause = time::sleep(REDIAL_AFTER);
-            if let Some(url) = self.urls.get(turn % self.urls.len().max(1)) {
+            let pause = time::sleep(REDIAL_INTERVAL);
+            if let Some(url) = self.urls.get(attempt % self.urls.len().max(1)) {
                 match self.open(url).await {
                     // A broken stream is normal, for example when the other member restarts.
                     Ok(body) => drop(self.read(body).await),
-                    Err(error) => self.tell(url, &chain(&*error)),
+                    Err(error) => self.log_dial_error(url, &error_chain(&*error)),
                 }
             }
-            turn += 1;
+            attempt += 1;
             pause.await;
         }
     }
 
     /// Logs each cause once. Repeats are counted.
-    fn tell(&self, url: &str, error: &str) {
+    fn log_dial_error(&self, url: &str, error: &str) {
         let id = format!("{:x}", self.peer);
-        let Some(untold) = self.transport.troubles.count(&id, &format!("{url} {error}")) else {
+        let Some(suppressed) = self.transport.dial_errors.count(&id, &format!("{url} {error}"))
+        else {
             return;
         };
-        let untold = i64::try_from(untold).unwrap_or(i64::MAX);
+        let suppressed = i64::try_from(suppressed).unwrap_or(i64::MAX);
         let fields = [
             ("remote-peer-id", (&id).into()),
             ("url", url.into()),
             ("error", error.into()),
-            ("repeated", untold.into()),
+            ("repeated", suppressed.into()),
         ];
         self.local.log().warn("cannot connect to a member", &fields);
     }
 
-    async fn open(&self, url: &str) -> Result<Incoming, dialer::Failure> {
+    async fn open(&self, url: &str) -> Result<Incoming, dialer::DialError> {
         let mut sender = self.transport.dialer.connect::<Full<Bytes>>(url).await?;
         let path = format!("/raft/stream/{}/{:x}", self.kind.path(), self.transport.id());
         let request = self
             .transport
-            .sign(dialer::request("GET", url, &path))
+            .add_peer_headers(dialer::request("GET", url, &path))
             .header("X-Raft-To", format!("{:x}", self.peer))
             .body(Full::default())?;
         let asked = time::timeout(READ_TIMEOUT, sender.send_request(request)).await?;
@@ -633,8 +638,8 @@ impl<L: Local> StreamReader<L> {
         Ok(response.into_body())
     }
 
-    async fn read(&self, mut body: Incoming) -> Result<(), dialer::Failure> {
-        let live = Live::new(self);
+    async fn read(&self, mut body: Incoming) -> Result<(), dialer::DialError> {
+        let live = ActiveStreamGuard::new(self);
         let mut decoder = Decoder::new(self.kind, self.peer, self.transport.id());
         loop {
             let frame = time::timeout(READ_TIMEOUT, body.frame()).await?;
@@ -660,37 +665,39 @@ impl<L: Local> StreamReader<L> {
 }
 
 /// Counts a stream as active until dropped.
-struct Live<'a, L: Local> {
+struct ActiveStreamGuard<'a, L: LocalMember> {
     reader: &'a StreamReader<L>,
 }
 
-impl<'a, L: Local> Live<'a, L> {
-    fn new(reader: &'a StreamReader<L>) -> Live<'a, L> {
+impl<'a, L: LocalMember> ActiveStreamGuard<'a, L> {
+    fn new(reader: &'a StreamReader<L>) -> ActiveStreamGuard<'a, L> {
         let count = reader.live_streams.get();
         reader.live_streams.set(count + 1);
         if count == 0 {
             let id = reader.peer;
-            reader.transport.metrics.active(id, true);
+            reader.transport.metrics.set_active(id, true);
             reader.local.input(Input::PeerActive { id, active: true });
             let text = format!("{id:x}");
             let mut fields = vec![("peer-id", Value::Text(&text))];
-            if let Some(untold @ 1..) = reader.transport.troubles.end(&text) {
-                fields
-                    .push(("repeated-failures", i64::try_from(untold).unwrap_or(i64::MAX).into()));
+            if let Some(suppressed @ 1..) = reader.transport.dial_errors.clear(&text) {
+                fields.push((
+                    "repeated-failures",
+                    i64::try_from(suppressed).unwrap_or(i64::MAX).into(),
+                ));
             }
             reader.local.log().info("peer became active", &fields);
         }
-        Live { reader }
+        ActiveStreamGuard { reader }
     }
 }
 
-impl<L: Local> Drop for Live<'_, L> {
+impl<L: LocalMember> Drop for ActiveStreamGuard<'_, L> {
     fn drop(&mut self) {
         let count = self.reader.live_streams.get() - 1;
         self.reader.live_streams.set(count);
         if count == 0 {
             let id = self.reader.peer;
-            self.reader.transport.metrics.active(id, false);
+            self.reader.transport.metrics.set_active(id, false);
             self.reader.local.input(Input::PeerActive { id, active: false });
             let text = format!("{id:x}");
             self.reader.local.log().warn(
@@ -702,7 +709,7 @@ impl<L: Local> Drop for Live<'_, L> {
 }
 
 /// Formats an error followed by its causes.
-fn chain(error: &dyn std::error::Error) -> String {
+fn error_chain(error: &dyn std::error::Error) -> String {
     let causes = std::iter::successors(Some(error), |error| error.source());
     let mut texts: Vec<String> = causes.map(ToString::to_string).collect();
     // Some errors repeat the text of their cause.

@@ -12,12 +12,12 @@ use crate::members::core::Core;
 
 /// Interval between checks, and thus the longest time for which writes to a removed file are
 /// acknowledged. etcd notices within 30 seconds.
-const CHECK_EVERY: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Runs the check for the lifetime of the server.
-pub(crate) async fn watch(core: Rc<Core>) {
+pub(crate) async fn monitor(core: Rc<Core>) {
     let reason = loop {
-        time::sleep(CHECK_EVERY).await;
+        time::sleep(CHECK_INTERVAL).await;
         match core.presence().await {
             Presence::Intact => {}
             // The member still has its log in memory, so a scrub can rewrite it.

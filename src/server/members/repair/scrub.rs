@@ -19,7 +19,7 @@ use norn_proto::nornpb::{DamagedFile, ScrubResponse};
 use norn_storage::FileName;
 use norn_storage::scrub::{ScrubError, ScrubTarget};
 
-use super::transfer::{self, Requester};
+use super::transfer::{self, SnapshotFetcher};
 use crate::log::Value;
 use crate::machine::runtime::disk;
 use crate::machine::runtime::time::{self, Instant};
@@ -27,9 +27,9 @@ use crate::members::core::Core;
 
 /// Delay before the first scrub: after the load of catching up, but soon enough for a member that
 /// is restarted daily.
-pub(crate) const FIRST_AFTER: Duration = Duration::from_secs(10 * 60);
+pub(crate) const FIRST_SCRUB_DELAY: Duration = Duration::from_secs(10 * 60);
 /// Interval between scrubs. Damage must be found before a second member is damaged too.
-const EVERY: Duration = Duration::from_secs(24 * 60 * 60);
+const SCRUB_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 /// Time until the next scrub if a file could not be repaired: a peer may be back by then.
 const RETRY_AFTER: Duration = Duration::from_secs(10 * 60);
 /// Time allowed for the node to rewrite a file. It may first have to finish a large compaction.
@@ -43,10 +43,11 @@ const REBUILD_SPACE_FACTOR: u64 = 3;
 pub(crate) async fn run_periodically(core: Rc<Core>, first_after: Duration) {
     let mut pause = first_after;
     loop {
-        let _ = time::timeout(pause, core.repairs.suspect.notified()).await;
+        let _ = time::timeout(pause, core.repairs.scrub_now.notified()).await;
         let report = run(&core).await;
         restart_if_needed(&core, &report);
-        pause = if core.disk_metrics.repair.has_unrepaired() { RETRY_AFTER } else { EVERY };
+        pause =
+            if core.disk_metrics.repair.has_unrepaired() { RETRY_AFTER } else { SCRUB_INTERVAL };
     }
 }
 
@@ -79,8 +80,13 @@ pub(crate) async fn run(core: &Core) -> ScrubResponse {
     }
     let unrepaired =
         report.damaged.iter().filter(|file| file.outcome() == Outcome::Unrepaired).count();
-    core.disk_metrics.repair.scrubbed(time::unix(), report.bytes, report.damaged.len(), unrepaired);
-    let took = norn_go::duration(began.elapsed());
+    core.disk_metrics.repair.record_scrub(
+        time::unix(),
+        report.bytes,
+        report.damaged.len(),
+        unrepaired,
+    );
+    let took = norn_go::format_duration(began.elapsed());
     let fields = [
         ("files", Value::Number(report.files.cast_signed())),
         ("bytes", Value::Number(report.bytes.cast_signed())),
@@ -131,7 +137,7 @@ async fn check(core: &Core, file: &FileName) -> Result<Option<u64>, (ScrubTarget
 async fn repair(core: &Core, target: ScrubTarget, error: &ScrubError) -> DamagedFile {
     let (file, text) = (target.file().to_string(), error.to_string());
     let repaired = if error.is_damage() {
-        core.disk_metrics.repair.found_damage();
+        core.disk_metrics.repair.record_damage();
         core.log.error(
             "scrub found a damaged file",
             &[("file", (&file).into()), ("error", (&text).into())],
@@ -140,7 +146,7 @@ async fn repair(core: &Core, target: ScrubTarget, error: &ScrubError) -> Damaged
         match disk::in_background(move |_| live.verify_live_revisions(&reader)).await {
             Ok(Ok(())) => rewrite(core, target).await.map(|()| Outcome::Rewritten),
             Ok(Err(error)) if error.is_damage() => {
-                find_source(core).await.map(|()| Outcome::Restarting)
+                prepare_rebuild(core).await.map(|()| Outcome::Restarting)
             }
             Ok(Err(error)) => Err(error.to_string()),
             Err(error) => Err(error.to_string()),
@@ -182,9 +188,12 @@ async fn rewrite(core: &Core, target: ScrubTarget) -> Result<(), String> {
         }
     };
     time::timeout(REWRITE_TIMEOUT, rewritten).await.map_err(|_| {
-        format!("it was not replaced within {}: check the disk", norn_go::duration(REWRITE_TIMEOUT))
+        format!(
+            "it was not replaced within {}: check the disk",
+            norn_go::format_duration(REWRITE_TIMEOUT)
+        )
     })?;
-    core.disk_metrics.repair.rewrote_file();
+    core.disk_metrics.repair.record_rewrite();
     let fields = [("file", file.as_str().into()), ("copy", (&copy).into())];
     core.log.warn("repaired a file from memory; check the health of the disk", &fields);
     Ok(())
@@ -193,12 +202,12 @@ async fn rewrite(core: &Core, target: ScrubTarget) -> Result<(), String> {
 /// Ensures that a restart could replace the store, from the WAL or from a peer's snapshot. The
 /// member keeps serving meanwhile, and also if there is no source, because most of its data is
 /// intact. The error explains why there is no source.
-async fn find_source(core: &Core) -> Result<(), String> {
+async fn prepare_rebuild(core: &Core) -> Result<(), String> {
     let lost = "a revision is lost, and a read of it (also by hashkv or defrag) stops the member";
     let (reader, config) = (core.reader(), core.with_node(|node| node.config().clone()));
     let needed = REBUILD_SPACE_FACTOR * core.with_node(|node| node.db_bytes().1);
     if let Some(free) = disk::free_bytes(&reader).await.filter(|free| *free < needed) {
-        let (needed, free) = (norn_go::size(needed), norn_go::size(free));
+        let (needed, free) = (norn_go::format_size(needed), norn_go::format_size(free));
         return Err(format!(
             "{lost}. A rebuild of the store needs {needed} of disk space, and {free} is free: free some space and scrub again"
         ));
@@ -217,7 +226,8 @@ async fn find_source(core: &Core) -> Result<(), String> {
         ));
     }
     let (dialer, data_dir) = (&core.transport.dialer, core.data_dir());
-    let requester = Requester { dialer, log: &core.log, member, cluster, data_dir, file: &file };
+    let requester =
+        SnapshotFetcher { dialer, log: &core.log, member, cluster, data_dir, file: &file };
     let mut failures = Vec::new();
     for url in &urls {
         match requester.fetch(url).await {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use norn_node::{Config, Inspection};
 use norn_storage::{Disk as _, DiskOp, REMEDY};
 
-use super::transfer::{self, FetchError, Requester};
+use super::transfer::{self, FetchError, SnapshotFetcher};
 use crate::config::ServerConfig;
 use crate::connections::dialer::Dialer;
 use crate::log::Log;
@@ -13,11 +13,11 @@ use crate::machine::runtime;
 use crate::machine::runtime::disk::{Disk, Reader};
 use crate::machine::runtime::sync::Notify;
 use crate::machine::runtime::time::{self, Instant};
-use crate::members::cluster::founding;
+use crate::members::cluster::bootstrap;
 
 /// No new attempt starts after this long. It gives peers that were restarted with this member time
 /// to come up. Afterwards the process exits so that its supervisor shows the problem.
-const FETCH_FOR: Duration = Duration::from_secs(60);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(60);
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
@@ -44,16 +44,17 @@ impl Startup<'_> {
         };
         let urls = match inspection.members() {
             _ if self.config.force_new_cluster => Vec::new(),
-            members if members.is_empty() => founding::other_urls(self.config),
+            members if members.is_empty() => bootstrap::other_urls(self.config),
             members => transfer::peer_urls(members, ids.0),
         };
         if urls.is_empty() {
-            return Err(self.located(&format!("{reason}; {REMEDY}")));
+            return Err(self.with_directories(&format!("{reason}; {REMEDY}")));
         }
         let text = "the store is damaged or missing; fetching a snapshot from a peer";
         self.log.error(text, &[("error", reason.into())]);
         let dir = self.node_config.snap_dir.clone();
-        disk.execute(&DiskOp::MakeDir { dir }).map_err(|error| self.located(&error.to_string()))?;
+        disk.execute(&DiskOp::MakeDir { dir })
+            .map_err(|error| self.with_directories(&error.to_string()))?;
         // There is no node yet to consume the disk's completions.
         let drain = async {
             loop {
@@ -66,15 +67,17 @@ impl Startup<'_> {
             () = drain => unreachable!("it never ends"),
         };
         fetched.map_err(|why| {
-            self.located(&format!("{reason}; no peer provides a snapshot: {why}; {REMEDY}"))
+            self.with_directories(&format!(
+                "{reason}; no peer provides a snapshot: {why}; {REMEDY}"
+            ))
         })?
     }
 
     fn inspect_once(&self, reader: &Reader) -> Result<Inspection<Reader>, String> {
         let inspection = Inspection::new(reader.clone(), self.node_config);
-        let inspection = inspection.map_err(|error| self.located(&error.0))?;
+        let inspection = inspection.map_err(|error| self.with_directories(&error.0))?;
         if let Some((id, _)) = inspection.ids() {
-            founding::check_directory(self.config, id, inspection.members())?;
+            bootstrap::check_directory(self.config, id, inspection.members())?;
         }
         Ok(inspection)
     }
@@ -89,7 +92,7 @@ impl Startup<'_> {
     ) -> Result<Result<Inspection<Reader>, String>, String> {
         let file = &self.node_config.fetched_database_file();
         let (dialer, log, data_dir) = (self.dialer, self.log, self.config.data_dir.as_path());
-        let requester = Requester { dialer, log, member, cluster, data_dir, file };
+        let requester = SnapshotFetcher { dialer, log, member, cluster, data_dir, file };
         let (began, mut backoff) = (Instant::now(), INITIAL_BACKOFF);
         loop {
             let (mut failures, mut may_change) = (Vec::new(), false);
@@ -107,7 +110,7 @@ impl Startup<'_> {
                 may_change |= matches!(why, FetchError::Failed(_));
                 failures.push(format!("{url}: {why}"));
             }
-            if !may_change || began.elapsed() >= FETCH_FOR {
+            if !may_change || began.elapsed() >= FETCH_TIMEOUT {
                 return Err(failures.join(", "));
             }
             time::sleep(backoff).await;
@@ -116,7 +119,7 @@ impl Startup<'_> {
     }
 
     /// Prefixes an error with the directories that its file names are relative to.
-    pub(crate) fn located(&self, error: &str) -> String {
+    pub(crate) fn with_directories(&self, error: &str) -> String {
         let wal_dir = self.config.wal_dir.as_ref();
         let wal_dir = wal_dir.map(|dir| format!(" (member/wal is --wal-dir {})", dir.display()));
         format!(

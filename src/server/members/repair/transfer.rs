@@ -26,10 +26,10 @@ use norn_proto::etcdserverpb::AlarmType;
 use norn_storage::{DiskRead, FileName};
 use sha2::{Digest, Sha256};
 
-use crate::connections::dialer::{self, ANSWER_TIMEOUT, CLUSTER_ID, Dialer};
-use crate::connections::reply::{Body, PLAIN, Part, page};
+use crate::connections::dialer::{self, CLUSTER_ID, Dialer, RESPONSE_TIMEOUT};
+use crate::connections::reply::{Body, BodyPart, PLAIN, page};
 use crate::log::Log;
-use crate::machine::runtime::disk::{Reader, Received};
+use crate::machine::runtime::disk::{Reader, SnapshotReceiver};
 use crate::machine::runtime::sync::{OwnedSemaphorePermit, mpsc};
 use crate::machine::runtime::{self, task, time};
 use crate::members::core::Core;
@@ -82,14 +82,14 @@ pub(crate) fn serve(core: &Rc<Core>, headers: &HeaderMap) -> Response<Body> {
     Response::new(Body::Stream(body))
 }
 
-async fn export(core: Rc<Core>, parts: mpsc::Sender<Part>, _permit: OwnedSemaphorePermit) {
+async fn export(core: Rc<Core>, parts: mpsc::Sender<BodyPart>, _permit: OwnedSemaphorePermit) {
     // The export runs to completion even if the peer is gone, so that its file is removed.
     let mut exported = pin!(core.call(Method::Export, Bytes::new()));
     let name = loop {
         match time::timeout(HEARTBEAT, &mut exported).await {
             Ok(Ok(name)) => break name,
             Ok(Err(error)) => return core.export_failed(&error),
-            Err(_) => drop(parts.try_send(Part::Raw(Bytes::from_static(&[0])))),
+            Err(_) => drop(parts.try_send(BodyPart::Raw(Bytes::from_static(&[0])))),
         }
     };
     let file = FileName::new(String::from_utf8_lossy(&name));
@@ -98,9 +98,9 @@ async fn export(core: Rc<Core>, parts: mpsc::Sender<Part>, _permit: OwnedSemapho
     core.input(Input::ExportDone { file });
 }
 
-async fn send_file(reader: Reader, file: &FileName, parts: &mpsc::Sender<Part>) -> Option<()> {
+async fn send_file(reader: Reader, file: &FileName, parts: &mpsc::Sender<BodyPart>) -> Option<()> {
     let send =
-        async |data| time::timeout(IDLE_TIMEOUT, parts.send(Part::Raw(data))).await.ok()?.ok();
+        async |data| time::timeout(IDLE_TIMEOUT, parts.send(BodyPart::Raw(data))).await.ok()?.ok();
     send(Bytes::from_static(&[1])).await?;
     let (mut hash, mut offset) = (Sha256::new(), 0);
     loop {
@@ -111,7 +111,7 @@ async fn send_file(reader: Reader, file: &FileName, parts: &mpsc::Sender<Part>) 
             Some((chunk, hash))
         };
         let chunk;
-        (chunk, hash) = runtime::beside(read).await?;
+        (chunk, hash) = runtime::run_on_helper(read).await?;
         if chunk.is_empty() {
             return send(Bytes::copy_from_slice(&hash.finalize())).await;
         }
@@ -148,7 +148,7 @@ fn failed(error: impl Into<Box<dyn std::error::Error>>) -> FetchError {
 }
 
 /// Fetches a peer's snapshot into `file`.
-pub(crate) struct Requester<'a> {
+pub(crate) struct SnapshotFetcher<'a> {
     pub(crate) dialer: &'a Dialer,
     pub(crate) log: &'a Log,
     pub(crate) member: u64,
@@ -157,7 +157,7 @@ pub(crate) struct Requester<'a> {
     pub(crate) file: &'a FileName,
 }
 
-impl Requester<'_> {
+impl SnapshotFetcher<'_> {
     /// Fetches the snapshot of the peer at `url`. The file is renamed into place only when it is
     /// complete.
     pub(crate) async fn fetch(&self, url: &str) -> Result<(), FetchError> {
@@ -184,7 +184,7 @@ impl Requester<'_> {
             .body(Full::<Bytes>::default())
             .map_err(failed)?;
         let mut sender = self.dialer.connect(url).await.map_err(FetchError::Failed)?;
-        let response = time::timeout(ANSWER_TIMEOUT, sender.send_request(request)).await;
+        let response = time::timeout(RESPONSE_TIMEOUT, sender.send_request(request)).await;
         let response = response.map_err(|_| failed("no response"))?.map_err(failed)?;
         let is_ours = response.headers().get(CLUSTER_ID).is_some_and(|id| *id == cluster);
         match response.status().as_u16() {
@@ -198,7 +198,7 @@ impl Requester<'_> {
     }
 
     async fn download(&self, mut body: Incoming) -> Result<(), FetchError> {
-        let mut file = Received::create(self.data_dir, self.file).map_err(failed)?;
+        let mut file = SnapshotReceiver::create(self.data_dir, self.file).map_err(failed)?;
         // The last bytes are held back: they may be the hash.
         let (mut held, mut hash, mut has_begun) = (BytesMut::new(), Sha256::new(), false);
         while let Some(frame) = time::timeout(IDLE_TIMEOUT, body.frame())

@@ -10,7 +10,7 @@ use http::{HeaderMap, HeaderValue};
 use norn_proto::etcdserverpb::{RangeRequest, RequestOp, TxnRequest, request_op};
 use prost::Message;
 
-use crate::connections::grpc_client::{Call, GrpcClient};
+use crate::connections::grpc_client::{GrpcClient, UpstreamCall};
 use crate::machine::runtime::time;
 
 /// A member responds from memory, without a quorum. The timeout keeps one that hangs from blocking
@@ -37,6 +37,6 @@ pub async fn may_read(upstream: &GrpcClient, token: &Bytes, key: &Bytes, end: &B
     // failure branch. So the cost does not grow with the number of keys, as that of a count would.
     let failure = vec![RequestOp { request: Some(request_op::Request::RequestRange(range)) }];
     let request = TxnRequest { failure, ..TxnRequest::default() }.encode_to_vec().into();
-    let call = Call::of("/etcdserverpb.KV/Txn", &token_headers(token));
-    matches!(time::timeout(TIMEOUT, upstream.ask(&call, &request, true)).await, Ok(Ok(_)))
+    let call = UpstreamCall::for_client("/etcdserverpb.KV/Txn", &token_headers(token));
+    matches!(time::timeout(TIMEOUT, upstream.call_unary(&call, &request, true)).await, Ok(Ok(_)))
 }

@@ -13,14 +13,14 @@ use prost::Message;
 
 use super::authorization::may_read;
 use super::namespace::Namespace;
-use super::range_cache::{Question, RangeCache};
+use super::range_cache::{CacheKey, RangeCache};
 use super::registration;
 use super::shared_watches::SharedWatches;
-use crate::connections::grpc_client::{Call, GrpcClient};
+use crate::connections::grpc_client::{GrpcClient, UpstreamCall};
 use crate::connections::reply::Status;
 
 /// Methods that are safe to retry. etcd's client retries them too.
-const REPEATABLE: &[&str] = &[
+const RETRYABLE_METHODS: &[&str] = &[
     "/etcdserverpb.Lease/LeaseGrant",
     "/etcdserverpb.Lease/LeaseRevoke",
     "/etcdserverpb.Lease/LeaseTimeToLive",
@@ -38,7 +38,7 @@ const REPEATABLE: &[&str] = &[
     "/etcdserverpb.Auth/RoleList",
 ];
 
-pub struct Calls {
+pub struct UnaryProxy {
     pub upstream: Rc<GrpcClient>,
     pub namespace: Namespace,
     pub cache: RefCell<RangeCache>,
@@ -46,11 +46,11 @@ pub struct Calls {
     /// The address shown in member lists. If empty, the cluster's members are shown.
     pub advertised: String,
     /// The key prefix under which the proxies of a cluster register, if they do.
-    pub meeting_prefix: Option<String>,
+    pub resolver_prefix: Option<String>,
     /// `--experimental-serializable-ordering`: a response is never older than `max_revision`, the
     /// newest revision that any client has seen.
-    pub keeps_order: bool,
-    pub answered: Cell<i64>,
+    pub serializable_ordering: bool,
+    pub max_revision: Cell<i64>,
 }
 
 /// Decodes a message. The error matches that of Go's server.
@@ -60,204 +60,240 @@ fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
 
 /// The call's auth token. Responses are shared only among clients with the same token, because
 /// others may not be allowed to read them.
-pub fn token(headers: &HeaderMap) -> Bytes {
+pub fn auth_token(headers: &HeaderMap) -> Bytes {
     let token = headers.get("token").or_else(|| headers.get("authorization"));
     token.map(|token| Bytes::copy_from_slice(token.as_bytes())).unwrap_or_default()
 }
 
-impl Calls {
+impl UnaryProxy {
     /// # Errors
     /// The status for the client.
-    pub async fn answer(
+    pub async fn handle(
         &self,
         path: &str,
         headers: &HeaderMap,
         message: Bytes,
     ) -> Result<Bytes, Status> {
-        let call = Call::of(path, headers);
+        let call = UpstreamCall::for_client(path, headers);
         match path {
             "/etcdserverpb.KV/Range" => self.range(&call, headers, decode(message)?).await,
             "/etcdserverpb.KV/Put" => {
                 let mut request: pb::PutRequest = decode(message)?;
-                self.namespace.add(&mut request.key);
+                self.namespace.prefix_key(&mut request.key);
                 let keys = vec![(request.key.clone(), Bytes::new())];
-                let mut answer: pb::PutResponse = self.write(&call, &request, keys).await?;
-                self.namespace.remove_pairs(&mut answer.prev_kv);
-                Ok(answer.encode_to_vec().into())
+                let mut response: pb::PutResponse = self.write(&call, &request, keys).await?;
+                self.namespace.strip_kvs(&mut response.prev_kv);
+                Ok(response.encode_to_vec().into())
             }
             "/etcdserverpb.KV/DeleteRange" => {
                 let mut request: pb::DeleteRangeRequest = decode(message)?;
-                self.namespace.add_range(&mut request.key, &mut request.range_end);
+                self.namespace.prefix_range(&mut request.key, &mut request.range_end);
                 let keys = vec![(request.key.clone(), request.range_end.clone())];
-                let mut answer: pb::DeleteRangeResponse = self.write(&call, &request, keys).await?;
-                self.namespace.remove_pairs(&mut answer.prev_kvs);
-                Ok(answer.encode_to_vec().into())
+                let mut response: pb::DeleteRangeResponse =
+                    self.write(&call, &request, keys).await?;
+                self.namespace.strip_kvs(&mut response.prev_kvs);
+                Ok(response.encode_to_vec().into())
             }
             "/etcdserverpb.KV/Txn" => {
                 let mut request: pb::TxnRequest = decode(message)?;
-                self.namespace.add_txn(&mut request);
+                self.namespace.prefix_txn(&mut request);
                 let mut keys = Vec::new();
-                written(&request, &mut keys);
-                let mut answer: pb::TxnResponse = self.write(&call, &request, keys).await?;
-                self.namespace.remove_txn(&mut answer);
-                Ok(answer.encode_to_vec().into())
+                collect_written_keys(&request, &mut keys);
+                let mut response: pb::TxnResponse = self.write(&call, &request, keys).await?;
+                self.namespace.strip_txn(&mut response);
+                Ok(response.encode_to_vec().into())
             }
             "/etcdserverpb.KV/Compact" => {
                 let request: pb::CompactionRequest = decode(message.clone())?;
-                let answer = self.upstream.ask(&call, &message, false).await?;
-                self.cache.borrow_mut().compacted(request.revision);
-                Ok(answer)
+                let response = self.upstream.call_unary(&call, &message, false).await?;
+                self.cache.borrow_mut().set_compacted(request.revision);
+                Ok(response)
             }
             "/etcdserverpb.Lease/LeaseTimeToLive" => {
                 let none = |_: &mut pb::LeaseTimeToLiveRequest| {};
-                let strip = |answer: &mut pb::LeaseTimeToLiveResponse| {
-                    answer.keys.iter_mut().for_each(|key| self.namespace.remove(key));
+                let strip = |response: &mut pb::LeaseTimeToLiveResponse| {
+                    response.keys.iter_mut().for_each(|key| self.namespace.strip_key(key));
                 };
-                self.changed(&call, message, none, strip).await
+                self.forward_with_namespace(&call, message, none, strip).await
             }
             "/etcdserverpb.Cluster/MemberList" if !self.advertised.is_empty() => {
                 // A member decides whether this client may list members. It needs no quorum for that.
                 let request = pb::MemberListRequest { linearizable: false };
-                self.upstream.ask(&call, &request.encode_to_vec().into(), true).await?;
-                self.members().await
+                self.upstream.call_unary(&call, &request.encode_to_vec().into(), true).await?;
+                self.member_list().await
             }
             path if path.starts_with("/v3lockpb.") || path.starts_with("/v3electionpb.") => {
-                self.recipe(&call, path, message).await
+                self.forward_lock_or_election(&call, path, message).await
             }
-            path => self.upstream.ask(&call, &message, REPEATABLE.contains(&path)).await,
+            path => {
+                self.upstream.call_unary(&call, &message, RETRYABLE_METHODS.contains(&path)).await
+            }
         }
     }
 
     /// Forwards lock and election calls. The members do the work, and the proxy only applies the
     /// namespace.
-    async fn recipe(&self, call: &Call, path: &str, message: Bytes) -> Result<Bytes, Status> {
+    async fn forward_lock_or_election(
+        &self,
+        call: &UpstreamCall,
+        path: &str,
+        message: Bytes,
+    ) -> Result<Bytes, Status> {
         let names = &self.namespace;
         match path {
             "/v3lockpb.Lock/Lock" => {
-                let add = |request: &mut v3lockpb::LockRequest| names.add(&mut request.name);
-                let strip = |answer: &mut v3lockpb::LockResponse| names.remove(&mut answer.key);
-                self.changed(call, message, add, strip).await
+                let add = |request: &mut v3lockpb::LockRequest| names.prefix_key(&mut request.name);
+                let strip =
+                    |response: &mut v3lockpb::LockResponse| names.strip_key(&mut response.key);
+                self.forward_with_namespace(call, message, add, strip).await
             }
             "/v3lockpb.Lock/Unlock" => {
-                let add = |request: &mut v3lockpb::UnlockRequest| names.add(&mut request.key);
-                self.changed(call, message, add, |_: &mut v3lockpb::UnlockResponse| {}).await
+                let add =
+                    |request: &mut v3lockpb::UnlockRequest| names.prefix_key(&mut request.key);
+                self.forward_with_namespace(
+                    call,
+                    message,
+                    add,
+                    |_: &mut v3lockpb::UnlockResponse| {},
+                )
+                .await
             }
             "/v3electionpb.Election/Campaign" => {
-                let add = |r: &mut v3electionpb::CampaignRequest| names.add(&mut r.name);
+                let add = |r: &mut v3electionpb::CampaignRequest| names.prefix_key(&mut r.name);
                 let strip =
-                    |a: &mut v3electionpb::CampaignResponse| names.remove_leader(&mut a.leader);
-                self.changed(call, message, add, strip).await
+                    |a: &mut v3electionpb::CampaignResponse| names.strip_leader_key(&mut a.leader);
+                self.forward_with_namespace(call, message, add, strip).await
             }
             "/v3electionpb.Election/Proclaim" => {
-                let add = |r: &mut v3electionpb::ProclaimRequest| names.add_leader(&mut r.leader);
-                self.changed(call, message, add, |_: &mut v3electionpb::ProclaimResponse| {}).await
+                let add =
+                    |r: &mut v3electionpb::ProclaimRequest| names.prefix_leader_key(&mut r.leader);
+                self.forward_with_namespace(
+                    call,
+                    message,
+                    add,
+                    |_: &mut v3electionpb::ProclaimResponse| {},
+                )
+                .await
             }
             "/v3electionpb.Election/Leader" => {
-                let add = |r: &mut v3electionpb::LeaderRequest| names.add(&mut r.name);
-                let strip = |a: &mut v3electionpb::LeaderResponse| names.remove_pairs(&mut a.kv);
-                self.changed(call, message, add, strip).await
+                let add = |r: &mut v3electionpb::LeaderRequest| names.prefix_key(&mut r.name);
+                let strip = |a: &mut v3electionpb::LeaderResponse| names.strip_kvs(&mut a.kv);
+                self.forward_with_namespace(call, message, add, strip).await
             }
             _ => {
-                let add = |r: &mut v3electionpb::ResignRequest| names.add_leader(&mut r.leader);
-                self.changed(call, message, add, |_: &mut v3electionpb::ResignResponse| {}).await
+                let add =
+                    |r: &mut v3electionpb::ResignRequest| names.prefix_leader_key(&mut r.leader);
+                self.forward_with_namespace(
+                    call,
+                    message,
+                    add,
+                    |_: &mut v3electionpb::ResignResponse| {},
+                )
+                .await
             }
         }
     }
 
-    async fn changed<Q: Message + Default, A: Message + Default>(
+    async fn forward_with_namespace<Q: Message + Default, A: Message + Default>(
         &self,
-        call: &Call,
+        call: &UpstreamCall,
         message: Bytes,
         add: impl FnOnce(&mut Q),
         remove: impl FnOnce(&mut A),
     ) -> Result<Bytes, Status> {
-        if self.namespace.is_all() {
-            return self.upstream.ask(call, &message, false).await;
+        if self.namespace.is_empty() {
+            return self.upstream.call_unary(call, &message, false).await;
         }
         let mut request: Q = decode(message)?;
         add(&mut request);
-        let answer = self.upstream.ask(call, &request.encode_to_vec().into(), false).await?;
-        let mut answer: A = decode(answer)?;
-        remove(&mut answer);
-        Ok(answer.encode_to_vec().into())
+        let response =
+            self.upstream.call_unary(call, &request.encode_to_vec().into(), false).await?;
+        let mut response: A = decode(response)?;
+        remove(&mut response);
+        Ok(response.encode_to_vec().into())
     }
 
-    async fn write<A: Message + Default + Headed>(
+    async fn write<A: Message + Default + HasHeader>(
         &self,
-        call: &Call,
+        call: &UpstreamCall,
         request: &impl Message,
         keys: Vec<(Bytes, Bytes)>,
     ) -> Result<A, Status> {
-        let answer = self.upstream.ask(call, &request.encode_to_vec().into(), false).await;
-        let answer = answer.and_then(decode::<A>);
-        let revision = answer.as_ref().map_or(0, Headed::revision);
+        let response = self.upstream.call_unary(call, &request.encode_to_vec().into(), false).await;
+        let response = response.and_then(decode::<A>);
+        let revision = response.as_ref().map_or(0, HasHeader::revision);
         // A failed write may still have been applied, so its keys are invalidated too.
-        self.cache.borrow_mut().forget(&keys, revision);
-        self.told(revision);
-        answer
+        self.cache.borrow_mut().invalidate(&keys, revision);
+        self.observe_revision(revision);
+        response
     }
 
-    fn told(&self, revision: i64) {
-        self.watches.told(revision);
-        self.answered.set(self.answered.get().max(revision));
+    fn observe_revision(&self, revision: i64) {
+        self.watches.observe_revision(revision);
+        self.max_revision.set(self.max_revision.get().max(revision));
     }
 
     async fn range(
         &self,
-        call: &Call,
+        call: &UpstreamCall,
         headers: &HeaderMap,
         mut request: pb::RangeRequest,
     ) -> Result<Bytes, Status> {
-        self.namespace.add_range(&mut request.key, &mut request.range_end);
+        self.namespace.prefix_range(&mut request.key, &mut request.range_end);
         let keys = (request.key.clone(), request.range_end.clone());
-        let asked: Bytes = request.encode_to_vec().into();
-        let takes_old = std::mem::replace(&mut request.serializable, true);
-        let question = Question { token: token(headers), request: request.encode_to_vec().into() };
-        if takes_old && let Some(answer) = self.cached(&question, &keys, request.revision).await {
-            return Ok(answer);
+        let encoded: Bytes = request.encode_to_vec().into();
+        let is_serializable = std::mem::replace(&mut request.serializable, true);
+        let cache_key =
+            CacheKey { token: auth_token(headers), request: request.encode_to_vec().into() };
+        if is_serializable
+            && let Some(response) = self.cached(&cache_key, &keys, request.revision).await
+        {
+            return Ok(response);
         }
         let mut tries = 0;
-        let (mut answer, revision) = loop {
-            let answer = self.upstream.ask(call, &asked, true).await?;
-            let decoded: pb::RangeResponse = decode(answer)?;
+        let (mut response, revision) = loop {
+            let response = self.upstream.call_unary(call, &encoded, true).await?;
+            let decoded: pb::RangeResponse = decode(response)?;
             let revision = decoded.revision();
-            if !self.keeps_order || revision >= self.answered.get() {
+            if !self.serializable_ordering || revision >= self.max_revision.get() {
                 break (decoded, revision);
             }
             tries += 1;
-            self.upstream.move_on();
+            self.upstream.switch_endpoint();
             if tries == self.upstream.endpoint_count() {
                 let text = "etcdclient: no cluster members have a revision higher than the previously received revision";
                 return Err(Status::new(Code::Unknown, text));
             }
         };
-        self.told(revision);
-        self.namespace.remove_pairs(&mut answer.kvs);
-        let answer = Bytes::from(answer.encode_to_vec());
-        self.cache.borrow_mut().put(question, keys, answer.clone(), revision);
-        Ok(answer)
+        self.observe_revision(revision);
+        self.namespace.strip_kvs(&mut response.kvs);
+        let response = Bytes::from(response.encode_to_vec());
+        self.cache.borrow_mut().put(cache_key, keys, response.clone(), revision);
+        Ok(response)
     }
 
     /// The cached response, if its revision is not compacted and the client may still read the keys.
     async fn cached(
         &self,
-        question: &Question,
+        cache_key: &CacheKey,
         (key, end): &(Bytes, Bytes),
         revision: i64,
     ) -> Option<Bytes> {
-        let is_cached = self.cache.borrow().contains(question);
-        let is_authorized = is_cached && may_read(&self.upstream, &question.token, key, end).await;
+        let is_cached = self.cache.borrow().contains(cache_key);
+        let is_authorized = is_cached && may_read(&self.upstream, &cache_key.token, key, end).await;
         let mut cache = self.cache.borrow_mut();
         if !is_authorized || cache.is_compacted(revision) {
-            cache.remove(question);
+            cache.remove(cache_key);
         }
-        cache.get(question)
+        cache.get(cache_key)
     }
 
     /// Lists the proxies as members, so that clients that discover endpoints stay with the proxies.
-    async fn members(&self) -> Result<Bytes, Status> {
-        let mut members = match &self.meeting_prefix {
-            Some(prefix) => registration::members(&self.upstream, &self.namespace, prefix).await?,
+    async fn member_list(&self) -> Result<Bytes, Status> {
+        let mut members = match &self.resolver_prefix {
+            Some(prefix) => {
+                registration::list_proxies(&self.upstream, &self.namespace, prefix).await?
+            }
             None => Vec::new(),
         };
         if members.is_empty() {
@@ -269,21 +305,21 @@ impl Calls {
 }
 
 /// Adds the keys that a transaction may write, in either of its branches.
-fn written(txn: &pb::TxnRequest, keys: &mut Vec<(Bytes, Bytes)>) {
+fn collect_written_keys(txn: &pb::TxnRequest, keys: &mut Vec<(Bytes, Bytes)>) {
     for op in txn.success.iter().chain(&txn.failure) {
         match &op.request {
             Some(Request::RequestPut(put)) => keys.push((put.key.clone(), Bytes::new())),
             Some(Request::RequestDeleteRange(delete)) => {
                 keys.push((delete.key.clone(), delete.range_end.clone()));
             }
-            Some(Request::RequestTxn(txn)) => written(txn, keys),
+            Some(Request::RequestTxn(txn)) => collect_written_keys(txn, keys),
             Some(Request::RequestRange(_)) | None => {}
         }
     }
 }
 
 /// A response with a `ResponseHeader`.
-trait Headed {
+trait HasHeader {
     fn header(&self) -> Option<pb::ResponseHeader>;
 
     fn revision(&self) -> i64 {
@@ -293,7 +329,7 @@ trait Headed {
 
 macro_rules! headed {
     ($($answer:ident)*) => {
-        $(impl Headed for pb::$answer {
+        $(impl HasHeader for pb::$answer {
             fn header(&self) -> Option<pb::ResponseHeader> {
                 self.header
             }

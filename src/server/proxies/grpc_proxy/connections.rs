@@ -13,20 +13,22 @@ use norn_node::Code;
 use norn_proto::v3electionpb::{LeaderRequest, LeaderResponse};
 use prost::Message;
 
-use super::client_streams::{self, Questions};
-use super::{Proxy, pages};
+use super::client_streams::{self, RequestMessages};
+use super::{Proxy, http_endpoints};
 use crate::api::grpc::{is_grpc, route};
 use crate::api::http2;
-use crate::api::listen::seats::Seats;
-use crate::api::listen::{ACCEPT_RETRY, Entrance, HEADER_TIMEOUT, HTTP2_PREFACE};
-use crate::connections::compression::{Compression, Named as _};
-use crate::connections::grpc_client::Call;
-use crate::connections::grpc_frames::Frames;
+use crate::api::listen::limiter::ConnectionLimiter;
+use crate::api::listen::{ACCEPT_RETRY, HEADER_TIMEOUT, HTTP2_PREFACE, ListenerContext};
+use crate::connections::compression::{Compression, FromHeaders as _};
+use crate::connections::grpc_client::UpstreamCall;
+use crate::connections::grpc_frames::MessageReader;
 use crate::connections::grpc_methods::{ROUTES, Route};
-use crate::connections::http2_stream::{self, Inbound, Respond, refuse, send, withdrawn};
-use crate::connections::reply::{Body, Part, Status, framed, response};
-use crate::connections::tls::Wire;
-use crate::connections::traffic::Serves;
+use crate::connections::http2_stream::{
+    self, RequestBody, Responder, cancelled, send, send_status,
+};
+use crate::connections::reply::{Body, BodyPart, Status, framed, grpc_response};
+use crate::connections::tls::MaybeTlsStream;
+use crate::connections::traffic::ListenerKind;
 use crate::machine::runtime::net::Stream;
 use crate::machine::runtime::sync::watch;
 use crate::machine::runtime::time::HyperTimer;
@@ -34,33 +36,33 @@ use crate::machine::runtime::write_buffer::WriteBuffer;
 use crate::machine::runtime::{select, task, time};
 
 /// Accepts connections until the process ends.
-pub async fn accept(proxy: Rc<Proxy>, entrance: Entrance, seats: Rc<Seats>) {
-    let entrance = Rc::new(entrance);
+pub async fn accept(proxy: Rc<Proxy>, context: ListenerContext, limiter: Rc<ConnectionLimiter>) {
+    let context = Rc::new(context);
     // `stop` never becomes true: a signal ends the process.
     let (_running, stop) = watch::channel(false);
     loop {
-        let seat = seats.take().await;
-        let Ok(stream) = entrance.listener.accept().await else {
+        let permit = limiter.acquire().await;
+        let Ok(stream) = context.listener.accept().await else {
             time::sleep(ACCEPT_RETRY).await;
             continue;
         };
         let _ = stream.set_nodelay(true);
-        let served = connection(Rc::clone(&proxy), Rc::clone(&entrance), stream, stop.clone());
+        let served = serve_connection(Rc::clone(&proxy), Rc::clone(&context), stream, stop.clone());
         task::spawn_local(async move {
             served.await;
-            drop(seat);
+            drop(permit);
         });
     }
 }
 
-async fn connection(
+async fn serve_connection(
     proxy: Rc<Proxy>,
-    entrance: Rc<Entrance>,
+    context: Rc<ListenerContext>,
     stream: Stream,
     stop: watch::Receiver<bool>,
 ) {
-    let stream = match &entrance.tls {
-        None => Wire::plain(stream),
+    let stream = match &context.tls {
+        None => MaybeTlsStream::plain(stream),
         Some(tls) => match Box::pin(tls.accept(stream, &proxy.log)).await {
             Some((stream, _)) => stream,
             None => return,
@@ -69,23 +71,24 @@ async fn connection(
     let (mut stream, flush) = WriteBuffer::new(stream);
     let begins = stream.begins_with(HTTP2_PREFACE);
     let Ok(Ok(is_http2)) = time::timeout(HEADER_TIMEOUT, begins).await else { return };
-    if is_http2 && entrance.serves == Serves::GrpcAndHttp {
+    if is_http2 && context.serves == ListenerKind::GrpcAndHttp {
         drop(stream);
-        let manners = proxy.manners;
+        let limits = proxy.http2_limits;
         let accept = move |request: http2_stream::Request, respond| {
             // A request that is not valid HTTP is reset, because `respond` is dropped.
             if let Some(request) = request.into_http() {
-                task::spawn_local(answer(Rc::clone(&proxy), request, respond));
+                task::spawn_local(serve_request(Rc::clone(&proxy), request, respond));
             }
         };
         // Boxed for the same reason as in `listen`.
-        Box::pin(http2::requests(flush.into_parts(), manners, stop, None, Rc::new(accept))).await;
+        Box::pin(http2::serve_requests(flush.into_parts(), limits, stop, None, Rc::new(accept)))
+            .await;
         return;
     }
     let served = async {
         let service = service_fn(|request: Request<Incoming>| {
             let proxy = Rc::clone(&proxy);
-            async move { Ok::<_, Infallible>(pages::serve(&proxy, &request).await) }
+            async move { Ok::<_, Infallible>(http_endpoints::serve(&proxy, &request).await) }
         });
         let mut builder = http1::Builder::new();
         builder.timer(HyperTimer::new()).header_read_timeout(HEADER_TIMEOUT);
@@ -93,46 +96,46 @@ async fn connection(
         // Errors at the end of a connection concern only its client.
         let _ = Box::pin(builder.serve_connection(TokioIo::new(stream), service)).await;
     };
-    flush.behind(served).await;
+    flush.run_with_flush(served).await;
 }
 
-async fn answer(proxy: Rc<Proxy>, request: Request<Inbound>, mut respond: Respond) {
+async fn serve_request(proxy: Rc<Proxy>, request: Request<RequestBody>, mut respond: Responder) {
     if !is_grpc(&request) {
-        let page = pages::serve(&proxy, &request).await;
+        let page = http_endpoints::serve(&proxy, &request).await;
         return send(respond, page).await;
     }
     let (head, body) = request.into_parts();
     let route = match route(head.uri.path()) {
         Ok(route) => route,
-        Err(status) => return refuse(respond, &status),
+        Err(status) => return send_status(respond, &status),
     };
     let frames = match Compression::of(&head.headers) {
-        Ok(compression) => Frames::with_limit(proxy.request_bytes_max, compression),
-        Err(status) => return refuse(respond, &status),
+        Ok(compression) => MessageReader::with_limit(proxy.request_bytes_max, compression),
+        Err(status) => return send_status(respond, &status),
     };
-    let questions = Questions { frames, body };
-    let answered = body_of(&proxy, route, &head.headers, questions);
+    let requests = RequestMessages { frames, body };
+    let result = handle_grpc(&proxy, route, &head.headers, requests);
     // When a client cancels its call, the call to the cluster is cancelled, too.
-    let answered = select! {
-        answered = answered => answered,
-        () = withdrawn(&mut respond) => return,
+    let result = select! {
+        result = result => result,
+        () = cancelled(&mut respond) => return,
     };
     if proxy.logs_calls {
-        let status = answered.as_ref().err().map_or("", |status| &status.message);
+        let status = result.as_ref().err().map_or("", |status| &status.message);
         let fields = [("method", head.uri.path().into()), ("error", status.into())];
         proxy.log.info("call", &fields);
     }
-    match answered {
-        Ok(body) => send(respond, response(body)).await,
-        Err(status) => refuse(respond, &status),
+    match result {
+        Ok(body) => send(respond, grpc_response(body)).await,
+        Err(status) => send_status(respond, &status),
     }
 }
 
-async fn body_of(
+async fn handle_grpc(
     proxy: &Rc<Proxy>,
     at: usize,
     headers: &HeaderMap,
-    mut questions: Questions,
+    mut requests: RequestMessages,
 ) -> Result<Body, Status> {
     let calls = &proxy.calls;
     let (service, method, _, kind) = ROUTES[at];
@@ -140,39 +143,41 @@ async fn body_of(
     match kind {
         Route::Watch => {
             let (watches, namespace) = (Rc::clone(&calls.watches), calls.namespace.clone());
-            return Ok(client_streams::watch(watches, namespace, headers, questions));
+            return Ok(client_streams::watch(watches, namespace, headers, requests));
         }
         Route::KeepAlive => {
             let renewals = Rc::clone(&proxy.renewals);
-            return Ok(client_streams::keep_alive(renewals, headers, questions));
+            return Ok(client_streams::keep_alive(renewals, headers, requests));
         }
-        Route::RangeStream => return Err(client_streams::not_there(method)),
+        Route::RangeStream => return Err(client_streams::unimplemented_status(method)),
         _ => {}
     }
-    let message = questions.next().await;
+    let message = requests.next().await;
     let message = message.unwrap_or_else(|| Err(Status::new(Code::Internal, "unexpected EOF")))?;
-    let call = Call::of(&path, headers);
+    let call = UpstreamCall::for_client(&path, headers);
     match kind {
         Route::Snapshot | Route::HealthWatch => {
-            client_streams::passed_on(&calls.upstream, &call, &message, |answer| answer).await
+            client_streams::forward_stream(&calls.upstream, &call, &message, |response| response)
+                .await
         }
         Route::Observe => {
             let mut request: LeaderRequest = crate::api::grpc::streams::decode(message)?;
-            calls.namespace.add(&mut request.name);
+            calls.namespace.prefix_key(&mut request.name);
             let namespace = calls.namespace.clone();
-            let strip = move |answer: Bytes| match LeaderResponse::decode(answer.clone()) {
+            let strip = move |response: Bytes| match LeaderResponse::decode(response.clone()) {
                 Ok(mut leader) => {
-                    namespace.remove_pairs(&mut leader.kv);
+                    namespace.strip_kvs(&mut leader.kv);
                     leader.encode_to_vec().into()
                 }
-                Err(_) => answer,
+                Err(_) => response,
             };
-            client_streams::passed_on(&calls.upstream, &call, &request.encode_to_vec(), strip).await
+            client_streams::forward_stream(&calls.upstream, &call, &request.encode_to_vec(), strip)
+                .await
         }
         _ => {
-            let answer = calls.answer(&path, headers, message).await?;
-            let parts = [Part::Message(framed(&answer)), Part::End(Status::OK)];
-            Ok(Body::pulled(futures_util::stream::iter(parts)))
+            let response = calls.handle(&path, headers, message).await?;
+            let parts = [BodyPart::Message(framed(&response)), BodyPart::End(Status::OK)];
+            Ok(Body::from_stream(futures_util::stream::iter(parts)))
         }
     }
 }

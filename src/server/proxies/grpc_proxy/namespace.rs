@@ -16,13 +16,13 @@ impl Namespace {
         Namespace(Bytes::copy_from_slice(prefix.as_bytes()))
     }
 
-    pub fn is_all(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Adds the prefix to a key.
-    pub fn add(&self, key: &mut Bytes) {
-        if !self.is_all() {
+    pub fn prefix_key(&self, key: &mut Bytes) {
+        if !self.is_empty() {
             let mut whole = BytesMut::with_capacity(self.0.len() + key.len());
             whole.put_slice(&self.0);
             whole.put_slice(key);
@@ -31,27 +31,27 @@ impl Namespace {
     }
 
     /// Removes the prefix from a key.
-    pub fn remove(&self, key: &mut Bytes) {
+    pub fn strip_key(&self, key: &mut Bytes) {
         if key.starts_with(&self.0) {
             *key = key.slice(self.0.len()..);
         }
     }
 
     /// Adds the prefix to a key, and to the end of its range if there is one.
-    pub fn add_range(&self, key: &mut Bytes, end: &mut Bytes) {
-        self.add(key);
-        if self.is_all() || end.is_empty() {
+    pub fn prefix_range(&self, key: &mut Bytes, end: &mut Bytes) {
+        self.prefix_key(key);
+        if self.is_empty() || end.is_empty() {
             return;
         }
         if end == OPEN_END {
-            *end = self.end();
+            *end = self.prefix_end();
         } else {
-            self.add(end);
+            self.prefix_key(end);
         }
     }
 
     /// The first key after all keys with this prefix.
-    fn end(&self) -> Bytes {
+    fn prefix_end(&self) -> Bytes {
         let mut end = self.0.to_vec();
         while let Some(last) = end.pop() {
             if last < 0xff {
@@ -62,56 +62,56 @@ impl Namespace {
         Bytes::from_static(OPEN_END)
     }
 
-    pub fn add_txn(&self, txn: &mut pb::TxnRequest) {
+    pub fn prefix_txn(&self, txn: &mut pb::TxnRequest) {
         for compare in &mut txn.compare {
-            self.add_range(&mut compare.key, &mut compare.range_end);
+            self.prefix_range(&mut compare.key, &mut compare.range_end);
         }
         for op in txn.success.iter_mut().chain(&mut txn.failure) {
             match &mut op.request {
                 Some(Request::RequestRange(range)) => {
-                    self.add_range(&mut range.key, &mut range.range_end);
+                    self.prefix_range(&mut range.key, &mut range.range_end);
                 }
-                Some(Request::RequestPut(put)) => self.add(&mut put.key),
+                Some(Request::RequestPut(put)) => self.prefix_key(&mut put.key),
                 Some(Request::RequestDeleteRange(delete)) => {
-                    self.add_range(&mut delete.key, &mut delete.range_end);
+                    self.prefix_range(&mut delete.key, &mut delete.range_end);
                 }
-                Some(Request::RequestTxn(txn)) => self.add_txn(txn),
+                Some(Request::RequestTxn(txn)) => self.prefix_txn(txn),
                 None => {}
             }
         }
     }
 
-    pub fn remove_pairs<'a>(&self, pairs: impl IntoIterator<Item = &'a mut mvccpb::KeyValue>) {
-        if !self.is_all() {
-            pairs.into_iter().for_each(|pair| self.remove(&mut pair.key));
+    pub fn strip_kvs<'a>(&self, pairs: impl IntoIterator<Item = &'a mut mvccpb::KeyValue>) {
+        if !self.is_empty() {
+            pairs.into_iter().for_each(|pair| self.strip_key(&mut pair.key));
         }
     }
 
-    pub fn remove_txn(&self, txn: &mut pb::TxnResponse) {
+    pub fn strip_txn(&self, txn: &mut pb::TxnResponse) {
         for op in &mut txn.responses {
             match &mut op.response {
-                Some(Response::ResponseRange(range)) => self.remove_pairs(&mut range.kvs),
-                Some(Response::ResponsePut(put)) => self.remove_pairs(&mut put.prev_kv),
+                Some(Response::ResponseRange(range)) => self.strip_kvs(&mut range.kvs),
+                Some(Response::ResponsePut(put)) => self.strip_kvs(&mut put.prev_kv),
                 Some(Response::ResponseDeleteRange(delete)) => {
-                    self.remove_pairs(&mut delete.prev_kvs);
+                    self.strip_kvs(&mut delete.prev_kvs);
                 }
-                Some(Response::ResponseTxn(txn)) => self.remove_txn(txn),
+                Some(Response::ResponseTxn(txn)) => self.strip_txn(txn),
                 None => {}
             }
         }
     }
 
-    pub fn add_leader(&self, leader: &mut Option<v3electionpb::LeaderKey>) {
+    pub fn prefix_leader_key(&self, leader: &mut Option<v3electionpb::LeaderKey>) {
         if let Some(leader) = leader {
-            self.add(&mut leader.name);
-            self.add(&mut leader.key);
+            self.prefix_key(&mut leader.name);
+            self.prefix_key(&mut leader.key);
         }
     }
 
-    pub fn remove_leader(&self, leader: &mut Option<v3electionpb::LeaderKey>) {
+    pub fn strip_leader_key(&self, leader: &mut Option<v3electionpb::LeaderKey>) {
         if let Some(leader) = leader {
-            self.remove(&mut leader.name);
-            self.remove(&mut leader.key);
+            self.strip_key(&mut leader.name);
+            self.strip_key(&mut leader.key);
         }
     }
 }
@@ -121,10 +121,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_stay_inside() {
+    fn ranges_stay_within_the_namespace() {
         let of = |prefix: &'static [u8], key: &'static [u8], end: &'static [u8]| {
             let (mut key, mut end) = (Bytes::from_static(key), Bytes::from_static(end));
-            Namespace(Bytes::from_static(prefix)).add_range(&mut key, &mut end);
+            Namespace(Bytes::from_static(prefix)).prefix_range(&mut key, &mut end);
             (key.to_vec(), end.to_vec())
         };
         let pair = |key: &[u8], end: &[u8]| (key.to_vec(), end.to_vec());

@@ -15,36 +15,36 @@ use crate::machine::runtime::sync::Notify;
 pub const ROUNDS_MAX: u32 = 16;
 
 /// One progress request to each watch of a stream. A newer client request replaces it.
-pub struct Round {
+pub struct ProgressRound {
     /// Number of this round within its request, from 1.
     pub number: u32,
     /// Number of watches that have neither reported nor ended.
-    waits_for: Cell<usize>,
+    remaining: Cell<usize>,
     last_report: Notify,
 }
 
-impl Round {
-    pub fn new(number: u32, watches: usize) -> Round {
-        Round { number, waits_for: Cell::new(watches), last_report: Notify::new() }
+impl ProgressRound {
+    pub fn new(number: u32, watches: usize) -> ProgressRound {
+        ProgressRound { number, remaining: Cell::new(watches), last_report: Notify::new() }
     }
 
     /// Records that one more watch has reported or ended.
-    pub fn count(&self) {
-        self.waits_for.set(self.waits_for.get() - 1);
-        if self.waits_for.get() == 0 {
+    pub fn count_down(&self) {
+        self.remaining.set(self.remaining.get() - 1);
+        if self.remaining.get() == 0 {
             self.last_report.notify_one();
         }
     }
 
-    pub async fn end(&self) {
-        if self.waits_for.get() > 0 {
+    pub async fn wait(&self) {
+        if self.remaining.get() > 0 {
             self.last_report.notified().await;
         }
     }
 }
 
 /// The range of revisions after which a watch can resume.
-pub struct Position {
+pub struct ResumeBounds {
     /// The highest revision that the client has seen, or the one before the watch's start.
     pub passed: i64,
     /// The revision up to which all events were delivered. `None` until the watch has reported.
@@ -53,7 +53,7 @@ pub struct Position {
 
 /// The highest revision after which all watches can resume, if there is one. For a stream without
 /// watches it is `newest`.
-pub fn common_revision(positions: impl Iterator<Item = Position>, newest: i64) -> Option<i64> {
+pub fn common_revision(positions: impl Iterator<Item = ResumeBounds>, newest: i64) -> Option<i64> {
     let (mut passed, mut complete) = (0, None);
     for position in positions {
         passed = passed.max(position.passed);

@@ -6,12 +6,12 @@ use bytes::Bytes;
 
 /// Cache limits in entries and bytes. The entry count matches etcd's proxy, and the byte limit is
 /// what a small machine can spare.
-const ANSWERS_MAX: usize = 2048;
+const ENTRIES_MAX: usize = 2048;
 const BYTES_MAX: usize = 64 << 20;
 
 /// The key of a cached response.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Question {
+pub struct CacheKey {
     /// The client's auth token. Only clients with the same token may see the response.
     pub token: Bytes,
     pub request: Bytes,
@@ -19,14 +19,14 @@ pub struct Question {
 
 #[derive(Debug)]
 struct Entry {
-    answer: Bytes,
+    response: Bytes,
     keys: (Bytes, Bytes),
-    used: u64,
+    last_used: u64,
 }
 
 #[derive(Debug, Default)]
 pub struct RangeCache {
-    entries: HashMap<Question, Entry>,
+    entries: HashMap<CacheKey, Entry>,
     bytes: usize,
     clock: u64,
     /// Newest revision that a client has compacted. Reads below it fail.
@@ -43,21 +43,21 @@ impl RangeCache {
         self.entries.len()
     }
 
-    pub fn contains(&self, question: &Question) -> bool {
-        self.entries.contains_key(question)
+    pub fn contains(&self, cache_key: &CacheKey) -> bool {
+        self.entries.contains_key(cache_key)
     }
 
-    pub fn remove(&mut self, question: &Question) {
-        if let Some(old) = self.entries.remove(question) {
-            self.bytes -= old.answer.len();
+    pub fn remove(&mut self, cache_key: &CacheKey) {
+        if let Some(old) = self.entries.remove(cache_key) {
+            self.bytes -= old.response.len();
         }
     }
 
-    pub fn get(&mut self, question: &Question) -> Option<Bytes> {
+    pub fn get(&mut self, cache_key: &CacheKey) -> Option<Bytes> {
         self.clock += 1;
-        let found = self.entries.get_mut(question).map(|entry| {
-            entry.used = self.clock;
-            entry.answer.clone()
+        let found = self.entries.get_mut(cache_key).map(|entry| {
+            entry.last_used = self.clock;
+            entry.response.clone()
         });
         match found {
             Some(_) => self.hits += 1,
@@ -66,37 +66,43 @@ impl RangeCache {
         found
     }
 
-    pub fn put(&mut self, question: Question, keys: (Bytes, Bytes), answer: Bytes, revision: i64) {
-        if revision < self.written || answer.len() > BYTES_MAX / 8 {
+    pub fn put(
+        &mut self,
+        cache_key: CacheKey,
+        keys: (Bytes, Bytes),
+        response: Bytes,
+        revision: i64,
+    ) {
+        if revision < self.written || response.len() > BYTES_MAX / 8 {
             return;
         }
         self.clock += 1;
-        self.bytes += answer.len();
-        let entry = Entry { answer, keys, used: self.clock };
-        if let Some(old) = self.entries.insert(question, entry) {
-            self.bytes -= old.answer.len();
+        self.bytes += response.len();
+        let entry = Entry { response, keys, last_used: self.clock };
+        if let Some(old) = self.entries.insert(cache_key, entry) {
+            self.bytes -= old.response.len();
         }
-        while self.entries.len() > ANSWERS_MAX || self.bytes > BYTES_MAX {
-            let oldest = self.entries.iter().min_by_key(|(_, entry)| entry.used);
-            let Some(oldest) = oldest.map(|(question, _)| question.clone()) else { return };
+        while self.entries.len() > ENTRIES_MAX || self.bytes > BYTES_MAX {
+            let oldest = self.entries.iter().min_by_key(|(_, entry)| entry.last_used);
+            let Some(oldest) = oldest.map(|(cache_key, _)| cache_key.clone()) else { return };
             self.remove(&oldest);
         }
     }
 
     /// Invalidates the responses that cover these keys, which were written at `revision`.
-    pub fn forget(&mut self, keys: &[(Bytes, Bytes)], revision: i64) {
+    pub fn invalidate(&mut self, keys: &[(Bytes, Bytes)], revision: i64) {
         self.written = self.written.max(revision);
         let bytes = &mut self.bytes;
         self.entries.retain(|_, entry| {
             let is_kept = !keys.iter().any(|keys| overlap(keys, &entry.keys));
             if !is_kept {
-                *bytes -= entry.answer.len();
+                *bytes -= entry.response.len();
             }
             is_kept
         });
     }
 
-    pub fn compacted(&mut self, revision: i64) {
+    pub fn set_compacted(&mut self, revision: i64) {
         self.compacted = self.compacted.max(revision);
     }
 
@@ -128,36 +134,36 @@ mod tests {
         Bytes::from_static(text.as_bytes())
     }
 
-    fn question(request: &'static str) -> Question {
-        Question { token: Bytes::new(), request: bytes(request) }
+    fn cache_key_for(request: &'static str) -> CacheKey {
+        CacheKey { token: Bytes::new(), request: bytes(request) }
     }
 
     #[test]
-    fn a_write_ends_the_answers_it_touches_and_no_older_one_comes_after_it() {
+    fn write_invalidates_overlapping_and_blocks_stale_entries() {
         let mut cache = RangeCache::default();
         for (request, key, end) in [("b", "b", ""), ("a-c", "a", "c"), ("d-", "d", "\0")] {
-            cache.put(question(request), (bytes(key), bytes(end)), bytes(request), 5);
+            cache.put(cache_key_for(request), (bytes(key), bytes(end)), bytes(request), 5);
         }
-        cache.forget(&[(bytes("b"), bytes(""))], 6);
-        assert_eq!(cache.get(&question("b")), None);
-        assert_eq!(cache.get(&question("a-c")), None);
-        assert_eq!(cache.get(&question("d-")), Some(bytes("d-")));
-        cache.put(question("b"), (bytes("b"), bytes("")), bytes("old"), 5);
-        assert_eq!(cache.get(&question("b")), None);
-        cache.forget(&[(bytes("x"), bytes("z"))], 7);
+        cache.invalidate(&[(bytes("b"), bytes(""))], 6);
+        assert_eq!(cache.get(&cache_key_for("b")), None);
+        assert_eq!(cache.get(&cache_key_for("a-c")), None);
+        assert_eq!(cache.get(&cache_key_for("d-")), Some(bytes("d-")));
+        cache.put(cache_key_for("b"), (bytes("b"), bytes("")), bytes("old"), 5);
+        assert_eq!(cache.get(&cache_key_for("b")), None);
+        cache.invalidate(&[(bytes("x"), bytes("z"))], 7);
         assert_eq!((cache.len(), cache.bytes, cache.hits, cache.misses), (0, 0, 1, 3));
     }
 
     #[test]
-    fn the_longest_unused_goes_first() {
+    fn evicts_least_recently_used() {
         let mut cache = RangeCache::default();
         let ask =
-            |number: usize| Question { token: Bytes::new(), request: number.to_string().into() };
-        for number in 0..=ANSWERS_MAX {
+            |number: usize| CacheKey { token: Bytes::new(), request: number.to_string().into() };
+        for number in 0..=ENTRIES_MAX {
             cache.put(ask(number), (bytes("a"), bytes("")), bytes("x"), 1);
             cache.get(&ask(0));
         }
-        assert_eq!(cache.len(), ANSWERS_MAX);
+        assert_eq!(cache.len(), ENTRIES_MAX);
         assert!(cache.get(&ask(0)).is_some() && cache.get(&ask(1)).is_none());
     }
 }

@@ -10,19 +10,19 @@ use prost::Message;
 use serde::{Deserialize, Serialize};
 
 use super::namespace::Namespace;
-use super::options::Meeting;
-use super::renewals::Renewals;
-use crate::connections::grpc_client::{Call, GrpcClient};
+use super::options::ResolverOptions;
+use super::renewals::LeaseRenewals;
+use crate::connections::grpc_client::{GrpcClient, UpstreamCall};
 use crate::connections::reply::Status;
 use crate::log::Log;
 use crate::machine::runtime::time;
 
 /// Delay before retrying a failed call to the cluster.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The value of a registration key, in the format of etcd's resolver.
 #[derive(Debug, Deserialize, Serialize)]
-struct Entry {
+struct EndpointEntry {
     #[serde(rename = "Addr")]
     address: String,
     /// JSON inside a string.
@@ -49,21 +49,23 @@ pub fn member(address: &str, name: &str) -> pb::Member {
 }
 
 /// Returns all registered proxies.
-pub async fn members(
+pub async fn list_proxies(
     upstream: &GrpcClient,
     namespace: &Namespace,
     prefix: &str,
 ) -> Result<Vec<pb::Member>, Status> {
     let mut key = Bytes::from(format!("{prefix}/"));
     let mut end = Bytes::from(format!("{prefix}0"));
-    namespace.add_range(&mut key, &mut end);
+    namespace.prefix_range(&mut key, &mut end);
     let request = pb::RangeRequest { key, range_end: end, ..pb::RangeRequest::default() };
-    let call = Call::own("/etcdserverpb.KV/Range");
-    let answer = upstream.ask(&call, &request.encode_to_vec().into(), true).await?;
-    let pairs = pb::RangeResponse::decode(answer).map(|answer| answer.kvs).unwrap_or_default();
+    let call = UpstreamCall::internal("/etcdserverpb.KV/Range");
+    let response = upstream.call_unary(&call, &request.encode_to_vec().into(), true).await?;
+    let pairs =
+        pb::RangeResponse::decode(response).map(|response| response.kvs).unwrap_or_default();
     // The prefix may also contain keys that are not registrations.
-    let entries = pairs.iter().filter_map(|pair| serde_json::from_slice::<Entry>(&pair.value).ok());
-    let member_of = |entry: Entry| {
+    let entries =
+        pairs.iter().filter_map(|pair| serde_json::from_slice::<EndpointEntry>(&pair.value).ok());
+    let member_of = |entry: EndpointEntry| {
         let metadata = serde_json::from_str::<Metadata>(&entry.metadata).unwrap_or_default();
         member(&entry.address, &metadata.name)
     };
@@ -71,33 +73,33 @@ pub async fn members(
 }
 
 /// Registers this proxy, and renews its lease until the process ends.
-pub async fn stay(
+pub async fn keep_registered(
     upstream: Rc<GrpcClient>,
-    renewals: Rc<Renewals>,
+    renewals: Rc<LeaseRenewals>,
     namespace: Namespace,
-    meeting: Meeting,
+    resolver: ResolverOptions,
     address: String,
     log: Rc<Log>,
 ) {
     loop {
-        let lease = match register(&upstream, &namespace, &meeting, &address).await {
+        let lease = match register(&upstream, &namespace, &resolver, &address).await {
             Ok(lease) => lease,
             Err(status) => {
                 let fields = [("error", (&status.message).into())];
                 log.warn("failed to register this proxy; trying again", &fields);
-                time::sleep(RETRY).await;
+                time::sleep(RETRY_DELAY).await;
                 continue;
             }
         };
         log.info("registered this proxy", &[("address", (&address).into())]);
-        let every = Duration::from_secs(meeting.ttl_s.unsigned_abs()) / 3;
+        let interval = Duration::from_secs(resolver.ttl_s.unsigned_abs()) / 3;
         loop {
-            time::sleep(every).await;
+            time::sleep(interval).await;
             match renewals.renew(&Bytes::new(), lease).await {
-                Ok(answer) if answer.ttl > 0 => {}
+                Ok(response) if response.ttl > 0 => {}
                 // The lease has expired, so register again.
                 Ok(_) => break,
-                Err(_) => time::sleep(RETRY).await,
+                Err(_) => time::sleep(RETRY_DELAY).await,
             }
         }
     }
@@ -106,21 +108,22 @@ pub async fn stay(
 async fn register(
     upstream: &GrpcClient,
     namespace: &Namespace,
-    meeting: &Meeting,
+    resolver: &ResolverOptions,
     address: &str,
 ) -> Result<i64, Status> {
-    let grant = pb::LeaseGrantRequest { ttl: meeting.ttl_s, id: 0 };
-    let call = Call::own("/etcdserverpb.Lease/LeaseGrant");
-    let answer = upstream.ask(&call, &grant.encode_to_vec().into(), true).await?;
-    let lease = pb::LeaseGrantResponse::decode(answer).map(|answer| answer.id).unwrap_or_default();
-    let mut key = Bytes::from(format!("{}/{address}", meeting.prefix));
-    namespace.add(&mut key);
+    let grant = pb::LeaseGrantRequest { ttl: resolver.ttl_s, id: 0 };
+    let call = UpstreamCall::internal("/etcdserverpb.Lease/LeaseGrant");
+    let response = upstream.call_unary(&call, &grant.encode_to_vec().into(), true).await?;
+    let lease =
+        pb::LeaseGrantResponse::decode(response).map(|response| response.id).unwrap_or_default();
+    let mut key = Bytes::from(format!("{}/{address}", resolver.prefix));
+    namespace.prefix_key(&mut key);
     let metadata = serde_json::to_string(&Metadata { name: host_name() }).unwrap_or_default();
-    let entry = Entry { address: address.to_owned(), metadata };
+    let entry = EndpointEntry { address: address.to_owned(), metadata };
     let value = serde_json::to_vec(&entry).unwrap_or_default().into();
     let put = pb::PutRequest { key, value, lease, ..pb::PutRequest::default() };
-    let call = Call::own("/etcdserverpb.KV/Put");
+    let call = UpstreamCall::internal("/etcdserverpb.KV/Put");
     // The put is idempotent.
-    upstream.ask(&call, &put.encode_to_vec().into(), true).await?;
+    upstream.call_unary(&call, &put.encode_to_vec().into(), true).await?;
     Ok(lease)
 }

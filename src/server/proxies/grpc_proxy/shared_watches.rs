@@ -21,9 +21,9 @@ use prost::Message;
 
 use super::authorization::{may_read, token_headers};
 use super::namespace::Namespace;
-use super::progress::{Position, Round, common_revision};
-use crate::connections::grpc_client::{Call, GrpcClient};
-use crate::connections::reply::{Part, Status, framed};
+use super::progress::{ProgressRound, ResumeBounds, common_revision};
+use crate::connections::grpc_client::{GrpcClient, UpstreamCall};
+use crate::connections::reply::{BodyPart, Status, framed};
 use crate::machine::runtime::sync::{Notify, mpsc};
 use crate::machine::runtime::{select, task, time};
 
@@ -31,17 +31,17 @@ const PATH: &str = "/etcdserverpb.Watch/Watch";
 /// Maximum number of responses queued for one client.
 pub const RESPONSES_MAX: usize = 1024;
 /// How long a shared watch waits for a receiver with a full queue.
-const PATIENCE: Duration = Duration::from_millis(50);
+const SLOW_RECEIVER_TIMEOUT: Duration = Duration::from_millis(50);
 /// Shared watches with fewer receivers than this are merged into others.
-const FEW: usize = 5;
+const MERGE_THRESHOLD: usize = 5;
 /// The watch ID of responses that apply to all watches of a stream.
-const ALL: i64 = -1;
+const ALL_WATCHES_ID: i64 = -1;
 /// Delay before reopening a broken watch.
-const REOPEN: Duration = Duration::from_millis(100);
+const REOPEN_DELAY: Duration = Duration::from_millis(100);
 
 /// Identifies a shared watch. Watches can be shared if they have the same keys and the same user.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Subject {
+pub struct WatchKey {
     pub key: Bytes,
     pub end: Bytes,
     pub token: Bytes,
@@ -49,107 +49,111 @@ pub struct Subject {
     pub needs_leader: bool,
 }
 
-impl Subject {
-    fn call(&self) -> Call {
+impl WatchKey {
+    fn upstream_call(&self) -> UpstreamCall {
         let mut headers = token_headers(&self.token);
         if self.needs_leader {
             headers.insert("hasleader", HeaderValue::from_static("true"));
         }
-        Call::of(PATH, &headers)
+        UpstreamCall::for_client(PATH, &headers)
     }
 }
 
 /// The watches of one stream, by their ids.
-pub type Receivers = BTreeMap<i64, (Subject, Rc<Receiver>)>;
+pub type WatchReceivers = BTreeMap<i64, (WatchKey, Rc<WatchReceiver>)>;
 
 /// One watch of a client.
-pub struct Receiver {
+pub struct WatchReceiver {
     pub id: i64,
-    out: mpsc::Sender<Part>,
+    out: mpsc::Sender<BodyPart>,
     /// Next revision that the client needs. Older events are skipped.
     next: Cell<i64>,
     /// The highest header revision sent to the client. After a reconnect, the new member may be
     /// behind it.
-    shown: Cell<i64>,
+    last_header_revision: Cell<i64>,
     is_created: Cell<bool>,
-    wants_old_values: bool,
+    wants_prev_kv: bool,
     wants_progress: bool,
-    ignores: Vec<i32>,
+    filters: Vec<i32>,
     /// The round of a progress request that waits for this watch.
-    round: RefCell<Option<Rc<Round>>>,
+    round: RefCell<Option<Rc<ProgressRound>>>,
     /// Revision of the last report for such a round.
     reported: Cell<Option<i64>>,
-    is_over: Cell<bool>,
+    is_ended: Cell<bool>,
 }
 
-impl Receiver {
-    pub fn new(id: i64, request: &WatchCreateRequest, out: mpsc::Sender<Part>) -> Receiver {
-        Receiver {
+impl WatchReceiver {
+    pub fn new(
+        id: i64,
+        request: &WatchCreateRequest,
+        out: mpsc::Sender<BodyPart>,
+    ) -> WatchReceiver {
+        WatchReceiver {
             id,
             out,
             next: Cell::new(request.start_revision),
-            shown: Cell::new(0),
+            last_header_revision: Cell::new(0),
             is_created: Cell::new(false),
-            wants_old_values: request.prev_kv,
+            wants_prev_kv: request.prev_kv,
             wants_progress: request.progress_notify,
-            ignores: request.filters.clone(),
+            filters: request.filters.clone(),
             round: RefCell::default(),
             reported: Cell::new(None),
-            is_over: Cell::new(false),
+            is_ended: Cell::new(false),
         }
     }
 
     /// Marks this watch as ended, so that no progress request waits for it.
     pub fn end(&self) {
-        self.is_over.set(true);
+        self.is_ended.set(true);
         if let Some(round) = self.round.take() {
-            round.count();
+            round.count_down();
         }
     }
 
     /// Records that the shared watch has sent all events up to `revision`.
-    fn report(&self, revision: i64) {
-        if self.is_reached(revision)
+    fn report_progress(&self, revision: i64) {
+        if self.may_report_progress(revision)
             && let Some(round) = self.round.take()
         {
             self.reported.set(Some(revision));
-            round.count();
+            round.count_down();
         }
     }
 
     /// Returns `None` if the watch has ended.
-    fn position(&self) -> Option<Position> {
+    fn resume_bounds(&self) -> Option<ResumeBounds> {
         let last = self.next.get().saturating_sub(1);
         let complete = self.reported.get().map(|reported| reported.max(last));
-        let passed = last.max(self.shown.get());
-        (!self.is_over.get()).then_some(Position { passed, complete })
+        let passed = last.max(self.last_header_revision.get());
+        (!self.is_ended.get()).then_some(ResumeBounds { passed, complete })
     }
 
     /// Whether progress up to `revision` may be reported to the client. The shared watch may be
     /// behind the client, which would get duplicate events if it resumed from there.
-    fn is_reached(&self, revision: i64) -> bool {
+    fn may_report_progress(&self, revision: i64) -> bool {
         revision + 1 >= self.next.get()
     }
 
-    fn is_asked(&self) -> bool {
+    fn awaits_progress(&self) -> bool {
         self.round.borrow().is_some()
     }
 
     /// Builds this client's view of a response, or `None` if the response has nothing for it.
-    fn part(&self, response: &WatchResponse, namespace: &Namespace) -> Option<Part> {
+    fn filter_response(&self, response: &WatchResponse, namespace: &Namespace) -> Option<BodyPart> {
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
-        let mut told = WatchResponse {
+        let mut outgoing = WatchResponse {
             header: response.header,
             watch_id: self.id,
             ..WatchResponse::default()
         };
         if response.events.is_empty() {
             // A response without events means that everything up to its revision has been sent.
-            let is_told = self.wants_progress
-                && response.watch_id != ALL
-                && self.is_reached(revision)
-                && revision >= self.shown.get();
-            return is_told.then(|| self.show(told));
+            let should_send = self.wants_progress
+                && response.watch_id != ALL_WATCHES_ID
+                && self.may_report_progress(revision)
+                && revision >= self.last_header_revision.get();
+            return should_send.then(|| self.encode(outgoing));
         }
         let is_wanted = |event: &&norn_proto::mvccpb::Event| {
             let ignored = match event.r#type() {
@@ -157,68 +161,68 @@ impl Receiver {
                 EventType::Delete => FilterType::Nodelete,
             };
             let revision = event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
-            revision >= self.next.get() && !self.ignores.contains(&(ignored as i32))
+            revision >= self.next.get() && !self.filters.contains(&(ignored as i32))
         };
         for event in response.events.iter().filter(is_wanted) {
             let mut event = event.clone();
-            if !self.wants_old_values {
+            if !self.wants_prev_kv {
                 event.prev_kv = None;
             }
-            namespace.remove_pairs(event.kv.iter_mut().chain(&mut event.prev_kv));
-            told.events.push(event);
+            namespace.strip_kvs(event.kv.iter_mut().chain(&mut event.prev_kv));
+            outgoing.events.push(event);
         }
-        (!told.events.is_empty()).then(|| self.show(told))
+        (!outgoing.events.is_empty()).then(|| self.encode(outgoing))
     }
 
     /// Encodes a response, keeping the header revision monotonic.
-    fn show(&self, mut told: WatchResponse) -> Part {
-        let header = told.header.get_or_insert_default();
-        header.revision = header.revision.max(self.shown.get());
-        self.shown.set(header.revision);
-        Part::Message(framed(&told.encode_to_vec()))
+    fn encode(&self, mut outgoing: WatchResponse) -> BodyPart {
+        let header = outgoing.header.get_or_insert_default();
+        header.revision = header.revision.max(self.last_header_revision.get());
+        self.last_header_revision.set(header.revision);
+        BodyPart::Message(framed(&outgoing.encode_to_vec()))
     }
 
     /// Builds the watch's `created` response. Without a start revision, the client gets the events
     /// after the header's revision.
-    fn created(&self, header: pb::ResponseHeader) -> Part {
+    fn created_response(&self, header: pb::ResponseHeader) -> BodyPart {
         self.is_created.set(true);
         let header = Some(header);
-        let told =
+        let outgoing =
             WatchResponse { header, watch_id: self.id, created: true, ..WatchResponse::default() };
-        self.show(told)
+        self.encode(outgoing)
     }
 }
 
 /// One upstream watch and its receivers.
-struct Shared {
+struct UpstreamWatch {
     /// The lowest revision that the next event can have, or 0 if the watch has not started.
     next: Cell<i64>,
-    receivers: RefCell<Vec<Rc<Receiver>>>,
+    receivers: RefCell<Vec<Rc<WatchReceiver>>>,
     /// Whether the watch serves a single slow receiver and waits for it.
-    is_patient: Cell<bool>,
-    unwanted: Notify,
+    is_dedicated: Cell<bool>,
+    abandoned: Notify,
     /// Notified when a receiver requests progress.
-    asked: Notify,
+    progress_requested: Notify,
 }
 
-impl Shared {
+impl UpstreamWatch {
     /// Advances to a compacted revision and removes the receivers that need older events. The
     /// others joined at a later revision and have lost nothing.
-    fn skip_to(&self, compacted: i64) -> Vec<Rc<Receiver>> {
+    fn skip_to(&self, compacted: i64) -> Vec<Rc<WatchReceiver>> {
         self.next.set(compacted);
         let mut receivers = self.receivers.borrow_mut();
         receivers.extract_if(.., |receiver| receiver.next.get() < compacted).collect()
     }
 
-    fn ask_for_progress(&self) {
-        if self.receivers.borrow().iter().any(|receiver| receiver.is_asked()) {
-            self.asked.notify_one();
+    fn request_progress(&self) {
+        if self.receivers.borrow().iter().any(|receiver| receiver.awaits_progress()) {
+            self.progress_requested.notify_one();
         }
     }
 }
 
 /// How an upstream watch ended.
-enum End {
+enum WatchEnd {
     /// The member cancelled it.
     Canceled(WatchResponse),
     Failed(Status),
@@ -229,7 +233,7 @@ enum End {
 pub struct SharedWatches {
     upstream: Rc<GrpcClient>,
     namespace: Namespace,
-    shared: RefCell<BTreeMap<Subject, Vec<Rc<Shared>>>>,
+    shared: RefCell<BTreeMap<WatchKey, Vec<Rc<UpstreamWatch>>>>,
     /// Newest revision that any client has seen.
     newest: Cell<i64>,
     /// Number of events that the cluster did not have to send again.
@@ -248,7 +252,7 @@ impl SharedWatches {
     }
 
     /// Records that a client has seen this revision. New watches must start after it.
-    pub fn told(&self, revision: i64) {
+    pub fn observe_revision(&self, revision: i64) {
         self.newest.set(self.newest.get().max(revision));
     }
 
@@ -266,146 +270,164 @@ impl SharedWatches {
     ///
     /// It joins a shared watch only if a member has just authorized it. Otherwise it gets a watch of
     /// its own, which the member accepts or refuses.
-    pub async fn join(self: &Rc<Self>, subject: &Subject, receiver: &Rc<Receiver>, start: i64) {
-        let Subject { key, end, token, .. } = subject;
-        let may_join = self.joinable(subject, start).is_some()
+    pub async fn join(
+        self: &Rc<Self>,
+        watch_key: &WatchKey,
+        receiver: &Rc<WatchReceiver>,
+        start: i64,
+    ) {
+        let WatchKey { key, end, token, .. } = watch_key;
+        let may_join = self.joinable(watch_key, start).is_some()
             && may_read(&self.upstream, token, key, end).await;
         // Reserve capacity for the first response now, so that nothing below awaits and no event
         // can slip in between.
-        let Ok(room) = receiver.out.reserve().await else { return };
+        let Ok(permit) = receiver.out.reserve().await else { return };
         // The shared watch may have advanced or ended meanwhile.
-        let Some(shared) = self.joinable(subject, start).filter(|_| may_join) else {
-            drop(room);
-            return self.begin(subject, Rc::clone(receiver), start, false);
+        let Some(shared) = self.joinable(watch_key, start).filter(|_| may_join) else {
+            drop(permit);
+            return self.spawn_upstream(watch_key, Rc::clone(receiver), start, false);
         };
         let newest = self.newest.get();
         if start == 0 {
             receiver.next.set(newest + 1);
         }
-        room.send(receiver.created(pb::ResponseHeader { revision: newest, ..Default::default() }));
+        permit.send(
+            receiver
+                .created_response(pb::ResponseHeader { revision: newest, ..Default::default() }),
+        );
         shared.receivers.borrow_mut().push(Rc::clone(receiver));
     }
 
     /// A shared watch that has not passed the revision `start`.
-    fn joinable(&self, subject: &Subject, start: i64) -> Option<Rc<Shared>> {
+    fn joinable(&self, watch_key: &WatchKey, start: i64) -> Option<Rc<UpstreamWatch>> {
         // A watch from the current revision must not join one that starts in the future.
         let latest = if start == 0 { self.newest.get() + 1 } else { start };
-        let fits = |shared: &&Rc<Shared>| {
+        let fits = |shared: &&Rc<UpstreamWatch>| {
             let next = shared.next.get();
-            !shared.is_patient.get() && next != 0 && next <= latest
+            !shared.is_dedicated.get() && next != 0 && next <= latest
         };
-        self.shared.borrow().get(subject)?.iter().find(fits).cloned()
+        self.shared.borrow().get(watch_key)?.iter().find(fits).cloned()
     }
 
-    fn begin(
+    fn spawn_upstream(
         self: &Rc<Self>,
-        subject: &Subject,
-        receiver: Rc<Receiver>,
+        watch_key: &WatchKey,
+        receiver: Rc<WatchReceiver>,
         start: i64,
-        is_patient: bool,
+        is_dedicated: bool,
     ) {
-        let shared = Rc::new(Shared {
+        let shared = Rc::new(UpstreamWatch {
             next: Cell::new(0),
             receivers: RefCell::new(vec![receiver]),
-            is_patient: Cell::new(is_patient),
-            unwanted: Notify::new(),
-            asked: Notify::new(),
+            is_dedicated: Cell::new(is_dedicated),
+            abandoned: Notify::new(),
+            progress_requested: Notify::new(),
         });
-        self.shared.borrow_mut().entry(subject.clone()).or_default().push(Rc::clone(&shared));
-        task::spawn_local(Rc::clone(self).follow(subject.clone(), shared, start));
+        self.shared.borrow_mut().entry(watch_key.clone()).or_default().push(Rc::clone(&shared));
+        task::spawn_local(Rc::clone(self).run_upstream(watch_key.clone(), shared, start));
     }
 
     /// Starts a round of a progress request. It ends when the client's watches have all events up
     /// to now.
-    pub fn ask(&self, receivers: &Receivers, number: u32) -> Rc<Round> {
-        let open = || receivers.values().filter(|(_, receiver)| !receiver.is_over.get());
-        let round = Rc::new(Round::new(number, open().count()));
+    pub fn start_progress_round(
+        &self,
+        receivers: &WatchReceivers,
+        number: u32,
+    ) -> Rc<ProgressRound> {
+        let open = || receivers.values().filter(|(_, receiver)| !receiver.is_ended.get());
+        let round = Rc::new(ProgressRound::new(number, open().count()));
         for (_, receiver) in open() {
             receiver.round.replace(Some(Rc::clone(&round)));
         }
-        for (subject, _) in open() {
-            let all = self.shared.borrow().get(subject).cloned().unwrap_or_default();
-            all.iter().for_each(|shared| shared.ask_for_progress());
+        for (watch_key, _) in open() {
+            let all = self.shared.borrow().get(watch_key).cloned().unwrap_or_default();
+            all.iter().for_each(|shared| shared.request_progress());
         }
         round
     }
 
     /// The response to a progress request, if one revision suits all of a client's watches. It must
     /// be sent immediately, before any further event.
-    pub fn progress(&self, receivers: &Receivers) -> Option<Part> {
-        let positions = receivers.values().filter_map(|(_, receiver)| receiver.position());
+    pub fn progress_response(&self, receivers: &WatchReceivers) -> Option<BodyPart> {
+        let positions = receivers.values().filter_map(|(_, receiver)| receiver.resume_bounds());
         let revision = common_revision(positions, self.newest.get())?;
         for (_, receiver) in receivers.values() {
-            receiver.shown.set(revision);
+            receiver.last_header_revision.set(revision);
         }
         let header = Some(pb::ResponseHeader { revision, ..Default::default() });
-        let told = WatchResponse { header, watch_id: ALL, ..WatchResponse::default() };
-        Some(Part::Message(framed(&told.encode_to_vec())))
+        let outgoing =
+            WatchResponse { header, watch_id: ALL_WATCHES_ID, ..WatchResponse::default() };
+        Some(BodyPart::Message(framed(&outgoing.encode_to_vec())))
     }
 
     /// Removes a receiver that its client has cancelled.
-    pub fn leave(&self, subject: &Subject, receiver: &Rc<Receiver>) {
-        let all = self.shared.borrow().get(subject).cloned().unwrap_or_default();
+    pub fn leave(&self, watch_key: &WatchKey, receiver: &Rc<WatchReceiver>) {
+        let all = self.shared.borrow().get(watch_key).cloned().unwrap_or_default();
         for shared in all {
             let mut receivers = shared.receivers.borrow_mut();
             receivers.retain(|other| !Rc::ptr_eq(other, receiver));
             if receivers.is_empty() {
                 // The task ends later. A receiver that joined in the meantime would never get an
                 // event.
-                self.remove(subject, &shared);
-                shared.unwanted.notify_one();
+                self.remove(watch_key, &shared);
+                shared.abandoned.notify_one();
             }
         }
     }
 
-    fn remove(&self, subject: &Subject, shared: &Rc<Shared>) {
+    fn remove(&self, watch_key: &WatchKey, shared: &Rc<UpstreamWatch>) {
         let mut all = self.shared.borrow_mut();
-        if let Some(others) = all.get_mut(subject) {
+        if let Some(others) = all.get_mut(watch_key) {
             others.retain(|other| !Rc::ptr_eq(other, shared));
             if others.is_empty() {
-                all.remove(subject);
+                all.remove(watch_key);
             }
         }
     }
 
     /// Keeps an upstream watch open for as long as it has receivers.
-    async fn follow(self: Rc<Self>, subject: Subject, shared: Rc<Shared>, start: i64) {
+    async fn run_upstream(
+        self: Rc<Self>,
+        watch_key: WatchKey,
+        shared: Rc<UpstreamWatch>,
+        start: i64,
+    ) {
         loop {
             let from = match shared.next.get() {
                 0 => start,
                 next => next,
             };
             let end = select! {
-                end = self.watch(&subject, &shared, from) => end,
-                () = shared.unwanted.notified() => break,
+                end = self.watch_once(&watch_key, &shared, from) => end,
+                () = shared.abandoned.notified() => break,
             };
             let receivers = match &end {
-                End::Merged => break,
-                End::Failed(status)
+                WatchEnd::Merged => break,
+                WatchEnd::Failed(status)
                     if status.code == Code::Unavailable as u8
                         && status.message != Error::NoLeader.to_string() =>
                 {
-                    time::sleep(REOPEN).await;
+                    time::sleep(REOPEN_DELAY).await;
                     if shared.receivers.borrow().is_empty() {
                         break;
                     }
                     continue;
                 }
-                End::Canceled(response) if response.compact_revision > from.max(0) => {
+                WatchEnd::Canceled(response) if response.compact_revision > from.max(0) => {
                     shared.skip_to(response.compact_revision)
                 }
                 _ => std::mem::take(&mut *shared.receivers.borrow_mut()),
             };
             for receiver in receivers {
                 let part = match &end {
-                    End::Failed(status) => Part::End(status.clone()),
-                    End::Canceled(response) => {
+                    WatchEnd::Failed(status) => BodyPart::End(status.clone()),
+                    WatchEnd::Canceled(response) => {
                         let created = response.created && !receiver.is_created.get();
-                        let told =
+                        let outgoing =
                             WatchResponse { watch_id: receiver.id, created, ..response.clone() };
-                        Part::Message(framed(&told.encode_to_vec()))
+                        BodyPart::Message(framed(&outgoing.encode_to_vec()))
                     }
-                    End::Merged => continue,
+                    WatchEnd::Merged => continue,
                 };
                 // Use a separate task, because the client may be slow to read. Progress responses
                 // must follow the cancellation, because events before it may be missing.
@@ -418,59 +440,66 @@ impl SharedWatches {
                 break;
             }
         }
-        self.remove(&subject, &shared);
+        self.remove(&watch_key, &shared);
     }
 
-    async fn watch(self: &Rc<Self>, subject: &Subject, shared: &Rc<Shared>, from: i64) -> End {
+    async fn watch_once(
+        self: &Rc<Self>,
+        watch_key: &WatchKey,
+        shared: &Rc<UpstreamWatch>,
+        from: i64,
+    ) -> WatchEnd {
         let request = WatchCreateRequest {
-            key: subject.key.clone(),
-            range_end: subject.end.clone(),
+            key: watch_key.key.clone(),
+            range_end: watch_key.end.clone(),
             start_revision: from,
             prev_kv: true,
             progress_notify: true,
             ..WatchCreateRequest::default()
         };
         let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(request)) };
-        let mut exchange = match self.upstream.open(&subject.call()) {
-            Ok(exchange) => exchange,
-            Err(status) => return End::Failed(status),
+        let mut upstream_stream = match self.upstream.open(&watch_key.upstream_call()) {
+            Ok(upstream_stream) => upstream_stream,
+            Err(status) => return WatchEnd::Failed(status),
         };
-        exchange.say(&request.encode_to_vec(), false);
+        upstream_stream.send(&request.encode_to_vec(), false);
         loop {
             let answer = select! {
-                answer = exchange.next() => answer,
-                () = shared.asked.notified() => {
+                answer = upstream_stream.next() => answer,
+                () = shared.progress_requested.notified() => {
                     let request = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
                     let request = WatchRequest { request_union: Some(request) };
-                    exchange.say(&request.encode_to_vec(), false);
+                    upstream_stream.send(&request.encode_to_vec(), false);
                     continue;
                 }
             };
             let message = match answer {
                 Ok(Some(message)) => message,
                 Ok(None) => {
-                    return End::Failed(Status::new(
+                    return WatchEnd::Failed(Status::new(
                         Code::Unavailable,
                         "the member ended the watch",
                     ));
                 }
-                Err(status) => return End::Failed(status),
+                Err(status) => return WatchEnd::Failed(status),
             };
             let response = match WatchResponse::decode(message) {
                 Ok(response) => response,
-                Err(error) => return End::Failed(Status::new(Code::Internal, error.to_string())),
+                Err(error) => {
+                    return WatchEnd::Failed(Status::new(Code::Internal, error.to_string()));
+                }
             };
             if response.canceled {
-                return End::Canceled(response);
+                return WatchEnd::Canceled(response);
             }
             let revision = response.header.as_ref().map_or(0, |header| header.revision);
             if response.created {
                 if shared.next.get() == 0 {
                     shared.next.set(if from == 0 { revision + 1 } else { from });
                 }
-                self.told(revision);
-                self.begun(shared, response.header.unwrap_or_default()).await;
-                shared.ask_for_progress();
+                self.observe_revision(revision);
+                self.send_created(shared, response.header.unwrap_or_default()).await;
+                shared.request_progress();
                 continue;
             }
             // Advance `next` before sending the events, so that a receiver that joins meanwhile
@@ -478,15 +507,15 @@ impl SharedWatches {
             let last = response.events.last().and_then(|event| event.kv.as_ref());
             let next = last.map_or(revision, |kv| kv.mod_revision) + 1;
             shared.next.set(next.max(shared.next.get()));
-            self.told(next - 1);
-            self.tell(subject, shared, &response).await;
-            if self.merge(subject, shared) {
-                return End::Merged;
+            self.observe_revision(next - 1);
+            self.broadcast(watch_key, shared, &response).await;
+            if self.try_merge(watch_key, shared) {
+                return WatchEnd::Merged;
             }
         }
     }
 
-    async fn begun(&self, shared: &Shared, header: pb::ResponseHeader) {
+    async fn send_created(&self, shared: &UpstreamWatch, header: pb::ResponseHeader) {
         let receivers = shared.receivers.borrow().clone();
         for receiver in receivers.iter().filter(|receiver| !receiver.is_created.get()) {
             if receiver.next.get() == 0 {
@@ -494,14 +523,14 @@ impl SharedWatches {
             }
             // A send error means that the client is gone, which the task reading its requests will
             // notice.
-            let _ = receiver.out.send(receiver.created(header)).await;
+            let _ = receiver.out.send(receiver.created_response(header)).await;
         }
     }
 
-    async fn tell(
+    async fn broadcast(
         self: &Rc<Self>,
-        subject: &Subject,
-        shared: &Rc<Shared>,
+        watch_key: &WatchKey,
+        shared: &Rc<UpstreamWatch>,
         response: &WatchResponse,
     ) {
         let receivers = shared.receivers.borrow().clone();
@@ -509,50 +538,51 @@ impl SharedWatches {
         self.events_saved.set(self.events_saved.get() + saved as u64);
         for receiver in &receivers {
             let last = response.events.last().and_then(|event| event.kv.as_ref());
-            let told_up_to = last.map_or(0, |kv| kv.mod_revision);
+            let sent_up_to = last.map_or(0, |kv| kv.mod_revision);
             if response.events.is_empty()
                 && let Some(header) = response.header
             {
-                receiver.report(header.revision);
+                receiver.report_progress(header.revision);
             }
-            let Some(part) = receiver.part(response, &self.namespace) else {
-                receiver.next.set(receiver.next.get().max(told_up_to + 1));
+            let Some(part) = receiver.filter_response(response, &self.namespace) else {
+                receiver.next.set(receiver.next.get().max(sent_up_to + 1));
                 continue;
             };
             let sent = receiver.out.send(part);
             if receivers.len() == 1 {
                 let _ = sent.await;
-            } else if time::timeout(PATIENCE, sent).await.is_err() {
-                self.leave(subject, receiver);
-                self.begin(subject, Rc::clone(receiver), receiver.next.get(), true);
+            } else if time::timeout(SLOW_RECEIVER_TIMEOUT, sent).await.is_err() {
+                self.leave(watch_key, receiver);
+                self.spawn_upstream(watch_key, Rc::clone(receiver), receiver.next.get(), true);
                 continue;
             }
-            receiver.next.set(receiver.next.get().max(told_up_to + 1));
+            receiver.next.set(receiver.next.get().max(sent_up_to + 1));
         }
     }
 
     /// Moves the receivers of a small watch to another one that is not ahead of it.
-    fn merge(&self, subject: &Subject, shared: &Rc<Shared>) -> bool {
+    fn try_merge(&self, watch_key: &WatchKey, shared: &Rc<UpstreamWatch>) -> bool {
         let mut own = shared.receivers.borrow_mut();
-        if own.len() >= FEW {
+        if own.len() >= MERGE_THRESHOLD {
             return false;
         }
-        if shared.is_patient.get() {
-            let reads_again = |receiver: &Rc<Receiver>| receiver.out.capacity() > RESPONSES_MAX / 2;
-            if !own.iter().all(reads_again) {
+        if shared.is_dedicated.get() {
+            let has_caught_up =
+                |receiver: &Rc<WatchReceiver>| receiver.out.capacity() > RESPONSES_MAX / 2;
+            if !own.iter().all(has_caught_up) {
                 return false;
             }
-            shared.is_patient.set(false);
+            shared.is_dedicated.set(false);
         }
         let all = self.shared.borrow();
-        let others = all.get(subject).into_iter().flatten();
+        let others = all.get(watch_key).into_iter().flatten();
         let other = others.filter(|other| !Rc::ptr_eq(other, shared)).find(|other| {
             let next = other.next.get();
-            !other.is_patient.get() && next != 0 && next <= shared.next.get()
+            !other.is_dedicated.get() && next != 0 && next <= shared.next.get()
         });
         let Some(other) = other else { return false };
         other.receivers.borrow_mut().append(&mut own);
-        other.ask_for_progress();
+        other.request_progress();
         true
     }
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::connections::grpc_methods::{Labels, route_labels};
-use crate::connections::letters::Answered;
-use crate::formats::prometheus::{Histogram, Page};
+use crate::connections::messages::ServedRead;
+use crate::formats::prometheus::{Histogram, MetricsPage};
 use crate::machine::runtime::time::Instant;
 
 /// Maximum number of distinct client versions. Clients choose the label, so any further ones count
@@ -18,14 +18,14 @@ pub const CLIENT_API_VERSION: &str = "client-api-version";
 
 /// A call that has been counted as started.
 #[derive(Clone, Copy, Debug)]
-pub struct Started {
+pub struct StartedCall {
     pub route: usize,
     /// When the call started, if its duration is measured.
     at: Option<Instant>,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Route {
+struct MethodCounters {
     started: u64,
     handled: [u64; CODES.len()],
     received: u64,
@@ -33,7 +33,7 @@ struct Route {
 }
 
 /// Call counts of one method.
-pub struct Requests {
+pub struct CallCounts {
     pub labels: Labels,
     pub started: u64,
     pub ok: u64,
@@ -50,7 +50,7 @@ pub enum StreamFailure {
 
 #[derive(Debug)]
 pub struct GrpcMetrics {
-    routes: Vec<Route>,
+    routes: Vec<MethodCounters>,
     /// Durations by method. `None` unless `--metrics` is `extensive`.
     handling: Option<Vec<Histogram>>,
     sent_bytes: u64,
@@ -66,7 +66,7 @@ impl GrpcMetrics {
         let bounds = vec![0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
         let histograms = || (0..count).map(|_| Histogram::new(bounds.clone())).collect();
         GrpcMetrics {
-            routes: vec![Route::default(); count],
+            routes: vec![MethodCounters::default(); count],
             handling: is_extensive.then(histograms),
             sent_bytes: 0,
             received_bytes: 0,
@@ -75,13 +75,13 @@ impl GrpcMetrics {
         }
     }
 
-    pub fn started(&mut self, route: usize) -> Started {
+    pub fn record_started(&mut self, route: usize) -> StartedCall {
         self.routes[route].started += 1;
-        Started { route, at: self.handling.is_some().then(Instant::now) }
+        StartedCall { route, at: self.handling.is_some().then(Instant::now) }
     }
 
     /// Counts a call by the version of its client.
-    pub fn asked(&mut self, is_stream: bool, version: &str) {
+    pub fn record_client_version(&mut self, is_stream: bool, version: &str) {
         let kind = if is_stream { "stream" } else { "unary" };
         let found = self.clients.iter_mut().find(|((k, v), _)| *k == kind && v == version);
         if let Some((_, count)) = found {
@@ -93,7 +93,7 @@ impl GrpcMetrics {
         *self.clients.entry((kind, version.to_owned())).or_default() += 1;
     }
 
-    pub fn handled(&mut self, call: Started, code: u8) {
+    pub fn record_handled(&mut self, call: StartedCall, code: u8) {
         let code = usize::from(code).min(CODES.len() - 1);
         self.routes[call.route].handled[code] += 1;
         if let (Some(handling), Some(at)) = (&self.handling, call.at) {
@@ -102,25 +102,28 @@ impl GrpcMetrics {
     }
 
     /// Records a unary call that was served on an I/O thread.
-    pub fn answered_elsewhere(&mut self, route: usize, call: &Answered) {
-        let started = Started { route, at: self.handling.is_some().then_some(call.asked_at) };
+    pub fn record_served_read(&mut self, route: usize, call: &ServedRead) {
+        let started = StartedCall { route, at: self.handling.is_some().then_some(call.asked_at) };
         self.routes[route].started += 1;
         let version = call.head.get(CLIENT_API_VERSION.as_bytes());
         let version = version.and_then(|version| std::str::from_utf8(version).ok());
-        self.asked(false, version.unwrap_or("unknown"));
-        self.received(route, call.question.len());
-        self.handled(started, call.answer.as_ref().map_or_else(|error| error.code() as u8, |_| 0));
+        self.record_client_version(false, version.unwrap_or("unknown"));
+        self.record_received(route, call.question.len());
+        self.record_handled(
+            started,
+            call.answer.as_ref().map_or_else(|error| error.code() as u8, |_| 0),
+        );
         if let Ok(length) = &call.answer {
-            self.sent(route, *length);
+            self.record_sent(route, *length);
         }
     }
 
-    pub fn received(&mut self, route: usize, bytes: usize) {
+    pub fn record_received(&mut self, route: usize, bytes: usize) {
         self.routes[route].received += 1;
         self.received_bytes += bytes as u64;
     }
 
-    pub fn sent(&mut self, route: usize, bytes: usize) {
+    pub fn record_sent(&mut self, route: usize, bytes: usize) {
         self.routes[route].sent += 1;
         self.sent_bytes += bytes as u64;
     }
@@ -130,9 +133,9 @@ impl GrpcMetrics {
     }
 
     /// Returns the counts of all methods that have been called.
-    pub fn requests(&self) -> impl Iterator<Item = Requests> {
+    pub fn call_counts(&self) -> impl Iterator<Item = CallCounts> {
         let called = route_labels().zip(&self.routes).filter(|(_, route)| route.started > 0);
-        called.map(|(labels, route)| Requests {
+        called.map(|(labels, route)| CallCounts {
             labels,
             started: route.started,
             ok: route.handled[0],
@@ -142,7 +145,7 @@ impl GrpcMetrics {
 
     /// The methods to export. Lock and election methods appear after their first call, and all
     /// others from the start. etcd does the same because it registers those services later.
-    fn shown(&self) -> impl Iterator<Item = (Labels, &Route, usize)> {
+    fn exported_methods(&self) -> impl Iterator<Item = (Labels, &MethodCounters, usize)> {
         let all = route_labels().zip(&self.routes).enumerate();
         all.filter_map(|(at, (labels, route))| {
             let is_late = labels.service.starts_with("v3");
@@ -150,7 +153,7 @@ impl GrpcMetrics {
         })
     }
 
-    pub(super) fn write(&self, page: &mut Page) {
+    pub(super) fn write(&self, page: &mut MetricsPage) {
         page.counter(
             "etcd_network_client_grpc_sent_bytes_total",
             "The total number of bytes sent to grpc clients.",
@@ -185,11 +188,11 @@ impl GrpcMetrics {
         self.write_calls(page);
     }
 
-    fn write_calls(&self, page: &mut Page) {
-        let mut each = |name, help, count: fn(&Route) -> u64| {
+    fn write_calls(&self, page: &mut MetricsPage) {
+        let mut each = |name, help, count: fn(&MethodCounters) -> u64| {
             let mut family = page.counters(name, help);
-            for (labels, route, _) in self.shown() {
-                family.sample(&named(&labels), count(route) as f64);
+            for (labels, route, _) in self.exported_methods() {
+                family.sample(&label_pairs(&labels), count(route) as f64);
             }
         };
         each("grpc_server_started_total", "Total number of RPCs started on the server.", |route| {
@@ -209,9 +212,9 @@ impl GrpcMetrics {
             "grpc_server_handled_total",
             "Total number of RPCs completed on the server, regardless of success or failure.",
         );
-        for (labels, route, _) in self.shown() {
+        for (labels, route, _) in self.exported_methods() {
             for (code, count) in CODES.iter().zip(route.handled) {
-                let [method, service, kind] = named(&labels);
+                let [method, service, kind] = label_pairs(&labels);
                 handled.sample(&[("grpc_code", code), method, service, kind], count as f64);
             }
         }
@@ -222,14 +225,14 @@ impl GrpcMetrics {
                 "Histogram of response latency (seconds) of gRPC that had been application-level \
                  handled by the server.",
             );
-            for (labels, _, at) in self.shown() {
-                family.histogram(&named(&labels), &handling[at]);
+            for (labels, _, at) in self.exported_methods() {
+                family.histogram(&label_pairs(&labels), &handling[at]);
             }
         }
     }
 }
 
-fn named(labels: &Labels) -> [(&'static str, &'static str); 3] {
+fn label_pairs(labels: &Labels) -> [(&'static str, &'static str); 3] {
     [("grpc_method", labels.method), ("grpc_service", labels.service), ("grpc_type", labels.kind)]
 }
 
@@ -258,12 +261,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_cannot_make_the_page_grow_for_ever() {
+    fn client_version_labels_are_bounded() {
         let mut metrics = GrpcMetrics::new(false);
         for version in 0..10_000 {
-            metrics.asked(version % 2 == 0, &version.to_string());
+            metrics.record_client_version(version % 2 == 0, &version.to_string());
         }
-        metrics.asked(true, &"x".repeat(1 << 20));
+        metrics.record_client_version(true, &"x".repeat(1 << 20));
         assert!(metrics.clients.len() <= VERSIONS_MAX + 2);
         assert_eq!(metrics.clients.values().sum::<u64>(), 10_001);
     }

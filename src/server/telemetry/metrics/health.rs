@@ -3,35 +3,35 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
-use crate::formats::prometheus::Page;
+use crate::formats::prometheus::MetricsPage;
 
 /// Result of the last check, and the numbers of failed and passed ones.
-type Results = (bool, [u64; 2]);
+type CheckResults = (bool, [u64; 2]);
 
 #[derive(Debug, Default)]
 pub struct HealthMetrics {
     successes: Cell<u64>,
     failures: Cell<u64>,
     /// Results by kind of probe and name of the check.
-    checks: RefCell<BTreeMap<(&'static str, &'static str), Results>>,
+    checks: RefCell<BTreeMap<(&'static str, &'static str), CheckResults>>,
 }
 
 impl HealthMetrics {
     /// Records a response of `/health`.
-    pub fn answered(&self, is_healthy: bool) {
+    pub fn record_health(&self, is_healthy: bool) {
         let count = if is_healthy { &self.successes } else { &self.failures };
         count.set(count.get() + 1);
     }
 
     /// Counts a check of `/livez` or `/readyz`.
-    pub fn checked(&self, kind: &'static str, check: &'static str, passed: bool) {
+    pub fn record_check(&self, kind: &'static str, check: &'static str, passed: bool) {
         let mut checks = self.checks.borrow_mut();
         let (last, counts) = checks.entry((kind, check)).or_default();
         *last = passed;
         counts[usize::from(passed)] += 1;
     }
 
-    pub(super) fn write(&self, page: &mut Page) {
+    pub(super) fn write(&self, page: &mut MetricsPage) {
         page.counter(
             "etcd_server_health_success",
             "The total number of successful health checks",

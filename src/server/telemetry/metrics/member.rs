@@ -3,21 +3,21 @@
 use norn_node::{Counters, LEASE_TTL_BOUNDS, Node, Reader};
 use norn_proto::etcdserverpb::AlarmType;
 
-use crate::formats::prometheus::{Histogram, Page};
+use crate::formats::prometheus::{Histogram, MetricsPage};
 
 /// Feature gates that etcd reports as enabled by default: the stable ones of this version.
-const ON: &[&str] = &["FastLeaseKeepAlive", "TxnModeWriteWithSharedBuffer"];
+const DEFAULT_ENABLED_GATES: &[&str] = &["FastLeaseKeepAlive", "TxnModeWriteWithSharedBuffer"];
 
 /// `io_thread_ranges` counts the ranges served on I/O threads, which the node does not count.
-pub(super) fn write<R: Reader>(page: &mut Page, node: &Node<R>, ranges_elsewhere: u64) {
+pub(super) fn write<R: Reader>(page: &mut MetricsPage, node: &Node<R>, io_thread_ranges: u64) {
     let id = format!("{:x}", node.id());
     write_raft(page, node);
     write_identity(page, node, &id);
-    write_store(page, node, ranges_elsewhere);
+    write_store(page, node, io_thread_ranges);
     write_leases(page, node.counters());
 }
 
-fn write_raft<R: Reader>(page: &mut Page, node: &Node<R>) {
+fn write_raft<R: Reader>(page: &mut MetricsPage, node: &Node<R>) {
     let c = node.counters();
     page.gauge(
         "etcd_server_has_leader",
@@ -78,11 +78,11 @@ fn write_raft<R: Reader>(page: &mut Page, node: &Node<R>) {
     page.gauge(
         "etcd_server_snapshot_apply_in_progress_total",
         "1 if the server is applying the incoming snapshot. 0 if none.",
-        node.is_taking_snapshot().into(),
+        node.is_installing_snapshot().into(),
     );
 }
 
-fn write_identity<R: Reader>(page: &mut Page, node: &Node<R>, id: &str) {
+fn write_identity<R: Reader>(page: &mut MetricsPage, node: &Node<R>, id: &str) {
     page.gauges(
         "etcd_server_version",
         "Which version is running. 1 for 'server_version' label with current version.",
@@ -121,9 +121,9 @@ fn write_identity<R: Reader>(page: &mut Page, node: &Node<R>, id: &str) {
         "Whether or not a feature is enabled. 1 is enabled, 0 is not.",
     );
     for gate in gates {
-        let is_on =
-            ON.contains(&gate) || (gate == "LeaseCheckpoint" && node.config().lease_checkpoint);
-        let is_beta = ON.contains(&gate) || gate == "AllBeta";
+        let is_on = DEFAULT_ENABLED_GATES.contains(&gate)
+            || (gate == "LeaseCheckpoint" && node.config().lease_checkpoint);
+        let is_beta = DEFAULT_ENABLED_GATES.contains(&gate) || gate == "AllBeta";
         let stage = if is_beta { "BETA" } else { "ALPHA" };
         family.sample(&[("name", gate), ("stage", stage)], is_on.into());
     }
@@ -150,7 +150,7 @@ fn write_identity<R: Reader>(page: &mut Page, node: &Node<R>, id: &str) {
     );
 }
 
-fn write_store<R: Reader>(page: &mut Page, node: &Node<R>, ranges_elsewhere: u64) {
+fn write_store<R: Reader>(page: &mut MetricsPage, node: &Node<R>, io_thread_ranges: u64) {
     let c = node.counters();
     let (db_bytes, used_bytes) = node.db_bytes();
     let (store, watchers) = (node.store(), node.watchers());
@@ -158,7 +158,7 @@ fn write_store<R: Reader>(page: &mut Page, node: &Node<R>, ranges_elsewhere: u64
         (
             "etcd_mvcc_range_total",
             "Total number of ranges seen by this member.",
-            c.ranges + ranges_elsewhere,
+            c.ranges + io_thread_ranges,
         ),
         ("etcd_mvcc_put_total", "Total number of puts seen by this member.", c.puts),
         ("etcd_mvcc_delete_total", "Total number of deletes seen by this member.", c.deletes),
@@ -191,7 +191,7 @@ fn write_store<R: Reader>(page: &mut Page, node: &Node<R>, ranges_elsewhere: u64
         (
             "etcd_mvcc_db_open_read_transactions",
             "The number of currently open read transactions",
-            node.exports() as f64,
+            node.export_count() as f64,
         ),
         (
             "etcd_debugging_mvcc_total_put_size_in_bytes",
@@ -234,7 +234,7 @@ fn write_store<R: Reader>(page: &mut Page, node: &Node<R>, ranges_elsewhere: u64
     }
 }
 
-fn write_leases(page: &mut Page, c: &Counters) {
+fn write_leases(page: &mut MetricsPage, c: &Counters) {
     let counters = [
         (
             "etcd_debugging_lease_granted_total",

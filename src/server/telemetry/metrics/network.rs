@@ -4,13 +4,13 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::formats::prometheus::{Histogram, Page};
+use crate::formats::prometheus::{Histogram, MetricsPage};
 
 /// Maximum number of peers tracked, including former members. Further peers are not counted.
 const PEERS_MAX: usize = 256;
 
 #[derive(Debug)]
-struct Peer {
+struct PeerMetrics {
     sent_bytes: u64,
     received_bytes: u64,
     send_failures: u64,
@@ -20,27 +20,27 @@ struct Peer {
     /// Whether the member is connected. `None` if it has never been.
     is_active: Option<bool>,
     disconnects: u64,
-    snapshots_sent: Snapshots,
-    snapshots_received: Snapshots,
+    snapshots_sent: SnapshotMetrics,
+    snapshots_received: SnapshotMetrics,
 }
 
 #[derive(Debug)]
-struct Snapshots {
+struct SnapshotMetrics {
     successes: u64,
     failures: u64,
     in_flight: i64,
     took: Histogram,
 }
 
-impl Default for Snapshots {
-    fn default() -> Snapshots {
+impl Default for SnapshotMetrics {
+    fn default() -> SnapshotMetrics {
         let took = Histogram::exponential(0.1, 2.0, 10);
-        Snapshots { successes: 0, failures: 0, in_flight: 0, took }
+        SnapshotMetrics { successes: 0, failures: 0, in_flight: 0, took }
     }
 }
 
-impl Snapshots {
-    fn ended(&mut self, took: Duration, ok: bool) {
+impl SnapshotMetrics {
+    fn record_finished(&mut self, took: Duration, ok: bool) {
         self.in_flight -= 1;
         if ok {
             self.successes += 1;
@@ -51,9 +51,9 @@ impl Snapshots {
     }
 }
 
-impl Default for Peer {
-    fn default() -> Peer {
-        Peer {
+impl Default for PeerMetrics {
+    fn default() -> PeerMetrics {
+        PeerMetrics {
             sent_bytes: 0,
             received_bytes: 0,
             send_failures: 0,
@@ -61,19 +61,19 @@ impl Default for Peer {
             round_trip: Histogram::exponential(0.0001, 2.0, 16),
             is_active: None,
             disconnects: 0,
-            snapshots_sent: Snapshots::default(),
-            snapshots_received: Snapshots::default(),
+            snapshots_sent: SnapshotMetrics::default(),
+            snapshots_received: SnapshotMetrics::default(),
         }
     }
 }
 
 #[derive(Debug, Default)]
 pub struct NetworkMetrics {
-    peers: RefCell<BTreeMap<u64, Peer>>,
+    peers: RefCell<BTreeMap<u64, PeerMetrics>>,
 }
 
 impl NetworkMetrics {
-    fn with(&self, peer: u64, count: impl FnOnce(&mut Peer)) {
+    fn with_peer(&self, peer: u64, count: impl FnOnce(&mut PeerMetrics)) {
         let mut peers = self.peers.borrow_mut();
         if peers.contains_key(&peer) || peers.len() < PEERS_MAX {
             count(peers.entry(peer).or_default());
@@ -81,53 +81,53 @@ impl NetworkMetrics {
     }
 
     pub fn sent(&self, to: u64, bytes: usize) {
-        self.with(to, |peer| peer.sent_bytes += bytes as u64);
+        self.with_peer(to, |peer| peer.sent_bytes += bytes as u64);
     }
 
     pub fn received(&self, from: u64, bytes: usize) {
-        self.with(from, |peer| peer.received_bytes += bytes as u64);
+        self.with_peer(from, |peer| peer.received_bytes += bytes as u64);
     }
 
     pub fn send_failed(&self, to: u64) {
-        self.with(to, |peer| peer.send_failures += 1);
+        self.with_peer(to, |peer| peer.send_failures += 1);
     }
 
     pub fn receive_failed(&self, from: u64) {
-        self.with(from, |peer| peer.receive_failures += 1);
+        self.with_peer(from, |peer| peer.receive_failures += 1);
     }
 
-    pub fn answered(&self, peer: u64, took: Duration) {
-        self.with(peer, |peer| peer.round_trip.observe(took));
+    pub fn record_round_trip(&self, peer: u64, took: Duration) {
+        self.with_peer(peer, |peer| peer.round_trip.observe(took));
     }
 
-    pub fn active(&self, peer: u64, is_active: bool) {
-        self.with(peer, |peer| {
+    pub fn set_active(&self, peer: u64, is_active: bool) {
+        self.with_peer(peer, |peer| {
             peer.disconnects += u64::from(peer.is_active == Some(true) && !is_active);
             peer.is_active = Some(is_active);
         });
     }
 
-    pub fn snapshot_begins(&self, to: u64) {
-        self.with(to, |peer| peer.snapshots_sent.in_flight += 1);
+    pub fn snapshot_send_started(&self, to: u64) {
+        self.with_peer(to, |peer| peer.snapshots_sent.in_flight += 1);
     }
 
     pub fn snapshot_sent(&self, to: u64, took: Duration, ok: bool) {
-        self.with(to, |peer| peer.snapshots_sent.ended(took, ok));
+        self.with_peer(to, |peer| peer.snapshots_sent.record_finished(took, ok));
     }
 
-    pub fn snapshot_comes(&self, from: u64) {
-        self.with(from, |peer| peer.snapshots_received.in_flight += 1);
+    pub fn snapshot_receive_started(&self, from: u64) {
+        self.with_peer(from, |peer| peer.snapshots_received.in_flight += 1);
     }
 
     pub fn snapshot_received(&self, from: u64, took: Duration, ok: bool) {
-        self.with(from, |peer| peer.snapshots_received.ended(took, ok));
+        self.with_peer(from, |peer| peer.snapshots_received.record_finished(took, ok));
     }
 
-    pub(super) fn write(&self, page: &mut Page, local: &str) {
+    pub(super) fn write(&self, page: &mut MetricsPage, local: &str) {
         let peers = self.peers.borrow();
-        let peers: Vec<(String, &Peer)> =
+        let peers: Vec<(String, &PeerMetrics)> =
             peers.iter().map(|(id, peer)| (format!("{id:x}"), peer)).collect();
-        let mut counter = |name, help, label, count: fn(&Peer) -> u64| {
+        let mut counter = |name, help, label, count: fn(&PeerMetrics) -> u64| {
             let mut family = page.counters(name, help);
             for (id, peer) in peers.iter().filter(|(_, peer)| count(peer) > 0) {
                 family.sample(&[(label, id)], count(peer) as f64);
@@ -214,13 +214,13 @@ const RECEIVED: SnapshotNames = [
 ];
 
 fn write_snapshots(
-    page: &mut Page,
+    page: &mut MetricsPage,
     names: &SnapshotNames,
     label: &str,
-    peers: &[(&str, &Snapshots)],
+    peers: &[(&str, &SnapshotMetrics)],
 ) {
     let [successes, failures, in_flight, took] = names;
-    let known = |s: &Snapshots| s.successes + s.failures > 0 || s.in_flight != 0;
+    let known = |s: &SnapshotMetrics| s.successes + s.failures > 0 || s.in_flight != 0;
     let peers: Vec<_> = peers.iter().filter(|(_, snapshots)| known(snapshots)).collect();
     let mut family = page.counters(successes.0, successes.1);
     for (id, snapshots) in peers.iter().filter(|(_, s)| s.successes > 0) {

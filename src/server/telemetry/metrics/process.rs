@@ -1,8 +1,8 @@
 //! Process metrics, read from `/proc`.
 
-use crate::formats::prometheus::Page;
+use crate::formats::prometheus::MetricsPage;
 
-pub(super) fn write(page: &mut Page) {
+pub(super) fn write(page: &mut MetricsPage) {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let bytes = |key: &str| {
         let line = status.lines().find_map(|line| line.strip_prefix(key))?;
@@ -39,14 +39,14 @@ pub(super) fn write(page: &mut Page) {
     let ticks = |at: usize| fields.get(at).copied().unwrap_or(0.0);
     page.counters("process_cpu_seconds_total", "Total user and system CPU time spent in seconds.")
         .sample(&[], (ticks(11) + ticks(12)) / 100.0);
-    if let Some(booted) = booted() {
+    if let Some(booted) = boot_time() {
         page.gauge(
             "process_start_time_seconds",
             "Start time of the process since unix epoch in seconds.",
             booted + ticks(19) / 100.0,
         );
     }
-    let (received, sent) = traffic().unwrap_or_default();
+    let (received, sent) = network_bytes().unwrap_or_default();
     page.counters(
         "process_network_receive_bytes_total",
         "Number of bytes received by the process over the network.",
@@ -60,13 +60,13 @@ pub(super) fn write(page: &mut Page) {
 }
 
 /// The boot time in Unix seconds.
-fn booted() -> Option<f64> {
+fn boot_time() -> Option<f64> {
     let stat = std::fs::read_to_string("/proc/stat").ok()?;
     stat.lines().find_map(|line| line.strip_prefix("btime "))?.trim().parse().ok()
 }
 
 /// Bytes received and sent. The system counts them for the whole network namespace of the process.
-fn traffic() -> Option<(f64, f64)> {
+fn network_bytes() -> Option<(f64, f64)> {
     let netstat = std::fs::read_to_string("/proc/self/net/netstat").ok()?;
     let mut lines = netstat.lines().filter_map(|line| line.strip_prefix("IpExt: "));
     let (names, values) = (lines.next()?, lines.next()?);

@@ -13,14 +13,14 @@ use bytes::Bytes;
 use norn_node::{AuthCall, Code, Counters, Error, Method, Node, OPS, Reader};
 use prost::encoding::{WireType, decode_key, decode_varint};
 
-use crate::connections::letters::Answered;
-use crate::formats::prometheus::{Histogram, Page};
+use crate::connections::messages::ServedRead;
+use crate::formats::prometheus::{Histogram, MetricsPage};
 use crate::machine::disk::DiskMetrics;
 use crate::machine::runtime::time::{self, Instant};
 
 /// A request's method, etcd metric label and start time.
 #[derive(Clone, Debug)]
-pub struct Asked {
+pub struct RequestInfo {
     method: Method,
     kind: Option<&'static str>,
     at: Instant,
@@ -29,8 +29,8 @@ pub struct Asked {
     body: Bytes,
 }
 
-impl Asked {
-    pub fn new(method: Method, body: &[u8]) -> Asked {
+impl RequestInfo {
+    pub fn new(method: Method, body: &[u8]) -> RequestInfo {
         let kind = match method {
             Method::Range => Some("Range"),
             Method::Put => Some("Put"),
@@ -44,17 +44,17 @@ impl Asked {
             Method::Auth(AuthCall::Status) => Some("AuthStatus"),
             _ => None,
         };
-        Asked { method, kind, at: Instant::now(), bytes: body.len(), body: Bytes::new() }
+        RequestInfo { method, kind, at: Instant::now(), bytes: body.len(), body: Bytes::new() }
     }
 
     /// Describes a request that arrived on another thread at `at`.
-    pub fn at(at: Instant, method: Method, body: &Bytes) -> Asked {
-        Asked { at, ..Asked::new(method, body) }.keeping(body)
+    pub fn started_at(at: Instant, method: Method, body: &Bytes) -> RequestInfo {
+        RequestInfo { at, ..RequestInfo::new(method, body) }.with_body(body)
     }
 
     /// Keeps the request body so that it can be logged.
-    pub fn keeping(self, body: &Bytes) -> Asked {
-        Asked { body: body.clone(), ..self }
+    pub fn with_body(self, body: &Bytes) -> RequestInfo {
+        RequestInfo { body: body.clone(), ..self }
     }
 
     pub fn method(&self) -> Method {
@@ -65,7 +65,7 @@ impl Asked {
         &self.body
     }
 
-    pub fn took(&self) -> Duration {
+    pub fn elapsed(&self) -> Duration {
         self.at.elapsed()
     }
 
@@ -81,12 +81,12 @@ const DEPTH_MAX: usize = 32;
 /// Whether both branches of an encoded transaction are read-only. Only the operation types are
 /// inspected.
 fn is_read_only(mut txn: &[u8], depth: usize) -> bool {
-    while let Some((branch, op)) = field(&mut txn) {
+    while let Some((branch, op)) = next_field(&mut txn) {
         if branch == 1 {
             continue;
         }
         let mut op = op;
-        match field(&mut op) {
+        match next_field(&mut op) {
             Some((1, _)) => {}
             Some((4, inner)) if depth < DEPTH_MAX && is_read_only(inner, depth + 1) => {}
             _ => return false,
@@ -95,7 +95,7 @@ fn is_read_only(mut txn: &[u8], depth: usize) -> bool {
     true
 }
 
-fn field<'a>(bytes: &mut &'a [u8]) -> Option<(u32, &'a [u8])> {
+fn next_field<'a>(bytes: &mut &'a [u8]) -> Option<(u32, &'a [u8])> {
     let (field, wire) = decode_key(bytes).ok()?;
     if wire != WireType::LengthDelimited {
         return None;
@@ -107,18 +107,18 @@ fn field<'a>(bytes: &mut &'a [u8]) -> Option<(u32, &'a [u8])> {
 }
 
 /// Durations by success and kind.
-type ByKind = BTreeMap<(bool, &'static str), Histogram>;
+type HistogramsByKind = BTreeMap<(bool, &'static str), Histogram>;
 
 #[derive(Debug)]
 pub struct TurnMetrics {
-    requests: RefCell<ByKind>,
-    applies: RefCell<ByKind>,
+    requests: RefCell<HistogramsByKind>,
+    applies: RefCell<HistogramsByKind>,
     ranges: [Histogram; 2],
     /// Number of ranges served on I/O threads.
-    ranges_elsewhere: Cell<u64>,
+    io_thread_ranges: Cell<u64>,
     slow_applies: Cell<u64>,
-    slow: Duration,
-    before: Cell<Counters>,
+    slow_threshold: Duration,
+    previous_counters: Cell<Counters>,
     promotions: Cell<u64>,
     failed_promotions: RefCell<BTreeMap<String, u64>>,
     hashes: Histogram,
@@ -138,10 +138,10 @@ impl TurnMetrics {
             requests: RefCell::default(),
             applies: RefCell::default(),
             ranges: [e20(), e20()],
-            ranges_elsewhere: Cell::new(0),
+            io_thread_ranges: Cell::new(0),
             slow_applies: Cell::new(0),
-            slow,
-            before: Cell::default(),
+            slow_threshold: slow,
+            previous_counters: Cell::default(),
             promotions: Cell::new(0),
             failed_promotions: RefCell::default(),
             hashes: Histogram::exponential(0.01, 2.0, 15),
@@ -155,14 +155,14 @@ impl TurnMetrics {
     }
 
     /// Records a call that completed or timed out.
-    pub fn answered(&self, asked: Asked, error: Option<&Error>, disk: &DiskMetrics) {
-        let took = asked.at.elapsed();
+    pub fn record_completed(&self, info: RequestInfo, error: Option<&Error>, disk: &DiskMetrics) {
+        let took = info.at.elapsed();
         // Malformed requests are not counted.
         let is_request = error.is_none_or(|error| error.code() != Code::InvalidArgument);
-        if let Some(kind) = asked.kind.filter(|_| is_request) {
-            self.requested(kind, error.is_none(), took);
+        if let Some(kind) = info.kind.filter(|_| is_request) {
+            self.record_request(kind, error.is_none(), took);
         }
-        match asked.method {
+        match info.method {
             Method::Hash => self.hashes.observe(took),
             Method::HashKv => self.hashes_of_revision.observe(took),
             Method::Defragment => disk.defragment.observe(took),
@@ -180,30 +180,30 @@ impl TurnMetrics {
     }
 
     /// Records ranges that were served on I/O threads.
-    pub fn read_elsewhere(&self, calls: &[Answered]) {
+    pub fn record_io_thread_reads(&self, calls: &[ServedRead]) {
         for call in calls {
             if let Some(took) = call.read_in {
-                self.ranges_elsewhere.set(self.ranges_elsewhere.get() + 1);
+                self.io_thread_ranges.set(self.io_thread_ranges.get() + 1);
                 self.ranges[usize::from(call.answer.is_ok())].observe(took);
             }
         }
     }
 
-    pub fn ranges_elsewhere(&self) -> u64 {
-        self.ranges_elsewhere.get()
+    pub fn io_thread_ranges(&self) -> u64 {
+        self.io_thread_ranges.get()
     }
 
     /// Records a finished request from a client or from the node itself.
-    pub fn requested(&self, kind: &'static str, is_ok: bool, took: Duration) {
+    pub fn record_request(&self, kind: &'static str, is_ok: bool, took: Duration) {
         let mut requests = self.requests.borrow_mut();
         requests.entry((is_ok, kind)).or_insert_with(Histogram::disk).observe(took);
     }
 
     /// Records a turn that started at `began`. Returns the time per applied request, or `None` if
     /// nothing was applied.
-    pub fn turned<R: Reader>(&self, began: Instant, node: &Node<R>) -> Option<Duration> {
+    pub fn record_turn<R: Reader>(&self, began: Instant, node: &Node<R>) -> Option<Duration> {
         let counters = node.counters();
-        let before = self.before.get();
+        let before = self.previous_counters.get();
         let is_idle = counters.proposals_applied == before.proposals_applied
             && counters.range_calls == before.range_calls;
         let is_compacting = node.store().is_compacting();
@@ -211,7 +211,7 @@ impl TurnMetrics {
             return None;
         }
         let took = began.elapsed();
-        self.before.set(*counters);
+        self.previous_counters.set(*counters);
         let ranges = [0, 1].map(|ok| counters.range_calls[ok] - before.range_calls[ok]);
         let applied = counters.proposals_applied - before.proposals_applied;
         let parts = applied + ranges[0] + ranges[1];
@@ -222,13 +222,18 @@ impl TurnMetrics {
             }
         }
         if applied > 0 {
-            self.applied(share, counters, &before);
+            self.record_applied(share, counters, &before);
         }
-        self.compacted(began, took, is_compacting, counters.compactions - before.compactions);
+        self.record_compaction(
+            began,
+            took,
+            is_compacting,
+            counters.compactions - before.compactions,
+        );
         (applied > 0).then_some(share)
     }
 
-    fn applied(&self, share: Duration, counters: &Counters, before: &Counters) {
+    fn record_applied(&self, share: Duration, counters: &Counters, before: &Counters) {
         let mut applies = self.applies.borrow_mut();
         for (op, (now, before)) in counters.applied.iter().zip(&before.applied).enumerate() {
             for ok in [0, 1] {
@@ -240,14 +245,20 @@ impl TurnMetrics {
                 histogram
                     .or_insert_with(|| Histogram::exponential(0.0001, 2.0, 20))
                     .observe_many(share, count);
-                if share > self.slow {
+                if share > self.slow_threshold {
                     self.slow_applies.set(self.slow_applies.get() + count);
                 }
             }
         }
     }
 
-    fn compacted(&self, began: Instant, took: Duration, is_compacting: bool, finished: u64) {
+    fn record_compaction(
+        &self,
+        began: Instant,
+        took: Duration,
+        is_compacting: bool,
+        finished: u64,
+    ) {
         let since = self.compacting_since.get();
         if since.is_none() && (is_compacting || finished > 0) {
             self.index_pause.observe_ms(took);
@@ -264,13 +275,13 @@ impl TurnMetrics {
         }));
     }
 
-    pub(super) fn write(&self, page: &mut Page) {
+    pub(super) fn write(&self, page: &mut MetricsPage) {
         let mut requests = page.histograms(
             "etcd_server_request_duration_seconds",
             "Response latency distribution in seconds for each type.",
         );
         for ((is_ok, kind), histogram) in self.requests.borrow().iter() {
-            requests.histogram(&[("success", word(*is_ok)), ("type", kind)], histogram);
+            requests.histogram(&[("success", success_label(*is_ok)), ("type", kind)], histogram);
         }
         drop(requests);
         let mut applies = page.histograms(
@@ -278,7 +289,7 @@ impl TurnMetrics {
             "The latency distributions of v2 apply called by backend.",
         );
         for ((is_ok, op), histogram) in self.applies.borrow().iter() {
-            let labels = [("op", *op), ("success", word(*is_ok)), ("version", "v3")];
+            let labels = [("op", *op), ("success", success_label(*is_ok)), ("version", "v3")];
             applies.histogram(&labels, histogram);
         }
         drop(applies);
@@ -288,7 +299,7 @@ impl TurnMetrics {
         );
         for (is_ok, histogram) in [false, true].into_iter().zip(&self.ranges) {
             if histogram.read().count > 0 {
-                ranges.histogram(&[("success", word(is_ok))], histogram);
+                ranges.histogram(&[("success", success_label(is_ok))], histogram);
             }
         }
         drop(ranges);
@@ -345,7 +356,7 @@ impl TurnMetrics {
     }
 }
 
-fn word(is_ok: bool) -> &'static str {
+fn success_label(is_ok: bool) -> &'static str {
     if is_ok { "true" } else { "false" }
 }
 
@@ -359,7 +370,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn transactions_that_only_read() {
+    fn detects_read_only_transactions() {
         let op = |request| RequestOp { request: Some(request) };
         let read = op(Request::RequestRange(RangeRequest::default()));
         let put = op(Request::RequestPut(PutRequest::default()));

@@ -11,7 +11,7 @@ use http::header::{CONTENT_TYPE, HeaderMap, HeaderValue, TE};
 use http::{Request, Version};
 use norn_go::urls;
 
-use crate::config::tracing_flags::Tracing;
+use crate::config::tracing_flags::TracingConfig;
 use crate::connections::dialer::Dialer;
 use crate::connections::reply::{Status, framed};
 use crate::connections::tls;
@@ -20,7 +20,7 @@ use crate::machine::runtime::write_buffer::WriteBuffer;
 
 const PATH: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
 
-pub struct Collector {
+pub struct CollectorClient {
     pub url: String,
     dialer: Dialer,
     headers: HeaderMap,
@@ -29,10 +29,10 @@ pub struct Collector {
     connection: RefCell<Option<SendRequest<Bytes>>>,
 }
 
-impl Collector {
+impl CollectorClient {
     /// # Errors
     /// A TLS file cannot be used.
-    pub fn new(options: &Tracing) -> Result<Collector, String> {
+    pub fn new(options: &TracingConfig) -> Result<CollectorClient, String> {
         let exporter = &options.exporter;
         let dialer = Dialer::new(&tls::Options {
             own: exporter.own.clone(),
@@ -44,7 +44,7 @@ impl Collector {
         if exporter.is_compressed {
             headers.insert("grpc-encoding", HeaderValue::from_static("gzip"));
         }
-        Ok(Collector {
+        Ok(CollectorClient {
             url: options.collector.clone(),
             dialer,
             headers,
@@ -57,8 +57,8 @@ impl Collector {
     /// The collector cannot be reached, or refuses the message.
     pub async fn send(&self, message: &[u8]) -> Result<(), String> {
         let text = |error: h2::Error| error.to_string();
-        let mut connection = self.connected().await?;
-        let scheme = if tls::is_meant(&self.url) { "https" } else { "http" };
+        let mut connection = self.connect().await?;
+        let scheme = if tls::is_tls_url(&self.url) { "https" } else { "http" };
         let mut request = Request::post(format!("{scheme}://{}{PATH}", urls::address(&self.url)))
             .version(Version::HTTP_2)
             .header(CONTENT_TYPE, "application/grpc")
@@ -69,14 +69,15 @@ impl Collector {
         let (response, mut body) = connection.send_request(request, false).map_err(text)?;
         body.send_data(self.frame(message), true).map_err(text)?;
         let (head, answer) = response.await.map_err(text)?.into_parts();
-        let mut status = Status::said_in(&head.headers);
+        let mut status = Status::from_trailers(&head.headers);
         if status.is_none() {
             let mut answer = answer;
-            while let Some(piece) = answer.data().await {
-                let bytes = piece.map_err(text)?.len();
+            while let Some(chunk) = answer.data().await {
+                let bytes = chunk.map_err(text)?.len();
                 answer.flow_control().release_capacity(bytes).map_err(text)?;
             }
-            status = answer.trailers().await.map_err(text)?.as_ref().and_then(Status::said_in);
+            status =
+                answer.trailers().await.map_err(text)?.as_ref().and_then(Status::from_trailers);
         }
         match status {
             Some(status) if status.code == 0 => Ok(()),
@@ -92,15 +93,15 @@ impl Collector {
         if !self.is_compressed {
             return framed(message);
         }
-        let mut packer = GzEncoder::new(Vec::new(), Compression::default());
-        let packed = packer.write_all(message).and_then(|()| packer.finish());
-        let mut frame = framed(&packed.expect("writing to a Vec cannot fail")).to_vec();
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
+        let compressed = encoder.write_all(message).and_then(|()| encoder.finish());
+        let mut frame = framed(&compressed.expect("writing to a Vec cannot fail")).to_vec();
         // The first byte of a frame says whether the message is compressed.
         frame[0] = 1;
         frame.into()
     }
 
-    async fn connected(&self) -> Result<SendRequest<Bytes>, String> {
+    async fn connect(&self) -> Result<SendRequest<Bytes>, String> {
         let kept = self.connection.borrow().clone();
         if let Some(kept) = kept
             && let Ok(ready) = kept.ready().await
@@ -109,11 +110,11 @@ impl Collector {
         }
         let wire = self.dialer.dial(&self.url).await.map_err(|error| error.to_string())?;
         let (stream, flush) = WriteBuffer::new(wire);
-        let shaken = flush.behind(h2::client::handshake(stream)).await;
-        let (sender, connection) = shaken.map_err(|error| error.to_string())?;
+        let handshake = flush.run_with_flush(h2::client::handshake(stream)).await;
+        let (sender, connection) = handshake.map_err(|error| error.to_string())?;
         // An error of the connection also ends the call, which reports it.
         task::spawn_local(async move {
-            let _ = flush.behind(connection).await;
+            let _ = flush.run_with_flush(connection).await;
         });
         self.connection.replace(Some(sender.clone()));
         Ok(sender)

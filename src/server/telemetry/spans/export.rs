@@ -15,35 +15,35 @@ use tracing::{Metadata, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 
-use super::collector::Collector;
+use super::collector::CollectorClient;
 use super::messages::{self as otlp, ExportRequest, Span};
-use crate::config::tracing_flags::Tracing;
+use crate::config::tracing_flags::TracingConfig;
 use crate::log::Log;
 use crate::machine::runtime::{self, time};
 
 /// The `tracing` target of the exported spans.
-pub const SPANS: &str = "norn::request";
+pub const SPAN_TARGET: &str = "norn::request";
 /// Maximum number of spans queued for the collector, which is a few megabytes. Further ones are
 /// dropped, and their number is logged.
-const WAITING_MAX: usize = 20_000;
+const QUEUED_SPANS_MAX: usize = 20_000;
 /// The stages of a request, in order.
-const PARTS: [&str; 5] = ["queue", "disk", "quorum", "apply", "reply"];
+const STAGES: [&str; 5] = ["queue", "disk", "quorum", "apply", "reply"];
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct SpanQueue {
     spans: Vec<Span>,
-    left_out: usize,
+    dropped: usize,
 }
 
 /// Collects the fields of a span created by [`RequestTracer`](super::RequestTracer).
 #[derive(Default)]
-struct Said {
+struct FieldVisitor {
     trace: u128,
     numbers: BTreeMap<&'static str, u64>,
     texts: BTreeMap<&'static str, String>,
 }
 
-impl Visit for Said {
+impl Visit for FieldVisitor {
     fn record_u128(&mut self, _: &Field, value: u128) {
         self.trace = value;
     }
@@ -59,7 +59,7 @@ impl Visit for Said {
     fn record_debug(&mut self, _: &Field, _: &dyn Debug) {}
 }
 
-impl Said {
+impl FieldVisitor {
     /// Builds a span for the request and a child span for each stage that took time.
     fn spans(&self) -> Vec<Span> {
         let number = |name: &str| self.numbers.get(name).copied().unwrap_or(0);
@@ -80,18 +80,18 @@ impl Said {
         let mut whole = span(name, (id, number("parent")), 0, number("reply"));
         whole.kind = otlp::SERVER;
         whole.attributes = vec![
-            otlp::text("rpc.system", "grpc"),
-            otlp::text("rpc.service", text("service")),
-            otlp::text("rpc.method", text("method")),
-            otlp::number("rpc.grpc.status_code", code.cast_signed()),
+            otlp::string_attribute("rpc.system", "grpc"),
+            otlp::string_attribute("rpc.service", text("service")),
+            otlp::string_attribute("rpc.method", text("method")),
+            otlp::int_attribute("rpc.grpc.status_code", code.cast_signed()),
         ];
         whole.status = (code != 0).then_some(otlp::SpanStatus { code: 2 });
         let mut spans = vec![whole];
         let mut before = 0;
-        for part in PARTS {
-            let end = number(part).max(before);
+        for stage in STAGES {
+            let end = number(stage).max(before);
             if end > before {
-                spans.push(span(part.to_owned(), (runtime::seed(), id), before, end));
+                spans.push(span(stage.to_owned(), (runtime::seed(), id), before, end));
             }
             before = end;
         }
@@ -100,37 +100,41 @@ impl Said {
 }
 
 #[derive(Debug)]
-pub struct SpanExport(Arc<Mutex<Waiting>>);
+pub struct SpanExportLayer(Arc<Mutex<SpanQueue>>);
 
-impl SpanExport {
-    pub fn to(options: &Tracing, log: &Rc<Log>) -> Result<(SpanExport, Exporter), String> {
-        let waiting = Arc::new(Mutex::new(Waiting::default()));
-        let collector = Collector::new(options)?;
+impl SpanExportLayer {
+    pub fn with_exporter(
+        options: &TracingConfig,
+        log: &Rc<Log>,
+    ) -> Result<(SpanExportLayer, Exporter), String> {
+        let waiting = Arc::new(Mutex::new(SpanQueue::default()));
+        let collector = CollectorClient::new(options)?;
         let exporter = &options.exporter;
-        let mut said: BTreeMap<&str, &str> =
+        let mut fields: BTreeMap<&str, &str> =
             exporter.attributes.iter().map(|(key, value)| (&**key, &**value)).collect();
         // Flags take precedence over environment variables.
-        said.insert("service.name", &options.service_name);
+        fields.insert("service.name", &options.service_name);
         if !options.instance_id.is_empty() {
-            said.insert("service.instance.id", &options.instance_id);
+            fields.insert("service.instance.id", &options.instance_id);
         }
-        let attributes = said.into_iter().map(|(key, value)| otlp::text(key, value)).collect();
+        let attributes =
+            fields.into_iter().map(|(key, value)| otlp::string_attribute(key, value)).collect();
         let resource = otlp::Resource { attributes };
         let export = Exporter {
             waiting: Arc::clone(&waiting),
             collector,
-            every: exporter.delay,
-            patience: exporter.timeout,
+            interval: exporter.delay,
+            timeout: exporter.timeout,
             resource,
             log: Rc::clone(log),
         };
-        Ok((SpanExport(waiting), export))
+        Ok((SpanExportLayer(waiting), export))
     }
 }
 
-impl<S: Subscriber> Layer<S> for SpanExport {
+impl<S: Subscriber> Layer<S> for SpanExportLayer {
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
-        if metadata.target() == SPANS { Interest::always() } else { Interest::never() }
+        if metadata.target() == SPAN_TARGET { Interest::always() } else { Interest::never() }
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {
@@ -138,23 +142,23 @@ impl<S: Subscriber> Layer<S> for SpanExport {
     }
 
     fn on_new_span(&self, attributes: &Attributes<'_>, _: &Id, _: Context<'_, S>) {
-        let mut said = Said::default();
-        attributes.record(&mut said);
+        let mut fields = FieldVisitor::default();
+        attributes.record(&mut fields);
         let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if waiting.spans.len() >= WAITING_MAX {
-            waiting.left_out += 1;
+        if waiting.spans.len() >= QUEUED_SPANS_MAX {
+            waiting.dropped += 1;
         } else {
-            waiting.spans.append(&mut said.spans());
+            waiting.spans.append(&mut fields.spans());
         }
     }
 }
 
 /// Sends what the layer has collected.
 pub struct Exporter {
-    waiting: Arc<Mutex<Waiting>>,
-    collector: Collector,
-    every: Duration,
-    patience: Duration,
+    waiting: Arc<Mutex<SpanQueue>>,
+    collector: CollectorClient,
+    interval: Duration,
+    timeout: Duration,
     resource: otlp::Resource,
     log: Rc<Log>,
 }
@@ -162,13 +166,13 @@ pub struct Exporter {
 impl Exporter {
     pub async fn run(self: Rc<Self>) {
         loop {
-            time::sleep(self.every).await;
-            self.send().await;
+            time::sleep(self.interval).await;
+            self.flush().await;
         }
     }
 
-    pub async fn send(&self) {
-        let Waiting { spans, left_out } =
+    pub async fn flush(&self) {
+        let SpanQueue { spans, dropped } =
             std::mem::take(&mut *self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
         if spans.is_empty() {
             return;
@@ -179,10 +183,10 @@ impl Exporter {
         let resource_spans =
             vec![otlp::ResourceSpans { resource: Some(self.resource.clone()), scope_spans }];
         let message = ExportRequest { resource_spans }.encode_to_vec();
-        let sent = time::timeout(self.patience, self.collector.send(&message)).await;
+        let sent = time::timeout(self.timeout, self.collector.send(&message)).await;
         let error = match sent {
-            Ok(Ok(())) if left_out == 0 => return,
-            Ok(Ok(())) => format!("{left_out} requests are missing: there were too many"),
+            Ok(Ok(())) if dropped == 0 => return,
+            Ok(Ok(())) => format!("{dropped} requests are missing: there were too many"),
             Ok(Err(error)) => error,
             Err(_) => "it did not respond".to_owned(),
         };

@@ -87,11 +87,11 @@ pub struct AnyValue {
     pub number: Option<i64>,
 }
 
-pub fn text(key: &str, value: &str) -> KeyValue {
+pub fn string_attribute(key: &str, value: &str) -> KeyValue {
     let value = AnyValue { text: Some(value.to_owned()), number: None };
     KeyValue { key: key.to_owned(), value: Some(value) }
 }
 
-pub fn number(key: &str, value: i64) -> KeyValue {
+pub fn int_attribute(key: &str, value: i64) -> KeyValue {
     KeyValue { key: key.to_owned(), value: Some(AnyValue { text: None, number: Some(value) }) }
 }

@@ -13,7 +13,7 @@ use bytes::{Buf, Bytes};
 use crate::disk::{DiskRead, FileName};
 use crate::salvage::{Damage, list, read_file};
 
-use self::segment_scan::{Item, SegmentScan};
+use self::segment_scan::{ScanItem, SegmentScan};
 use super::checkpoint::{self, CHECKPOINT_MAGIC, INDEX_MAGIC, Manifest};
 use super::record::{self, Slot};
 use super::segment::{LIVE_MAGIC, NO_VERSION, Segment, SegmentName};
@@ -78,7 +78,7 @@ pub struct Gap {
 /// verified batch.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
-pub struct Point {
+pub struct RecoveryPoint {
     /// The applied Raft index of this state.
     pub applied_index: u64,
     /// The term at that index.
@@ -102,7 +102,7 @@ pub struct SalvagedLog {
     /// The revisions that could not be read, in order.
     pub gaps: Vec<Gap>,
     /// Oldest first. The first one is the empty state.
-    pub points: Vec<Point>,
+    pub points: Vec<RecoveryPoint>,
     /// The newest intact index image: its main revision, and the caller's bytes.
     pub index_image: Option<(i64, Bytes)>,
     /// Records above this main revision are all still in their segments, even if they are dead.
@@ -122,13 +122,13 @@ impl SalvagedLog {
         let log = SalvagedLog {
             records: Vec::new(),
             gaps: Vec::new(),
-            points: vec![Point { has_all_tables: true, ..Point::default() }],
+            points: vec![RecoveryPoint { has_all_tables: true, ..RecoveryPoint::default() }],
             index_image,
             collected_up_to: 0,
             damage,
             files: Vec::new(),
         };
-        let segments = segments(&names, manifest.as_ref());
+        let segments = expected_segments(&names, manifest.as_ref());
         let mut scanner = Scanner {
             disk,
             dir,
@@ -183,7 +183,7 @@ impl SalvagedLog {
 }
 
 /// What is known about the dead records of a segment.
-enum Deaths {
+enum DeadRecords {
     None,
     All,
     /// These records are live. All others in the first `covers` bytes are dead.
@@ -220,7 +220,7 @@ impl<D: DiskRead> Scanner<'_, D> {
             return;
         }
         let what = "segments before it are missing, or held only compacted revisions";
-        self.log.damage.push(Damage::of_file(&next.file(self.dir), what));
+        self.log.damage.push(Damage::whole_file(&next.file(self.dir), what));
         self.begin_gap(Bytes::new());
     }
 
@@ -229,7 +229,7 @@ impl<D: DiskRead> Scanner<'_, D> {
         let bytes = read_file(self.disk, &file, &mut self.log.damage);
         let is_readable = bytes.is_some();
         let bytes = bytes.unwrap_or_default();
-        let scan = SegmentScan::of(name, &bytes, self.chain.unwrap_or(0));
+        let scan = SegmentScan::scan(name, &bytes, self.chain.unwrap_or(0));
         let SegmentScan { mut items, damaged, first_chain, chains } = scan;
         if is_readable {
             let found = damaged.iter().map(|at| Damage::at(&file, *at, "damaged records"));
@@ -238,21 +238,23 @@ impl<D: DiskRead> Scanner<'_, D> {
         if name.generation > 0 {
             self.has_all_tables = false;
         } else if self.chain.zip(first_chain).is_some_and(|(before, first)| before != first) {
-            self.log.damage.push(Damage::of_file(&file, "does not continue the segment before it"));
+            self.log
+                .damage
+                .push(Damage::whole_file(&file, "does not continue the segment before it"));
             self.has_all_tables = false;
             self.begin_gap(Bytes::new());
         }
         self.chain = (name.generation == 0 && damaged.is_empty()).then_some(chains[0]);
 
-        let deaths = self.deaths(name);
+        let deaths = self.read_dead_records(name);
         let manifest = self.manifest.as_ref();
         let checkpoint_at = manifest
             .filter(|manifest| name == SegmentName::appended(manifest.segment))
             .map(|manifest| manifest.offset as usize);
         let covers = match &deaths {
-            Deaths::Listed { covers, .. } => *covers,
-            Deaths::All => usize::MAX,
-            Deaths::None | Deaths::Unknown => 0,
+            DeadRecords::Listed { covers, .. } => *covers,
+            DeadRecords::All => usize::MAX,
+            DeadRecords::None | DeadRecords::Unknown => 0,
         };
         let listed_len = if covers == usize::MAX { 0 } else { covers };
         let least_len = listed_len.max(checkpoint_at.unwrap_or(0));
@@ -262,30 +264,33 @@ impl<D: DiskRead> Scanner<'_, D> {
             }
             // The second mark is for what may have followed.
             for at in [least_len - 1, least_len] {
-                items.extend([(at, Item::LostRecords(Bytes::new())), (at, Item::LostTables)]);
+                items.extend([
+                    (at, ScanItem::LostRecords(Bytes::new())),
+                    (at, ScanItem::LostTables),
+                ]);
             }
             self.chain = None;
         }
         // Within its range, a `.live` file says exactly which records are lost.
         let count = items.len();
-        items.retain(|(at, item)| *at >= covers || !matches!(item, Item::LostRecords(_)));
+        items.retain(|(at, item)| *at >= covers || !matches!(item, ScanItem::LostRecords(_)));
         let lacks_dead_records = name.generation > 0 || items.len() < count;
-        if let Deaths::Listed { live, .. } = &deaths {
+        if let DeadRecords::Listed { live, .. } = &deaths {
             for slot in live.iter().filter(|slot| !segment_scan::is_intact_record(&bytes, slot)) {
                 let at = slot.offset as usize;
-                items.push((at, Item::LostRecord(*slot, segment_scan::remnant(&bytes, at))));
+                items.push((at, ScanItem::LostRecord(*slot, segment_scan::remnant(&bytes, at))));
             }
         }
-        items.extend(checkpoint_at.map(|at| (at, Item::Checkpoint)));
-        items.sort_by_key(|(at, item)| (*at, !matches!(item, Item::Checkpoint)));
+        items.extend(checkpoint_at.map(|at| (at, ScanItem::Checkpoint)));
+        items.sort_by_key(|(at, item)| (*at, !matches!(item, ScanItem::Checkpoint)));
 
         self.log.files.push(file);
         for (at, item) in items {
             self.is_after_collected |= lacks_dead_records;
-            self.take(item, |slot| match &deaths {
-                Deaths::Unknown => Liveness::Unknown,
+            self.process_item(item, |slot| match &deaths {
+                DeadRecords::Unknown => Liveness::Unknown,
                 _ if at >= covers => Liveness::Live,
-                Deaths::Listed { live, .. }
+                DeadRecords::Listed { live, .. }
                     if live.binary_search_by_key(&slot.revision(), Slot::revision).is_ok() =>
                 {
                     Liveness::Live
@@ -296,13 +301,13 @@ impl<D: DiskRead> Scanner<'_, D> {
         self.is_after_collected |= lacks_dead_records;
     }
 
-    fn take(&mut self, item: Item, liveness: impl Fn(&Slot) -> Liveness) {
+    fn process_item(&mut self, item: ScanItem, liveness: impl Fn(&Slot) -> Liveness) {
         match item {
-            Item::Record(slot) if self.advance_to(slot.revision()) => {
+            ScanItem::Record(slot) if self.advance_to(slot.revision()) => {
                 let file = self.log.files.len() as u32 - 1;
                 self.log.records.push(IntactRecord { liveness: liveness(&slot), file, slot });
             }
-            Item::LostRecord(slot, remnant) if self.advance_to(slot.revision()) => {
+            ScanItem::LostRecord(slot, remnant) if self.advance_to(slot.revision()) => {
                 self.log.gaps.push(Gap {
                     first: slot.revision(),
                     last: slot.revision(),
@@ -311,19 +316,19 @@ impl<D: DiskRead> Scanner<'_, D> {
                     point: self.log.points.len() - 1,
                 });
             }
-            Item::Record(slot) | Item::LostRecord(slot, _) => {
+            ScanItem::Record(slot) | ScanItem::LostRecord(slot, _) => {
                 let file = self.log.files.last().expect("a segment is being scanned");
                 let what = "a revision out of order, which is not used";
                 self.log.damage.push(Damage::at(file, slot.offset as usize, what));
             }
-            Item::LostRecords(remnant) => self.begin_gap(remnant),
-            Item::LostTables => self.has_all_tables = false,
-            Item::Batch { applied_index, term, changes } => {
+            ScanItem::LostRecords(remnant) => self.begin_gap(remnant),
+            ScanItem::LostTables => self.has_all_tables = false,
+            ScanItem::Batch { applied_index, term, changes } => {
                 let is_after_checkpoint =
                     self.log.points.last().is_some_and(|p| p.is_after_checkpoint);
                 self.add_point(applied_index, term, is_after_checkpoint, changes);
             }
-            Item::Checkpoint => {
+            ScanItem::Checkpoint => {
                 let manifest = self.manifest.as_mut().expect("the checkpoint gave the position");
                 let (index, term, last) = (manifest.applied_index, manifest.term, manifest.last);
                 let rows = std::mem::take(&mut manifest.tables);
@@ -343,8 +348,14 @@ impl<D: DiskRead> Scanner<'_, D> {
         changes: Vec<TableRecord>,
     ) {
         let (last_main, has_all_tables) = (self.last.0, self.has_all_tables);
-        let point =
-            Point { applied_index, term, last_main, has_all_tables, is_after_checkpoint, changes };
+        let point = RecoveryPoint {
+            applied_index,
+            term,
+            last_main,
+            has_all_tables,
+            is_after_checkpoint,
+            changes,
+        };
         self.log.points.push(point);
     }
 
@@ -375,11 +386,11 @@ impl<D: DiskRead> Scanner<'_, D> {
     }
 
     /// Reads the `.live` file of a segment.
-    fn deaths(&mut self, name: SegmentName) -> Deaths {
+    fn read_dead_records(&mut self, name: SegmentName) -> DeadRecords {
         let version = match &self.manifest {
             Some(manifest) => match manifest.segments.iter().find(|listed| listed.name == name) {
                 Some(listed) if listed.live_records == 0 && name.last != manifest.segment => {
-                    return Deaths::All;
+                    return DeadRecords::All;
                 }
                 Some(listed) => listed.live_version,
                 // The collector wrote this segment after the checkpoint.
@@ -393,30 +404,30 @@ impl<D: DiskRead> Scanner<'_, D> {
                 });
                 // The newest one may be unfinished.
                 let newest = versions.rev().find_map(|version| self.read_live(name, version).ok());
-                return newest.unwrap_or(Deaths::Unknown);
+                return newest.unwrap_or(DeadRecords::Unknown);
             }
         };
         if version == NO_VERSION {
-            return Deaths::None;
+            return DeadRecords::None;
         }
         self.read_live(name, version).unwrap_or_else(|damage| {
             self.log.damage.push(damage);
-            Deaths::Unknown
+            DeadRecords::Unknown
         })
     }
 
-    fn read_live(&self, name: SegmentName, version: u32) -> Result<Deaths, Damage> {
+    fn read_live(&self, name: SegmentName, version: u32) -> Result<DeadRecords, Damage> {
         let file = name.live_file(self.dir, version);
         let body = read_sealed(self.disk, &file, LIVE_MAGIC)?;
         let mut segment = Segment::new(self.dir, name, 0, (0, 0), 0);
         let loaded = segment.load_live(version, body);
-        loaded.ok_or_else(|| Damage::of_file(&file, "belongs to another segment"))?;
-        Ok(Deaths::Listed { live: segment.slots.to_vec(), covers: segment.bytes as usize })
+        loaded.ok_or_else(|| Damage::whole_file(&file, "belongs to another segment"))?;
+        Ok(DeadRecords::Listed { live: segment.slots.to_vec(), covers: segment.bytes as usize })
     }
 }
 
 /// The segments that the log consists of, in order, whether their files exist or not.
-fn segments(names: &[String], manifest: Option<&Manifest>) -> Vec<SegmentName> {
+fn expected_segments(names: &[String], manifest: Option<&Manifest>) -> Vec<SegmentName> {
     let mut all: BTreeSet<_> = names.iter().filter_map(|name| SegmentName::parse(name)).collect();
     if let Some(manifest) = manifest {
         // Other files are left over from the collector, and have only dead or copied records.
@@ -434,7 +445,7 @@ fn segments(names: &[String], manifest: Option<&Manifest>) -> Vec<SegmentName> {
 fn read_manifest(disk: &impl DiskRead, dir: &FileName) -> Result<Manifest, Damage> {
     let file = checkpoint::checkpoint_file(dir);
     let body = read_sealed(disk, &file, CHECKPOINT_MAGIC)?;
-    Manifest::decode(body).ok_or_else(|| Damage::of_file(&file, "not a checkpoint"))
+    Manifest::decode(body).ok_or_else(|| Damage::whole_file(&file, "not a checkpoint"))
 }
 
 fn read_image(
@@ -453,8 +464,8 @@ fn read_image(
 
 fn read_sealed(disk: &impl DiskRead, file: &FileName, magic: [u8; 8]) -> Result<Bytes, Damage> {
     sealed::read(disk, file, magic).map_err(|error| match error {
-        RevLogError::Corrupt { what, .. } => Damage::of_file(file, what),
-        RevLogError::Missing { .. } => Damage::of_file(file, "missing"),
-        other => Damage::of_file(file, other),
+        RevLogError::Corrupt { what, .. } => Damage::whole_file(file, what),
+        RevLogError::Missing { .. } => Damage::whole_file(file, "missing"),
+        other => Damage::whole_file(file, other),
     })
 }

@@ -13,7 +13,7 @@ const BATCH_CHAIN_AT: usize = 4;
 /// Bytes that are kept of a damaged value: enough for its key, which comes first.
 const REMNANT_BYTES_MAX: usize = 4096;
 
-pub(super) enum Item {
+pub(super) enum ScanItem {
     /// A record with a good checksum.
     Record(Slot),
     /// A record that is known to be lost, with the first bytes of its damaged value.
@@ -32,7 +32,7 @@ pub(super) enum Item {
 #[derive(Default)]
 pub(super) struct SegmentScan {
     /// Items with their offsets. A batch has the offset of its last byte.
-    pub(super) items: Vec<(usize, Item)>,
+    pub(super) items: Vec<(usize, ScanItem)>,
     /// Offsets at which damage begins.
     pub(super) damaged: Vec<usize>,
     /// The chain value in the header, if that is intact.
@@ -44,8 +44,8 @@ pub(super) struct SegmentScan {
 
 impl SegmentScan {
     /// `chain_before`: the chain value at the end of the segment before.
-    pub(super) fn of(name: SegmentName, bytes: &Bytes, chain_before: u32) -> SegmentScan {
-        let stored = word(bytes, SEGMENT_CHAIN_AT);
+    pub(super) fn scan(name: SegmentName, bytes: &Bytes, chain_before: u32) -> SegmentScan {
+        let stored = u32_at(bytes, SEGMENT_CHAIN_AT);
         let mut scan = SegmentScan { chains: [stored, chain_before], ..SegmentScan::default() };
         if bytes.starts_with(&name.header(stored)) {
             scan.first_chain = Some(stored);
@@ -53,7 +53,8 @@ impl SegmentScan {
             scan.damaged.push(0);
         }
         if bytes.len() < HEADER_BYTES {
-            scan.items.extend([(0, Item::LostRecords(Bytes::new())), (0, Item::LostTables)]);
+            scan.items
+                .extend([(0, ScanItem::LostRecords(Bytes::new())), (0, ScanItem::LostTables)]);
         }
         let has_batches = name.generation == 0;
         let mut at = HEADER_BYTES;
@@ -69,26 +70,26 @@ impl SegmentScan {
     /// Takes a batch whose structure is sound. Returns its end.
     fn take_batch(&mut self, bytes: &Bytes, at: usize, batch: ParsedBatch) -> usize {
         let ParsedBatch { header, end, slots, changes } = batch;
-        let stored = word(bytes, at + BATCH_CHAIN_AT);
+        let stored = u32_at(bytes, at + BATCH_CHAIN_AT);
         let computed = self.chains.map(|chain| record::chain_after(chain, &bytes[at..end]));
         let is_intact = computed.contains(&stored);
         self.chains = [stored, if is_intact { stored } else { computed[0] }];
         for slot in slots {
             let offset = slot.offset as usize;
             let item = match is_intact || is_intact_record(bytes, &slot) {
-                true => Item::Record(slot),
-                false => Item::LostRecords(remnant(bytes, offset)),
+                true => ScanItem::Record(slot),
+                false => ScanItem::LostRecords(remnant(bytes, offset)),
             };
             self.items.push((offset, item));
         }
         if is_intact {
             let BatchHeader { applied_index, term, .. } = header;
-            self.items.push((end - 1, Item::Batch { applied_index, term, changes }));
+            self.items.push((end - 1, ScanItem::Batch { applied_index, term, changes }));
             return end;
         }
         self.damaged.push(at);
         if header.tables > 0 {
-            self.items.push((end - 1, Item::LostTables));
+            self.items.push((end - 1, ScanItem::LostTables));
         }
         end
     }
@@ -99,36 +100,36 @@ impl SegmentScan {
         let (mut at, mut skipped_from) = (start, start);
         if has_batches {
             self.damaged.push(start);
-            self.chains = [word(bytes, start + BATCH_CHAIN_AT); 2];
+            self.chains = [u32_at(bytes, start + BATCH_CHAIN_AT); 2];
             // The first bytes are the header of a batch, and not a record.
             at = (start + BATCH_HEADER_BYTES).min(bytes.len());
             skipped_from = at;
         }
         while at < bytes.len() {
             if let Some(slot) = record_at(bytes, at) {
-                self.skipped(bytes, skipped_from, at, has_batches);
-                self.items.push((at, Item::Record(slot)));
+                self.mark_skipped(bytes, skipped_from, at, has_batches);
+                self.items.push((at, ScanItem::Record(slot)));
                 at += slot.record_len();
                 skipped_from = at;
-            } else if has_batches && word(bytes, at) > 0 && batch_at(bytes, at).is_some() {
+            } else if has_batches && u32_at(bytes, at) > 0 && batch_at(bytes, at).is_some() {
                 // An empty batch is too easily found in damaged bytes.
                 break;
             } else {
                 at += 1;
             }
         }
-        self.skipped(bytes, skipped_from, at, has_batches);
+        self.mark_skipped(bytes, skipped_from, at, has_batches);
         if has_batches {
-            self.items.push((at - 1, Item::LostTables));
+            self.items.push((at - 1, ScanItem::LostTables));
             if at == bytes.len() {
                 // The file may have been truncated within this batch.
-                self.items.push((at - 1, Item::LostRecords(Bytes::new())));
+                self.items.push((at - 1, ScanItem::LostRecords(Bytes::new())));
             }
         }
         at
     }
 
-    fn skipped(&mut self, bytes: &Bytes, from: usize, to: usize, has_batches: bool) {
+    fn mark_skipped(&mut self, bytes: &Bytes, from: usize, to: usize, has_batches: bool) {
         if from == to {
             return;
         }
@@ -137,8 +138,8 @@ impl SegmentScan {
         }
         // Both ends are marked, because the checkpoint or the end of a `.live` file's range may be
         // between them.
-        self.items.push((from, Item::LostRecords(remnant(bytes, from))));
-        self.items.push((to - 1, Item::LostRecords(Bytes::new())));
+        self.items.push((from, ScanItem::LostRecords(remnant(bytes, from))));
+        self.items.push((to - 1, ScanItem::LostRecords(Bytes::new())));
     }
 }
 
@@ -153,7 +154,7 @@ struct ParsedBatch {
 fn batch_at(bytes: &Bytes, at: usize) -> Option<ParsedBatch> {
     let header = BatchHeader::parse(bytes.get(at..at + BATCH_HEADER_BYTES)?);
     let end = at + BATCH_HEADER_BYTES + usize::try_from(header.body_len).ok()?;
-    let is_zeroed = header.body_len == 0 && word(bytes, at + BATCH_CHAIN_AT) == 0;
+    let is_zeroed = header.body_len == 0 && u32_at(bytes, at + BATCH_CHAIN_AT) == 0;
     if is_zeroed || end > bytes.len() {
         return None;
     }
@@ -187,6 +188,6 @@ pub(super) fn remnant(bytes: &[u8], at: usize) -> Bytes {
 }
 
 /// The little-endian number at `at`; 0 beyond the end.
-fn word(bytes: &[u8], at: usize) -> u32 {
+fn u32_at(bytes: &[u8], at: usize) -> u32 {
     bytes.get(at..at + 4).map_or(0, |mut word| word.get_u32_le())
 }

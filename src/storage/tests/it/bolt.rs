@@ -8,7 +8,7 @@ use norn_storage::bbolt::{BoltError, BoltReader, BoltWriter, FileSource, PageSou
 use norn_storage::{Disk, DiskOp, MemDisk};
 use proptest::prelude::*;
 
-use crate::support::{Dice, name};
+use crate::support::{Rng, file_name};
 
 pub(crate) type Contents = BTreeMap<Vec<u8>, BTreeMap<Vec<u8>, Vec<u8>>>;
 
@@ -41,8 +41,8 @@ pub(crate) fn read<S: PageSource>(source: S) -> Result<Contents, BoltError> {
 }
 
 /// 5000 keys of 17 bytes, some values over several pages, an empty bucket and a small one.
-pub(crate) fn large() -> Contents {
-    let mut dice = Dice(4);
+pub(crate) fn large_contents() -> Contents {
+    let mut dice = Rng(4);
     let mut contents = Contents::new();
     contents.insert(b"alarm".to_vec(), BTreeMap::new());
     contents.insert(b"meta".to_vec(), BTreeMap::from([(b"term".to_vec(), vec![1])]));
@@ -60,8 +60,8 @@ pub(crate) fn large() -> Contents {
 }
 
 #[test]
-fn what_was_written_is_read_and_found() {
-    let contents = large();
+fn written_keys_are_scanned_and_looked_up() {
+    let contents = large_contents();
     for page_bytes in [1024, 4096, 65536] {
         let bytes = Bytes::from(write(&contents, page_bytes));
         assert_eq!(read(bytes.clone()).unwrap(), contents);
@@ -92,7 +92,7 @@ fn what_was_written_is_read_and_found() {
 }
 
 #[test]
-fn nothing_makes_a_valid_file() {
+fn empty_database_is_a_valid_file() {
     let bytes = Bytes::from(write(&Contents::new(), 4096));
     assert_eq!(bytes.len(), 3 * 4096);
     assert_eq!(read(bytes).unwrap(), Contents::new());
@@ -101,7 +101,7 @@ fn nothing_makes_a_valid_file() {
 /// The file was made by bbolt 1.4.3 with pages of 1024 bytes: inline buckets, an overflow page, a
 /// deleted key, a freed page.
 #[test]
-fn a_file_of_bbolts_own_is_read() {
+fn reads_a_file_written_by_bbolt() {
     let mut key: BTreeMap<_, _> = (0..100)
         .map(|i| (format!("k{i:05}").into_bytes(), format!("v{}", i * 7).into_bytes()))
         .collect();
@@ -118,7 +118,7 @@ fn a_file_of_bbolts_own_is_read() {
 
     // Read the same file through a disk, and with either meta page destroyed.
     let mut disk = MemDisk::new();
-    let file = name("db");
+    let file = file_name("db");
     disk.execute(&DiskOp::Create { file: file.clone() }).unwrap();
     disk.execute(&DiskOp::Write { file: file.clone(), offset: 0, data: bytes }).unwrap();
     assert_eq!(read(FileSource { disk: &disk, file: file.clone() }).unwrap(), expected);
@@ -136,8 +136,8 @@ fn a_file_of_bbolts_own_is_read() {
     }
 }
 
-fn small() -> Vec<u8> {
-    let mut contents = large();
+fn small_file() -> Vec<u8> {
+    let mut contents = large_contents();
     let key = contents.get_mut(&b"key"[..]).unwrap();
     *key = std::mem::take(key).into_iter().take(60).collect();
     write(&contents, 1024)
@@ -171,7 +171,7 @@ proptest! {
         edits in proptest::collection::vec((any::<u32>(), any::<u8>()), 1..20),
         cut in proptest::option::of(any::<u32>()),
     ) {
-        let mut bytes = small();
+        let mut bytes = small_file();
         for (at, value) in edits {
             // Keep the first meta page intact, so that the reader reaches the corruption after it.
             let at = 1024 + at as usize % (bytes.len() - 1024);

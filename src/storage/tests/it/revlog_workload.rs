@@ -9,17 +9,17 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use norn_storage::revlog::{
-    AppendId, Batch, CollectProgress, Recovered, RevLogError, RevLogOptions, RevisionLog,
+    AppendId, Batch, GcProgress, Recovered, RevLogError, RevLogOptions, RevisionLog,
     RevisionRecord, Table, TableRecord,
 };
 use norn_storage::{DiskOp, DiskRead, FileName, MemDisk};
 
-use crate::support::{Dice, name, run};
+use crate::support::{Rng, execute_ops, file_name};
 
 pub(crate) const OPTS: RevLogOptions = RevLogOptions { segment_bytes: 2000, cache_bytes: 5 * 8192 };
 
 pub(crate) fn dir() -> FileName {
-    name("member/norn")
+    file_name("member/norn")
 }
 
 pub(crate) fn open(disk: &mut MemDisk) -> Result<(RevisionLog<MemDisk>, Recovered), RevLogError> {
@@ -27,10 +27,13 @@ pub(crate) fn open(disk: &mut MemDisk) -> Result<(RevisionLog<MemDisk>, Recovere
     RevisionLog::open(disk, reader, dir(), OPTS)
 }
 
-pub(crate) fn fresh() -> MemDisk {
+pub(crate) fn fresh_disk() -> MemDisk {
     let mut disk = MemDisk::new();
-    run(&mut disk, &[DiskOp::MakeDir { dir: name("member") }, DiskOp::SyncDir { dir: name("") }])
-        .unwrap();
+    execute_ops(
+        &mut disk,
+        &[DiskOp::MakeDir { dir: file_name("member") }, DiskOp::SyncDir { dir: file_name("") }],
+    )
+    .unwrap();
     disk
 }
 
@@ -39,7 +42,7 @@ pub(crate) type Tables = BTreeMap<(Table, Bytes), Bytes>;
 
 /// Expected contents of the log.
 #[derive(Clone, Default)]
-pub(crate) struct Twin {
+pub(crate) struct LogModel {
     /// All revisions, dead ones included, with the applied index of their batch.
     pub(crate) revisions: BTreeMap<(i64, i64), (u64, bool, Bytes)>,
     pub(crate) dead: BTreeSet<(i64, i64)>,
@@ -49,13 +52,13 @@ pub(crate) struct Twin {
     pub(crate) main: i64,
 }
 
-impl Twin {
+impl LogModel {
     pub(crate) fn live(&self, applied: u64, dead: &BTreeSet<(i64, i64)>) -> Revisions {
-        let there = self
+        let present = self
             .revisions
             .iter()
             .filter(|(revision, (at, ..))| *at <= applied && !dead.contains(revision));
-        there
+        present
             .map(|(revision, (_, tombstone, value))| (*revision, (*tombstone, value.clone())))
             .collect()
     }
@@ -93,8 +96,8 @@ pub(crate) fn save_index(log: &mut RevisionLog<MemDisk>, image: Vec<Bytes>, ops:
 pub(crate) struct Workload {
     pub(crate) disk: MemDisk,
     pub(crate) log: RevisionLog<MemDisk>,
-    pub(crate) dice: Dice,
-    pub(crate) twin: Twin,
+    pub(crate) rng: Rng,
+    pub(crate) model: LogModel,
     pub(crate) durable_applied: u64,
     pub(crate) durable_dead: BTreeSet<(i64, i64)>,
     /// The dead revisions of a checkpoint that was emitted but not acknowledged.
@@ -104,16 +107,16 @@ pub(crate) struct Workload {
 }
 
 impl Workload {
-    pub(crate) fn new(mut disk: MemDisk, dice: Dice) -> Result<Workload, RevLogError> {
+    pub(crate) fn new(mut disk: MemDisk, rng: Rng) -> Result<Workload, RevLogError> {
         let (log, recovered) = open(&mut disk)?;
         assert_eq!(recovered, Recovered::default());
-        let mut twin = Twin::default();
-        twin.tables.insert(0, Tables::new());
+        let mut model = LogModel::default();
+        model.tables.insert(0, Tables::new());
         Ok(Workload {
             disk,
             log,
-            dice,
-            twin,
+            rng,
+            model,
             durable_applied: 0,
             durable_dead: BTreeSet::new(),
             pending_dead: None,
@@ -123,11 +126,11 @@ impl Workload {
     }
 
     pub(crate) fn step(&mut self) -> Result<(), RevLogError> {
-        match self.dice.below(20) {
+        match self.rng.below(20) {
             0..=10 => self.append(),
             11 => {
                 if let Some(id) = self.appended.take() {
-                    self.log.written(id);
+                    self.log.mark_written(id);
                 }
                 Ok(())
             }
@@ -139,76 +142,82 @@ impl Workload {
             _ => (0..3).try_for_each(|_| self.collect()),
         }?;
         // This step draws no random number, so inputs that once found a bug still find it.
-        if self.twin.applied.is_multiple_of(3) { self.save_some() } else { Ok(()) }
+        if self.model.applied.is_multiple_of(3) { self.save_some() } else { Ok(()) }
     }
 
     /// Writes a little of what the next checkpoint has to write, between any two other steps.
     fn save_some(&mut self) -> Result<(), RevLogError> {
         let mut ops = Vec::new();
-        let bytes = 20 * (self.twin.main as usize % 4);
-        self.log.save_some(bytes, &mut ops);
-        run(&mut self.disk, &ops)?;
+        let bytes = 20 * (self.model.main as usize % 4);
+        self.log.write_live_files_step(bytes, &mut ops);
+        execute_ops(&mut self.disk, &ops)?;
         Ok(())
     }
 
     pub(crate) fn append(&mut self) -> Result<(), RevLogError> {
-        let twin = &mut self.twin;
-        twin.applied += 1 + self.dice.below(3);
+        let model = &mut self.model;
+        model.applied += 1 + self.rng.below(3);
         let mut revisions = Vec::new();
-        for _ in 0..self.dice.below(3) {
-            twin.main += 1 + self.dice.below(2) as i64;
-            for sub in 0..=self.dice.below(3) as i64 {
-                let (tombstone, value) = (self.dice.one_in(4), self.dice.bytes(150));
-                twin.revisions.insert((twin.main, sub), (twin.applied, tombstone, value.clone()));
-                revisions.push(RevisionRecord { main: twin.main, sub, tombstone, value });
+        for _ in 0..self.rng.below(3) {
+            model.main += 1 + self.rng.below(2) as i64;
+            for sub in 0..=self.rng.below(3) as i64 {
+                let (tombstone, value) = (self.rng.one_in(4), self.rng.bytes(150));
+                model
+                    .revisions
+                    .insert((model.main, sub), (model.applied, tombstone, value.clone()));
+                revisions.push(RevisionRecord { main: model.main, sub, tombstone, value });
             }
         }
-        let mut state = twin.tables.values().next_back().expect("there is one").clone();
+        let mut state = model.tables.values().next_back().expect("there is one").clone();
         let mut changes = Vec::new();
-        for _ in 0..self.dice.below(3) {
-            let table = Table::ALL[self.dice.below(9) as usize];
-            let key = Bytes::from(vec![self.dice.below(4) as u8]);
-            let value = (!self.dice.one_in(3)).then(|| self.dice.bytes(20));
+        for _ in 0..self.rng.below(3) {
+            let table = Table::ALL[self.rng.below(9) as usize];
+            let key = Bytes::from(vec![self.rng.below(4) as u8]);
+            let value = (!self.rng.one_in(3)).then(|| self.rng.bytes(20));
             match &value {
                 Some(value) => state.insert((table, key.clone()), value.clone()),
                 None => state.remove(&(table, key.clone())),
             };
             changes.push(TableRecord { table, key, value });
         }
-        twin.tables.insert(twin.applied, state);
-        let batch =
-            Batch { applied_index: twin.applied, term: 1, revisions: &revisions, tables: &changes };
+        model.tables.insert(model.applied, state);
+        let batch = Batch {
+            applied_index: model.applied,
+            term: 1,
+            revisions: &revisions,
+            tables: &changes,
+        };
         let mut ops = Vec::new();
         self.appended = Some(self.log.append(&batch, &mut ops));
-        run(&mut self.disk, &ops)?;
+        execute_ops(&mut self.disk, &ops)?;
         Ok(())
     }
 
     /// Marks a random share of the revisions up to a random one as dead.
     pub(crate) fn compact(&mut self) {
-        let to = self.dice.below(self.twin.main as u64 + 1) as i64;
-        let share = 1 + self.dice.below(4);
-        let there: Vec<_> =
-            self.twin.revisions.range(..(to, 0)).map(|(revision, _)| *revision).collect();
-        for revision in there {
-            if self.dice.below(4) < share {
+        let to = self.rng.below(self.model.main as u64 + 1) as i64;
+        let share = 1 + self.rng.below(4);
+        let present: Vec<_> =
+            self.model.revisions.range(..(to, 0)).map(|(revision, _)| *revision).collect();
+        for revision in present {
+            if self.rng.below(4) < share {
                 let died = self.log.mark_dead(revision.0, revision.1);
-                assert_eq!(died, self.twin.dead.insert(revision), "{revision:?}");
+                assert_eq!(died, self.model.dead.insert(revision), "{revision:?}");
             }
         }
     }
 
     pub(crate) fn checkpoint(&mut self) -> Result<(), RevLogError> {
         let mut ops = Vec::new();
-        if self.dice.one_in(2) {
+        if self.rng.one_in(2) {
             let image = self.image();
             save_index(&mut self.log, image, &mut ops);
         }
         let ticket = self.log.checkpoint(&mut ops).expect("steps are acknowledged at once");
-        self.pending_dead = Some(self.twin.dead.clone());
-        run(&mut self.disk, &ops)?;
-        let durable = self.log.checkpointed(ticket, true);
-        assert_eq!(durable, self.twin.applied);
+        self.pending_dead = Some(self.model.dead.clone());
+        execute_ops(&mut self.disk, &ops)?;
+        let durable = self.log.complete_checkpoint(ticket, true);
+        assert_eq!(durable, self.model.applied);
         let names = self.disk.list(&dir())?;
         let mut segments = BTreeSet::new();
         for name in names.iter().filter(|name| name.ends_with(".live")) {
@@ -220,46 +229,46 @@ impl Workload {
     }
 
     pub(crate) fn image(&self) -> Vec<Bytes> {
-        let deaths = self.twin.dead.len() as u64;
+        let deaths = self.model.dead.len() as u64;
         vec![Bytes::from_static(b"deaths "), Bytes::from(deaths.to_string())]
     }
 
     pub(crate) fn collect(&mut self) -> Result<(), RevLogError> {
         const BUDGET: usize = 100;
         let mut ops = Vec::new();
-        if let CollectProgress::Step(ticket) = self.log.collect(BUDGET as u64, &mut ops)? {
+        if let GcProgress::Step(ticket) = self.log.collect_garbage(BUDGET as u64, &mut ops)? {
             // A step may exceed its budget by one record, and by the headers of files.
-            let longest = self.twin.revisions.values().map(|(_, _, value)| value.len()).max();
+            let longest = self.model.revisions.values().map(|(_, _, value)| value.len()).max();
             let bytes: usize = ops.iter().map(DiskOp::data_len).sum();
             assert!(bytes < BUDGET + longest.unwrap_or(0) + 150, "a step of {bytes} bytes");
-            run(&mut self.disk, &ops)?;
-            self.log.collected(ticket, true);
+            execute_ops(&mut self.disk, &ops)?;
+            self.log.complete_gc_step(ticket, true);
             self.collected += 1;
         }
         Ok(())
     }
 
     /// Asserts that the running log matches the model.
-    pub(crate) fn compare(&mut self) {
-        let live = self.twin.live(self.twin.applied, &self.twin.dead);
+    pub(crate) fn assert_matches_model(&mut self) {
+        let live = self.model.live(self.model.applied, &self.model.dead);
         assert_eq!(scan(&self.log, (0, 0), i64::MAX).unwrap(), live);
-        assert_eq!(tables(&self.log), self.twin.tables[&self.twin.applied]);
+        assert_eq!(tables(&self.log), self.model.tables[&self.model.applied]);
         assert_eq!(self.log.live_revisions(), live.len() as u64);
         for _ in 0..20 {
             let revision =
-                (self.dice.below(self.twin.main as u64 + 2) as i64, self.dice.below(4) as i64);
+                (self.rng.below(self.model.main as u64 + 2) as i64, self.rng.below(4) as i64);
             let found = self.log.read(revision.0, revision.1).unwrap();
             let expected =
                 live.get(&revision).map(|(tombstone, value)| (value.clone(), *tombstone));
             assert_eq!(found, expected, "{revision:?}");
         }
-        let some = live.iter().filter(|_| self.dice.below(3) > 0);
+        let some = live.iter().filter(|_| self.rng.below(3) > 0);
         let (revisions, values): (Vec<_>, Vec<_>) = some.map(|(r, (_, v))| (*r, v.clone())).unzip();
         let mut found = Vec::new();
         assert_eq!(self.log.read_all(revisions, &mut found).unwrap(), None);
         assert_eq!(found, values);
-        let from = self.dice.below(self.twin.main as u64 + 2) as i64;
-        let to = from + self.dice.below(5) as i64;
+        let from = self.rng.below(self.model.main as u64 + 2) as i64;
+        let to = from + self.rng.below(5) as i64;
         let range: Revisions =
             live.range((from, 1)..(to + 1, 0)).map(|(r, v)| (*r, v.clone())).collect();
         assert_eq!(scan(&self.log, (from, 1), to).unwrap(), range);
@@ -267,7 +276,11 @@ impl Workload {
 
     /// Opens the log after a crash and checks that it has everything that was durable. Returns the
     /// log and its model.
-    pub(crate) fn check(&self, disk: &mut MemDisk, at: &str) -> (RevisionLog<MemDisk>, Twin) {
+    pub(crate) fn check_recovery(
+        &self,
+        disk: &mut MemDisk,
+        at: &str,
+    ) -> (RevisionLog<MemDisk>, LogModel) {
         let (log, recovered) = open(disk).unwrap_or_else(|error| panic!("{at}: {error}"));
         let applied = recovered.applied_index;
         assert!(
@@ -276,16 +289,16 @@ impl Workload {
             self.durable_applied
         );
         let tables_then =
-            self.twin.tables.get(&applied).unwrap_or_else(|| panic!("{at}: no batch {applied}"));
+            self.model.tables.get(&applied).unwrap_or_else(|| panic!("{at}: no batch {applied}"));
         assert_eq!(&tables(&log), tables_then, "{at}");
         let found = scan(&log, (0, 0), i64::MAX).unwrap_or_else(|error| panic!("{at}: {error}"));
         let deaths = std::iter::once(&self.durable_dead).chain(&self.pending_dead);
         // A revision cannot be dead before its batch is durable, because dead marks come with a
         // later checkpoint.
-        let dead = deaths.clone().find(|dead| self.twin.live(applied, dead) == found);
+        let dead = deaths.clone().find(|dead| self.model.live(applied, dead) == found);
         let dead = dead.unwrap_or_else(|| panic!("{at}: wrong live revisions at {applied}"));
-        let there = self.twin.revisions.iter().filter(|(_, (at, ..))| *at <= applied);
-        let last = there.map(|(revision, _)| revision.0).max().unwrap_or(0);
+        let present = self.model.revisions.iter().filter(|(_, (at, ..))| *at <= applied);
+        let last = present.map(|(revision, _)| revision.0).max().unwrap_or(0);
         assert_eq!(recovered.last_main, last, "{at}");
         if let Some((main, image)) = &recovered.index_image {
             assert!(*main <= last, "{at}");
@@ -293,20 +306,20 @@ impl Workload {
                 deaths.map(|dead| format!("deaths {}", dead.len())).collect();
             assert!(expected.iter().any(|text| text.as_bytes() == &image[..]), "{at}: {image:?}");
         }
-        let mut twin = self.twin.clone();
-        twin.revisions.retain(|_, (at, ..)| *at <= applied);
-        twin.tables.retain(|at, _| *at <= applied);
-        twin.dead = dead.clone();
-        (twin.applied, twin.main) = (applied, last);
-        (log, twin)
+        let mut model = self.model.clone();
+        model.revisions.retain(|_, (at, ..)| *at <= applied);
+        model.tables.retain(|at, _| *at <= applied);
+        model.dead = dead.clone();
+        (model.applied, model.main) = (applied, last);
+        (log, model)
     }
 
     /// Continues on the disk that a crash left behind.
     pub(crate) fn restart(&mut self, mut disk: MemDisk, at: &str) {
-        let (log, twin) = self.check(&mut disk, at);
-        self.durable_dead = twin.dead.clone();
+        let (log, model) = self.check_recovery(&mut disk, at);
+        self.durable_dead = model.dead.clone();
         self.pending_dead = None;
         self.appended = None;
-        (self.disk, self.log, self.twin) = (disk, log, twin);
+        (self.disk, self.log, self.model) = (disk, log, model);
     }
 }

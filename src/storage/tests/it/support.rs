@@ -4,15 +4,15 @@ use bytes::Bytes;
 use norn_storage::{Disk, DiskError, DiskOp, FileName, MemDisk};
 
 /// splitmix64.
-pub(crate) struct Dice(pub(crate) u64);
+pub(crate) struct Rng(pub(crate) u64);
 
-impl Dice {
-    pub(crate) fn draw(&mut self) -> u64 {
+impl Rng {
+    pub(crate) fn next_u64(&mut self) -> u64 {
         norn_words::splitmix64(&mut self.0)
     }
 
     pub(crate) fn below(&mut self, n: u64) -> u64 {
-        self.draw() % n
+        self.next_u64() % n
     }
 
     pub(crate) fn one_in(&mut self, n: u64) -> bool {
@@ -27,16 +27,16 @@ impl Dice {
             1 => len,
             _ => self.below(len as u64 + 1) as usize,
         };
-        let mut bytes: Vec<u8> = (0..zeros).map(|_| self.draw() as u8).collect();
+        let mut bytes: Vec<u8> = (0..zeros).map(|_| self.next_u64() as u8).collect();
         bytes.resize(len, 0);
         Bytes::from(bytes)
     }
 }
 
-pub(crate) fn run(disk: &mut MemDisk, ops: &[DiskOp]) -> Result<(), DiskError> {
+pub(crate) fn execute_ops(disk: &mut MemDisk, ops: &[DiskOp]) -> Result<(), DiskError> {
     ops.iter().try_for_each(|op| disk.execute(op))
 }
 
-pub(crate) fn name(path: &str) -> FileName {
+pub(crate) fn file_name(path: &str) -> FileName {
     FileName::new(path)
 }

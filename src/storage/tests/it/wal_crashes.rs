@@ -1,18 +1,18 @@
 //! The WAL across all kinds of crashes.
 
 use bytes::Bytes;
-use norn_storage::wal::{Save, Wal, WalOptions, WalState};
+use norn_storage::wal::{Save, Wal, WalHardState, WalOptions};
 use norn_storage::{BatchId, Disk, DiskBatch, DiskOp, DiskQueue, DiskRead, MemDisk};
 
-use crate::support::run;
-use crate::wal_workload::{Change, OPTS, START, Workload, dir, entry, first_file, fresh};
+use crate::support::execute_ops;
+use crate::wal_workload::{ModelRecord, OPTS, START, Workload, dir, entry, first_file, fresh_disk};
 
 #[test]
-fn every_sync_point_and_every_torn_last_write() {
+fn recovers_from_a_crash_at_every_sync_point() {
     for k in 1.. {
-        let disk = fresh();
+        let disk = fresh_disk();
         disk.freeze_at_sync(k);
-        let Ok(mut load) = Workload::new(disk.clone(), 7) else {
+        let Ok(mut workload) = Workload::new(disk.clone(), 7) else {
             for mut image in disk.crash_images() {
                 if Wal::exists(&image, &dir()).unwrap() {
                     Wal::open(&mut image, dir(), START, OPTS).unwrap();
@@ -23,31 +23,35 @@ fn every_sync_point_and_every_torn_last_write() {
             continue;
         };
         let mut steps = 0;
-        while steps < 120 && load.step().is_ok() {
+        while steps < 120 && workload.step().is_ok() {
             steps += 1;
         }
         if !disk.is_frozen() {
             assert!(k > 60, "the workload must sync");
-            assert!(load.reused > 2, "the workload must recycle, not {} times", load.reused);
+            assert!(
+                workload.reused > 2,
+                "the workload must recycle, not {} times",
+                workload.reused
+            );
             return;
         }
         for (at, mut image) in disk.crash_images().into_iter().enumerate() {
             let at = format!("sync {k}, image {at}");
-            let (mut wal, twin) = load.check(&mut image, &at);
+            let (mut wal, model) = workload.check_recovery(&mut image, &at);
             // Reopening finds the same entries, and the log remains usable.
-            let next = twin.entries.len() as u64 + 1;
-            let more = entry(99, next.max(load.start.index + 1), b"more");
-            let commit = twin.state.map_or(0, |state| state.commit);
-            let state = Some(WalState { term: 99, vote: 1, commit });
+            let next = model.entries.len() as u64 + 1;
+            let more = entry(99, next.max(workload.start.index + 1), b"more");
+            let commit = model.state.map_or(0, |state| state.commit);
+            let state = Some(WalHardState { term: 99, vote: 1, commit });
             let save =
                 Save { entries: std::slice::from_ref(&more), state, sync: true, ..Save::default() };
             let mut ops = Vec::new();
             wal.append(&save, &mut ops);
-            run(&mut image, &ops).unwrap();
+            execute_ops(&mut image, &ops).unwrap();
             let mut after = image.crash_images().swap_remove(0);
-            let (_, replay) = Wal::open(&mut after, dir(), load.start, OPTS).unwrap();
+            let (_, replay) = Wal::open(&mut after, dir(), workload.start, OPTS).unwrap();
             let mut expected =
-                twin.entries[(load.start.index as usize).min(twin.entries.len())..].to_vec();
+                model.entries[(workload.start.index as usize).min(model.entries.len())..].to_vec();
             expected.push(more);
             assert_eq!(replay.entries, expected, "{at}");
             assert_eq!(replay.repaired, None, "{at}");
@@ -56,42 +60,43 @@ fn every_sync_point_and_every_torn_last_write() {
 }
 
 #[test]
-fn random_crashes_keep_what_was_promised() {
+fn random_crashes_keep_synced_records() {
     for seed in 0..400 {
         let spare_pieces = 1 + seed % 3;
         let opts = WalOptions { spare_pieces, ..OPTS };
-        let mut load = Workload::with(fresh(), seed, opts).unwrap();
+        let mut workload = Workload::with_options(fresh_disk(), seed, opts).unwrap();
         for round in 0..3 {
             // A failed sync ends the process. The next process reads bytes that only the page cache
             // holds, and the power may fail after that.
-            let fails = load.dice.one_in(4);
+            let fails = workload.rng.one_in(4);
             if fails {
-                load.disk.fail_sync(1 + load.dice.below(20));
+                workload.disk.fail_sync(1 + workload.rng.below(20));
             }
-            let stopped = (0..load.dice.below(25)).any(|_| load.step().is_err());
+            let stopped = (0..workload.rng.below(25)).any(|_| workload.step().is_err());
             assert!(fails || !stopped, "seed {seed} round {round}: a step failed on a good disk");
-            let mut disk = load.disk.clone();
+            let mut disk = workload.disk.clone();
             // Bytes that a killed process left unsynced, and that the next process has read, must
             // survive a later power loss.
-            if stopped || load.dice.one_in(3) {
+            if stopped || workload.rng.one_in(3) {
                 disk.kill(0);
             } else {
-                disk.crash(load.dice.draw());
+                disk.crash(workload.rng.next_u64());
             }
             // The power may fail again while the log is opened and repaired.
-            if load.dice.one_in(2) {
-                disk.freeze_at_sync(1 + load.dice.below(4));
-                let _ = Wal::open(&mut disk, dir(), load.start, OPTS);
+            if workload.rng.one_in(2) {
+                disk.freeze_at_sync(1 + workload.rng.below(4));
+                let _ = Wal::open(&mut disk, dir(), workload.start, OPTS);
                 disk = disk.snapshot_image();
-                disk.crash(load.dice.draw());
+                disk.crash(workload.rng.next_u64());
             }
-            let (wal, twin) = load.check(&mut disk, &format!("seed {seed} round {round}"));
-            load.last = twin.entries.len() as u64;
-            load.commit = twin.state.map_or(0, |state| state.commit);
-            load.wal = wal;
-            load.promised = twin;
-            load.unsynced.clear();
-            load.disk = disk;
+            let (wal, model) =
+                workload.check_recovery(&mut disk, &format!("seed {seed} round {round}"));
+            workload.last = model.entries.len() as u64;
+            workload.commit = model.state.map_or(0, |state| state.commit);
+            workload.wal = wal;
+            workload.durable = model;
+            workload.unsynced.clear();
+            workload.disk = disk;
         }
     }
 }
@@ -99,12 +104,12 @@ fn random_crashes_keep_what_was_promised() {
 /// The zeros written over a torn tail may themselves be torn. The half of a frame header that
 /// remains must not be mistaken for corruption.
 #[test]
-fn an_opening_cut_short_leaves_a_log_that_opens() {
-    let mut disk = fresh();
+fn interrupted_tail_repair_leaves_an_openable_log() {
+    let mut disk = fresh_disk();
     let mut wal = Wal::create(&mut disk, dir(), Bytes::from_static(b"meta"), OPTS).unwrap();
-    let room = OPTS.segment_bytes as usize - disk_bytes(&disk) - 60;
+    let available = OPTS.segment_bytes as usize - first_file_used_bytes(&disk) - 60;
     let mut ops = Vec::new();
-    for (index, len, sync) in [(1, room, true), (2, 100, false)] {
+    for (index, len, sync) in [(1, available, true), (2, 100, false)] {
         let more = entry(1, index, &vec![7; len]);
         wal.append(
             &Save { entries: std::slice::from_ref(&more), sync, ..Save::default() },
@@ -114,8 +119,8 @@ fn an_opening_cut_short_leaves_a_log_that_opens() {
     // Leave out only the operations that end the segment: the second entry is written, and may be
     // torn.
     let written = ops.iter().rposition(|op| matches!(op, DiskOp::SetLen { .. })).unwrap();
-    run(&mut disk, &ops[..written]).unwrap();
-    let mut cut_short = 0;
+    execute_ops(&mut disk, &ops[..written]).unwrap();
+    let mut interrupted = 0;
     for torn in disk.crash_images() {
         for sync in 1.. {
             let mut opening = torn.snapshot_image();
@@ -126,15 +131,15 @@ fn an_opening_cut_short_leaves_a_log_that_opens() {
             for mut image in opening.crash_images() {
                 let (_, replay) = Wal::open(&mut image, dir(), START, OPTS).unwrap();
                 assert!(!replay.entries.is_empty());
-                cut_short += 1;
+                interrupted += 1;
             }
         }
     }
-    assert!(cut_short > 1000, "{cut_short}");
+    assert!(interrupted > 1000, "{interrupted}");
 }
 
 /// End of the last record in the first file.
-fn disk_bytes(disk: &MemDisk) -> usize {
+fn first_file_used_bytes(disk: &MemDisk) -> usize {
     let bytes = disk.read_at(&first_file(), 0, OPTS.segment_bytes as usize).unwrap();
     bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1
 }
@@ -145,30 +150,30 @@ fn saves_in_flight_are_whole_or_absent() {
     for seed in 0..200 {
         let spare_pieces = 1 + seed % 3;
         let opts = WalOptions { spare_pieces, ..OPTS };
-        let mut load = Workload::with(fresh(), seed, opts).unwrap();
-        let mut disk = load.disk.clone();
+        let mut workload = Workload::with_options(fresh_disk(), seed, opts).unwrap();
+        let mut disk = workload.disk.clone();
         disk.defer(true);
         let mut saved = Vec::new();
         let (mut submitted, mut index) = (0, 0);
-        for _ in 0..load.dice.below(30) {
-            match load.dice.below(6) {
+        for _ in 0..workload.rng.below(30) {
+            match workload.rng.below(6) {
                 0..=2 => {
                     let mut ops = Vec::new();
                     index += 1;
-                    let more = entry(1, index, &load.dice.bytes(600));
+                    let more = entry(1, index, &workload.rng.bytes(600));
                     let save = Save {
                         entries: std::slice::from_ref(&more),
                         sync: true,
                         ..Save::default()
                     };
-                    load.wal.append(&save, &mut ops);
+                    workload.wal.append(&save, &mut ops);
                     submitted += 1;
                     disk.submit(DiskBatch { id: BatchId(submitted), queue: DiskQueue::Log, ops });
-                    saved.push((submitted, Change::Entry(more)));
+                    saved.push((submitted, ModelRecord::Entry(more)));
                 }
                 3 => {
                     let mut ops = Vec::new();
-                    if load.wal.prepare(&mut ops) {
+                    if workload.wal.prepare(&mut ops) {
                         // Batches of this queue have their own IDs.
                         disk.submit(DiskBatch {
                             id: BatchId(1 << 32),
@@ -188,20 +193,20 @@ fn saves_in_flight_are_whole_or_absent() {
             while let Some(done) = disk.poll() {
                 done.result.unwrap();
                 if done.id.0 == 1 << 32 {
-                    load.wal.prepared(true);
+                    workload.wal.complete_prepare(true);
                     continue;
                 }
                 let (id, change) = saved.remove(0);
                 assert_eq!(id, done.id.0, "completions come in order");
-                load.promised.apply(&change);
+                workload.durable.apply(&change);
             }
         }
-        load.unsynced = saved.into_iter().map(|(_, change)| change).collect();
-        if load.dice.one_in(2) {
+        workload.unsynced = saved.into_iter().map(|(_, change)| change).collect();
+        if workload.rng.one_in(2) {
             disk.crash(seed);
         } else {
             disk.kill(seed);
         }
-        load.check(&mut disk, &format!("seed {seed}"));
+        workload.check_recovery(&mut disk, &format!("seed {seed}"));
     }
 }

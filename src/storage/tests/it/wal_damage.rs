@@ -1,29 +1,29 @@
 //! Damaged records are reported, and torn ones are repaired.
 
 use bytes::Bytes;
-use norn_storage::wal::{RecordKind, Save, Wal, WalError, WalPosition, WalState};
+use norn_storage::wal::{RecordKind, Save, Wal, WalError, WalHardState, WalPosition};
 use norn_storage::{DiskOp, DiskRead, FileName, MemDisk};
 use proptest::prelude::*;
 
-use crate::support::{name, run};
-use crate::wal_workload::{OPTS, START, Workload, dir, empty_entry, entry, first_file, fresh};
+use crate::support::{execute_ops, file_name};
+use crate::wal_workload::{OPTS, START, Workload, dir, empty_entry, entry, first_file, fresh_disk};
 
 /// A flipped bit in a synced record never passes unnoticed, except in the record type. The format's
 /// checksums cover data only, and an entry and a state can be read as each other.
 #[test]
 fn a_flipped_bit_is_reported_with_file_and_offset() {
-    let mut disk = fresh();
+    let mut disk = fresh_disk();
     let mut wal = Wal::create(&mut disk, dir(), Bytes::from_static(b"meta"), OPTS).unwrap();
     let entries: Vec<_> =
         (1..=6).map(|i| entry(1, i, b"a value that does not end in zero")).collect();
     let mut ops = Vec::new();
-    let state = Some(WalState { term: 1, vote: 1, commit: 6 });
+    let state = Some(WalHardState { term: 1, vote: 1, commit: 6 });
     wal.append(&Save { entries: &entries, state, snapshot: None, sync: true }, &mut ops);
     let written = ops.iter().find_map(|op| match op {
         DiskOp::Write { offset, data, .. } => Some(offset + data.len() as u64),
         _ => None,
     });
-    run(&mut disk, &ops).unwrap();
+    execute_ops(&mut disk, &ops).unwrap();
     let (mut reported, mut silent) = (0, Vec::new());
     let bytes = disk.read_at(&first_file(), 0, 4096).unwrap();
     for at in 0..written.unwrap() * 8 {
@@ -58,14 +58,14 @@ fn a_flipped_bit_is_reported_with_file_and_offset() {
 /// If only one byte of a record is in its last sector, one flipped bit can zero it. That looks like
 /// a lost sector, except that another record follows in it.
 #[test]
-fn a_zero_at_the_end_of_a_record_is_no_torn_tail_if_another_follows() {
+fn zeroed_last_byte_is_corruption_if_a_record_follows() {
     for bytes in 300..=600 {
-        let mut disk = fresh();
+        let mut disk = fresh_disk();
         let mut wal = Wal::create(&mut disk, dir(), Bytes::from_static(b"meta"), OPTS).unwrap();
         let mut ops = Vec::new();
         let entries = [entry(1, 1, &vec![1; bytes]), entry(1, 2, b"behind")];
         wal.append(&Save { entries: &entries, sync: true, ..Save::default() }, &mut ops);
-        run(&mut disk, &ops).unwrap();
+        execute_ops(&mut disk, &ops).unwrap();
         let mut offsets = Vec::new();
         let mut note = |record: norn_storage::wal::Record| {
             offsets.push((record.offset, record.data.len() as u64));
@@ -88,18 +88,18 @@ fn a_zero_at_the_end_of_a_record_is_no_torn_tail_if_another_follows() {
 /// An entry without data has the same fields as a state. Only the records that follow tell them
 /// apart.
 #[test]
-fn an_entry_read_as_a_state_and_a_state_read_as_an_entry_are_reported() {
-    let mut disk = fresh();
+fn swapped_entry_and_state_types_are_detected() {
+    let mut disk = fresh_disk();
     let mut wal = Wal::create(&mut disk, dir(), Bytes::from_static(b"meta"), OPTS).unwrap();
     let mut ops = Vec::new();
     for term in 1..=5u64 {
         // A vote is the id of a member, or 0 if there was none.
         let vote = if term.is_multiple_of(2) { 0 } else { 0x8a39_58d1_7982_0ab0 };
-        let state = Some(WalState { term, vote, commit: term - 1 });
+        let state = Some(WalHardState { term, vote, commit: term - 1 });
         let entries = [empty_entry(term, term)];
         wal.append(&Save { entries: &entries, state, snapshot: None, sync: true }, &mut ops);
     }
-    run(&mut disk, &ops).unwrap();
+    execute_ops(&mut disk, &ops).unwrap();
     let mut records = Vec::new();
     Wal::records(&disk, &dir(), &mut |record| {
         records.push((record.offset, record.kind));
@@ -124,7 +124,7 @@ fn an_entry_read_as_a_state_and_a_state_read_as_an_entry_are_reported() {
 #[test]
 fn a_checksum_record_within_a_file_is_refused() {
     const METADATA: &[u8] = b"thirty-five bytes of metadata, then\x08\x04\x10\x01";
-    let mut disk = fresh();
+    let mut disk = fresh_disk();
     Wal::create(&mut disk, dir(), Bytes::from_static(METADATA), OPTS).unwrap();
     let bytes = disk.read_at(&first_file(), 0, 4096).unwrap();
     let at = bytes.windows(METADATA.len()).position(|window| window == METADATA).unwrap() - 1;
@@ -138,17 +138,17 @@ fn a_checksum_record_within_a_file_is_refused() {
 
 #[test]
 fn damage_before_the_last_file_is_never_a_torn_tail() {
-    let mut load = Workload::new(fresh(), 3).unwrap();
-    while load.wal.segment_count() < 3 {
-        load.step().unwrap();
+    let mut workload = Workload::new(fresh_disk(), 3).unwrap();
+    while workload.wal.segment_count() < 3 {
+        workload.step().unwrap();
     }
-    let mut names = load.disk.list(&dir()).unwrap();
+    let mut names = workload.disk.list(&dir()).unwrap();
     names.retain(|name| name.ends_with(".wal"));
-    let file = name(&format!("{}/{}", dir(), names[names.len() - 2]));
-    let mut disk = load.disk.snapshot_image();
+    let file = file_name(&format!("{}/{}", dir(), names[names.len() - 2]));
+    let mut disk = workload.disk.snapshot_image();
     let len = disk.len(&file).unwrap().unwrap();
-    run(&mut disk, &[DiskOp::SetLen { file: file.clone(), len: len - 8 }]).unwrap();
-    let start = WalPosition { index: load.start.index, term: load.start.term };
+    execute_ops(&mut disk, &[DiskOp::SetLen { file: file.clone(), len: len - 8 }]).unwrap();
+    let start = WalPosition { index: workload.start.index, term: workload.start.term };
     match Wal::open(&mut disk, dir(), start, OPTS) {
         Err(WalError::Corrupt { file: found, .. }) => assert_eq!(found, file),
         other => panic!("{:?}", other.map(|(_, replay)| replay)),
@@ -156,26 +156,26 @@ fn damage_before_the_last_file_is_never_a_torn_tail() {
 }
 
 #[test]
-fn a_missing_segment_is_named() {
-    let mut load = Workload::new(fresh(), 5).unwrap();
+fn missing_segment_is_reported_as_a_gap() {
+    let mut workload = Workload::new(fresh_disk(), 5).unwrap();
     let mut ops = Vec::new();
     for index in 1..40 {
         let more = entry(1, index, &[7; 200]);
         let save = Save { entries: std::slice::from_ref(&more), sync: true, ..Save::default() };
-        load.wal.append(&save, &mut ops);
+        workload.wal.append(&save, &mut ops);
     }
-    run(&mut load.disk, &ops).unwrap();
-    let names = load.disk.list(&dir()).unwrap();
+    execute_ops(&mut workload.disk, &ops).unwrap();
+    let names = workload.disk.list(&dir()).unwrap();
     assert!(names.len() >= 4, "{names:?}");
-    let file = name(&format!("{}/{}", dir(), names[1]));
-    run(&mut load.disk, &[DiskOp::Remove { file }]).unwrap();
-    let opened = Wal::open(&mut load.disk, dir(), START, OPTS);
+    let file = file_name(&format!("{}/{}", dir(), names[1]));
+    execute_ops(&mut workload.disk, &[DiskOp::Remove { file }]).unwrap();
+    let opened = Wal::open(&mut workload.disk, dir(), START, OPTS);
     assert_eq!(opened.err(), Some(WalError::Gap { dir: dir(), before: 0, after: 2 }));
 }
 
 #[test]
-fn a_torn_tail_is_set_aside_and_cut() {
-    let mut disk = fresh();
+fn torn_tail_is_backed_up_and_truncated() {
+    let mut disk = fresh_disk();
     let mut wal = Wal::create(&mut disk, dir(), Bytes::from_static(b"meta"), OPTS).unwrap();
     let mut ops = Vec::new();
     for index in 1..=2 {
@@ -183,9 +183,9 @@ fn a_torn_tail_is_set_aside_and_cut() {
         let save = Save { entries: std::slice::from_ref(&more), sync: true, ..Save::default() };
         wal.append(&save, &mut ops);
     }
-    run(&mut disk, &ops).unwrap();
+    execute_ops(&mut disk, &ops).unwrap();
     let file = first_file();
-    run(&mut disk, &[DiskOp::Zero { file: file.clone(), offset: 700, len: 400 }]).unwrap();
+    execute_ops(&mut disk, &[DiskOp::Zero { file: file.clone(), offset: 700, len: 400 }]).unwrap();
     let read = Wal::read_only(&disk, &dir(), START).unwrap();
     assert_eq!(read.entries.len(), 1);
     let (_, replay) = Wal::open(&mut disk, dir(), START, OPTS).unwrap();
@@ -198,22 +198,22 @@ fn a_torn_tail_is_set_aside_and_cut() {
 }
 
 fn disk_with(file: &FileName, bytes: Vec<u8>) -> MemDisk {
-    let mut disk = fresh();
+    let mut disk = fresh_disk();
     let ops = [
         DiskOp::MakeDir { dir: dir() },
         DiskOp::Create { file: file.clone() },
         DiskOp::Write { file: file.clone(), offset: 0, data: Bytes::from(bytes) },
     ];
-    run(&mut disk, &ops).unwrap();
+    execute_ops(&mut disk, &ops).unwrap();
     disk
 }
 
-fn real_bytes() -> Vec<u8> {
-    let mut load = Workload::new(fresh(), 17).unwrap();
+fn valid_segment_bytes() -> Vec<u8> {
+    let mut workload = Workload::new(fresh_disk(), 17).unwrap();
     for _ in 0..4 {
-        load.step().unwrap();
+        workload.step().unwrap();
     }
-    load.disk.read_at(&first_file(), 0, 1 << 20).unwrap().to_vec()
+    workload.disk.read_at(&first_file(), 0, 1 << 20).unwrap().to_vec()
 }
 
 proptest! {
@@ -231,7 +231,7 @@ proptest! {
         edits in proptest::collection::vec((any::<u16>(), any::<u8>()), 1..6),
         cut in any::<u16>(),
     ) {
-        let mut bytes = real_bytes();
+        let mut bytes = valid_segment_bytes();
         for (at, value) in edits {
             let at = at as usize % bytes.len();
             bytes[at] = value;

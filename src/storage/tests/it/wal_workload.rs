@@ -2,27 +2,28 @@
 
 use bytes::Bytes;
 use norn_storage::wal::{
-    Replay, Save, Wal, WalEntry, WalError, WalOptions, WalPosition, WalSnapshot, WalState,
+    Replay, Save, Wal, WalEntry, WalError, WalHardState, WalOptions, WalPosition, WalSnapshot,
 };
 use norn_storage::{DiskOp, FileName, MemDisk};
 
-use crate::support::{Dice, name, run};
+use crate::support::{Rng, execute_ops, file_name};
 
 pub(crate) const OPTS: WalOptions = WalOptions { segment_bytes: 2048, spare_pieces: 1 };
 pub(crate) const START: WalPosition = WalPosition { index: 0, term: 0 };
 
 pub(crate) fn dir() -> FileName {
-    name("member/wal")
+    file_name("member/wal")
 }
 
 pub(crate) fn first_file() -> FileName {
-    name("member/wal/0000000000000000-0000000000000000.wal")
+    file_name("member/wal/0000000000000000-0000000000000000.wal")
 }
 
-pub(crate) fn fresh() -> MemDisk {
+pub(crate) fn fresh_disk() -> MemDisk {
     let mut disk = MemDisk::new();
-    let ops = [DiskOp::MakeDir { dir: name("member") }, DiskOp::SyncDir { dir: name("") }];
-    run(&mut disk, &ops).unwrap();
+    let ops =
+        [DiskOp::MakeDir { dir: file_name("member") }, DiskOp::SyncDir { dir: file_name("") }];
+    execute_ops(&mut disk, &ops).unwrap();
     disk
 }
 
@@ -54,32 +55,32 @@ pub(crate) fn entry(term: u64, index: u64, payload: &[u8]) -> WalEntry {
 
 /// One record in the model.
 #[derive(Clone, Debug)]
-pub(crate) enum Change {
+pub(crate) enum ModelRecord {
     Snapshot(WalSnapshot),
     Entry(WalEntry),
-    State(WalState),
+    State(WalHardState),
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Twin {
+pub(crate) struct WalModel {
     pub(crate) entries: Vec<WalEntry>,
-    pub(crate) state: Option<WalState>,
+    pub(crate) state: Option<WalHardState>,
     pub(crate) snapshots: Vec<WalSnapshot>,
 }
 
-impl Twin {
-    pub(crate) fn apply(&mut self, change: &Change) {
+impl WalModel {
+    pub(crate) fn apply(&mut self, change: &ModelRecord) {
         match change {
-            Change::Snapshot(snapshot) => self.snapshots.push(snapshot.clone()),
-            Change::State(state) => self.state = Some(*state),
-            Change::Entry(entry) => {
+            ModelRecord::Snapshot(snapshot) => self.snapshots.push(snapshot.clone()),
+            ModelRecord::State(state) => self.state = Some(*state),
+            ModelRecord::Entry(entry) => {
                 self.entries.truncate(entry.index as usize - 1);
                 self.entries.push(entry.clone());
             }
         }
     }
 
-    pub(crate) fn agrees(&self, start: WalPosition, replay: &Replay) -> bool {
+    pub(crate) fn matches(&self, start: WalPosition, replay: &Replay) -> bool {
         let from = (start.index as usize).min(self.entries.len());
         replay.state == self.state && replay.entries == self.entries[from..]
     }
@@ -89,10 +90,10 @@ impl Twin {
 pub(crate) struct Workload {
     pub(crate) disk: MemDisk,
     pub(crate) wal: Wal,
-    pub(crate) dice: Dice,
+    pub(crate) rng: Rng,
     /// State that completed syncs cover, and the records written after it.
-    pub(crate) promised: Twin,
-    pub(crate) unsynced: Vec<Change>,
+    pub(crate) durable: WalModel,
+    pub(crate) unsynced: Vec<ModelRecord>,
     /// Newest snapshot, at which the next opening starts. A purge may have removed the files before
     /// it.
     pub(crate) start: WalPosition,
@@ -106,21 +107,21 @@ pub(crate) struct Workload {
 
 impl Workload {
     pub(crate) fn new(disk: MemDisk, seed: u64) -> Result<Workload, WalError> {
-        Workload::with(disk, seed, OPTS)
+        Workload::with_options(disk, seed, OPTS)
     }
 
-    pub(crate) fn with(
+    pub(crate) fn with_options(
         mut disk: MemDisk,
         seed: u64,
         opts: WalOptions,
     ) -> Result<Workload, WalError> {
         let wal = Wal::create(&mut disk, dir(), Bytes::from_static(b"meta"), opts)?;
-        let promised = Twin::default();
+        let durable = WalModel::default();
         Ok(Workload {
             disk,
             wal,
-            dice: Dice(seed),
-            promised,
+            rng: Rng(seed),
+            durable,
             unsynced: Vec::new(),
             start: START,
             term: 1,
@@ -134,50 +135,50 @@ impl Workload {
     /// Runs one random step. Returns an error when the disk has stopped.
     pub(crate) fn step(&mut self) -> Result<(), WalError> {
         let mut ops = Vec::new();
-        match self.dice.below(10) {
+        match self.rng.below(10) {
             0 => {
                 let ready = self.wal.prepare(&mut ops);
                 self.reused += usize::from(matches!(ops.first(), Some(DiskOp::SetLen { .. })));
-                run(&mut self.disk, &ops)?;
+                execute_ops(&mut self.disk, &ops)?;
                 if ready {
-                    self.wal.prepared(true);
+                    self.wal.complete_prepare(true);
                 }
                 return Ok(());
             }
             1 => return self.snapshot(),
             2 => {
-                self.commit += self.dice.below(self.last - self.commit + 1);
-                let state = WalState { term: self.term, vote: 1, commit: self.commit };
-                self.unsynced.push(Change::State(state));
+                self.commit += self.rng.below(self.last - self.commit + 1);
+                let state = WalHardState { term: self.term, vote: 1, commit: self.commit };
+                self.unsynced.push(ModelRecord::State(state));
                 let save = Save { state: Some(state), ..Save::default() };
                 self.wal.append(&save, &mut ops);
                 let synced = ops.iter().any(|op| matches!(op, DiskOp::Sync { .. }));
-                run(&mut self.disk, &ops)?;
+                execute_ops(&mut self.disk, &ops)?;
                 if synced {
-                    self.acknowledge();
+                    self.mark_synced();
                 }
                 return Ok(());
             }
             _ => {}
         }
         // A new leader may replace the end of the log, but nothing that is committed.
-        let is_new = self.dice.one_in(6);
+        let is_new = self.rng.one_in(6);
         if is_new {
             self.term += 1;
-            self.last -= self.dice.below(3).min(self.last - self.commit);
+            self.last -= self.rng.below(3).min(self.last - self.commit);
         }
         let mut entries = Vec::new();
-        for _ in 0..=self.dice.below(4) {
+        for _ in 0..=self.rng.below(4) {
             self.last += 1;
-            entries.push(entry(self.term, self.last, &self.dice.bytes(300)));
+            entries.push(entry(self.term, self.last, &self.rng.bytes(300)));
         }
-        let state = WalState { term: self.term, vote: 2, commit: self.commit };
-        let state = (self.dice.one_in(2) || is_new).then_some(state);
-        self.unsynced.extend(entries.iter().cloned().map(Change::Entry));
-        self.unsynced.extend(state.map(Change::State));
+        let state = WalHardState { term: self.term, vote: 2, commit: self.commit };
+        let state = (self.rng.one_in(2) || is_new).then_some(state);
+        self.unsynced.extend(entries.iter().cloned().map(ModelRecord::Entry));
+        self.unsynced.extend(state.map(ModelRecord::State));
         self.wal.append(&Save { entries: &entries, state, snapshot: None, sync: true }, &mut ops);
-        run(&mut self.disk, &ops)?;
-        self.acknowledge();
+        execute_ops(&mut self.disk, &ops)?;
+        self.mark_synced();
         Ok(())
     }
 
@@ -189,47 +190,47 @@ impl Workload {
         let conf_state = Bytes::from_static(&[8, 1, 8, 2]);
         let snapshot = WalSnapshot { index: self.last, term: self.term, conf_state };
         self.commit = self.last;
-        let state = WalState { term: self.term, vote: 1, commit: self.commit };
-        self.unsynced.push(Change::Snapshot(snapshot.clone()));
-        self.unsynced.push(Change::State(state));
+        let state = WalHardState { term: self.term, vote: 1, commit: self.commit };
+        self.unsynced.push(ModelRecord::Snapshot(snapshot.clone()));
+        self.unsynced.push(ModelRecord::State(state));
         let start = WalPosition { index: snapshot.index, term: snapshot.term };
         let save = Save { entries: &[], state: Some(state), snapshot: Some(snapshot), sync: true };
         self.wal.append(&save, &mut ops);
-        run(&mut self.disk, &ops)?;
-        self.acknowledge();
+        execute_ops(&mut self.disk, &ops)?;
+        self.mark_synced();
         self.start = start;
         self.wal.release_to(start.index);
         ops.clear();
         self.wal.purge(2, &mut ops);
         self.recycled += ops.iter().filter(|op| matches!(op, DiskOp::Rename { .. })).count();
-        run(&mut self.disk, &ops)?;
+        execute_ops(&mut self.disk, &ops)?;
         Ok(())
     }
 
-    pub(crate) fn acknowledge(&mut self) {
+    pub(crate) fn mark_synced(&mut self) {
         for change in self.unsynced.drain(..) {
-            self.promised.apply(&change);
+            self.durable.apply(&change);
         }
     }
 
     /// Opens the WAL after a crash. Checks that it has all synced records, followed by a prefix of
     /// the unsynced ones. Returns what was found.
-    pub(crate) fn check(&self, disk: &mut MemDisk, at: &str) -> (Wal, Twin) {
+    pub(crate) fn check_recovery(&self, disk: &mut MemDisk, at: &str) -> (Wal, WalModel) {
         let opened = Wal::open(disk, dir(), self.start, OPTS);
         let (wal, replay) = opened.unwrap_or_else(|error| panic!("{at}: {error}"));
         assert_eq!(replay.metadata, &b"meta"[..], "{at}");
         assert!(replay.snapshot_found, "{at}");
-        let mut twin = self.promised.clone();
+        let mut model = self.durable.clone();
         let mut unsynced = self.unsynced.iter();
-        while !twin.agrees(self.start, &replay) {
+        while !model.matches(self.start, &replay) {
             let Some(change) = unsynced.next() else {
                 panic!(
                     "{at}: found {replay:?}\npromised {:?}\nunsynced {:?}",
-                    self.promised, self.unsynced
+                    self.durable, self.unsynced
                 );
             };
-            twin.apply(change);
+            model.apply(change);
         }
-        (wal, twin)
+        (wal, model)
     }
 }

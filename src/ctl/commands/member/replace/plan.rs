@@ -8,7 +8,7 @@ use std::fmt;
 
 use norn_client::Member;
 
-pub(super) const RECOVER: &str =
+pub(super) const RECOVER_HINT: &str =
     "use `nornutl recover` to make a new cluster from the data that is left";
 
 /// Fewest hexadecimal digits of an argument that counts as the ID of a removed member rather than a
@@ -17,7 +17,7 @@ const ID_DIGITS_MIN: usize = 12;
 
 /// The command line.
 #[derive(Clone, Debug)]
-pub(super) struct Request {
+pub(super) struct ReplaceArgs {
     /// ID or name.
     pub target: String,
     pub name: Option<String>,
@@ -79,12 +79,12 @@ impl fmt::Display for Refusal {
                  run has removed it, pass its --name and --peer-urls, which that run has printed"
             ),
             Refusal::TooFewVoters(voters) => {
-                write!(f, "a cluster of {voters} has no quorum without this member; {RECOVER}")
+                write!(f, "a cluster of {voters} has no quorum without this member; {RECOVER_HINT}")
             }
             Refusal::NoQuorum { running, needed } => write!(
                 f,
                 "a quorum needs {needed} other voting members, and {running} responded at their client URLs or at \
-                 --endpoints. Start the others. If they are lost, {RECOVER}"
+                 --endpoints. Start the others. If they are lost, {RECOVER_HINT}"
             ),
             Refusal::Running(member) => {
                 write!(f, "member {member} is running; stop it first if it is to be replaced")
@@ -122,7 +122,7 @@ pub(super) fn same_urls(one: &[String], other: &[String]) -> bool {
     one.iter().all(|url| other.contains(url)) && other.iter().all(|url| one.contains(url))
 }
 
-impl Request {
+impl ReplaceArgs {
     fn id(&self) -> Option<u64> {
         u64::from_str_radix(&self.target, 16).ok()
     }
@@ -137,7 +137,7 @@ impl Request {
 }
 
 /// Refuses to replace a voter of a cluster that has no quorum without it.
-pub(super) fn check_size(request: &Request, members: &[Member]) -> Result<(), Refusal> {
+pub(super) fn check_size(request: &ReplaceArgs, members: &[Member]) -> Result<(), Refusal> {
     let voters = members.iter().filter(|member| !member.is_learner).count();
     match request.find(members)? {
         Some(member) if !member.is_learner && voters <= 2 => Err(Refusal::TooFewVoters(voters)),
@@ -146,15 +146,15 @@ pub(super) fn check_size(request: &Request, members: &[Member]) -> Result<(), Re
 }
 
 pub(super) fn decide(
-    request: &Request,
+    request: &ReplaceArgs,
     members: &[Member],
     liveness: &BTreeMap<u64, Liveness>,
 ) -> Result<Plan, Refusal> {
     check_size(request, members)?;
-    let cluster = Cluster { members, liveness };
+    let cluster = ClusterView { members, liveness };
     let plan = match request.find(members)? {
-        Some(member) => for_member(request, member, &cluster)?,
-        None => after_removal(request, &cluster)?,
+        Some(member) => plan_for_member(request, member, &cluster)?,
+        None => plan_after_removal(request, &cluster)?,
     };
     if let Plan::Replace(replacement) = &plan {
         cluster.check(replacement, request.learners_max)?;
@@ -163,7 +163,11 @@ pub(super) fn decide(
 }
 
 /// The plan if the argument is a current member.
-fn for_member(request: &Request, member: &Member, cluster: &Cluster<'_>) -> Result<Plan, Refusal> {
+fn plan_for_member(
+    request: &ReplaceArgs,
+    member: &Member,
+    cluster: &ClusterView<'_>,
+) -> Result<Plan, Refusal> {
     let is_by_id = request.id() == Some(member.id);
     let has_started = !member.name.is_empty();
     let keeps_urls =
@@ -187,7 +191,7 @@ fn for_member(request: &Request, member: &Member, cluster: &Cluster<'_>) -> Resu
 }
 
 /// The plan if the argument is not a member. It never removes one.
-fn after_removal(request: &Request, cluster: &Cluster<'_>) -> Result<Plan, Refusal> {
+fn plan_after_removal(request: &ReplaceArgs, cluster: &ClusterView<'_>) -> Result<Plan, Refusal> {
     let is_by_id = request.id().is_some() && request.target.len() >= ID_DIGITS_MIN;
     let name = request.name.clone().or_else(|| (!is_by_id).then(|| request.target.clone()));
     let not_found = || Refusal::NotFound(request.target.clone());
@@ -214,12 +218,12 @@ fn after_removal(request: &Request, cluster: &Cluster<'_>) -> Result<Plan, Refus
     }
 }
 
-struct Cluster<'a> {
+struct ClusterView<'a> {
     members: &'a [Member],
     liveness: &'a BTreeMap<u64, Liveness>,
 }
 
-impl Cluster<'_> {
+impl ClusterView<'_> {
     fn liveness(&self, member: &Member) -> Liveness {
         self.liveness.get(&member.id).copied().unwrap_or(Liveness::Down)
     }
@@ -265,7 +269,7 @@ mod tests {
     /// Decides for a command line and members written as `name:state`, where the state is `up`,
     /// `down`, `hung` or `corrupt`, and `+` marks a learner. The nth member has the ID `n` followed
     /// by twelve zeros, and the peer URL `un`.
-    fn decided(line: &str, members: &str) -> String {
+    fn plan_summary(line: &str, members: &str) -> String {
         let (mut all, mut liveness) = (Vec::new(), BTreeMap::new());
         for (number, text) in (1u64..).zip(members.split(' ')) {
             let (name, state) = text.trim_start_matches('+').split_once(':').unwrap();
@@ -280,12 +284,13 @@ mod tests {
             };
             liveness.insert(id, state);
         }
-        let mut words = line.split(' ');
-        let target = words.next().unwrap().replace('#', "000000000000");
+        let mut args = line.split(' ');
+        let target = args.next().unwrap().replace('#', "000000000000");
         let peer_urls =
-            words.next().filter(|url| *url != "-").map(String::from).into_iter().collect();
-        let learners_max = words.next().map_or(1, |max| max.parse().unwrap());
-        match decide(&Request { target, name: None, peer_urls, learners_max }, &all, &liveness) {
+            args.next().filter(|url| *url != "-").map(String::from).into_iter().collect();
+        let learners_max = args.next().map_or(1, |max| max.parse().unwrap());
+        match decide(&ReplaceArgs { target, name: None, peer_urls, learners_max }, &all, &liveness)
+        {
             Ok(Plan::Nothing(_)) => "nothing".to_owned(),
             Ok(Plan::Replace(Replacement { remove, peer_urls, .. })) => match remove {
                 Some(old) => format!("remove {}, add {}", old.id >> 48, peer_urls[0]),
@@ -338,7 +343,7 @@ mod tests {
             ("9#", "a:up b:up c:down", "NotFound"),
             ("x u1", "a:up b:up c:up", "UrlTaken"),
         ] {
-            let plan = decided(line, members);
+            let plan = plan_summary(line, members);
             assert!(plan.starts_with(expected), "replace {line} in {members}: {plan}");
         }
     }

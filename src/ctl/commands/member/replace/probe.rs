@@ -23,7 +23,7 @@ impl Probes {
         // The command line may reach a member whose advertised URLs cannot be reached from here.
         let advertised = members.iter().flat_map(|member| &member.client_urls);
         let endpoints: BTreeSet<&String> = advertised.chain(client.endpoints()).collect();
-        let status = async |url: &String| client.at(url.as_str())?.status().await;
+        let status = async |url: &String| client.with_endpoints(url.as_str())?.status().await;
         let (statuses, listening) = join(
             join_all(endpoints.iter().map(|url| status(url))),
             join_all(members.iter().map(|member| is_listening(member, dial_timeout))),
@@ -55,7 +55,7 @@ impl Probes {
         }
         // A firewall may hide a healthy member from this machine, but not from its peers.
         let metrics = async |url: &String| {
-            let client = client.at(url.as_str()).ok()?;
+            let client = client.with_endpoints(url.as_str()).ok()?;
             tokio::time::timeout(dial_timeout, client.http_get("/metrics")).await.ok()?.ok()
         };
         let pages = join_all(probes.endpoints.iter().map(|(_, url)| metrics(url))).await;

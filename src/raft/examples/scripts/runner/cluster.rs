@@ -39,7 +39,7 @@ impl Level {
         })
     }
 
-    fn of(level: LogLevel) -> Level {
+    fn from_log_level(level: LogLevel) -> Level {
         match level {
             LogLevel::Debug => Level::Debug,
             LogLevel::Info => Level::Info,
@@ -58,14 +58,14 @@ pub struct Member {
 }
 
 /// Configuration and snapshot with which the nodes of one `add-nodes` begin.
-pub struct Start {
+pub struct NodeTemplate {
     pub config: Config,
     pub snapshot: Snapshot,
 }
 
-impl Start {
+impl NodeTemplate {
     /// The defaults of the script language.
-    pub fn new() -> Start {
+    pub fn new() -> NodeTemplate {
         let config = Config {
             election_ticks: 3,
             message_bytes_max: u64::MAX,
@@ -75,7 +75,7 @@ impl Start {
             read_only: ReadOnly::Safe,
             ..Config::new(NodeId(1), 0)
         };
-        Start { config, snapshot: Snapshot::default() }
+        NodeTemplate { config, snapshot: Snapshot::default() }
     }
 }
 
@@ -122,7 +122,7 @@ impl Cluster {
         let raw = &mut self.members[at].raw;
         let result = action(raw);
         for line in raw.drain_log() {
-            if Level::of(line.level) >= self.level {
+            if Level::from_log_level(line.level) >= self.level {
                 self.out += &format!("{} {}\n", line.level.name(), line.text);
             }
         }
@@ -133,7 +133,7 @@ impl Cluster {
         self.call(at, |raw| raw.apply_conf_change(change)).map_err(|error| error.to_string())
     }
 
-    pub fn add_node(&mut self, start: &Start) -> Result<(), String> {
+    pub fn add_node(&mut self, start: &NodeTemplate) -> Result<(), String> {
         let id = NodeId(self.members.len() as u64 + 1);
         let snapshot = start.snapshot.clone();
         let config = Config { id, seed: id.0, applied: snapshot.index, ..start.config.clone() };

@@ -3,7 +3,7 @@
 use norn_raft::confchange::Changer;
 use norn_raft::{ConfChangeKind, ConfChangeSingle, Index, NodeId, Tracker};
 
-use super::Machine;
+use super::ScriptTarget;
 use super::script::Block;
 
 /// A membership that grows from block to block.
@@ -38,7 +38,7 @@ impl ChangeMachine {
     }
 }
 
-impl Machine for ChangeMachine {
+impl ScriptTarget for ChangeMachine {
     fn run(&mut self, block: &Block) -> String {
         let result = self.change(block);
         self.last_index = self.last_index.next();

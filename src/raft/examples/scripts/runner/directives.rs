@@ -6,15 +6,15 @@ use norn_raft::{
     ReadOnly, Term,
 };
 
-use super::Machine;
-use super::cluster::{Cluster, Level, Start};
+use super::ScriptTarget;
+use super::cluster::{Cluster, Level, NodeTemplate};
 use super::confchange::parse_changes;
 use super::print;
 use super::script::Block;
 
 type Outcome = Result<(), String>;
 
-impl Machine for Cluster {
+impl ScriptTarget for Cluster {
     fn run(&mut self, block: &Block) -> String {
         self.out.clear();
         if let Err(error) = self.dispatch(block) {
@@ -49,7 +49,7 @@ impl Cluster {
                 })
             }
             "log-level" => {
-                self.level = Level::parse(argument(block, 0)?)?;
+                self.level = Level::parse(nth_argument(block, 0)?)?;
                 Ok(())
             }
             "raft-log" => {
@@ -71,25 +71,25 @@ impl Cluster {
             "send-snapshot" => self.send_snapshot(block),
             "propose" => {
                 let at = self.node(block, 0)?;
-                let data = Bytes::copy_from_slice(argument(block, 1)?.as_bytes());
+                let data = Bytes::copy_from_slice(nth_argument(block, 1)?.as_bytes());
                 self.call(at, |raw| raw.propose(data)).map_err(|error| error.to_string())
             }
             "propose-conf-change" => self.propose_conf_change(block),
             "report-unreachable" => {
-                let (at, peer) = (self.node(block, 0)?, id(argument(block, 1)?)?);
+                let (at, peer) = (self.node(block, 0)?, parse_node_id(nth_argument(block, 1)?)?);
                 self.call(at, |raw| raw.report_unreachable(peer));
                 Ok(())
             }
             // The next directives are not in etcd's scripts. They reach what the others cannot.
             "report-snapshot" => {
-                let (at, peer) = (self.node(block, 0)?, id(argument(block, 1)?)?);
+                let (at, peer) = (self.node(block, 0)?, parse_node_id(nth_argument(block, 1)?)?);
                 let ok = block.value("ok")?.unwrap_or(true);
                 self.call(at, |raw| raw.report_snapshot(peer, ok));
                 Ok(())
             }
             "read-index" => {
                 let at = self.node(block, 0)?;
-                let context = Bytes::copy_from_slice(argument(block, 1)?.as_bytes());
+                let context = Bytes::copy_from_slice(nth_argument(block, 1)?.as_bytes());
                 self.call(at, |raw| raw.read_index(context));
                 Ok(())
             }
@@ -98,11 +98,11 @@ impl Cluster {
     }
 
     fn node(&self, block: &Block, position: usize) -> Result<usize, String> {
-        self.node_named(argument(block, position)?)
+        self.node_named(nth_argument(block, position)?)
     }
 
     fn node_named(&self, name: &str) -> Result<usize, String> {
-        let id = id(name)?;
+        let id = parse_node_id(name)?;
         let at = (id.0 as usize).wrapping_sub(1);
         if at < self.members.len() { Ok(at) } else { Err(format!("there is no node {name}")) }
     }
@@ -137,8 +137,8 @@ impl Cluster {
     }
 
     fn add_nodes(&mut self, block: &Block) -> Outcome {
-        let count: usize = argument(block, 0)?.parse().map_err(|_| "a count is missing")?;
-        let mut start = Start::new();
+        let count: usize = nth_argument(block, 0)?.parse().map_err(|_| "a count is missing")?;
+        let mut start = NodeTemplate::new();
         let mut has_snapshot = false;
         for argument in &block.arguments[1..] {
             let key = argument.key.as_str();
@@ -146,7 +146,11 @@ impl Cluster {
             match key {
                 "voters" | "learners" => {
                     has_snapshot = true;
-                    let ids = argument.values.iter().map(|v| id(v)).collect::<Result<_, _>>()?;
+                    let ids = argument
+                        .values
+                        .iter()
+                        .map(|v| parse_node_id(v))
+                        .collect::<Result<_, _>>()?;
                     let state = &mut start.snapshot.conf_state;
                     if key == "voters" {
                         state.voters = ids;
@@ -210,7 +214,7 @@ impl Cluster {
 
     fn compact(&mut self, block: &Block) -> Outcome {
         let at = self.node(block, 0)?;
-        let index: u64 = argument(block, 1)?.parse().map_err(|_| "bad index")?;
+        let index: u64 = nth_argument(block, 1)?.parse().map_err(|_| "bad index")?;
         let storage = self.members[at].raw.storage_mut();
         storage.compact(Index(index)).map_err(|error| error.to_string())?;
         self.print_log(at);
@@ -233,10 +237,10 @@ impl Cluster {
         let mut recipients = Vec::new();
         for argument in &block.arguments {
             match (argument.key.as_str(), argument.values.as_slice()) {
-                (name, []) => recipients.push((id(name)?, false)),
+                (name, []) => recipients.push((parse_node_id(name)?, false)),
                 ("drop", ids) => {
                     for name in ids {
-                        let id = id(name)?;
+                        let id = parse_node_id(name)?;
                         if recipients.iter().any(|(other, _)| *other == id) {
                             return Err(format!("can't both deliver and drop msgs to {id}"));
                         }
@@ -315,14 +319,14 @@ impl Cluster {
     fn transfer(&mut self, block: &Block) -> Outcome {
         let from: String = block.value("from")?.ok_or("from is missing")?;
         let to: String = block.value("to")?.ok_or("to is missing")?;
-        let (at, to) = (self.node_named(&from)?, id(&to)?);
+        let (at, to) = (self.node_named(&from)?, parse_node_id(&to)?);
         self.call(at, |raw| raw.transfer_leader(to));
         Ok(())
     }
 
     fn send_snapshot(&mut self, block: &Block) -> Outcome {
         let at = self.node(block, 0)?;
-        let to = id(argument(block, 1)?)?;
+        let to = parse_node_id(nth_argument(block, 1)?)?;
         let member = &self.members[at];
         let snapshot = member.history.last().expect("the history begins with the start").clone();
         let message = Message {
@@ -362,11 +366,11 @@ impl Cluster {
     }
 }
 
-fn argument(block: &Block, position: usize) -> Result<&str, String> {
+fn nth_argument(block: &Block, position: usize) -> Result<&str, String> {
     let argument = block.arguments.get(position).ok_or("an argument is missing")?;
     Ok(&argument.key)
 }
 
-fn id(text: &str) -> Result<NodeId, String> {
+fn parse_node_id(text: &str) -> Result<NodeId, String> {
     text.parse().map(NodeId).map_err(|_| format!("{text} is not an id"))
 }

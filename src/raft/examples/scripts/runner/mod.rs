@@ -42,7 +42,7 @@ impl fmt::Display for Failure {
 }
 
 /// State against which the blocks of one file run.
-trait Machine {
+trait ScriptTarget {
     fn run(&mut self, block: &Block) -> String;
 }
 
@@ -73,7 +73,7 @@ pub fn run_file(path: &Path, rewrite: bool) -> std::io::Result<Report> {
         .and_then(|name| name.to_str())
         .unwrap_or_default()
         .to_owned();
-    let mut machine: Box<dyn Machine> = match kind.as_str() {
+    let mut machine: Box<dyn ScriptTarget> = match kind.as_str() {
         "quorum" => Box::new(quorum::QuorumMachine),
         "confchange" => Box::new(confchange::ChangeMachine::new()),
         _ => Box::new(cluster::Cluster::new()),

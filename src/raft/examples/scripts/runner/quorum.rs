@@ -5,13 +5,13 @@ use std::fmt::Write;
 use norn_raft::quorum::{UNBOUNDED, Voters};
 use norn_raft::{Index, NodeId};
 
-use super::Machine;
+use super::ScriptTarget;
 use super::script::Block;
 
 /// Keeps nothing between blocks.
 pub struct QuorumMachine;
 
-impl Machine for QuorumMachine {
+impl ScriptTarget for QuorumMachine {
     fn run(&mut self, block: &Block) -> String {
         let result = match block.command.as_str() {
             "committed" => committed(block),

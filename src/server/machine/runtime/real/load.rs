@@ -11,35 +11,35 @@ use tokio::runtime::{Builder, Runtime};
 use crate::machine::supervisor::supervise_thread;
 
 thread_local! {
-    static HERE: Arc<Load> = Load::new();
+    static HERE: Arc<ThreadLoad> = ThreadLoad::new();
 }
 
 /// The utilization of one thread.
 #[derive(Debug)]
-pub struct Load {
+pub struct ThreadLoad {
     began: Instant,
     /// Total time for which the thread was parked, in ns.
-    rested: AtomicU64,
+    parked_ns: AtomicU64,
     /// When it last parked, in ns since `began`. 0 while it is running.
-    rests_since: AtomicU64,
+    parked_since: AtomicU64,
     /// The time of the last measurement, and `parked_ns` at that time.
     measured: [AtomicU64; 2],
     last_percent: AtomicU8,
 }
 
-impl Load {
-    pub fn new() -> Arc<Load> {
-        Arc::new(Load {
+impl ThreadLoad {
+    pub fn new() -> Arc<ThreadLoad> {
+        Arc::new(ThreadLoad {
             began: Instant::now(),
-            rested: AtomicU64::new(0),
-            rests_since: AtomicU64::new(0),
+            parked_ns: AtomicU64::new(0),
+            parked_since: AtomicU64::new(0),
             measured: Default::default(),
             last_percent: AtomicU8::new(0),
         })
     }
 
     /// The load of this thread.
-    pub fn here() -> Arc<Load> {
+    pub fn current() -> Arc<ThreadLoad> {
         HERE.with(Arc::clone)
     }
 
@@ -47,26 +47,26 @@ impl Load {
         self.began.elapsed().as_nanos() as u64
     }
 
-    fn rest(&self) {
-        self.rests_since.store(self.now().max(1), Ordering::Relaxed);
+    fn on_park(&self) {
+        self.parked_since.store(self.now().max(1), Ordering::Relaxed);
     }
 
-    fn work(&self) {
-        let since = self.rests_since.swap(0, Ordering::Relaxed);
+    fn on_unpark(&self) {
+        let since = self.parked_since.swap(0, Ordering::Relaxed);
         if since > 0 {
-            self.rested.fetch_add(self.now().saturating_sub(since), Ordering::Relaxed);
+            self.parked_ns.fetch_add(self.now().saturating_sub(since), Ordering::Relaxed);
         }
     }
 
     /// Percentage of the time since the last call in which the thread was not parked.
     pub fn percent(&self) -> u8 {
         let now = self.now();
-        let since = self.rests_since.load(Ordering::Relaxed);
-        let resting = if since > 0 { now.saturating_sub(since) } else { 0 };
-        let rested = self.rested.load(Ordering::Relaxed) + resting;
+        let since = self.parked_since.load(Ordering::Relaxed);
+        let parked_now = if since > 0 { now.saturating_sub(since) } else { 0 };
+        let parked = self.parked_ns.load(Ordering::Relaxed) + parked_now;
         let time = now.saturating_sub(self.measured[0].swap(now, Ordering::Relaxed)).max(1);
-        let rested = rested.saturating_sub(self.measured[1].swap(rested, Ordering::Relaxed));
-        let percent = 100 - (rested.min(time) * 100 / time) as u8;
+        let parked = parked.saturating_sub(self.measured[1].swap(parked, Ordering::Relaxed));
+        let percent = 100 - (parked.min(time) * 100 / time) as u8;
         self.last_percent.store(percent, Ordering::Relaxed);
         percent
     }
@@ -78,10 +78,10 @@ impl Load {
 }
 
 /// A runtime for one thread that measures its load.
-pub fn runtime(load: &Arc<Load>) -> std::io::Result<Runtime> {
+pub fn runtime(load: &Arc<ThreadLoad>) -> std::io::Result<Runtime> {
     let (rests, works) = (Arc::clone(load), Arc::clone(load));
     let mut builder = Builder::new_current_thread();
-    builder.on_thread_park(move || rests.rest()).on_thread_unpark(move || works.work());
+    builder.on_thread_park(move || rests.on_park()).on_thread_unpark(move || works.on_unpark());
     builder.enable_all().build()
 }
 
@@ -91,7 +91,7 @@ pub fn runtime(load: &Arc<Load>) -> std::io::Result<Runtime> {
 /// The thread cannot be spawned.
 pub fn start_thread<F: Future<Output = ()>>(
     name: &str,
-    load: Arc<Load>,
+    load: Arc<ThreadLoad>,
     program: impl FnOnce() -> F + Send + 'static,
 ) -> std::io::Result<()> {
     let run = move || {

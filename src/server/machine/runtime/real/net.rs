@@ -36,12 +36,12 @@ impl Drop for UnixFile {
 
 impl Listener {
     pub async fn bind(address: &str) -> io::Result<Listener> {
-        Listener::bind_sharing(address, false).await
+        Listener::bind_with_reuse(address, false).await
     }
 
     /// Binds an address. With `reuse_port`, other processes may listen on it too, and the kernel
     /// balances connections between them.
-    pub async fn bind_sharing(address: &str, shares: bool) -> io::Result<Listener> {
+    pub async fn bind_with_reuse(address: &str, reuse_port: bool) -> io::Result<Listener> {
         // A name may have several addresses, and `localhost` may be ::1 first. We take the first
         // IPv4 address, like Go, so that all machines do the same.
         let found: Vec<SocketAddr> = tokio::net::lookup_host(address).await?.collect();
@@ -50,7 +50,7 @@ impl Listener {
         let socket = if first.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
         // The port of a process that has just ended can be used at once.
         socket.set_reuseaddr(true)?;
-        socket.set_reuseport(shares)?;
+        socket.set_reuseport(reuse_port)?;
         KeepAlive::ACCEPTED.set(&socket)?;
         socket.bind(*first)?;
         socket.listen(BACKLOG).map(Listener::Tcp)
@@ -62,9 +62,10 @@ impl Listener {
     /// # Errors
     /// The path cannot be used. The message is Go's.
     pub fn bind_unix(path: &str) -> Result<Listener, String> {
-        remove(Path::new(path)).map_err(|error| format!("remove {path}: {}", words(&error)))?;
+        remove(Path::new(path))
+            .map_err(|error| format!("remove {path}: {}", error_message(&error)))?;
         let listener = UnixListener::bind(path)
-            .map_err(|error| format!("listen unix {path}: bind: {}", words(&error)))?;
+            .map_err(|error| format!("listen unix {path}: bind: {}", error_message(&error)))?;
         Ok(Listener::Unix(UnixFile { listener, path: path.into() }))
     }
 
@@ -98,7 +99,7 @@ fn remove(path: &Path) -> io::Result<()> {
 }
 
 /// The message of a system error as Go prints it, without the number that Rust adds.
-fn words(error: &io::Error) -> String {
+fn error_message(error: &io::Error) -> String {
     let text = error.to_string();
     let text = text.split_once(" (os error").map_or(text.as_str(), |(text, _)| text);
     let mut chars = text.chars();
@@ -160,7 +161,7 @@ impl Stream {
     ///
     /// # Errors
     /// The system cannot register another event source.
-    pub fn settle(&mut self) -> io::Result<()> {
+    pub fn register_here(&mut self) -> io::Result<()> {
         match self {
             Either::One(stream) => {
                 let socket = stream.as_fd().try_clone_to_owned()?;
@@ -184,13 +185,13 @@ impl Stream {
 }
 
 /// The host name of an address. `None`: it has none.
-pub async fn name_of(address: IpAddr) -> Option<String> {
+pub async fn reverse_lookup(address: IpAddr) -> Option<String> {
     // The system's resolver may block for a long time.
     tokio::task::spawn_blocking(move || dns_lookup::lookup_addr(&address).ok()).await.ok()?
 }
 
 /// The addresses of a host name. Empty: it cannot be resolved.
-pub async fn addresses_of(name: &str) -> Vec<IpAddr> {
+pub async fn resolve(name: &str) -> Vec<IpAddr> {
     match tokio::net::lookup_host((name, 0)).await {
         Ok(found) => found.map(|address| address.ip().to_canonical()).collect(),
         Err(_) => Vec::new(),

@@ -52,14 +52,14 @@ impl Sampling {
 
 fn encode(seen: UnresolvedReport, began: SystemTime) -> Vec<u8> {
     let mut file = ProfileFile::new(&[("samples", "count"), ("cpu", "nanoseconds")]);
-    file.timed(began, PERIOD_NANOS);
+    file.set_timing(began, PERIOD_NANOS);
     for (stack, times) in seen.data {
         let stack = Frames::from(stack);
         let times = i64::try_from(times).unwrap_or(i64::MAX);
-        let places: Vec<Vec<Frame>> =
-            stack.frames.iter().map(|place| place.iter().map(frame).collect()).collect();
+        let locations: Vec<Vec<Frame>> =
+            stack.frames.iter().map(|location| location.iter().map(frame).collect()).collect();
         let values = vec![times, times.saturating_mul(PERIOD_NANOS)];
-        file.sample(&places, values, Some(&stack.thread_name_or_id()));
+        file.sample(&locations, values, Some(&stack.thread_name_or_id()));
     }
     file.encode()
 }
@@ -88,7 +88,7 @@ mod tests {
     use crate::machine::runtime::profile_file::{Line, Profile};
 
     #[inline(never)]
-    fn turns_in_circles(until: Instant) -> u64 {
+    fn busy_loop(until: Instant) -> u64 {
         let mut turns = 0u64;
         while Instant::now() < until {
             turns = std::hint::black_box(turns + 1);
@@ -97,12 +97,12 @@ mod tests {
     }
 
     #[test]
-    fn a_profile_names_who_used_the_time_and_there_is_one_at_a_time() {
+    fn cpu_profile_names_hot_functions_and_is_exclusive() {
         let taken = runtime::block_on(async {
             let sampling = Sampling::start().expect("nobody else takes one");
             let second = Sampling::start().err();
             assert_eq!(second.as_deref(), Some("cpu profiling already in use"));
-            turns_in_circles(Instant::now() + Duration::from_millis(500));
+            busy_loop(Instant::now() + Duration::from_millis(500));
             let profile = sampling.finish().await.expect("samples");
             drop(Sampling::start().expect("the first is done"));
             profile

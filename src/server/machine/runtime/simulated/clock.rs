@@ -31,7 +31,7 @@ impl Clock {
     }
 
     /// The first true time at which the clock shows this, if it does not jump before.
-    pub fn when(&self, shown: Duration) -> Duration {
+    pub fn true_time_of(&self, shown: Duration) -> Duration {
         let left = shown.saturating_sub(self.shown).as_nanos();
         self.from + nanos((left * MILLION).div_ceil(self.rate().max(1)))
     }

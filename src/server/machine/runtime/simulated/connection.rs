@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::nonsense::{Asked, Nonsense};
-use super::{Fate, Host, now};
+use super::corruption::{Corruption, RaftStreamKind};
+use super::{Environment, Host, now};
 
 #[derive(Debug)]
-pub(super) enum Piece {
+pub(super) enum Segment {
     Data(Bytes),
     End,
     Reset,
@@ -22,7 +22,7 @@ pub(super) struct Direction {
     pub from: Host,
     pub to: Host,
     /// Segments in flight, with their true arrival time. `None` while a cut link holds them.
-    pub pieces: VecDeque<(Option<Duration>, Piece)>,
+    pub segments: VecDeque<(Option<Duration>, Segment)>,
     pub bytes: usize,
     pub last_arrival: Duration,
     pub reader: Option<Waker>,
@@ -31,7 +31,7 @@ pub(super) struct Direction {
     pub sent: u64,
     pub taken: u64,
     /// Index of the first corrupt segment, if any.
-    pub nonsense: Option<u64>,
+    pub first_corrupt: Option<u64>,
 }
 
 /// One side of a connection.
@@ -50,7 +50,7 @@ pub(super) struct Connection {
     pub directions: [Direction; 2],
     pub sides: [Side; 2],
     /// The kind of raft stream that the connecting side requested, if any.
-    pub asked: Option<Asked>,
+    pub stream_kind: Option<RaftStreamKind>,
 }
 
 impl Connection {
@@ -58,46 +58,46 @@ impl Connection {
         Connection {
             directions: [Direction::new(from, to), Direction::new(to, from)],
             sides: [Side::Open; 2],
-            asked: None,
+            stream_kind: None,
         }
     }
 
     /// Sends a segment from one side.
-    pub fn push(&mut self, side: usize, is_cut: bool, fate: &mut dyn Fate, piece: Piece) {
-        if let Piece::Data(data) = &piece
+    pub fn push(&mut self, side: usize, is_cut: bool, env: &mut dyn Environment, segment: Segment) {
+        if let Segment::Data(data) = &segment
             && (side, self.directions[0].sent) == (0, 0)
         {
             let asks = |path: &[u8]| data.starts_with(path);
-            self.asked = match () {
-                () if asks(b"GET /raft/stream/msgapp/") => Some(Asked::Appends),
-                () if asks(b"GET /raft/stream/message/") => Some(Asked::Messages),
+            self.stream_kind = match () {
+                () if asks(b"GET /raft/stream/msgapp/") => Some(RaftStreamKind::Appends),
+                () if asks(b"GET /raft/stream/message/") => Some(RaftStreamKind::Messages),
                 () => None,
             };
         }
-        self.directions[side].push(is_cut, fate, piece);
+        self.directions[side].push(is_cut, env, segment);
     }
 
     /// Like [`Connection::push`], but corrupts the data. Returns false and sends nothing if the
     /// reader could not detect that.
-    pub fn push_nonsense(
+    pub fn push_corrupted(
         &mut self,
         side: usize,
         is_cut: bool,
-        fate: &mut dyn Fate,
-        nonsense: Nonsense,
+        env: &mut dyn Environment,
+        corruption: Corruption,
         data: &[u8],
     ) -> bool {
         let is_head = self.directions[side].sent == 0;
-        let asked = if side == 1 && !is_head { self.asked } else { None };
-        if !is_head && asked.is_none() {
+        let stream_kind = if side == 1 && !is_head { self.stream_kind } else { None };
+        if !is_head && stream_kind.is_none() {
             return false;
         }
         let direction = &mut self.directions[side];
-        direction.nonsense.get_or_insert(direction.sent);
-        let (first, rest) = nonsense.of(asked, data);
-        direction.push(is_cut, fate, Piece::Data(first));
+        direction.first_corrupt.get_or_insert(direction.sent);
+        let (first, rest) = corruption.apply(stream_kind, data);
+        direction.push(is_cut, env, Segment::Data(first));
         if !rest.is_empty() {
-            direction.push(is_cut, fate, Piece::Data(rest));
+            direction.push(is_cut, env, Segment::Data(rest));
         }
         true
     }
@@ -108,49 +108,49 @@ impl Direction {
         Direction {
             from,
             to,
-            pieces: VecDeque::new(),
+            segments: VecDeque::new(),
             bytes: 0,
             last_arrival: Duration::ZERO,
             reader: None,
             writer: None,
             sent: 0,
             taken: 0,
-            nonsense: None,
+            first_corrupt: None,
         }
     }
 
-    fn push(&mut self, is_cut: bool, fate: &mut dyn Fate, piece: Piece) {
-        let is_held = is_cut || self.pieces.back().is_some_and(|(arrival, _)| arrival.is_none());
-        let arrival = (!is_held).then(|| now() + fate.link_delay(self.from, self.to));
-        let mut carrying = Duration::ZERO;
-        if let Piece::Data(data) = &piece {
+    fn push(&mut self, is_cut: bool, env: &mut dyn Environment, segment: Segment) {
+        let is_held = is_cut || self.segments.back().is_some_and(|(arrival, _)| arrival.is_none());
+        let arrival = (!is_held).then(|| now() + env.link_delay(self.from, self.to));
+        let mut transmission = Duration::ZERO;
+        if let Segment::Data(data) = &segment {
             self.bytes += data.len();
             self.sent += 1;
-            fate.carried(self.from, self.to, data);
-            if let Some(rate) = fate.link_rate(self.from, self.to) {
-                carrying = Duration::from_micros(data.len() as u64 * 1_000_000 / rate.max(1));
+            env.carried(self.from, self.to, data);
+            if let Some(rate) = env.link_rate(self.from, self.to) {
+                transmission = Duration::from_micros(data.len() as u64 * 1_000_000 / rate.max(1));
             }
         }
-        let arrival = arrival.map(|arrival| arrival.max(self.last_arrival) + carrying);
+        let arrival = arrival.map(|arrival| arrival.max(self.last_arrival) + transmission);
         self.last_arrival = arrival.unwrap_or(self.last_arrival);
-        self.pieces.push_back((arrival, piece));
+        self.segments.push_back((arrival, segment));
         wake(&mut self.reader);
     }
 
     /// Drops everything in flight and resets the reader immediately.
     pub fn reset(&mut self) {
-        self.pieces.clear();
+        self.segments.clear();
         self.bytes = 0;
-        self.pieces.push_back((Some(now()), Piece::Reset));
+        self.segments.push_back((Some(now()), Segment::Reset));
         wake(&mut self.reader);
         wake(&mut self.writer);
     }
 
     /// Counts a fully read segment. Returns how many were read since the first corrupt one, if
     /// there was one.
-    pub fn took(&mut self) -> Option<u64> {
+    pub fn record_read(&mut self) -> Option<u64> {
         self.taken += 1;
-        self.taken.checked_sub(self.nonsense? + 1)
+        self.taken.checked_sub(self.first_corrupt? + 1)
     }
 }
 

@@ -14,24 +14,24 @@ use norn_storage::{
 };
 use tokio::sync::oneshot;
 
-use super::{Host, here, with};
+use super::{Host, current_host, with_world};
 use crate::machine::disk::DiskMetrics;
 
 pub type Reader = MemDisk;
 
 /// Copies the disk of the current machine into real files, for the flight recorder.
-pub const MIRROR: Option<norn_flight::Mirror> = Some(|to| {
+pub const MIRROR: Option<norn_flight::MirrorFn> = Some(|to| {
     // Recordings have hard links to the last copy, so it must not be overwritten.
     if to.exists() {
         std::fs::remove_dir_all(to)?;
     }
-    norn_files::copy_out(&super::disk_of(here().expect("disks belong to machines")), to)
+    norn_files::copy_to_dir(&super::disk_of(current_host().expect("disks belong to machines")), to)
 });
 
 /// Batch ids from this one on are not the node's.
-const FOREIGN: u64 = 1 << 60;
+const FIRST_FOREIGN_BATCH_ID: u64 = 1 << 60;
 
-type Waiting = BTreeMap<u64, oneshot::Sender<Result<(), DiskError>>>;
+type CompletionSenders = BTreeMap<u64, oneshot::Sender<Result<(), DiskError>>>;
 
 #[derive(Clone)]
 pub struct Disk {
@@ -40,7 +40,7 @@ pub struct Disk {
     wake: Rc<dyn Fn()>,
     /// Whether each queue has a batch in flight.
     is_busy: Rc<[Cell<bool>; 2]>,
-    foreign: Rc<RefCell<Waiting>>,
+    foreign: Rc<RefCell<CompletionSenders>>,
     next_foreign: Rc<Cell<u64>>,
 }
 
@@ -61,8 +61,8 @@ impl Disk {
         _: Arc<DiskMetrics>,
         wake: impl Fn() + Clone + Send + 'static,
     ) -> Result<Disk, DiskError> {
-        let host = here().expect("disks belong to machines");
-        let inner = with(|world| world.machines[host].disk.clone());
+        let host = current_host().expect("disks belong to machines");
+        let inner = with_world(|world| world.machines[host].disk.clone());
         inner.defer(true);
         let disk = Disk {
             host,
@@ -70,7 +70,7 @@ impl Disk {
             wake: Rc::new(wake),
             is_busy: Rc::default(),
             foreign: Rc::default(),
-            next_foreign: Rc::new(Cell::new(FOREIGN)),
+            next_foreign: Rc::new(Cell::new(FIRST_FOREIGN_BATCH_ID)),
         };
         OPEN.with_borrow_mut(|open| open.insert(host, disk.clone()));
         Ok(disk)
@@ -86,14 +86,14 @@ impl Disk {
     }
 
     /// Works through a queue, one batch at a time.
-    fn work(&self, queue: DiskQueue) {
+    fn process_queue(&self, queue: DiskQueue) {
         if self.is_busy[queue as usize].replace(true) {
             return;
         }
         let disk = self.clone();
         madsim::task::spawn_local(async move {
             while disk.inner.waiting(queue) > 0 {
-                let delay = with(|world| world.fate.disk_delay(disk.host));
+                let delay = with_world(|world| world.fate.disk_delay(disk.host));
                 madsim::time::sleep(delay).await;
                 disk.inner.complete_next(queue);
                 (disk.wake)();
@@ -102,9 +102,9 @@ impl Disk {
         });
     }
 
-    fn take_foreign(&self, done: Completion) {
+    fn complete_foreign(&self, done: Completion) {
         if !matches!(done.result, Ok(()) | Err(DiskError::NoSpace { .. })) {
-            with(|world| world.fate.disk_stopped(self.host));
+            with_world(|world| world.fate.disk_stopped(self.host));
         }
         if let Some(waiting) = self.foreign.borrow_mut().remove(&done.id.0) {
             // An error means that the sender of the file has gone.
@@ -123,8 +123,12 @@ impl norn_storage::Disk for Disk {
             && self.inner.complete_next(DiskQueue::Bulk).is_some()
         {
             while let Some(done) = norn_storage::Disk::poll(&mut self.inner) {
-                assert!(done.id.0 >= FOREIGN, "execute beside a batch of the node: {:?}", done.id);
-                self.take_foreign(done);
+                assert!(
+                    done.id.0 >= FIRST_FOREIGN_BATCH_ID,
+                    "execute beside a batch of the node: {:?}",
+                    done.id
+                );
+                self.complete_foreign(done);
             }
         }
         self.inner.execute(op)
@@ -133,16 +137,16 @@ impl norn_storage::Disk for Disk {
     fn submit(&mut self, batch: DiskBatch) {
         let queue = batch.queue;
         self.inner.submit(batch);
-        self.work(queue);
+        self.process_queue(queue);
     }
 
     fn poll(&mut self) -> Option<Completion> {
         loop {
             let done = norn_storage::Disk::poll(&mut self.inner)?;
-            if done.id.0 < FOREIGN {
+            if done.id.0 < FIRST_FOREIGN_BATCH_ID {
                 return Some(done);
             }
-            self.take_foreign(done);
+            self.complete_foreign(done);
         }
     }
 }
@@ -158,8 +162,8 @@ pub(crate) async fn in_background<T>(
 }
 
 pub(crate) async fn verify(reader: &Reader, target: ScrubTarget) -> Result<u64, ScrubError> {
-    let host = here().expect("disks belong to machines");
-    madsim::time::sleep(with(|world| world.fate.disk_delay(host))).await;
+    let host = current_host().expect("disks belong to machines");
+    madsim::time::sleep(with_world(|world| world.fate.disk_delay(host))).await;
     target.verify(reader)?;
     Ok(norn_storage::DiskRead::len(reader, target.file())?.unwrap_or(0))
 }
@@ -191,14 +195,14 @@ pub(crate) fn presence(_: &Disk) -> impl Future<Output = Presence> + use<> {
 
 /// A database that another member sends. It is written to a temporary file, synced, and then
 /// renamed.
-pub struct Received {
+pub struct SnapshotReceiver {
     name: FileName,
     data: Vec<u8>,
 }
 
-impl Received {
-    pub fn create(_: &Path, name: &FileName) -> std::io::Result<Received> {
-        Ok(Received { name: name.clone(), data: Vec::new() })
+impl SnapshotReceiver {
+    pub fn create(_: &Path, name: &FileName) -> std::io::Result<SnapshotReceiver> {
+        Ok(SnapshotReceiver { name: name.clone(), data: Vec::new() })
     }
 
     #[allow(clippy::unused_async)] // As the real one.
@@ -208,7 +212,7 @@ impl Received {
     }
 
     pub async fn finish(self) -> Result<(), Box<dyn std::error::Error>> {
-        let host = here().ok_or("not on a machine")?;
+        let host = current_host().ok_or("not on a machine")?;
         let disk = OPEN.with_borrow(|open| open.get(&host).cloned()).ok_or("no disk is open")?;
         let number = disk.next_foreign.replace(disk.next_foreign.get() + 1);
         let (dir, base) = self.name.as_str().rsplit_once('/').unwrap_or(("", self.name.as_str()));

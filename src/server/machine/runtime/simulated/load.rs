@@ -8,14 +8,14 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use super::{seed, task};
 
 #[derive(Debug, Default)]
-pub struct Load(AtomicU8);
+pub struct ThreadLoad(AtomicU8);
 
-impl Load {
-    pub fn new() -> Arc<Load> {
+impl ThreadLoad {
+    pub fn new() -> Arc<ThreadLoad> {
         Arc::default()
     }
 
-    pub fn here() -> Arc<Load> {
+    pub fn current() -> Arc<ThreadLoad> {
         Arc::default()
     }
 
@@ -35,7 +35,7 @@ impl Load {
 /// Never. The signature matches the real runtime's.
 pub fn start_thread<F: Future<Output = ()> + 'static>(
     _: &str,
-    _: Arc<Load>,
+    _: Arc<ThreadLoad>,
     program: impl FnOnce() -> F,
 ) -> std::io::Result<()> {
     task::spawn_local(program());

@@ -24,23 +24,23 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 pub use super::address::address;
 use super::address::host_at;
-use super::connection::{Connection, Direction, Piece, Side, wake};
-use super::nonsense::Nonsense;
-use super::time::Alarm;
-use super::{Fate, Host, here, now, with, with_if_any};
+use super::connection::{Connection, Direction, Segment, Side, wake};
+use super::corruption::Corruption;
+use super::time::WakeTimer;
+use super::{Environment, Host, current_host, now, with_world, with_world_if_any};
 
 /// Bytes per direction that were written and not read.
 const WINDOW_BYTES: usize = 256 << 10;
 /// Number of segments read after corrupt data from which the reader must have accepted it. Fewer
 /// may already have been buffered.
-const SWALLOWED_MAX: u64 = 64;
+const CORRUPTION_ACCEPTED_AFTER: u64 = 64;
 /// Interval between connection attempts without a response.
-const DIAL_AGAIN: Duration = Duration::from_secs(1);
+const CONNECT_RETRY: Duration = Duration::from_secs(1);
 /// The simulation itself, as a machine whose links are never cut.
-const NOWHERE: Host = usize::MAX;
+const SIMULATOR_HOST: Host = usize::MAX;
 
 #[derive(Debug)]
-struct Listening {
+struct ListenQueue {
     node: NodeId,
     backlog: VecDeque<(u64, SocketAddr)>,
     waker: Option<Waker>,
@@ -49,10 +49,10 @@ struct Listening {
 #[derive(Debug, Default)]
 pub(super) struct Net {
     connections: BTreeMap<u64, Connection>,
-    listening: BTreeMap<SocketAddr, Listening>,
+    listening: BTreeMap<SocketAddr, ListenQueue>,
     cut: BTreeSet<(Host, Host)>,
     /// Pending corruption per link. It waits for data in which the reader can detect it.
-    spoilt: BTreeMap<(Host, Host), Nonsense>,
+    pending_corruption: BTreeMap<(Host, Host), Corruption>,
     opened: u64,
 }
 
@@ -65,17 +65,17 @@ impl Net {
         self.cut.extend(links);
     }
 
-    pub(super) fn mend(&mut self, fate: &mut dyn Fate) {
+    pub(super) fn heal(&mut self, env: &mut dyn Environment) {
         self.cut.clear();
         for connection in self.connections.values_mut() {
             for direction in &mut connection.directions {
-                if direction.pieces.iter().all(|(arrival, _)| arrival.is_some()) {
+                if direction.segments.iter().all(|(arrival, _)| arrival.is_some()) {
                     continue;
                 }
-                let delay = fate.resend_delay() + fate.link_delay(direction.from, direction.to);
+                let delay = env.resend_delay() + env.link_delay(direction.from, direction.to);
                 let arrival = (now() + delay).max(direction.last_arrival);
                 direction.last_arrival = arrival;
-                for (at, _) in &mut direction.pieces {
+                for (at, _) in &mut direction.segments {
                     at.get_or_insert(arrival);
                 }
                 wake(&mut direction.reader);
@@ -83,14 +83,14 @@ impl Net {
         }
     }
 
-    pub(super) fn spoil(&mut self, from: Host, to: Host, nonsense: Option<Nonsense>) {
-        match nonsense {
-            Some(nonsense) => self.spoilt.insert((from, to), nonsense),
-            None => self.spoilt.remove(&(from, to)),
+    pub(super) fn corrupt_next(&mut self, from: Host, to: Host, corruption: Option<Corruption>) {
+        match corruption {
+            Some(corruption) => self.pending_corruption.insert((from, to), corruption),
+            None => self.pending_corruption.remove(&(from, to)),
         };
     }
 
-    pub(super) fn sever(&mut self, a: Host, b: Host) {
+    pub(super) fn reset_between(&mut self, a: Host, b: Host) {
         for connection in self.connections.values_mut() {
             let (from, to) = (connection.directions[0].from, connection.directions[0].to);
             if (from, to) == (a, b) || (from, to) == (b, a) {
@@ -101,7 +101,12 @@ impl Net {
 
     /// Handles the end of a machine's process. With `closes_sockets`, the machine closes the
     /// connections; otherwise it has lost power.
-    pub(super) fn abandon(&mut self, host: Host, says_so: bool, fate: &mut dyn Fate) {
+    pub(super) fn on_process_end(
+        &mut self,
+        host: Host,
+        closes_sockets: bool,
+        env: &mut dyn Environment,
+    ) {
         let ids: Vec<u64> = self.connections.keys().copied().collect();
         for id in ids {
             for side in 0..2 {
@@ -110,8 +115,8 @@ impl Net {
                 if !is_ours || connection.sides[side] != Side::Open {
                     continue;
                 }
-                if says_so {
-                    self.close(id, side, fate);
+                if closes_sockets {
+                    self.close(id, side, env);
                 } else {
                     connection.sides[side] = Side::Lost;
                 }
@@ -123,22 +128,22 @@ impl Net {
         self.listening.retain(|address, _| host_at(*address) != Some(host));
     }
 
-    fn send(&mut self, id: u64, side: usize, fate: &mut dyn Fate, piece: Piece) {
+    fn send(&mut self, id: u64, side: usize, env: &mut dyn Environment, segment: Segment) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let link = (connection.directions[side].from, connection.directions[side].to);
         let is_cut = self.cut.contains(&link);
-        if let Piece::Data(data) = &piece
-            && let Some(nonsense) = self.spoilt.get(&link)
-            && connection.push_nonsense(side, is_cut, fate, *nonsense, data)
+        if let Segment::Data(data) = &segment
+            && let Some(corruption) = self.pending_corruption.get(&link)
+            && connection.push_corrupted(side, is_cut, env, *corruption, data)
         {
-            self.spoilt.remove(&link);
-            return fate.spoilt(link.0, link.1);
+            self.pending_corruption.remove(&link);
+            return env.spoilt(link.0, link.1);
         }
-        connection.push(side, is_cut, fate, piece);
+        connection.push(side, is_cut, env, segment);
     }
 
     /// Closes one side. The other side gets an end, or a reset if this side has unread data.
-    fn close(&mut self, id: u64, side: usize, fate: &mut dyn Fate) {
+    fn close(&mut self, id: u64, side: usize, env: &mut dyn Environment) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         if connection.sides[side] != Side::Open {
             return;
@@ -149,7 +154,7 @@ impl Net {
         if is_over {
             self.connections.remove(&id);
         } else {
-            self.send(id, side, fate, if left { Piece::Reset } else { Piece::End });
+            self.send(id, side, env, if left { Segment::Reset } else { Segment::End });
         }
     }
 
@@ -175,25 +180,25 @@ impl Listener {
     /// # Errors
     /// The port is taken.
     pub async fn bind(target: &str) -> io::Result<Listener> {
-        Listener::bind_sharing(target, false).await
+        Listener::bind_with_reuse(target, false).await
     }
 
     /// Like [`bind`](Self::bind). Processes of a simulated machine never share a port.
     ///
     /// # Errors
     /// The port is taken.
-    pub async fn bind_sharing(target: &str, _: bool) -> io::Result<Listener> {
+    pub async fn bind_with_reuse(target: &str, _: bool) -> io::Result<Listener> {
         let wanted: SocketAddr = target
             .parse()
             .map_err(|_| io::Error::new(ErrorKind::InvalidInput, "not an address"))?;
-        let host = here().ok_or(ErrorKind::AddrNotAvailable)?;
+        let host = current_host().ok_or(ErrorKind::AddrNotAvailable)?;
         let address = SocketAddr::new(self::address(host), wanted.port());
         let node = madsim::plugin::node();
-        with(|world| {
+        with_world(|world| {
             if world.net.listening.contains_key(&address) {
                 return Err(ErrorKind::AddrInUse.into());
             }
-            let listening = Listening { node, backlog: VecDeque::new(), waker: None };
+            let listening = ListenQueue { node, backlog: VecDeque::new(), waker: None };
             world.net.listening.insert(address, listening);
             Ok(Listener { address, node })
         })
@@ -215,7 +220,7 @@ impl Listener {
     /// The process has ended.
     pub async fn accept(&self) -> io::Result<Stream> {
         poll_fn(|cx| {
-            with(|world| {
+            with_world(|world| {
                 let listening = world.net.listening.get_mut(&self.address);
                 let Some(listening) = listening.filter(|l| l.node == self.node) else {
                     return Poll::Ready(Err(ErrorKind::NotConnected.into()));
@@ -233,7 +238,7 @@ impl Listener {
 
 impl Drop for Listener {
     fn drop(&mut self) {
-        with_if_any(|world| {
+        with_world_if_any(|world| {
             let listening = &mut world.net.listening;
             if listening.get(&self.address).is_some_and(|l| l.node == self.node)
                 && let Some(listening) = listening.remove(&self.address)
@@ -252,16 +257,16 @@ pub struct Stream {
     id: u64,
     side: usize,
     has_ended: bool,
-    alarm: Alarm,
+    alarm: WakeTimer,
 }
 
 impl Stream {
     fn new(id: u64, side: usize) -> Stream {
-        Stream { id, side, has_ended: false, alarm: Alarm::default() }
+        Stream { id, side, has_ended: false, alarm: WakeTimer::default() }
     }
 
     /// Does nothing, because all simulated threads are one.
-    pub fn settle(&mut self) -> io::Result<()> {
+    pub fn register_here(&mut self) -> io::Result<()> {
         Ok(())
     }
 
@@ -272,18 +277,18 @@ impl Stream {
             .parse()
             .map_err(|_| io::Error::new(ErrorKind::InvalidInput, "not an address"))?;
         let host = host_at(to).ok_or(ErrorKind::HostUnreachable)?;
-        let own = here().unwrap_or(NOWHERE);
+        let own = current_host().unwrap_or(SIMULATOR_HOST);
         let from = SocketAddr::new(address(own.min(1 << 16)), 0);
-        let trip = |a, b| with(|world| world.fate.link_delay(a, b));
+        let trip = |a, b| with_world(|world| world.fate.link_delay(a, b));
         loop {
             madsim::time::sleep(trip(own, host)).await;
-            let reached = with(|world| {
-                let is_whole = !world.net.is_cut(own, host) && !world.net.is_cut(host, own);
+            let reached = with_world(|world| {
+                let is_connected = !world.net.is_cut(own, host) && !world.net.is_cut(host, own);
                 let is_powered = world.machines.get(host).is_some_and(|m| m.is_powered);
-                (is_whole && is_powered).then(|| world.net.open((own, from), to))
+                (is_connected && is_powered).then(|| world.net.open((own, from), to))
             });
             match reached {
-                None => madsim::time::sleep(DIAL_AGAIN).await,
+                None => madsim::time::sleep(CONNECT_RETRY).await,
                 Some(None) => {
                     madsim::time::sleep(trip(host, own)).await;
                     return Err(ErrorKind::ConnectionRefused.into());
@@ -322,9 +327,10 @@ impl Stream {
     }
 
     fn direction(&self, end: impl FnOnce(&Direction) -> Host) -> Option<SocketAddr> {
-        let host =
-            with(|world| Some(end(&world.net.connections.get(&self.id)?.directions[self.side])));
-        let host = host.filter(|host| *host != NOWHERE)?;
+        let host = with_world(|world| {
+            Some(end(&world.net.connections.get(&self.id)?.directions[self.side]))
+        });
+        let host = host.filter(|host| *host != SIMULATOR_HOST)?;
         Some(SocketAddr::new(address(host), 0))
     }
 
@@ -340,12 +346,12 @@ impl Stream {
 
 impl Drop for Stream {
     fn drop(&mut self) {
-        with_if_any(|world| world.net.close(self.id, self.side, world.fate.as_mut()));
+        with_world_if_any(|world| world.net.close(self.id, self.side, world.fate.as_mut()));
     }
 }
 
 /// The result of a read.
-enum Found {
+enum ReadOutcome {
     Taken,
     Failed,
     /// There is nothing to read yet. The time is that of the next arrival, if it is known.
@@ -357,35 +363,35 @@ impl Net {
         &mut self,
         id: u64,
         side: usize,
-        fate: &mut dyn Fate,
+        env: &mut dyn Environment,
         cx: &Context<'_>,
         buf: &mut ReadBuf<'_>,
-    ) -> Found {
-        let Some(connection) = self.connections.get_mut(&id) else { return Found::Failed };
+    ) -> ReadOutcome {
+        let Some(connection) = self.connections.get_mut(&id) else { return ReadOutcome::Failed };
         let direction = &mut connection.directions[1 - side];
-        match direction.pieces.front_mut() {
-            Some((Some(at), piece)) if *at <= now() => match piece {
-                Piece::Data(data) => {
+        match direction.segments.front_mut() {
+            Some((Some(at), segment)) if *at <= now() => match segment {
+                Segment::Data(data) => {
                     let count = data.len().min(buf.remaining());
                     buf.put_slice(&data[..count]);
                     data.advance(count);
                     direction.bytes -= count;
                     if data.is_empty() {
-                        direction.pieces.pop_front();
-                        if direction.took() == Some(SWALLOWED_MAX) {
-                            fate.swallowed(direction.from, direction.to);
+                        direction.segments.pop_front();
+                        if direction.record_read() == Some(CORRUPTION_ACCEPTED_AFTER) {
+                            env.swallowed(direction.from, direction.to);
                         }
                     }
                     wake(&mut direction.writer);
-                    Found::Taken
+                    ReadOutcome::Taken
                 }
-                Piece::End => Found::Taken,
-                Piece::Reset => Found::Failed,
+                Segment::End => ReadOutcome::Taken,
+                Segment::Reset => ReadOutcome::Failed,
             },
             front => {
                 let at = front.and_then(|(at, _)| *at);
                 direction.reader = Some(cx.waker().clone());
-                Found::Later(at)
+                ReadOutcome::Later(at)
             }
         }
     }
@@ -395,31 +401,30 @@ impl Net {
         &mut self,
         id: u64,
         side: usize,
-        fate: &mut dyn Fate,
+        env: &mut dyn Environment,
         is_powered: impl Fn(Host) -> bool,
         data: &[u8],
     ) -> io::Result<Option<usize>> {
         let Some(connection) = self.connections.get_mut(&id) else {
             return Err(ErrorKind::BrokenPipe.into());
         };
-        let was_reset = connection.directions[1 - side]
-            .pieces
-            .iter()
-            .any(|(at, piece)| matches!(piece, Piece::Reset) && at.is_some_and(|at| at <= now()));
+        let was_reset = connection.directions[1 - side].segments.iter().any(|(at, segment)| {
+            matches!(segment, Segment::Reset) && at.is_some_and(|at| at <= now())
+        });
         if was_reset {
             return Err(ErrorKind::BrokenPipe.into());
         }
         let other = connection.sides[1 - side];
         let (own, there) = (connection.directions[side].from, connection.directions[side].to);
-        let is_answered = match other {
+        let sends_reset = match other {
             Side::Open => {
                 let (small, unread) =
-                    (fate.link_buffer(own, there), connection.directions[side].bytes);
+                    (env.link_buffer(own, there), connection.directions[side].bytes);
                 if unread >= small.unwrap_or(WINDOW_BYTES) {
                     return Ok(None);
                 }
                 let data = small.map_or(data, |bytes| &data[..data.len().min(bytes - unread)]);
-                self.send(id, side, fate, Piece::Data(Bytes::copy_from_slice(data)));
+                self.send(id, side, env, Segment::Data(Bytes::copy_from_slice(data)));
                 return Ok(Some(data.len()));
             }
             Side::Closed => true,
@@ -427,8 +432,8 @@ impl Net {
         };
         // If the link to the other machine is cut, that machine never learns of this data, unless
         // more is sent later.
-        if is_answered && !self.is_cut(own, there) {
-            self.send(id, 1 - side, fate, Piece::Reset);
+        if sends_reset && !self.is_cut(own, there) {
+            self.send(id, 1 - side, env, Segment::Reset);
         }
         Ok(Some(data.len()))
     }
@@ -441,10 +446,10 @@ impl AsyncRead for Stream {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let (id, side) = (self.id, self.side);
-        match with(|world| world.net.read(id, side, world.fate.as_mut(), cx, buf)) {
-            Found::Taken => Poll::Ready(Ok(())),
-            Found::Failed => Poll::Ready(Err(ErrorKind::ConnectionReset.into())),
-            Found::Later(at) => {
+        match with_world(|world| world.net.read(id, side, world.fate.as_mut(), cx, buf)) {
+            ReadOutcome::Taken => Poll::Ready(Ok(())),
+            ReadOutcome::Failed => Poll::Ready(Err(ErrorKind::ConnectionReset.into())),
+            ReadOutcome::Later(at) => {
                 if let Some(at) = at {
                     self.alarm.set(cx, at);
                 }
@@ -466,11 +471,11 @@ impl AsyncWrite for Stream {
         if data.is_empty() {
             return Poll::Ready(Ok(0));
         }
-        with(|world| {
+        with_world(|world| {
             let machines = &world.machines;
             let is_powered = |host: Host| machines.get(host).is_some_and(|m| m.is_powered);
-            let fate = world.fate.as_mut();
-            match world.net.write(self.id, self.side, fate, is_powered, data) {
+            let env = world.fate.as_mut();
+            match world.net.write(self.id, self.side, env, is_powered, data) {
                 Ok(Some(count)) => Poll::Ready(Ok(count)),
                 Ok(None) => {
                     if let Some(connection) = world.net.connections.get_mut(&self.id) {
@@ -490,19 +495,21 @@ impl AsyncWrite for Stream {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         if !std::mem::replace(&mut self.has_ended, true) {
-            with(|world| world.net.send(self.id, self.side, world.fate.as_mut(), Piece::End));
+            with_world(|world| {
+                world.net.send(self.id, self.side, world.fate.as_mut(), Segment::End)
+            });
         }
         Poll::Ready(Ok(()))
     }
 }
 
-impl crate::machine::runtime::write_buffer::Pipe for Stream {}
+impl crate::machine::runtime::write_buffer::CorkableStream for Stream {}
 
 /// `None`: simulated machines have no names.
-pub async fn name_of(_: IpAddr) -> Option<String> {
+pub async fn reverse_lookup(_: IpAddr) -> Option<String> {
     None
 }
 
-pub async fn addresses_of(_: &str) -> Vec<IpAddr> {
+pub async fn resolve(_: &str) -> Vec<IpAddr> {
     Vec::new()
 }

@@ -7,23 +7,25 @@ use tokio::sync::Notify;
 
 /// One process's signal. It stays pending until the process catches it.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Wish(Rc<(Cell<bool>, Notify)>);
+pub(super) struct PendingSignal(Rc<(Cell<bool>, Notify)>);
 
-impl Wish {
-    pub(super) fn make(&self) {
+impl PendingSignal {
+    pub(super) fn raise(&self) {
         self.0.0.set(true);
         self.0.1.notify_one();
     }
 }
 
 /// The shutdown signals, as in the real runtime. They stay pending until they are caught.
-pub struct Ends(Wish);
+pub struct ShutdownSignals(PendingSignal);
 
-impl Ends {
-    pub fn catch() -> std::io::Result<Ends> {
-        let host = super::here();
-        Ok(Ends(super::with(|world| {
-            host.map_or_else(Wish::default, |host| world.machines[host].ends.clone())
+impl ShutdownSignals {
+    pub fn catch() -> std::io::Result<ShutdownSignals> {
+        let host = super::current_host();
+        Ok(ShutdownSignals(super::with_world(|world| {
+            host.map_or_else(PendingSignal::default, |host| {
+                world.machines[host].shutdown_signal.clone()
+            })
         })))
     }
 

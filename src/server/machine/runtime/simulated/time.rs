@@ -9,15 +9,15 @@ use std::time::Duration;
 
 use madsim::time::TimeHandle;
 
-use super::{Clock, Host, here, now, with};
+use super::{Clock, Host, current_host, now, with_world};
 
 fn clock(host: Option<Host>) -> Clock {
-    host.map_or_else(Clock::default, |host| with(|world| world.machines[host].clock))
+    host.map_or_else(Clock::default, |host| with_world(|world| world.machines[host].clock))
 }
 
 /// The wall clock, as Unix time.
 pub fn unix() -> Duration {
-    clock(here()).wall_at(now())
+    clock(current_host()).wall_at(now())
 }
 
 /// Maximum delay of messages between two threads.
@@ -34,7 +34,7 @@ pub struct Instant(Duration);
 
 impl Instant {
     pub fn now() -> Instant {
-        Instant(clock(here()).at(now()))
+        Instant(clock(current_host()).at(now()))
     }
 
     pub fn elapsed(&self) -> Duration {
@@ -66,35 +66,35 @@ impl Sub for Instant {
 /// entry on every poll, and each entry keeps its task's memory until it fires, so one call's
 /// deadline kept 30 kB for seconds.
 #[derive(Debug, Default)]
-pub(super) struct Alarm(Option<(Duration, Arc<Slot>)>);
+pub(super) struct WakeTimer(Option<(Duration, Arc<WakerSlot>)>);
 
 /// The task to wake. `None` once the timer is cancelled.
 #[derive(Debug)]
-struct Slot(Mutex<Option<Waker>>);
+struct WakerSlot(Mutex<Option<Waker>>);
 
-impl Slot {
+impl WakerSlot {
     fn put(&self, waker: Option<Waker>) -> Option<Waker> {
         std::mem::replace(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner), waker)
     }
 }
 
-impl Wake for Slot {
-    fn wake(self: Arc<Slot>) {
+impl Wake for WakerSlot {
+    fn wake(self: Arc<WakerSlot>) {
         if let Some(waker) = self.put(None) {
             waker.wake();
         }
     }
 }
 
-impl Alarm {
+impl WakeTimer {
     /// Wakes the task at `when` or earlier.
     pub(super) fn set(&mut self, cx: &Context<'_>, when: Duration) {
         if let Some((_, slot)) = self.0.as_ref().filter(|(at, _)| *at <= when && *at > now()) {
             slot.put(Some(cx.waker().clone()));
             return;
         }
-        self.end();
-        let slot = Arc::new(Slot(Mutex::new(Some(cx.waker().clone()))));
+        self.cancel();
+        let slot = Arc::new(WakerSlot(Mutex::new(Some(cx.waker().clone()))));
         let time = TimeHandle::current();
         let left = when.saturating_sub(now());
         let mut sleep = time.sleep(left);
@@ -105,16 +105,16 @@ impl Alarm {
         self.0 = Some((at, slot));
     }
 
-    fn end(&mut self) {
+    fn cancel(&mut self) {
         if let Some((_, slot)) = self.0.take() {
             slot.put(None);
         }
     }
 }
 
-impl Drop for Alarm {
+impl Drop for WakeTimer {
     fn drop(&mut self) {
-        self.end();
+        self.cancel();
     }
 }
 
@@ -123,11 +123,11 @@ impl Drop for Alarm {
 pub struct Sleep {
     host: Option<Host>,
     deadline: Instant,
-    alarm: Alarm,
+    alarm: WakeTimer,
 }
 
 pub fn sleep(duration: Duration) -> Sleep {
-    Sleep { host: here(), deadline: Instant::now() + duration, alarm: Alarm::default() }
+    Sleep { host: current_host(), deadline: Instant::now() + duration, alarm: WakeTimer::default() }
 }
 
 impl Sleep {
@@ -144,7 +144,7 @@ impl Future for Sleep {
         if clock.at(now()) >= deadline {
             return Poll::Ready(());
         }
-        self.alarm.set(cx, clock.when(deadline));
+        self.alarm.set(cx, clock.true_time_of(deadline));
         Poll::Pending
     }
 }

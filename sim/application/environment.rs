@@ -1,0 +1,90 @@
+//! Seeded delays for the simulated machines, and a record of the members' states and logs.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use norn_node::{Config, Input, Node};
+use norn_raft::Message;
+use norn_server::machine::runtime::disk::Reader;
+use norn_server::machine::runtime::simulated::{Environment, Host};
+
+use crate::rng::Rng;
+
+/// Typical network and disk latency within one data centre, in microseconds.
+const LINK_US: u64 = 200;
+const DISK_US: u64 = 1_000;
+/// Typical retransmission delay for a message lost on a partitioned link, in microseconds.
+const RESEND_US: u64 = 100_000;
+/// Lines kept of each member's log. Later lines are dropped.
+const LINES_MAX: usize = 10_000;
+
+/// State of a member after its last turn.
+#[derive(Clone, Copy, Debug)]
+pub struct MemberStatus {
+    pub id: u64,
+    pub term: u64,
+    pub leader: u64,
+}
+
+#[derive(Debug, Default)]
+pub struct Observations {
+    pub standings: BTreeMap<Host, MemberStatus>,
+    pub logs: BTreeMap<Host, Vec<String>>,
+}
+
+pub struct SeededEnvironment {
+    rng: Rng,
+    observations: Rc<RefCell<Observations>>,
+}
+
+impl SeededEnvironment {
+    pub fn new(rng: Rng, seen: Rc<RefCell<Observations>>) -> SeededEnvironment {
+        SeededEnvironment { rng, observations: seen }
+    }
+}
+
+impl Environment for SeededEnvironment {
+    fn link_delay(&mut self, _: Host, _: Host) -> Duration {
+        Duration::from_micros(self.rng.heavy_tailed(LINK_US))
+    }
+
+    fn resend_delay(&mut self) -> Duration {
+        Duration::from_micros(self.rng.heavy_tailed(RESEND_US))
+    }
+
+    fn disk_delay(&mut self, _: Host) -> Duration {
+        Duration::from_micros(self.rng.heavy_tailed(DISK_US))
+    }
+
+    fn seed(&mut self, _: Host) -> u64 {
+        self.rng.next()
+    }
+
+    fn shape(&mut self, config: Config) -> Config {
+        config
+    }
+
+    fn turned(&mut self, host: Host, node: &Node<Reader>) {
+        let (id, raft) = (node.id(), node.raft());
+        let standing = MemberStatus { id, term: raft.term().0, leader: raft.leader().0 };
+        self.observations.borrow_mut().standings.insert(host, standing);
+    }
+
+    fn said(&mut self, host: Host, line: &str) {
+        let mut seen = self.observations.borrow_mut();
+        let log = seen.logs.entry(host).or_default();
+        if log.len() < LINES_MAX {
+            log.push(line.to_owned());
+        }
+    }
+
+    // In this simulation, connections are not corrupted and disks do not fail.
+    fn disk_stopped(&mut self, _: Host) {}
+    fn carried(&mut self, _: Host, _: Host, _: &[u8]) {}
+    fn spoilt(&mut self, _: Host, _: Host) {}
+    fn swallowed(&mut self, _: Host, _: Host) {}
+    fn takes(&mut self, _: Host, _: &[Input]) {}
+    fn sends(&mut self, _: Host, _: &[Message]) {}
+}

@@ -1,0 +1,80 @@
+//! An operator who moves members to other addresses: it updates the peer URL, and restarts the
+//! member there.
+
+use std::time::Duration;
+
+use norn_node::Method;
+use norn_proto::etcdserverpb as pb;
+use norn_server::runtime::simulated::{self as world, CrashKind};
+use prost::Message;
+
+use super::addresses::url;
+use super::grpc::Channel;
+use super::members;
+use super::membership::PEER_PORT;
+use super::state::state;
+use crate::rng::Rng;
+use crate::tracing::record::EventKind;
+
+/// The other port at which a member can be.
+const OTHER_PORT: u16 = 2480;
+/// The timeout of a request, and the delay before a retry.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// Microseconds from the end of the member to its next start.
+const DOWN_US: u64 = 100_000;
+
+/// Moves a member every few seconds, as long as there are faults.
+pub async fn run(mut rng: Rng) {
+    let state = state();
+    while state.options.setting.moves_members && !state.has_failed() {
+        madsim::time::sleep(Duration::from_micros(rng.between(1_000_000, 8_000_000))).await;
+        if state.is_healed.get() {
+            return;
+        }
+        state.is_moving.set(true);
+        let host = state.pick_member(rng.below(1 << 32) as usize);
+        move_one(host, &mut rng).await;
+        state.is_moving.set(false);
+    }
+}
+
+/// Moves the member once the cluster knows the new URL: before that, it could not be found.
+async fn move_one(host: usize, rng: &mut Rng) {
+    let state = state();
+    if update_peer_url(host).await && world::is_running(host) {
+        members::crash(&state, rng, host, CrashKind::Process, DOWN_US);
+    }
+}
+
+/// Retries updating a member's peer URL until the cluster has it. Returns whether it does; the
+/// member then uses it from its next start.
+pub async fn update_peer_url(host: usize) -> bool {
+    let state = state();
+    let port = match state.members.borrow()[host].peer_port {
+        PEER_PORT => OTHER_PORT,
+        _ => PEER_PORT,
+    };
+    let mut turn = 0;
+    while !state.has_failed() && !state.is_over.get() {
+        let Some(known) = state.membership.borrow().member_on(host).cloned() else { return false };
+        let body = pb::MemberUpdateRequest { id: known.id, peer_ur_ls: vec![url(host, port)] };
+        // The response may have been lost, and another request may need this member for a quorum.
+        if known.peer_urls == body.peer_ur_ls {
+            state.members.borrow_mut()[host].peer_port = port;
+            return true;
+        }
+        turn += 1;
+        let node = state.pick_member(host + turn);
+        state.record_with_detail(EventKind::Operate { node }, || format!("{body:?}"));
+        if let Ok(channel) = Channel::open(node, REQUEST_TIMEOUT).await
+            && let body = body.encode_to_vec().into()
+            && channel.call(Method::MemberUpdate, body, REQUEST_TIMEOUT, false).await.is_ok()
+        {
+            state.members.borrow_mut()[host].peer_port = port;
+            return true;
+        }
+        madsim::time::sleep(RETRY_DELAY).await;
+    }
+    false
+}

@@ -1,0 +1,283 @@
+//! One seeded RNG per subsystem, so that an extra draw in one does not change the others.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use norn_node::{Config, Input, Node};
+use norn_raft::{Message, MessageKind};
+use norn_server::runtime::disk::Reader;
+use norn_server::runtime::simulated::{Environment, Host};
+
+use super::state::{Event, State};
+use super::{operator, recordings};
+use crate::planning::options::{checkpoint_interval_ms, watch_limits};
+use crate::rng::Rng;
+use crate::running::member::CrashPoint;
+use crate::tracing::history::Failure;
+use crate::tracing::record::{EventKind, NodeStatus};
+
+pub struct SeededEnvironment {
+    state: Rc<State>,
+    link: Rng,
+    disk: Rng,
+    seeds: Rng,
+    slow: Rng,
+    /// The number of messages sent, and the IDs of those in flight. Streams carry no IDs, so
+    /// messages are matched by content.
+    sent: u64,
+    in_flight: BTreeMap<MessageKey, VecDeque<u64>>,
+}
+
+/// Maximum number of identical messages in flight.
+const IDENTICAL_IN_FLIGHT_MAX: usize = 4;
+
+/// From, to, kind, term, index, number of entries, context.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct MessageKey(Host, Host, u8, u64, u64, usize, Bytes);
+
+impl MessageKey {
+    fn new(from: Host, to: Host, message: &Message) -> MessageKey {
+        let (kind, term, entries) = (message.kind as u8, message.term.0, message.entries.len());
+        MessageKey(from, to, kind, term, message_index(message), entries, message.context.clone())
+    }
+}
+
+fn message_index(message: &Message) -> u64 {
+    message.snapshot.as_ref().map_or(message.index.0, |snapshot| snapshot.index.0)
+}
+
+/// Records per step of background work on a recorded member. The low value makes responses
+/// multi-step, and their ends must be recorded.
+const RECORDED_STEP_RECORDS: usize = 8;
+/// Downtime of a member whose disk has stopped.
+const STOPPED_DOWN_US: u64 = 100_000;
+
+impl SeededEnvironment {
+    pub fn new(state: Rc<State>, rng: &mut Rng) -> SeededEnvironment {
+        let (link, disk, seeds) = (rng.fork(10), rng.fork(11), rng.fork(12));
+        let slow = Rng::new(state.options.seed ^ 0x536c_6f77);
+        SeededEnvironment { state, link, disk, seeds, slow, sent: 0, in_flight: BTreeMap::new() }
+    }
+}
+
+impl SeededEnvironment {
+    /// The extra latency of a slow link.
+    fn extra_delay_us(&mut self, from: Host, to: Host) -> u64 {
+        let slow = self.state.slow_links.borrow().get(&(from, to)).copied();
+        match slow {
+            Some((by_us, until)) if State::now_us() < until && !self.state.is_healed.get() => {
+                self.slow.between(by_us / 2, by_us)
+            }
+            _ => 0,
+        }
+    }
+}
+
+impl Environment for SeededEnvironment {
+    fn link_delay(&mut self, from: Host, to: Host) -> Duration {
+        let options = &self.state.options;
+        let is_tail =
+            !self.state.is_healed.get() && self.link.chance_permille(options.tail_permille);
+        let tail = if is_tail { self.link.heavy_tailed(200_000) } else { 0 };
+        let delay = self.link.between(options.latency_us / 2, options.latency_us * 2);
+        Duration::from_micros(10 + delay + tail + self.extra_delay_us(from, to))
+    }
+
+    fn link_rate(&mut self, from: Host, to: Host) -> Option<u64> {
+        let (rate, until) = self.state.narrow_links.borrow().get(&(from, to)).copied()?;
+        (State::now_us() < until && !self.state.is_healed.get()).then_some(rate)
+    }
+
+    fn link_buffer(&mut self, _: Host, to: Host) -> Option<usize> {
+        self.state.slow_reader.get().and_then(|(host, bytes)| (host == to).then_some(bytes))
+    }
+
+    fn resend_delay(&mut self) -> Duration {
+        Duration::from_micros(self.link.heavy_tailed(100_000))
+    }
+
+    fn disk_delay(&mut self, host: Host) -> Duration {
+        let options = &self.state.options;
+        let mut delay = self.disk.between(options.disk_us / 4, options.disk_us * 2);
+        if self.disk.chance_permille(options.slow_disk_permille) && !self.state.is_healed.get() {
+            delay += self.disk.heavy_tailed(300_000);
+        }
+        let mut members = self.state.members.borrow_mut();
+        if let Some(point) = &mut members[host].crash_in {
+            point.batches = point.batches.saturating_sub(1);
+            if point.batches == 0
+                && let Some(point) = members[host].crash_in.take()
+            {
+                self.state.push_event(Event::CrashPoint { host, point });
+            }
+        }
+        Duration::from_micros(delay)
+    }
+
+    fn disk_stopped(&mut self, host: Host) {
+        // After a power loss it restarts with what is on disk, not in the page cache.
+        let point = CrashPoint { batches: 0, power: true, sends: false, down_us: STOPPED_DOWN_US };
+        self.state.push_event(Event::CrashPoint { host, point });
+    }
+
+    fn seed(&mut self, _: Host) -> u64 {
+        self.seeds.next()
+    }
+
+    fn shape(&mut self, config: Config) -> Config {
+        let options = &self.state.options;
+        Config {
+            wal_segment_bytes: options.wal_segment_bytes,
+            wal_spare_pieces: options.wal_spare_pieces,
+            revlog_segment_bytes: options.revlog_segment_bytes,
+            image_debt_bytes: options.image_debt_bytes,
+            image_step_bytes: options.image_step_bytes,
+            compact_records: match options.setting.has_recorder {
+                true => options.compact_records.min(RECORDED_STEP_RECORDS),
+                false => options.compact_records,
+            },
+            compact_pause_ms: options.compact_pause_ms,
+            work_pause_ms: options.work_pause_ms,
+            cache_bytes: options.cache_bytes,
+            limits: options.limits,
+            memory_entries: options.memory_entries,
+            message_bytes_max: options.message_bytes,
+            watch_limits: watch_limits(options.watch_responses, options.watch_revisions),
+            checkpoint_interval_ms: checkpoint_interval_ms(config.snapshot_count),
+            ..config
+        }
+    }
+
+    fn turned(&mut self, host: Host, node: &Node<Reader>) {
+        let place = (node.applied(), node.raft().term().0, node.raft().leader().0);
+        let state = &self.state;
+        if state.is_over.get() {
+            return;
+        }
+        state.counts.borrow_mut().turns += 1;
+        state.trace.borrow_mut().record_status(State::now_us(), host, NodeStatus::from_node(node));
+        let mut members = state.members.borrow_mut();
+        (members[host].place, members[host].was_open) = (Some(place), true);
+        if state.is_visited.get() {
+            let held = node
+                .resource_usage()
+                .into_iter()
+                .find(|held| held.what == "responses of a watch stream");
+            members[host].held_responses = held.expect("a member lists them").count;
+        }
+        if state.options.goes_back {
+            members[host].cluster_version = node.cluster_version().map(str::to_owned);
+            members[host].goes_back = node.downgrade_target().is_some();
+        }
+        if let Some((for_us, until)) = members[host].slow_turns
+            && State::now_us() < until
+        {
+            state.in_turns.borrow_mut().push((host, for_us));
+            state.turn_bell.notify_one();
+        }
+        drop(members);
+        operator::observe(state, node);
+        let mut raft = state.raft.borrow_mut();
+        raft.set_host(node.id(), host);
+        let leaders = raft.leader_count();
+        let seen = raft.observe(node);
+        if raft.leader_count() > leaders && state.at_election.borrow().is_some() {
+            state.push_event(Event::Elected { host });
+        }
+        state.times.borrow_mut().observe(State::now_us(), raft.model.applied);
+        drop(raft);
+        if let Err(failure) = seen {
+            state.fail(failure);
+        }
+    }
+
+    fn said(&mut self, host: Host, line: &str) {
+        // The folder has another name in every run.
+        let line = &line.replace(&*self.state.folder().to_string_lossy(), "");
+        if let Err(failure) = recordings::check_line(host, line) {
+            self.state.fail(failure);
+        }
+        if line.contains("raising the alarm CORRUPT")
+            && self.state.counts.borrow().flipped_bits == 0
+        {
+            let detail = format!("n{}: {line}", host + 1);
+            self.state.fail(Failure::new("Only damaged data raises the alarm CORRUPT.", detail));
+        }
+        self.state.record_with_detail(EventKind::Log { node: host }, || line.to_owned());
+        self.state.push_log_line(host, line);
+    }
+
+    fn carried(&mut self, from: Host, to: Host, data: &[u8]) {
+        let bytes = data.len() as u64;
+        let mut counts = self.state.counts.borrow_mut();
+        counts.pieces += 1;
+        counts.bytes += bytes;
+        drop(counts);
+        // TLS keys are not derived from the seed, so only the lengths are reproducible.
+        let is_secret = self.state.options.setting.has_tls;
+        let sum = if is_secret { 0 } else { crc32c::crc32c(data).into() };
+        self.state.record(EventKind::Data { from, to, bytes, sum });
+    }
+
+    fn spoilt(&mut self, from: Host, to: Host) {
+        self.state.counts.borrow_mut().spoilt += 1;
+        let text = || format!("nonsense instead of what it sends n{}", to + 1);
+        self.state.record_with_detail(EventKind::Log { node: from }, text);
+    }
+
+    fn swallowed(&mut self, from: Host, to: Host) {
+        let detail = format!("n{} goes on reading what n{} sends", to + 1, from + 1);
+        self.state.fail(Failure::new("A member hangs up where bytes make no sense.", detail));
+    }
+
+    fn sends(&mut self, host: Host, messages: &[Message]) {
+        for message in messages {
+            let Some(to) = self.state.raft.borrow().host_of(message.to.0) else { continue };
+            if message.kind == MessageKind::Snap {
+                self.state.push_event(Event::SendsDatabase { from: host, to });
+            }
+            self.sent += 1;
+            let id = self.sent;
+            self.in_flight.entry(MessageKey::new(host, to, message)).or_default().push_back(id);
+            self.state.record(EventKind::Send {
+                id,
+                from: host,
+                to,
+                kind: message.kind as u8,
+                term: message.term.0,
+                index: message_index(message),
+                entries: message.entries.len(),
+                copies: 1,
+            });
+        }
+    }
+
+    fn takes(&mut self, host: Host, inputs: &[Input]) {
+        for input in inputs {
+            let message = match input {
+                Input::Peer(message) => message,
+                Input::SnapshotReceived { message, .. } => {
+                    self.state
+                        .record(EventKind::Snapshot { node: host, index: message_index(message) });
+                    message
+                }
+                _ => continue,
+            };
+            let Some(from) = self.state.raft.borrow().host_of(message.from.0) else { continue };
+            let mark = MessageKey::new(from, host, message);
+            // Messages lost with a connection leave their IDs behind: only the last few can match.
+            let Some(mut marks) = self.in_flight.remove(&mark) else { continue };
+            while marks.len() > IDENTICAL_IN_FLIGHT_MAX {
+                marks.pop_front();
+            }
+            if let Some(id) = marks.pop_front() {
+                self.state.record(EventKind::Arrive { id, to: host });
+            }
+            if !marks.is_empty() {
+                self.in_flight.insert(mark, marks);
+            }
+        }
+    }
+}

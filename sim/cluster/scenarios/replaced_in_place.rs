@@ -1,0 +1,56 @@
+//! A cluster is replaced by another one at the same addresses.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use norn_server::runtime::simulated::{self as world, CrashKind};
+
+use super::is_selected;
+use super::new_cluster::{
+    InitialCluster, NEW_INCARNATION, abandon_old_cluster, check_writable, start_member,
+    unexpected_exit_failure,
+};
+use crate::cluster::state::{Event, State};
+use crate::rng::Rng;
+use crate::tracing::history::{CheckResult, Failure};
+
+/// Time in which the members of a new cluster compare their data a few times.
+const CORRUPTION_CHECK_PERIOD: Duration = Duration::from_secs(4);
+
+/// Replaces a cluster in place: two members of the next cluster find the last member of the old one
+/// at their third member's address. Both clusters are fresh, because the earlier members have
+/// compacted what could be compared. Nothing is checked after this.
+pub async fn replace_in_place(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
+    if !is_selected(&state.options, 4, 1) || state.options.nodes != 3 {
+        return;
+    }
+    abandon_old_cluster(state, rng, client_host);
+    (0..state.options.machines()).for_each(|host| world::kill(host, CrashKind::Process, 0));
+    let replaced = replace().await;
+    for event in state.events.take() {
+        if let Event::Ended { host, incarnation: NEW_INCARNATION, how } = event {
+            return state.fail(unexpected_exit_failure(host, how));
+        }
+    }
+    if let Err(failure) = replaced {
+        state.fail(failure);
+    }
+}
+
+async fn replace() -> CheckResult {
+    for (token, members) in [("old", 3), ("next", 2)] {
+        for host in 0..members {
+            world::kill(host, CrashKind::Process, 0);
+            world::replace_disk(host);
+            start_member(host, InitialCluster::three_members(token).command_line(host));
+        }
+        // An initial member that has never served would look like one that was added but has not
+        // started.
+        for host in 0..members {
+            check_writable(host, token).await?;
+        }
+    }
+    madsim::time::sleep(CORRUPTION_CHECK_PERIOD).await;
+    let promise = "A cluster counts its own members' answers only.";
+    check_writable(0, "more").await.map_err(|failure| Failure { promise, ..failure })
+}

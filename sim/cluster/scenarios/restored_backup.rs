@@ -1,0 +1,81 @@
+//! A new cluster is restored from a snapshot.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use norn_server::runtime::simulated::CrashKind;
+use norn_server::runtime::time::timeout;
+
+use super::new_cluster::{
+    InitialCluster, abandon_old_cluster, check_matches_old_cluster, read_all,
+};
+use super::rebuild_faults::{RebuildFaults, crash};
+use super::{REQUEST_TIMEOUT, is_selected};
+use crate::cluster::backups;
+use crate::cluster::grpc::Channel;
+use crate::cluster::state::{Backup, State};
+use crate::rng::Rng;
+use crate::tracing::history::{CheckResult, Failure};
+use crate::tracing::watch_history::WatchHistory;
+use crate::workload;
+
+/// The revision bump of every second restored cluster.
+const REVISION_BUMP: i64 = 1_000_000;
+
+/// Restores a new cluster from the last snapshot saved during the fault phase. It must have the
+/// snapshot's data, accept writes, and serve no older revision. Nothing is checked after this.
+pub async fn restore_backup(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
+    let backup = state.backup.borrow().clone();
+    let Some(backup) = backup.filter(|_| is_selected(&state.options, 4, 3) && !state.is_over.get())
+    else {
+        return;
+    };
+    let is_followed = state.raft.borrow().lost_at.is_none();
+    if !is_followed || state.options.machines() < backups::MEMBERS {
+        return;
+    }
+    abandon_old_cluster(state, rng, client_host);
+    if let Err(failure) = restore(state, rng, &backup).await {
+        state.fail(failure);
+    }
+}
+
+/// Restores one machine after the other. Old members still run on the others meanwhile.
+async fn restore(state: &State, rng: &mut Rng, backup: &Backup) -> CheckResult {
+    let (faults, saved) = (RebuildFaults::begin(rng), backup.revision);
+    faults.interrupt_starts(rng.below(backups::MEMBERS as u64) as usize);
+    let bump = *rng.pick(&[0, REVISION_BUMP]);
+    for host in 0..backups::MEMBERS {
+        crash(host, CrashKind::Process, rng);
+        backups::restore(state, backup, host, bump.unsigned_abs())
+            .map_err(|error| Failure::new("A saved snapshot can be restored.", error))?;
+        faults.run(host, InitialCluster::three_members(backups::TOKEN).command_line(host));
+        madsim::time::sleep(Duration::from_millis(rng.below(2_000))).await;
+    }
+    for host in 0..backups::MEMBERS {
+        check_matches_old_cluster(
+            host,
+            saved,
+            &read_all(host, saved + bump).await?.unwrap_or_default(),
+        )?;
+        if bump > 0
+            && (read_all(host, saved).await?.is_some() || watch_delivers_events(host, saved).await)
+        {
+            let detail = format!("n{}: revision {saved}, which was raised by {bump}", host + 1);
+            return Err(Failure::new("After a restore no old revision is served.", detail));
+        }
+    }
+    faults.check().await
+}
+
+/// Whether a watch from this revision gets events. A broken connection counts as no.
+async fn watch_delivers_events(host: usize, revision: i64) -> bool {
+    let heard = async {
+        let mut stream = Channel::open(host, REQUEST_TIMEOUT).await.ok()?.watch();
+        let span = WatchHistory { start: revision, ..WatchHistory::default() };
+        stream.send(&workload::watch(&span, false, 0, false)).ok()?;
+        while stream.recv().await.ok()?.filter(|told| !told.canceled)?.events.is_empty() {}
+        Some(())
+    };
+    matches!(timeout(REQUEST_TIMEOUT, heard).await, Ok(Some(())))
+}

@@ -1,0 +1,112 @@
+//! A client reads large responses through a small socket buffer, so that the member's writes are
+//! short and block repeatedly.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use madsim::task::spawn_local;
+use norn_node::{Error, Limits, Method};
+use norn_proto::etcdserverpb as pb;
+use norn_server::runtime::time::timeout;
+use prost::Message;
+
+use super::{
+    DEFAULT_WATCH_RESPONSES, REQUEST_TIMEOUT, fail_if_all_run, has_default_limits, is_selected,
+    run_client, running_voters,
+};
+use crate::cluster::grpc::{CallError, Channel};
+use crate::cluster::state::{State, state};
+use crate::rng::Rng;
+use crate::tracing::watch_history::WatchHistory;
+use crate::workload;
+
+/// Number of values. Each is longer by a step than the one before.
+const VALUES: u8 = 12;
+const STEP_BYTES: usize = 701;
+/// Factor for values and buffer in a few runs. Then all values are more than the megabyte that a
+/// member reads at once.
+const LARGE_FACTOR: usize = 20;
+/// Timeout of the scenario: a few thousand network trips.
+const SCENARIO_TIMEOUT: Duration = Duration::from_secs(120);
+
+pub async fn read_slowly(state: &Rc<State>, client_host: usize) {
+    let members = running_voters(state);
+    let options = &state.options;
+    // TLS has its own buffer, and the flight recorder must record when long responses end.
+    let is_wanted =
+        is_selected(options, 4, 2) || options.setting.has_tls || options.setting.has_recorder;
+    if !is_wanted || !has_default_limits(options) || members.is_empty() {
+        return;
+    }
+    let mut rng = Rng::new(state.options.seed);
+    let member = *rng.pick(&members);
+    let holds_much =
+        options.limits == Limits::default() && options.watch_responses >= DEFAULT_WATCH_RESPONSES;
+    let factor = if holds_much && is_selected(options, 8, 2) { LARGE_FACTOR } else { 1 };
+    state.slow_reader.set(Some((client_host, rng.between(300, 1_500) as usize * factor)));
+    // A leader with a small uncommitted limit drops forwarded proposals.
+    let may_drop = options.limits.uncommitted_bytes < Limits::default().uncommitted_bytes;
+    run_client(client_host, move || async move {
+        let trouble =
+            match timeout(SCENARIO_TIMEOUT, write_and_read_back(member, factor * STEP_BYTES)).await
+            {
+                Ok(Ok(true)) => return,
+                // Some members have small limits.
+                Ok(Err(broken)) if broken.error() == Error::TooManyRequests => return,
+                Ok(Err(broken)) if broken.is_timeout() && may_drop => return,
+                Ok(Ok(false)) => "other values than were written".to_owned(),
+                other => format!("{other:?}"),
+            };
+        fail_if_all_run("A slow client gets whole answers.", format!("n{}: {trouble}", member + 1));
+    })
+    .await;
+    state.slow_reader.set(None);
+}
+
+/// Writes the values, and reads them as events and as ranges.
+async fn write_and_read_back(member: usize, step_bytes: usize) -> Result<bool, CallError> {
+    let (key, range_end) = (Bytes::from("slow/"), Bytes::from("slow0"));
+    let channel = Channel::open(member, REQUEST_TIMEOUT).await?;
+    // The watch has its own connection, so that other responses do not flush its events.
+    let mut stream = Channel::open(member, REQUEST_TIMEOUT).await?.watch();
+    let span =
+        WatchHistory { key: Some(key.clone()), end: range_end.clone(), ..WatchHistory::default() };
+    stream.send(&workload::watch(&span, false, 0, false))?;
+    stream.recv().await?;
+    let mut values = Vec::new();
+    for number in 1..=VALUES {
+        let value = (0..=number).cycle().take(usize::from(number) * step_bytes).collect();
+        let put = workload::put(&format!("slow/{number:02}").into(), &value, 0);
+        channel.call(Method::Put, put.encode_to_vec().into(), REQUEST_TIMEOUT, false).await?;
+        values.push(value);
+    }
+    let mut heard = Vec::new();
+    while heard.len() < values.len() {
+        let told = stream.recv().await?.ok_or(CallError::Silence)?;
+        if told.compact_revision > 0 {
+            break;
+        }
+        heard.extend(told.events.into_iter().map(|event| event.kv.unwrap_or_default().value));
+    }
+    let mut is_whole = values.starts_with(&heard);
+    let all =
+        pb::RangeRequest { key: key.clone(), range_end: range_end.clone(), ..Default::default() };
+    let mut reads = Vec::new();
+    for limit in [3, 8, 1, usize::from(VALUES)] {
+        let range = pb::RangeRequest { limit: limit as i64, ..all.clone() }.encode_to_vec().into();
+        let channel = channel.clone();
+        let read = async move { channel.call(Method::Range, range, SCENARIO_TIMEOUT, false).await };
+        reads.push((limit, spawn_local(read)));
+        // The next response is queued while this one is half written.
+        madsim::time::sleep(Duration::from_micros(2 * state().options.latency_us)).await;
+    }
+    for (limit, read) in reads {
+        let read = read.await.map_err(|_| CallError::Silence)??;
+        let kvs = pb::RangeResponse::decode(read).expect("a range").kvs;
+        is_whole &= kvs.iter().map(|kv| &kv.value).eq(&values[..limit]);
+    }
+    let delete = pb::DeleteRangeRequest { key, range_end, prev_kv: false }.encode_to_vec();
+    channel.call(Method::DeleteRange, delete.into(), REQUEST_TIMEOUT, false).await?;
+    Ok(is_whole)
+}

@@ -1,0 +1,99 @@
+//! One member survives. It restarts with `--force-new-cluster`, and new members are added, as in
+//! etcd's disaster recovery guide.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use norn_node::{Error, Method};
+use norn_proto::etcdserverpb as pb;
+use norn_server::runtime::simulated::{self as world, CrashKind};
+
+use super::new_cluster::{
+    InitialCluster, abandon_old_cluster, call_with_retries, check_matches_old_cluster,
+    check_writable, read_all,
+};
+use super::rebuild_faults::{RebuildFaults, crash};
+use super::{is_selected, running_voters};
+use crate::cluster::addresses::peer_url;
+use crate::cluster::state::State;
+use crate::rng::Rng;
+use crate::tracing::history::{CheckResult, Failure};
+
+/// Time until the operator acts. Meanwhile everything that the survivor has applied becomes
+/// durable.
+const OPERATOR_DELAY: Duration = Duration::from_secs(5);
+
+pub async fn force_new_cluster(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
+    let is_followed = state.raft.borrow().lost_at.is_none();
+    if !is_selected(&state.options, 8, 4) || !is_followed || state.options.machines() < 3 {
+        return;
+    }
+    let with_revision = |host: usize| {
+        let member = &state.members.borrow()[host];
+        let (applied, ..) = member.place.filter(|_| !member.may_end && !member.is_rotten)?;
+        Some((host, state.raft.borrow().model.at_index.get(&applied)?.0))
+    };
+    let fit: Vec<_> = running_voters(state).into_iter().filter_map(with_revision).collect();
+    if fit.is_empty() {
+        return;
+    }
+    let (survivor, revision) = *rng.pick(&fit);
+    abandon_old_cluster(state, rng, client_host);
+    let lost: Vec<usize> = (0..state.options.machines()).filter(|host| *host != survivor).collect();
+    for host in &lost {
+        crash(*host, CrashKind::Power, rng);
+        world::replace_disk(*host);
+    }
+    madsim::time::sleep(OPERATOR_DELAY).await;
+    if let Err(failure) = rebuild(rng, [survivor, lost[0], lost[1]], revision).await {
+        state.fail(failure);
+    }
+}
+
+/// `hosts`: the survivor and the machines of the new members. `revision`: one that it had applied.
+async fn rebuild(rng: &mut Rng, hosts: [usize; 3], revision: i64) -> CheckResult {
+    let (faults, [survivor, second, third]) = (RebuildFaults::begin(rng), hosts);
+    let command_line = |count: usize| {
+        let founding =
+            InitialCluster { token: "sim", hosts: &hosts[..count], is_joined: count > 1 };
+        founding.command_line(hosts[count - 1])
+    };
+    crash(survivor, CrashKind::Power, rng);
+    faults.interrupt_starts(survivor);
+    faults.run(survivor, [command_line(1), vec!["--force-new-cluster".to_owned()]].concat());
+    check_writable(survivor, "forced").await?;
+    crash(survivor, CrashKind::Power, rng);
+    faults.run(survivor, command_line(1));
+    check_writable(survivor, "alone").await?;
+    // A second voter would be needed for the quorum before it runs, so it begins as a learner.
+    let promote = pb::MemberPromoteRequest { id: add_member(survivor, second, true).await? };
+    faults.run(second, command_line(2));
+    call_with_retries::<()>(
+        survivor,
+        Method::MemberPromote,
+        &promote,
+        Some(Error::MemberNotLearner),
+    )
+    .await?;
+    add_member(survivor, third, false).await?;
+    faults.run(third, command_line(3));
+    for host in hosts {
+        // The last entries of the old cluster may have compacted this revision.
+        if let Some(all) = read_all(host, revision).await? {
+            check_matches_old_cluster(host, revision, &all)?;
+        }
+    }
+    faults.check().await
+}
+
+/// Adds a member on this machine to the cluster. Returns its id.
+async fn add_member(survivor: usize, host: usize, is_learner: bool) -> Result<u64, Failure> {
+    let add = pb::MemberAddRequest { peer_ur_ls: vec![peer_url(host)], is_learner };
+    call_with_retries::<()>(survivor, Method::MemberAdd, &add, Some(Error::PeerUrlExists)).await?;
+    let list = pb::MemberListRequest { linearizable: true };
+    let list: pb::MemberListResponse =
+        call_with_retries(survivor, Method::MemberList, &list, None).await?.unwrap_or_default();
+    let added = list.members.iter().find(|member| member.peer_ur_ls == add.peer_ur_ls);
+    let missing = || Failure::new("Who goes on alone gets new companions.", format!("{list:?}"));
+    added.map(|member| member.id).ok_or_else(missing)
+}

@@ -1,0 +1,308 @@
+//! The calls of the recorded members' clients, with their responses, converted to the simulator's
+//! history format.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use norn_node::{CallId, Credentials, Error, Input, Method, StreamId};
+use norn_proto::etcdserverpb as pb;
+use pb::watch_create_request::FilterType;
+use pb::watch_request::RequestUnion;
+use prost::Message;
+
+use crate::checking::invariants::{revision, watch};
+use crate::checking::model::Model;
+use crate::tracing::history::{CheckResult, Op, OpRequest, Outcome};
+use crate::tracing::record::{CallOutcome, EventKind};
+use crate::tracing::trace::Trace;
+use crate::tracing::watch_history::WatchHistory;
+use crate::workload;
+
+/// Maximum number of calls, and of watches, that are kept. They take a few gigabytes. Later ones
+/// are replayed, but not checked.
+const HISTORY_MAX: usize = 1_000_000;
+
+/// Time of an event: microseconds since the first start, and the number of the turn.
+pub type Timestamp = (u64, u64);
+
+/// Numbers for clients or watchers. Calls that overlap get different numbers, so that they do not
+/// cover each other on a page.
+#[derive(Default)]
+struct LaneAllocator {
+    free: BTreeSet<usize>,
+    count: usize,
+}
+
+impl LaneAllocator {
+    fn allocate(&mut self) -> usize {
+        self.free.pop_first().unwrap_or_else(|| {
+            self.count += 1;
+            self.count - 1
+        })
+    }
+}
+
+/// A watch stream and its watches.
+#[derive(Default)]
+struct Stream {
+    /// Watches that were requested but not created yet, as indexes of their spans. `None`: a kind
+    /// of watch that is not checked.
+    pending: VecDeque<Option<usize>>,
+    spans: BTreeMap<i64, usize>,
+    lane: usize,
+}
+
+/// The clients' calls and watches, with their responses.
+#[derive(Default)]
+pub struct ClientHistory {
+    ops: Vec<Op>,
+    spans: Vec<WatchHistory>,
+    /// Spans whose watches did not request previous values.
+    without_previous: BTreeSet<usize>,
+}
+
+#[derive(Default)]
+pub struct HistoryRecorder {
+    history: ClientHistory,
+    open: BTreeMap<(usize, CallId), usize>,
+    clients: LaneAllocator,
+    watchers: LaneAllocator,
+    streams: BTreeMap<(usize, StreamId), Stream>,
+}
+
+fn decode<M: Message + Default>(body: &Bytes) -> Option<M> {
+    M::decode(body.clone()).ok()
+}
+
+/// Converts a call into the form of the simulator's clients. `None`: they have no such call.
+fn to_client_op(method: Method, body: &Bytes) -> Option<OpRequest> {
+    Some(match method {
+        Method::Put => {
+            let r: pb::PutRequest = decode(body)?;
+            if r.prev_kv || r.ignore_value || r.ignore_lease {
+                return None;
+            }
+            OpRequest::Put { key: r.key, value: r.value, lease: r.lease }
+        }
+        Method::Range => OpRequest::Query(decode(body)?),
+        Method::DeleteRange => OpRequest::DeleteRange(decode(body)?),
+        Method::Txn => OpRequest::Txn(decode(body)?),
+        Method::LeaseRevoke => OpRequest::Revoke { id: decode::<pb::LeaseRevokeRequest>(body)?.id },
+        Method::Compact => {
+            OpRequest::Compact { revision: decode::<pb::CompactionRequest>(body)?.revision }
+        }
+        _ => return None,
+    })
+}
+
+impl HistoryRecorder {
+    pub fn clients(&self) -> usize {
+        self.clients.count
+    }
+
+    pub fn watchers(&self) -> usize {
+        self.watchers.count
+    }
+
+    /// Records an input of a member. `node`: the member and its incarnation.
+    pub fn on_input(
+        &mut self,
+        at: Timestamp,
+        node: (usize, u64),
+        input: &Input,
+        trace: &mut Trace,
+    ) {
+        match input {
+            Input::Call { token, method, body, by } if *by != Credentials::Server => {
+                let Some(ask) = to_client_op(*method, body) else { return };
+                if self.history.ops.len() >= HISTORY_MAX {
+                    return;
+                }
+                let (client, op) = (self.clients.allocate(), self.history.ops.len());
+                let (node, incarnation) = node;
+                trace.record_with_detail(at.0, EventKind::Ask { op, client, node }, || {
+                    format!("{ask:?}")
+                });
+                let (outcome, returned) = (Outcome::Unknown, None);
+                self.history.ops.push(Op {
+                    client,
+                    node,
+                    incarnation,
+                    ask,
+                    called: at,
+                    returned,
+                    outcome,
+                });
+                self.open.insert((node, *token), op);
+            }
+            Input::WatchOpen { stream, .. } => {
+                let lane = self.watchers.allocate();
+                self.streams.insert((node.0, *stream), Stream { lane, ..Stream::default() });
+            }
+            Input::WatchRequest { stream, body } => {
+                self.on_watch_request(at, node, *stream, body, trace)
+            }
+            Input::WatchClose { stream } => {
+                if let Some(stream) = self.streams.remove(&(node.0, *stream)) {
+                    trace.record(at.0, EventKind::Unwatch { watcher: stream.lane });
+                    self.watchers.free.insert(stream.lane);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn on_watch_request(
+        &mut self,
+        at: Timestamp,
+        (node, incarnation): (usize, u64),
+        stream: StreamId,
+        body: &Bytes,
+        trace: &mut Trace,
+    ) {
+        let Some(stream) = self.streams.get_mut(&(node, stream)) else { return };
+        let request = decode::<pb::WatchRequest>(body).and_then(|request| request.request_union);
+        let Some(RequestUnion::CreateRequest(r)) = request else { return };
+        let what = EventKind::Watch { watcher: stream.lane, node, start: r.start_revision };
+        trace.record_with_detail(at.0, what, || format!("{r:?}"));
+        let is_all = r.key[..] == [0] && r.range_end[..] == [0];
+        let is_judged = (is_all || r.range_end.is_empty()) && !r.fragment;
+        if !is_judged || self.history.spans.len() >= HISTORY_MAX {
+            return stream.pending.push_back(None);
+        }
+        if !r.prev_kv {
+            self.history.without_previous.insert(self.history.spans.len());
+        }
+        stream.pending.push_back(Some(self.history.spans.len()));
+        let leaves_out = |filter: FilterType| r.filters.contains(&filter.into());
+        self.history.spans.push(WatchHistory {
+            node,
+            incarnation,
+            no_put: leaves_out(FilterType::Noput),
+            no_delete: leaves_out(FilterType::Nodelete),
+            key: (!is_all).then_some(r.key),
+            end: Bytes::new(),
+            start: r.start_revision,
+            responses: Vec::new(),
+            moments: Vec::new(),
+        });
+    }
+
+    pub fn on_response(
+        &mut self,
+        at: Timestamp,
+        node: usize,
+        token: CallId,
+        result: Result<Bytes, Error>,
+        trace: &mut Trace,
+    ) {
+        let Some(op) = self.open.remove(&(node, token)) else { return };
+        let entry = &mut self.history.ops[op];
+        (entry.outcome, entry.returned) = (workload::decode_outcome(&entry.ask, result), Some(at));
+        let (end, revision) = entry.outcome.end();
+        let what = EventKind::Answer { op, client: entry.client, end, revision };
+        trace.record_with_detail(at.0, what, || format!("{:?}", entry.outcome));
+        self.clients.free.insert(entry.client);
+    }
+
+    /// Records the end of a call whose response was not recorded. `revision`: the member's, if the
+    /// call succeeded.
+    pub fn on_response_digest(
+        &mut self,
+        at: Timestamp,
+        node: usize,
+        token: CallId,
+        revision: Option<i64>,
+        trace: &mut Trace,
+    ) {
+        let Some(op) = self.open.remove(&(node, token)) else { return };
+        let client = self.history.ops[op].client;
+        let end = if revision.is_some() { CallOutcome::Done } else { CallOutcome::Refused };
+        trace.record(at.0, EventKind::Answer { op, client, end, revision: revision.unwrap_or(0) });
+        self.clients.free.insert(client);
+    }
+
+    pub fn on_watch_response(
+        &mut self,
+        at: Timestamp,
+        node: usize,
+        stream: StreamId,
+        response: Bytes,
+        trace: &mut Trace,
+    ) {
+        let Some(stream) = self.streams.get_mut(&(node, stream)) else { return };
+        let Ok(response) = pb::WatchResponse::decode(response) else { return };
+        let revision = response.header.as_ref().map_or(0, |header| header.revision);
+        let (watcher, events) = (stream.lane, response.events.len());
+        let what = EventKind::Told { watcher, node, revision, events };
+        trace.record_with_detail(at.0, what, || format!("{response:?}"));
+        let id = response.watch_id;
+        if response.created
+            && let Some(span) = stream.pending.pop_front().flatten()
+        {
+            stream.spans.insert(id, span);
+        }
+        if let Some(span) = stream.spans.get(&id) {
+            self.history.spans[*span].record(at, response);
+        }
+    }
+
+    /// Records the exit of a member's process, which closes all its connections.
+    pub fn on_exit(&mut self, at: Timestamp, node: usize, trace: &mut Trace) {
+        self.open.retain(|(of, _), op| {
+            let is_gone = *of == node;
+            if is_gone {
+                self.clients.free.insert(self.history.ops[*op].client);
+            }
+            !is_gone
+        });
+        self.streams.retain(|(of, _), stream| {
+            let is_gone = *of == node;
+            if is_gone {
+                trace.record(at.0, EventKind::Unwatch { watcher: stream.lane });
+                self.watchers.free.insert(stream.lane);
+            }
+            !is_gone
+        });
+    }
+
+    /// Takes the history since the last call. Calls and watches that are still open are not checked
+    /// later.
+    pub fn take_history(&mut self) -> ClientHistory {
+        let open = std::mem::take(&mut self.open);
+        self.clients.free.extend(open.into_values().map(|op| self.history.ops[op].client));
+        for stream in self.streams.values_mut() {
+            stream.pending.iter_mut().for_each(|span| *span = None);
+            stream.spans.clear();
+        }
+        std::mem::take(&mut self.history)
+    }
+}
+
+impl ClientHistory {
+    pub fn len(&self) -> usize {
+        self.ops.len()
+    }
+
+    /// Checks every response and event against the model. `clock_skew_us`: the largest difference
+    /// between the members' clocks.
+    pub fn check(mut self, model: &Model, clock_skew_us: u64) -> CheckResult {
+        for op in &mut self.ops {
+            if let Some((at, _)) = &mut op.returned {
+                *at += clock_skew_us;
+            }
+        }
+        revision::check(&self.ops, model)?;
+        for (at, span) in self.spans.iter_mut().enumerate() {
+            if self.without_previous.contains(&at) {
+                let events = span.responses.iter_mut().flat_map(|response| &mut response.events);
+                for event in events {
+                    let kv = event.kv.as_ref();
+                    event.prev_kv = kv.and_then(|kv| model.get_at(&kv.key, kv.mod_revision - 1));
+                }
+            }
+            watch::check(span, model, None)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,45 @@
+//! Checks for members whose recordings have only digests of their state.
+
+use std::collections::BTreeMap;
+
+use norn_flight::NodeStatus;
+use norn_raft::Role;
+
+use crate::tracing::history::{CheckResult, Failure};
+
+#[derive(Default)]
+pub struct DigestCheck {
+    /// Leader by term.
+    leaders: BTreeMap<u64, usize>,
+    /// By applied index: the revision after it, and the first member that reported it.
+    revisions: BTreeMap<u64, (i64, usize)>,
+    last: BTreeMap<usize, NodeStatus>,
+}
+
+impl DigestCheck {
+    pub fn on_start(&mut self, node: usize) {
+        self.last.remove(&node);
+    }
+
+    pub fn observe(&mut self, node: usize, now: &NodeStatus) -> CheckResult {
+        if now.role == Role::Leader as u8 {
+            let first = *self.leaders.entry(now.term).or_insert(node);
+            if first != node {
+                let detail = format!("term {}: n{} and n{}", now.term, first + 1, node + 1);
+                return Err(Failure::new("A term has at most one leader.", detail));
+            }
+        }
+        let before = self.last.insert(node, *now).unwrap_or_default();
+        if (now.term < before.term) || now.commit < before.commit || now.applied < before.applied {
+            let detail = format!("n{}: {before:?}, then {now:?}", node + 1);
+            return Err(Failure::new("Term, commit and applied never fall.", detail));
+        }
+        let (revision, by) = *self.revisions.entry(now.applied).or_insert((now.revision, node));
+        if revision != now.revision {
+            let (at, now) = (now.applied, now.revision);
+            let detail = format!("index {at}: {revision} on n{}, {now} on n{}", by + 1, node + 1);
+            return Err(Failure::new("The same log gives the same revision.", detail));
+        }
+        Ok(())
+    }
+}

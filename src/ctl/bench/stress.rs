@@ -1,0 +1,135 @@
+//! Stress test: servers at half their peak rate while other work might delay puts, and at twice
+//! their peak rate.
+
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use crate::options::{Options, WorkloadKind};
+use crate::process::{LocalCluster, count_leader_instability};
+use crate::run::{Report, block_on, run_with_background, run_workload};
+use crate::table::Table;
+use crate::{machine, whole_store};
+
+pub struct Plan {
+    /// Names and binaries of the servers. The last is the baseline for the ratios.
+    pub binaries: Vec<(String, PathBuf)>,
+    /// Number of keys in the store.
+    pub keys: u64,
+    /// Duration of the overload.
+    pub overload: Duration,
+    pub base: Options,
+}
+
+const NODES: [(usize, &str); 2] = [(1, "one node"), (3, "three nodes")];
+/// Pause between two compactions. Each compacts all past revisions.
+const COMPACT_INTERVAL: Duration = Duration::from_secs(2);
+/// Number of clients at half the peak rate. With only a hundred, requests would queue in the load
+/// generator for a free client, not at the server: most latencies above 4 ms were of this kind.
+/// They reached 100 ms with a hundred clients, and 10 ms with a thousand.
+const HALF_RATE_CLIENTS: usize = 1000;
+const OVERLOAD_CLIENTS: usize = 5000;
+const OVERLOAD_CONNS: usize = 100;
+/// How long the machine's own stalls are measured.
+const STALL_MEASUREMENT: Duration = Duration::from_secs(5);
+pub fn run(plan: &Plan) -> Result<Table, String> {
+    let mut table = Table::new(plan.binaries.iter().map(|(name, _)| name.clone()).collect());
+    for (nodes, title) in NODES {
+        for (server, (name, binary)) in plan.binaries.iter().enumerate() {
+            eprintln!("{name}, {title}");
+            let dir = format!("nornbench-{}-strain-{nodes}-{server}", std::process::id());
+            let dir = std::env::temp_dir().join(dir);
+            let mut side = ServerRound { table: &mut table, server, title };
+            side.run(plan, binary, &dir, nodes)?;
+        }
+    }
+    Ok(table)
+}
+
+struct ServerRound<'a> {
+    table: &'a mut Table,
+    server: usize,
+    title: &'static str,
+}
+
+impl ServerRound<'_> {
+    fn add(&mut self, name: &str, unit: &'static str, value: f64) {
+        eprintln!("  {name}: {value:.2} {unit}");
+        self.table.add(self.server, &format!("{}: {name}", self.title), unit, value);
+    }
+
+    fn add_latencies(&mut self, when: &str, report: &Report) {
+        for (name, quantile) in [("p99", 0.99), ("longest", 1.0)] {
+            let name = format!("put at half of that rate, {when}: {name}");
+            self.add(&name, "ms", report.latency.quantile_micros(quantile) / 1e3);
+        }
+        if !report.errors.is_empty() {
+            eprintln!("  errors: {:?}", report.errors);
+        }
+    }
+
+    fn run(&mut self, plan: &Plan, binary: &Path, dir: &Path, nodes: usize) -> Result<(), String> {
+        let held = machine::measure_stalls(STALL_MEASUREMENT);
+        let watchers = "before it, threads that only look at the clock, one per core: held up";
+        self.add(&format!("{watchers}, of their time"), "%", 100.0 * held.share);
+        self.add(&format!("{watchers}, longest"), "ms", held.longest.as_secs_f64() * 1e3);
+        let mut servers = LocalCluster::start(binary, dir, nodes)?;
+        let base = Options {
+            kind: WorkloadKind::Put,
+            endpoints: servers.endpoints(),
+            pids: servers.pids(),
+            keys: plan.keys,
+            clients: 100,
+            conns: 10,
+            ..plan.base.clone()
+        };
+        block_on(whole_store::fill(&base))?;
+        let full = block_on(run_workload(&base))?.per_second();
+        self.add("puts of 100 clients, as fast as answers come", "op/s", full);
+
+        let half =
+            Options { clients: HALF_RATE_CLIENTS, rate: (full / 2.0) as u64, ..base.clone() };
+        self.add_latencies("nothing else", &block_on(run_workload(&half))?);
+        self.add_latencies(
+            "while it is compacted",
+            &run_with_background(&half, |over| compact_until_done(&base, over))?.0,
+        );
+        // Add a learner, because the other members need not wait for it.
+        let joins = run_with_background(&half, |_| {
+            std::thread::sleep(half.warmup);
+            servers.join("joining", |peer| block_on(whole_store::add_learner(&base, peer)))
+        });
+        self.add_latencies("while a member joins", &joins?.0);
+        // This shows how much is due to one more member on the machine, rather than to its joining.
+        self.add_latencies("beside the member that joined", &block_on(run_workload(&half))?);
+
+        let overload = Options {
+            clients: OVERLOAD_CLIENTS,
+            conns: OVERLOAD_CONNS,
+            rate: (full * 2.0) as u64,
+            duration: plan.overload,
+            ..base.clone()
+        };
+        let before = count_leader_instability(&base.endpoints)?;
+        let report = block_on(run_workload(&overload))?;
+        let after = count_leader_instability(&base.endpoints)?;
+        let refused: u64 = report.errors.values().sum();
+        self.add("5000 clients at twice that rate: succeeded", "op/s", report.per_second());
+        self.add("5000 clients: of what 100 clients got", "%", 100.0 * report.per_second() / full);
+        self.add("5000 clients: p99", "ms", report.latency.quantile_micros(0.99) / 1e3);
+        self.add("5000 clients: refused", "calls", refused as f64);
+        self.add("5000 clients: never answered", "calls", report.unanswered as f64);
+        let resident = report.rss_max_bytes as f64 / 1e6 / nodes as f64;
+        self.add("5000 clients: most memory of a member", "MB", resident);
+        self.add("5000 clients: leaders lost, heartbeats that failed", "", after - before);
+        Ok(())
+    }
+}
+
+fn compact_until_done(base: &Options, over: &AtomicBool) -> Result<(), String> {
+    while !over.load(Ordering::Relaxed) {
+        block_on(whole_store::compact(base))?;
+        std::thread::sleep(COMPACT_INTERVAL);
+    }
+    Ok(())
+}

@@ -1,0 +1,146 @@
+//! Sends an SRV query to each DNS server in turn.
+
+use std::io::{self, Read as _, Write as _};
+use std::net::{SocketAddr, TcpStream, UdpSocket};
+use std::time::{Duration, Instant};
+
+use simple_dns::rdata::RData;
+use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE};
+
+use crate::servers;
+
+/// Timeout of one query. As in the C library, each server is tried twice.
+const TIMEOUT: Duration = Duration::from_secs(5);
+const ROUNDS: usize = 2;
+/// Maximum size of a UDP response.
+const DATAGRAM_BYTES: usize = 4096;
+
+/// The target of an SRV record.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Target {
+    /// Targets with the lowest priority come first.
+    pub priority: u16,
+    /// Share of this target among those of the same priority.
+    pub weight: u16,
+    pub host: String,
+    pub port: u16,
+}
+
+/// The SRV records of a name, in order.
+///
+/// # Errors
+/// The name has no SRV records, or no server responds. The message is Go's.
+pub fn lookup(name: &str) -> Result<Vec<Target>, String> {
+    let failed = |server: SocketAddr, reason: &str| format!("lookup {name} on {server}: {reason}");
+    let mut last = format!("lookup {name}: no DNS server");
+    for server in (0..ROUNDS).flat_map(|_| servers::all()) {
+        match query_server(server, name) {
+            Ok(Some(targets)) if !targets.is_empty() => return Ok(targets),
+            // A negative response is final.
+            Ok(Some(_)) => return Err(failed(server, "no such host")),
+            Ok(None) => last = failed(server, "server misbehaving"),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                last = failed(server, "i/o timeout");
+            }
+            Err(error) => last = failed(server, &error.to_string()),
+        }
+    }
+    Err(last)
+}
+
+/// Queries one server. `None` if it responds with a server error.
+fn query_server(server: SocketAddr, name: &str) -> io::Result<Option<Vec<Target>>> {
+    let invalid = |error: simple_dns::SimpleDnsError| {
+        io::Error::new(io::ErrorKind::InvalidInput, error.to_string())
+    };
+    // To spoof a response, an attacker must guess this id and the ephemeral port.
+    let id = rand::random();
+    let mut question = Packet::new_query(id);
+    question.set_flags(PacketFlag::RECURSION_DESIRED);
+    let owned = Name::new(name).map_err(invalid)?;
+    question.questions.push(Question::new(owned, TYPE::SRV.into(), CLASS::IN.into(), false));
+    let question = question.build_bytes_vec().map_err(invalid)?;
+    let bytes = exchange_udp(server, &question, id)?;
+    let answer = Packet::parse(&bytes).map_err(invalid)?;
+    if !answer.has_flags(PacketFlag::TRUNCATION) {
+        return Ok(srv_targets(&answer));
+    }
+    let bytes = exchange_tcp(server, &question)?;
+    Ok(srv_targets(&Packet::parse(&bytes).map_err(invalid)?))
+}
+
+fn exchange_udp(server: SocketAddr, question: &[u8], id: u16) -> io::Result<Vec<u8>> {
+    let socket = UdpSocket::bind(match server {
+        SocketAddr::V4(_) => "0.0.0.0:0",
+        SocketAddr::V6(_) => "[::]:0",
+    })?;
+    socket.connect(server)?;
+    socket.send(question)?;
+    let deadline = Instant::now() + TIMEOUT;
+    let mut bytes = vec![0; DATAGRAM_BYTES];
+    loop {
+        let left = deadline.saturating_duration_since(Instant::now());
+        socket.set_read_timeout(Some(left.max(Duration::from_millis(1))))?;
+        let length = socket.recv(&mut bytes)?;
+        // Late responses to other queries are ignored.
+        if bytes[..length].starts_with(&id.to_be_bytes()) {
+            bytes.truncate(length);
+            return Ok(bytes);
+        }
+    }
+}
+
+fn exchange_tcp(server: SocketAddr, question: &[u8]) -> io::Result<Vec<u8>> {
+    let mut socket = TcpStream::connect_timeout(&server, TIMEOUT)?;
+    socket.set_read_timeout(Some(TIMEOUT))?;
+    let length = u16::try_from(question.len()).expect("a name is short");
+    socket.write_all(&[&length.to_be_bytes()[..], question].concat())?;
+    let mut length = [0; 2];
+    socket.read_exact(&mut length)?;
+    let mut bytes = vec![0; usize::from(u16::from_be_bytes(length))];
+    socket.read_exact(&mut bytes)?;
+    Ok(bytes)
+}
+
+fn srv_targets(answer: &Packet<'_>) -> Option<Vec<Target>> {
+    if !matches!(answer.rcode(), RCODE::NoError | RCODE::NameError) {
+        return None;
+    }
+    let mut targets: Vec<Target> = answer
+        .answers
+        .iter()
+        .filter_map(|record| match &record.rdata {
+            RData::SRV(srv) => Some(Target {
+                priority: srv.priority,
+                weight: srv.weight,
+                host: srv.target.to_string().trim_end_matches('.').to_owned(),
+                port: srv.port,
+            }),
+            _ => None,
+        })
+        .collect();
+    targets.sort();
+    Some(targets)
+}
+
+#[cfg(test)]
+mod tests {
+    use simple_dns::ResourceRecord;
+    use simple_dns::rdata::SRV;
+
+    use super::*;
+
+    #[test]
+    fn srv_targets_are_parsed_and_sorted() {
+        let mut answer = Packet::new_reply(7);
+        for (priority, host) in [(2, "b.example.com"), (1, "c.example.com"), (1, "a.example.com")] {
+            let srv = SRV { priority, weight: 0, port: 2380, target: Name::new_unchecked(host) };
+            let name = Name::new_unchecked("_etcd-server._tcp.example.com");
+            answer.answers.push(ResourceRecord::new(name, CLASS::IN, 60, RData::SRV(srv)));
+        }
+        let bytes = answer.build_bytes_vec_compressed().unwrap();
+        let found = srv_targets(&Packet::parse(&bytes).unwrap()).unwrap();
+        let hosts: Vec<&str> = found.iter().map(|target| &*target.host).collect();
+        assert_eq!(hosts, ["a.example.com", "c.example.com", "b.example.com"]);
+    }
+}

@@ -1,0 +1,90 @@
+//! Recent key creations and deletions, which derive the key count at a recent revision from the
+//! current count. Otherwise every page of a list at that revision would walk the whole index as
+//! soon as another client writes.
+
+use std::collections::VecDeque;
+
+use crate::KeyRange;
+
+/// Maximum number of changes kept. A Kubernetes cluster with 100,000 nodes creates and deletes a
+/// thousand objects a second, so this covers half a minute, in which kube-apiserver lists a million
+/// objects. Scanning all changes takes a third of a millisecond.
+const CHANGES_MAX: usize = 32_768;
+/// Maximum total size of the keys kept.
+const KEY_BYTES_MAX: usize = 4 << 20;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct KeyCountDeltas {
+    /// Changes, oldest first.
+    changes: VecDeque<Change>,
+    key_bytes: usize,
+    /// All changes after this main revision are recorded.
+    since: i64,
+}
+
+#[derive(Clone, Debug)]
+struct Change {
+    main: i64,
+    key: Vec<u8>,
+    is_create: bool,
+}
+
+impl KeyCountDeltas {
+    /// Starts recording after this main revision.
+    pub(crate) fn starting_after(main: i64) -> KeyCountDeltas {
+        KeyCountDeltas { since: main, ..KeyCountDeltas::default() }
+    }
+
+    pub(crate) fn record(&mut self, main: i64, key: &[u8], is_create: bool) {
+        let newest = self.changes.back().map_or(self.since, |change| change.main);
+        assert!(main >= newest, "a change at {main} is noted after {newest}");
+        self.key_bytes += key.len();
+        self.changes.push_back(Change { main, key: key.to_vec(), is_create });
+        while self.changes.len() > CHANGES_MAX || self.key_bytes > KEY_BYTES_MAX {
+            let Some(oldest) = self.changes.pop_front() else { break };
+            self.key_bytes -= oldest.key.len();
+            self.since = oldest.main;
+        }
+        assert!(
+            !self.changes.is_empty() || self.key_bytes == 0,
+            "{} bytes in no keys",
+            self.key_bytes
+        );
+    }
+
+    /// The number of live keys in the range now, minus the number at this main revision. `None`:
+    /// the revision is too old.
+    pub(crate) fn delta_since(&self, range: &KeyRange, main: i64) -> Option<i64> {
+        if main < self.since {
+            return None;
+        }
+        let later = self.changes.partition_point(|change| change.main <= main);
+        let changes = self.changes.range(later..).filter(|change| range.contains(&change.key));
+        Some(changes.map(|change| if change.is_create { 1 } else { -1 }).sum())
+    }
+}
+
+norn_words::fields! { KeyCountDeltas { changes, key_bytes, since } }
+norn_words::fields! { Change { main, key, is_create } }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn delta_is_unknown_for_evicted_revisions() {
+        let mut deltas = KeyCountDeltas::starting_after(7);
+        assert_eq!(deltas.delta_since(&KeyRange::all(), 6), None);
+        assert_eq!(deltas.delta_since(&KeyRange::all(), 7), Some(0));
+        for main in 8..8 + CHANGES_MAX as i64 {
+            deltas.record(main, b"k", true);
+        }
+        assert_eq!(deltas.delta_since(&KeyRange::all(), 7), Some(CHANGES_MAX as i64));
+        deltas.record(1 << 40, b"k", false);
+        assert_eq!(deltas.delta_since(&KeyRange::all(), 7), None);
+        assert_eq!(deltas.delta_since(&KeyRange::all(), 8), Some(CHANGES_MAX as i64 - 2));
+        deltas.record((1 << 40) + 1, &vec![0; KEY_BYTES_MAX + 1], true);
+        assert_eq!(deltas.delta_since(&KeyRange::all(), 1 << 40), None);
+        assert_eq!(deltas.delta_since(&KeyRange::all(), (1 << 40) + 1), Some(0));
+    }
+}

@@ -1,0 +1,222 @@
+//! Background tasks that no client waits for. They keep restarts fast, and disk and memory use low.
+
+pub(crate) mod auto_compaction;
+pub(crate) mod checkpoints;
+pub(crate) mod collector;
+pub(crate) mod compaction;
+pub(crate) mod disk_full;
+pub(crate) mod index_images;
+pub(crate) mod log_memory;
+pub(crate) mod reclaim;
+
+use norn_raft::Index;
+use norn_storage::revlog::RevisionLog;
+
+use crate::background::auto_compaction::AutoCompactor;
+use crate::background::checkpoints::Checkpoints;
+use crate::background::collector::GarbageCollector;
+use crate::background::compaction::CompactionTask;
+use crate::background::disk_full::DiskFullState;
+use crate::background::index_images::IndexImages;
+use crate::background::log_memory::LogRetention;
+use crate::background::reclaim::SpaceReclaimer;
+use crate::calls::HashQueue;
+use crate::config::Config;
+use crate::liveness::PeerLiveness;
+use crate::log::Log;
+use crate::log::writes::{BulkPart, WriteQueues};
+use crate::reads::long::LongRanges;
+use crate::snapshot::export::Exports;
+use crate::snapshot::received::ReceivedDatabases;
+use crate::state::State;
+use crate::turn::Turn;
+use crate::{Reader, Time};
+
+pub(crate) struct BackgroundTasks {
+    pub(crate) checkpoints: Checkpoints,
+    pub(crate) collector: GarbageCollector,
+    pub(crate) log_memory: LogRetention,
+    pub(crate) reclaim: SpaceReclaimer,
+    pub(crate) full_disk: DiskFullState,
+    pub(crate) images: IndexImages,
+    pub(crate) compactor: AutoCompactor,
+    pub(crate) compaction: CompactionTask,
+}
+
+impl BackgroundTasks {
+    /// `log` is the revision log as found at startup. `images` describes where its index came from.
+    pub(crate) fn new<R: Reader>(
+        config: &Config,
+        now: Time,
+        log: &RevisionLog<R>,
+        images: IndexImages,
+    ) -> BackgroundTasks {
+        BackgroundTasks {
+            checkpoints: Checkpoints::new(Index(log.durable_index())),
+            collector: GarbageCollector::default(),
+            log_memory: LogRetention::new(Index(log.applied_index())),
+            reclaim: SpaceReclaimer::default(),
+            full_disk: DiskFullState::default(),
+            images,
+            compactor: AutoCompactor::new(config.auto_compaction, now),
+            compaction: CompactionTask::default(),
+        }
+    }
+
+    /// Resets the tasks for `log`, the revision log of a received snapshot. `scanned` is the number
+    /// of bytes read to build the state.
+    pub(crate) fn on_state_replaced<R: Reader>(&mut self, log: &RevisionLog<R>, scanned: u64) {
+        assert!(!self.checkpoints.is_writing, "a checkpoint of the old state is in flight");
+        assert!(!self.collector.is_writing, "a step of the old state's collector is in flight");
+        let (applied, appended) = (Index(log.applied_index()), log.appended_bytes());
+        self.checkpoints.on_state_replaced(applied, appended);
+        self.log_memory.on_state_replaced(applied);
+        self.images = IndexImages::new(appended + scanned, None);
+    }
+
+    /// Runs a turn's background work: purging, spare segments, checkpoints, garbage collection, and
+    /// trimming the in-memory log.
+    pub(crate) fn step<R: Reader>(
+        &mut self,
+        turn: &mut Turn,
+        log: &mut Log,
+        state: &mut State<R>,
+        contact: &PeerLiveness,
+        exports: &Exports,
+        received: &mut ReceivedDatabases,
+    ) {
+        if log.work.install.is_some() {
+            return;
+        }
+        // A rewrite of the WAL needs the entries after its checkpoint.
+        if !log.work.rewrites_wal {
+            self.log_memory.trim(turn, log, state, contact);
+        }
+        if !log.work.can_run_background_tasks(turn) {
+            return;
+        }
+        // The WAL is purged here rather than when segments are released, because operations emitted
+        // here are submitted in the same turn. Installing a snapshot discards unsubmitted
+        // operations.
+        let emitted = log.work.next_bulk.ops().len();
+        log.wal.purge(turn.config.wals_max, log.work.next_bulk.ops());
+        if log.work.next_bulk.ops().len() > emitted {
+            log.work.next_bulk.end_part(BulkPart::Other);
+        }
+        let wants_spare = !log.work.is_preparing_spare && !self.full_disk.is_low_on_space(turn);
+        if wants_spare && log.wal.prepare(log.work.next_bulk.ops()) {
+            log.work.is_preparing_spare = true;
+            log.work.next_bulk.end_part(BulkPart::Prepared);
+        }
+        let is_short = self.full_disk.is_low_on_space(turn);
+        let is_saving = self.checkpoints.is_writing;
+        if self.reclaim.step(turn, &mut log.work, state, is_saving, is_short) {
+            self.collector.has_more = true;
+        }
+        self.step_checkpoint(turn, log, state);
+        self.collect_garbage(turn, &mut log.work, state, exports);
+        received.remove_stale(&mut log.work, state.applied);
+    }
+
+    /// Takes a checkpoint if one is due. First the revision log's `.live` files are written
+    /// incrementally, then an index image if that is due too.
+    fn step_checkpoint<R: Reader>(&mut self, turn: &Turn, log: &mut Log, state: &mut State<R>) {
+        let BackgroundTasks { checkpoints, images, .. } = self;
+        if checkpoints.is_writing {
+            return;
+        }
+        if images.is_busy() {
+            // A garbage collection step in flight may be its last, and then no checkpoint is
+            // possible yet.
+            if images.step(turn, &mut log.work, state) && !self.collector.is_writing {
+                // A segment may have become full while the image was written, and its `.live` file
+                // must be written before the checkpoint, too.
+                if !checkpoints.step_live_files(turn, &mut log.work, &mut state.backend) {
+                    images.finish(&mut log.work, &mut state.backend);
+                    self.take_checkpoint(turn, &mut log.work, state);
+                }
+            }
+            return;
+        }
+        let is_wanted = self.reclaim.wants_checkpoint()
+            || checkpoints.is_wanted
+            || (log.work.rewrites_wal && checkpoints.to_record.is_none());
+        let is_due = || checkpoints.is_due(turn, &log.raft, state, is_wanted);
+        if !checkpoints.is_saving && !is_due() {
+            return;
+        }
+        if checkpoints.step_live_files(turn, &mut log.work, &mut state.backend) {
+            return;
+        }
+        if images.is_due(turn, state) {
+            images.begin(turn, &mut log.work, state);
+        } else {
+            self.take_checkpoint(turn, &mut log.work, state);
+        }
+    }
+
+    fn take_checkpoint<R: Reader>(
+        &mut self,
+        turn: &Turn,
+        work: &mut WriteQueues,
+        state: &mut State<R>,
+    ) {
+        assert!(!self.images.is_busy(), "a checkpoint without the image that was begun for it");
+        if self.checkpoints.take(turn, work, state) {
+            self.reclaim.checkpoint_taken();
+        }
+    }
+
+    fn collect_garbage<R: Reader>(
+        &mut self,
+        turn: &mut Turn,
+        work: &mut WriteQueues,
+        state: &mut State<R>,
+        exports: &Exports,
+    ) {
+        let is_exclusive = self.are_other_tasks_idle(exports);
+        let is_idle = self.collector.step(turn, work, state, is_exclusive);
+        if is_idle && self.reclaim.on_collector_idle(turn, state) {
+            self.full_disk.on_space_freed();
+        }
+    }
+
+    /// Whether no other task is running that reads history or relies on the set of dead records.
+    fn are_other_tasks_idle(&self, exports: &Exports) -> bool {
+        !exports.is_busy() && !self.images.is_busy() && !self.checkpoints.is_saving
+    }
+
+    /// When the garbage collector may run next. `None` if it has nothing to do or is blocked.
+    pub(crate) fn collector_due<R: Reader>(
+        &self,
+        turn: &Turn,
+        work: &WriteQueues,
+        state: &State<R>,
+        exports: &Exports,
+    ) -> Option<Time> {
+        let can_run = work.can_run_background_tasks(turn);
+        self.collector.due(turn, state, self.are_other_tasks_idle(exports)).filter(|_| can_run)
+    }
+
+    /// When the next compaction step may run. `None` if there is none or it is blocked.
+    ///
+    /// Exports, hashes and long ranges read history, so the revisions that they still need must not
+    /// be removed. An index image is only valid if no revision is removed before its checkpoint.
+    /// The same holds for `.live` files already written for a checkpoint, which would have to be
+    /// rewritten.
+    pub(crate) fn compaction_due<R: Reader>(
+        &self,
+        turn: &Turn,
+        state: &State<R>,
+        exports: &Exports,
+        hashes: &HashQueue,
+        long_ranges: &LongRanges,
+    ) -> Option<Time> {
+        let revision = state.store.next_compaction()?;
+        let are_others_idle =
+            !exports.is_busy() && !self.images.is_busy() && !self.checkpoints.is_saving;
+        let is_read = hashes.reads_below(revision) || long_ranges.reads_below(revision, turn.now);
+        let can_run = !turn.is_failed && are_others_idle && !is_read;
+        can_run.then(|| self.compaction.due(turn))
+    }
+}

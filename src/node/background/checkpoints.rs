@@ -1,0 +1,184 @@
+//! Checkpoints make everything applied durable, so that a restart replays little of the log.
+//!
+//! ```text
+//!   [index image, in steps ->] checkpoint -> recorded in the WAL
+//!     -> older segments and snapshots are removed
+//! ```
+
+use norn_raft::{Index, RawNode, codec};
+use norn_storage::snap_file::{self, SnapName};
+use norn_storage::wal::WalSnapshot;
+
+use crate::backend::Backend;
+use crate::log::writes::{BulkPart, WriteQueues};
+use crate::pacing::Pacer;
+use crate::state::State;
+use crate::turn::Turn;
+use crate::{Reader, Time};
+
+/// Bytes appended to the revision log after which a checkpoint is taken even if the entries were
+/// few. A restart reads these bytes again, and the WAL is kept for them.
+const CHECKPOINT_BYTES: u64 = 64 << 20;
+/// A checkpoint may be delayed up to this many times `Config::snapshot_count` entries, if it would
+/// follow the last one too soon or write more than was appended since. Each checkpoint writes all
+/// leases, and a busy server would do little but sync them.
+const CHECKPOINT_DELAY_FACTOR: u64 = 10;
+/// Bytes per live revision that must be appended between two checkpoints during a compaction: four
+/// times its entry in a `.live` file.
+const COMPACTING_BYTES_PER_REVISION: u64 = 80;
+/// Number of revisions from which that rule applies. The `.live` files of fewer are written
+/// quickly.
+const MANY_REVISIONS: u64 = 50_000;
+
+#[derive(Debug, Default)]
+pub(crate) struct Checkpoints {
+    /// Applied index of the last checkpoint.
+    index: Index,
+    /// `RevisionLog::appended_bytes` at the last checkpoint.
+    appended: u64,
+    taken_at: Time,
+    /// Whether a checkpoint write is in flight.
+    pub(crate) is_writing: bool,
+    /// Whether a checkpoint is due and the revision log's `.live` files are being written for it,
+    /// one step per turn.
+    pub(crate) is_saving: bool,
+    pacer: Pacer,
+    /// Whether a checkpoint is needed to replace a corrupt file, however little was applied.
+    pub(crate) is_wanted: bool,
+    /// A durable checkpoint that is to be recorded in the WAL with the next write.
+    pub(crate) to_record: Option<WalSnapshot>,
+}
+
+impl Checkpoints {
+    /// `index`: the applied index that is durable in the revision log.
+    pub(crate) fn new(index: Index) -> Checkpoints {
+        Checkpoints { index, ..Checkpoints::default() }
+    }
+
+    /// Applied index of the last checkpoint.
+    pub(crate) fn index(&self) -> Index {
+        self.index
+    }
+
+    /// Resets after the state was replaced by a snapshot, which is already durable.
+    pub(crate) fn on_state_replaced(&mut self, index: Index, appended: u64) {
+        (self.index, self.appended, self.is_saving) = (index, appended, false);
+    }
+
+    /// Whether a checkpoint is due. `is_wanted` is true if space reclamation or a repair waits for
+    /// one.
+    pub(super) fn is_due<R: Reader>(
+        &self,
+        turn: &Turn,
+        raft: &RawNode,
+        state: &State<R>,
+        is_wanted: bool,
+    ) -> bool {
+        let log = &state.backend.log;
+        assert!(log.appended_bytes() >= self.appended, "fewer than {} bytes", self.appended);
+        let appended = log.appended_bytes() - self.appended;
+        // A compaction marks records dead in all segments, and pauses while a checkpoint rewrites
+        // their `.live` files. With a checkpoint every second, a large compaction would barely
+        // progress.
+        if state.store.is_compacting() && !is_wanted {
+            let revisions = log.live_revisions();
+            if revisions >= MANY_REVISIONS && appended < revisions * COMPACTING_BYTES_PER_REVISION {
+                return false;
+            }
+        }
+        let entries = state.applied.since(self.index);
+        let count = turn.config.snapshot_count;
+        let has_interval_passed =
+            turn.now.since(self.taken_at) >= turn.config.checkpoint_interval_ms;
+        let is_worth_it = has_interval_passed && appended >= log.checkpoint_bytes();
+        let is_own_slot = || {
+            self.has_reached_slot(
+                raft,
+                state.applied,
+                count.saturating_mul(CHECKPOINT_DELAY_FACTOR),
+            )
+        };
+        let is_due = is_wanted
+            || (appended >= CHECKPOINT_BYTES && entries > 0)
+            || (is_worth_it && entries >= count)
+            || (is_own_slot() && entries >= count);
+        is_due && state.applied > Index::ZERO
+    }
+
+    /// When the next chunk of the `.live` files may be written. `None` if there is none or it is
+    /// blocked.
+    pub(crate) fn saving_due(&self, turn: &Turn, work: &WriteQueues) -> Option<Time> {
+        (self.is_saving && work.can_run_background_tasks(turn))
+            .then(|| self.pacer.due(turn, turn.config.work_pause_ms))
+    }
+
+    /// Writes the next chunk of the `.live` files if it is due. Returns whether more remains.
+    pub(super) fn step_live_files<R: Reader>(
+        &mut self,
+        turn: &Turn,
+        work: &mut WriteQueues,
+        backend: &mut Backend<R>,
+    ) -> bool {
+        assert!(!self.is_writing, "the checkpoint of {} is not durable yet", self.index);
+        self.is_saving = backend.log.has_outdated_live_files();
+        if self.is_saving && self.pacer.due(turn, turn.config.work_pause_ms) <= turn.now {
+            self.pacer.record_step(turn.now);
+            let step_bytes = turn.config.image_step_bytes;
+            self.is_saving = backend.log.write_live_files_step(step_bytes, work.next_bulk.ops());
+            work.next_bulk.end_part(BulkPart::Other);
+        }
+        self.is_saving
+    }
+
+    /// Whether this member has reached its slot, which each voter has once per `period` entries.
+    /// The slots are staggered so that the other voters form a quorum that is not delayed.
+    fn has_reached_slot(&self, raft: &RawNode, applied: Index, period: u64) -> bool {
+        let voters = &raft.conf_state().voters;
+        let rank = voters.iter().position(|id| *id == raft.id()).unwrap_or(0);
+        let phase = period / voters.len().max(1) as u64 * rank as u64;
+        let turn = |index: Index| index.0.saturating_add(phase) / period.max(1);
+        turn(applied) > turn(self.index)
+    }
+
+    /// Takes a checkpoint. Returns `false` if that is not possible now.
+    pub(super) fn take<R: Reader>(
+        &mut self,
+        turn: &Turn,
+        work: &mut WriteQueues,
+        state: &mut State<R>,
+    ) -> bool {
+        assert!(!self.is_writing, "two checkpoints, and that of {} is not durable", self.index);
+        state.commit(turn, work);
+        let mut ops = Vec::new();
+        let Some(ticket) = state.backend.log.checkpoint(&mut ops) else { return false };
+        let conf_state = state.members.conf_state();
+        let (index, term) = (state.applied, state.applied_term);
+        assert!(index >= self.index, "checkpoint of {index} after that of {}", self.index);
+        let saved = state.backend.log.applied_index();
+        assert!(saved == index.0, "a checkpoint of {index} has the entries up to {saved}");
+        let body = codec::encode_snapshot(&state.snapshot(conf_state.clone()));
+        let name = SnapName { term: term.0, index: index.0 };
+        snap_file::save(&turn.config.snap_dir, name, &body, &mut ops);
+        work.next_bulk.ops().append(&mut ops);
+        (self.is_writing, self.is_wanted) = (true, false);
+        self.index = index;
+        self.appended = state.backend.log.appended_bytes();
+        self.taken_at = turn.now;
+        let conf_state = codec::encode_conf_state(&conf_state);
+        let snapshot = WalSnapshot { index: index.0, term: term.0, conf_state };
+        work.next_bulk.end_part(BulkPart::Checkpoint { ticket, snapshot });
+        true
+    }
+
+    /// Marks the checkpoint as durable. The WAL records it with its next write.
+    pub(crate) fn on_durable(&mut self, snapshot: WalSnapshot) {
+        assert!(self.is_writing, "{snapshot:?} is durable, but was not in flight");
+        assert!(snapshot.index == self.index.0, "{snapshot:?} is durable, not {}", self.index);
+        self.is_writing = false;
+        self.to_record = Some(snapshot);
+    }
+}
+
+norn_words::fields! { Checkpoints {
+    index, appended, taken_at, is_writing, is_saving, pacer, is_wanted, to_record,
+} }

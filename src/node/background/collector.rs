@@ -1,0 +1,76 @@
+//! Garbage collection of the revision log: copies live records out of old segments and removes
+//! those segments.
+
+use norn_storage::revlog::GcProgress;
+
+use crate::log::writes::{BulkPart, WriteQueues};
+use crate::pacing::Pacer;
+use crate::state::State;
+use crate::turn::Turn;
+use crate::{Reader, Time};
+
+/// Bytes that the collector reads per step, on the node's thread: about a millisecond of a fast
+/// disk.
+const COLLECT_BYTES: u64 = 512 << 10;
+
+#[derive(Debug, Default)]
+pub(crate) struct GarbageCollector {
+    /// Whether a step's write is in flight.
+    pub(crate) is_writing: bool,
+    /// Whether there is more to collect after the last step.
+    pub(crate) has_more: bool,
+    pace: Pacer,
+}
+
+impl GarbageCollector {
+    /// When the collector may run next. `None` if it has nothing to do or is blocked.
+    /// `is_exclusive` is true if no other task reads history.
+    pub(super) fn due<R: Reader>(
+        &self,
+        turn: &Turn,
+        state: &State<R>,
+        is_exclusive: bool,
+    ) -> Option<Time> {
+        (self.has_more && self.can_step(state, is_exclusive))
+            .then(|| self.pace.due(turn, turn.config.work_pause_ms))
+    }
+
+    /// Records that the last step is on disk.
+    pub(crate) fn on_step_written(&mut self) {
+        assert!(self.is_writing, "a step of the collector completed but was not in flight");
+        self.is_writing = false;
+    }
+
+    fn can_step<R: Reader>(&self, state: &State<R>, is_exclusive: bool) -> bool {
+        !self.is_writing && is_exclusive && !state.store.is_compacting()
+    }
+
+    /// Runs one step if it is due. Returns whether there was nothing to collect.
+    pub(super) fn step<R: Reader>(
+        &mut self,
+        turn: &mut Turn,
+        work: &mut WriteQueues,
+        state: &mut State<R>,
+        is_exclusive: bool,
+    ) -> bool {
+        let due = self.pace.due(turn, turn.config.work_pause_ms);
+        if !self.can_step(state, is_exclusive) || due > turn.now {
+            return false;
+        }
+        let progress = state.backend.log.collect_garbage(COLLECT_BYTES, work.next_bulk.ops());
+        let is_idle = matches!(progress, Ok(GcProgress::Idle));
+        match progress {
+            Ok(GcProgress::Step(ticket)) => {
+                self.pace.record_step(turn.now);
+                self.is_writing = true;
+                work.next_bulk.end_part(BulkPart::Collected(ticket));
+            }
+            Ok(GcProgress::Idle | GcProgress::Waiting) => {}
+            Err(error) => turn.fail(&format!("revision log: {error}")),
+        }
+        self.has_more = self.is_writing;
+        is_idle
+    }
+}
+
+norn_words::fields! { GarbageCollector { is_writing, has_more, pace } }

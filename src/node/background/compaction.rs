@@ -1,0 +1,118 @@
+//! Removes compacted revisions in steps with pauses, as etcd does. They are unreadable from the
+//! start, so only callers of a physical compaction wait for the removal.
+
+use bytes::Bytes;
+use norn_mvcc::CompactProgress;
+use norn_storage::revlog::Table;
+
+use crate::ids::CallId;
+use crate::log::writes::WriteQueues;
+use crate::pacing::Pacer;
+use crate::state::State;
+use crate::turn::Turn;
+use crate::{Error, Reader, Time};
+
+/// Time after which a compaction shortens its pauses, and the divisor. kube-apiserver compacts
+/// every five minutes, and space is only freed between two compactions. With full pauses, ten
+/// million keys take longer than that.
+const SPEED_UP_AFTER_MS: u64 = 120_000;
+const PAUSE_DIVISOR: u64 = 5;
+
+#[derive(Debug, Default)]
+pub(crate) struct CompactionTask {
+    pace: Pacer,
+    /// Time when the running compaction began, and `Counters::keys_compacted` at that time.
+    started: Option<(Time, u64)>,
+    /// Calls waiting for a physical compaction: revision, call id and reply.
+    waiting: Vec<(i64, CallId, Result<Bytes, Error>)>,
+}
+
+impl CompactionTask {
+    /// Holds the reply to a physical compaction until all of its revisions are removed.
+    pub(crate) fn hold_reply(&mut self, revision: i64, token: CallId, reply: Result<Bytes, Error>) {
+        self.waiting.push((revision, token, reply));
+    }
+
+    pub(crate) fn callers(&self) -> impl ExactSizeIterator<Item = CallId> + '_ {
+        self.waiting.iter().map(|(_, token, _)| *token)
+    }
+
+    pub(crate) fn cancel(&mut self, token: CallId) {
+        self.waiting.retain(|(_, other, _)| *other != token);
+    }
+
+    /// When the next step may run.
+    pub(super) fn due(&self, turn: &Turn) -> Time {
+        let is_late =
+            self.started.is_some_and(|(since, _)| turn.now.since(since) >= SPEED_UP_AFTER_MS);
+        self.pace.due(
+            turn,
+            turn.config.compact_pause_ms.div_ceil(if is_late { PAUSE_DIVISOR } else { 1 }),
+        )
+    }
+
+    /// Removes the next revisions.
+    pub(crate) fn step<R: Reader>(
+        &mut self,
+        turn: &mut Turn,
+        work: &mut WriteQueues,
+        state: &mut State<R>,
+    ) {
+        self.pace.record_step(turn.now);
+        self.started.get_or_insert((turn.now, turn.counters.keys_compacted));
+        let State { store, backend, .. } = state;
+        let mut dead = Vec::new();
+        let step = store.compact_step(backend, turn.config.compact_records, &mut |r| dead.push(r));
+        turn.counters.keys_compacted += dead.len() as u64;
+        let compacted = store.compacted();
+        for revision in dead {
+            assert!(
+                revision.main <= compacted,
+                "{revision} was removed by a compaction at {compacted}"
+            );
+            backend.log.mark_dead(revision.main, revision.sub);
+        }
+        match step {
+            Ok(CompactProgress::Finished(main)) => {
+                work.has_applied = true;
+                self.finish(turn, state, main);
+            }
+            Ok(_) => {}
+            Err(error) => turn.fail(&Error::from(error).to_string()),
+        }
+    }
+
+    /// Finishes a compaction whose removals are done, and responds to the calls that waited for it.
+    fn finish<R: Reader>(&mut self, turn: &mut Turn, state: &mut State<R>, main: i64) {
+        let compacted = state.store.compacted();
+        assert!(main <= compacted, "removed what is before {main}, and {compacted} can be read");
+        let (key, len) = norn_mvcc::Revision::new(main, 0).to_bytes(false);
+        let finished = Bytes::from_static(b"finishedCompactRev");
+        state.backend.set(Table::Meta, finished, key[..len].to_vec());
+        turn.counters.compactions += 1;
+        let (since, keys) = self.started.take().unwrap_or((turn.now, 0));
+        assert!(keys <= turn.counters.keys_compacted, "{keys} keys were compacted before");
+        let (all, used) = state.db_bytes();
+        let hash = state.store.compaction_hash(main).map_or(0, |hash| hash.hash);
+        turn.info(
+            "finished scheduled compaction",
+            vec![
+                ("compact-revision", main.to_string()),
+                ("took", format!("{}ms", turn.now.since(since))),
+                ("number-of-keys-compacted", (turn.counters.keys_compacted - keys).to_string()),
+                ("hash", hash.to_string()),
+                ("current-db-size-bytes", all.to_string()),
+                ("current-db-size-in-use-bytes", used.to_string()),
+            ],
+        );
+        for (wanted, token, reply) in std::mem::take(&mut self.waiting) {
+            if wanted <= main {
+                turn.reply(token, reply);
+            } else {
+                self.waiting.push((wanted, token, reply));
+            }
+        }
+    }
+}
+
+norn_words::fields! { CompactionTask { pace, started } else { waiting = Vec::new() } }

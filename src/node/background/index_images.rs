@@ -1,0 +1,225 @@
+//! Index images: copies of the key index on disk, which make a restart independent of the number of
+//! revisions.
+//!
+//! At a checkpoint, if enough was appended since the last image, the key index as of that moment is
+//! written next to the revision log, one bounded chunk per turn. The checkpoint follows the last
+//! chunk. Compaction and garbage collection wait meanwhile, because an image is only valid if the
+//! checkpoint has the same set of dead records.
+
+use std::ops::ControlFlow;
+
+use bytes::{BufMut, Bytes};
+use norn_mvcc::{IndexEncoder, Revision, Values};
+use norn_storage::revlog::IndexWriter;
+
+use crate::backend::Backend;
+use crate::log::writes::{BulkPart, WriteQueues};
+use crate::pacing::Pacer;
+use crate::state::State;
+use crate::state::index_image::{VERSION, encode_leases};
+use crate::turn::Turn;
+use crate::{Reader, Time};
+
+/// Bytes of history verified per turn. A slow disk delivers them in a millisecond.
+const VERIFY_BYTES: usize = 256 << 10;
+/// An image is rewritten after this many times its size was appended, so that images are a small
+/// share of all writes. One that a compaction has invalidated is rewritten after once its size.
+const REWRITE_FACTOR: u64 = 4;
+/// Target number of steps per image. Steps shrink accordingly, down to a quarter of
+/// `Config::image_step_bytes`. With three members on one machine at half load, the p99 put latency
+/// was 7 ms with full steps and 5 ms with quarter steps.
+const TARGET_STEPS: usize = 1_000;
+
+#[derive(Debug, Default)]
+pub(crate) struct IndexImages {
+    job: Option<ImageJob>,
+    pace: Pacer,
+    /// Bytes after the newest image that startup had to read; 0 once a newer image is written. A
+    /// restart would read these, plus everything appended since `appended_at`, which is
+    /// `RevisionLog::appended_bytes` at the start of the newest image.
+    scanned_bytes: u64,
+    appended_at: u64,
+    /// History not yet verified since startup: the next revision, and the image's main revision.
+    /// `None` once all is verified.
+    unverified: Option<(Revision, i64)>,
+}
+
+#[derive(Debug)]
+struct ImageJob {
+    writer: IndexWriter,
+    part: ImageSection,
+    appended_at: u64,
+    is_writing: bool,
+}
+
+#[derive(Debug)]
+enum ImageSection {
+    Index {
+        encoder: IndexEncoder,
+        bytes: u64,
+    },
+    Leases {
+        after: Option<Bytes>,
+        index_bytes: u64,
+    },
+    /// All chunks are written. `finish` makes the image valid.
+    Complete,
+}
+
+impl IndexImages {
+    /// `image` is the main revision of the image found at startup, and `scanned_bytes` is how much
+    /// had to be read after it.
+    pub(crate) fn new(scanned_bytes: u64, image: Option<i64>) -> IndexImages {
+        let unverified = image.map(|main| (Revision::default(), main));
+        IndexImages { scanned_bytes, unverified, ..IndexImages::default() }
+    }
+
+    /// Records that the image is gone: a restart would read all `log_bytes` of the revision log.
+    pub(crate) fn on_image_lost(&mut self, log_bytes: u64) {
+        self.scanned_bytes = log_bytes;
+    }
+
+    pub(crate) fn can_verify(&self) -> bool {
+        self.unverified.is_some()
+    }
+
+    pub(crate) fn is_busy(&self) -> bool {
+        self.job.is_some()
+    }
+
+    pub(crate) fn on_step_written(&mut self) {
+        if let Some(job) = &mut self.job {
+            assert!(job.is_writing, "a step of {:?} completed but was not in flight", job.part);
+            job.is_writing = false;
+        }
+    }
+
+    /// Whether a new image is worth its write.
+    pub(super) fn is_due<R: Reader>(&self, turn: &Turn, state: &State<R>) -> bool {
+        let log = &state.backend.log;
+        assert!(log.appended_bytes() >= self.appended_at, "fewer than {} bytes", self.appended_at);
+        let debt = self.scanned_bytes + log.appended_bytes() - self.appended_at;
+        let wait = match log.index_bytes() {
+            Some(bytes) => bytes * REWRITE_FACTOR,
+            None => log.last_index_bytes(),
+        };
+        let is_worth_it = debt >= wait.max(turn.config.image_debt_bytes);
+        is_worth_it && !state.store.is_compacting() && state.alarms.raised.is_empty()
+    }
+
+    /// Verifies the next chunk of the history that startup skipped because the index came from an
+    /// image. A corrupt record would never be served, since every read checks its checksum. But the
+    /// operator should learn of it soon after the restart, not from a client that happens to read
+    /// it.
+    pub(crate) fn verify<R: Reader>(&mut self, turn: &mut Turn, backend: &Backend<R>) {
+        let Some((from, to_main)) = self.unverified.take() else { return };
+        let mut bytes = 0;
+        let mut next = None;
+        let result = backend.scan(from, to_main, &mut |revision, _, record| {
+            if bytes >= VERIFY_BYTES {
+                next = Some(revision);
+                return ControlFlow::Break(());
+            }
+            bytes += record.len();
+            ControlFlow::Continue(())
+        });
+        assert!(next.is_none_or(|next| next > from), "a step from {from} ends at {next:?}");
+        match result {
+            Ok(()) => self.unverified = next.map(|next| (next, to_main)),
+            Err(error) => turn.fail(&format!("revision log: {error}")),
+        }
+    }
+
+    /// Starts an image. Everything applied is appended to the log first, because the image must not
+    /// be ahead of it.
+    pub(super) fn begin<R: Reader>(
+        &mut self,
+        turn: &Turn,
+        work: &mut WriteQueues,
+        state: &mut State<R>,
+    ) {
+        assert!(self.job.is_none(), "a second image begins: {:?}", self.job);
+        state.commit(turn, work);
+        let log = &state.backend.log;
+        let ops = work.next_bulk.ops();
+        let mut writer = log.begin_index(ops);
+        writer.write(Bytes::from_static(&[VERSION]), ops);
+        let encoder = IndexEncoder::new(state.store.current());
+        let appended_at = log.appended_bytes();
+        let part = ImageSection::Index { encoder, bytes: 0 };
+        self.job = Some(ImageJob { writer, part, appended_at, is_writing: false });
+    }
+
+    /// When the next chunk may be written. `None` if there is none or it is blocked.
+    pub(crate) fn due(&self, turn: &Turn, work: &WriteQueues) -> Option<Time> {
+        let can_step = self.job.as_ref().is_some_and(|job| !job.is_writing);
+        (can_step && work.can_run_background_tasks(turn))
+            .then(|| self.pace.due(turn, turn.config.work_pause_ms))
+    }
+
+    /// Emits the next chunk. Returns true once the last one is on disk and the checkpoint can
+    /// follow.
+    pub(super) fn step<R: Reader>(
+        &mut self,
+        turn: &Turn,
+        work: &mut WriteQueues,
+        state: &State<R>,
+    ) -> bool {
+        if self.due(turn, work).is_none_or(|due| due > turn.now) {
+            return false;
+        }
+        let Some(job) = self.job.as_mut().filter(|job| !job.is_writing) else {
+            return false;
+        };
+        self.pace.record_step(turn.now);
+        let step_bytes_max = turn.config.image_step_bytes;
+        let image_bytes =
+            usize::try_from(state.backend.log.last_index_bytes()).unwrap_or(usize::MAX);
+        let step_bytes =
+            (image_bytes / TARGET_STEPS).clamp(step_bytes_max.div_ceil(4), step_bytes_max);
+        let mut out = Vec::with_capacity(step_bytes + (4 << 10));
+        match &mut job.part {
+            ImageSection::Index { encoder, bytes } => {
+                let more = encoder.step(state.store.index(), step_bytes, &mut out);
+                *bytes += out.len() as u64;
+                if !more {
+                    job.part = ImageSection::Leases { after: None, index_bytes: *bytes };
+                }
+            }
+            ImageSection::Leases { after, index_bytes } => {
+                *after = encode_leases(&state.lessor, after.take(), step_bytes, &mut out);
+                if after.is_none() {
+                    out.put_u64_le(*index_bytes);
+                    out.put_i64_le(state.store.current());
+                    job.part = ImageSection::Complete;
+                }
+            }
+            ImageSection::Complete => return true,
+        }
+        job.is_writing = true;
+        job.writer.write(out.into(), work.next_bulk.ops());
+        work.next_bulk.end_part(BulkPart::ImageStep);
+        false
+    }
+
+    /// Emits the operations that make the image valid. The checkpoint must follow in the same
+    /// batch.
+    pub(super) fn finish<R: Reader>(&mut self, work: &mut WriteQueues, backend: &mut Backend<R>) {
+        let Some(job) = self.job.take() else { return };
+        assert!(matches!(job.part, ImageSection::Complete), "an image ends in {:?}", job.part);
+        assert!(!job.is_writing, "an image is finished before its last chunk is on disk");
+        backend.log.finish_index(job.writer, work.next_bulk.ops());
+        let (begun, before) = (job.appended_at, self.appended_at);
+        assert!(begun >= before, "an image of {begun} appended bytes replaces one of {before}");
+        self.scanned_bytes = 0;
+        self.appended_at = job.appended_at;
+    }
+}
+
+norn_words::fields! { IndexImages { job, pace, scanned_bytes, appended_at, unverified } }
+norn_words::fields! { ImageJob { writer, part, appended_at, is_writing } }
+norn_words::variants! { ImageSection:
+    0 Index { encoder, bytes };
+    1 Leases { after, index_bytes };
+    2 Complete;
+}

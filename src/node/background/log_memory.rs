@@ -1,0 +1,168 @@
+//! Retention of applied entries in memory: they are kept for lagging members, and trimmed when no
+//! reachable member needs them.
+
+use bytes::Bytes;
+use norn_raft::{Index, ProgressState};
+
+use crate::liveness::PeerLiveness;
+use crate::log::Log;
+use crate::state::State;
+use crate::turn::Turn;
+use crate::{Reader, Time};
+
+/// Entries trimmed per turn, unless more were applied: a quarter of a millisecond.
+const TRIM_ENTRIES_PER_TURN: u64 = 8_192;
+/// How long the log is retained after a member was sent a snapshot, so that it can continue from
+/// there.
+const SNAPSHOT_GRACE_MS: u64 = 30_000;
+/// That time grows by one second per this many bytes of the database. A member imports its database
+/// ten times as fast, and must then catch up with everything written since the export began.
+const GRACE_BYTES_PER_S: u64 = 5 << 20;
+/// One megabyte of entries is retained per this many megabytes of database, beyond
+/// `Config::catch_up_entries`. Those cover half a second of a busy cluster, and a slightly longer
+/// pause should not cost a snapshot of gigabytes.
+const DATABASE_TO_LOG_RATIO: u64 = 16;
+
+#[derive(Debug, Default)]
+pub(crate) struct LogRetention {
+    /// Applied index at the last retention decision.
+    decided_at: Index,
+    /// The last entry to trim. Each turn trims some.
+    trim_to: Index,
+    /// Applied index at the last trim.
+    trimmed_at: Index,
+    /// Number of snapshots being sent to members.
+    pub(crate) sending: usize,
+    /// Time until which the log is kept for the member that was last sent a snapshot.
+    keep_until: Time,
+}
+
+impl LogRetention {
+    pub(crate) fn new(applied: Index) -> LogRetention {
+        LogRetention { decided_at: applied, trimmed_at: applied, ..LogRetention::default() }
+    }
+
+    /// Resets after the state was replaced by a snapshot.
+    pub(crate) fn on_state_replaced(&mut self, applied: Index) {
+        self.decided_at = applied;
+    }
+
+    /// Trims entries that no reachable member needs.
+    pub(super) fn trim<R: Reader>(
+        &mut self,
+        turn: &Turn,
+        log: &mut Log,
+        state: &State<R>,
+        contact: &PeerLiveness,
+    ) {
+        self.update_trim_target(turn, log, state, contact);
+        let (to, applied) = (self.trim_to, state.applied);
+        assert!(to <= applied, "entries up to {to} are to be trimmed, and {applied} is applied");
+        // Trims at least twice as many entries as were applied, or the in-memory log would grow.
+        let trimmed_at = std::mem::replace(&mut self.trimmed_at, state.applied);
+        let newly_applied = state.applied.since(trimmed_at);
+        let count = TRIM_ENTRIES_PER_TURN.max(2 * newly_applied);
+        let storage = log.raft.storage_mut();
+        let base = storage.first_index().prev();
+        if self.trim_to > base {
+            // An error means only that this was done before.
+            let _ = storage.compact(Index(base.0 + count).min(self.trim_to));
+        }
+    }
+
+    /// Whether entries remain to be trimmed.
+    pub(crate) fn has_more_to_trim(&self, log: &Log) -> bool {
+        let may_trim = log.work.install.is_none() && !log.work.rewrites_wal;
+        may_trim && self.trim_to >= log.raft.storage().first_index()
+    }
+
+    /// Whether a member is being sent a snapshot, or is catching up after one.
+    fn is_retained_for_snapshot(&self, now: Time) -> bool {
+        self.sending > 0 || now < self.keep_until
+    }
+
+    /// Limit for the bytes of applied entries.
+    ///
+    /// A large database takes minutes to send, and its receiver needs all entries from that time.
+    /// Without them it would be sent one snapshot after another forever. So they are retained until
+    /// they outgrow the database itself.
+    pub(crate) fn bytes_max<R: Reader>(&self, turn: &Turn, state: &State<R>) -> u64 {
+        let usual = turn.config.limits.log_bytes as u64;
+        if self.is_retained_for_snapshot(turn.now) {
+            usual.max(state.backend.log.size_in_use())
+        } else {
+            usual
+        }
+    }
+
+    fn update_trim_target<R: Reader>(
+        &mut self,
+        turn: &Turn,
+        log: &mut Log,
+        state: &State<R>,
+        contact: &PeerLiveness,
+    ) {
+        let (applied, before) = (state.applied, self.decided_at);
+        assert!(before <= applied, "entry {applied} is the last applied one after {before}");
+        let is_kept = applied.since(before) <= turn.config.memory_entries
+            || self.is_retained_for_snapshot(turn.now);
+        let (bytes, usual_max) = (log.applied_bytes(applied), turn.config.limits.log_bytes as u64);
+        let is_full = bytes > usual_max;
+        if (is_kept && !is_full) || applied > log.raft.storage().last_index() {
+            return;
+        }
+        let mut keep_from =
+            if is_kept { Index::ZERO } else { applied.minus(turn.config.catch_up_entries) };
+        if state.members.iter().nth(1).is_some() {
+            let megabytes = (state.backend.log.size_in_use() >> 20) / DATABASE_TO_LOG_RATIO;
+            let worth = (megabytes << 20).min(usual_max / 2);
+            if worth > 0 {
+                keep_from =
+                    log.raft.storage().compaction_index_for_bytes(applied, worth).min(keep_from);
+            }
+        }
+        if is_full {
+            // The log is cut to half of its limit, so that not every entry cuts it again.
+            keep_from = log
+                .raft
+                .storage()
+                .compaction_index_for_bytes(applied, usual_max / 2)
+                .max(keep_from);
+            if bytes <= self.bytes_max(turn, state) {
+                keep_from = follower_positions(log, contact).fold(keep_from, Index::min);
+            }
+        }
+        self.decided_at = applied;
+        let storage = log.raft.storage_mut();
+        // An error means only that this was done before.
+        let _ = storage.create_snapshot(applied, state.members.conf_state(), Bytes::new());
+        assert!(keep_from <= applied, "entries to {keep_from} go, and {applied} is applied");
+        self.trim_to = keep_from.max(self.trim_to);
+    }
+
+    /// Records that sending a snapshot has ended. `ok` is true if it arrived.
+    pub(crate) fn snapshot_sent(&mut self, now: Time, ok: bool, database_bytes: u64) {
+        self.sending = self.sending.saturating_sub(1);
+        if ok {
+            self.keep_until = now + SNAPSHOT_GRACE_MS + database_bytes / GRACE_BYTES_PER_S * 1_000;
+        }
+    }
+}
+
+/// The last entry that each member has, or will have from a snapshot. Members that are
+/// disconnected, or cannot continue from this leader's log, are skipped.
+fn follower_positions<'a>(
+    log: &'a Log,
+    contact: &'a PeerLiveness,
+) -> impl Iterator<Item = Index> + 'a {
+    let compacted = log.raft.storage().first_index().prev();
+    let is_lost = |id| contact.peers.get(&id).is_some_and(|peer| peer.is_lost);
+    let members = log.raft.progress().filter(move |(id, _)| log.raft.is_leader() && !is_lost(*id));
+    let positions = members.map(|(_, member)| match member.state {
+        ProgressState::Replicate => member.matched,
+        ProgressState::Probe | ProgressState::Snapshot => member.next.prev(),
+    });
+    positions.filter(move |position| *position >= compacted)
+}
+
+norn_words::fields! { LogRetention { decided_at, trim_to, trimmed_at, sending, keep_until } }

@@ -1,0 +1,166 @@
+//! Space reclamation: returns the space freed by compactions to the file system, even when there
+//! are no more writes.
+//!
+//! The garbage collector only takes full segments whose dead records are in a durable checkpoint,
+//! and both normally come with writes. So a round starts a new segment, takes a checkpoint, and
+//! runs the collector to completion:
+//!
+//! ```text
+//!   a client defragments, or much is dead
+//!     -> new segment -> checkpoint -> full garbage collection -> response
+//! ```
+
+use bytes::Bytes;
+use norn_raft::Index;
+
+use crate::Reader;
+use crate::ids::CallId;
+use crate::log::writes::WriteQueues;
+use crate::state::State;
+use crate::turn::Turn;
+
+/// Dead bytes that trigger a round without a Defragment call.
+const DEAD_BYTES_MIN: u64 = 1 << 20;
+
+#[derive(Debug, Default)]
+pub(crate) struct SpaceReclaimer {
+    stage: ReclaimStage,
+    /// Calls of Defragment that wait for the end of a round.
+    callers: Vec<CallId>,
+    /// Number of leading `callers` that the current round serves.
+    served: usize,
+    /// The revision log's dead record count at the start of the last round, if there was one.
+    dead_record_count: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum ReclaimStage {
+    #[default]
+    Idle,
+    /// A checkpoint has to be taken, or to become durable.
+    Saving {
+        is_taken: bool,
+    },
+    Collecting,
+}
+
+impl SpaceReclaimer {
+    pub(crate) fn wants_checkpoint(&self) -> bool {
+        self.stage == ReclaimStage::Saving { is_taken: false }
+    }
+
+    pub(crate) fn checkpoint_taken(&mut self) {
+        if self.wants_checkpoint() {
+            self.stage = ReclaimStage::Saving { is_taken: true };
+        }
+    }
+
+    pub(crate) fn cancel(&mut self, token: CallId) {
+        let served = self.callers.iter().take(self.served).filter(|other| **other == token).count();
+        self.served -= served;
+        self.callers.retain(|other| *other != token);
+    }
+
+    pub(crate) fn waiting_count(&self) -> usize {
+        self.callers.len()
+    }
+
+    /// Queues a Defragment call. It gets its response when all dead space has been reclaimed.
+    pub(crate) fn enqueue_defragment<R: Reader>(
+        &mut self,
+        turn: &mut Turn,
+        state: &State<R>,
+        token: CallId,
+    ) {
+        turn.info("defragmenting", size_log_fields(turn, state));
+        self.callers.push(token);
+    }
+
+    /// Starts a round or advances it. Returns whether the collector should run. `is_saving` is true
+    /// while a checkpoint is in flight, `is_short` if the disk was full recently.
+    pub(super) fn step<R: Reader>(
+        &mut self,
+        turn: &Turn,
+        work: &mut WriteQueues,
+        state: &mut State<R>,
+        is_saving: bool,
+        is_short: bool,
+    ) -> bool {
+        match self.stage {
+            ReclaimStage::Idle if !is_saving && self.should_reclaim(turn, state, is_short) => {
+                self.dead_record_count = Some(state.backend.log.dead_record_count());
+                self.served = self.callers.len();
+                self.stage = ReclaimStage::Saving { is_taken: false };
+                // An empty batch begins the new segment, so that the one before it can be
+                // collected.
+                state.backend.log.roll_segment();
+                work.has_applied = true;
+                state.commit(turn, work);
+                false
+            }
+            ReclaimStage::Saving { is_taken: true } if !is_saving => {
+                self.stage = ReclaimStage::Collecting;
+                state.backend.log.set_aggressive_gc(true);
+                true
+            }
+            ReclaimStage::Idle | ReclaimStage::Saving { .. } | ReclaimStage::Collecting => false,
+        }
+    }
+
+    /// Ends the round, because the collector found nothing more to do. Returns `false` if there was
+    /// none.
+    pub(super) fn on_collector_idle<R: Reader>(
+        &mut self,
+        turn: &mut Turn,
+        state: &mut State<R>,
+    ) -> bool {
+        if self.stage != ReclaimStage::Collecting {
+            return false;
+        }
+        self.stage = ReclaimStage::Idle;
+        state.backend.log.set_aggressive_gc(false);
+        let served = std::mem::take(&mut self.served);
+        assert!(served <= self.callers.len(), "{served} of {} callers", self.callers.len());
+        if served > 0 {
+            turn.info("finished defragmenting directory", size_log_fields(turn, state));
+        }
+        for token in self.callers.drain(..served) {
+            turn.reply(token, Ok(Bytes::new()));
+        }
+        true
+    }
+
+    fn should_reclaim<R: Reader>(&self, turn: &Turn, state: &State<R>, is_short: bool) -> bool {
+        // Dead records are known only when a compaction has ended.
+        if state.applied == Index::ZERO || state.store.is_compacting() {
+            return false;
+        }
+        if !self.callers.is_empty() || state.backend.log.has_segment_to_rewrite() {
+            return true;
+        }
+        let log = &state.backend.log;
+        let (dead, all) = (log.dead_bytes(), log.size_on_disk());
+        if self.dead_record_count == Some(log.dead_record_count()) || dead < DEAD_BYTES_MIN {
+            return false;
+        }
+        // A busy server reclaims space through its own writes, and with fewer files.
+        let is_tight = is_short || turn.config.quota().is_some_and(|quota| all > quota / 4 * 3);
+        is_tight || (dead > all / 2 && !turn.has_recent_requests())
+    }
+}
+
+fn size_log_fields<R: Reader>(turn: &Turn, state: &State<R>) -> Vec<(&'static str, String)> {
+    let (all, used) = state.db_bytes();
+    vec![
+        ("path", turn.config.rev_dir.to_string()),
+        ("current-db-size-bytes", all.to_string()),
+        ("current-db-size-in-use-bytes", used.to_string()),
+    ]
+}
+
+norn_words::fields! { SpaceReclaimer { stage, callers, served, dead_record_count } }
+norn_words::variants! { ReclaimStage:
+    0 Idle;
+    1 Saving { is_taken };
+    2 Collecting;
+}

@@ -1,0 +1,127 @@
+//! Classifies the entries of a data directory by their names.
+
+use norn_storage::snap_file::SnapName;
+use norn_storage::{DiskError, DiskRead, FileName, identity, revlog};
+
+use crate::config::Config;
+use crate::layout::{TAKEN_OVER_DB_PREFIX, UNUSED_DB_PREFIX};
+
+/// Maximum number of names in one log line. An operator needs examples, not the whole directory.
+const UNKNOWN_LISTED_MAX: usize = 20;
+
+pub(super) fn is_directory(disk: &impl DiskRead, path: &FileName) -> Result<bool, DiskError> {
+    let is_listed = disk.list(&path.parent())?.iter().any(|name| name == path.base());
+    Ok(is_listed && disk.len(path)?.is_none())
+}
+
+/// Entries of `dir`. A file, or a directory that is absent, has none.
+fn list(disk: &impl DiskRead, dir: &FileName) -> Result<Vec<String>, DiskError> {
+    if disk.len(dir)?.is_some() { Ok(Vec::new()) } else { disk.list(dir) }
+}
+
+/// Checks that the directories can be listed and that their entries are accessible.
+pub(super) fn check_access(disk: &impl DiskRead, config: &Config) -> Result<(), DiskError> {
+    for dir in [&config.wal_dir, &config.rev_dir, &config.snap_dir] {
+        for name in disk.list(dir)? {
+            disk.len(&dir.join(&name))?;
+        }
+    }
+    Ok(())
+}
+
+/// Finds a file that looks like data but that startup would ignore: a backup copied into the
+/// directory that older versions had in place of `snap/db`, or a member directory at the wrong
+/// depth.
+pub(super) fn find_misplaced(
+    disk: &impl DiskRead,
+    config: &Config,
+    has_wal: bool,
+) -> Result<Option<FileName>, DiskError> {
+    let db = config.etcd_database_file();
+    if let Some(name) = list(disk, &db)?.first() {
+        return Ok(Some(db.join(name)));
+    }
+    if has_wal {
+        return Ok(None);
+    }
+    let root = FileName::new("");
+    let member = config.rev_dir.parent();
+    let places = [root.clone(), member.join(member.base()), FileName::new(format!("{member}.new"))];
+    for place in places.iter().filter(|place| **place != member) {
+        for name in ["rev/checkpoint", "snap/db"] {
+            let file = place.join(name);
+            if is_directory(disk, &file.parent()).unwrap_or(false) && disk.len(&file)?.is_some() {
+                return Ok(Some(file));
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// Finds a file outside the store and the WAL that only a member with a WAL would have written.
+pub(super) fn find_member_file(
+    disk: &impl DiskRead,
+    config: &Config,
+) -> Result<Option<FileName>, DiskError> {
+    let (identity, db) = (config.rev_dir.join(identity::FILE), config.etcd_database_file());
+    let mut files = Vec::new();
+    files.extend(disk.len(&identity)?.map(|_| identity));
+    files.extend(is_directory(disk, &db)?.then_some(db));
+    let is_snapshot = |name: &&String| {
+        SnapName::parse(name).is_some()
+            || name.ends_with(".snap.db")
+            || name.starts_with(TAKEN_OVER_DB_PREFIX)
+    };
+    let snap_dir = &config.snap_dir;
+    files.extend(disk.list(snap_dir)?.iter().find(is_snapshot).map(|name| snap_dir.join(name)));
+    for dir in config.next_and_old_dirs() {
+        files.extend(list(disk, &dir)?.first().map(|_| dir.clone()));
+    }
+    Ok(files.into_iter().next())
+}
+
+/// Whether a file in the snapshot directory is a temporary file of Norn or etcd.
+pub(super) fn is_temporary(name: &str) -> bool {
+    let is_etcds = name.strip_prefix("tmp").is_some_and(|rest| rest.parse::<u64>().is_ok());
+    is_etcds
+        || ["tmp-export-", "tmp-received-", "tmp-placeholder"]
+            .iter()
+            .any(|own| name.starts_with(own))
+}
+
+/// Lists entries that neither Norn nor etcd wrote. Startup logs them and leaves them alone.
+pub(super) fn find_unknown(
+    disk: &impl DiskRead,
+    config: &Config,
+) -> Result<Vec<FileName>, DiskError> {
+    let mut unknown = Vec::new();
+    let mut collect = |dir: &FileName, is_known: &dyn Fn(&str) -> bool| {
+        let names = disk.list(dir)?;
+        let others = names.iter().filter(|name| !is_known(name) && *name != "lost+found");
+        unknown.extend(others.map(|name| dir.join(name)));
+        Ok::<(), DiskError>(())
+    };
+    let Config { wal_dir, snap_dir, rev_dir, .. } = config;
+    let ends = |name: &str, endings: &[&str]| endings.iter().any(|end| name.ends_with(end));
+    let own =
+        [wal_dir, snap_dir, rev_dir, &config.quarantine_dir()].map(|dir| dir.base().to_owned());
+    // Data directories are often nested, so another member below this one is no reason to refuse.
+    let has_member = |name: &str| {
+        let names = list(disk, &FileName::new(name).join(snap_dir.as_str()));
+        names.is_ok_and(|names| !names.is_empty())
+    };
+    collect(&FileName::new(""), &|name| {
+        !ends(name, &[".db", ".snap", ".wal"]) && !has_member(name)
+    })?;
+    collect(&rev_dir.parent(), &|name| name == ".lock" || own.iter().any(|own| own == name))?;
+    collect(wal_dir, &|name| ends(name, &[".wal", ".tmp", ".broken"]))?;
+    collect(rev_dir, &|name| revlog::is_own_file(name) || name == identity::FILE)?;
+    collect(snap_dir, &|name| {
+        let is_database = name == "db"
+            || name.starts_with(TAKEN_OVER_DB_PREFIX)
+            || name.starts_with(UNUSED_DB_PREFIX);
+        is_database || ends(name, &[".snap", ".snap.db", ".broken"])
+    })?;
+    unknown.truncate(UNKNOWN_LISTED_MAX);
+    Ok(unknown)
+}

@@ -1,0 +1,70 @@
+//! The result of dispatching a call: a response, or what must happen first.
+
+use bytes::Bytes;
+
+use crate::command::Command;
+use crate::ids::LeaseId;
+
+/// What a subsystem's handler returns for a call.
+#[derive(Clone, Debug)]
+#[allow(clippy::large_enum_variant)]
+pub(crate) enum Dispatch {
+    Respond(Bytes),
+    /// The request is proposed to raft. The caller gets its response when this member applies it.
+    Propose(Command),
+    /// A linearizable read: waits for ReadIndex, and for this member to apply up to that index.
+    ReadIndex(ReadKind),
+    /// Waits until the current commit index is applied, without confirming leadership. Used for
+    /// leases, whose timers only the leader runs.
+    WaitApplied(ReadKind),
+    /// Waits until the revocation of this lease is applied.
+    WaitRevoked(LeaseId),
+    /// The subsystem has kept the call and responds later.
+    Deferred,
+}
+
+/// What a read does once its barrier is passed.
+#[derive(Clone, Debug)]
+pub(crate) enum ReadKind {
+    Range(norn_mvcc::RangeRequest),
+    Txn(norn_mvcc::TxnRequest),
+    MemberList,
+    /// Renews this lease once leadership is confirmed.
+    LeaseRenew(LeaseId),
+    /// Renewal of this lease, once everything committed is applied: the lease may be granted or
+    /// revoked by then.
+    LeaseRenewApplied(LeaseId),
+    LeaseTimeToLive {
+        id: LeaseId,
+        keys: bool,
+    },
+    Downgrade(Downgrade),
+    /// Password hash of this user, and the revision of the user store.
+    Password(String),
+    Barrier,
+}
+
+/// A validated downgrade request. The numbers are the major and minor of the target version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Downgrade {
+    Validate((u64, u64)),
+    Enable((u64, u64)),
+    Cancel,
+}
+
+norn_words::variants! { ReadKind:
+    0 Range (0 value);
+    1 Txn (0 value);
+    2 MemberList;
+    3 LeaseRenew (0 value);
+    4 LeaseRenewApplied (0 value);
+    5 LeaseTimeToLive { id, keys };
+    6 Downgrade (0 value);
+    7 Password (0 value);
+    8 Barrier;
+}
+norn_words::variants! { Downgrade:
+    0 Validate (0 value);
+    1 Enable (0 value);
+    2 Cancel;
+}

@@ -1,0 +1,227 @@
+//! Peer liveness: which members are connected, which one leads, and whether this member has
+//! stalled.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use norn_raft::{NodeId, RawNode, Role};
+
+use crate::config::Start;
+use crate::input::NodeEvent;
+use crate::members::{Members, quorum};
+use crate::turn::Turn;
+use crate::{Error, Time};
+
+/// Number of missed ticks after which a leader must reconfirm its leadership, as in etcd.
+const STALL_TICKS: u64 = 3;
+
+/// What this member knows about its peers, apart from the membership.
+pub(crate) struct PeerLiveness {
+    pub(crate) next_tick: Time,
+    pub(crate) last_tick: Time,
+    /// Whether the ticks before the first election were already fast-forwarded.
+    pub(crate) ticks_advanced: bool,
+    /// The request id from when this member noticed a stall. Only a ReadIndex round with a higher
+    /// id shows that it still leads, or still reaches the leader. `None` if no stall is unresolved.
+    pub(crate) stall_barrier: Option<u64>,
+    pub(crate) last_leader: NodeId,
+    pub(crate) leader_elected_at: Option<Time>,
+    pub(crate) peers: BTreeMap<NodeId, PeerInfo>,
+    /// Initial members that have confirmed that this member is new.
+    pub(crate) bootstrap_confirmations: BTreeSet<NodeId>,
+}
+
+/// What is known about one peer.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct PeerInfo {
+    pub(crate) active_since: Option<Time>,
+    pub(crate) version: Option<(u64, u64)>,
+    /// Whether the connection was lost and nothing has been received from the peer since.
+    pub(crate) is_lost: bool,
+}
+
+impl PeerLiveness {
+    pub(crate) fn new(now: Time, tick_ms: u64) -> PeerLiveness {
+        PeerLiveness {
+            next_tick: now + tick_ms,
+            last_tick: now,
+            ticks_advanced: false,
+            stall_barrier: None,
+            last_leader: NodeId::NONE,
+            leader_elected_at: None,
+            peers: BTreeMap::new(),
+            bootstrap_confirmations: BTreeSet::new(),
+        }
+    }
+
+    /// Ticks raft if a tick is due. Returns whether it did.
+    pub(crate) fn tick(&mut self, turn: &mut Turn, raft: &mut RawNode, members: &Members) -> bool {
+        let tick_ms = turn.config.tick_ms;
+        if turn.now < self.next_tick {
+            return false;
+        }
+        if self.was_stalled(turn) {
+            self.stall_barrier = Some(turn.ids.next());
+        }
+        let took = turn.now.since(self.last_tick);
+        if took > 2 * tick_ms && raft.is_leader() && members.len() > 1 {
+            turn.counters.heartbeats_late += 1;
+            turn.warn(
+                "leader failed to send out heartbeat on time; took too long, leader is overloaded \
+                 likely from slow disk",
+                vec![
+                    ("heartbeat-interval", format!("{tick_ms}ms")),
+                    ("expected-duration", format!("{}ms", 2 * tick_ms)),
+                    ("exceeded-duration", format!("{}ms", took - 2 * tick_ms)),
+                ],
+            );
+        }
+        raft.tick();
+        self.last_tick = turn.now;
+        // After a stall one tick is enough: the time lost says nothing about the leader's health.
+        self.next_tick = (self.next_tick + tick_ms).max(turn.now + 1);
+        if self.next_tick.since(turn.now) > tick_ms {
+            self.next_tick = turn.now + tick_ms;
+        }
+        assert!(self.next_tick > turn.now, "the next tick must be in the future");
+        true
+    }
+
+    /// Shortens the wait for the first election by fast-forwarding all but `left` ticks of the
+    /// election timeout. Only the first call has an effect.
+    pub(crate) fn advance_ticks(&mut self, turn: &Turn, raft: &mut RawNode, left: u32) {
+        if !std::mem::replace(&mut self.ticks_advanced, true) && turn.config.tick_advance {
+            for _ in left..turn.config.election_ticks {
+                raft.tick();
+            }
+        }
+    }
+
+    pub(crate) fn was_stalled(&self, turn: &Turn) -> bool {
+        turn.now.since(self.last_tick) > STALL_TICKS * turn.config.tick_ms
+    }
+
+    /// Handles the confirmation of the ReadIndex round with this id, which clears an older stall
+    /// barrier.
+    pub(crate) fn on_read_index_confirmed(&mut self, id: u64) {
+        self.stall_barrier = self.stall_barrier.filter(|barrier| *barrier > id);
+    }
+
+    /// Records the current leader. Returns whether it changed.
+    pub(crate) fn update_leader(&mut self, turn: &mut Turn, leader: NodeId, role: Role) -> bool {
+        if leader == self.last_leader {
+            return false;
+        }
+        if !leader.is_none() {
+            turn.counters.leader_changes += 1;
+        }
+        self.last_leader = leader;
+        if role == Role::Leader {
+            self.leader_elected_at = Some(turn.now);
+        }
+        turn.emit(NodeEvent::LeaderChanged { leader });
+        true
+    }
+
+    pub(crate) fn set_peer_active(&mut self, now: Time, id: NodeId, is_active: bool) {
+        let peer = self.peers.entry(id).or_default();
+        peer.active_since = is_active.then(|| peer.active_since.unwrap_or(now));
+        peer.is_lost = !is_active;
+    }
+
+    /// Whether proposals can be submitted to raft now, to be appended or forwarded to the leader.
+    ///
+    /// After a stall, a member queues its proposals until the leader has responded. The other
+    /// members may have closed their connections to it, or elected another leader. A proposal lost
+    /// that way cannot be retried, because it could be applied twice.
+    pub(crate) fn can_propose(&self, raft: &RawNode) -> bool {
+        let is_confirmed = self.stall_barrier.is_none();
+        !raft.leader().is_none()
+            && raft.leader_transferee().is_none()
+            && is_confirmed
+            && self.reaches_leader(raft)
+    }
+
+    /// Whether a proposal can reach the leader. A leader that was killed still counts as the leader
+    /// until the next election, but the connection to it is lost.
+    fn reaches_leader(&self, raft: &RawNode) -> bool {
+        let leader = raft.leader();
+        leader == raft.id() || self.peers.get(&leader).is_none_or(|peer| !peer.is_lost)
+    }
+
+    fn active_since(&self, id: NodeId) -> Option<Time> {
+        self.peers.get(&id)?.active_since
+    }
+
+    /// Whether the member has been connected for at least `for_ms`.
+    pub(crate) fn is_connected(&self, now: Time, id: NodeId, for_ms: u64) -> bool {
+        self.active_since(id).is_some_and(|since| now.since(since) >= for_ms)
+    }
+
+    /// The error for a request that was submitted to a leader at `started` and has timed out.
+    pub(crate) fn timeout_cause(
+        &self,
+        turn: &Turn,
+        raft: &RawNode,
+        members: &Members,
+        started: Time,
+    ) -> Error {
+        let window = 2 * turn.config.election_ms();
+        if let Some(elected) = self.leader_elected_at
+            && started < elected
+            && elected.since(started) < window
+        {
+            return Error::TimeoutDueToLeaderFail;
+        }
+        let connected = |id| self.active_since(id).is_some_and(|since| since <= started);
+        let (own, leader) = (raft.id(), raft.leader());
+        let is_cut_off = if leader == own {
+            let voters = members.voters();
+            let reached = voters.filter(|m| m.node_id() == own || connected(m.node_id())).count();
+            reached < quorum(members.voters().count())
+        } else {
+            !leader.is_none() && !connected(leader)
+        };
+        if is_cut_off { Error::TimeoutDueToConnectionLost } else { Error::Timeout }
+    }
+
+    /// Transfers leadership to the longest-connected voter: before the server stops, or when its
+    /// disk is full.
+    pub(crate) fn transfer_leadership(
+        &self,
+        turn: &mut Turn,
+        raft: &mut RawNode,
+        members: &Members,
+    ) {
+        if !raft.is_leader() {
+            return;
+        }
+        let voters = members.voters().filter(|m| m.node_id() != raft.id());
+        let oldest = voters.filter_map(|m| Some((self.active_since(m.node_id())?, m.id))).min();
+        if let Some((_, target)) = oldest {
+            turn.info(
+                "leadership transfer starting",
+                vec![
+                    ("local-member-id", raft.id().to_string()),
+                    ("transferee-member-id", format!("{target:x}")),
+                ],
+            );
+            raft.transfer_leader(NodeId(target));
+        }
+    }
+}
+
+/// Whether the other initial members must confirm that this member is new, because its log has only
+/// the bootstrap entries. It could also have lost its disk, and with it its votes and acknowledged
+/// entries. The others know whether it has run before.
+pub(crate) fn needs_bootstrap_check(turn: &Turn, raft: &RawNode) -> bool {
+    let Start::New { members, .. } = &turn.config.start else { return false };
+    let log = raft.storage();
+    // Bootstrap entries have term 1. The first leader is elected in a later term.
+    let has_only_bootstrap_entries = || log.term(log.last_index()).is_ok_and(|term| term.0 <= 1);
+    turn.config.asks_founders
+        && members.len() > 1
+        && members.iter().any(|member| member.node_id() == raft.id())
+        && has_only_bootstrap_entries()
+}
+
+norn_words::fields! { PeerInfo { active_since, version, is_lost } }

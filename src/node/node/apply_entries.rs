@@ -1,0 +1,200 @@
+//! Applies committed entries in order. Each changes the state, and completes a call if its caller
+//! waits on this member.
+
+use bytes::Bytes;
+use norn_raft::{Entry, EntryKind, MessageKind};
+
+use super::Node;
+use crate::auth::{self, Access, Caller};
+use crate::calls::Proposal;
+use crate::command::v2_request::V2Request;
+use crate::command::{Command, OPS};
+use crate::ids::LeaseId;
+use crate::input::NodeEvent;
+use crate::leases::entries as leases;
+use crate::members::recorded::v2_key_error;
+use crate::wire::Writer;
+use crate::{Error, Reader, apply, convert};
+
+impl<R: Reader> Node<R> {
+    /// Applies the entries that raft has handed over, as long as the revision log's disk keeps up.
+    pub(super) fn apply_committed(&mut self) {
+        while let Some(message) = self.log.work.applies.pop_front() {
+            assert!(message.kind == MessageKind::StorageApply, "not to be applied: {message:?}");
+            for entry in &message.entries {
+                if self.turn.is_failed {
+                    return;
+                }
+                if entry.index <= self.state.applied {
+                    continue;
+                }
+                let limit = self.turn.config.limits.unwritten_bytes;
+                if self.state.backend.unwritten_bytes() >= limit {
+                    return self.log.work.applies.push_front(message);
+                }
+                self.apply_entry(entry);
+            }
+            let (last, applied) = (message.entries.last(), self.state.applied);
+            let is_applied = last.is_none_or(|last| last.index <= applied);
+            assert!(
+                is_applied,
+                "{last:?} is reported as applied, but the applied index is {applied}"
+            );
+            for response in message.responses {
+                self.log.step_self(&mut self.turn, response);
+            }
+        }
+    }
+
+    fn apply_entry(&mut self, entry: &Entry) {
+        let Node { turn, log, state, liveness: contact, .. } = self;
+        assert_eq!(entry.index, state.applied.next(), "entries are applied without gaps");
+        let committed = log.raft.committed();
+        assert!(entry.index <= committed, "applied {}, and committed {committed}", entry.index);
+        // The term may also decrease: a database that was taken over can have a higher one than the
+        // log.
+        let was_first_of_term = entry.term > state.applied_term;
+        state.applied = entry.index;
+        state.applied_term = entry.term;
+        log.work.has_applied = true;
+        turn.counters.proposals_committed += 1;
+        match entry.kind {
+            EntryKind::Normal if entry.data.is_empty() => self.apply_empty_entry(was_first_of_term),
+            EntryKind::Normal => self.apply_normal(entry.data.clone()),
+            EntryKind::ConfChange => {
+                let changes = &mut self.membership.changes;
+                changes.apply(turn, log, state, contact, &mut self.outbox, entry.data.clone());
+            }
+            EntryKind::ConfChangeV2 => {
+                turn.fail("the log holds a joint membership change, which etcd never writes");
+            }
+        }
+        self.turn.counters.proposals_applied += 1;
+    }
+
+    /// Applies an empty entry. The first of a term is the leader's no-op, and starts the lease
+    /// timers. Later ones are membership changes that raft refused. If those restarted the timers,
+    /// a lease could be renewed while its revocation is in flight.
+    fn apply_empty_entry(&mut self, is_first: bool) {
+        if !is_first {
+            return;
+        }
+        self.reads.retry_now();
+        if self.log.raft.is_leader() && self.log.raft.term() == self.state.applied_term {
+            self.state.lessor.promote(self.turn.now, self.turn.config.election_ms());
+            self.liveness.stall_barrier = None;
+            self.membership.next_version_check = self.turn.now;
+        }
+    }
+
+    /// Applies a v2 store request, which etcd 3.5 logs contain and 3.5 leaders send.
+    fn apply_v2_request(&mut self, request: V2Request) {
+        let Node { turn, state, membership, .. } = self;
+        match request {
+            V2Request::Attributes { member, attributes } => {
+                let urls = attributes.client_urls.unwrap_or_default();
+                membership.apply_attributes(turn, state, (member, attributes.name, urls), false);
+            }
+            V2Request::ClusterVersion(version) => membership.apply_version(turn, state, &version),
+            V2Request::NoOp => {}
+            V2Request::Key(key) => {
+                turn.fail(&format!("entry {}: {}", state.applied, v2_key_error(&key)));
+            }
+            V2Request::Malformed(why) => {
+                turn.fail(&format!("entry {} cannot be applied: {why}", state.applied));
+            }
+        }
+    }
+
+    fn apply_normal(&mut self, data: Bytes) {
+        if let Some(request) = V2Request::read(&data) {
+            return self.apply_v2_request(request);
+        }
+        let (header, command) = match Command::decode(data) {
+            Ok(decoded) => decoded,
+            Err(error) => {
+                let applied = self.state.applied;
+                return self.turn.fail(&format!("entry {applied} cannot be applied: {error}"));
+            }
+        };
+        let caller = Caller { name: header.username, revision: header.auth_revision };
+        let proposal = self.calls.proposals.take(header.id);
+        let op = command.op_index();
+        let before = self.state.store.current();
+        let result = self.apply_command(&caller, command, proposal.is_some());
+        let Node { turn, state, tasks: upkeep, .. } = self;
+        let (current, compacted) = (state.store.current(), state.store.compacted());
+        assert!((before..=before + 1).contains(&current), "revision {current} after {before}");
+        assert!(compacted <= current, "compacted at {compacted} of revision {current}");
+        let is_ok = matches!(result, Ok(_) | Err(Error::Compacted));
+        turn.counters.applied[op][usize::from(is_ok)] += 1;
+        if let Err(Error::Storage(reason)) = &result {
+            turn.fail(reason);
+        }
+        let Some(Proposal { token, started, is_physical }) = proposal else { return };
+        let Some(token) = token else {
+            let took_ms = turn.now.since(started);
+            return turn.emit(NodeEvent::Proposed { op: OPS[op], took_ms, is_ok });
+        };
+        if is_physical && state.store.is_compacting() {
+            upkeep.compaction.hold_reply(state.store.compacted(), token, result);
+        } else {
+            turn.reply(token, result);
+        }
+    }
+
+    /// Dispatches a command to the subsystem that it changes. `is_local` is true if its caller
+    /// waits on this member.
+    fn apply_command(
+        &mut self,
+        caller: &Caller,
+        command: Command,
+        is_local: bool,
+    ) -> Result<Bytes, Error> {
+        let Node { turn, state, watchers, membership, .. } = self;
+        let proposals = &mut self.calls.proposals;
+        state.alarms.check(&command)?;
+        match command {
+            Command::Range(r) if is_local => apply::range(state, caller, &r),
+            Command::Range(_) | Command::DowngradeVersionTest => Ok(Bytes::new()),
+            Command::Put(r) => apply::put(turn, state, watchers, proposals, caller, &r),
+            Command::DeleteRange(r) => {
+                apply::delete(turn, state, watchers, caller, &convert::delete_request(&r))
+            }
+            Command::Txn(r) => apply::txn(turn, state, watchers, proposals, caller, &r, is_local),
+            Command::Compaction(r) => apply::compaction(state, r.revision),
+            Command::LeaseGrant(r) => leases::grant(turn, state, proposals, &r),
+            Command::LeaseRevoke(r) => {
+                state.check_lease(caller, Access::Write, LeaseId(r.id))?;
+                self.leases.revoke(turn, state, watchers, LeaseId(r.id))
+            }
+            Command::LeaseCheckpoint(r) => Ok(leases::checkpoint(turn, state, &r)),
+            Command::Alarm(r) => {
+                let header = state.header();
+                Ok(state.alarms.apply(&mut state.backend, &header, &r))
+            }
+            Command::Auth(r) => {
+                let mut w = Writer::default();
+                w.header(&state.header());
+                let (applied, ttl_ms) = (state.applied, turn.config.auth_token_ttl_ms);
+                let reply = state.auth.apply(caller, &r, w, applied, turn.now, ttl_ms)?;
+                if let Some((text, fields)) = auth::log_line(&r) {
+                    turn.info(text, fields);
+                }
+                state.store_auth_changes();
+                Ok(reply)
+            }
+            Command::ClusterVersionSet(r) => {
+                membership.apply_version(turn, state, &r.ver);
+                Ok(Bytes::new())
+            }
+            Command::ClusterMemberAttrSet(r) => {
+                let member = r.member_attributes.unwrap_or_default();
+                let attributes = (r.member_id, member.name, member.client_urls);
+                membership.apply_attributes(turn, state, attributes, is_local);
+                Ok(Bytes::new())
+            }
+            Command::DowngradeInfoSet(r) => Ok(state.apply_downgrade(&r)),
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! Dispatches client calls to their subsystem, which returns a response or what must happen first.
+
+use bytes::Bytes;
+use norn_proto::etcdserverpb as pb;
+
+use super::Node;
+use crate::auth::{AuthRequest, Credentials};
+use crate::calls::{keys, status};
+use crate::command::Command;
+use crate::convert::{self, decode};
+use crate::dispatch::{Dispatch, ReadKind};
+use crate::ids::CallId;
+use crate::input::Method;
+use crate::leases::calls as leases;
+use crate::membership::{changes, downgrade};
+use crate::reads::PendingRead;
+use crate::{Error, Reader};
+
+impl<R: Reader> Node<R> {
+    pub(super) fn handle_call(
+        &mut self,
+        token: CallId,
+        method: Method,
+        body: Bytes,
+        credentials: Credentials,
+    ) {
+        self.turn.credentials = credentials;
+        let early = &mut self.calls.early;
+        let response = match early.defer_if_early(&self.turn, &self.state, token, method, &body) {
+            Ok(false) => self.dispatch(token, method, body),
+            Ok(true) => Ok(Dispatch::Deferred),
+            Err(error) => Err(error),
+        };
+        self.respond_or_wait(token, response);
+    }
+
+    /// Retries the early calls whose auth token is now known, and rejects those past their
+    /// deadline.
+    pub(super) fn retry_early_calls(&mut self) {
+        let applied = self.state.applied;
+        for early in self.calls.early.take_due(self.turn.now, applied) {
+            if early.index <= applied {
+                self.handle_call(early.token, early.method, early.body, early.credentials);
+            } else {
+                self.turn.reply(early.token, Err(Error::InvalidAuthToken));
+            }
+        }
+    }
+
+    /// Dispatches a call to its subsystem.
+    fn dispatch(&mut self, token: CallId, method: Method, body: Bytes) -> Result<Dispatch, Error> {
+        let Node { turn, log, state, liveness: contact, calls, membership, .. } = self;
+        if state.is_learner() && !is_allowed_on_learner(method, &body)? {
+            return Err(Error::NotSupportedForLearner);
+        }
+        state.check_method(turn, method)?;
+        let (raft, proposals, changes) =
+            (&mut log.raft, &mut calls.proposals, &mut membership.changes);
+        match method {
+            Method::Range => keys::range(turn, state, &mut self.long_ranges, token, body),
+            Method::Put => keys::put(turn, state, proposals, body),
+            Method::DeleteRange => keys::delete(body),
+            Method::Txn => keys::txn(turn, state, proposals, &mut self.long_ranges, token, body),
+            Method::Compact => Ok(Dispatch::Propose(Command::Compaction(decode(body)?))),
+            Method::LeaseGrant => leases::grant(turn, state, proposals, body),
+            Method::LeaseRevoke => Ok(Dispatch::Propose(Command::LeaseRevoke(decode(body)?))),
+            Method::LeaseKeepAlive => {
+                leases::keep_alive(turn, raft, state, contact, proposals, body)
+            }
+            Method::LeaseTimeToLive => leases::time_to_live(turn, raft, state, body),
+            Method::LeaseLeases => leases::list(turn, state, body),
+            Method::MemberAdd => changes.add(turn, state, contact, token, decode(body)?),
+            Method::MemberRemove => changes.remove(turn, state, contact, token, decode(body)?),
+            Method::MemberUpdate => changes.update(turn, token, decode(body)?),
+            Method::MemberPromote => {
+                changes.promote(turn, raft, &state.members, token, decode(body)?)
+            }
+            Method::MemberList => match decode::<pb::MemberListRequest>(body)?.linearizable {
+                true => Ok(Dispatch::ReadIndex(ReadKind::MemberList)),
+                false => Ok(Dispatch::Respond(changes::list_reply(state))),
+            },
+            Method::Alarm => {
+                let r: pb::AlarmRequest = decode(body)?;
+                let Ok(action) = pb::alarm_request::AlarmAction::try_from(r.action) else {
+                    return Err(Error::UnknownMethod);
+                };
+                if action != pb::alarm_request::AlarmAction::Get {
+                    state.check_root(turn)?;
+                }
+                Ok(Dispatch::Propose(Command::Alarm(r)))
+            }
+            Method::Status => {
+                decode::<pb::StatusRequest>(body)?;
+                Ok(Dispatch::Respond(status::status(turn, log, state)))
+            }
+            Method::Defragment => {
+                decode::<pb::DefragmentRequest>(body)?;
+                self.tasks.reclaim.enqueue_defragment(turn, state, token);
+                Ok(Dispatch::Deferred)
+            }
+            Method::Hash => calls.hashes.hash_all(token, body),
+            Method::HashKv => calls.hashes.hash_kv(state, token, body),
+            Method::MoveLeader => calls.transfers.begin(turn, raft, &state.members, token, body),
+            Method::Auth(call) => {
+                let malformed = |error: prost::DecodeError| Error::Malformed(error.to_string());
+                let request = AuthRequest::decode(call, body).map_err(malformed)?;
+                Ok(Dispatch::Propose(Command::Auth(request)))
+            }
+            Method::Password => {
+                let name = String::from_utf8_lossy(&body).into_owned();
+                Ok(Dispatch::ReadIndex(ReadKind::Password(name)))
+            }
+            Method::Identify => Ok(Dispatch::Respond(Bytes::new())),
+            Method::MayRead => {
+                let range = convert::range_request(&decode(body)?)?.range;
+                state.check_range(turn, &range).map(|()| Dispatch::Respond(Bytes::new()))
+            }
+            Method::Downgrade => downgrade::begin(state, &decode(body)?),
+            Method::Barrier => Ok(Dispatch::ReadIndex(ReadKind::Barrier)),
+            Method::Export => self.snapshots.exports.enqueue_for_client(token),
+        }
+    }
+
+    /// Responds to a call, or queues it where it waits for its response.
+    fn respond_or_wait(&mut self, token: CallId, response: Result<Dispatch, Error>) {
+        let Node { turn, log, state, calls, reads, stall, .. } = self;
+        match response {
+            Ok(Dispatch::Propose(_) | Dispatch::ReadIndex(_)) if stall.rejects_requests(turn) => {
+                turn.fail_call(token, Error::TimeoutWaitAppliedIndex);
+            }
+            Ok(Dispatch::Respond(reply)) => turn.reply(token, Ok(reply)),
+            Ok(Dispatch::Propose(command)) => {
+                let proposed = calls.proposals.propose(turn, log, state, token, &command);
+                if let Err(error) = proposed {
+                    turn.fail_call(token, error);
+                }
+            }
+            Ok(Dispatch::ReadIndex(kind)) => reads.add(PendingRead::new(turn, token, kind)),
+            Ok(Dispatch::WaitApplied(kind)) => {
+                reads.wait_applied(log.raft.committed(), PendingRead::new(turn, token, kind));
+            }
+            Ok(Dispatch::WaitRevoked(lease)) => {
+                assert!(state.lessor.contains(lease.0), "{lease:?} is gone, and cannot be revoked");
+                self.leases.wait_for_revocation(lease, token);
+            }
+            Ok(Dispatch::Deferred) => {}
+            Err(error) => turn.fail_call(token, error),
+        }
+    }
+
+    /// Serves the reads whose index has been applied.
+    pub(super) fn release_reads(&mut self) {
+        for read in self.reads.take_released(self.state.applied) {
+            let PendingRead { token, credentials, kind, started: _ } = read;
+            self.turn.credentials = credentials;
+            let response = self.serve_read(token, kind);
+            self.respond_or_wait(token, response);
+        }
+    }
+
+    fn serve_read(&mut self, token: CallId, kind: ReadKind) -> Result<Dispatch, Error> {
+        let Node { turn, log, state, liveness: contact, calls, long_ranges, .. } = self;
+        let proposals = &mut calls.proposals;
+        match kind {
+            ReadKind::Range(request) => {
+                state.check_range(turn, &request.range)?;
+                long_ranges.serve_range(turn, &state.view(), token, &request)
+            }
+            ReadKind::Txn(request) => {
+                let caller = state.caller(turn)?;
+                state.check_txn(&caller, &request)?;
+                long_ranges.serve_txn(turn, &state.view(), token, &request)
+            }
+            ReadKind::Password(name) => {
+                let hash = state.auth.password(&name)?;
+                let revision = state.auth.revision().to_be_bytes();
+                Ok(Dispatch::Respond([&hash[..], &revision].concat().into()))
+            }
+            ReadKind::MemberList => Ok(Dispatch::Respond(changes::list_reply(state))),
+            ReadKind::LeaseRenew(id) => {
+                leases::renew(turn, &log.raft, state, contact, proposals, id, false)
+            }
+            ReadKind::LeaseRenewApplied(id) => {
+                leases::renew(turn, &log.raft, state, contact, proposals, id, true)
+            }
+            ReadKind::LeaseTimeToLive { id, keys } => leases::time_left(turn, state, id, keys),
+            ReadKind::Downgrade(downgrade) => downgrade::handle_after_read_index(state, downgrade),
+            ReadKind::Barrier => Ok(Dispatch::Respond(Bytes::new())),
+        }
+    }
+}
+
+/// Whether a learner serves this call.
+fn is_allowed_on_learner(method: Method, body: &Bytes) -> Result<bool, Error> {
+    Ok(match method {
+        // HashKV is allowed because members also compare their data with a learner's. The server
+        // rejects it for clients.
+        Method::Status | Method::Export | Method::Barrier | Method::HashKv => true,
+        Method::Range => decode::<pb::RangeRequest>(body.clone())?.serializable,
+        _ => false,
+    })
+}

@@ -1,0 +1,64 @@
+//! Replaces the state with a received snapshot.
+
+use norn_storage::Disk;
+
+use super::Node;
+use crate::Reader;
+use crate::boot_error::BootError;
+use crate::input::NodeEvent;
+use crate::log::writes::PendingInstall;
+use crate::snapshot::replace;
+
+impl<R: Reader> Node<R> {
+    /// Whether the host must call [`Node::install`] before anything else.
+    pub fn wants_install(&self) -> bool {
+        let work = &self.log.work;
+        let is_idle = work.is_idle();
+        let is_ready = work.install.as_ref().is_some_and(|install| install.is_ready);
+        is_ready && is_idle && !self.turn.is_failed
+    }
+
+    /// Replaces the state with a received snapshot. Blocks briefly, or for the whole import if the
+    /// disk has no space for two states.
+    pub fn install<D: Disk>(&mut self, disk: &mut D) {
+        assert!(self.wants_install(), "nothing to install, or the disk is busy");
+        let Some(install) = self.log.work.install.take() else { return };
+        if let Err(error) = self.try_install(disk, install) {
+            self.turn.fail(&format!("snapshot: {error}"));
+        }
+    }
+
+    fn try_install<D: Disk>(
+        &mut self,
+        disk: &mut D,
+        install: PendingInstall,
+    ) -> Result<(), BootError> {
+        let Node { turn, log, state, snapshots, tasks: upkeep, membership, .. } = self;
+        let reader = state.backend.reader();
+        let (revisions, new) = snapshots.install(turn, disk, reader, &install)?;
+        upkeep.on_state_replaced(&revisions, new.scanned_bytes);
+        log.work.has_applied = false;
+        // The next bulk batch was for the old log, which is not used any more.
+        snapshots.received.forget_removals(&log.work.next_bulk.discard());
+        snapshots.exports.restart(&mut log.work);
+        self.calls.hashes.restart();
+        state.replace(revisions, new);
+        membership.serve_clients(turn, state);
+        self.watchers.reset();
+        log.work.recreate_identity();
+        turn.emit(NodeEvent::MembersChanged);
+        turn.info(
+            "applied snapshot",
+            vec![
+                ("snapshot-index", install.snapshot.index.to_string()),
+                ("snapshot-term", install.snapshot.term.to_string()),
+            ],
+        );
+        replace::remove_old(&turn.config, disk, &mut log.work)?;
+        snapshots.received.remove_stale(&mut log.work, state.applied);
+        for response in install.for_raft {
+            log.step_self(turn, response);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,26 @@
+//! Pacing of background work. It runs in steps, with a pause after each while clients are active,
+//! so that it takes only a small share of the thread and the disk.
+
+use crate::Time;
+use crate::turn::Turn;
+
+/// Paces one background task.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Pacer {
+    /// When the last step ran.
+    stepped_at: Time,
+}
+
+impl Pacer {
+    pub(crate) fn record_step(&mut self, now: Time) {
+        self.stepped_at = now;
+    }
+
+    /// When the next step may run.
+    pub(crate) fn due(self, turn: &Turn, pause_ms: u64) -> Time {
+        let pause_ms = if turn.has_recent_requests() { pause_ms } else { 0 };
+        (self.stepped_at + pause_ms).max(turn.now)
+    }
+}
+
+norn_words::fields! { Pacer { stepped_at } }

@@ -1,0 +1,105 @@
+//! Resource usage: everything that a node buffers on behalf of others, with its limits. The
+//! simulator checks the limits after every turn.
+
+use norn_raft::Inflights;
+
+use crate::{Node, Reader};
+
+/// The current amount and the limit of one resource.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ResourceUsage {
+    pub what: &'static str,
+    pub count: usize,
+    /// The limit at which the amount stops growing. A byte count may exceed it by one request.
+    /// Responses may exceed it by those that a client requested.
+    pub limit: usize,
+    pub is_bytes: bool,
+}
+
+impl<R: Reader> Node<R> {
+    /// The usage and limit of every bounded resource.
+    pub fn resource_usage(&self) -> [ResourceUsage; 15] {
+        let limits = &self.turn.config.limits;
+        let count = |what, count, limit| ResourceUsage { what, count, limit, is_bytes: false };
+        let bytes = |what, count, limit| ResourceUsage { what, count, limit, is_bytes: true };
+        let (rounds, postponed) = self.log.raft.waiting_reads();
+        let in_flight = || self.log.raft.progress().map(|(_, progress)| &progress.inflights);
+        let (responses, response_bytes) = self.watchers.max_in_flight();
+        let watch = self.watchers.limits();
+        [
+            count("held proposals", self.calls.proposals.queued_count(), limits.held_proposals),
+            count("rounds of reads", rounds, limits.reads),
+            count("rounds of reads before the first commit", postponed, limits.reads),
+            count(
+                "messages on their way to a member",
+                in_flight().map(Inflights::count).max().unwrap_or(0),
+                limits.inflight_messages,
+            ),
+            count("responses of a watch stream", responses, watch.responses_in_flight),
+            count(
+                "received databases",
+                self.snapshots.received.waiting.len(),
+                crate::snapshot::received::WAITING_MAX,
+            ),
+            count("exports", self.snapshots.exports.len(), crate::snapshot::export::QUEUE_MAX + 1),
+            count(
+                "hashes of compactions",
+                self.state.store.compaction_hash_count(),
+                norn_mvcc::COMPACTION_HASHES_MAX,
+            ),
+            bytes(
+                "uncommitted proposals",
+                to_usize(self.log.raft.uncommitted_bytes()),
+                // One proposal message is always accepted if there are no others.
+                to_usize(limits.uncommitted_bytes).max(crate::calls::PROPOSAL_BYTES),
+            ),
+            bytes(
+                "entries on their way to a member",
+                to_usize(in_flight().map(Inflights::bytes).max().unwrap_or(0)),
+                // The last message may exceed the limit by almost its whole size.
+                to_usize(self.turn.config.inflight_bytes() + self.turn.config.message_bytes_max),
+            ),
+            bytes(
+                "entries that have not left for a member",
+                to_usize(self.outbox.max_queued_bytes()),
+                to_usize(self.turn.config.inflight_bytes() + self.turn.config.message_bytes_max),
+            ),
+            bytes(
+                "responses of a watch stream, in bytes",
+                response_bytes,
+                // The last response may hold a whole catch-up step, with previous values.
+                watch.bytes_in_flight.saturating_add(2 * watch.catch_up_bytes),
+            ),
+            bytes(
+                "applied changes not on disk",
+                self.state.backend.unwritten_bytes(),
+                limits.unwritten_bytes,
+            ),
+            bytes(
+                "applied entries in memory",
+                to_usize(self.log.applied_bytes(self.state.applied)),
+                to_usize(self.tasks.log_memory.bytes_max(&self.turn, &self.state)),
+            ),
+            bytes(
+                "cached blocks",
+                self.state.backend.log.cached_bytes(),
+                self.turn.config.cache_bytes,
+            ),
+        ]
+    }
+
+    /// Number of pending calls that can be cancelled. Ordinary proposals do not count, because they
+    /// are in the log or on their way to it.
+    pub fn waiting_calls(&self) -> usize {
+        self.reads.len()
+            + self.membership.changes.len()
+            + self.calls.transfers.callers().count()
+            + self.tasks.compaction.callers().len()
+            + self.tasks.reclaim.waiting_count()
+            + self.leases.waiting_count()
+    }
+}
+
+fn to_usize(count: u64) -> usize {
+    usize::try_from(count).unwrap_or(usize::MAX)
+}

@@ -1,0 +1,70 @@
+//! The request messages of a call, from gRPC or from the gateway.
+
+use std::future::poll_fn;
+use std::task::{Context, Poll, Waker, ready};
+
+use bytes::Bytes;
+use norn_node::Code;
+
+use super::framing::{MessageReader, check_len, message_bytes_max};
+use crate::api::auth::{Caller, ExpiringToken};
+use crate::connections::http2_stream::RequestBody;
+use crate::connections::reply::Status;
+use crate::machine::runtime::sync::mpsc;
+
+/// A client's call, whose messages are read one by one.
+pub struct RequestStream {
+    pub caller: Caller,
+    pub(super) route: usize,
+    pub(super) source: MessageSource,
+    /// The caller's JWT, if it may expire before the last message arrives.
+    pub(super) expiring: Option<ExpiringToken>,
+}
+
+pub(super) enum MessageSource {
+    Client { frames: MessageReader, body: RequestBody },
+    Channel(mpsc::Receiver<Bytes>),
+}
+
+impl RequestStream {
+    /// Reads the only message of a unary request.
+    pub(super) fn poll_unary(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {
+        self.poll_next(cx)
+            .map(|next| next.unwrap_or_else(|| Err(Status::new(Code::Internal, "unexpected EOF"))))
+    }
+
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
+        let next = match &mut self.source {
+            MessageSource::Client { frames, body } => ready!(frames.poll_message(body, cx)),
+            MessageSource::Channel(given) => ready!(given.poll_recv(cx)).map(|message| {
+                let bytes_max = message_bytes_max(&self.caller);
+                check_len(message.len(), bytes_max).map(|()| message).map_err(Status::from)
+            }),
+        };
+        if let Some(expired) = self.expiring.as_ref().and_then(ExpiringToken::expired_credentials) {
+            self.caller.by = expired;
+        }
+        if let Some(Ok(message)) = &next {
+            self.caller.core.grpc_metrics.borrow_mut().record_received(self.route, message.len());
+        }
+        Poll::Ready(next)
+    }
+
+    /// Whether the caller's token has expired since the call began.
+    pub fn has_expired(&self) -> bool {
+        self.expiring.as_ref().is_some_and(|token| token.expired_credentials().is_some())
+    }
+
+    /// Returns the next message without waiting. `None` if it has not arrived.
+    pub fn try_next(&mut self) -> Option<Option<Result<Bytes, Status>>> {
+        match self.poll_next(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(next) => Some(next),
+            Poll::Pending => None,
+        }
+    }
+
+    /// Waits for the next message. `None`: the client sends no more.
+    pub async fn next(&mut self) -> Option<Result<Bytes, Status>> {
+        poll_fn(|cx| self.poll_next(cx)).await
+    }
+}

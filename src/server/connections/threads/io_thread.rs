@@ -1,0 +1,335 @@
+//! An I/O thread: reads and writes connections whose requests the node thread serves.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+use std::task::Waker;
+
+use bytes::Bytes;
+use norn_grpc::{Connection, Inbound, RequestHead, StreamEvent};
+use norn_node::Error;
+
+use super::reads::{LocalReads, ReadResponder, ReceivedCall};
+use super::shared_node::SharedNode;
+use crate::connections::http2_driver::{ConnectionOwner, DriveOutcome, drive};
+use crate::connections::http2_link::{self, execute_command, send_unary};
+use crate::connections::http2_stream::{header_fields, status_headers};
+use crate::connections::mailbox::{BatchSender, Mailbox};
+use crate::connections::messages::{
+    ConnectionCommand, ConnectionEvent, ConnectionId, MigratingConnection,
+};
+use crate::connections::tls::MaybeTlsStream;
+use crate::machine::runtime::task;
+use crate::machine::runtime::time::Instant;
+
+/// Response bytes after which the node thread is notified of free capacity. It may send twice as
+/// much without a notification.
+const NOTIFY_AFTER_BYTES: usize = http2_link::IN_FLIGHT_BYTES_MAX / 2;
+/// Request body bytes per stream that may be in flight to the node thread. Flow control holds back
+/// the rest.
+const BODY_IN_FLIGHT_BYTES_MAX: usize = 256 << 10;
+
+/// Executes the node thread's commands until that thread ends, which closes all connections. `node`
+/// allows serving reads on this thread.
+pub async fn run_io_thread(
+    commands: Arc<Mailbox<(ConnectionId, ConnectionCommand)>>,
+    events: Arc<Mailbox<(ConnectionId, ConnectionEvent)>>,
+    node: Option<Arc<SharedNode>>,
+) {
+    let sender = Rc::new(BatchSender::new(events));
+    let delivery = Rc::clone(&sender);
+    task::spawn_local(async move { delivery.run().await });
+    let reads = node.map(|node| LocalReads::new(node, Rc::clone(&sender)));
+    let all: Rc<RefCell<BTreeMap<ConnectionId, Rc<HostedConnection>>>> = Rc::default();
+    let mut batch = Vec::new();
+    while commands.recv_batch(&mut batch).await {
+        for (id, command) in batch.drain(..) {
+            match command {
+                ConnectionCommand::Host(moved) => {
+                    let MigratingConnection { connection, mut wire, began } = *moved;
+                    let hosted = HostedConnection::new(
+                        id,
+                        connection,
+                        began,
+                        Rc::clone(&sender),
+                        reads.clone(),
+                    );
+                    all.borrow_mut().insert(id, Rc::clone(&hosted));
+                    let all = Rc::clone(&all);
+                    task::spawn_local(async move {
+                        // If it cannot be registered with this thread's reactor, its previous
+                        // thread keeps delivering its readiness events.
+                        let _ = wire.register_here();
+                        hosted.adopt_open_streams();
+                        let outcome = drive(&*hosted, &mut wire, began).await;
+                        all.borrow_mut().remove(&id);
+                        hosted.finish(outcome, wire);
+                    });
+                }
+                ConnectionCommand::Reads { round, allowed } => {
+                    if let Some(reads) = &reads {
+                        reads.handle_barrier_result(round, allowed);
+                    }
+                }
+                command => {
+                    let hosted = all.borrow().get(&id).cloned();
+                    if let Some(hosted) = hosted {
+                        hosted.execute(command);
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// A connection whose requests another thread serves.
+struct HostedConnection {
+    /// A weak reference to this value, for calls that are served here.
+    weak_self: Weak<HostedConnection>,
+    id: ConnectionId,
+    sender: Rc<BatchSender<(ConnectionId, ConnectionEvent)>>,
+    began: Instant,
+    connection: RefCell<Connection>,
+    writer: Cell<Option<Waker>>,
+    /// Bytes of each request body that the node thread has not consumed.
+    body_in_flight: RefCell<BTreeMap<u32, usize>>,
+    /// Bytes of each response sent since the last capacity notification.
+    unreported: RefCell<BTreeMap<u32, usize>>,
+    is_recalled: Cell<bool>,
+    reads: Option<Rc<LocalReads>>,
+    /// Number of calls being served here. The connection only migrates when there are none.
+    local_calls: Cell<usize>,
+}
+
+impl ReadResponder for HostedConnection {
+    fn respond(&self, stream: u32, message: Result<Bytes, Error>) {
+        self.with(|connection| match message {
+            Ok(message) => send_unary(connection, stream, message),
+            Err(error) => {
+                let headers = status_headers(&error.into());
+                connection.send_headers(stream, 200, &header_fields(&headers), true);
+            }
+        });
+        self.finish_local_call();
+    }
+
+    fn forward(&self, stream: u32, head: Arc<RequestHead>, data: Bytes) {
+        self.emit(ConnectionEvent::Request { stream, head, data, is_read: true });
+        self.finish_local_call();
+    }
+}
+
+impl HostedConnection {
+    fn new(
+        id: ConnectionId,
+        connection: Connection,
+        began: Instant,
+        sender: Rc<BatchSender<(ConnectionId, ConnectionEvent)>>,
+        reads: Option<Rc<LocalReads>>,
+    ) -> Rc<HostedConnection> {
+        Rc::new_cyclic(|itself| HostedConnection {
+            weak_self: Weak::clone(itself),
+            reads,
+            local_calls: Cell::new(0),
+            id,
+            sender,
+            began,
+            connection: RefCell::new(connection),
+            writer: Cell::default(),
+            body_in_flight: RefCell::default(),
+            unreported: RefCell::default(),
+            is_recalled: Cell::new(false),
+        })
+    }
+
+    /// Serves a call on this thread if possible, or returns it.
+    fn try_serve_locally(
+        &self,
+        stream: u32,
+        head: Arc<RequestHead>,
+        data: Bytes,
+    ) -> Option<(Arc<RequestHead>, Bytes)> {
+        let hosted = self.weak_self.upgrade().filter(|_| !self.is_recalled.get());
+        let (Some(hosted), Some(reads)) = (hosted, &self.reads) else { return Some((head, data)) };
+        self.local_calls.set(self.local_calls.get() + 1);
+        let ReceivedCall { head, data, .. } =
+            reads.try_accept(ReceivedCall { from: hosted, stream, head, data })?;
+        self.local_calls.set(self.local_calls.get() - 1);
+        Some((head, data))
+    }
+
+    fn finish_local_call(&self) {
+        self.local_calls.set(self.local_calls.get() - 1);
+        if self.is_called_away() {
+            self.writer.take().into_iter().for_each(Waker::wake);
+        }
+    }
+
+    /// Reports to the node thread that the connection has closed, or hands it back.
+    fn finish(self: Rc<HostedConnection>, outcome: DriveOutcome, wire: MaybeTlsStream) {
+        let (id, sender) = (self.id, Rc::clone(&self.sender));
+        sender.send(match (outcome, Rc::into_inner(self)) {
+            (DriveOutcome::CalledAway, Some(hosted)) => {
+                let (connection, began) = (hosted.connection.into_inner(), hosted.began);
+                (
+                    id,
+                    ConnectionEvent::Returned(Box::new(MigratingConnection {
+                        connection,
+                        wire,
+                        began,
+                    })),
+                )
+            }
+            _ => (id, ConnectionEvent::Closed),
+        });
+    }
+
+    fn remove_stream(&self, stream: u32) {
+        self.body_in_flight.borrow_mut().remove(&stream);
+        self.unreported.borrow_mut().remove(&stream);
+    }
+
+    fn emit(&self, events: ConnectionEvent) {
+        self.sender.send((self.id, events));
+    }
+
+    /// Forwards the bodies of streams that were already open when the connection arrived.
+    fn adopt_open_streams(&self) {
+        let mut connection = self.connection.borrow_mut();
+        let streams: Vec<u32> = connection.open_streams().collect();
+        for stream in streams {
+            self.body_in_flight.borrow_mut().insert(stream, 0);
+            self.forward_body(&mut connection, stream);
+        }
+    }
+
+    /// Forwards a request body, as far as the node thread has consumed what came before.
+    fn forward_body(&self, connection: &mut Connection, stream: u32) {
+        let mut all = self.body_in_flight.borrow_mut();
+        let Some(in_flight) = all.get_mut(&stream) else { return };
+        while *in_flight < BODY_IN_FLIGHT_BYTES_MAX {
+            let (data, is_read) = match connection.read_data(stream) {
+                Inbound::Data(data) => (data, false),
+                Inbound::End => (Bytes::new(), true),
+                Inbound::Later => return,
+                Inbound::Gone => {
+                    all.remove(&stream);
+                    return;
+                }
+            };
+            *in_flight += data.len();
+            self.emit(ConnectionEvent::Data { stream, data, is_read });
+            if is_read {
+                all.remove(&stream);
+                return;
+            }
+        }
+    }
+
+    fn execute(&self, command: ConnectionCommand) {
+        if let ConnectionCommand::Return = command {
+            self.is_recalled.set(true);
+            // The task that drives the connection must notice.
+            self.writer.take().into_iter().for_each(Waker::wake);
+            return;
+        }
+        self.with(|connection| {
+            if let Some(stream) = command.ended_stream() {
+                self.remove_stream(stream);
+            }
+            match command {
+                ConnectionCommand::Took { stream, bytes } => {
+                    if let Some(in_flight) = self.body_in_flight.borrow_mut().get_mut(&stream) {
+                        *in_flight = in_flight.saturating_sub(bytes);
+                    }
+                    self.forward_body(connection, stream);
+                }
+                // The stream closed while this command was in flight.
+                ConnectionCommand::Send { stream, .. } if !connection.is_open(stream) => {}
+                ConnectionCommand::Send { stream, data } => {
+                    let mut unreported = self.unreported.borrow_mut();
+                    let bytes = unreported.entry(stream).or_default();
+                    *bytes += data.len();
+                    connection.send(stream, data);
+                    // Without capacity, a stream event reports it later.
+                    if *bytes >= NOTIFY_AFTER_BYTES
+                        && connection.has_send_capacity(stream) == Some(true)
+                    {
+                        *bytes = 0;
+                        self.emit(ConnectionEvent::Room { stream });
+                    }
+                }
+                command => execute_command(connection, command, self.began.elapsed()),
+            }
+        });
+    }
+}
+
+impl ConnectionOwner for HostedConnection {
+    fn with<R>(&self, change: impl FnOnce(&mut Connection) -> R) -> R {
+        let mut connection = self.connection.borrow_mut();
+        let result = change(&mut connection);
+        let changes: Vec<StreamEvent> = connection.drain_events().collect();
+        for change in changes {
+            match change {
+                StreamEvent::Readable(stream) => self.forward_body(&mut connection, stream),
+                StreamEvent::Writable(stream) => {
+                    self.unreported.borrow_mut().remove(&stream);
+                    self.emit(ConnectionEvent::Room { stream });
+                }
+                StreamEvent::Reset(stream) => {
+                    self.remove_stream(stream);
+                    self.emit(ConnectionEvent::Gone { stream });
+                }
+            }
+        }
+        if !connection.output().is_empty()
+            && let Some(writer) = self.writer.take()
+        {
+            writer.wake();
+        }
+        result
+    }
+
+    fn set_writer(&self, writer: Option<Waker>) {
+        self.writer.set(writer);
+    }
+
+    fn is_called_away(&self) -> bool {
+        self.is_recalled.get() && self.local_calls.get() == 0
+    }
+
+    fn hand_on(&self) -> bool {
+        let mut connection = self.connection.borrow_mut();
+        let mut has_any = false;
+        while let Some((stream, head)) = connection.next_request() {
+            has_any = true;
+            // Most requests have arrived completely.
+            let (data, next) = match connection.read_data(stream) {
+                Inbound::Data(data) => (data, connection.read_data(stream)),
+                other => (Bytes::new(), other),
+            };
+            let is_read = next == Inbound::End;
+            let (head, data) = match is_read {
+                true => match self.try_serve_locally(stream, head, data) {
+                    Some(others) => others,
+                    None => continue,
+                },
+                false => (head, data),
+            };
+            let len = data.len();
+            self.emit(ConnectionEvent::Request { stream, head, data, is_read });
+            if is_read {
+                continue;
+            }
+            self.body_in_flight.borrow_mut().insert(stream, len);
+            if let Inbound::Data(data) = next {
+                *self.body_in_flight.borrow_mut().entry(stream).or_default() += data.len();
+                self.emit(ConnectionEvent::Data { stream, data, is_read: false });
+                self.forward_body(&mut connection, stream);
+            }
+        }
+        has_any
+    }
+}

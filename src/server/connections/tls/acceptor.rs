@@ -1,0 +1,272 @@
+//! Server-side TLS handshakes with clients and members.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use norn_trust::{CertPolicy, CertVerifier, Certificate, ReloadingKeyPair, TrustStore};
+use rustls::AlertDescription;
+use rustls::crypto::CryptoProvider;
+use rustls::server::{Acceptor as Hello, NoServerSessionStorage};
+use rustls::{ServerConfig, SupportedProtocolVersion};
+use tokio_rustls::{LazyConfigAcceptor, TlsStream};
+
+use super::allowed_names::PeerCertPolicy;
+use super::{CertNames, MaybeTlsStream, Options, TlsPeerIdentity, member_address};
+use crate::connections::traffic::ListenerKind;
+use crate::log::throttle::LogThrottle;
+use crate::log::{Level, Log, Value};
+use crate::machine::runtime::net::Stream;
+use crate::machine::runtime::{self, time};
+
+/// Time for a client to finish its handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Accepts TLS connections on one listener.
+#[derive(Debug)]
+pub struct Acceptor {
+    handshakes: Arc<HandshakeConfig>,
+    /// Whether the listener is for other members. Handshakes of clients run on other threads,
+    /// because many at once would block the node's thread and delay heartbeats. Members are few, so
+    /// theirs run here and wait for no client.
+    is_for_members: bool,
+    checks_peer_address: bool,
+    /// The log message for a rejected connection.
+    rejected: &'static str,
+    /// Handshake errors by host. Repeats are counted, not logged.
+    failures: LogThrottle,
+}
+
+/// Settings for handshakes with the clients of one listener.
+#[derive(Debug)]
+struct HandshakeConfig {
+    key_pair: ReloadingKeyPair,
+    provider: Arc<CryptoProvider>,
+    versions: Vec<&'static SupportedProtocolVersion>,
+    protocols: Vec<Vec<u8>>,
+    /// CAs and policy for client certificates. `None` if clients need no certificate.
+    client_auth: Option<(Arc<TrustStore>, Arc<dyn CertPolicy>)>,
+}
+
+/// A failed handshake, for the log.
+struct HandshakeFailure {
+    server_name: String,
+    names: Option<CertNames>,
+    error: String,
+    cause: Cause,
+}
+
+/// The causes of a failed handshake that are logged in a special way.
+#[derive(Clone, Copy, PartialEq)]
+enum Cause {
+    /// The peer closed the connection.
+    Eof,
+    /// The peer sent an alert about our certificate.
+    CertificateRejected,
+    Other,
+}
+
+impl HandshakeFailure {
+    fn new(server_name: &str, error: impl Into<String>) -> HandshakeFailure {
+        HandshakeFailure {
+            server_name: server_name.to_owned(),
+            names: None,
+            error: error.into(),
+            cause: Cause::Other,
+        }
+    }
+
+    fn from_io(server_name: &str, error: &io::Error, verifier: &CertVerifier) -> HandshakeFailure {
+        use AlertDescription as Alert;
+        let cause = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+            Some(rustls::Error::AlertReceived(
+                Alert::BadCertificate
+                | Alert::UnsupportedCertificate
+                | Alert::CertificateRevoked
+                | Alert::CertificateExpired
+                | Alert::CertificateUnknown
+                | Alert::CertificateRequired
+                | Alert::UnknownCA,
+            )) => Cause::CertificateRejected,
+            None if error.kind() == io::ErrorKind::UnexpectedEof => Cause::Eof,
+            _ => Cause::Other,
+        };
+        HandshakeFailure {
+            cause,
+            ..HandshakeFailure::new(server_name, verifier.describe_error(error))
+        }
+    }
+}
+
+impl Acceptor {
+    /// # Errors
+    /// A message for the operator: a file is missing or invalid.
+    pub fn new(options: &Options, serves: ListenerKind) -> Result<Acceptor, String> {
+        options.check_pairs()?;
+        // The certificate is reloaded for every handshake. Reading it here reports a bad file at
+        // startup.
+        let own = ReloadingKeyPair::new(&options.own);
+        own.read()?;
+        let client_auth = match options.client_cert_auth || !options.trusted_ca_file.is_empty() {
+            false => None,
+            true => {
+                Some((options.trust_store()?, Arc::new(PeerCertPolicy::for_incoming(options)) as _))
+            }
+        };
+        let protocols: &[&[u8]] = match serves {
+            ListenerKind::GrpcAndHttp => &[b"h2", b"http/1.1"],
+            ListenerKind::GrpcOnly => &[b"h2"],
+            ListenerKind::HttpOnly | ListenerKind::Metrics | ListenerKind::Peers => &[b"http/1.1"],
+        };
+        let is_client = !matches!(serves, ListenerKind::Peers | ListenerKind::Metrics);
+        let handshakes = HandshakeConfig {
+            key_pair: own,
+            provider: options.provider(),
+            versions: options.protocol_versions(),
+            protocols: protocols.iter().map(|protocol| protocol.to_vec()).collect(),
+            client_auth,
+        };
+        Ok(Acceptor {
+            handshakes: Arc::new(handshakes),
+            is_for_members: matches!(serves, ListenerKind::Peers),
+            checks_peer_address: !is_client && !options.skips_origin,
+            rejected: match serves {
+                ListenerKind::Peers => "rejected connection on peer endpoint",
+                _ => "rejected connection on client endpoint",
+            },
+            failures: LogThrottle::default(),
+        })
+    }
+
+    /// Runs the handshake with a client. `None`: it failed, and the log has the reason.
+    pub async fn accept(
+        &self,
+        stream: Stream,
+        log: &Log,
+    ) -> Option<(MaybeTlsStream, TlsPeerIdentity)> {
+        let address = stream.remote_address();
+        let own_address = stream.local_address();
+        let result = time::timeout(HANDSHAKE_TIMEOUT, async {
+            let handshake = Arc::clone(&self.handshakes).handshake(stream);
+            let (stream, server_name) = match self.is_for_members {
+                true => handshake.await?,
+                false => runtime::run_on_helper(handshake).await?,
+            };
+            let presented = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+            let presented = presented.and_then(|presented| Certificate::from_der(presented).ok());
+            let names = presented.map(CertNames::from).unwrap_or_default();
+            if let (true, Some(address)) = (self.checks_peer_address, address)
+                && let Err(error) = member_address::check(&names, address.ip()).await
+            {
+                return Err(HandshakeFailure {
+                    server_name,
+                    names: Some(names),
+                    error,
+                    cause: Cause::Other,
+                });
+            }
+            let common_name = names.common_name.filter(|name| !name.is_empty()).map(Arc::from);
+            Ok((MaybeTlsStream::tls(stream), TlsPeerIdentity { common_name }))
+        });
+        let rejected = match result.await {
+            Ok(Ok(accepted)) => return Some(accepted),
+            Ok(Err(rejected)) => rejected,
+            Err(_) => HandshakeFailure::new("", "i/o timeout"),
+        };
+        self.log_failure(&rejected, address, own_address, log);
+        None
+    }
+
+    /// Logs each cause once per host. Repeats are counted.
+    fn log_failure(
+        &self,
+        rejected: &HandshakeFailure,
+        from: Option<SocketAddr>,
+        own_address: Option<SocketAddr>,
+        log: &Log,
+    ) {
+        // A connection that closes at once is often just a port check.
+        let level = if rejected.cause == Cause::Eof { Level::Debug } else { Level::Warn };
+        let host = from.map(|from| from.ip().to_string()).unwrap_or_default();
+        let Some(suppressed) = self.failures.count(&host, &rejected.error) else { return };
+        let from = from.map(|from| from.to_string()).unwrap_or_default();
+        let names = rejected.names.as_ref();
+        let ip_addresses: Vec<String> =
+            names.iter().flat_map(|n| &n.ip_addresses).map(ToString::to_string).collect();
+        let dns_names = names.map(|names| names.dns_names.as_slice()).unwrap_or_default();
+        let reason = self.rejection_hint(rejected.cause, own_address);
+        let mut fields = vec![
+            ("remote-addr", Value::Text(&from)),
+            ("server-name", Value::Text(&rejected.server_name)),
+            ("ip-addresses", Value::List(&ip_addresses)),
+            ("dns-names", Value::List(dns_names)),
+            ("error", Value::Text(&rejected.error)),
+        ];
+        fields.extend(reason.as_ref().map(|reason| ("reason", reason.into())));
+        if suppressed > 0 {
+            fields.push(("repeated", i64::try_from(suppressed).unwrap_or(i64::MAX).into()));
+        }
+        log.line(level, None, self.rejected, &fields);
+    }
+
+    /// A hint for the operator when the peer rejects our certificate, since the peer gives no
+    /// reason.
+    fn rejection_hint(&self, cause: Cause, own_address: Option<SocketAddr>) -> Option<String> {
+        if cause != Cause::CertificateRejected {
+            return None;
+        }
+        let (certificate, file) = self.handshakes.key_pair.certificate().ok()?;
+        let names = CertNames::from(certificate);
+        let ip_addresses = names.ip_addresses.iter().map(ToString::to_string);
+        let names: Vec<String> = names.dns_names.iter().cloned().chain(ip_addresses).collect();
+        let names = if names.is_empty() { "no name".to_owned() } else { names.join(", ") };
+        let reached = own_address.map(|own| format!(", and was reached at {}", own.ip()));
+        Some(format!(
+            "the other side does not accept our certificate {file}: either it does not trust the certificate authority that \
+             signed it (nornctl: --cacert), or it wants another name. The certificate is valid for {names}{}",
+            reached.unwrap_or_default()
+        ))
+    }
+}
+
+impl HandshakeConfig {
+    /// Runs a handshake. Returns the connection, and the server name that the client asked for.
+    async fn handshake(
+        self: Arc<Self>,
+        stream: Stream,
+    ) -> Result<(TlsStream<Stream>, String), HandshakeFailure> {
+        let hello = LazyConfigAcceptor::new(Hello::default(), stream).await;
+        let hello = hello
+            .map_err(|error| HandshakeFailure::from_io("", &error, &CertVerifier::default()))?;
+        let name = hello.client_hello().server_name().unwrap_or_default().to_owned();
+        let client_auth = self.client_auth.clone();
+        let verifier = client_auth
+            .map(|(trust_store, rule)| Arc::new(CertVerifier::new(Some(trust_store), Some(rule))));
+        let config =
+            self.config(verifier.clone()).map_err(|error| HandshakeFailure::new(&name, error))?;
+        match hello.into_stream(config.into()).await {
+            Ok(stream) => Ok((stream.into(), name)),
+            Err(error) => {
+                Err(HandshakeFailure::from_io(&name, &error, &verifier.unwrap_or_default()))
+            }
+        }
+    }
+
+    /// Makes the settings for one handshake, with the current certificate.
+    fn config(&self, verifier: Option<Arc<CertVerifier>>) -> Result<ServerConfig, String> {
+        let certificate = self.key_pair.read()?;
+        let builder = ServerConfig::builder_with_provider(Arc::clone(&self.provider))
+            .with_protocol_versions(&self.versions)
+            .map_err(|error| format!("tls: {error}"))?;
+        let builder = match verifier {
+            None => builder.with_no_client_auth(),
+            Some(verifier) => builder.with_client_cert_verifier(verifier),
+        };
+        let mut config = builder.with_cert_resolver(certificate);
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+        config.alpn_protocols.clone_from(&self.protocols);
+        Ok(config)
+    }
+}

@@ -1,0 +1,89 @@
+//! Client-side TLS handshakes with members that we dial.
+
+use std::cell::OnceCell;
+use std::io;
+use std::sync::Arc;
+
+use norn_trust::{CertVerifier, ReloadingKeyPair, TrustStore};
+use rustls::ClientConfig;
+use rustls::client::Resumption;
+use rustls::pki_types::ServerName;
+use tokio_rustls::TlsConnector;
+
+use super::allowed_names::PeerCertPolicy;
+use super::{MaybeTlsStream, Options};
+use crate::machine::runtime::net::Stream;
+
+#[derive(Debug)]
+pub struct PeerTlsConnector {
+    options: Options,
+    /// Our client certificate, if any.
+    key_pair: Option<ReloadingKeyPair>,
+    /// The CAs for the peer's certificate. The inner `None` skips verification, as for self-signed
+    /// certificates. They are loaded lazily, because reading the system's takes a while.
+    trust_store: OnceCell<Option<Arc<TrustStore>>>,
+}
+
+impl PeerTlsConnector {
+    /// # Errors
+    /// A message for the operator: a file is missing or invalid.
+    pub fn new(options: &Options) -> Result<PeerTlsConnector, String> {
+        let Options { own: key_pair, dialling, .. } = options;
+        let key_pair = if dialling.is_empty() { key_pair } else { dialling };
+        let key_pair = (!key_pair.is_empty()).then(|| ReloadingKeyPair::new(key_pair));
+        if options.has_certificate() {
+            options.check_pairs()?;
+            key_pair.as_ref().map(ReloadingKeyPair::read).transpose()?;
+        }
+        let dialling =
+            PeerTlsConnector { options: options.clone(), key_pair, trust_store: OnceCell::new() };
+        if options.has_certificate() || !options.trusted_ca_file.is_empty() {
+            dialling.trust_store()?;
+        }
+        Ok(dialling)
+    }
+
+    fn trust_store(&self) -> Result<Option<Arc<TrustStore>>, String> {
+        if let Some(authorities) = self.trust_store.get() {
+            return Ok(authorities.clone());
+        }
+        let options = &self.options;
+        let verifies = !options.is_auto && !options.trusts_everybody;
+        let authorities = verifies.then(|| options.trust_store()).transpose()?;
+        Ok(self.trust_store.get_or_init(|| authorities).clone())
+    }
+
+    /// Runs the handshake with the member at `host`.
+    ///
+    /// # Errors
+    /// One side does not trust the other, or our files cannot be used now.
+    pub async fn connect(&self, host: &str, stream: Stream) -> io::Result<MaybeTlsStream> {
+        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+        let authorities = self.trust_store().map_err(io::Error::other)?;
+        let rules = PeerCertPolicy::for_outgoing(&self.options);
+        let verifier = Arc::new(CertVerifier::new(authorities, Some(Arc::new(rules))));
+        let config = self.config(Arc::clone(&verifier)).map_err(io::Error::other)?;
+        let connected = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
+        let stream = connected
+            .map_err(|error| io::Error::new(error.kind(), verifier.describe_error(&error)))?;
+        Ok(MaybeTlsStream::tls(stream))
+    }
+
+    /// Makes the settings for one handshake, with the current certificate.
+    fn config(&self, verifier: Arc<CertVerifier>) -> Result<ClientConfig, String> {
+        let builder = ClientConfig::builder_with_provider(self.options.provider())
+            .with_protocol_versions(&self.options.protocol_versions())
+            .map_err(|error| format!("tls: {error}"))?
+            .dangerous()
+            .with_custom_certificate_verifier(verifier);
+        let mut config = match &self.key_pair {
+            None => builder.with_no_client_auth(),
+            Some(key_pair) => builder.with_client_cert_resolver(key_pair.read()?),
+        };
+        if self.options.speaks_http2 {
+            config.alpn_protocols = vec![b"h2".to_vec()];
+        }
+        config.resumption = Resumption::disabled();
+        Ok(config)
+    }
+}

@@ -1,0 +1,389 @@
+//! JWTs for `--auth-token=jwt,...`. A token names its user. Every member with the key accepts it,
+//! even after a restart. Any change to users or roles invalidates all tokens.
+
+use std::time::Duration;
+
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::signature::{self as algorithms, KeyPair as _, RsaEncoding, UnparsedPublicKey};
+use aws_lc_rs::signature::{EcdsaKeyPair, EcdsaSigningAlgorithm, Ed25519KeyPair, RsaKeyPair};
+use aws_lc_rs::signature::{RsaParameters, VerificationAlgorithm};
+use aws_lc_rs::{hmac, rsa};
+use base64::Engine as _;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
+use norn_go as go;
+use norn_trust::{SmallRsa, SmallRsaPublic};
+use rustls::SignatureScheme;
+
+const DEFAULT_TTL: Duration = Duration::from_secs(5 * 60);
+
+/// Algorithm of a signing method.
+#[derive(Clone, Copy)]
+enum SigningFamily {
+    /// RSA. The last field is for keys that `aws-lc-rs` does not accept.
+    Rsa(&'static RsaParameters, &'static dyn RsaEncoding, SignatureScheme),
+    Ecdsa(&'static EcdsaSigningAlgorithm, &'static dyn VerificationAlgorithm),
+    Ed25519,
+    Hmac(hmac::Algorithm),
+}
+
+fn signing_family(method: &str) -> Option<SigningFamily> {
+    use algorithms as a;
+    Some(match method {
+        "RS256" => SigningFamily::Rsa(
+            &a::RSA_PKCS1_2048_8192_SHA256,
+            &a::RSA_PKCS1_SHA256,
+            SignatureScheme::RSA_PKCS1_SHA256,
+        ),
+        "RS384" => SigningFamily::Rsa(
+            &a::RSA_PKCS1_2048_8192_SHA384,
+            &a::RSA_PKCS1_SHA384,
+            SignatureScheme::RSA_PKCS1_SHA384,
+        ),
+        "RS512" => SigningFamily::Rsa(
+            &a::RSA_PKCS1_2048_8192_SHA512,
+            &a::RSA_PKCS1_SHA512,
+            SignatureScheme::RSA_PKCS1_SHA512,
+        ),
+        "PS256" => SigningFamily::Rsa(
+            &a::RSA_PSS_2048_8192_SHA256,
+            &a::RSA_PSS_SHA256,
+            SignatureScheme::RSA_PSS_SHA256,
+        ),
+        "PS384" => SigningFamily::Rsa(
+            &a::RSA_PSS_2048_8192_SHA384,
+            &a::RSA_PSS_SHA384,
+            SignatureScheme::RSA_PSS_SHA384,
+        ),
+        "PS512" => SigningFamily::Rsa(
+            &a::RSA_PSS_2048_8192_SHA512,
+            &a::RSA_PSS_SHA512,
+            SignatureScheme::RSA_PSS_SHA512,
+        ),
+        "ES256" => {
+            SigningFamily::Ecdsa(&a::ECDSA_P256_SHA256_FIXED_SIGNING, &a::ECDSA_P256_SHA256_FIXED)
+        }
+        "ES384" => {
+            SigningFamily::Ecdsa(&a::ECDSA_P384_SHA384_FIXED_SIGNING, &a::ECDSA_P384_SHA384_FIXED)
+        }
+        "ES512" => {
+            SigningFamily::Ecdsa(&a::ECDSA_P521_SHA512_FIXED_SIGNING, &a::ECDSA_P521_SHA512_FIXED)
+        }
+        "EdDSA" => SigningFamily::Ed25519,
+        "HS256" => SigningFamily::Hmac(hmac::HMAC_SHA256),
+        "HS384" => SigningFamily::Hmac(hmac::HMAC_SHA384),
+        "HS512" => SigningFamily::Hmac(hmac::HMAC_SHA512),
+        _ => return None,
+    })
+}
+
+#[derive(Debug)]
+enum Signer {
+    Rsa(RsaKeyPair, &'static dyn RsaEncoding),
+    SmallRsa(SmallRsa, SignatureScheme),
+    Ecdsa(EcdsaKeyPair),
+    Ed25519(Ed25519KeyPair),
+    Hmac(hmac::Key),
+}
+
+#[derive(Debug)]
+enum Verifier {
+    Public(UnparsedPublicKey<Vec<u8>>),
+    SmallRsa(SmallRsaPublic, SignatureScheme),
+    Hmac(hmac::Key),
+}
+
+#[derive(Debug)]
+pub struct JwtProvider {
+    method: String,
+    /// `None`: this member can check tokens, but not issue them.
+    signer: Option<Signer>,
+    verifier: Verifier,
+    ttl: Duration,
+}
+
+/// The user of a token, and the auth revision at which it was issued.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Claims {
+    pub user: String,
+    pub revision: u64,
+}
+
+impl JwtProvider {
+    /// Parses `--auth-token`. `None` if it does not select JWTs.
+    ///
+    /// # Errors
+    /// An option is wrong, or a key file does not fit the method.
+    pub fn read(flag: &str) -> Result<Option<JwtProvider>, String> {
+        let mut options = flag.split(',');
+        if options.next() != Some("jwt") {
+            return Ok(None);
+        }
+        let wrong = |what: String| format!("auth: invalid auth options: --auth-token: {what}");
+        let (mut method, mut public, mut private, mut ttl) = ("", "", "", DEFAULT_TTL);
+        for option in options {
+            let (name, value) =
+                option.split_once('=').ok_or_else(|| wrong(format!("{option:?} has no value")))?;
+            match name {
+                "sign-method" => method = value,
+                "pub-key" => public = value,
+                "priv-key" => private = value,
+                "ttl" => {
+                    ttl = go::parse_duration(value).map_err(wrong)?;
+                    if ttl.is_zero() {
+                        return Err(wrong("ttl must be above 0".to_owned()));
+                    }
+                }
+                _ => return Err(wrong(format!("there is no option {name:?}"))),
+            }
+        }
+        let family = signing_family(method).ok_or_else(|| {
+            wrong(format!(
+                "sign-method={method:?}: it must be one of RS, PS, ES or HS with 256, 384 or 512, or EdDSA"
+            ))
+        })?;
+        // An empty file counts as missing, as in etcd. With an empty secret, every client could
+        // sign tokens.
+        let file = |path: &str| {
+            let read = (!path.is_empty()).then(|| norn_trust::read(path)).transpose();
+            read.map(|bytes| bytes.filter(|bytes| !bytes.is_empty()))
+        };
+        let (public_file, private_file) = (file(public)?, file(private)?);
+        let unfit = |path: &str| wrong(format!("{path} has no key for {method}"));
+        let (signer, verifier) = match family {
+            SigningFamily::Hmac(algorithm) => {
+                let secret = private_file
+                    .ok_or_else(|| wrong("priv-key must name a file with the secret".to_owned()))?;
+                let key = hmac::Key::new(algorithm, &secret);
+                (Some(Signer::Hmac(key.clone())), Verifier::Hmac(key))
+            }
+            family => {
+                let signer = private_file
+                    .map(|file| read_private(family, &file).ok_or_else(|| unfit(private)))
+                    .transpose()?;
+                let key = match (&public_file, &signer) {
+                    (Some(file), _) => read_public(file).ok_or_else(|| unfit(public))?,
+                    (None, Some(signer)) => signer.public(),
+                    (None, None) => {
+                        return Err(wrong(
+                            "pub-key or priv-key must name a file with a key".to_owned(),
+                        ));
+                    }
+                };
+                (signer, family.verifier(key))
+            }
+        };
+        let tokens = JwtProvider { method: method.to_owned(), signer, verifier, ttl };
+        tokens.check_pair().map_err(|()| wrong("pub-key does not match priv-key".to_owned()))?;
+        Ok(Some(tokens))
+    }
+
+    fn check_pair(&self) -> Result<(), ()> {
+        match self.sign(b"") {
+            Some(signature) if !self.is_valid_signature(b"", &signature) => Err(()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Issues a token. `None` if this member has no private key. `now` is Unix time.
+    pub fn issue(&self, claims: &Claims, now: Duration) -> Option<String> {
+        let header = serde_json::json!({ "alg": self.method, "typ": "JWT" });
+        let body = serde_json::json!({
+            "username": claims.user,
+            "revision": claims.revision,
+            "exp": (now + self.ttl).as_secs(),
+        });
+        let signed =
+            format!("{}.{}", BASE64.encode(header.to_string()), BASE64.encode(body.to_string()));
+        let signature = self.sign(signed.as_bytes())?;
+        Some(format!("{signed}.{}", BASE64.encode(signature)))
+    }
+
+    /// Verifies a token. `None` if it was not signed with our key and method, or has expired.
+    pub fn claims(&self, token: &str, now: Duration) -> Option<Claims> {
+        self.claims_and_expiry(token, now).map(|(claims, _)| claims)
+    }
+
+    /// Verifies a token, and also returns its expiry as Unix time.
+    pub fn claims_and_expiry(&self, token: &str, now: Duration) -> Option<(Claims, Duration)> {
+        let (signed, signature) = token.rsplit_once('.')?;
+        let (header, body) = signed.split_once('.')?;
+        let json = |part: &str| -> Option<serde_json::Value> {
+            serde_json::from_slice(&BASE64.decode(part).ok()?).ok()
+        };
+        // The method comes from our flags: a token must not choose how it is checked.
+        if json(header)?.get("alg")?.as_str()? != self.method
+            || !self.is_valid_signature(signed.as_bytes(), &BASE64.decode(signature).ok()?)
+        {
+            return None;
+        }
+        let body = json(body)?;
+        let end = Duration::try_from_secs_f64(body.get("exp")?.as_f64()?).ok()?;
+        if end <= now {
+            return None;
+        }
+        let user = body.get("username")?.as_str()?.to_owned();
+        Some((Claims { user, revision: body.get("revision")?.as_u64()? }, end))
+    }
+
+    fn sign(&self, message: &[u8]) -> Option<Vec<u8>> {
+        let random = SystemRandom::new();
+        match self.signer.as_ref()? {
+            Signer::Rsa(key, encoding) => {
+                let mut signature = vec![0; key.public_modulus_len()];
+                key.sign(*encoding, &random, message, &mut signature).ok()?;
+                Some(signature)
+            }
+            Signer::SmallRsa(key, scheme) => key.sign(*scheme, message),
+            Signer::Ecdsa(key) => Some(key.sign(&random, message).ok()?.as_ref().to_vec()),
+            Signer::Ed25519(key) => Some(key.sign(message).as_ref().to_vec()),
+            Signer::Hmac(key) => Some(hmac::sign(key, message).as_ref().to_vec()),
+        }
+    }
+
+    fn is_valid_signature(&self, message: &[u8], signature: &[u8]) -> bool {
+        match &self.verifier {
+            Verifier::Public(key) => key.verify(message, signature).is_ok(),
+            Verifier::SmallRsa(key, scheme) => key.is_valid_signature(*scheme, message, signature),
+            Verifier::Hmac(key) => hmac::verify(key, message, signature).is_ok(),
+        }
+    }
+}
+
+impl SigningFamily {
+    /// Makes the verifier for a public key.
+    fn verifier(self, key: Vec<u8>) -> Verifier {
+        let algorithm: &dyn VerificationAlgorithm = match self {
+            SigningFamily::Rsa(parameters, _, scheme) => match SmallRsaPublic::read(&key) {
+                Some(key) => return Verifier::SmallRsa(key, scheme),
+                None => parameters,
+            },
+            SigningFamily::Ecdsa(_, algorithm) => algorithm,
+            SigningFamily::Ed25519 => &algorithms::ED25519,
+            SigningFamily::Hmac(_) => unreachable!("a secret is not a public key"),
+        };
+        Verifier::Public(UnparsedPublicKey::new(algorithm, key))
+    }
+}
+
+impl Signer {
+    fn public(&self) -> Vec<u8> {
+        match self {
+            Signer::Rsa(key, _) => key.public_key().as_ref().to_vec(),
+            Signer::SmallRsa(key, _) => key.public().to_vec(),
+            Signer::Ecdsa(key) => key.public_key().as_ref().to_vec(),
+            Signer::Ed25519(key) => key.public_key().as_ref().to_vec(),
+            Signer::Hmac(_) => unreachable!("a secret has no public key"),
+        }
+    }
+}
+
+fn read_private(family: SigningFamily, file: &[u8]) -> Option<Signer> {
+    norn_trust::blocks(file).iter().find_map(|block| {
+        let der = &block.bytes;
+        match family {
+            SigningFamily::Rsa(_, encoding, scheme) => {
+                let key = rsa::KeyPair::from_pkcs8(der).or_else(|_| rsa::KeyPair::from_der(der));
+                match key {
+                    Ok(key) => Some(Signer::Rsa(key, encoding)),
+                    Err(_) => Some(Signer::SmallRsa(SmallRsa::read(der)?, scheme)),
+                }
+            }
+            SigningFamily::Ecdsa(algorithm, _) => {
+                let key = EcdsaKeyPair::from_pkcs8(algorithm, der)
+                    .or_else(|_| EcdsaKeyPair::from_private_key_der(algorithm, der));
+                Some(Signer::Ecdsa(key.ok()?))
+            }
+            SigningFamily::Ed25519 => {
+                Some(Signer::Ed25519(Ed25519KeyPair::from_pkcs8_maybe_unchecked(der).ok()?))
+            }
+            SigningFamily::Hmac(_) => None,
+        }
+    })
+}
+
+/// Reads a public key: from a file with the key itself, or from a certificate.
+fn read_public(file: &[u8]) -> Option<Vec<u8>> {
+    norn_trust::blocks(file).into_iter().find_map(|block| match &*block.label {
+        "CERTIFICATE" => norn_trust::public_key(&block.bytes),
+        label if label.ends_with("PUBLIC KEY") => Some(block.bytes),
+        _ => None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: Duration = Duration::from_secs(1_800_000_000);
+
+    fn claims() -> Claims {
+        Claims { user: "root".to_owned(), revision: 7 }
+    }
+
+    /// Writes a key pair into two files of this directory.
+    fn write_key_pair(
+        dir: &std::path::Path,
+        algorithm: &'static rcgen::SignatureAlgorithm,
+    ) -> (String, String) {
+        let key = rcgen::KeyPair::generate_for(algorithm).unwrap();
+        let file = |name: &str, text: String| {
+            std::fs::write(dir.join(name), text).unwrap();
+            dir.join(name).display().to_string()
+        };
+        (file("public", key.public_key_pem()), file("private", key.serialize_pem()))
+    }
+
+    #[test]
+    fn every_method_signs_and_verifies() {
+        for (methods, algorithm) in [
+            (&["RS256", "RS384", "RS512", "PS256", "PS384", "PS512"][..], &rcgen::PKCS_RSA_SHA256),
+            (&["ES256"], &rcgen::PKCS_ECDSA_P256_SHA256),
+            (&["ES384"], &rcgen::PKCS_ECDSA_P384_SHA384),
+            (&["ES512"], &rcgen::PKCS_ECDSA_P521_SHA512),
+            (&["EdDSA"], &rcgen::PKCS_ED25519),
+            (&["HS256", "HS384", "HS512"], &rcgen::PKCS_ED25519),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            let (public, private) = write_key_pair(dir.path(), algorithm);
+            for method in methods {
+                let read = |keys: &str| {
+                    JwtProvider::read(&format!("jwt,sign-method={method},{keys},ttl=1m"))
+                };
+                let tokens =
+                    read(&format!("pub-key={public},priv-key={private}")).unwrap().unwrap();
+                let token = tokens.issue(&claims(), NOW).unwrap();
+                assert_eq!(tokens.claims(&token, NOW), Some(claims()), "{method}");
+                assert_eq!(tokens.claims(&token, NOW + Duration::from_secs(60)), None);
+                let forged = token.replacen('.', ".x", 1);
+                assert_eq!(tokens.claims(&forged, NOW), None);
+                assert!(read(&format!("priv-key={private}")).unwrap().is_some());
+                if !method.starts_with("HS") {
+                    let reader = read(&format!("pub-key={public}")).unwrap().unwrap();
+                    assert_eq!(reader.claims(&token, NOW), Some(claims()));
+                    assert_eq!(reader.issue(&claims(), NOW), None);
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn invalid_jwt_options_are_explained() {
+        let error = |flag: &str| JwtProvider::read(flag).map(drop).unwrap_err();
+        assert!(error("jwt").contains("sign-method"));
+        assert!(error("jwt,sign-method=none").contains("it must be one of"));
+        assert!(error("jwt,sign-method=RS256").contains("must name a file"));
+        assert!(error("jwt,sign-method=RS256,pub-key=/none").contains("open /none"));
+        assert!(error("jwt,sign-method=HS256,ttl=soon").contains("soon"));
+        assert!(JwtProvider::read("simple").unwrap().is_none());
+        let dir = tempfile::tempdir().unwrap();
+        let empty = dir.path().join("empty");
+        std::fs::write(&empty, "").unwrap();
+        let flag = format!("jwt,sign-method=HS256,priv-key={}", empty.display());
+        assert!(error(&flag).contains("a file with the secret"));
+        let other = tempfile::tempdir().unwrap();
+        let (public, _) = write_key_pair(dir.path(), &rcgen::PKCS_ED25519);
+        let (_, private) = write_key_pair(other.path(), &rcgen::PKCS_ED25519);
+        let flag = format!("jwt,sign-method=EdDSA,pub-key={public},priv-key={private}");
+        assert!(error(&flag).contains("does not match"));
+    }
+}

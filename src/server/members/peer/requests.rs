@@ -1,0 +1,88 @@
+//! Requests to other members outside raft: leases, hashes and versions.
+//!
+//! An address may have been, or may later be, used by a member of another cluster. Every request
+//! therefore carries the cluster ID, and a response from another cluster is treated as a failure.
+
+use bytes::Bytes;
+use http::header::{AUTHORIZATION, CONTENT_TYPE};
+use http::request::Builder;
+use http_body_util::Full;
+
+use super::Transport;
+use crate::connections::dialer::{self, DialError};
+
+impl Transport {
+    pub async fn get(&self, url: &str, path: &str) -> Result<(u16, Bytes), DialError> {
+        self.send_request(url, dialer::request("GET", url, path), Bytes::new()).await
+    }
+
+    /// Sends a GET with a body.
+    pub async fn get_with_body(
+        &self,
+        url: &str,
+        path: &str,
+        body: Bytes,
+    ) -> Result<(u16, Bytes), DialError> {
+        self.send_request(url, dialer::request("GET", url, path), body).await
+    }
+
+    /// Sends a POST that the caller retries on failure. The connection is pooled.
+    pub async fn post_pooled(
+        &self,
+        url: &str,
+        path: &str,
+        content_type: &str,
+        body: Bytes,
+    ) -> Result<(u16, Bytes), DialError> {
+        let request = dialer::request("POST", url, path).header(CONTENT_TYPE, content_type);
+        let response =
+            self.pool.exchange(&self.dialer, url, self.with_cluster_id(request, body)?).await?;
+        self.check_cluster_id(url, response)
+    }
+
+    /// Sends a POST on behalf of the client with this auth token.
+    pub async fn post_with_token(
+        &self,
+        url: &str,
+        path: &str,
+        token: Option<&str>,
+    ) -> Result<(u16, Bytes), DialError> {
+        let mut request = dialer::request("POST", url, path);
+        if let Some(token) = token {
+            request = request.header(AUTHORIZATION, token);
+        }
+        self.send_request(url, request, Bytes::new()).await
+    }
+
+    async fn send_request(
+        &self,
+        url: &str,
+        request: Builder,
+        body: Bytes,
+    ) -> Result<(u16, Bytes), DialError> {
+        let response = self.dialer.exchange(url, self.with_cluster_id(request, body)?).await?;
+        self.check_cluster_id(url, response)
+    }
+
+    /// Builds the request with the cluster ID header.
+    fn with_cluster_id(
+        &self,
+        mut request: Builder,
+        body: Bytes,
+    ) -> http::Result<http::Request<Full<Bytes>>> {
+        request = request.header(dialer::CLUSTER_ID, format!("{:x}", self.cluster_id()));
+        request.body(Full::new(body))
+    }
+
+    fn check_cluster_id(
+        &self,
+        url: &str,
+        (status, body, other): (u16, Bytes, u64),
+    ) -> Result<(u16, Bytes), DialError> {
+        // 0 means that the response has no cluster ID. etcd includes it only in some responses.
+        if other != 0 && other != self.cluster_id() {
+            return Err(format!("{url} belongs to another cluster ({other:x})").into());
+        }
+        Ok((status, body))
+    }
+}

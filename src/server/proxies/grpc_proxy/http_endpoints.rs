@@ -1,0 +1,130 @@
+//! The proxy's HTTP endpoints: health and metrics of the cluster and of the proxy itself.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, Method, Request, Response};
+use norn_proto::etcdserverpb::RangeRequest;
+use norn_proto::etcdserverpb::WatchCreateRequest;
+use prost::Message;
+
+use super::Proxy;
+use super::shared_watches::{WatchKey, WatchReceiver};
+use crate::api::http::debug;
+use crate::connections::reply::{Body, JSON, PLAIN, page};
+use crate::formats::prometheus::MetricsPage;
+use crate::machine::runtime::sync::mpsc;
+use crate::machine::runtime::time;
+
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(1);
+/// Key that health checks read. etcd's proxy reads the same.
+const HEALTH_KEY: &str = "a";
+
+pub async fn serve<B>(proxy: &Rc<Proxy>, request: &Request<B>) -> Response<Body> {
+    if request.method() != Method::GET {
+        return page(405, PLAIN, "Method Not Allowed\n");
+    }
+    match request.uri().path() {
+        "/metrics" => upstream_metrics(proxy).await,
+        "/health" => health_response(upstream_health(proxy).await),
+        "/proxy/metrics" => {
+            let text = proxy_metrics(proxy);
+            page(200, "text/plain; version=0.0.4; charset=utf-8; escaping=underscores", text)
+        }
+        "/proxy/health" => health_response(proxy_health(proxy).await),
+        "/debug/pprof/profile" if proxy.pprof_enabled => {
+            debug::profile(request.uri().query().unwrap_or_default()).await
+        }
+        _ => page(404, PLAIN, "404 page not found\n"),
+    }
+}
+
+fn health_response(result: Result<(), String>) -> Response<Body> {
+    match result {
+        Ok(()) => page(200, JSON, "{\"health\":\"true\",\"reason\":\"\"}"),
+        Err(reason) => {
+            let reason = serde_json::Value::from(reason);
+            page(503, JSON, format!("{{\"health\":\"false\",\"reason\":{reason}}}"))
+        }
+    }
+}
+
+/// Fetches the metrics of one member, chosen round-robin.
+async fn upstream_metrics(proxy: &Rc<Proxy>) -> Response<Body> {
+    let url = proxy.calls.upstream.next_url();
+    match proxy.http_dialer.get(&url, "/metrics").await {
+        Ok((status, text)) => {
+            let mut page = page(status, PLAIN, text);
+            let content_type = http::HeaderValue::from_static("text/plain; version=0.0.4");
+            page.headers_mut().insert(CONTENT_TYPE, content_type);
+            page
+        }
+        Err(error) => page(500, PLAIN, format!("{url}/metrics: {error}\n")),
+    }
+}
+
+async fn upstream_health(proxy: &Rc<Proxy>) -> Result<(), String> {
+    let key = Bytes::from_static(HEALTH_KEY.as_bytes());
+    let request = RangeRequest { key, ..RangeRequest::default() }.encode_to_vec().into();
+    let no_headers = HeaderMap::new();
+    let check = proxy.calls.handle("/etcdserverpb.KV/Range", &no_headers, request);
+    match time::timeout(HEALTH_TIMEOUT, check).await {
+        Ok(Ok(_)) => Ok(()),
+        // A permission error still shows that the member is working.
+        Ok(Err(status)) if status.message == norn_node::Error::PermissionDenied.to_string() => {
+            Ok(())
+        }
+        Ok(Err(status)) => Err(format!("GET ERROR:{}", status.message)),
+        Err(_) => Err("GET ERROR:context deadline exceeded".to_owned()),
+    }
+}
+
+/// Whether the proxy can open a watch.
+async fn proxy_health(proxy: &Rc<Proxy>) -> Result<(), String> {
+    let key = Bytes::from_static(HEALTH_KEY.as_bytes());
+    let (out, mut parts) = mpsc::channel(1);
+    let request = WatchCreateRequest { key: key.clone(), ..WatchCreateRequest::default() };
+    let receiver = Rc::new(WatchReceiver::new(0, &request, out));
+    let (end, token) = (Bytes::new(), Bytes::new());
+    let watch_key = WatchKey { key, end, token, needs_leader: false };
+    let watches = &proxy.calls.watches;
+    let check = async {
+        watches.join(&watch_key, &receiver, 0).await;
+        parts.recv().await
+    };
+    let result = time::timeout(HEALTH_TIMEOUT, check).await;
+    watches.leave(&watch_key, &receiver);
+    result.map(drop).map_err(|_| "WATCH TIMEOUT".to_owned())
+}
+
+fn proxy_metrics(proxy: &Proxy) -> String {
+    let mut page = MetricsPage::default();
+    let calls = &proxy.calls;
+    let cache = calls.cache.borrow();
+    let numbers = [
+        (
+            "etcd_grpc_proxy_cache_keys_total",
+            "Total number of keys/ranges cached",
+            cache.len() as f64,
+        ),
+        ("etcd_grpc_proxy_cache_hits_total", "Total number of cache hits", cache.hits as f64),
+        ("etcd_grpc_proxy_cache_misses_total", "Total number of cache misses", cache.misses as f64),
+        (
+            "etcd_grpc_proxy_watchers_coalescing_total",
+            "Total number of current watchers coalescing",
+            calls.watches.watches_saved() as f64,
+        ),
+    ];
+    for (name, help, value) in numbers {
+        page.gauge(name, help, value);
+    }
+    page.counter(
+        "etcd_grpc_proxy_events_coalescing_total",
+        "Total number of events coalescing",
+        calls.watches.events_saved.get(),
+    );
+    crate::telemetry::metrics::write_process(&mut page);
+    page.finish()
+}

@@ -1,0 +1,408 @@
+//! Garbage collection: reclaims the space of dead revisions in bounded steps.
+//!
+//! A run copies the live records of one or more adjacent sealed segments into a new file, which
+//! replaces them. It starts at a segment that is more than half dead, and includes sparse or small
+//! neighbours while the result fits into one segment. It also merges small neighbours, so that old
+//! data does not end up in thousands of files.
+
+use bytes::{BufMut, BytesMut};
+
+use crate::disk::{DiskOp, DiskRead, FileName};
+
+use super::log::RevisionLog;
+use super::record::{SLOT_BYTES, Slot};
+use super::segment::{
+    self, LIVE_MAGIC, NO_VERSION, ReadAhead, SEGMENT_HEADER_BYTES, Segment, SegmentName,
+};
+use super::{GcProgress, GcTicket, RevLogError, sealed};
+
+/// With [`RevisionLog::set_aggressive_gc`], a segment is rewritten if more than one byte in this
+/// many is dead.
+const AGGRESSIVE_DEAD_DIVISOR: u64 = 16;
+
+/// A garbage collection run in progress.
+pub(super) struct GcRun {
+    /// Uids of the segments being replaced, with their dead-record counts at the start of the run.
+    sources: Vec<(u64, u64)>,
+    target: SegmentName,
+    tmp: FileName,
+    /// Next record to copy: source, and slot in it.
+    source: usize,
+    slot: usize,
+    /// Locations of the copied records in the target.
+    slots: Vec<Slot>,
+    bytes: u64,
+    stage: GcStage,
+    /// The target's `.live` file, and the first slot that is not in it yet.
+    live_file: Option<(sealed::SealedWriter, usize)>,
+    /// Ticket of the step that has not been acknowledged.
+    waiting: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum GcStage {
+    Copying,
+    /// All records are copied. The target's `.live` file is being written.
+    WritingLiveFile,
+    /// The rename is emitted.
+    Finishing,
+    /// There is no target: the step only removes files.
+    Removing,
+}
+
+impl GcRun {
+    pub(super) fn is_finishing(&self) -> bool {
+        self.stage == GcStage::Finishing
+    }
+
+    /// Bytes of the unfinished file.
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    fn removing() -> GcRun {
+        GcRun {
+            sources: Vec::new(),
+            target: SegmentName::appended(0),
+            tmp: FileName::new(""),
+            source: 0,
+            slot: 0,
+            slots: Vec::new(),
+            bytes: 0,
+            stage: GcStage::Removing,
+            live_file: None,
+            waiting: None,
+        }
+    }
+}
+
+impl<R: DiskRead> RevisionLog<R> {
+    /// Runs one bounded GC step: copies about `budget_bytes` of live records, or removes files. The
+    /// log stays readable. A corrupt record ends the run with an error, and its segment is left
+    /// alone.
+    pub fn collect_garbage(
+        &mut self,
+        budget_bytes: u64,
+        ops: &mut Vec<DiskOp>,
+    ) -> Result<GcProgress, RevLogError> {
+        if self.gc_run.as_ref().is_some_and(|collecting| collecting.waiting.is_some()) {
+            return Ok(GcProgress::Waiting);
+        }
+        self.abort_if_sources_changed();
+        if self.gc_run.is_none() {
+            self.drop_dead_segments();
+        }
+        // Remove old files first: a new run may reuse the name of an aborted one.
+        let removals = self.garbage.len();
+        ops.extend(self.garbage.drain(..).map(|file| DiskOp::Remove { file }));
+        let run = self.gc_run.take().or_else(|| self.choose_run(ops));
+        let Some(mut run) = run.or_else(|| (removals > 0).then(GcRun::removing)) else {
+            return Ok(GcProgress::Idle);
+        };
+        if run.stage == GcStage::Copying {
+            match self.copy(&mut run, budget_bytes, ops) {
+                Ok(true) => {
+                    self.assert_copied(&run);
+                    run.stage = GcStage::WritingLiveFile;
+                }
+                Ok(false) => {}
+                Err(error) => {
+                    let spoilt = run.sources[run.source].0;
+                    for segment in self.segments.iter_mut().filter(|segment| segment.uid == spoilt)
+                    {
+                        segment.is_corrupt = true;
+                    }
+                    self.garbage.push(run.tmp);
+                    return Err(error);
+                }
+            }
+        } else if run.stage == GcStage::WritingLiveFile
+            && self.write_target_live_file(&mut run, budget_bytes, ops)
+        {
+            Self::finish(&self.dir, &mut run, ops);
+        }
+        self.tickets += 1;
+        run.waiting = Some(self.tickets);
+        self.gc_run = Some(run);
+        Ok(GcProgress::Step(GcTicket(self.tickets)))
+    }
+
+    /// Reports that the step's operations completed (`ok`), or ran out of space and will not be
+    /// resubmitted. A failure aborts the run.
+    pub fn complete_gc_step(&mut self, ticket: GcTicket, ok: bool) {
+        let mut run = self.gc_run.take().expect("a step is in flight");
+        assert_eq!(run.waiting.take(), Some(ticket.0), "the ticket belongs to another step");
+        match (run.stage, ok) {
+            (GcStage::Removing, _) => {}
+            // The run has failed. Its unfinished files are removed, and the sources are still
+            // whole.
+            (_, false) => {
+                self.garbage.push(run.target.live_file(&self.dir, 0));
+                self.garbage.push(run.tmp);
+            }
+            (GcStage::Copying | GcStage::WritingLiveFile, true) => self.gc_run = Some(run),
+            (GcStage::Finishing, true) => self.replace_sources(run),
+        }
+    }
+
+    /// Aborts the run if more records of a source were marked dead. The copy would otherwise revive
+    /// them, or remove them before a checkpoint records that they are dead.
+    fn abort_if_sources_changed(&mut self) {
+        let Some(run) = &self.gc_run else { return };
+        assert!(
+            matches!(run.stage, GcStage::Copying | GcStage::WritingLiveFile),
+            "{}: a run continues after {:?}",
+            run.tmp,
+            run.stage
+        );
+        let overtaken = run.sources.iter().any(|(uid, deaths)| {
+            !self
+                .segments
+                .iter()
+                .any(|segment| segment.uid == *uid && segment.dead_count == *deaths)
+        });
+        if overtaken {
+            self.garbage.push(run.tmp.clone());
+            if run.live_file.is_some() {
+                self.garbage.push(run.target.live_file(&self.dir, 0));
+            }
+            self.gc_run = None;
+        }
+    }
+
+    /// Whether GC may touch a segment: its whole state is in the durable checkpoint.
+    fn is_collectable(&self, segment: &Segment) -> bool {
+        segment.name.last < self.durable_segment
+            && segment.dead_count == segment.dead_count_durable
+            && segment.live_durable == Some(segment.live_records)
+            && segment.live_version != NO_VERSION
+            && segment.live_version == segment.live_version_emitted
+            && self.pending.is_none()
+            && !segment.is_corrupt
+    }
+
+    /// Removes segments without live records. The checkpoint allows them to be missing.
+    fn drop_dead_segments(&mut self) {
+        let dead = |log: &Self, segment: &Segment| {
+            segment.live_records == 0 && log.is_collectable(segment)
+        };
+        let gone: Vec<u64> = self
+            .segments
+            .iter()
+            .filter(|segment| dead(self, segment))
+            .map(|segment| segment.uid)
+            .collect();
+        for uid in gone {
+            let at =
+                self.segments.iter().position(|segment| segment.uid == uid).expect("just seen");
+            let segment = self.segments.remove(at);
+            self.discard(&segment);
+        }
+    }
+
+    fn discard(&mut self, segment: &Segment) {
+        let (file, durable) = (&segment.file, self.durable_segment);
+        assert!(
+            segment.name.last < durable,
+            "{file} is discarded, and the checkpoint is in {durable}"
+        );
+        assert!(!self.dirty.contains(&segment.uid), "{file} is discarded, and waits for a sync");
+        self.evict_blocks(segment.uid);
+        self.garbage.push(segment.file.clone());
+        if segment.live_version != NO_VERSION {
+            self.garbage.push(segment.name.live_file(&self.dir, segment.live_version));
+        }
+    }
+
+    fn choose_run(&self, ops: &mut Vec<DiskOp>) -> Option<GcRun> {
+        let most = self.opts.segment_bytes;
+        let share = if self.is_gc_aggressive { AGGRESSIVE_DEAD_DIVISOR } else { 2 };
+        let sparse = |segment: &Segment| {
+            segment.needs_rewrite || segment.dead_bytes() * share > segment.bytes
+        };
+        let small = |segment: &Segment| segment.bytes < most / 4;
+        let settled = |segment: &&Segment| self.is_collectable(segment);
+        for (at, first) in self.segments.iter().enumerate() {
+            if !settled(&first) || !(sparse(first) || small(first)) {
+                continue;
+            }
+            let mut live = 0;
+            let run: Vec<&Segment> = self.segments[at..]
+                .iter()
+                .take_while(settled)
+                .take_while(|segment| sparse(segment) || small(segment))
+                .take_while(|segment| {
+                    live += segment.live_bytes;
+                    live <= most || (segment.needs_rewrite && segment.uid == first.uid)
+                })
+                .collect();
+            // The copy must be worth it: space to gain, or files to join.
+            if !run.iter().any(|segment| sparse(segment)) && run.len() < 2 {
+                continue;
+            }
+            let (Some(first), Some(last)) = (run.first(), run.last()) else {
+                continue;
+            };
+            let target = SegmentName {
+                first: first.name.first,
+                last: last.name.last,
+                generation: run.iter().map(|segment| segment.name.generation).max()? + 1,
+            };
+            let tmp = FileName::new(format!("{}.tmp", target.file(&self.dir)));
+            let records = run.iter().map(|segment| segment.live_records as usize).sum();
+            ops.push(DiskOp::Create { file: tmp.clone() });
+            ops.push(DiskOp::Write {
+                file: tmp.clone(),
+                offset: 0,
+                data: target.header(self.salt),
+            });
+            return Some(GcRun {
+                sources: run.iter().map(|segment| (segment.uid, segment.dead_count)).collect(),
+                target,
+                tmp,
+                source: 0,
+                slot: 0,
+                slots: Vec::with_capacity(records),
+                bytes: SEGMENT_HEADER_BYTES,
+                stage: GcStage::Copying,
+                live_file: None,
+                waiting: None,
+            });
+        }
+        None
+    }
+
+    /// Emits the copies of about `budget_bytes` of records; true when all are copied.
+    fn copy(
+        &self,
+        run: &mut GcRun,
+        budget: u64,
+        ops: &mut Vec<DiskOp>,
+    ) -> Result<bool, RevLogError> {
+        let mut copies = BytesMut::new();
+        let mut chunk = ReadAhead::default();
+        while let Some((uid, deaths)) = run.sources.get(run.source) {
+            let segment = self.segments.iter().find(|segment| segment.uid == *uid);
+            let segment = segment.expect("sources stay while a run is not overtaken");
+            debug_assert_eq!(
+                segment.dead_count, *deaths,
+                "{}: records died during the copy",
+                segment.file
+            );
+            let Some(slot) = segment.slots.get(run.slot) else {
+                (run.source, run.slot) = (run.source + 1, 0);
+                chunk = ReadAhead::default();
+                continue;
+            };
+            if copies.len() as u64 >= budget.max(1) {
+                break;
+            }
+            run.slot += 1;
+            if slot.is_dead() {
+                continue;
+            }
+            let record = self.scan_record(segment, slot, &mut chunk)?;
+            self.verify_record(segment, slot, &record)?;
+            run.slots.push(slot.with_offset(run.bytes + copies.len() as u64));
+            copies.put_slice(&record);
+        }
+        if !copies.is_empty() {
+            let data = copies.freeze();
+            let offset = run.bytes;
+            run.bytes += data.len() as u64;
+            ops.push(DiskOp::Write { file: run.tmp.clone(), offset, data });
+        }
+        Ok(run.source == run.sources.len())
+    }
+
+    /// Checks that the target has as many records and bytes as live in the sources.
+    fn assert_copied(&self, run: &GcRun) {
+        let sources = self.segments.iter().skip_while(|segment| segment.uid != run.sources[0].0);
+        let (mut records, mut bytes) = (0, SEGMENT_HEADER_BYTES);
+        for source in sources.take(run.sources.len()) {
+            records += source.live_records;
+            bytes += source.live_bytes;
+        }
+        assert_eq!(run.slots.len() as u64, records, "{}: copied and live records", run.tmp);
+        assert_eq!(run.bytes, bytes, "{}: copied and live bytes", run.tmp);
+    }
+
+    /// Emits about `budget_bytes` of the target's `.live` file. Returns true when it is complete.
+    fn write_target_live_file(
+        &self,
+        run: &mut GcRun,
+        budget_bytes: u64,
+        ops: &mut Vec<DiskOp>,
+    ) -> bool {
+        let (mut file, next) = run.live_file.take().unwrap_or_else(|| {
+            let name = run.target.live_file(&self.dir, 0);
+            let mut file = sealed::SealedWriter::create(name, ops);
+            file.write(segment::live_head(run.target, 0, run.bytes, 0, run.slots.len()), ops);
+            (file, 0)
+        });
+        let count = usize::try_from(budget_bytes).unwrap_or(usize::MAX) / SLOT_BYTES;
+        let to = run.slots.len().min(next + count.max(1));
+        file.write(segment::live_slots(&run.slots[next..to]), ops);
+        run.live_file = Some((file, to));
+        to == run.slots.len()
+    }
+
+    /// Emits the end of a run. The rename is its commit point.
+    fn finish(dir: &FileName, run: &mut GcRun, ops: &mut Vec<DiskOp>) {
+        ops.push(DiskOp::Sync { file: run.tmp.clone() });
+        ops.push(DiskOp::Close { file: run.tmp.clone() });
+        if let Some((list, listed)) = run.live_file.take() {
+            assert_eq!(listed, run.slots.len(), "{}: listed and copied records", run.tmp);
+            list.finish(LIVE_MAGIC, ops);
+        }
+        ops.push(DiskOp::SyncDir { dir: dir.clone() });
+        ops.push(DiskOp::Rename { from: run.tmp.clone(), to: run.target.file(dir) });
+        ops.push(DiskOp::SyncDir { dir: dir.clone() });
+        run.stage = GcStage::Finishing;
+    }
+
+    fn collected_segment(&mut self, run: &mut GcRun) -> Segment {
+        let (first, _) = run.sources[0];
+        let low =
+            self.segments.iter().find(|segment| segment.uid == first).expect("sources stay").low;
+        self.next_uid += 1;
+        let mut segment = Segment::new(&self.dir, run.target, self.next_uid, low, 0);
+        segment.set_slots(std::mem::take(&mut run.slots));
+        segment.bytes = run.bytes;
+        segment.written = run.bytes;
+        segment.live_covers = run.bytes;
+        segment.live_version = 0;
+        segment.live_version_emitted = 0;
+        segment.live_durable = Some(segment.live_records);
+        segment
+    }
+
+    fn replace_sources(&mut self, mut run: GcRun) {
+        let mut segment = self.collected_segment(&mut run);
+        let is_source = |uid: u64| run.sources.iter().any(|(source, _)| *source == uid);
+        let at =
+            self.segments.iter().position(|segment| is_source(segment.uid)).expect("sources stay");
+        // Records marked dead after the rename was emitted. The next checkpoint persists them.
+        for source in self.segments.iter().filter(|segment| is_source(segment.uid)) {
+            for slot in source.slots.iter().filter(|slot| slot.is_dead()) {
+                segment.mark_dead(slot.revision());
+            }
+        }
+        let sources: Vec<Segment> = self.segments.drain(at..at + run.sources.len()).collect();
+        self.segments.insert(at, segment);
+        for (source, (uid, _)) in sources.into_iter().zip(&run.sources) {
+            assert_eq!(source.uid, *uid, "{} is replaced, and was not copied", source.file);
+            self.discard(&source);
+        }
+    }
+}
+
+norn_words::fields! { GcRun {
+    sources, target, tmp, source, slot, slots, bytes, stage, live_file, waiting,
+} }
+norn_words::variants! { GcStage:
+    0 Copying;
+    1 WritingLiveFile;
+    2 Finishing;
+    3 Removing;
+}

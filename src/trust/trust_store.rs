@@ -1,0 +1,314 @@
+//! The trust store and certificate chain verification, following Go's rules.
+
+use std::collections::BTreeMap;
+
+use rustls::DistinguishedName;
+
+use crate::{Certificate, pem, read};
+
+/// Maximum number of signature checks per verification. Otherwise a client could send many
+/// certificates to waste our CPU.
+const SIGNATURES_MAX: usize = 100;
+
+/// Trusted certificates: CAs and individual leaf certificates.
+#[derive(Debug, Default)]
+pub struct TrustStore {
+    by_subject: BTreeMap<Vec<u8>, Vec<Certificate>>,
+    /// Subjects of the CAs. A server sends them to clients so that they can choose a certificate.
+    pub(crate) names: Vec<DistinguishedName>,
+}
+
+/// The extended key usage that a certificate is verified for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    Server,
+    Client,
+}
+
+/// Why a certificate was rejected.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct VerifyError {
+    pub text: String,
+    pub kind: VerifyErrorKind,
+}
+
+/// The class of a verification error, which selects the TLS alert.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum VerifyErrorKind {
+    Bad,
+    Expired,
+    Unknown,
+}
+
+impl From<String> for VerifyError {
+    fn from(text: String) -> VerifyError {
+        VerifyError { text, kind: VerifyErrorKind::Bad }
+    }
+}
+
+/// A chain of certificates. The leaf comes first.
+type Chain<'a> = Vec<&'a Certificate>;
+
+impl TrustStore {
+    /// Loads the CA certificates in a PEM file.
+    ///
+    /// # Errors
+    /// The file cannot be read, or has an invalid certificate.
+    pub fn from_file(path: &str) -> Result<TrustStore, String> {
+        let mut authorities = TrustStore::default();
+        for block in pem::blocks(&read(path)?) {
+            let certificate =
+                Certificate::from_der(&block.bytes).map_err(|error| match &*block.label {
+                    "CERTIFICATE" => format!("{error} ({path})"),
+                    label => {
+                    format!("x509: malformed certificate ({path} has a {label} between its certificates)")
+                }
+                })?;
+            authorities.names.push(certificate.subject.clone().into());
+            authorities.add(certificate);
+        }
+        Ok(authorities)
+    }
+
+    /// Loads the system's trusted CAs.
+    pub fn from_system() -> TrustStore {
+        let mut authorities = TrustStore::default();
+        for der in rustls_native_certs::load_native_certs().certs {
+            // A certificate that cannot be read is skipped: it matters only to clients that depend
+            // on it.
+            if let Ok(certificate) = Certificate::from_der(&der) {
+                authorities.add(certificate);
+            }
+        }
+        authorities
+    }
+
+    fn add(&mut self, certificate: Certificate) {
+        self.by_subject.entry(certificate.subject.clone()).or_default().push(certificate);
+    }
+
+    fn with_subject<'a>(&'a self, subject: &[u8]) -> &'a [Certificate] {
+        self.by_subject.get(subject).map_or(&[], Vec::as_slice)
+    }
+
+    /// Verifies a leaf certificate. `intermediates` are the other certificates that the peer
+    /// presented. `now` is Unix time in seconds.
+    ///
+    /// # Errors
+    /// The certificate is not trusted. The message is Go's.
+    pub fn verify(
+        &self,
+        leaf: &Certificate,
+        intermediates: &[Certificate],
+        purpose: Purpose,
+        host: Option<&str>,
+        now: i64,
+    ) -> Result<(), VerifyError> {
+        leaf.validate_for_role(ChainRole::Leaf, &[], now)?;
+        if let Some(host) = host {
+            leaf.check_host(host)?;
+        }
+        let is_trusted = |trusted: &Certificate| {
+            trusted.tbs_certificate == leaf.tbs_certificate && trusted.signature == leaf.signature
+        };
+        let chains = if self.with_subject(&leaf.subject).iter().any(is_trusted) {
+            vec![vec![leaf]]
+        } else {
+            ChainBuilder { authorities: self, intermediates, now, signatures: 0 }
+                .build_chains(&[leaf])?
+        };
+        let mut failure = None;
+        for chain in chains {
+            let is_for = |certificate: &&Certificate| match (certificate.purposes, purpose) {
+                (None, _) => true,
+                (Some(purposes), Purpose::Server) => purposes.is_server,
+                (Some(purposes), Purpose::Client) => purposes.is_client,
+            };
+            if !chain.iter().all(is_for) {
+                let text = "x509: certificate specifies an incompatible key usage";
+                failure.get_or_insert_with(|| VerifyError::from(text.to_owned()));
+                continue;
+            }
+            match check_constraints(&chain) {
+                Ok(()) => return Ok(()),
+                Err(error) => {
+                    let text = "x509: a root or intermediate certificate is not authorized to sign \
+                                for this name";
+                    failure = Some(format!("{text}: {error}").into());
+                }
+            }
+        }
+        Err(failure.unwrap_or_else(|| unknown_authority_error(None)))
+    }
+}
+
+/// Applies the name constraints of each certificate in the chain to all certificates before it.
+fn check_constraints(chain: &[&Certificate]) -> Result<(), String> {
+    for (at, authority) in chain.iter().enumerate() {
+        let Some(constraints) = &authority.constraints else { continue };
+        chain[..at]
+            .iter()
+            .try_for_each(|certificate| constraints.check(&certificate.alternative_names()))?;
+    }
+    Ok(())
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ChainRole {
+    Leaf,
+    Intermediate,
+    Root,
+}
+
+impl Certificate {
+    /// Validates this certificate for its role in a chain. `descendants` are the certificates
+    /// before it, starting with the leaf.
+    fn validate_for_role(
+        &self,
+        role: ChainRole,
+        descendants: &[&Certificate],
+        now: i64,
+    ) -> Result<(), VerifyError> {
+        if self.has_unhandled_critical_extension {
+            return Err("x509: unhandled critical extension".to_owned().into());
+        }
+        let (first, last) = self.validity;
+        if now < first || now > last {
+            let (now, first, last) =
+                (format_rfc3339(now), format_rfc3339(first), format_rfc3339(last));
+            let why = match now < first {
+                true => format!("current time {now} is before {first}"),
+                false => format!("current time {now} is after {last}"),
+            };
+            let text = format!("x509: certificate has expired or is not yet valid: {why}");
+            return Err(VerifyError { text, kind: VerifyErrorKind::Expired });
+        }
+        let authority = self.basic_constraints;
+        if role == ChainRole::Intermediate && !authority.is_some_and(|authority| authority.is_ca) {
+            let text = "x509: certificate is not authorized to sign other certificates";
+            return Err(text.to_owned().into());
+        }
+        let length = authority.and_then(|authority| authority.max_path_len);
+        if length.is_some_and(|length| descendants.len().saturating_sub(1) > length as usize) {
+            let text = "x509: too many intermediates for path length constraint";
+            return Err(text.to_owned().into());
+        }
+        Ok(())
+    }
+
+    fn check_signature_from(&self, authority: &Certificate) -> Result<(), String> {
+        let is_not_ca = match authority.basic_constraints {
+            Some(basic) => !basic.is_ca,
+            None => authority.is_version_3,
+        };
+        if is_not_ca || authority.signs_certificates == Some(false) {
+            let text = "parent certificate cannot sign this kind of certificate";
+            return Err(format!("x509: invalid signature: {text}"));
+        }
+        authority.key.verify_signature(
+            &self.signature_algorithm,
+            &self.tbs_certificate,
+            &self.signature,
+        )
+    }
+}
+
+struct ChainBuilder<'a> {
+    authorities: &'a TrustStore,
+    intermediates: &'a [Certificate],
+    now: i64,
+    signatures: usize,
+}
+
+impl<'a> ChainBuilder<'a> {
+    /// Finds all chains that extend `partial_chain` to a trusted certificate.
+    fn build_chains(
+        &mut self,
+        partial_chain: &[&'a Certificate],
+    ) -> Result<Vec<Chain<'a>>, VerifyError> {
+        let Some(last) = partial_chain.last() else { return Ok(Vec::new()) };
+        let trusted =
+            self.authorities.with_subject(&last.issuer).iter().map(|one| (ChainRole::Root, one));
+        let intermediates = self.intermediates.iter().filter(|one| one.subject == last.issuer);
+        let mut chains = Vec::new();
+        // The last error of a candidate issuer, and a hint for the "unknown authority" error.
+        let (mut failure, mut hint) = (None, None);
+        for (role, candidate) in
+            trusted.chain(intermediates.map(|one| (ChainRole::Intermediate, one)))
+        {
+            self.signatures += 1;
+            if self.signatures > SIGNATURES_MAX {
+                let text = "x509: signature check attempts limit reached while verifying \
+                            certificate chain";
+                failure = Some(VerifyError::from(text.to_owned()));
+                break;
+            }
+            if partial_chain.iter().any(|certificate| certificate.has_same_identity(candidate)) {
+                continue;
+            }
+            if let Err(error) = last.check_signature_from(candidate) {
+                hint.get_or_insert((error, candidate));
+                continue;
+            }
+            let mut chain = partial_chain.to_vec();
+            chain.push(candidate);
+            let found = match candidate.validate_for_role(role, partial_chain, self.now) {
+                Err(error) => {
+                    hint.get_or_insert_with(|| (error.text.clone(), candidate));
+                    Err(error)
+                }
+                Ok(()) if role == ChainRole::Root => Ok(vec![chain]),
+                Ok(()) => self.build_chains(&chain),
+            };
+            match found {
+                Ok(found) => {
+                    failure = None;
+                    chains.extend(found);
+                }
+                Err(error) => failure = Some(error),
+            }
+        }
+        match chains.is_empty() {
+            true => Err(failure.unwrap_or_else(|| unknown_authority_error(hint))),
+            false => Ok(chains),
+        }
+    }
+}
+
+impl Certificate {
+    /// Whether two certificates have the same subject, key and names. A chain must not contain a
+    /// cycle, even through another certificate for the same key.
+    fn has_same_identity(&self, other: &Certificate) -> bool {
+        self.subject == other.subject
+            && self.key == other.key
+            && self.dns_names == other.dns_names
+            && self.ip_addresses == other.ip_addresses
+    }
+}
+
+fn unknown_authority_error(hint: Option<(String, &Certificate)>) -> VerifyError {
+    let mut text = "x509: certificate signed by unknown authority".to_owned();
+    if let Some((error, authority)) = hint {
+        let name = match &authority.common_name {
+            Some(name) if !name.is_empty() => name.clone(),
+            _ => format!("serial:{}", authority.serial_hex()),
+        };
+        text.push_str(&format!(
+            " (possibly because of {error:?} while trying to verify candidate authority \
+             certificate {name:?})"
+        ));
+    }
+    VerifyError { text, kind: VerifyErrorKind::Unknown }
+}
+
+/// Formats Unix time in seconds as RFC 3339.
+fn format_rfc3339(seconds: i64) -> String {
+    let Ok(time) = x509_parser::time::ASN1Time::from_timestamp(seconds) else {
+        return format!("@{seconds}");
+    };
+    let time = time.to_datetime();
+    let (date, month) = (time.date(), u8::from(time.month()));
+    let (hour, minute, second) = time.to_hms();
+    let (year, day) = (date.year(), date.day());
+    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z")
+}

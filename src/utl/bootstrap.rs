@@ -1,0 +1,284 @@
+//! Creates the data directory of a member that starts from a database. The layout is etcd's, which
+//! both servers accept.
+//!
+//! The directory is built next to its final location and then renamed, so an interrupted restore
+//! leaves nothing that looks like a member.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use norn_node::{Member, Members, cluster_id};
+use norn_proto::etcdserverpb as pb;
+use norn_raft::{
+    ConfChange, ConfChangeKind, ConfState, Entry, EntryKind, Index, NodeId, Snapshot, Term, codec,
+};
+use norn_storage::snap_file::{self, SnapName};
+use norn_storage::wal::{Save, Wal, WalEntry, WalHardState, WalOptions, WalSnapshot};
+use norn_storage::{Disk as _, DiskOp, FileName};
+use prost::Message as _;
+use tempfile::TempDir;
+
+use crate::database::{self, BucketEdit, Database};
+use crate::layered_disk::{DataDirPaths, LayeredDisk};
+use crate::ownership::Owner;
+use crate::replace::{parent, rename_no_replace, sync_dir};
+
+/// The initial contents of a member's log.
+pub struct InitialLog {
+    pub id: u64,
+    pub cluster_id: u64,
+    /// The entries that precede the database's state: the initial membership.
+    #[doc(alias = "bootstrap_entries")]
+    pub founding: Vec<WalEntry>,
+    /// Position of the last entry that the database contains.
+    pub applied: LogPosition,
+    /// Entries after the state of the database.
+    pub following: Vec<WalEntry>,
+    pub state: WalHardState,
+    pub conf_state: ConfState,
+    /// The list of members, in the form that etcd 3.6 reads.
+    pub members_json: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogPosition {
+    pub index: u64,
+    pub term: u64,
+}
+
+impl InitialLog {
+    /// Builds the log of a member of a new cluster, all of whose members start from the same
+    /// database.
+    ///
+    /// # Errors
+    /// `name` is not one of the members. The message is etcd's.
+    pub fn for_new_cluster(
+        name: &str,
+        members: &[Member],
+        cluster_version: Option<&str>,
+    ) -> Result<InitialLog, String> {
+        let own = members.iter().find(|member| member.name == name).ok_or_else(|| {
+            format!(
+                "couldn't find local name \"{name}\" in the initial cluster configuration: --initial-cluster needs an entry \
+                 {name}=URL"
+            )
+        })?;
+        let applied = LogPosition { index: members.len() as u64, term: 1 };
+        let all = Members::new(members.to_vec(), std::collections::BTreeSet::new());
+        let bootstrap_entries =
+            all.iter().zip(1..).map(|(member, index)| add_node_entry(member, index)).collect();
+        Ok(InitialLog {
+            id: own.id,
+            cluster_id: cluster_id(members.iter().map(|member| member.id)),
+            founding: bootstrap_entries,
+            applied,
+            following: Vec::new(),
+            state: WalHardState {
+                term: 1,
+                vote: all.iter().next().map_or(0, |first| first.id),
+                commit: applied.index,
+            },
+            conf_state: all.conf_state(),
+            members_json: all.v2_store_json(cluster_version),
+        })
+    }
+}
+
+fn add_node_entry(member: &Member, index: u64) -> WalEntry {
+    let change = ConfChange {
+        kind: ConfChangeKind::AddNode,
+        node_id: NodeId(member.id),
+        context: member.to_json().into(),
+        ..ConfChange::default()
+    };
+    let entry = Entry {
+        kind: EntryKind::ConfChange,
+        term: Term(1),
+        index: Index(index),
+        data: codec::encode_conf_change(&change),
+    };
+    WalEntry { term: 1, index, data: codec::encode_entry(&entry) }
+}
+
+/// Checks that a new member can be created at `paths`.
+///
+/// # Errors
+/// There is already data there. The message is etcd's.
+pub fn check_empty(paths: &DataDirPaths) -> Result<(), String> {
+    let dir = &paths.data_dir;
+    let is_free = match std::fs::read_dir(dir) {
+        Ok(mut entries) => entries.next().is_none(),
+        Err(error) => error.kind() == std::io::ErrorKind::NotFound,
+    };
+    if !is_free {
+        return Err(format!(
+            "data-dir {:?} not empty or could not be read: move it away, or name another one with --data-dir",
+            dir.display().to_string()
+        ));
+    }
+    match &paths.wal_dir {
+        Some(wal_dir) if wal_dir.exists() => {
+            Err(format!("wal-dir {:?} exists", wal_dir.display().to_string()))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Writes the member, applying `edits` to the database. If this process is root, the files get the
+/// owner of the nearest existing directory.
+///
+/// # Errors
+/// The disk is full, the database is damaged, or a member already exists there. Only the files that
+/// were written are removed.
+pub fn write_member(
+    paths: &DataDirPaths,
+    initial_log: &InitialLog,
+    from: &Database,
+    edits: BTreeMap<&str, BucketEdit>,
+) -> Result<(), String> {
+    let mut created = Vec::new();
+    let result = build(paths, initial_log, from, edits, &mut created);
+    if result.is_err() {
+        for dir in created.iter().rev() {
+            // This fails for a directory in which another process has created a file meanwhile.
+            let _ = std::fs::remove_dir(dir);
+        }
+    }
+    result
+}
+
+/// Appends the parent directories that it creates for the member and its WAL to `created`.
+fn build(
+    paths: &DataDirPaths,
+    initial_log: &InitialLog,
+    from: &Database,
+    edits: BTreeMap<&str, BucketEdit>,
+    created: &mut Vec<PathBuf>,
+) -> Result<(), String> {
+    let member = paths.data_dir.join("member");
+    let wal_dir = paths.wal_dir.as_ref().filter(|dir| **dir != member.join("wal"));
+    let owner = Owner::for_files_at(&paths.data_dir);
+    let wal_owner = wal_dir.and_then(|dir| Owner::for_files_at(dir)).or(owner);
+
+    let building = temporary_dir_beside(&member, owner, created)?;
+    let wal_building =
+        wal_dir.map(|dir| temporary_dir_beside(dir, wal_owner, created)).transpose()?;
+    let snap_dir = building.path().join("snap");
+    create_private_dir(&snap_dir)?;
+    database::copy(&from.reader, &snap_dir.join("db"), edits)?;
+    // The WAL creates its own directory `wal` in this one.
+    let wal_parent = wal_building.as_ref().unwrap_or(&building).path();
+    write_log(&mut LayeredDisk::plain(DataDirPaths::new(wal_parent)), initial_log)?;
+    write_snapshot(&mut LayeredDisk::plain(DataDirPaths::new(building.path())), initial_log)?;
+    sync_dir(&snap_dir)?;
+    sync_dir(building.path())?;
+    let new_wal = wal_parent.join("wal");
+    if let Some(wal_dir) = wal_dir {
+        wal_owner.map_or(Ok(()), |owner| owner.chown_recursive(&new_wal))?;
+        rename_no_replace(&new_wal, wal_dir)?;
+    }
+    let placed = owner
+        .map_or(Ok(()), |owner| owner.chown_recursive(building.path()))
+        .and_then(|()| rename_no_replace(building.path(), &member));
+    if let (Err(_), Some(wal_dir)) = (&placed, wal_dir) {
+        // Move the new WAL back so that it is removed with the temporary directory.
+        let _ = rename_no_replace(wal_dir, &new_wal);
+    }
+    placed
+}
+
+/// Creates a private directory `PATH.new.RANDOM`, which is removed when the result is dropped. It
+/// is on the same file system as `path`, so that it can be renamed.
+fn temporary_dir_beside(
+    path: &Path,
+    owner: Option<Owner>,
+    created: &mut Vec<PathBuf>,
+) -> Result<TempDir, String> {
+    use std::os::unix::fs::PermissionsExt as _;
+    let dir = parent(path);
+    let is_missing = |dir: &&Path| !dir.as_os_str().is_empty() && !dir.exists();
+    let missing: Vec<&Path> = dir.ancestors().take_while(is_missing).collect();
+    for dir in missing.into_iter().rev() {
+        create_private_dir(dir)?;
+        created.push(dir.to_owned());
+        owner.map_or(Ok(()), |owner| owner.chown(dir))?;
+        sync_dir(parent(dir))?;
+    }
+    let mut prefix = path.file_name().unwrap_or_default().to_owned();
+    prefix.push(".new.");
+    tempfile::Builder::new()
+        .prefix(&prefix)
+        .permissions(std::fs::Permissions::from_mode(0o700))
+        .tempdir_in(dir)
+        .map_err(|error| format!("{}: {error}", dir.display()))
+}
+
+fn write_log(disk: &mut LayeredDisk, initial_log: &InitialLog) -> Result<(), String> {
+    let text = |error: norn_storage::wal::WalError| error.to_string();
+    let metadata =
+        pb::Metadata { node_id: Some(initial_log.id), cluster_id: Some(initial_log.cluster_id) };
+    let metadata = metadata.encode_to_vec().into();
+    let dir = FileName::new("wal");
+    let mut wal = Wal::create(disk, dir, metadata, WalOptions::default()).map_err(text)?;
+    let mut ops = Vec::new();
+    wal.append(
+        &Save {
+            entries: &initial_log.founding,
+            state: Some(WalHardState { commit: initial_log.applied.index, ..initial_log.state }),
+            snapshot: None,
+            sync: true,
+        },
+        &mut ops,
+    );
+    let snapshot = WalSnapshot {
+        index: initial_log.applied.index,
+        term: initial_log.applied.term,
+        conf_state: codec::encode_conf_state(&initial_log.conf_state),
+    };
+    wal.append(
+        &Save {
+            entries: &initial_log.following,
+            state: Some(initial_log.state),
+            snapshot: Some(snapshot),
+            sync: true,
+        },
+        &mut ops,
+    );
+    execute_ops(disk, &ops)
+}
+
+fn write_snapshot(disk: &mut LayeredDisk, initial_log: &InitialLog) -> Result<(), String> {
+    let LogPosition { index, term } = initial_log.applied;
+    let snapshot = Snapshot {
+        data: Bytes::from(initial_log.members_json.clone()),
+        index: Index(index),
+        term: Term(term),
+        conf_state: initial_log.conf_state.clone(),
+    };
+    let mut ops = Vec::new();
+    let body = codec::encode_snapshot(&snapshot);
+    snap_file::save(&FileName::new("snap"), SnapName { term, index }, &body, &mut ops);
+    execute_ops(disk, &ops)
+}
+
+fn execute_ops(disk: &mut LayeredDisk, ops: &[DiskOp]) -> Result<(), String> {
+    ops.iter().try_for_each(|op| disk.execute(op)).map_err(|error| error.to_string())
+}
+
+/// Creates a directory that only its owner can read, as the servers do.
+fn create_private_dir(dir: &Path) -> Result<(), String> {
+    use std::os::unix::fs::DirBuilderExt as _;
+    let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
+    made.map_err(|error| format!("{}: {error}", dir.display()))
+}
+
+/// Renames a file or directory, and syncs the directory that contains it.
+///
+/// # Errors
+/// The rename failed. The message names both paths.
+pub fn rename(from: &Path, to: &Path) -> Result<(), String> {
+    std::fs::rename(from, to)
+        .map_err(|error| format!("rename {} to {}: {error}", from.display(), to.display()))?;
+    sync_dir(parent(to))
+}

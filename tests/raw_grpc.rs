@@ -1,0 +1,178 @@
+//! gRPC calls without a client library. A test sees exactly what the server sends, also after the
+//! client's own deadline.
+
+use std::time::Duration;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use h2::RecvStream;
+use h2::client::SendRequest;
+use http::{Request, Response};
+use prost::Message;
+use tokio::net::TcpStream;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+/// The status with which a call or a stream ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GrpcStatus {
+    pub code: i32,
+    pub message: String,
+}
+
+impl GrpcStatus {
+    pub fn new(code: tonic::Code, message: &str) -> Self {
+        Self { code: code as i32, message: message.to_owned() }
+    }
+}
+
+/// Calls `path` at `address` and waits for the status.
+///
+/// # Errors
+/// The server ended the stream or the connection without a status.
+pub async fn call(
+    address: &str,
+    path: &str,
+    headers: &[(&str, &[u8])],
+    message: &impl Message,
+) -> Result<GrpcStatus, String> {
+    call_with(address, path, headers, 0, &message.encode_to_vec()).await
+}
+
+/// Calls with an already encoded message. `flag` is the compression flag byte that precedes it.
+///
+/// # Errors
+/// The server ended the stream or the connection without a status.
+pub async fn call_with(
+    address: &str,
+    path: &str,
+    headers: &[(&str, &[u8])],
+    flag: u8,
+    message: &[u8],
+) -> Result<GrpcStatus, String> {
+    let call = try_call(address, path, headers, frame_message(flag, message));
+    timeout(Duration::from_secs(20), call).await.map_err(|_| "timed out".to_owned())?
+}
+
+async fn try_call(
+    address: &str,
+    path: &str,
+    headers: &[(&str, &[u8])],
+    frame: Bytes,
+) -> Result<GrpcStatus, String> {
+    let connection = Connection::open(address).await?;
+    connection.call_framed(path, headers, frame).await.map_err(|error| error.to_string())
+}
+
+/// A connection for several calls, one after the other.
+pub struct Connection {
+    address: String,
+    client: SendRequest<Bytes>,
+    driver: JoinHandle<Result<(), h2::Error>>,
+}
+
+impl Connection {
+    pub async fn open(address: &str) -> Result<Connection, String> {
+        let stream = TcpStream::connect(address).await.map_err(|error| error.to_string())?;
+        // Otherwise, each small frame waits until the server has acknowledged the last one.
+        stream.set_nodelay(true).map_err(|error| error.to_string())?;
+        let opened = h2::client::handshake(stream).await;
+        let (client, connection) = opened.map_err(|error| error.to_string())?;
+        let driver = tokio::spawn(connection);
+        Ok(Connection { address: address.to_owned(), client, driver })
+    }
+
+    /// Calls a method on this connection and waits for the status.
+    ///
+    /// # Errors
+    /// The server ended the stream or the connection without a status.
+    pub async fn call(&self, path: &str, message: &impl Message) -> Result<GrpcStatus, h2::Error> {
+        self.call_framed(path, &[], frame_message(0, &message.encode_to_vec())).await
+    }
+
+    /// Calls a method and waits only for the response headers. The caller may read the rest.
+    ///
+    /// # Errors
+    /// The server ended the stream or the connection without headers.
+    pub async fn start_call(
+        &self,
+        path: &str,
+        message: &impl Message,
+    ) -> Result<RecvStream, h2::Error> {
+        let url = format!("http://{}{path}", self.address);
+        let frame = frame_message(0, &message.encode_to_vec());
+        Ok(send(self.client.clone(), &url, &[], frame).await?.into_body())
+    }
+
+    async fn call_framed(
+        &self,
+        path: &str,
+        headers: &[(&str, &[u8])],
+        frame: Bytes,
+    ) -> Result<GrpcStatus, h2::Error> {
+        call_for_status(
+            self.client.clone(),
+            &format!("http://{}{path}", self.address),
+            headers,
+            frame,
+        )
+        .await
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.driver.abort();
+    }
+}
+
+fn frame_message(flag: u8, message: &[u8]) -> Bytes {
+    let mut frame = BytesMut::new();
+    frame.put_u8(flag);
+    frame.put_u32(message.len() as u32);
+    frame.put_slice(message);
+    frame.freeze()
+}
+
+async fn send(
+    client: SendRequest<Bytes>,
+    url: &str,
+    headers: &[(&str, &[u8])],
+    frame: Bytes,
+) -> Result<Response<RecvStream>, h2::Error> {
+    let mut client = client.ready().await?;
+    let mut request =
+        Request::post(url).header("content-type", "application/grpc").header("te", "trailers");
+    for (name, value) in headers {
+        request = request.header(*name, *value);
+    }
+    let request = request.body(()).expect("headers that HTTP has");
+    let (response, mut body) = client.send_request(request, false)?;
+    body.send_data(frame, true)?;
+    response.await
+}
+
+async fn call_for_status(
+    client: SendRequest<Bytes>,
+    url: &str,
+    headers: &[(&str, &[u8])],
+    frame: Bytes,
+) -> Result<GrpcStatus, h2::Error> {
+    let (head, mut body) = send(client, url, headers, frame).await?.into_parts();
+    let mut ending = head.headers;
+    if !ending.contains_key("grpc-status") {
+        while let Some(data) = body.data().await {
+            let data: Bytes = data?;
+            // The flow-control windows are large enough for these responses, but real clients
+            // release capacity too.
+            let _ = body.flow_control().release_capacity(data.len());
+        }
+        ending = body.trailers().await?.unwrap_or_default();
+    }
+    let text = |name: &str| {
+        ending.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned())
+    };
+    let code = text("grpc-status")
+        .and_then(|code| code.parse().ok())
+        .expect("every response has a grpc-status");
+    Ok(GrpcStatus { code, message: text("grpc-message").unwrap_or_default() })
+}
