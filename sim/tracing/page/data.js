@@ -1,12 +1,11 @@
 "use strict";
-// The rows of a run in order, with functions to search them. This file does not depend on the
-// screen.
+// The events of a run, sorted by time, and queries over them. This file does not use the DOM.
 
 const ROLES = ["follower", "precandidate", "candidate", "leader"];
-const ENDS = ["done", "refused", "unknown"];
-const FATES = ["", "lost", "link cut", "nobody there", "never arrived"];
+const OUTCOMES = ["ok", "rejected", "unknown"];
+const DROP_REASONS = ["", "lost", "link cut", "no receiver", "never delivered"];
 
-// Groups of message kinds by their purpose. Each group has its own colour.
+// Message types grouped by purpose. Each group has its own colour.
 const GROUPS = {
   MsgApp: "append", MsgAppResp: "reply", MsgVote: "vote", MsgVoteResp: "vote", MsgPreVote: "vote", MsgPreVoteResp: "vote",
   MsgHeartbeat: "beat", MsgHeartbeatResp: "beat", MsgProp: "prop", MsgSnap: "snap", MsgReadIndex: "index",
@@ -32,36 +31,36 @@ class Run {
     Object.assign(this, rows);
     this.messages.sort((a, b) => a[0] - b[0]);
     this.ops.sort((a, b) => a[0] - b[0]);
-    this.placesOf = Array.from({ length: this.nodes }, () => []);
-    for (const place of this.places) if (this.placesOf[place[1]]) this.placesOf[place[1]].push(place);
-    this.lives = this.findLives();
+    this.statusesOf = Array.from({ length: this.nodes }, () => []);
+    for (const status of this.places) if (this.statusesOf[status[1]]) this.statusesOf[status[1]].push(status);
+    this.uptimes = this.findUptimes();
     // Machines that never ran have no lane.
-    this.members = this.lives.map((_, n) => n).filter((n) => this.lives[n].length > 0);
-    this.askers = [...new Set(this.ops.map((op) => op[2]))].sort((a, b) => a - b);
-    this.tellers = [...new Set(this.streams.map((s) => s[2]))].sort((a, b) => a - b);
-    const shows = new Set(this.calls.map(([client, at]) => client + " " + at));
-    this.failing = this.ops.map((op, i) => (shows.has(op[2] + " " + op[0]) ? i : -1)).filter((i) => i >= 0);
-    this.wrongly = this.findWrongly();
+    this.members = this.uptimes.map((_, n) => n).filter((n) => this.uptimes[n].length > 0);
+    this.clientIds = [...new Set(this.ops.map((op) => op[2]))].sort((a, b) => a - b);
+    this.watcherIds = [...new Set(this.streams.map((s) => s[2]))].sort((a, b) => a - b);
+    const implicated = new Set(this.calls.map(([client, at]) => client + " " + at));
+    this.failing = this.ops.map((op, i) => (implicated.has(op[2] + " " + op[0]) ? i : -1)).filter((i) => i >= 0);
+    this.badResponses = this.findBadResponses();
     this.latest = this.blocks(this.messages);
     this.all = this.order();
-    // Lost messages have no arrival. They are drawn with the median delay.
+    // Lost messages have no arrival time, so they are drawn with the median delay.
     const delays = this.messages.slice(0, 5000).filter((m) => m[1] >= 0).map((m) => m[1] - m[0]).sort((a, b) => a - b);
-    this.typical = delays[delays.length >> 1] || 1000;
+    this.medianDelay = delays[delays.length >> 1] || 1000;
   }
 
-  // Times during which each member ran, as [from, to].
-  findLives() {
-    const lives = Array.from({ length: this.nodes }, () => []);
+  // The intervals during which each member was running, as [from, to].
+  findUptimes() {
+    const uptimes = Array.from({ length: this.nodes }, () => []);
     for (const [at, node, kind] of this.marks) {
-      const last = node >= 0 && lives[node] && lives[node][lives[node].length - 1];
-      if (kind === "start" && lives[node]) lives[node].push([at, this.end]);
+      const last = node >= 0 && uptimes[node] && uptimes[node][uptimes[node].length - 1];
+      if (kind === "start" && uptimes[node]) uptimes[node].push([at, this.end]);
       if (["power off", "killed", "ended", "start cut short"].includes(kind) && last && last[1] === this.end) last[1] = at;
     }
-    return lives;
+    return uptimes;
   }
 
-  // Responses that a broken promise of a watch is about, as indexes of `told`.
-  findWrongly() {
+  // The watch responses that violate an invariant, as indexes into `told`.
+  findBadResponses() {
     if (!this.watch) return [];
     const [node, start, revision] = this.watch, found = [];
     for (const [from, to, watcher, where, first] of this.streams) {
@@ -76,8 +75,8 @@ class Run {
     return found;
   }
 
-  // Latest arrival in every block of messages. With it, messages that began long ago are found
-  // without a search through all.
+  // The latest arrival time in each block of messages. This finds messages that were sent long ago
+  // and are still in flight without a full scan.
   blocks(messages) {
     const latest = [];
     messages.forEach((m, i) => {
@@ -87,25 +86,24 @@ class Run {
     return latest;
   }
 
-  // Calls `see(message, number)` for all messages that were under way at some time between `from`
-  // and `to`.
-  messagesBetween(from, to, see) {
+  // Calls `visit(message, index)` for each message in flight at any time between `from` and `to`.
+  messagesBetween(from, to, visit) {
     const end = lowerBound(this.messages.length, (i) => this.messages[i][0], to);
     for (let block = 0; block << 8 < end; block++) {
-      if (this.latest[block] + this.typical < from) continue;
+      if (this.latest[block] + this.medianDelay < from) continue;
       for (let i = block << 8; i < Math.min(end, (block + 1) << 8); i++) {
         const m = this.messages[i];
-        if ((m[1] < 0 ? m[0] + this.typical : m[1]) >= from) see(m, i);
+        if ((m[1] < 0 ? m[0] + this.medianDelay : m[1]) >= from) visit(m, i);
       }
     }
   }
 
-  // All events in order of time, as [time, list, index].
+  // All events sorted by time, as [time, list, index].
   order() {
     const all = [];
     for (const list of ["messages", "places", "ops", "told", "marks"]) {
       this[list].forEach((row, i) => all.push([row[0], list, i]));
-      if (list === "ops") this.ops.forEach((row, i) => row[1] >= 0 && all.push([row[1], "answers", i]));
+      if (list === "ops") this.ops.forEach((row, i) => row[1] >= 0 && all.push([row[1], "responses", i]));
     }
     return all.sort((a, b) => a[0] - b[0]);
   }
@@ -114,13 +112,13 @@ class Run {
     return lowerBound(this.all.length, (i) => this.all[i][0], moment);
   }
 
-  // Text of one line about an entry of `all`.
+  // One-line description of an entry of `all`.
   line([, list, i]) {
     switch (list) {
       case "messages": {
         const [, , kind, from, to, term, index, entries, fate] = this.messages[i];
         const more = entries ? " +" + entries : "";
-        const end = fate ? " (" + FATES[fate] + ")" : "";
+        const end = fate ? " (" + DROP_REASONS[fate] + ")" : "";
         return `n${from + 1}→n${to + 1} ${this.kinds[kind].slice(3)} term ${term} index ${index}${more}${end}`;
       }
       case "places": {
@@ -131,9 +129,9 @@ class Run {
         const op = this.ops[i];
         return `c${op[2]}→n${op[3] + 1} ${op[6]}`;
       }
-      case "answers": {
+      case "responses": {
         const op = this.ops[i];
-        return `c${op[2]}←n${op[3] + 1} ${ENDS[op[4]]} rev ${op[5]} ${op[7]}`;
+        return `c${op[2]}←n${op[3] + 1} ${OUTCOMES[op[4]]} rev ${op[5]} ${op[7]}`;
       }
       case "told": {
         const [, watcher, node, revision, events] = this.told[i];
@@ -146,22 +144,22 @@ class Run {
     }
   }
 
-  // State of a member at a time.
+  // The state of a member at the given time.
   state(node, moment) {
-    const places = this.placesOf[node];
+    const places = this.statusesOf[node];
     const at = lowerBound(places.length, (i) => places[i][0], moment + 1) - 1;
-    const isUp = this.lives[node].some(([from, to]) => from <= moment && (moment < to || to === this.end));
+    const isUp = this.uptimes[node].some(([from, to]) => from <= moment && (moment < to || to === this.end));
     const isPaused = this.pauses.some(([from, to, who]) => who === node && from <= moment && moment < to);
     const cuts = this.cuts.filter(([from, to, a, b]) => from <= moment && (to < 0 || moment < to) && (a === node || b === node));
-    return { place: at < 0 ? null : places[at], isUp, isPaused, cuts };
+    return { status: at < 0 ? null : places[at], isUp, isPaused, cuts };
   }
 
-  // Name of machine `i` of a link. In the cluster tier, clients have links, too.
+  // The name of host `i` at one end of a link. In the cluster tier, clients have links too.
   host(i) {
     return i < Math.max(this.nodes, this.machines) ? "n" + (i + 1) : "c" + (i - this.machines);
   }
 
-  // A function that says whether an entry of `all` matches a search text.
+  // Returns a predicate that tests whether an entry of `all` matches a search query.
   matcher(query) {
     const words = query.trim().toLowerCase();
     const number = words.match(/^(term|t|index|i|revision|rev|r)\s*(\d+)$/);
@@ -177,7 +175,7 @@ class Run {
           return what === "t" ? p[3] === n : what === "i" ? p[5] === n || p[6] === n : p[7] === n;
         }
         if (what !== "r") return false;
-        return (list === "answers" && this.ops[i][5] === n) || (list === "told" && this.told[i][3] === n);
+        return (list === "responses" && this.ops[i][5] === n) || (list === "told" && this.told[i][3] === n);
       };
     }
     const key = /^[kl]\d+$/.test(words) ? `b"${words}"` : null;
@@ -185,7 +183,7 @@ class Run {
       const [, list, i] = entry;
       if (key) {
         const told = list === "told" && this.told[i][5].includes(key);
-        return told || (list === "ops" && this.ops[i][6].includes(key)) || (list === "answers" && this.ops[i][6].includes(key));
+        return told || (list === "ops" && this.ops[i][6].includes(key)) || (list === "responses" && this.ops[i][6].includes(key));
       }
       return this.line(entry).toLowerCase().includes(words);
     };

@@ -1,23 +1,23 @@
 "use strict";
-// Drawing of a run on a canvas: time goes from left to right, and every member, client and watcher
-// has a lane.
+// Draws a run on a canvas: time runs from left to right, with one lane for each member, client and
+// watcher.
 
 const LEFT = 76, TOP = 20;
-const OP_COLOUR = { done: null, refused: "refused", unknown: "unknown" };
-// With more arrows than these, they are drawn without heads, or without text.
-const HEADS_MAX = 1500, WORDS_MAX = 90;
+const OP_COLOUR = { ok: null, rejected: "refused", unknown: "unknown" };
+// Beyond these numbers of visible arrows, arrowheads and labels respectively are omitted.
+const HEADS_MAX = 1500, LABELS_MAX = 90;
 
-class Picture {
+class Timeline {
   constructor(run, canvas, overview) {
     Object.assign(this, { run, canvas, overview });
     this.view = [0, run.end];
     this.hidden = new Set();
     this.cursor = 0;
-    this.chosen = null;
+    this.selected = null;
     this.hits = [];
     this.readColours();
-    matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => { this.readColours(); this.ask(); });
-    new ResizeObserver(() => this.ask()).observe(canvas);
+    matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => { this.readColours(); this.requestDraw(); });
+    new ResizeObserver(() => this.requestDraw()).observe(canvas);
   }
 
   readColours() {
@@ -28,19 +28,19 @@ class Picture {
       "prop", "snap", "index", "commit"]) {
       this.colour[name] = style.getPropertyValue("--" + name).trim();
     }
-    this.overviewPicture = null;
+    this.overviewCache = null;
   }
 
-  ask() {
-    if (this.asked) return;
-    this.asked = true;
-    requestAnimationFrame(() => { this.asked = false; this.draw(); });
+  requestDraw() {
+    if (this.drawPending) return;
+    this.drawPending = true;
+    requestAnimationFrame(() => { this.drawPending = false; this.draw(); });
   }
 
   // Divides the height between the lanes. Members get most of it.
   layout() {
     const { run } = this, height = this.canvas.clientHeight - TOP - 6;
-    const others = run.askers.length * 3 + run.tellers.length * 2;
+    const others = run.clientIds.length * 3 + run.watcherIds.length * 2;
     const unit = Math.max(4, Math.min(11, height / (run.members.length * 9 + others)));
     this.lanes = [];
     let y = TOP;
@@ -51,8 +51,8 @@ class Picture {
     };
     const left = Math.max(unit * 9, Math.min(150, (height - others * unit) / Math.max(1, run.members.length)));
     for (const n of run.members) add("member", n, "n" + (n + 1), left / unit);
-    for (const c of run.askers) add("client", c, "client " + c, 3);
-    for (const w of run.tellers) add("watcher", w, "watcher " + w, 2);
+    for (const c of run.clientIds) add("client", c, "client " + c, 3);
+    for (const w of run.watcherIds) add("watcher", w, "watcher " + w, 2);
     this.bottom = y;
   }
 
@@ -84,10 +84,10 @@ class Picture {
     g.beginPath();
     g.rect(LEFT, 0, this.width - LEFT, canvas.clientHeight);
     g.clip();
-    [this.spine, this.terms] = [[], []];
+    [this.roleBands, this.terms] = [[], []];
     for (const lane of this.lanes) if (lane.kind === "member") this.member(lane);
     this.messages();
-    this.spines();
+    this.overlays();
     for (const lane of this.lanes) {
       if (lane.kind === "member") this.commits(lane);
       if (lane.kind === "client") this.client(lane);
@@ -110,30 +110,30 @@ class Picture {
   }
 
   // Draws a member's lane: its role and term as the background, and the times when it was down,
-  // paused or cut off.
+  // paused or partitioned.
   member(lane) {
     const { run, g, colour } = this, n = lane.number, [from, to] = this.view;
     const top = lane.y + 3, h = lane.h - 6;
     g.fillStyle = colour.panel;
     g.fillRect(LEFT, top, this.width, h);
-    for (const [start, end] of run.lives[n]) {
+    for (const [start, end] of run.uptimes[n]) {
       if (end < from || start > to) continue;
-      const places = run.placesOf[n];
+      const places = run.statusesOf[n];
       let at = Math.max(0, lowerBound(places.length, (i) => places[i][0], Math.max(start, from)) - 1);
       let last = null, since = start;
       const labels = [];
       const finish = (until) => {
         if (last === null) return;
         this.box(since, until, top, h, colour[ROLES[last[2]]]);
-        this.spine.push([since, until, lane.middle - 4, 8, colour[ROLES[last[2]]]]);
+        this.roleBands.push([since, until, lane.middle - 4, 8, colour[ROLES[last[2]]]]);
         labels.push([since, until, "term " + last[3]]);
       };
       for (; at < places.length && places[at][0] <= Math.min(end, to); at++) {
-        const place = places[at];
-        if (place[0] < start) continue;
-        if (last === null || last[2] !== place[2] || last[3] !== place[3]) {
-          finish(place[0]);
-          [last, since] = [place, last === null ? start : place[0]];
+        const status = places[at];
+        if (status[0] < start) continue;
+        if (last === null || last[2] !== status[2] || last[3] !== status[3]) {
+          finish(status[0]);
+          [last, since] = [status, last === null ? start : status[0]];
         }
       }
       if (last === null) last = places[Math.min(at, places.length - 1)] || null;
@@ -156,11 +156,11 @@ class Picture {
     }
   }
 
-  // Draws the terms above the arrows, and also the roles if there are many arrows, so that they are
-  // not hidden.
-  spines() {
-    const isCrowd = this.visible.length >= HEADS_MAX;
-    for (const [since, until, y, h, colour] of this.spine) if (isCrowd) this.box(since, until, y, h, colour);
+  // Draws the term labels on top of the arrows. If the arrows are dense, redraws the roles too, so
+  // that they stay visible.
+  overlays() {
+    const isDense = this.visible.length >= HEADS_MAX;
+    for (const [since, until, y, h, colour] of this.roleBands) if (isDense) this.box(since, until, y, h, colour);
     const { g, colour } = this;
     for (const [label, x, y] of this.terms) {
       g.globalAlpha = 0.75;
@@ -172,21 +172,21 @@ class Picture {
     }
   }
 
-  // Draws a dot where the commit index changed, with the index if there is space.
+  // Draws a dot where the commit index changed, labelled with the index if it fits.
   commits(lane) {
-    const { run, g, colour } = this, places = run.placesOf[lane.number];
+    const { run, g, colour } = this, places = run.statusesOf[lane.number];
     if (this.hidden.has("commits")) return;
     g.fillStyle = colour.commit;
     let last = -9, free = -9;
     for (let i = lowerBound(places.length, (i) => places[i][0], this.view[0]); i < places.length; i++) {
-      const place = places[i], x = this.x(place[0]);
-      if (place[0] > this.view[1]) break;
-      if ((i > 0 && places[i - 1][5] === place[5]) || x - last < 3) continue;
+      const status = places[i], x = this.x(status[0]);
+      if (status[0] > this.view[1]) break;
+      if ((i > 0 && places[i - 1][5] === status[5]) || x - last < 3) continue;
       last = x;
       g.beginPath();
       g.arc(x, lane.middle, 2.5, 0, 7);
       g.fill();
-      const text = String(place[5]), w = g.measureText(text).width;
+      const text = String(status[5]), w = g.measureText(text).width;
       if (x - w > free + 6 && lane.h > 40) {
         g.fillText(text, x - w - 5, lane.middle - 8);
         free = x;
@@ -197,7 +197,7 @@ class Picture {
   down(lane, top, h) {
     const { run, g, colour } = this;
     let last = 0;
-    for (const [start, end] of [...run.lives[lane.number], [run.end, run.end]]) {
+    for (const [start, end] of [...run.uptimes[lane.number], [run.end, run.end]]) {
       if (start > last && start > this.view[0] && last < this.view[1]) {
         this.box(last, start, top, h, colour.back);
         const left = Math.max(LEFT, this.x(last)), right = Math.min(this.width, this.x(start));
@@ -229,7 +229,7 @@ class Picture {
     run.messagesBetween(this.view[0], this.view[1], (m, i) => {
       const group = GROUPS[run.kinds[m[2]]] || "reply";
       if (this.hidden.has(run.kinds[m[2]]) || !(m[3] in lanes && m[4] in lanes)) return;
-      const x0 = this.x(m[0]), x1 = this.x(m[1] < 0 ? m[0] + run.typical : m[1]);
+      const x0 = this.x(m[0]), x1 = this.x(m[1] < 0 ? m[0] + run.medianDelay : m[1]);
       const dx = Math.min(4095, Math.round((x1 - x0) / coarse));
       const key = ((((m[2] * 16 + m[3]) * 16 + m[4]) * 2 + (m[8] ? 1 : 0)) * 8192 + Math.round(Math.max(-2000, x0) / coarse) + 2000) * 4096 + dx;
       if (seen.has(key)) return;
@@ -241,7 +241,7 @@ class Picture {
     for (const [m, , x0, x1, y0, y1, group] of visible) {
       const path = (paths[group] ||= { lines: new Path2D(), lost: new Path2D(), heads: new Path2D() });
       if (m[8]) {
-        // The arrow of a lost message ends before it reaches its lane.
+        // The arrow of a lost message stops short of the receiver's lane.
         const x = x0 + (x1 - x0) * 0.6, y = y0 + (y1 - y0) * 0.6;
         path.lost.moveTo(x0, y0);
         path.lost.lineTo(x, y);
@@ -256,7 +256,7 @@ class Picture {
     for (const group of ["beat", "reply", "append", "index", "prop", "vote", "snap"]) {
       const path = paths[group];
       if (!path) continue;
-      // Among many arrows, heartbeats are the least important and nearly transparent.
+      // When arrows are dense, heartbeats matter least and are drawn almost transparent.
       g.globalAlpha = group === "beat" && !hasHeads ? alpha / 4 : alpha;
       g.strokeStyle = g.fillStyle = this.colour[group];
       g.lineWidth = group === "snap" ? 2 : 1;
@@ -268,11 +268,11 @@ class Picture {
     }
     g.globalAlpha = 1;
     g.lineWidth = 1;
-    if (visible.length < WORDS_MAX) this.words(visible);
-    if (this.chosen && this.chosen[1] === "messages") this.emphasis(run.messages[this.chosen[2]], lanes);
+    if (visible.length < LABELS_MAX) this.messageLabels(visible);
+    if (this.selected && this.selected[1] === "messages") this.highlight(run.messages[this.selected[2]], lanes);
   }
 
-  words(visible) {
+  messageLabels(visible) {
     const { g, run } = this, taken = [];
     for (const [m, , x0, x1, y0, y1, group] of visible) {
       const text = run.kinds[m[2]].slice(3) + (m[6] ? " " + m[6] : "") + (m[7] ? "+" + m[7] : "");
@@ -284,20 +284,20 @@ class Picture {
     }
   }
 
-  emphasis(m, lanes) {
+  highlight(m, lanes) {
     const { g } = this;
     g.strokeStyle = this.colour.cursor;
     g.lineWidth = 3;
     g.beginPath();
     g.moveTo(this.x(m[0]), lanes[m[3]]);
-    g.lineTo(this.x(m[1] < 0 ? m[0] + this.run.typical : m[1]), lanes[m[4]]);
+    g.lineTo(this.x(m[1] < 0 ? m[0] + this.run.medianDelay : m[1]), lanes[m[4]]);
     g.stroke();
     g.lineWidth = 1;
   }
 
   opColour(op) {
     const isRead = op[6].startsWith("Get") || op[6].startsWith("Range");
-    return this.colour[OP_COLOUR[ENDS[op[4]]] || (isRead ? "read" : "write")];
+    return this.colour[OP_COLOUR[OUTCOMES[op[4]]] || (isRead ? "read" : "write")];
   }
 
   client(lane) {
@@ -309,7 +309,7 @@ class Picture {
       const end = op[1] < 0 ? run.end : op[1];
       if (op[2] !== lane.number || end < from || op[0] > to) return;
       const x = this.x(op[0]), w = Math.max(2, this.x(end) - x);
-      const isHit = this.chosen && this.chosen[1] === "ops" && this.chosen[2] === i;
+      const isHit = this.selected && this.selected[1] === "ops" && this.selected[2] === i;
       g.fillStyle = this.opColour(op);
       g.globalAlpha = isHit ? 1 : 0.82;
       g.fillRect(x, lane.y + 4, w, lane.h - 8);
@@ -348,22 +348,22 @@ class Picture {
     }
   }
 
-  // Draws faults and similar events as signs on the lanes. Those of all members are at the top.
+  // Draws faults and similar events as markers on the lanes. Cluster-wide events go at the top.
   marks() {
     const { run, g, colour } = this, [from, to] = this.view;
-    const signs = { "power off": "▼", killed: "✖", ended: "◼", failed: "⚠", fault: "⚡", start: "▲", "start cut short": "△",
+    const markers = { "power off": "▼", killed: "✖", ended: "◼", failed: "⚠", fault: "⚡", start: "▲", "start cut short": "△",
       snapshot: "▣", heal: "✚", mend: "∞" };
     g.textAlign = "center";
     g.font = '13px "DejaVu Sans", system-ui, sans-serif';
     const taken = {};
     for (let i = lowerBound(run.marks.length, (i) => run.marks[i][0], from); i < run.marks.length && run.marks[i][0] <= to; i++) {
-      const [at, node, kind] = run.marks[i], sign = signs[kind], x = this.x(at);
-      if (!sign || this.hidden.has(kind) || x - (taken[node + kind] || -99) < 9) continue;
+      const [at, node, kind] = run.marks[i], marker = markers[kind], x = this.x(at);
+      if (!marker || this.hidden.has(kind) || x - (taken[node + kind] || -99) < 9) continue;
       taken[node + kind] = x;
       const lane = node >= 0 && this.lane("member", node);
       const isBad = !["start", "snapshot", "heal", "mend"].includes(kind);
       g.fillStyle = isBad ? colour.bad : colour.text;
-      g.fillText(sign, x, lane ? lane.y + lane.h - 13 : TOP - 6);
+      g.fillText(marker, x, lane ? lane.y + lane.h - 13 : TOP - 6);
     }
     g.textAlign = "left";
     g.font = '11px system-ui, "DejaVu Sans", sans-serif';
@@ -385,7 +385,7 @@ class Picture {
       g.lineTo(x + w / 2, lane.y);
       g.fill();
     }
-    for (const i of run.wrongly) {
+    for (const i of run.badResponses) {
       const [at, watcher] = run.told[i], lane = this.lane("watcher", watcher);
       if (!lane) continue;
       const x = this.x(at);
@@ -396,7 +396,7 @@ class Picture {
       g.lineTo(x, lane.y - 1);
       g.fill();
     }
-    if (!run.failing.length && !run.wrongly.length) {
+    if (!run.failing.length && !run.badResponses.length) {
       const x = this.x(run.end);
       g.beginPath();
       g.moveTo(x, TOP);
@@ -426,10 +426,10 @@ class Picture {
       g.font = (lane.kind === "member" ? "bold 13px" : "11px") + ' system-ui, "DejaVu Sans", sans-serif';
       g.fillText(lane.name, 8, lane.middle);
       if (lane.kind !== "member") continue;
-      const { place, isUp } = run.state(lane.number, this.cursor);
+      const { status, isUp } = run.state(lane.number, this.cursor);
       g.font = '10px system-ui, "DejaVu Sans", sans-serif';
       g.fillStyle = colour.faint;
-      g.fillText(isUp && place ? ROLES[place[2]] : "down", 8, lane.middle + 14);
+      g.fillText(isUp && status ? ROLES[status[2]] : "down", 8, lane.middle + 14);
     }
     g.font = '11px system-ui, "DejaVu Sans", sans-serif';
   }
@@ -447,47 +447,46 @@ class Picture {
     }
   }
 
-  // Draws the overview of the whole run, once: how much happens, when members are down, and where
-  // the window is.
+  // Draws the overview of the whole run: event density and outages, which are rendered once and
+  // cached, and the current viewport.
   drawOverview() {
     const { run, overview, colour } = this, ratio = devicePixelRatio || 1;
     const width = overview.clientWidth, height = overview.clientHeight;
     if (width <= LEFT || height === 0) return;
-    if (!this.overviewPicture || this.overviewWidth !== width) {
+    if (!this.overviewCache || this.overviewWidth !== width) {
       const bins = new Float64Array(Math.max(1, width - LEFT));
       const bin = (t) => Math.min(bins.length - 1, Math.floor((t / Math.max(1, run.end)) * bins.length));
       for (const entry of run.all) bins[bin(entry[0])] += 1;
       const most = Math.max(1, ...bins);
-      this.overviewPicture = document.createElement("canvas");
-      [this.overviewPicture.width, this.overviewPicture.height] = [width * ratio, height * ratio];
-      const g = this.overviewPicture.getContext("2d");
+      this.overviewCache = document.createElement("canvas");
+      [this.overviewCache.width, this.overviewCache.height] = [width * ratio, height * ratio];
+      const g = this.overviewCache.getContext("2d");
       g.scale(ratio, ratio);
       g.fillStyle = colour.panel;
       g.fillRect(0, 0, width, height);
-      const place = (t) => LEFT + (t / Math.max(1, run.end)) * (width - LEFT);
+      const xOf = (t) => LEFT + (t / Math.max(1, run.end)) * (width - LEFT);
       g.fillStyle = colour.reply;
-      // The height grows with the square root. Otherwise, one busy moment would make all others
-      // look idle.
+      // Square-root scale: otherwise one burst would make the rest of the run look idle.
       const tall = (n) => Math.sqrt(n / most) * (height - 16);
       bins.forEach((n, i) => g.fillRect(LEFT + i, height - tall(n), 1, tall(n)));
       g.fillStyle = colour.cut;
-      for (const [from, to] of run.cuts) g.fillRect(place(from), 2, Math.max(1, place(to < 0 ? run.end : to) - place(from)), 3);
+      for (const [from, to] of run.cuts) g.fillRect(xOf(from), 2, Math.max(1, xOf(to < 0 ? run.end : to) - xOf(from)), 3);
       for (const [at, , kind] of run.marks) {
-        if (["power off", "killed", "failed"].includes(kind)) g.fillRect(place(at), 6, 2, 8);
+        if (["power off", "killed", "failed"].includes(kind)) g.fillRect(xOf(at), 6, 2, 8);
       }
       g.fillStyle = colour.bad;
-      for (const i of run.failing) g.fillRect(place(run.ops[i][0]) - 1, 0, 3, height);
-      for (const i of run.wrongly) g.fillRect(place(run.told[i][0]) - 1, 0, 3, height);
+      for (const i of run.failing) g.fillRect(xOf(run.ops[i][0]) - 1, 0, 3, height);
+      for (const i of run.badResponses) g.fillRect(xOf(run.told[i][0]) - 1, 0, 3, height);
       this.overviewWidth = width;
     }
     [overview.width, overview.height] = [width * ratio, height * ratio];
     const g = overview.getContext("2d");
-    g.drawImage(this.overviewPicture, 0, 0);
+    g.drawImage(this.overviewCache, 0, 0);
     g.scale(ratio, ratio);
-    const place = (t) => LEFT + (t / Math.max(1, run.end)) * (width - LEFT);
+    const xOf = (t) => LEFT + (t / Math.max(1, run.end)) * (width - LEFT);
     g.strokeStyle = colour.cursor;
     g.lineWidth = 2;
-    g.strokeRect(place(this.view[0]), 1, Math.max(3, place(this.view[1]) - place(this.view[0])), height - 2);
+    g.strokeRect(xOf(this.view[0]), 1, Math.max(3, xOf(this.view[1]) - xOf(this.view[0])), height - 2);
   }
 }
 
@@ -500,7 +499,7 @@ function head(path, x0, y0, x1, y1) {
 }
 
 // Short form of a request, such as "put k1".
-function short(question) {
-  const word = question.match(/^\w+/), key = question.match(/key: b"(\w+)"/);
+function short(request) {
+  const word = request.match(/^\w+/), key = request.match(/key: b"(\w+)"/);
   return (word ? word[0].toLowerCase() : "") + (key ? " " + key[1] : "");
 }
