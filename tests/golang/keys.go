@@ -26,7 +26,7 @@ func keys(s *suite) {
 		clientv3.WithSort(clientv3.SortByValue, clientv3.SortDescend))
 	must("get", err)
 	equal("the first by value", string(all.Kvs[0].Key), "key/1")
-	equal("of how many", all.Count, 9)
+	equal("total count", all.Count, 9)
 	check("there is more", all.More)
 	old, err := s.client.Get(s.ctx, "key/1", clientv3.WithRev(first.Header.Revision))
 	must("get of an old revision", err)
@@ -37,12 +37,12 @@ func keys(s *suite) {
 	gone, err := s.client.Delete(s.ctx, "key/2", clientv3.WithRange("key/5"), clientv3.WithPrevKV())
 	must("delete", err)
 	equal("deleted", gone.Deleted, 3)
-	equal("what was there", string(gone.PrevKvs[2].Value), "6")
+	equal("deleted value", string(gone.PrevKvs[2].Value), "6")
 
 	_, err = s.client.Compact(s.ctx, again.Header.Revision, clientv3.WithCompactPhysical())
 	must("compact", err)
 	_, err = s.client.Get(s.ctx, "key/1", clientv3.WithRev(first.Header.Revision))
-	equal("behind a compaction", err, rpctypes.ErrCompacted)
+	equal("compacted revision", err, rpctypes.ErrCompacted)
 	_, err = s.client.Get(s.ctx, "key/1", clientv3.WithRev(1<<40))
 	equal("in the future", err, rpctypes.ErrFutureRev)
 	_, err = s.client.Put(s.ctx, "", "x")
@@ -95,7 +95,7 @@ func wrappers(s *suite) {
 	for i := 0; i < 20; i++ {
 		put, err := s.client.Put(s.ctx, "ordered", fmt.Sprint(i))
 		must("put", err)
-		// After a linearizable read no older revision may be seen, whichever member answers.
+		// After a linearizable read no older revision may be seen, whichever member responds.
 		_, err = ordered.Get(s.ctx, "ordered")
 		must("get", err)
 		local, err := ordered.Get(s.ctx, "ordered", clientv3.WithSerializable())

@@ -8,10 +8,10 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// load writes new keys, one after the other, and watches them, until a line on standard input ends
-// it. Meanwhile, members may be replaced: the client updates its list of members now and then.
-// Every event must come exactly once. For each put that had to be repeated, a line is printed with
-// the time when it began (Unix time, in milliseconds).
+// load writes new keys sequentially and watches them, until it reads a line on standard input.
+// Members may be replaced meanwhile: the client periodically syncs its endpoints. Every event must
+// be delivered exactly once. For each put that had to be retried, it prints a line with the put's
+// start time (Unix time in milliseconds).
 func load(s *suite) {
 	over := make(chan struct{})
 	go func() {
@@ -21,7 +21,7 @@ func load(s *suite) {
 	}()
 	ctx := clientv3.WithRequireLeader(s.ctx)
 	channel := s.client.Watch(ctx, "load/", clientv3.WithPrefix(), clientv3.WithCreatedNotify())
-	check("created is told", (<-channel).Created)
+	check("created notification", (<-channel).Created)
 	var want []string
 	for running := true; running; {
 		key := fmt.Sprintf("load/%06d", len(want))
@@ -33,7 +33,7 @@ func load(s *suite) {
 			}
 			must("in time", s.ctx.Err())
 			fmt.Printf("%d failed at first, after %v: %v\n", began.UnixMilli(), time.Since(began), err)
-			// The put may have happened. Then it must not be repeated.
+			// The put may have been applied, in which case it must not be retried.
 			answer, err := s.client.Get(s.ctx, key)
 			if err == nil && answer.Count == 1 {
 				break

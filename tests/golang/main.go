@@ -1,12 +1,12 @@
-// Command golang uses the official Go client as programs do, with the given endpoints. It ends with
-// status 0 if every answer was right. It asks the process that started it for faults, with a line
-// "please WHAT" on standard output, and waits for a line on standard input. `please crash` kills a
-// member (the leader, of three), and `please revive` starts it again. `please stall` pauses two of
-// three members, until `please go on`.
+// Command golang exercises the official Go client against the given endpoints, as an application
+// would. It exits with status 0 if every response was correct. To request a fault from its parent
+// process, it prints "please WHAT" on standard output and waits for a line on standard input.
+// `please crash` kills a member (the leader, if there are three), and `please revive` restarts it.
+// `please stall` pauses two of three members until `please go on`.
 //
-// The second argument selects another task. `load` writes until it is told to stop. `once` only
-// looks for writes that happened twice. With `through`, the single endpoint forwards calls to a
-// cluster, and no member is asked directly.
+// The second argument selects another mode. `load` writes until it is told to stop. `once` only
+// checks for writes that were applied twice. With `through`, the single endpoint is a proxy for a
+// cluster, and no member is contacted directly.
 package main
 
 import (
@@ -21,7 +21,7 @@ import (
 	"go.uber.org/zap"
 )
 
-// suite is the state that all parts share.
+// suite is the state shared by all test cases.
 type suite struct {
 	endpoints []string
 	through   bool
@@ -88,11 +88,11 @@ func (s *suite) dial() *clientv3.Client {
 	return client
 }
 
-// please asks for a fault, and returns after it has happened.
+// please requests a fault, and returns once it has been injected.
 func (s *suite) please(what string) {
 	fmt.Println("please", what)
 	_, err := s.answers.ReadString('\n')
-	must("the answer to "+what, err)
+	must("the response to "+what, err)
 }
 
 func must(what string, err error) {
@@ -101,7 +101,7 @@ func must(what string, err error) {
 	}
 }
 
-// equal compares two values by the text that Go prints for them.
+// equal compares two values by their formatted strings.
 func equal(what string, got, want any) {
 	if g, w := fmt.Sprint(got), fmt.Sprint(want); g != w {
 		fail("%s: got %s, want %s", what, g, w)

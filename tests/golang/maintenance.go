@@ -61,7 +61,7 @@ func maintenance(s *suite) {
 	equal("no such member", err, rpctypes.ErrMemberNotFound)
 	added, err := s.client.MemberAddAsLearner(s.ctx, []string{"http://127.0.0.1:1"})
 	for err == rpctypes.ErrUnhealthy && s.ctx.Err() == nil {
-		// The addition is refused until the members have been connected for five seconds.
+		// MemberAdd is rejected until the members have been connected for five seconds.
 		time.Sleep(50 * time.Millisecond)
 		added, err = s.client.MemberAddAsLearner(s.ctx, []string{"http://127.0.0.1:1"})
 	}

@@ -10,9 +10,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// once writes each key a single time, with less time than the members take, because two of three
-// members are paused again and again. The client repeats a write if it was told that it did not
-// happen. A key with two versions was written twice by one call.
+// once writes each key once, with a timeout that is too short, because two of three members are
+// paused repeatedly. The client retries a write if the error says that it was not applied. A key
+// with two versions was written twice by one call.
 func once(s *suite) {
 	const (
 		writers  = 16

@@ -28,22 +28,22 @@ func leases(s *suite) {
 	must("revoke", err)
 	gone, err := s.client.Get(s.ctx, "leased")
 	must("get", err)
-	equal("the key went along", gone.Count, 0)
+	equal("the key is deleted with its lease", gone.Count, 0)
 	equal("in one revision", gone.Header.Revision, revoked.Header.Revision)
 	_, err = s.client.Revoke(s.ctx, lease.ID)
 	equal("revoked twice", err, rpctypes.ErrLeaseNotFound)
 	_, err = s.client.KeepAliveOnce(s.ctx, lease.ID)
-	equal("kept alive behind its end", err, rpctypes.ErrLeaseNotFound)
+	equal("keepalive after revocation", err, rpctypes.ErrLeaseNotFound)
 	left, err = s.client.TimeToLive(s.ctx, lease.ID)
 	must("time to live", err)
-	equal("behind its end", left.TTL, -1)
+	equal("TTL after revocation", left.TTL, -1)
 
 	short, err := s.client.Grant(s.ctx, 1)
 	must("grant", err)
 	put, err := s.client.Put(s.ctx, "brief", "x", clientv3.WithLease(short.ID))
 	must("put", err)
 	channel := s.client.Watch(s.ctx, "brief", clientv3.WithRev(put.Header.Revision+1))
-	equal("it runs out", next("expiry", channel, 1), []string{"DELETE brief="})
+	equal("the lease expires", next("expiry", channel, 1), []string{"DELETE brief="})
 }
 
 func (s *suite) session(client *clientv3.Client) *concurrency.Session {
@@ -66,14 +66,14 @@ func mutex(s *suite) {
 	go func() { locked <- m2.Lock(s.ctx) }()
 	must("unlock", m1.Unlock(s.ctx))
 	must("then the other's", <-locked)
-	// The end of the session releases the lock.
+	// Closing the session releases the lock.
 	go func() { locked <- m1.Lock(s.ctx) }()
-	must("the end of a session", two.Close())
+	must("closing a session", two.Close())
 	must("then it is free", <-locked)
 	must("unlock", m1.Unlock(s.ctx))
-	must("the end of a session", one.Close())
+	must("closing a session", one.Close())
 
-	// Many clients want the lock at the same time, and only one may hold it.
+	// Many clients contend for the lock, and only one may hold it.
 	var wg sync.WaitGroup
 	inside, total := 0, 0
 	for i := 0; i < 8; i++ {
@@ -118,8 +118,8 @@ func election(s *suite) {
 	for range observed {
 	}
 	must("resign", e2.Resign(s.ctx))
-	must("the end of a session", one.Close())
-	must("the end of a session", two.Close())
+	must("closing a session", one.Close())
+	must("closing a session", two.Close())
 }
 
 func stm(s *suite) {
@@ -136,9 +136,9 @@ func stm(s *suite) {
 			defer wg.Done()
 			for i := 0; i < 5; i++ {
 				err := error(rpctypes.ErrFutureRev)
-				// Later reads ask another member for the revision of the first one, and that member may be
-				// behind. A real etcd refuses this as often, and the library leaves it to its caller to repeat
-				// the transaction.
+				// Later reads request the first read's revision from another member, which may be lagging.
+				// etcd rejects these just as often, and the library leaves it to the caller to retry the
+				// transaction.
 				for err == rpctypes.ErrFutureRev {
 					_, err = concurrency.NewSTM(s.client, func(t concurrency.STM) error {
 						var from, to int

@@ -9,7 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// next reads `count` events of a watch, as text.
+// next reads `count` events from a watch, as strings.
 func next(what string, channel clientv3.WatchChan, count int) []string {
 	var events []string
 	for len(events) < count {
@@ -35,7 +35,7 @@ func watches(s *suite) {
 	deletes := s.client.Watch(ctx, "watch/", clientv3.WithPrefix(), clientv3.WithFilterPut(), clientv3.WithRev(first.Header.Revision))
 	fresh := s.client.Watch(ctx, "watch/fresh", clientv3.WithCreatedNotify())
 	created := <-fresh
-	check("created is told", created.Created)
+	check("created notification", created.Created)
 	_, err = s.client.Put(s.ctx, "watch/a", "2")
 	must("put", err)
 	_, err = s.client.Delete(s.ctx, "watch/a")
@@ -66,14 +66,13 @@ func watches(s *suite) {
 
 	old := s.client.Watch(s.ctx, "watch/a", clientv3.WithRev(1))
 	answer := <-old
-	equal("behind a compaction", answer.Err(), rpctypes.ErrCompacted)
-	check("the revision to go on from", answer.CompactRevision > 1)
+	equal("compacted revision", answer.Err(), rpctypes.ErrCompacted)
+	check("the revision to resume from", answer.CompactRevision > 1)
 	_, open := <-old
-	check("and the end", !open)
+	check("the channel is closed", !open)
 }
 
-// fragments checks that the client joins the pieces of a revision that is larger than a message may
-// be.
+// fragments checks that the client reassembles a revision that exceeds the maximum message size.
 func fragments(s *suite) {
 	ctx, cancel := context.WithCancel(clientv3.WithRequireLeader(s.ctx))
 	defer cancel()
@@ -91,8 +90,8 @@ func fragments(s *suite) {
 	equal("deletes at once", len(next("fragments", channel, 5)), 5)
 }
 
-// crash checks that a watch and a lease survive the member at which they were opened, and that no
-// event is lost or repeated.
+// crash checks that a watch and a lease survive a crash of the member that they were created on,
+// and that no event is lost or duplicated.
 func crash(s *suite) {
 	lease, err := s.client.Grant(s.ctx, 30)
 	must("grant", err)
@@ -110,8 +109,8 @@ func crash(s *suite) {
 	var want []string
 	for i := 1; i <= 20; i++ {
 		key := fmt.Sprintf("crash/%d", i)
-		// The client does not repeat a failed put, because it may have happened. Here, it does no harm to
-		// repeat it.
+		// The client does not retry a failed put, because it may have been applied. Here, a retry is
+		// safe.
 		for {
 			_, err = s.client.Put(s.ctx, key, "x")
 			if err == nil {
@@ -126,7 +125,7 @@ func crash(s *suite) {
 		want = append(want, fmt.Sprintf("PUT %s=x", key))
 	}
 	got := next("after", channel, len(want))
-	// A put that failed for the client may still have happened. Then the key was written twice, with
+	// A put that returned an error may still have been applied. The key was then written twice, at
 	// two revisions.
 	equal("after", strings.Join(unique(got), "\n"), strings.Join(want, "\n"))
 	if !isAlone {
@@ -135,7 +134,7 @@ func crash(s *suite) {
 	for len(alive) > 0 {
 		<-alive
 	}
-	check("kept alive behind the crash", <-alive != nil)
+	check("keepalive after the crash", <-alive != nil)
 	left, err := s.client.TimeToLive(s.ctx, lease.ID, clientv3.WithAttachedKeys())
 	must("time to live", err)
 	check("the lease is there", left.TTL > 0 && len(left.Keys) == 1)
