@@ -32,7 +32,7 @@ func main() {
 	}
 	fmt.Println(string(found.Kvs[0].Value))
 
-	// From the revision after the first write: nothing is missed, however late the watch begins.
+	// Start at the revision after the first write, so that no event is missed if the watch is established late.
 	changes := client.Watch(ctx, "greeting", clientv3.WithRev(written.Header.Revision+1))
 	if _, err := client.Put(ctx, "greeting", "hello again"); err != nil {
 		log.Fatal(err)
