@@ -1,5 +1,5 @@
 #!/bin/sh
-# Leader election: of several programs one works, and another takes over when it stops.
+# Leader election: one candidate is active, and another takes over when it stops.
 # Environment: ENDPOINTS (127.0.0.1:2379), CTL (nornctl, or etcdctl)
 set -eu
 CTL=${CTL:-nornctl}
@@ -10,8 +10,8 @@ anna='' bert=''
 trap 'kill $anna $bert 2>/dev/null || true; rm -r "$dir"' EXIT
 mkfifo "$dir/anna" "$dir/bert"
 
-# `elect` prints a key and the candidate's name when it has won, and leads until it is stopped.
-elected() { # CANDIDATE: waits until it leads
+# `elect` prints a key and the candidate's name once elected, and stays leader until it is stopped.
+elected() { # CANDIDATE: blocks until it is elected
   { read -r _key && read -r name; } <"$dir/$1"
   echo "$name leads"
 }
@@ -23,9 +23,9 @@ elected anna
 $CTL elect scheduler bert >"$dir/bert" &
 bert=$!
 
-# A leader that stops resigns. One that crashes is replaced when its lease has run out, after 60 seconds.
+# A leader resigns on shutdown. After a crash, it is replaced when its lease expires, within 60 seconds.
 kill "$anna"
 elected bert
 
-# Anybody can ask who leads: the candidate that has waited longest.
+# Any client can look up the leader: it is the candidate with the lowest create revision.
 echo "asked: $($CTL get scheduler/ --prefix --sort-by=CREATE --order=ASCEND --limit=1 --print-value-only)"

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Load balancing: requests go in turn to the servers that are registered at the moment.
+# Load balancing: requests are distributed round-robin over the registered servers.
 # Environment: ENDPOINTS (127.0.0.1:2379), CTL (nornctl, or etcdctl)
 set -eu
 CTL=${CTL:-nornctl}
@@ -13,8 +13,8 @@ register() { # ADDRESS
 
 turn=0
 send() { # REQUEST
-  # A busy client would keep this list in memory, and update it by a watch.
-  # shellcheck disable=SC2046 # One word for each server is what we want.
+  # A busy client would cache this list, and update it with a watch.
+  # shellcheck disable=SC2046 # Word splitting is intended: one argument per server.
   set -- "$1" $($CTL get backends/ --prefix --print-value-only)
   request=$1
   shift

@@ -1,13 +1,13 @@
 #!/bin/sh
-# Locks: five workers change the same number, one at a time.
+# Locks: five workers increment a shared counter under a distributed lock.
 # Environment: ENDPOINTS (127.0.0.1:2379), CTL (nornctl, or etcdctl)
 set -eu
 CTL=${CTL:-nornctl}
 export ETCDCTL_ENDPOINTS="${ENDPOINTS:-${ETCDCTL_ENDPOINTS:-127.0.0.1:2379}}"
 export CTL
 
-# What a worker does while it holds the lock. A worker that was paused for too long may have lost the lock without knowing it. So the
-# change is made only if the key of the lock still exists.
+# The critical section. A worker that was paused may have lost the lock without noticing, so the write is fenced: it succeeds only if
+# the lock's key still exists.
 work='
   count=$($CTL get count --print-value-only)
   $CTL txn >/dev/null <<END

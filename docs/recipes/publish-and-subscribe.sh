@@ -1,5 +1,5 @@
 #!/bin/sh
-# Publish and subscribe: every subscriber gets every message, in order, also those that were sent while it was away.
+# Publish and subscribe: every subscriber receives every message in order, including those published while it was offline.
 # Environment: ENDPOINTS (127.0.0.1:2379), CTL (nornctl, or etcdctl)
 set -eu
 CTL=${CTL:-nornctl}
@@ -14,7 +14,7 @@ publish() { # MESSAGE
   $CTL put topics/news "$1" >/dev/null
 }
 
-# Prints the messages since a revision.
+# Prints COUNT messages, starting at REVISION.
 subscribe() { # NAME REVISION COUNT
   mkfifo "$dir/$1"
   $CTL watch topics/news --rev="$2" >"$dir/$1" &

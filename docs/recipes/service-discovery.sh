@@ -1,5 +1,5 @@
 #!/bin/sh
-# Service discovery: servers register under a prefix, and are forgotten when they stop.
+# Service discovery: servers register under a prefix, and are deregistered when they stop.
 # Environment: ENDPOINTS (127.0.0.1:2379), CTL (nornctl, or etcdctl)
 set -eu
 CTL=${CTL:-nornctl}
@@ -8,7 +8,7 @@ export ETCDCTL_ENDPOINTS="${ENDPOINTS:-${ETCDCTL_ENDPOINTS:-127.0.0.1:2379}}"
 renewing=
 trap 'kill $renewing 2>/dev/null || true' EXIT
 
-# The entry stays for as long as the lease is renewed.
+# The key exists for as long as its lease is kept alive.
 register() { # NAME ADDRESS
   lease=$($CTL lease grant 10 | cut -d ' ' -f 2)
   $CTL put "services/web/$1" "$2" --lease="$lease" >/dev/null
@@ -26,7 +26,7 @@ register web-2 10.0.0.2:8080
 echo "registered:"
 servers
 
-# A server that stops gives its lease back. One that crashes no longer renews it, and is forgotten after ten seconds.
+# A server revokes its lease on shutdown. After a crash, the lease expires within ten seconds.
 $CTL lease revoke "$lease_1" >/dev/null
 echo "after web-1 has stopped:"
 servers

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Shared configuration: programs read their settings, are told of changes, and change them without overwriting each other.
+# Shared configuration: clients read settings, watch them, and update them with compare-and-swap.
 # Environment: ENDPOINTS (127.0.0.1:2379), CTL (nornctl, or etcdctl)
 set -eu
 CTL=${CTL:-nornctl}
@@ -13,7 +13,7 @@ settings() {
   $CTL get config/ --prefix | paste -d = - -
 }
 
-# A transaction has three parts with an empty line behind each: conditions, what to do if they hold, and what to do if not.
+# A transaction has three sections, each followed by an empty line: comparisons, requests on success, and requests on failure.
 $CTL txn >/dev/null <<END
 
 put config/color blue
@@ -24,13 +24,13 @@ END
 echo "settings:"
 settings
 
-# The watch begins right behind the revision that was read, so no change is missed in between.
+# The watch starts right after the revision that was read, so it misses no update.
 revision=$($CTL get config/ --prefix -w json | sed 's/.*"revision":\([0-9]*\).*/\1/')
 mkfifo "$dir/changes"
 $CTL watch config/ --prefix --rev=$((revision + 1)) >"$dir/changes" &
 watch=$!
 
-# Two changes of what was read at this revision: only the first one is accepted.
+# Two updates based on the same revision: only the first succeeds.
 for limit in 20 30; do
   answer=$($CTL txn <<END
 mod("config/limit") < "$((revision + 1))"

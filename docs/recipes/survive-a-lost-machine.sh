@@ -1,6 +1,6 @@
 #!/bin/sh
-# A cluster that survives the loss of a machine: starts three members, kills one, writes on, and brings it back.
-# Arguments: a client port and a peer port for each of the three (12379 12380 22379 22380 32379 32380)
+# Failover: starts three members, kills one, keeps writing, and restarts it.
+# Arguments: a client port and a peer port for each member (12379 12380 22379 22380 32379 32380)
 # Environment: CTL (nornctl, or etcdctl), NORND (nornd)
 set -eu
 CTL=${CTL:-nornctl}
@@ -20,7 +20,7 @@ start() { # NAME CLIENT_PORT PEER_PORT
     --listen-peer-urls "http://127.0.0.1:$3" --initial-advertise-peer-urls "http://127.0.0.1:$3" 2>>"$dir/$1.log" &
 }
 
-# A client tries again while there is no leader. Repeating a put does no harm.
+# Retries while there is no leader. That is safe here, because these puts are idempotent.
 put() { # KEY VALUE
   until $CTL put "$1" "$2" >/dev/null 2>&1; do sleep 0.1; done
 }

@@ -1,11 +1,11 @@
 #!/bin/sh
-# Unique names and ids: nobody gets a name that is taken, or a number that somebody else has.
+# Unique names and IDs: transactions ensure that no name or number is allocated twice.
 # Environment: ENDPOINTS (127.0.0.1:2379), CTL (nornctl, or etcdctl)
 set -eu
 CTL=${CTL:-nornctl}
 export ETCDCTL_ENDPOINTS="${ENDPOINTS:-${ETCDCTL_ENDPOINTS:-127.0.0.1:2379}}"
 
-# A key that does not exist was created at revision 0.
+# A key that does not exist has a create revision of 0.
 claim() { # NAME OWNER
   answer=$($CTL txn <<END
 create("names/$1") = "0"
@@ -22,7 +22,7 @@ END
   esac
 }
 
-# The next number: one more than the last, if nobody else has changed that meanwhile. Otherwise, try again.
+# Increments the counter with compare-and-swap, and retries on a conflict.
 next() { # COUNTER
   while :; do
     last=$($CTL get "ids/$1" -w fields)
@@ -46,7 +46,7 @@ END
 claim alice user-1
 claim alice user-2
 
-# Five at the same time.
+# Five concurrent clients.
 for _customer in 1 2 3 4 5; do
   next invoice &
 done | sort
