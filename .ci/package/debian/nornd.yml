@@ -1,4 +1,4 @@
-# The settings of this member. Every flag of nornd can stand here without its dashes: see `man nornd`.
+# Configuration of this member. The keys are the flags of nornd without the leading dashes: see `man nornd`.
 name: default
 data-dir: /var/lib/norn/default.etcd
 listen-client-urls: http://localhost:2379
