@@ -1,15 +1,25 @@
-# Alert rules for Prometheus. They expect that one scrape job covers the members of one cluster.
+# Prometheus alerting rules. They assume one scrape job per cluster.
 groups:
   - name: norn-cluster
     rules:
+      - alert: NornClusterDown
+        # The other rules need metrics from a member. This one fires for up to a day after the last successful scrape.
+        expr: count by (job) (last_over_time(etcd_server_has_leader[1d])) unless count by (job) (etcd_server_has_leader)
+        for: 3m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }}: no member is reporting metrics"
+          description: "All members are down, or Prometheus cannot reach them."
+
       - alert: NornNoLeader
         expr: etcd_server_has_leader == 0
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} knows no leader"
-          description: "This member cannot serve writes or linearizable reads. Check whether a majority of the members runs, and whether they reach each other."
+          summary: "{{ $labels.instance }} has no leader"
+          description: "This member cannot serve writes or linearizable reads. Check that a quorum of members is running, and that there is no network partition."
 
       - alert: NornMemberMissing
         expr: count by (job) (etcd_server_has_leader) < max by (job) (sum by (job, instance) (etcd_network_known_peers))
@@ -18,17 +28,17 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.job }}: only {{ $value }} members report metrics"
-          description: "The cluster has more members than Prometheus can reach. Start the missing member, or replace it."
+          description: "The cluster has more members than Prometheus can scrape. Start the missing member, or replace it."
 
       - alert: NornMemberCutOff
-        # (What is known of a removed member stays at 0, but it is no longer one of the known peers.)
+        # A removed member's series stays at 0, so the rule is restricted to known peers.
         expr: etcd_network_active_peers == 0 and on (job, instance, Local, Remote) etcd_network_known_peers > 0
         for: 3m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has lost the connection to member {{ $labels.Remote }}"
-          description: "Check the network between the two, and the log of both."
+          summary: "{{ $labels.instance }} has lost its connection to peer {{ $labels.Remote }}"
+          description: "Check for a network partition between the two members, and read both logs."
 
       - alert: NornLeaderChangesOften
         expr: increase(etcd_server_leader_changes_seen_total[15m]) > 3
@@ -36,8 +46,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has seen {{ $value | humanize }} changes of the leader in 15 minutes"
-          description: "Each change holds writes up. Usual causes are a slow disk, a busy machine, or an election timeout that is too short for the network."
+          summary: "{{ $labels.instance }} has seen {{ $value | humanize }} leader changes in 15 minutes"
+          description: "Each election delays writes. Common causes are a slow disk, CPU starvation, or an election timeout that is too short for the network."
 
       - alert: NornMembersSlowToAnswer
         expr: histogram_quantile(0.99, sum by (job, instance, To, le) (rate(etcd_network_peer_round_trip_time_seconds_bucket[10m]))) > 0.15
@@ -45,8 +55,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: the way to member {{ $labels.To }} and back takes {{ $value | humanizeDuration }}"
-          description: "Every write waits for a majority of the members. Look at the network between them."
+          summary: "{{ $labels.instance }}: p99 round-trip time to peer {{ $labels.To }} is {{ $value | humanizeDuration }}"
+          description: "Every write waits for a quorum. Check the network latency between the members."
 
   - name: norn-requests
     rules:
@@ -56,19 +66,19 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: {{ $value | humanize }} writes failed in 15 minutes"
-          description: "Writes fail when the leader changes or when no majority can be reached."
+          summary: "{{ $labels.instance }}: {{ $value | humanize }} proposals failed in 15 minutes"
+          description: "Proposals fail during leader elections, and when the quorum is lost."
 
       - alert: NornCallsFail
         expr: |
-          sum by (job, instance, grpc_method) (rate(grpc_server_handled_total{grpc_code=~"Unavailable|Internal|DataLoss|ResourceExhausted|DeadlineExceeded"}[5m]))
+          sum by (job, instance, grpc_method) (rate(grpc_server_handled_total{grpc_code=~"Unknown|Unavailable|Internal|DataLoss|ResourceExhausted|DeadlineExceeded"}[5m]))
             / sum by (job, instance, grpc_method) (rate(grpc_server_handled_total[5m])) > 0.05
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: {{ $value | humanizePercentage }} of the {{ $labels.grpc_method }} calls fail"
-          description: "The server is the cause, not the request. Look for warnings in its log."
+          summary: "{{ $labels.instance }}: {{ $value | humanizePercentage }} of {{ $labels.grpc_method }} requests are failing"
+          description: "These gRPC codes indicate a server-side error or overload. Check the member's log for warnings."
 
       - alert: NornRequestsSlow
         expr: histogram_quantile(0.99, sum by (job, instance, type, le) (rate(etcd_server_request_duration_seconds_bucket{type=~"Put|Txn|DeleteRange|Range"}[5m]))) > 0.5
@@ -76,8 +86,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: one {{ $labels.type }} in a hundred takes {{ $value | humanizeDuration }} or more"
-          description: "Compare with the time that the disk takes to sync, and with the processor time of the member."
+          summary: "{{ $labels.instance }}: p99 latency of {{ $labels.type }} requests is {{ $value | humanizeDuration }}"
+          description: "Check the member's WAL fsync latency and CPU usage."
 
       - alert: NornHeartbeatsLate
         expr: increase(etcd_server_heartbeat_send_failures_total[15m]) > 3
@@ -85,8 +95,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} leads, and is late with its heartbeats"
-          description: "The machine has too little processor time for this member. If it gets worse, another member will be elected."
+          summary: "Leader {{ $labels.instance }} is sending heartbeats late"
+          description: "The member is starved of CPU. Longer delays will trigger a leader election."
 
   - name: norn-disk
     rules:
@@ -96,16 +106,16 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: one sync of the log in a hundred takes {{ $value | humanizeDuration }} or more"
-          description: "Every write waits for a sync. Give the log a faster disk, or one of its own (--wal-dir)."
+          summary: "{{ $labels.instance }}: p99 WAL fsync latency is {{ $value | humanizeDuration }}"
+          description: "Every write waits for an fsync. Move the WAL to a faster or dedicated disk (--wal-dir)."
 
       - alert: NornDiskStalled
         expr: norn_disk_stall_seconds > 10
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }}: a write to the disk has not returned for {{ $value | humanizeDuration }}"
-          description: "The member serves no writes or linearizable reads until it returns. Check the disk, or replace the member."
+          summary: "{{ $labels.instance }}: a disk write or fsync has been stalled for {{ $value | humanizeDuration }}"
+          description: "The member serves no writes or linearizable reads until the disk responds. Check the disk, or replace the member."
 
       - alert: NornDiskDamageRepaired
         expr: |
@@ -114,7 +124,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has repaired damaged data from {{ $labels.source }}"
+          summary: "{{ $labels.instance }} has repaired corrupt data from {{ $labels.source }}"
           description: "No data is lost, but the disk may be failing. The member's log names the file, and member/quarantine has a copy."
 
       - alert: NornDiskDamageUnrepaired
@@ -122,16 +132,16 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value }} files that it could not repair or check"
-          description: "The member stops when it needs the damaged data. nornctl scrub prints the reason and the remedy."
+          summary: "{{ $labels.instance }} has {{ $value }} files that it could not repair or verify"
+          description: "The member will exit when it needs the corrupt data. nornctl scrub prints the reason and the remedy."
 
       - alert: NornScrubOverdue
         expr: time() - norn_scrub_last_timestamp_seconds > 2 * 86400 and on (job, instance) time() - process_start_time_seconds > 2 * 86400
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has not finished a scrub for two days"
-          description: "Damage on its disk would go unnoticed. The disk is probably overloaded or stalled."
+          summary: "{{ $labels.instance }} has not completed a scrub in two days"
+          description: "Disk corruption could go undetected. The disk is probably overloaded or stalled."
 
       - alert: NornQuotaNearlyUsed
         expr: etcd_mvcc_db_total_size_in_bytes / (etcd_server_quota_backend_bytes > 0) > 0.8
@@ -139,16 +149,16 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has used {{ $value | humanizePercentage }} of its quota"
-          description: "At 100 % all writes are refused. Compact old revisions, delete keys, or raise --quota-backend-bytes."
+          summary: "{{ $labels.instance }} is using {{ $value | humanizePercentage }} of its database quota"
+          description: "At 100% the NOSPACE alarm is raised and puts are rejected. Compact old revisions, delete keys, or raise --quota-backend-bytes."
 
       - alert: NornAlarm
         expr: max by (job, server_id, alarm_type) (etcd_debugging_server_alarms) > 0
         labels:
           severity: critical
         annotations:
-          summary: "Member {{ $labels.server_id }} has raised the alarm {{ $labels.alarm_type }}"
-          description: "The cluster refuses writes until the cause is gone and the alarm is disarmed."
+          summary: "Member {{ $labels.server_id }} has raised the {{ $labels.alarm_type }} alarm"
+          description: "The cluster rejects writes until the cause is fixed and the alarm is disarmed."
 
       - alert: NornFilesNearlyUsedUp
         expr: process_open_fds / process_max_fds > 0.8 and on (job, instance) etcd_server_has_leader
@@ -156,5 +166,5 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of the files that it may open"
-          description: "New clients will have to wait. Raise the limit of open files, or look for clients that do not close their connections."
+          summary: "{{ $labels.instance }} is using {{ $value | humanizePercentage }} of its file descriptors"
+          description: "At the limit, new connections have to wait. Raise the file descriptor limit, or look for clients that leak connections."
