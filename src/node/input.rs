@@ -145,7 +145,7 @@ pub struct Ready {
     pub disk: Vec<DiskBatch>,
     pub messages: Vec<Message>,
     pub replies: Vec<(CallId, Result<Bytes, Error>)>,
-    /// Range responses that are read in chunks. Empty unless [`crate::Node::hand_out_long_ranges`]
+    /// Range responses that are read in chunks. Empty unless [`crate::Node::enable_chunked_ranges`]
     /// was called.
     pub ranges: Vec<(CallId, ChunkedRange)>,
     /// Encoded `WatchResponse`s, in order per stream.

@@ -26,7 +26,7 @@ impl<R: Reader> Node<R> {
         self.long_ranges.enable_chunking();
     }
 
-    /// Calls whose [`RangePieces`] were dropped between the last two turns. The last turn depended
+    /// Calls whose [`ChunkedRange`] were dropped between the last two turns. The last turn depended
     /// only on these and on its inputs.
     pub fn finished_ranges(&self) -> &[CallId] {
         self.long_ranges.finished_calls()

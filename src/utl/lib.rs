@@ -44,7 +44,7 @@ pub mod lock {
 
     impl Lock {
         /// # Errors
-        /// The same as for [`DirectoryLock::of_tool`].
+        /// The same as for [`DirectoryLock::for_tool`].
         pub fn take(place: &DataDirPaths, timeout: Duration) -> Result<Lock, String> {
             Ok(Lock { _directory: DirectoryLock::for_tool(place, timeout)? })
         }

@@ -39,7 +39,7 @@ pub struct Dialer {
 
 impl Dialer {
     /// # Errors
-    /// A message for the operator: see [`Dialling::new`].
+    /// A message for the operator: see [`PeerTlsConnector::new`].
     pub fn new(options: &tls::Options) -> Result<Dialer, String> {
         Ok(Dialer { tls: PeerTlsConnector::new(options)?, links: Arc::default(), local: None })
     }

@@ -81,7 +81,7 @@ pub struct LocalReads {
 
 struct BarrierRound {
     number: u64,
-    /// The value of [`Post::carried`] when the barrier request was queued.
+    /// The value of [`BatchSender::carried`] when the barrier request was queued.
     delivery_count: u64,
     reads: Vec<QueuedRead>,
 }

@@ -29,7 +29,7 @@ impl FileKind {
 #[derive(Debug)]
 pub struct DiskMetrics {
     log_sync: Histogram,
-    /// Slowest sync of the log since [`slow_sync`](Self::slow_sync) last reported one, in
+    /// Slowest sync of the log since [`take_slow_sync`](Self::slow_sync) last reported one, in
     /// nanoseconds.
     slowest_sync_ns: AtomicU64,
     log_write: Histogram,
