@@ -16,6 +16,7 @@ pub mod application;
 pub mod checking;
 #[cfg(madsim)]
 pub mod cluster;
+mod compat;
 #[cfg(not(target_family = "wasm"))]
 pub mod flight;
 #[cfg(not(target_family = "wasm"))]
@@ -41,14 +42,21 @@ pub use {
     planning::{case, fault},
     tracing::{history, page, record, recording, report, tally},
 };
+
+#[doc(hidden)]
+pub use compat::*;
 #[doc(hidden)]
 pub mod check {
     pub use crate::checking::invariants::*;
     pub mod lease {
+        #[deprecated(note = "renamed to `LeaseLifetime`")]
+        pub type Life = crate::check::lease::LeaseLifetime;
         pub use crate::checking::invariants::lease::*;
         pub use crate::checking::model::LeaseLifetime;
     }
     pub mod watch {
+        #[deprecated(note = "renamed to `WatchHistory`")]
+        pub type Span = crate::check::watch::WatchHistory;
         pub use crate::checking::invariants::watch::*;
         pub use crate::tracing::watch_history::WatchHistory;
     }
@@ -60,6 +68,8 @@ pub mod options {
 }
 #[doc(hidden)]
 pub mod less {
+    #[deprecated(note = "renamed to `Reductions`")]
+    pub type Less = crate::less::Reductions;
     pub use crate::planning::reduction_syntax::RATES;
     pub use crate::planning::reductions::Reductions;
 }

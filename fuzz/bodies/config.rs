@@ -37,7 +37,7 @@ fn check_parse(yaml: &str) -> Result<FlagValues, ConfigFileError> {
             }
         }
         Err(ConfigFileError::Verify(text) | ConfigFileError::Line(text)) => {
-            assert!(!text.is_empty())
+            assert!(!text.is_empty());
         }
     }
     read

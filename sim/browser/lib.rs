@@ -55,7 +55,7 @@ pub extern "C" fn suffer(deed: u32, one: u32, other: u32) {
 #[unsafe(no_mangle)]
 pub extern "C" fn view() -> *const u8 {
     with_playground(|playground| {
-        VIEW.set(serde_json::to_string(&playground.view()).unwrap_or_default())
+        VIEW.set(serde_json::to_string(&playground.view()).unwrap_or_default());
     });
     VIEW.with_borrow(|view| view.as_ptr())
 }

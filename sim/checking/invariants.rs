@@ -17,3 +17,6 @@ pub mod versions;
 pub mod watch;
 pub mod watch_visibility;
 pub mod workloads;
+
+#[doc(hidden)]
+pub use crate::compat::in_checking_invariants::*;

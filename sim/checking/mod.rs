@@ -3,3 +3,6 @@
 pub mod invariants;
 pub mod model;
 pub mod verdict;
+
+#[doc(hidden)]
+pub use crate::compat::in_checking::*;

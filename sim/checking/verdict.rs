@@ -10,6 +10,9 @@ use crate::checking::invariants::{
 use crate::tracing::history::{CheckResult, Op};
 use crate::tracing::watch_history::WatchHistory;
 
+#[doc(hidden)]
+pub use crate::compat::in_checking_verdict::*;
+
 /// History of a run.
 pub struct RunHistory<'a> {
     pub ops: &'a [Op],

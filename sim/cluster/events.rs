@@ -23,7 +23,7 @@ pub async fn run_until(state: &Rc<State>, rng: &mut Rng, until_us: u64) {
                     }
                 }
                 Event::CrashPoint { host, point } => {
-                    members::on_crash_point(state, rng, host, point)
+                    members::on_crash_point(state, rng, host, point);
                 }
                 Event::Elected { host } => members::on_elected(state, host),
                 Event::Joined { host } => members::start_later(host, 100_000),

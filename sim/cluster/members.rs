@@ -183,7 +183,7 @@ pub fn inject(state: &Rc<State>, rng: &mut Rng, strike: ClusterFault) {
             spawn_local(rolling_restart(Rc::clone(state), rest_us));
         }
         ClusterFault::LongPause { node, for_us } => {
-            inject_shared(state, rng, Fault::Pause { node, for_us })
+            inject_shared(state, rng, Fault::Pause { node, for_us });
         }
         ClusterFault::SlowLinks { draw, by_us, for_us } => {
             state.slow_links.borrow_mut().extend(random_links(state, draw, (by_us, for_us)));
@@ -306,7 +306,7 @@ fn inject_shared(state: &Rc<State>, rng: &mut Rng, fault: Fault) {
             }
             TargetedFault::Crash => {}
             TargetedFault::Isolate(way) => {
-                partition(state, way.links(node, state.options.machines()), for_us)
+                partition(state, way.links(node, state.options.machines()), for_us);
             }
         },
         Fault::Full { node, room_bytes, for_us } => {

@@ -140,7 +140,7 @@ impl HistoryRecorder {
                 self.streams.insert((node.0, *stream), Stream { lane, ..Stream::default() });
             }
             Input::WatchRequest { stream, body } => {
-                self.on_watch_request(at, node, *stream, body, trace)
+                self.on_watch_request(at, node, *stream, body, trace);
             }
             Input::WatchClose { stream } => {
                 if let Some(stream) = self.streams.remove(&(node.0, *stream)) {

@@ -457,7 +457,7 @@ impl Replay {
     fn record_event(&mut self, at: u64, node: usize, event: NodeEvent) {
         match event {
             NodeEvent::Raft(line) => {
-                self.trace.record_with_detail(at, EventKind::Log { node }, || line.text.clone())
+                self.trace.record_with_detail(at, EventKind::Log { node }, || line.text.clone());
             }
             NodeEvent::Log { text, fields, .. } => {
                 self.trace.record_with_detail(at, EventKind::Log { node }, || {

@@ -3,6 +3,9 @@
 use crate::tracing::report::{RunStatus, Stats};
 use crate::tracing::tally::EventCounts;
 
+#[doc(hidden)]
+pub use crate::compat::in_hunting_case_result::*;
+
 /// Result of a case.
 #[derive(Clone, Debug)]
 pub struct CaseResult {

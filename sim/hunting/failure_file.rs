@@ -12,6 +12,9 @@ use bincode::{Decode, Encode};
 use crate::hunting::runner::CaseResult;
 use crate::planning::case::Case;
 
+#[doc(hidden)]
+pub use crate::compat::in_hunting_failure_file::*;
+
 const MAGIC: &[u8; 9] = b"norn case";
 const VERSION: u32 = 1;
 const BYTES_MAX: usize = 1 << 20;

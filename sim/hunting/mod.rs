@@ -9,3 +9,6 @@ pub mod mutants;
 pub mod progress;
 pub mod runner;
 pub mod shrink;
+
+#[doc(hidden)]
+pub use crate::compat::in_hunting::*;

@@ -14,6 +14,9 @@ use crate::tracing::recording::Recording;
 use crate::tracing::report::{RunStatus, Stats, describe_failure};
 use crate::tracing::tally::EventCounts;
 
+#[doc(hidden)]
+pub use crate::compat::in_hunting_runner::*;
+
 /// The programs that run cases.
 #[derive(Default)]
 pub struct Runner {

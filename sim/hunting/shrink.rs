@@ -13,6 +13,9 @@ use crate::planning::options::Options;
 use crate::planning::reduction_syntax::RATES;
 use crate::planning::reductions::Reductions;
 
+#[doc(hidden)]
+pub use crate::compat::in_hunting_shrink::*;
+
 /// Limits for the number of runs and for the time.
 pub struct Budget {
     runs: usize,

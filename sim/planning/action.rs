@@ -4,6 +4,9 @@
 use std::fmt;
 use std::str::FromStr;
 
+#[doc(hidden)]
+pub use crate::compat::in_planning_action::*;
+
 /// An action on members, which are numbered from 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UserAction {

@@ -6,6 +6,9 @@ use crate::planning::options::{BUGS, HarnessMutant, Options};
 use crate::planning::profile::Profile;
 use crate::planning::reductions::Reductions;
 
+#[doc(hidden)]
+pub use crate::compat::in_planning_case::*;
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Tier {
     #[default]

@@ -6,6 +6,9 @@ use std::fmt::{self, Display, Formatter};
 use crate::planning::case::{Case, Tier};
 use crate::planning::options::Options;
 
+#[doc(hidden)]
+pub use crate::compat::in_planning_description::*;
+
 const CALLS: [&str; 8] = [
     "puts",
     "gets",

@@ -6,6 +6,9 @@ use crate::planning::options::Options;
 use crate::planning::profile::Profile;
 use crate::rng::Rng;
 
+#[doc(hidden)]
+pub use crate::compat::in_planning_fault::*;
+
 #[derive(Clone, Copy, Debug)]
 pub enum Fault {
     /// A process or its machine crashes. With `in_batches` 0, immediately. Otherwise in the middle

@@ -3,6 +3,9 @@
 use crate::planning::profile::Profile;
 use crate::rng::Rng;
 
+#[doc(hidden)]
+pub use crate::compat::in_planning_fault_rates::*;
+
 /// Mean times between two faults of each kind, in microseconds. 0: never.
 #[derive(Clone, Debug, Default)]
 pub struct FaultRates {

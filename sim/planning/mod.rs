@@ -11,3 +11,6 @@ pub mod profile;
 pub mod reduction_syntax;
 pub mod reductions;
 pub mod setting;
+
+#[doc(hidden)]
+pub use crate::compat::in_planning::*;

@@ -9,6 +9,9 @@ use crate::planning::reductions::Reductions;
 use crate::planning::setting::Deployment;
 use crate::rng::{Rng, mix};
 
+#[doc(hidden)]
+pub use crate::compat::in_planning_options::*;
+
 /// A mutant in the harness, to test that the checkers notice it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HarnessMutant {

@@ -1,6 +1,9 @@
 //! Reductions of a run: parts that the seed draws but the run omits. The draws stay the same, so
 //! that the remaining parts behave as before.
 
+#[doc(hidden)]
+pub use crate::compat::in_planning_reductions::*;
+
 /// What a run omits; by default nothing. Lists name the parts that are kept, by their index in draw
 /// order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -3,6 +3,9 @@
 use crate::planning::profile::Profile;
 use crate::rng::Rng;
 
+#[doc(hidden)]
+pub use crate::compat::in_planning_setting::*;
+
 #[derive(Clone, Debug, Default)]
 pub struct Deployment {
     /// Mutual TLS for peers and clients.

@@ -8,6 +8,9 @@ use norn_storage::{
     BatchId, Completion, Disk, DiskBatch, DiskError, DiskOp, DiskQueue, DiskRead, FileName, MemDisk,
 };
 
+#[doc(hidden)]
+pub use crate::compat::in_running_disk::*;
+
 /// Ids from here on belong to the simulator's batches.
 const SIM_BATCH_ID_BASE: u64 = 1 << 60;
 

@@ -8,6 +8,9 @@ use norn_raft::Message;
 
 use crate::running::disk::SimDisk;
 
+#[doc(hidden)]
+pub use crate::compat::in_running_member::*;
+
 pub struct Member {
     /// Id in the cluster. 0: not known yet.
     pub id: u64,

@@ -11,3 +11,6 @@ pub mod panics;
 pub mod restored;
 pub mod run;
 pub mod world;
+
+#[doc(hidden)]
+pub use crate::compat::in_running::*;

@@ -3,6 +3,9 @@
 use std::cell::{Cell, RefCell};
 use std::sync::Once;
 
+#[doc(hidden)]
+pub use crate::compat::in_running_panics::*;
+
 thread_local! {
     static IS_CAPTURING: Cell<bool> = const { Cell::new(false) };
     static LAST: RefCell<String> = const { RefCell::new(String::new()) };

@@ -7,6 +7,9 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use norn_node::{Error, Input, Method};
 
+#[doc(hidden)]
+pub use crate::compat::in_tracing_api_coverage::*;
+
 #[derive(Debug, Default)]
 pub struct ApiCoverage {
     /// Requests with the names of their methods. `Watch` stands for requests on a watch stream.

@@ -5,6 +5,9 @@ use norn_proto::{etcdserverpb as pb, mvccpb};
 
 use crate::tracing::record::CallOutcome;
 
+#[doc(hidden)]
+pub use crate::compat::in_tracing_history::*;
+
 #[derive(Clone, Debug)]
 pub enum OpRequest {
     Put {

@@ -10,3 +10,6 @@ pub mod report;
 pub mod tally;
 pub mod trace;
 pub mod watch_history;
+
+#[doc(hidden)]
+pub use crate::compat::in_tracing::*;

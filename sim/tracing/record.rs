@@ -8,6 +8,9 @@ use norn_raft::{Message, MessageKind, Role};
 
 use crate::planning::fault::FaultKind;
 
+#[doc(hidden)]
+pub use crate::compat::in_tracing_record::*;
+
 /// An event. Members, clients and watchers are numbered from 0, each separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum EventKind {

@@ -11,6 +11,9 @@ use crate::planning::options::Options;
 use crate::tracing::history::Failure;
 use crate::tracing::record::TraceRecord;
 
+#[doc(hidden)]
+pub use crate::compat::in_tracing_recording::*;
+
 /// Maximum size of a recording. The reader rejects lengths in a corrupt file that would need more.
 const BYTES_MAX: usize = 1 << 30;
 

@@ -4,6 +4,9 @@ use std::process::ExitCode;
 
 use crate::tracing::history::Failure;
 
+#[doc(hidden)]
+pub use crate::compat::in_tracing_report::*;
+
 /// Outcome of a run, as an exit status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RunStatus {

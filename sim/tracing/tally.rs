@@ -7,6 +7,9 @@ use norn_raft::MessageKind;
 use crate::planning::fault::FaultKind;
 use crate::tracing::record::{CallOutcome, EventKind};
 
+#[doc(hidden)]
+pub use crate::compat::in_tracing_tally::*;
+
 const MESSAGES: usize = MessageKind::ALL.len();
 const FAULTS: usize = FaultKind::ALL.len();
 const ROLES: [&str; 4] = ["Follower", "PreCandidate", "Candidate", "Leader"];

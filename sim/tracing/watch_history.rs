@@ -4,6 +4,9 @@ use bytes::Bytes;
 use norn_proto::etcdserverpb::WatchResponse;
 use norn_proto::mvccpb::KeyValue;
 
+#[doc(hidden)]
+pub use crate::compat::in_tracing_watch_history::*;
+
 /// A watch, from its creation to the end of its stream.
 #[derive(Debug, Default)]
 pub struct WatchHistory {

@@ -104,7 +104,7 @@ impl RegisterWorkload {
                 self.seen[number(key)] = kvs.first().map(|kv| kv.value.clone());
             }
             (OpRequest::Delete { key } | OpRequest::Swap { key, .. }, _) => {
-                self.seen[number(key)] = None
+                self.seen[number(key)] = None;
             }
             _ => {}
         }

@@ -24,6 +24,7 @@ mod address;
 mod call;
 mod client;
 mod cluster;
+mod compat;
 mod connection;
 mod election;
 mod error;
@@ -75,3 +76,6 @@ pub use self::tls::{ClientTlsConnector, Tls};
 pub use self::txn::{Compare, CompareBuilder, OpResponse, Operation, Txn, TxnResponse};
 pub use self::users::{Access, Permission};
 pub use self::watch::{Changes, Event, EventKind, ResumedWatch, Watch, WatchRequest};
+
+#[doc(hidden)]
+pub use compat::*;

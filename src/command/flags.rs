@@ -12,6 +12,9 @@ use norn_go as go;
 use crate::exit::{self, CommandError, CommandResult};
 use crate::log;
 
+#[doc(hidden)]
+pub use crate::compat::in_flags::*;
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FlagKind {
     Bool,

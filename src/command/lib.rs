@@ -1,6 +1,7 @@
 //! Code shared by the command line tools: flags and help, exit codes, shell completion, log lines
 //! and tables. It has no network code.
 
+mod compat;
 pub mod completion;
 pub mod exit;
 pub mod flags;

@@ -1,5 +1,8 @@
 //! Human-readable tables.
 
+#[doc(hidden)]
+pub use crate::compat::in_table::*;
+
 /// Renders a table with box-drawing borders, like etcd's tools.
 pub fn render(head: &[&str], rows: &[Vec<String>]) -> String {
     let count = |s: &str| s.chars().count();

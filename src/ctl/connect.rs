@@ -21,6 +21,9 @@ pub use norn_command::log::line as log;
 #[doc(hidden)]
 pub use crate::compat::old_client::{Repeat, Streaming, rpc_error};
 
+#[doc(hidden)]
+pub use crate::compat::in_connect::*;
+
 /// Connection options from the global flags.
 #[derive(Debug, Clone)]
 pub struct Config {

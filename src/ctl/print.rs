@@ -20,6 +20,9 @@ use norn_proto::{etcdserverpb as pb, mvccpb};
 #[doc(hidden)]
 pub use norn_command::table::render;
 
+#[doc(hidden)]
+pub use crate::compat::in_print::*;
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Format {
     Fields,

@@ -9,6 +9,9 @@ pub use norn_client::runtime::AsyncStream as Socket;
 #[doc(hidden)]
 pub use crate::compat::old_client::over;
 
+#[doc(hidden)]
+pub use crate::compat::in_tls::*;
+
 #[derive(Debug, Clone, Default)]
 pub struct TlsFiles {
     pub cert: String,

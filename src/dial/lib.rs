@@ -1,5 +1,6 @@
 //! Dials servers by name, with Happy Eyeballs and TCP keepalive.
 
+mod compat;
 pub mod happy_eyeballs;
 pub mod keep_alive;
 
@@ -10,6 +11,9 @@ use tokio::net::{TcpSocket, TcpStream, lookup_host};
 use tokio::time::sleep;
 
 use self::keep_alive::KeepAlive;
+
+#[doc(hidden)]
+pub use compat::*;
 
 /// Connects to `host:port`, using the first of the host's addresses that accepts. The name is
 /// resolved by the system resolver.

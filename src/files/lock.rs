@@ -23,6 +23,9 @@ use norn_storage::{FileName, placeholder};
 
 use crate::DataDirPaths;
 
+#[doc(hidden)]
+pub use crate::compat::in_lock::*;
+
 /// Delay between attempts to take a lock, as in etcd. A successor process loses at most this much
 /// time.
 pub const RETRY_INTERVAL: Duration = Duration::from_millis(50);
@@ -223,7 +226,7 @@ fn retry_until_timeout<T>(
     loop {
         match take() {
             Err(LockError::Held(_)) if start.elapsed() < timeout => {
-                std::thread::sleep(RETRY_INTERVAL)
+                std::thread::sleep(RETRY_INTERVAL);
             }
             taken => return taken,
         }

@@ -149,7 +149,7 @@ impl Redactor {
                 Some(Request::RequestPut(r)) => self.redact_put(r),
                 Some(Request::RequestRange(r)) => self.redact_range(&mut r.key, &mut r.range_end),
                 Some(Request::RequestDeleteRange(r)) => {
-                    self.redact_range(&mut r.key, &mut r.range_end)
+                    self.redact_range(&mut r.key, &mut r.range_end);
                 }
                 Some(Request::RequestTxn(r)) => self.redact_txn(r),
                 None => {}

@@ -16,6 +16,7 @@
 //! member's outputs for display.
 
 mod capture;
+mod compat;
 mod digests;
 mod files;
 mod frames;
@@ -31,6 +32,9 @@ pub use reader::{
 };
 pub use recorder::{MirrorFn, Recorder};
 pub use turn::{NodeStatus, TurnInput, TurnObserver, TurnOutcome};
+
+#[doc(hidden)]
+pub use compat::*;
 
 /// The format version. A recording with another version needs the build that made it.
 pub const VERSION: u32 = 2;

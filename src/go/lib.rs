@@ -3,6 +3,7 @@
 
 mod args;
 mod broken_pipe;
+mod compat;
 mod durations;
 mod numbers;
 mod quoting;
@@ -19,3 +20,6 @@ pub use quoting::{json_string, quote, quote_byte, unquote};
 pub use signals::signal_name;
 pub use sizes::format_size;
 pub use timestamps::timestamp;
+
+#[doc(hidden)]
+pub use compat::*;

@@ -4,6 +4,9 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+#[doc(hidden)]
+pub use crate::compat::in_urls::*;
+
 /// Validates a URL by both sets of rules. The error is a message for the operator.
 pub fn check(url: &str) -> Result<(), String> {
     let parsed = parse(url).map_err(|what| format!("parse {url:?}: {what}"))?;

@@ -8,3 +8,6 @@ pub mod timeout;
 pub use compression::Compression;
 pub use message::MessageDecoder;
 pub use status::ErrorStatus;
+
+#[doc(hidden)]
+pub use crate::compat::in_call::*;

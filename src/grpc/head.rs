@@ -3,6 +3,9 @@
 use crate::hpack::Field;
 use crate::hpack::field::Kind;
 
+#[doc(hidden)]
+pub use crate::compat::in_head::*;
+
 /// The validated header fields of a request. Pseudo-headers come first.
 #[derive(Clone, Debug)]
 pub struct RequestHead {

@@ -11,6 +11,7 @@
 //! interpret messages. "RFC" in comments means RFC 9113, unless another is named.
 
 pub mod call;
+mod compat;
 pub mod connection;
 pub mod frame;
 pub mod head;
@@ -25,6 +26,9 @@ pub mod window;
 pub use connection::{Connection, Inbound, Limits, StreamEvent};
 pub use head::RequestHead;
 pub use reason::Reason;
+
+#[doc(hidden)]
+pub use compat::*;
 
 /// Time since an epoch that the caller chooses.
 pub type Time = std::time::Duration;

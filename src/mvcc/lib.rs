@@ -24,6 +24,7 @@
 
 mod block;
 mod branch;
+mod compat;
 mod count_deltas;
 mod error;
 mod hash;
@@ -58,3 +59,6 @@ pub use txn::{
 };
 pub use values::Values;
 pub use watch::{Event, events_between};
+
+#[doc(hidden)]
+pub use compat::*;

@@ -294,16 +294,16 @@ fn write_txn_response(w: &mut Writer, header: &Header, result: &mvcc::TxnResult)
     for response in &result.responses {
         w.nested(3, |w| match response {
             mvcc::OpResult::Range(r) => {
-                w.nested(1, |w| write_range_response(w, &revision_only_header(r.revision), r))
+                w.nested(1, |w| write_range_response(w, &revision_only_header(r.revision), r));
             }
             mvcc::OpResult::Put(r) => {
-                w.nested(2, |w| write_put_response(w, &revision_only_header(r.revision), r))
+                w.nested(2, |w| write_put_response(w, &revision_only_header(r.revision), r));
             }
             mvcc::OpResult::Delete(r) => {
-                w.nested(3, |w| write_delete_response(w, &revision_only_header(r.revision), r))
+                w.nested(3, |w| write_delete_response(w, &revision_only_header(r.revision), r));
             }
             mvcc::OpResult::Txn(r) => {
-                w.nested(4, |w| write_txn_response(w, &revision_only_header(0), r))
+                w.nested(4, |w| write_txn_response(w, &revision_only_header(0), r));
             }
         });
     }

@@ -35,6 +35,7 @@ mod boot_error;
 mod calls;
 mod chunked_range;
 mod command;
+mod compat;
 mod config;
 mod convert;
 mod cost;
@@ -96,6 +97,9 @@ pub use versions::{CLUSTER_VERSION, SERVER_VERSION, parse_version, short_version
 pub use watch::limits::{RESPONSES_IN_FLIGHT_MAX, WatchLimits};
 pub use watch::watchers::Watchers;
 pub use wire::{Header, Writer};
+
+#[doc(hidden)]
+pub use compat::*;
 
 /// A read handle of the disk that can be cloned.
 pub trait Reader: norn_storage::DiskRead + Clone {}

@@ -355,14 +355,14 @@ impl<R: Reader> Node<R> {
                 snapshots.received.complete_appends(turn, log, appends);
             }
             Some(WriteOutcome::Bulk(parts)) => {
-                parts.into_iter().for_each(|part| self.complete_bulk_part(part))
+                parts.into_iter().for_each(|part| self.complete_bulk_part(part));
             }
             Some(WriteOutcome::DiskFull) => {
                 let proposals = &mut calls.proposals;
                 upkeep.full_disk.on_disk_full(turn, &mut log.raft, state, contact, proposals);
             }
             Some(WriteOutcome::NoSpaceForReplacement) => {
-                snapshots.on_no_space_for_replacement(turn, &mut log.work)
+                snapshots.on_no_space_for_replacement(turn, &mut log.work);
             }
         }
     }

@@ -18,3 +18,6 @@ pub mod reply;
 pub mod threads;
 pub mod tls;
 pub mod traffic;
+
+#[doc(hidden)]
+pub use crate::compat::in_connections::*;

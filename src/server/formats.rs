@@ -3,3 +3,6 @@
 pub mod json;
 pub mod jwt;
 pub mod prometheus;
+
+#[doc(hidden)]
+pub use crate::compat::in_formats::*;

@@ -35,6 +35,9 @@ use crate::members::repair::startup::Startup;
 use crate::members::repair::{presence, scrub};
 use crate::telemetry::spans::RequestTracer;
 
+#[doc(hidden)]
+pub use crate::compat::in_serve::*;
+
 /// How long shutdown waits for another member to take over leadership.
 const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// How long shutdown waits for calls in flight, in addition to two election timeouts. This is
@@ -405,7 +408,7 @@ async fn run_once(
     }
     match owner {
         Some(owner) => {
-            owner.report_serving(addresses.into_iter().map(|(address, _)| address).collect())
+            owner.report_serving(addresses.into_iter().map(|(address, _)| address).collect());
         }
         None => {
             log.info("notifying init daemon", &[]);

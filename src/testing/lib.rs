@@ -15,6 +15,7 @@
 //! # }
 //! ```
 
+mod compat;
 mod example;
 mod port;
 

@@ -7,6 +7,7 @@
 
 mod certificate;
 mod certificate_and_key;
+mod compat;
 mod constraints;
 mod error_messages;
 mod host_check;
@@ -25,6 +26,9 @@ pub use revocation_list::RevocationList;
 pub use small_rsa::{SmallRsa, SmallRsaPublic};
 pub use trust_store::{Purpose, TrustStore, VerifyError};
 pub use verifier::{CertPolicy, CertVerifier};
+
+#[doc(hidden)]
+pub use compat::*;
 
 /// The crypto provider for `rustls`. Unlike `ring`, it supports P-521.
 pub fn provider() -> rustls::crypto::CryptoProvider {

@@ -24,6 +24,9 @@ use crate::layered_disk::{DataDirPaths, LayeredDisk};
 use crate::ownership::Owner;
 use crate::replace::{parent, rename_no_replace, sync_dir};
 
+#[doc(hidden)]
+pub use crate::compat::in_bootstrap::*;
+
 /// The initial contents of a member's log.
 pub struct InitialLog {
     pub id: u64,

@@ -6,6 +6,7 @@
 pub mod arguments;
 pub mod bootstrap;
 pub mod commands;
+mod compat;
 pub mod database;
 pub mod defrag;
 pub mod export;
@@ -28,6 +29,9 @@ pub mod source;
 pub mod status;
 
 pub use norn_files as layered_disk;
+
+#[doc(hidden)]
+pub use compat::*;
 
 // The old name, for programs that were written for earlier versions.
 #[doc(hidden)]

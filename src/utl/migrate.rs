@@ -19,6 +19,9 @@ use crate::layered_disk::{DataDirPaths, LayeredDisk};
 use crate::offline_member::{self, ETCD_DATABASE};
 use crate::{log, replace};
 
+#[doc(hidden)]
+pub use crate::compat::in_migrate::*;
+
 /// Major and minor version.
 pub type Version = (u64, u64);
 

@@ -14,6 +14,9 @@ use norn_storage::{Disk as _, FileName};
 use crate::layered_disk::{DataDirPaths, LayeredDisk, LayeredReader};
 use crate::placeholder::is_placeholder;
 
+#[doc(hidden)]
+pub use crate::compat::in_offline_member::*;
+
 /// If the node's next deadline is further away than this, it is considered idle.
 const IDLE_THRESHOLD_MS: u64 = 60_000;
 

@@ -7,6 +7,9 @@ use norn_mvcc::KvHash;
 
 use crate::status::SnapshotStatus;
 
+#[doc(hidden)]
+pub use crate::compat::in_output::*;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OutputFormat {
     Simple,

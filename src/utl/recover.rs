@@ -13,6 +13,9 @@ use crate::offline_member::{EntryScope, OfflineMember};
 use crate::replace::{rename_no_replace, unused_backup_path};
 use crate::{placeholder, restore, source};
 
+#[doc(hidden)]
+pub use crate::compat::in_recover::*;
+
 /// The revision bump when writes may be lost. It exceeds what a cluster writes before the loss is
 /// noticed, so clients that remember a lost revision resynchronize instead of confusing it with a
 /// new one of the same number.

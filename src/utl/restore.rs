@@ -13,6 +13,9 @@ use crate::database::{BucketEdit, Database};
 use crate::layered_disk::DataDirPaths;
 use crate::{log, restored_id};
 
+#[doc(hidden)]
+pub use crate::compat::in_restore::*;
+
 /// The highest revision that a new cluster may start with. Members accept revisions up to twice
 /// this from each other, which leaves headroom for all future writes.
 const INITIAL_REVISION_MAX: i64 = Revision::MAIN_MAX / 2;

@@ -9,6 +9,9 @@ use norn_storage::bbolt::BoltError;
 
 use crate::database::Database;
 
+#[doc(hidden)]
+pub use crate::compat::in_status::*;
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotStatus {
     /// CRC-32C of the names and the contents of all buckets.

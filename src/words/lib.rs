@@ -4,6 +4,7 @@
 //! A type lists its fields with [`fields!`] or [`variants!`], and the compiler rejects a list that
 //! misses one. This encoding is for recordings, not for stored data: see `norn_flight::VERSION`.
 
+mod compat;
 mod image;
 mod numbers;
 mod primitives;
@@ -15,6 +16,9 @@ pub use bytes::Bytes;
 
 pub use image::Image;
 pub use primitives::{mix64, put_varint, splitmix64};
+
+#[doc(hidden)]
+pub use compat::*;
 
 /// The bytes are not a valid encoding. A string or list may not be longer than the remaining input,
 /// so a corrupt length allocates no memory.

@@ -32,7 +32,11 @@ impl Codec for u64 {
             TAG_U32 => from.try_get_u32_le().map(u64::from),
             TAG_U64 => from.try_get_u64_le(),
             small => {
-                return if small < TAG_U16 { Ok(small.into()) } else { Err(invalid_integer(small)) };
+                return if small < TAG_U16 {
+                    Ok(small.into())
+                } else {
+                    Err(invalid_integer(small))
+                };
             }
         };
         number.map_err(invalid_integer)

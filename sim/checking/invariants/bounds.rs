@@ -5,6 +5,9 @@ use norn_node::{Node, Reader};
 
 use crate::tracing::history::{CheckResult, Failure};
 
+#[doc(hidden)]
+pub use crate::compat::in_checking_invariants_bounds::*;
+
 /// Bytes by which one request may exceed a limit: a transaction with a few of the workloads'
 /// longest values.
 const BYTES_SLACK: usize = 64 << 10;

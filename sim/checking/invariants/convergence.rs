@@ -3,6 +3,9 @@
 
 use crate::tracing::history::{CheckResult, Failure};
 
+#[doc(hidden)]
+pub use crate::compat::in_checking_invariants_convergence::*;
+
 /// A member's applied index, term and leader.
 pub type MemberProgress = (u64, u64, u64);
 

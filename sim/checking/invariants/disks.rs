@@ -13,6 +13,9 @@ use norn_raft::{EntryKind, Index, NodeId, RawNode};
 
 use crate::tracing::history::{CheckResult, Failure};
 
+#[doc(hidden)]
+pub use crate::compat::in_checking_invariants_disks::*;
+
 /// Number of configurations remembered per member. A commit may have been counted in any of those
 /// of its last turns.
 const CONFIGURATIONS: usize = 3;

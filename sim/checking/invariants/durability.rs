@@ -24,7 +24,7 @@ pub fn check(ops: &[Op], model: &Model) -> CheckResult {
     for op in ops {
         match &op.outcome {
             Outcome::Ok { revision, answer: response } => {
-                check_acknowledged(op, *revision, response, model)?
+                check_acknowledged(op, *revision, response, model)?;
             }
             Outcome::Refused(_) => {
                 if op.ask.values().iter().any(|value| written.contains(value)) {

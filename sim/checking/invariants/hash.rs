@@ -8,6 +8,9 @@ use norn_proto::mvccpb::KeyValue;
 use crate::checking::model::Model;
 use crate::tracing::history::{CheckResult, Failure};
 
+#[doc(hidden)]
+pub use crate::compat::in_checking_invariants_hash::*;
+
 /// State that was hashed: revision, compacted revision, and whether a compaction computed the hash.
 pub type HashPoint = (i64, i64, bool);
 

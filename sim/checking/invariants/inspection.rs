@@ -18,6 +18,9 @@ use crate::tracing::history::{CheckResult, Failure};
 use crate::workload::inspection::InspectorRequest;
 use crate::workload::invalid_requests;
 
+#[doc(hidden)]
+pub use crate::compat::in_checking_invariants_inspection::*;
+
 const INVARIANT: &str = "What a member says of the cluster is so.";
 /// Length of the key of a stored record, which is a revision. The keys of deletions are one byte
 /// longer.

@@ -6,6 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::checking::model::{LeaseLifetime, Model};
 use crate::tracing::history::{CheckResult, Failure, Op, OpRequest, OpResponse, Outcome};
 
+#[doc(hidden)]
+pub use crate::compat::in_checking_invariants_lease::*;
+
 /// Tolerance for early expiry, in microseconds: members count in milliseconds.
 const RESOLUTION_US: u64 = 5_000;
 

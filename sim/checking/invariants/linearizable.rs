@@ -9,6 +9,9 @@ use bytes::Bytes;
 use crate::rng::mix;
 use crate::tracing::history::{CheckResult, Failure, Op, OpRequest, OpResponse, Outcome};
 
+#[doc(hidden)]
+pub use crate::compat::in_checking_invariants_linearizable::*;
+
 /// Steps after which the search for a key is given up.
 const STEPS_MAX: usize = 300_000;
 

@@ -11,6 +11,9 @@ use crate::checking::model::users::{
 };
 use crate::tracing::history::{CheckResult, Failure, Op, OpRequest};
 
+#[doc(hidden)]
+pub use crate::compat::in_checking_invariants_permissions::*;
+
 /// An authenticated client's request, and its outcome.
 #[derive(Clone, Debug)]
 pub struct AuthAttempt {

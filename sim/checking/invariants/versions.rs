@@ -4,6 +4,9 @@ use norn_node::parse_version;
 
 use crate::tracing::history::Failure;
 
+#[doc(hidden)]
+pub use crate::compat::in_checking_invariants_versions::*;
+
 /// The version that all members end up with. `OLDER` is the downgrade target.
 pub const NEWEST: (u64, u64) = (3, 7);
 pub const OLDER: (u64, u64) = (3, 6);

@@ -17,6 +17,9 @@ use pb::request_op::Request;
 use users::AuthModel;
 use view::ModelView;
 
+#[doc(hidden)]
+pub use crate::compat::in_checking_model::*;
+
 /// Maximum TTL of a lease, in seconds. Longer ones are rejected.
 const TTL_MAX: i64 = 9_000_000_000;
 

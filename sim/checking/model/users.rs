@@ -11,6 +11,9 @@ use pb::request_op::Request;
 
 use super::view::range_contains;
 
+#[doc(hidden)]
+pub use crate::compat::in_checking_model_users::*;
+
 const ROOT: &str = "root";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

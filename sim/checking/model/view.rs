@@ -15,6 +15,9 @@ use pb::response_op::Response;
 use super::Model;
 pub use crate::tracing::watch_history::range_contains;
 
+#[doc(hidden)]
+pub use crate::compat::in_checking_model_view::*;
+
 /// Why the model rejects a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rejection {

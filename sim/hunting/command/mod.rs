@@ -17,6 +17,9 @@ use crate::tracing::report::RunStatus;
 
 pub use one::print_result;
 
+#[doc(hidden)]
+pub use crate::compat::in_hunting_command::*;
+
 /// Runs a command. An error means that the simulator itself could not run it.
 pub fn execute(args: &Args) -> Result<RunStatus, String> {
     if let Some(folder) = &args.tla {

@@ -16,7 +16,7 @@ impl World {
             UserAction::Cut(one, other) | UserAction::Mend(one, other)
                 if !is_there(one) || !is_there(other) => {}
             UserAction::Cut(one, other) => {
-                self.partition(vec![(one, other), (other, one)], FOREVER_US)
+                self.partition(vec![(one, other), (other, one)], FOREVER_US);
             }
             UserAction::Mend(one, other) => {
                 self.network.restore_link(one, other);

@@ -156,7 +156,7 @@ impl World {
                 self.ops[op].returned = Some((self.now, self.number));
             }
             PendingCall::Inspector { question: request } => {
-                self.on_inspector_response(node, &request, &result)
+                self.on_inspector_response(node, &request, &result);
             }
             PendingCall::Hash => self.on_hash_response(node, result),
             PendingCall::Content => self.on_content_response(node, result),

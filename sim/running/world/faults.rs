@@ -57,13 +57,13 @@ impl World {
                 }
             }
             Fault::Rot { node, draw, down_us } => {
-                self.corrupt_disk(self.fault_target(node), draw, down_us)
+                self.corrupt_disk(self.fault_target(node), draw, down_us);
             }
             Fault::Unreadable { node, nth, at_start, down_us } => {
                 self.inject_read_error(self.fault_target(node), nth, at_start, down_us);
             }
             Fault::Stray { node, nth, draw } => {
-                self.misdirect_write(self.fault_target(node), nth, draw)
+                self.misdirect_write(self.fault_target(node), nth, draw);
             }
             Fault::Upgrade { node, down_us } => {
                 self.members[node].version = NEWEST;
@@ -79,7 +79,7 @@ impl World {
                 self.schedule(for_us, ScheduledEvent::FreeDiskSpace { node });
             }
             Fault::Transfer { node } => {
-                self.turn(self.fault_target(node), Input::TransferLeadership)
+                self.turn(self.fault_target(node), Input::TransferLeadership);
             }
             Fault::AtElection { act, after_us, for_us } => {
                 self.at_election = Some((act, after_us, for_us));
@@ -87,11 +87,11 @@ impl World {
             Fault::Upon { node, act, for_us } => match act {
                 TargetedFault::Pause => self.pause(node, for_us),
                 TargetedFault::Crash if self.members[node].host.is_some() => {
-                    self.crash(node, true, for_us)
+                    self.crash(node, true, for_us);
                 }
                 TargetedFault::Crash => {}
                 TargetedFault::Isolate(way) => {
-                    self.partition(way.links(node, self.members.len()), for_us)
+                    self.partition(way.links(node, self.members.len()), for_us);
                 }
             },
             Fault::PauseLeader { for_us } => {

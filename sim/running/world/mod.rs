@@ -52,6 +52,9 @@ use crate::tracing::watch_history::WatchHistory;
 use crate::workload::Client;
 use crate::workload::inspection::InspectorRequest;
 
+#[doc(hidden)]
+pub use crate::compat::in_running_world::*;
+
 const QUEUES: [DiskQueue; 2] = [DiskQueue::Log, DiskQueue::Bulk];
 /// Time between two comparisons of all members.
 const COMPARE_INTERVAL_US: u64 = 700_000;
@@ -489,7 +492,7 @@ impl World {
             ScheduledEvent::Fault { fault } if !self.is_healed => self.inject(fault),
             ScheduledEvent::Fault { .. } => {}
             ScheduledEvent::RestoreLinks { count } if count == self.partitions => {
-                self.restore_links()
+                self.restore_links();
             }
             ScheduledEvent::RestoreLinks { .. } => {}
             ScheduledEvent::Resume { node } => self.resume(node),
@@ -503,7 +506,7 @@ impl World {
             ScheduledEvent::ScrubRandomMember => self.scrub_random_member(),
             ScheduledEvent::ClearAlarms => self.clear_alarms(),
             ScheduledEvent::FreeDiskSpace { node } => {
-                self.members[node].disk.inner.limit_bytes(None)
+                self.members[node].disk.inner.limit_bytes(None);
             }
             ScheduledEvent::AdminRequest => self.send_admin_request(),
             ScheduledEvent::GuestRequest { guest } => self.send_guest_request(guest),

@@ -10,6 +10,9 @@ use crate::tracing::record::{EventKind, TraceRecord};
 use crate::tracing::recording::{RecordedFailure, Recording};
 use crate::tracing::report::collapse_padding;
 
+#[doc(hidden)]
+pub use crate::compat::in_tracing_page::*;
+
 const HTML: &str = include_str!("page.html");
 const CSS: &str = include_str!("page.css");
 const SCRIPTS: [&str; 3] =

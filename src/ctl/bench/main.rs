@@ -406,7 +406,7 @@ fn run_comparison(name: &str, line: &CommandLine, args: &[String], base: Options
     match line.text("report") {
         "" => print!("{}", pages.text),
         folder => {
-            pages.write(Path::new(folder)).map_err(|e| error_exit(format!("{folder}: {e}")))?
+            pages.write(Path::new(folder)).map_err(|e| error_exit(format!("{folder}: {e}")))?;
         }
     }
     Ok(())

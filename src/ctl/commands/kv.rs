@@ -15,6 +15,9 @@ use crate::context::Context;
 use crate::print::{Format, Reply, prefix_end};
 use norn_client::method;
 
+#[doc(hidden)]
+pub use crate::compat::in_commands_kv::*;
+
 pub async fn get(c: &Context) -> CommandResult {
     let request = range_request(&c.line)?;
     if c.line.bool("count-only") && c.printer.format != Format::Fields {

@@ -147,7 +147,7 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
                 )?;
             }
             CandidateState::Absent | CandidateState::Foreign => {
-                self.quarantine(&dir, "it has no checkpoint")?
+                self.quarantine(&dir, "it has no checkpoint")?;
             }
         }
         Ok(())
@@ -177,7 +177,7 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
         let config = self.config;
         match &states.database {
             CandidateState::Intact { index, .. } => {
-                self.retire_database(*index, store.applied_index())?
+                self.retire_database(*index, store.applied_index())?;
             }
             CandidateState::Damaged(what) => self.quarantine(&config.etcd_database_file(), what)?,
             CandidateState::Absent | CandidateState::Unfinished | CandidateState::Foreign => {}

@@ -124,7 +124,7 @@ impl<V: Values<Error: std::fmt::Display>> Delivery<'_, V> {
         let (now, later) = (self.encoded.len(), left.len());
         if later == 0 {
             self.responses.encode_fragments(id.1, may_split, &self.encoded, |told| {
-                stream.send_ordered(id, told, out)
+                stream.send_ordered(id, told, out);
             });
         } else {
             assert!(now == 0, "{id:?}: {now} events would be lost beside {later} that wait");

@@ -6,3 +6,6 @@ mod user_from_certificate;
 
 pub use caller::{Caller, ExpiringToken, credentials, stream_credentials};
 pub use user_from_certificate::user_from_certificate;
+
+#[doc(hidden)]
+pub use crate::compat::in_api_auth::*;

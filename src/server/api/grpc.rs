@@ -39,6 +39,9 @@ use crate::machine::runtime as tokio;
 use crate::machine::runtime::sync::mpsc;
 use crate::telemetry::spans;
 
+#[doc(hidden)]
+pub use crate::compat::in_api_grpc::*;
+
 pub const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
 
 pub fn is_grpc<B>(request: &Request<B>) -> bool {
@@ -192,7 +195,7 @@ fn serve_unary(
             core.submit_traced(by, method, message, deadline, response, span);
         }
         Poll::Ready(Err(status)) => {
-            response.finish(&stream_request.caller.grpc_metrics, Err(status))
+            response.finish(&stream_request.caller.grpc_metrics, Err(status));
         }
         Poll::Pending => {
             tokio::task::spawn_local(async move {

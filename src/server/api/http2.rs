@@ -30,6 +30,9 @@ use crate::machine::runtime as tokio;
 use crate::machine::runtime::sync::watch;
 use crate::machine::runtime::time::Instant;
 
+#[doc(hidden)]
+pub use crate::compat::in_api_http2::*;
+
 /// Receive windows of a stream and of the connection. Requests are at most two megabytes, so larger
 /// windows only cost memory.
 const STREAM_WINDOW: u32 = 1 << 20;

@@ -29,6 +29,9 @@ use crate::machine::runtime::{self, task, time};
 use crate::members::core::Core;
 use norn_go::urls::{address, socket_path};
 
+#[doc(hidden)]
+pub use crate::compat::in_api_listen::*;
+
 /// The first bytes of an HTTP/2 connection. No other request begins like them.
 pub(crate) const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// Pause after a failed accept, for example with too many open files.

@@ -10,6 +10,9 @@ use serde_json::{Map, Value};
 use super::flags::{Flag, FlagKind, FlagValues, find};
 use norn_go::urls as url;
 
+#[doc(hidden)]
+pub use crate::compat::in_config_file::*;
+
 /// Largest file in bytes. A file with all settings has about 5,000.
 pub const FILE_BYTES_MAX: u64 = 256 << 10;
 

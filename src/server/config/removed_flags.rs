@@ -1,6 +1,9 @@
 //! Flags of older etcd versions. They are rejected as in etcd 3.7, and the error names the
 //! replacement.
 
+#[doc(hidden)]
+pub use crate::compat::in_config_removed_flags::*;
+
 struct RemovedFlag {
     names: &'static [&'static str],
     version: &'static str,

@@ -12,6 +12,9 @@ use crate::machine::runtime::net::Stream;
 use crate::machine::runtime::task::spawn_local;
 use crate::machine::runtime::time::{Instant, sleep};
 
+#[doc(hidden)]
+pub use crate::compat::in_connections_client_runtime::*;
+
 /// The runtime of a client whose tasks run on the thread that makes its calls.
 #[derive(Debug)]
 pub struct LocalClientRuntime {

@@ -18,6 +18,9 @@ use crate::machine::runtime::net::Stream;
 use crate::machine::runtime::{self, task, time};
 use norn_go::urls::{address, host, socket_path};
 
+#[doc(hidden)]
+pub use crate::compat::in_connections_dialer::*;
+
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum response size. No response that we need is that large.

@@ -2,6 +2,9 @@
 
 use norn_node::{AuthCall, Method};
 
+#[doc(hidden)]
+pub use crate::compat::in_connections_grpc_methods::*;
+
 /// How a method is served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Route {

@@ -13,6 +13,9 @@ use crate::connections::tls::MaybeTlsStream;
 use crate::machine::runtime::io::{AsyncRead, AsyncWrite, ReadBuf};
 use crate::machine::runtime::time::{Instant, sleep};
 
+#[doc(hidden)]
+pub use crate::compat::in_connections_http2_driver::*;
+
 /// Bytes that are read at a time.
 const READ_BYTES: usize = 16 << 10;
 /// Number of reads before yielding to other connections.

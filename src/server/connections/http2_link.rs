@@ -14,6 +14,9 @@ use super::mailbox::BatchSender;
 use super::messages::{ConnectionCommand, ConnectionEvent, ConnectionId, Fields};
 use super::reply::frame_head;
 
+#[doc(hidden)]
+pub use crate::compat::in_connections_http2_link::*;
+
 /// Header fields of every gRPC response.
 const GRPC: Field<'static> = (b"content-type", b"application/grpc");
 const STATUS_OK: Field<'static> = (b"grpc-status", b"0");
@@ -159,7 +162,7 @@ pub fn execute_command(connection: &mut Connection, command: ConnectionCommand, 
         }
         ConnectionCommand::Send { stream, data } => connection.send(stream, data),
         ConnectionCommand::Finish { stream, trailers } => {
-            connection.finish(stream, &borrow_fields(&trailers))
+            connection.finish(stream, &borrow_fields(&trailers));
         }
         ConnectionCommand::Reset { stream, reason } => reset(connection, stream, reason),
         ConnectionCommand::GiveUp { stream } => connection.cancel_if_unfinished(stream),

@@ -19,6 +19,9 @@ use super::http2_link::ConnectionHandle;
 use crate::connections::reply::{Body, Status};
 use crate::machine::runtime::{task, time};
 
+#[doc(hidden)]
+pub use crate::compat::in_connections_http2_stream::*;
+
 /// Ready messages of a stream are coalesced into frames of up to the default maximum frame size. A
 /// message larger than a quarter of that is not worth copying.
 const FRAME_BYTES: usize = 16 << 10;
@@ -213,7 +216,7 @@ pub async fn send(respond: Responder, response: Response<Body>) {
             None => return,
             // The client made us wait, so the body may have more parts by now.
             Some(SendTiming::Late) if matches!(lookahead, Lookahead::Pending) => {
-                lookahead = Lookahead::Unknown
+                lookahead = Lookahead::Unknown;
             }
             Some(_) => {}
         }

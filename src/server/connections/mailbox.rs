@@ -8,6 +8,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use crate::machine::runtime::sync::Notify;
 use crate::machine::runtime::time;
 
+#[doc(hidden)]
+pub use crate::compat::in_connections_mailbox::*;
+
 /// Messages that the receiving thread has not taken yet.
 #[derive(Debug)]
 pub struct Mailbox<T> {

@@ -11,6 +11,9 @@ use norn_node::Error;
 use crate::connections::tls::MaybeTlsStream;
 use crate::machine::runtime::time::Instant;
 
+#[doc(hidden)]
+pub use crate::compat::in_connections_messages::*;
+
 /// Identifies a connection among all that a thread has owned.
 pub type ConnectionId = u64;
 

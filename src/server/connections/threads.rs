@@ -29,6 +29,9 @@ use crate::machine::runtime::sync::oneshot;
 use crate::machine::runtime::task;
 use crate::machine::runtime::time::Instant;
 
+#[doc(hidden)]
+pub use crate::compat::in_connections_threads::*;
+
 /// Interval between load checks. A shorter one would react to single large requests.
 const REBALANCE_INTERVAL: Duration = Duration::from_millis(50);
 /// Number of connection polls between two reads of the clock, each of which costs a hundredth of a
@@ -253,7 +256,7 @@ impl IoThread {
     fn run_read_barrier(&self, threads: &IoThreadPool, round: u64) {
         let sender = Rc::clone(&self.sender);
         let then = move |allowed| {
-            sender.send((NO_CONNECTION, ConnectionCommand::Reads { round, allowed }))
+            sender.send((NO_CONNECTION, ConnectionCommand::Reads { round, allowed }));
         };
         match threads.server.upgrade() {
             Some(server) => server.may_read(Box::new(then)),

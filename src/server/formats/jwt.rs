@@ -14,6 +14,9 @@ use norn_go as go;
 use norn_trust::{SmallRsa, SmallRsaPublic};
 use rustls::SignatureScheme;
 
+#[doc(hidden)]
+pub use crate::compat::in_formats_jwt::*;
+
 const DEFAULT_TTL: Duration = Duration::from_secs(5 * 60);
 
 /// Algorithm of a signing method.

@@ -3,6 +3,9 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+#[doc(hidden)]
+pub use crate::compat::in_machine_open_files::*;
+
 /// Bounds on the descriptors reserved for non-client use, nominally an eighth of the limit: at
 /// least as many as etcd reserves, and at most what the largest clusters use.
 const RESERVED_MIN: usize = 150;

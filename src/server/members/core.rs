@@ -62,6 +62,9 @@ use crate::telemetry::metrics::{
 };
 use crate::telemetry::spans::{self, RequestTracer};
 
+#[doc(hidden)]
+pub use crate::compat::in_members_core::*;
+
 /// The server's lifecycle phase. Tasks can wait for it to change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Phase {

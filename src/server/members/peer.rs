@@ -6,3 +6,6 @@ mod requests;
 pub mod transport;
 
 pub use transport::{LocalMember, Transport};
+
+#[doc(hidden)]
+pub use crate::compat::in_members_peer::*;

@@ -112,7 +112,7 @@ fn split_subcommand<'a>(table: &[Flag], args: &'a [String]) -> (Option<&'a str>,
     (index.map(|index| args[index].as_str()), rest)
 }
 
-/// Runs `nornd COMMAND_GROUP start`. `args` are the arguments after `COMMAND_GROUP`. Returns the exit code.
+/// Runs `nornd COMMAND start`. `args` are the arguments after `COMMAND`. Returns the exit code.
 pub fn run(
     (command, about): (&str, &str),
     table: &'static [Flag],

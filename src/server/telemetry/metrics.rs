@@ -8,7 +8,7 @@
 //!   watchers at once.
 //! - Metrics of the proxy and of the store of API version 2 stay at 0, as in etcd's own server.
 
-mod grpc;
+pub(crate) mod grpc;
 mod health;
 mod member;
 mod network;
@@ -25,6 +25,9 @@ use norn_node::Node;
 use crate::formats::prometheus::{Histogram, MetricsPage};
 pub use crate::machine::disk::DiskMetrics;
 use crate::machine::runtime::disk::Reader;
+
+#[doc(hidden)]
+pub use crate::compat::in_telemetry_metrics::*;
 
 /// Everything that the metrics are collected from.
 pub struct MetricSources<'a> {

@@ -38,6 +38,9 @@ pub use damage::MisdirectedWrite;
 use rng::Rng;
 use tree::{FileTree, Keep, KeepNames};
 
+#[doc(hidden)]
+pub use crate::compat::in_mem_disk::*;
+
 /// A handle to an in-memory disk with fault injection. See the module documentation.
 #[derive(Clone)]
 pub struct MemDisk {

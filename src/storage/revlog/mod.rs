@@ -132,6 +132,9 @@ pub use recover::{InspectedLog, is_own_file};
 pub use rows::Rows;
 pub(crate) use verify::FileCheck;
 
+#[doc(hidden)]
+pub use crate::compat::in_revlog::*;
+
 /// The small tables: etcd's buckets other than `key`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]

@@ -67,6 +67,9 @@ pub use log::Wal;
 pub use scan::Record;
 pub(crate) use scan::verify_segment;
 
+#[doc(hidden)]
+pub use crate::compat::in_wal::*;
+
 /// Segment size and preallocation of a WAL.
 #[derive(Clone, Copy, Debug)]
 pub struct WalOptions {

@@ -45,11 +45,11 @@ pub(super) fn writes(entry: &WalEntry) -> Vec<RequestedWrite> {
     match decode_request(entry).map(|(_, command)| command) {
         Some(Command::Put(put)) => collect_writes(Request::RequestPut(put), &mut writes),
         Some(Command::DeleteRange(delete)) => {
-            collect_writes(Request::RequestDeleteRange(delete), &mut writes)
+            collect_writes(Request::RequestDeleteRange(delete), &mut writes);
         }
         Some(Command::Txn(txn)) => collect_writes(Request::RequestTxn(txn), &mut writes),
         Some(Command::LeaseRevoke(revoke)) => {
-            writes.push(RequestedWrite::Revoke { lease: revoke.id })
+            writes.push(RequestedWrite::Revoke { lease: revoke.id });
         }
         _ => {}
     }

@@ -16,6 +16,9 @@ use crate::formats::jwt::Claims;
 use crate::machine::runtime::{self, time};
 use crate::members::core::Core;
 
+#[doc(hidden)]
+pub use crate::compat::in_api_auth_passwords::*;
+
 /// Maximum password length. bcrypt would ignore any further bytes.
 const PASSWORD_BYTES_MAX: usize = 72;
 const TOKEN_LETTERS: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";

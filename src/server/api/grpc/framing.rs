@@ -4,6 +4,9 @@ use crate::connections::compression::Compression;
 pub use crate::connections::grpc_frames::{MessageReader, check_len};
 use crate::members::core::Core;
 
+#[doc(hidden)]
+pub use crate::compat::in_api_grpc_framing::*;
+
 /// Bytes allowed above `--max-request-bytes` for the encoding of a message. The value is etcd's.
 const OVERHEAD_BYTES: usize = 512 << 10;
 

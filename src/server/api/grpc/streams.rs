@@ -34,6 +34,9 @@ use crate::telemetry::metrics::StreamFailure;
 #[doc(hidden)]
 pub use crate::compat::health_watch;
 
+#[doc(hidden)]
+pub use crate::compat::in_api_grpc_streams::*;
+
 /// Number of parts buffered for the connection before the producer pauses.
 const PARTS_MAX: usize = 4;
 /// Bytes of a range that are read on this thread before another thread reads the rest. Most ranges

@@ -19,6 +19,9 @@ use crate::connections::reply::{Body, JSON, PLAIN, page};
 use crate::connections::tls::TlsPeerIdentity;
 use crate::members::core::Core;
 
+#[doc(hidden)]
+pub use crate::compat::in_api_http_client_api::*;
+
 /// Serves a client's HTTP request: a gateway call, a debug page, or health, version and metrics.
 pub async fn serve<B>(core: Rc<Core>, config: &ServerConfig, request: Request<B>) -> Response<Body>
 where

@@ -28,6 +28,9 @@ use crate::machine::runtime::sync::mpsc;
 use crate::machine::runtime::task;
 use crate::members::core::Core;
 
+#[doc(hidden)]
+pub use crate::compat::in_api_http_gateway::*;
+
 /// Number of stream requests buffered for the call before reading the body pauses.
 const REQUEST_BUFFER: usize = 4;
 /// Factor by which JSON may be larger than the message: base64 and field names take space.

@@ -7,6 +7,9 @@ pub use norn_go::urls::percent_decode;
 
 use crate::connections::reply::{Body, PLAIN, page};
 
+#[doc(hidden)]
+pub use crate::compat::in_api_http_paths::*;
+
 /// The path of a request, with the old prefix `/v3beta/` replaced.
 pub fn without_v3beta(path: &str) -> String {
     match path.strip_prefix("/v3beta/") {

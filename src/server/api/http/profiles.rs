@@ -6,6 +6,9 @@ use std::collections::BTreeMap;
 use crate::machine::runtime::profile_file::{Frame, ProfileFile, SampleType};
 use crate::members::core::Core;
 
+#[doc(hidden)]
+pub use crate::compat::in_api_http_profiles::*;
+
 /// The names of Go's profiles, and what each contains in a process without Go's runtime.
 pub const INSTANT_PROFILES: &[(&str, &str)] = &[
     ("allocs", "Same as heap: freed memory is not counted"),

@@ -30,6 +30,9 @@ use crate::machine::runtime::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use crate::machine::runtime::sync::{mpsc, watch};
 use crate::members::core::Core;
 
+#[doc(hidden)]
+pub use crate::compat::in_api_http_websocket::*;
+
 /// Number of messages buffered for the call before reading pauses.
 const INBOUND_BUFFER: usize = 4;
 /// Number of lines buffered for sending before the call pauses.

@@ -8,6 +8,9 @@ use crate::machine::runtime::sync::{Notify, Semaphore};
 use crate::machine::runtime::time::Instant;
 use crate::machine::runtime::{task, time};
 
+#[doc(hidden)]
+pub use crate::compat::in_api_listen_limiter::*;
+
 /// Number of connections that may open or close before other tasks get to run, which takes 0.2 ms.
 /// Otherwise thousands of clients reconnecting at once would delay heartbeats.
 pub const ACCEPT_BATCH_MAX: usize = 4;

@@ -23,6 +23,9 @@ use crate::connections::tls::MaybeTlsStream;
 use crate::machine::runtime::task;
 use crate::machine::runtime::time::Instant;
 
+#[doc(hidden)]
+pub use crate::compat::in_connections_threads_io_thread::*;
+
 /// Response bytes after which the node thread is notified of free capacity. It may send twice as
 /// much without a notification.
 const NOTIFY_AFTER_BYTES: usize = http2_link::IN_FLIGHT_BYTES_MAX / 2;

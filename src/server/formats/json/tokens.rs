@@ -7,6 +7,9 @@ use norn_go::quote;
 
 use super::values::Json;
 
+#[doc(hidden)]
+pub use crate::compat::in_formats_json_tokens::*;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind<'a> {
     Null,

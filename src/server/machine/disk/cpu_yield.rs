@@ -8,6 +8,9 @@ use std::cell::Cell;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+#[doc(hidden)]
+pub use crate::compat::in_machine_disk_cpu_yield::*;
+
 /// Longest time for which other threads wait for the core. It may be slightly more, because the
 /// clock is only checked at yield points.
 const TIME_SLICE: Duration = Duration::from_micros(500);

@@ -11,6 +11,9 @@ use tokio::task::JoinHandle;
 
 use super::writer::start_writeback;
 
+#[doc(hidden)]
+pub use crate::compat::in_machine_disk_received_snapshot::*;
+
 /// Bytes per sync. During a sync as many more are accepted, and then the sender waits. This bounds
 /// dirty data, so WAL syncs never wait long. Smaller steps would cost more, since each sync has a
 /// fixed cost.

@@ -5,6 +5,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use prost::Message as _;
 
+#[doc(hidden)]
+pub use crate::compat::in_machine_runtime_profile_file::*;
+
 /// Name and unit of a value that each sample has.
 pub type SampleType = (&'static str, &'static str);
 

@@ -8,11 +8,15 @@ use norn_node::{Config, Input, Node};
 use norn_raft::Message;
 use tokio::runtime::{Builder, Runtime};
 pub use tokio::select;
+
+#[doc(hidden)]
+pub use compat::in_machine_runtime::*;
 use tokio::task::JoinSet;
 
 use crate::machine::disk::cpu_yield;
 use crate::machine::supervisor::Supervisor;
 
+mod compat;
 pub mod load;
 pub mod net;
 #[cfg(feature = "pprof")]
@@ -51,6 +55,8 @@ pub mod task {
 }
 
 pub mod disk {
+    #[deprecated(note = "renamed to `SnapshotReceiver`")]
+    pub type Received = crate::runtime::disk::SnapshotReceiver;
     pub use crate::machine::disk::received_snapshot::SnapshotReceiver;
     pub(crate) use crate::machine::disk::scrub::{
         free_bytes, in_background, presence, preserve, verify,
@@ -63,6 +69,8 @@ pub mod disk {
 }
 
 pub mod signal {
+    #[deprecated(note = "renamed to `ShutdownSignals`")]
+    pub type Ends = crate::runtime::signal::ShutdownSignals;
     use tokio::signal::unix::{Signal, SignalKind, signal};
 
     /// The two signals that ask the process to shut down.

@@ -14,6 +14,7 @@
 
 mod address;
 mod clock;
+pub(crate) mod compat;
 mod connection;
 mod corruption;
 pub mod disk;
@@ -33,6 +34,9 @@ use madsim::task::NodeId;
 use norn_node::{Config, Input, Node};
 use norn_raft::Message;
 use norn_storage::MemDisk;
+
+#[doc(hidden)]
+pub use crate::machine::runtime::simulated::compat::in_machine_runtime_simulated::*;
 
 pub mod task {
     use std::future::Future;

@@ -11,6 +11,9 @@ use rustix::net::{SendAncillaryBuffer, SendFlags, sendmsg};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
+#[doc(hidden)]
+pub use crate::compat::in_machine_runtime_write_buffer::*;
+
 /// Bytes that one connection may collect before it has to write.
 const BUFFERED_MAX: usize = 32 << 10;
 /// Size from which data is written directly. Copying it into the buffer would cost more than a

@@ -11,6 +11,9 @@ pub use crate::connections::grpc_timeout::DEADLINE_GRACE;
 use crate::machine::runtime::sync::oneshot;
 use crate::telemetry::metrics::RequestInfo;
 
+#[doc(hidden)]
+pub use crate::compat::in_members_core_pending_calls::*;
+
 /// Maximum number of pending calls. Further calls are rejected: each costs memory, and none would
 /// complete in time.
 const CALLS_MAX: usize = 200_000;

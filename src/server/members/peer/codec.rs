@@ -10,6 +10,9 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use norn_raft::{Index, Message, MessageKind, NodeId, Term, codec};
 
+#[doc(hidden)]
+pub use crate::compat::in_members_peer_codec::*;
+
 /// Maximum message size, the same as etcd's. Memory is only allocated as the bytes arrive.
 const MESSAGE_BYTES_MAX: u64 = 512 << 20;
 /// An empty message: a heartbeat with no sender or receiver.

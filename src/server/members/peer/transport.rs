@@ -29,6 +29,9 @@ use crate::machine::runtime::time::Instant;
 use crate::machine::runtime::{self, task, time};
 use crate::telemetry::metrics::NetworkMetrics;
 
+#[doc(hidden)]
+pub use crate::compat::in_members_peer_transport::*;
+
 /// Maximum number of chunks queued per stream. Each turn adds one, or more if there are many
 /// entries. When the queue is full, messages are dropped and raft resends them.
 pub const QUEUE_MAX: usize = 4096;

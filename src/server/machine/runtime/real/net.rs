@@ -10,6 +10,9 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener, UnixStream};
 
 use crate::machine::runtime::either::Either;
 
+#[doc(hidden)]
+pub use super::compat::in_machine_runtime_real_net::*;
+
 /// The listen backlog. The system's own limit applies if it is lower.
 const BACKLOG: u32 = 4096;
 

@@ -17,6 +17,9 @@ use tokio::sync::oneshot;
 use super::{Host, current_host, with_world};
 use crate::machine::disk::DiskMetrics;
 
+#[doc(hidden)]
+pub use crate::machine::runtime::simulated::compat::in_machine_runtime_simulated_disk::*;
+
 pub type Reader = MemDisk;
 
 /// Copies the disk of the current machine into real files, for the flight recorder.

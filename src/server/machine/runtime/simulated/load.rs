@@ -7,6 +7,9 @@ use std::sync::atomic::{AtomicU8, Ordering};
 
 use super::{seed, task};
 
+#[doc(hidden)]
+pub use crate::machine::runtime::simulated::compat::in_machine_runtime_simulated_load::*;
+
 #[derive(Debug, Default)]
 pub struct ThreadLoad(AtomicU8);
 

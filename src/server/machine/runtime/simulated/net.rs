@@ -29,6 +29,9 @@ use super::corruption::Corruption;
 use super::time::WakeTimer;
 use super::{Environment, Host, current_host, now, with_world, with_world_if_any};
 
+#[doc(hidden)]
+pub use crate::machine::runtime::simulated::compat::in_machine_runtime_simulated_net::*;
+
 /// Bytes per direction that were written and not read.
 const WINDOW_BYTES: usize = 256 << 10;
 /// Number of segments read after corrupt data from which the reader must have accepted it. Fewer
@@ -496,7 +499,7 @@ impl AsyncWrite for Stream {
     fn poll_shutdown(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         if !std::mem::replace(&mut self.has_ended, true) {
             with_world(|world| {
-                world.net.send(self.id, self.side, world.fate.as_mut(), Segment::End)
+                world.net.send(self.id, self.side, world.fate.as_mut(), Segment::End);
             });
         }
         Poll::Ready(Ok(()))

@@ -1,0 +1,9 @@
+//! Deprecated names from earlier releases.
+
+#[doc(hidden)]
+impl crate::Cluster {
+    #[deprecated(note = "renamed to `partition`")]
+    pub fn cut(&mut self, one: usize, other: usize) {
+        self.partition(one, other);
+    }
+}
