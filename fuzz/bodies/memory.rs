@@ -23,7 +23,8 @@ fn record_change(change: isize) {
     });
 }
 
-// SAFETY: every call goes to the system's allocator unchanged; counting allocates nothing (`const` thread locals).
+// SAFETY: every call goes to the system's allocator unchanged; counting allocates nothing (`const`
+// thread locals).
 unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         record_change(layout.size() as isize);

@@ -1,4 +1,5 @@
-//! One to seven raft nodes under any schedule: the simulated group of raft's own tests, driven by bytes.
+//! One to seven raft nodes under any schedule: the simulated group of raft's own tests, driven by
+//! bytes.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The certificate authority of a simulated cluster, and the certificate that all of its machines share.
+//! The certificate authority of a simulated cluster, and the certificate that all of its machines
+//! share.
 //!
 //! The files are real, and the server reads them as usual. Keys are not derived from the seed, so
 //! the TLS bytes differ between runs. Their length does not, since Ed25519 signatures have a fixed

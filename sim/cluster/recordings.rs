@@ -1,4 +1,5 @@
-//! Recordings of the members' flight recorders. They are real files, and are replayed after the run.
+//! Recordings of the members' flight recorders. They are real files, and are replayed after the
+//! run.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -64,7 +64,8 @@ async fn request_downgrade(node: usize, action: DowngradeAction) {
     }
 }
 
-/// Waits until the cluster has the version of its members again, now that all downgrades are cancelled.
+/// Waits until the cluster has the version of its members again, now that all downgrades are
+/// cancelled.
 pub async fn wait_for_newest_version(state: &Rc<State>, rng: &mut Rng) {
     let from = State::now_us();
     while state.options.goes_back && !state.has_failed() {

@@ -1,8 +1,9 @@
 //! The exam of the simulator: how long it needs to find each planted bug.
 //!
-//! Every bug of the catalogue (`norn-planted`) is hunted from several starts, far from each other, in the tier and with the
-//! profile that the catalogue names. A start takes one seed after the other until a promise is broken or its CPU time is
-//! spent. In the core tier that is one process, of a build with the switch; in the cluster tier one per seed.
+//! Every bug of the catalogue (`norn-planted`) is hunted from several starts, far from each other,
+//! in the tier and with the profile that the catalogue names. A start takes one seed after the
+//! other until a promise is broken or its CPU time is spent. In the core tier that is one process,
+//! of a build with the switch; in the cluster tier one per seed.
 
 use std::collections::BTreeMap;
 use std::process::{Command, Stdio};

@@ -70,7 +70,8 @@ pub struct Options {
     pub keys: u64,
     pub value_bytes: u64,
     pub think_us: u64,
-    /// Operations after which clients slow down: many short histories find more than a few long ones.
+    /// Operations after which clients slow down: many short histories find more than a few long
+    /// ones.
     pub ops_max: usize,
     pub deadline_us: u64,
     /// Weights of put, get, delete, compare-and-put, range, lease calls, compaction and
@@ -385,8 +386,8 @@ impl Options {
         self.watch_revisions = *r.pick(&[1000, 1000, 10, 1]) as usize;
     }
 
-    /// Three members with the sizes that servers have by default, on a good network and good disks, and enough clients to keep them busy
-    /// until the end.
+    /// Three members with the sizes that servers have by default, on a good network and good disks,
+    /// and enough clients to keep them busy until the end.
     fn saturate(&mut self) {
         (self.nodes, self.safety_us, self.clients, self.ops_max) = (3, 5_000_000, 32, usize::MAX);
         (self.is_mixed, self.guests, self.has_inspector) = (false, 0, false);

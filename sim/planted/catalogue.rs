@@ -459,7 +459,8 @@ catalogue! {
     SnapFolderUnkept: "constructed", Cluster("storm");
 
     // Clients that read slowly.
-    /// A connection is flushed only right after a write, so TLS may buffer the last records forever.
+    /// A connection is flushed only right after a write, so TLS may buffer the last records
+    /// forever.
     FlushOnlyAfterWrite: "found with a slow client", Cluster("storm");
     /// The bytes of a short write are sent again if a large chunk is queued after the remainder.
     ShortWriteRepeated: "constructed", Cluster("storm");

@@ -18,7 +18,10 @@ pub enum Error {
     Unanswered(Status),
     /// The revisions before `revision` are compacted, so a watch cannot deliver their events. Read
     /// the keys again, and watch from the revision of that read.
-    Compacted { revision: i64 },
+    Compacted {
+        /// The oldest revision that can still be watched.
+        revision: i64,
+    },
     /// The session's lease has expired or may have: another client may hold its locks and
     /// elections.
     SessionLost,

@@ -20,6 +20,8 @@
 //! - **Leases** are renewed through any available member. Lock holders and elected leaders learn
 //!   that they may have lost their lease before anyone else can take over.
 
+#![warn(missing_docs)]
+
 mod address;
 mod call;
 mod client;

@@ -42,7 +42,7 @@ impl<Q, R> Copy for Method<Q, R> {}
 
 impl<Q, R> Method<Q, R> {
     /// Describes the method at `path`, such as `/etcdserverpb.KV/Range`. It requires a leader.
-    pub const fn new(path: &'static str, repeat: Idempotency) -> Method<Q, R> {
+    pub const fn new(path: &'static str, idempotency: Idempotency) -> Method<Q, R> {
         Method { path, idempotency: repeat, needs_leader: true, types: PhantomData }
     }
 
@@ -60,8 +60,8 @@ impl<Q, R> Method<Q, R> {
 
     /// Overrides whether the call is safe to retry.
     #[must_use]
-    pub const fn with_idempotency(mut self, repeat: Idempotency) -> Method<Q, R> {
-        self.idempotency = repeat;
+    pub const fn with_idempotency(mut self, idempotency: Idempotency) -> Method<Q, R> {
+        self.idempotency = idempotency;
         self
     }
 }
@@ -71,10 +71,10 @@ pub const SCRUB: Method<nornpb::ScrubRequest, nornpb::ScrubResponse> =
     Method::new("/nornpb.Maintenance/Scrub", Idempotency::Harmless).without_leader();
 
 macro_rules! methods {
-    ($($name:ident: $path:literal, $question:ident => $answer:ident, $repeat:ident $(, $without:ident)?;)*) => {
-        /// A method of etcd's `etcdserverpb` API.
-        $(pub const $name: Method<pb::$question, pb::$answer> =
-            Method::new(concat!("/etcdserverpb.", $path), Idempotency::$repeat)$(.$without())?;)*
+    ($($name:ident: $path:literal, $request:ident => $response:ident, $idempotency:ident $(, $without:ident)?;)*) => {
+        $(#[doc = concat!("The RPC `etcdserverpb.", $path, "`.")]
+        pub const $name: Method<pb::$request, pb::$response> =
+            Method::new(concat!("/etcdserverpb.", $path), Idempotency::$idempotency)$(.$without())?;)*
     };
 }
 

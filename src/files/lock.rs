@@ -194,8 +194,8 @@ pub enum Presence {
     DirectoryGone,
 }
 
-/// Locks etcd's database. The placeholder stays unlocked: an etcd would wait for the lock instead of
-/// failing at once.
+/// Locks etcd's database. The placeholder stays unlocked: an etcd would wait for the lock instead
+/// of failing at once.
 fn lock_database(path: &Path) -> Result<Option<File>, LockError> {
     let has_its_length =
         path.metadata().is_ok_and(|file| file.len() == placeholder::TEXT.len() as u64);

@@ -1,5 +1,8 @@
 //! Deprecated names from earlier releases.
 
+// The deprecation notes name the documented items.
+#![allow(missing_docs)]
+
 #[deprecated(note = "renamed to `StreamEvent`")]
 pub use crate::StreamEvent as Change;
 #[deprecated(note = "renamed to `RequestHead`")]

@@ -39,7 +39,8 @@ pub const PRIORITIZED: u8 = 0x20;
 
 /// Length of a frame header.
 pub const HEAD_BYTES: usize = 9;
-/// Size of the largest payload that we accept. It is the smallest limit that the RFC allows, and the default of all clients.
+/// Size of the largest payload that we accept. It is the smallest limit that the RFC allows, and
+/// the default of all clients.
 pub const PAYLOAD_BYTES_MAX: usize = 16 << 10;
 /// The first bytes of every connection (RFC, section 3.4).
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";

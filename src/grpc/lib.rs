@@ -10,6 +10,8 @@
 //! The caller supplies the time. The crate uses no sockets, threads or tasks, and does not
 //! interpret messages. "RFC" in comments means RFC 9113, unless another is named.
 
+#![warn(missing_docs)]
+
 pub mod call;
 mod compat;
 pub mod connection;

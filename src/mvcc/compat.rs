@@ -1,5 +1,8 @@
 //! Deprecated names from earlier releases.
 
+// The deprecation notes name the documented items.
+#![allow(missing_docs)]
+
 #[deprecated(note = "renamed to `KeyMeta`")]
 pub type KeyAt = crate::KeyMeta;
 #[deprecated(note = "renamed to `TombstonePolicy`")]

@@ -22,6 +22,8 @@
 //! Source followed: etcd's observable behaviour (reference: revision model, compaction, HashKV,
 //! transactions).
 
+#![warn(missing_docs)]
+
 mod block;
 mod branch;
 mod compat;

@@ -188,7 +188,8 @@ impl<R: Reader> Node<R> {
         self.state.db_bytes()
     }
 
-    /// Number of revisions in the index, and of those that the disk has to keep. They differ only during a compaction.
+    /// Number of revisions in the index, and of those that the disk has to keep. They differ only
+    /// during a compaction.
     pub fn revision_counts(&self) -> (u64, u64) {
         let mut known = 0;
         self.state.store.index().visit_histories(&KeyRange::all(), |_, history| {

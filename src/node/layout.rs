@@ -15,8 +15,9 @@ impl Config {
         self.snap_dir.join("db")
     }
 
-    /// The file into which the host puts a peer's database when [`crate::Inspection::missing_state`]
-    /// asks for one. It must get this name only when it is complete and durable.
+    /// The file into which the host puts a peer's database when
+    /// [`crate::Inspection::missing_state`] asks for one. It must get this name only when it is
+    /// complete and durable.
     pub fn fetched_database_file(&self) -> FileName {
         self.snap_dir.join("norn-fetched.db")
     }

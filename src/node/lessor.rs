@@ -169,8 +169,8 @@ impl Lessor {
         if lease != 0
             && let Some(entry) = self.leases.get_mut(&lease)
         {
-            // The key is a slice of its request, or of all that was read with it. A clone would keep
-            // that buffer for as long as the lease lives.
+            // The key is a slice of its request, or of all that was read with it. A clone would
+            // keep that buffer for as long as the lease lives.
             let key = Bytes::copy_from_slice(key);
             entry.keys.insert(key.clone());
             let other = self.keys.insert(key.clone(), lease);
@@ -294,8 +294,8 @@ impl Lessor {
         expires.is_some_and(|expires| expires <= now)
     }
 
-    /// Leases whose revocation must be proposed, at most `EXPIRED_MAX`. They stay here until it is applied. Each is due again `retry_ms` later, in case its
-    /// revocation gets lost.
+    /// Leases whose revocation must be proposed, at most `EXPIRED_MAX`. They stay here until it is
+    /// applied. Each is due again `retry_ms` later, in case its revocation gets lost.
     pub fn take_expired(&mut self, now: Time, retry_ms: u64) -> Vec<i64> {
         assert!(
             self.is_primary || self.due.is_empty(),

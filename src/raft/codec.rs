@@ -38,7 +38,12 @@ pub enum CodecError {
     /// Field number 0, or a wire type that does not exist or is not this field's.
     Tag(u64),
     /// An enum value we do not know.
-    Enum { field: &'static str, value: u64 },
+    Enum {
+        /// The name of the field.
+        field: &'static str,
+        /// The unknown value.
+        value: u64,
+    },
     /// Responses are nested too deeply.
     Depth,
     /// More responses than [`RESPONSES_MAX`].

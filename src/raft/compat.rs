@@ -1,5 +1,8 @@
 //! Deprecated names from earlier releases.
 
+// The deprecation notes name the documented items.
+#![allow(missing_docs)]
+
 #[deprecated(note = "renamed to `SafetyViolation`")]
 pub use crate::SafetyViolation as Breach;
 

@@ -143,21 +143,43 @@ pub enum ConfigError {
     /// `heartbeat_ticks` is 0.
     NoHeartbeat,
     /// `election_ticks` does not exceed `heartbeat_ticks`.
-    ElectionTooShort { election_ticks: u32, heartbeat_ticks: u32 },
+    ElectionTooShort {
+        /// The configured election timeout.
+        election_ticks: u32,
+        /// The configured heartbeat interval.
+        heartbeat_ticks: u32,
+    },
     /// `inflight_messages_max` is 0.
     NoInflight,
     /// `reads_max` is 0.
     NoReads,
     /// `inflight_bytes_max` is below `message_bytes_max`.
-    InflightBytesTooSmall { inflight_bytes_max: u64, message_bytes_max: u64 },
+    InflightBytesTooSmall {
+        /// The configured limit of bytes in flight.
+        inflight_bytes_max: u64,
+        /// The configured limit of one message.
+        message_bytes_max: u64,
+    },
     /// Lease-based reads need `check_quorum`.
     LeaseWithoutCheckQuorum,
     /// The stored membership contradicts itself.
     BadConfState(&'static str),
     /// The stored commit index lies beyond the stored log: entries have been lost.
-    CommitOutOfRange { commit: Index, last: Index },
+    CommitOutOfRange {
+        /// The stored commit index.
+        commit: Index,
+        /// The last index of the log.
+        last: Index,
+    },
     /// The applied index lies outside of the stored log.
-    AppliedOutOfRange { applied: Index, snapshot: Index, last: Index },
+    AppliedOutOfRange {
+        /// The configured applied index.
+        applied: Index,
+        /// The index of the snapshot that the log starts from.
+        snapshot: Index,
+        /// The last index of the log.
+        last: Index,
+    },
     /// A group is bootstrapped with an empty storage and at least one peer.
     BadBootstrap(&'static str),
 }

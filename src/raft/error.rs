@@ -71,9 +71,25 @@ pub enum StepError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SafetyViolation {
     /// The entry at `index` is committed here, but the leader's log has another entry there.
-    Conflict { leader: NodeId, index: Index, own_term: Term, leader_term: Term },
+    Conflict {
+        /// The leader that sent the message.
+        leader: NodeId,
+        /// The index of the entry.
+        index: Index,
+        /// The term of this member's entry.
+        own_term: Term,
+        /// The term of the leader's entry.
+        leader_term: Term,
+    },
     /// This member acknowledged entries up to `acknowledged`, but its log ends at `last`.
-    Lost { leader: NodeId, acknowledged: Index, last: Index },
+    Lost {
+        /// The leader that sent the message.
+        leader: NodeId,
+        /// The last index that this member had acknowledged.
+        acknowledged: Index,
+        /// The last index of the log.
+        last: Index,
+    },
 }
 
 impl fmt::Display for SafetyViolation {

@@ -75,31 +75,78 @@ impl fmt::Debug for FileName {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DiskOp {
     /// Makes a directory and its parents; an existing one is fine.
-    MakeDir { dir: FileName },
+    MakeDir {
+        /// The directory.
+        dir: FileName,
+    },
     /// Makes an empty file, or truncates an existing one to nothing.
-    Create { file: FileName },
+    Create {
+        /// The file.
+        file: FileName,
+    },
     /// Writes at an offset of an existing file; the file grows when needed, a gap reads as zeros.
-    Write { file: FileName, offset: u64, data: Bytes },
+    Write {
+        /// The file.
+        file: FileName,
+        /// The position in the file, in bytes.
+        offset: u64,
+        /// The bytes to write.
+        data: Bytes,
+    },
     /// Writes `len` zero bytes, so that a later write and sync there need no allocation.
-    Zero { file: FileName, offset: u64, len: u64 },
+    Zero {
+        /// The file.
+        file: FileName,
+        /// The position in the file, in bytes.
+        offset: u64,
+        /// The length in bytes.
+        len: u64,
+    },
     /// Truncates the file, or extends it with zeros.
-    SetLen { file: FileName, len: u64 },
+    SetLen {
+        /// The file.
+        file: FileName,
+        /// The length in bytes.
+        len: u64,
+    },
     /// Preallocates the file to at least `len` bytes, like `fallocate`. This is fast because
     /// nothing is written, and a later write there cannot run out of space. Such a write still
     /// costs more than an overwrite, because the file system must convert unwritten extents.
-    Reserve { file: FileName, len: u64 },
+    Reserve {
+        /// The file.
+        file: FileName,
+        /// The length in bytes.
+        len: u64,
+    },
     /// Makes the file's bytes and length durable (fdatasync).
-    Sync { file: FileName },
+    Sync {
+        /// The file.
+        file: FileName,
+    },
     /// Renames a file or directory. Atomically replaces an existing file or an empty directory. A
     /// missing source is not an error if the target exists, so that a resubmitted rename is
     /// idempotent.
-    Rename { from: FileName, to: FileName },
+    Rename {
+        /// The old name.
+        from: FileName,
+        /// The new name.
+        to: FileName,
+    },
     /// Removes a file, or a directory that is empty; an absent one is fine.
-    Remove { file: FileName },
+    Remove {
+        /// The file.
+        file: FileName,
+    },
     /// Makes names created, renamed or removed in the directory durable.
-    SyncDir { dir: FileName },
+    SyncDir {
+        /// The directory.
+        dir: FileName,
+    },
     /// Closes the file. No more writes will come, so the implementation may drop its handle.
-    Close { file: FileName },
+    Close {
+        /// The file.
+        file: FileName,
+    },
 }
 
 impl DiskOp {
@@ -169,13 +216,29 @@ pub struct Completion {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DiskError {
     /// The disk or quota is full. This is the only recoverable error.
-    NoSpace { file: FileName },
+    NoSpace {
+        /// The file.
+        file: FileName,
+    },
     /// The file or directory is not there.
-    NotFound { file: FileName },
+    NotFound {
+        /// The file.
+        file: FileName,
+    },
     /// Another process holds the data directory.
-    Locked { file: FileName },
+    Locked {
+        /// The file.
+        file: FileName,
+    },
     /// Any other error that the system reported.
-    Io { file: FileName, action: &'static str, reason: String },
+    Io {
+        /// The file.
+        file: FileName,
+        /// The operation that failed.
+        action: &'static str,
+        /// The operating system's error message.
+        reason: String,
+    },
     /// An earlier sync or write failed. Nothing is attempted any more, because the state after a
     /// failed sync is unknown.
     Latched,

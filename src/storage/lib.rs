@@ -24,6 +24,8 @@
 //! emits is idempotent: it may then be resubmitted unchanged, in the same order, with everything
 //! that was queued after it. Any other failure is fatal.
 
+#![warn(missing_docs)]
+
 pub mod bbolt;
 mod compat;
 #[cfg(any(test, feature = "contract"))]

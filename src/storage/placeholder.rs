@@ -1,8 +1,8 @@
 //! A placeholder file at the path of etcd's database.
 //!
 //! Without it, an etcd that is started on Norn's directory would create an empty database and
-//! serve it. It is a regular file, because start scripts use `test -f member/snap/db` to ask whether
-//! a member has data. It is never empty, because etcd would initialize an empty file.
+//! serve it. It is a regular file, because start scripts use `test -f member/snap/db` to ask
+//! whether a member has data. It is never empty, because etcd would initialize an empty file.
 
 use bytes::Bytes;
 

@@ -33,7 +33,14 @@ enum Check {
 #[non_exhaustive]
 pub enum ScrubError {
     /// The file does not have the bytes that were written.
-    Corrupt { file: FileName, offset: u64, what: &'static str },
+    Corrupt {
+        /// The file.
+        file: FileName,
+        /// The position in the file, in bytes.
+        offset: u64,
+        /// What is wrong.
+        what: &'static str,
+    },
     /// The file could not be read.
     Disk(DiskError),
 }

@@ -58,7 +58,12 @@ pub enum SnapError {
     /// The disk failed.
     Disk(DiskError),
     /// The file is malformed, or its checksum does not match.
-    Corrupt { file: FileName, what: &'static str },
+    Corrupt {
+        /// The file.
+        file: FileName,
+        /// What is wrong.
+        what: &'static str,
+    },
 }
 
 impl fmt::Display for SnapError {

@@ -231,7 +231,8 @@ impl RecoveryPlan<'_> {
         if let Some(owner) = Owner::for_files_at(&data_dir.join("member")) {
             owner.chown_recursive(building.path())?;
         }
-        // The old member passes through this directory, so it must no longer be removed on an error.
+        // The old member passes through this directory, so it must no longer be removed on an
+        // error.
         let kept = recover::replace_member(data_dir, &building.keep())?;
         ownership::log_ownership(&DataDirPaths::new(data_dir));
         Ok(Some(kept))

@@ -50,7 +50,8 @@ const OUTCOMES: [(&str, &str); 7] = [
     ("moved to quarantine", "quarantined"),
 ];
 
-/// Stores a revision for each round to compact, and `megabytes` of values. Returns the next revision.
+/// Stores a revision for each round to compact, and `megabytes` of values. Returns the next
+/// revision.
 pub async fn preload(cluster: &Cluster, rounds: u64, megabytes: u64) -> i64 {
     let client = cluster.servers[0].client();
     let overwritten = (0..rounds + 4).map(|_| put("overwritten", &"o".repeat(2_000)));

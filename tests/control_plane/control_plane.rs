@@ -1,4 +1,5 @@
-//! The control plane: apiserver, controller manager and scheduler on the first machine, and the store on all three.
+//! The control plane: apiserver, controller manager and scheduler on the first machine, and the
+//! store on all three.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -134,7 +134,8 @@ fn random_base64(seed: u64) -> String {
     (0..LARGE_BYTES).map(|_| char::from(DIGITS[rng.below(64) as usize])).collect()
 }
 
-/// Everything that was written after the backup is gone afterwards, also from the apiserver's caches.
+/// Everything that was written after the backup is gone afterwards, also from the apiserver's
+/// caches.
 async fn restore_backup(cluster: &mut ControlPlane) -> Result<(), String> {
     create_deployment(cluster, "kept", 6).await?;
     let backup = cluster.path("backup.db");

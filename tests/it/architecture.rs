@@ -37,7 +37,11 @@ const SOURCES: [CrateSource; 19] = [
     CrateSource { root: "src/words", excluded: &[], state: "" },
     CrateSource { root: "src/go", excluded: &[], state: "" },
     CrateSource { root: "src/grpc", excluded: &["tests"], state: "Connection" },
-    CrateSource { root: "sim", excluded: &["tests", "browser", "examples"], state: "" },
+    CrateSource {
+        root: "sim",
+        excluded: &["tests", "browser", "examples", "mutate", "planted"],
+        state: "",
+    },
 ];
 
 #[test]
@@ -146,7 +150,11 @@ impl Modules {
             for entry in std::fs::read_dir(&folder).expect("a folder") {
                 let path = entry.expect("an entry").path();
                 let within = path.strip_prefix(&root).expect("within");
-                if source.excluded.iter().any(|apart| within == Path::new(apart)) {
+                // Deprecated aliases refer to every layer, and the build script is not a module.
+                let is_exempt = within == Path::new("build.rs")
+                    || path.file_stem().is_some_and(|stem| stem == "compat");
+                if is_exempt || source.excluded.iter().any(|excluded| within == Path::new(excluded))
+                {
                     continue;
                 }
                 if path.is_dir() {

@@ -16,9 +16,12 @@ fn comments_fit_the_line_width() {
             continue;
         }
         files += 1;
+        let mut is_in_code_block = false;
         for (index, line) in std::fs::read_to_string(&path).unwrap().lines().enumerate() {
-            // A row of a table cannot be wrapped.
-            let is_prose = line.trim_start().starts_with("//") && !line.ends_with('|');
+            let is_comment = line.trim_start().starts_with("//");
+            is_in_code_block ^= is_comment && line.contains("```");
+            // Commands, diagrams and the rows of tables cannot be wrapped.
+            let is_prose = is_comment && !is_in_code_block && !line.ends_with('|');
             if is_prose && line.chars().count() > COLUMNS_MAX {
                 too_long.push(format!("{}:{}", path.display(), index + 1));
             }

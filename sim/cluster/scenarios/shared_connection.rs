@@ -113,7 +113,8 @@ async fn run_clients(member: usize, seed: u64) -> Result<(), ScenarioError> {
         stream.send(&workload::watch(&all, false, 0, false))?;
         // Events after the creation response are delivered.
         let created = stream.recv().await?.unwrap_or_default();
-        // The operator may have turned authentication on since the stream was opened without a token.
+        // The operator may have turned authentication on since the stream was opened without a
+        // token.
         if state().uses_tokens() && created.cancel_reason.ends_with(&Error::UserEmpty.to_string()) {
             // A new connection gets a token. The caller's timeout covers all attempts.
             drop((stream, channel));

@@ -52,7 +52,8 @@ impl Report {
         self.per_operation(self.server_cpu.as_secs_f64() * 1e6)
     }
 
-    /// CPU time of the busiest thread per operation, in microseconds. It limits the rate of a machine with many cores.
+    /// CPU time of the busiest thread per operation, in microseconds. It limits the rate of a
+    /// machine with many cores.
     pub fn busiest_thread_us_per_op(&self) -> f64 {
         self.per_operation(self.busiest_cpu.as_secs_f64() * 1e6)
     }

@@ -151,7 +151,8 @@ impl BlockReader<'_> {
         Ok(*first)
     }
 
-    /// Reads an integer that begins with the lowest `prefix` bits of the next byte (RFC 7541, section 5.1).
+    /// Reads an integer that begins with the lowest `prefix` bits of the next byte (RFC 7541,
+    /// section 5.1).
     fn integer(&mut self, prefix: u32) -> Result<usize, Malformed> {
         let limit = (1 << prefix) - 1;
         let first = usize::from(self.byte()?) & limit;

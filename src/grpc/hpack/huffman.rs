@@ -108,7 +108,7 @@ pub fn decode(code: &[u8], text: &mut Vec<u8>) -> Result<(), Malformed> {
 }
 
 #[cfg(test)]
-pub mod tests {
+pub(crate) mod tests {
     use super::*;
 
     /// The code of a byte: its length in bits, and its value.

@@ -101,7 +101,8 @@ impl WriteQueues {
 }
 
 impl PendingBulkBatch {
-    /// The list to add the next part's operations to. [`PendingBulkBatch::end_part`] ends that part.
+    /// The list to add the next part's operations to. [`PendingBulkBatch::end_part`] ends that
+    /// part.
     pub(crate) fn ops(&mut self) -> &mut Vec<DiskOp> {
         &mut self.ops
     }

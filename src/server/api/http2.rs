@@ -81,7 +81,8 @@ impl Http2Limits {
 /// Serves a connection until either side closes it. `read` holds the bytes read to detect the
 /// protocol. `tls_peer` is the peer's identity, if the connection uses TLS.
 ///
-/// Where etcd serves gRPC and HTTP on one port with TLS, Go's HTTP server has the connection, and that one allows any number of pings.
+/// Where etcd serves gRPC and HTTP on one port with TLS, Go's HTTP server has the connection, and
+/// that one allows any number of pings.
 pub async fn serve(
     core: Rc<Core>,
     (wire, read): (MaybeTlsStream, Vec<u8>),

@@ -112,7 +112,8 @@ impl Drop for RegistrationGuard<'_> {
 pub type RequestHandler = Rc<dyn Fn(Request, Responder)>;
 
 impl IoThreadPool {
-    /// `count`: number of threads that connections may use, with this one. 0: as many as the process may use.
+    /// `count`: number of threads that connections may use, with this one. 0: as many as the
+    /// process may use.
     pub fn new(count: usize, server: Weak<dyn ReadService>) -> Rc<IoThreadPool> {
         let count = if count == 0 { load::threads_max() } else { count };
         Rc::new(IoThreadPool {

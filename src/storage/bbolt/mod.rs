@@ -72,7 +72,12 @@ pub enum BoltError {
     /// The sink failed for a reason of its own.
     Sink(String),
     /// The bytes of this page are not what bbolt writes.
-    Corrupt { page: u64, what: &'static str },
+    Corrupt {
+        /// The page number.
+        page: u64,
+        /// What is wrong.
+        what: &'static str,
+    },
     /// Neither meta page is valid.
     NotABoltFile,
 }

@@ -316,9 +316,19 @@ pub enum RevLogError {
     /// A disk operation failed.
     Disk(DiskError),
     /// The bytes in the file are not those that were written.
-    Corrupt { file: FileName, offset: u64, what: &'static str },
+    Corrupt {
+        /// The file.
+        file: FileName,
+        /// The position in the file, in bytes.
+        offset: u64,
+        /// What is wrong.
+        what: &'static str,
+    },
     /// A file that the checkpoint lists is not there.
-    Missing { file: FileName },
+    Missing {
+        /// The file.
+        file: FileName,
+    },
 }
 
 impl fmt::Display for RevLogError {

@@ -162,8 +162,8 @@ pub(super) fn parse_record(record: Bytes) -> Option<RawRecord> {
             _ => {}
         }
     }
-    // Every writer writes both fields, even if they are zero. Otherwise a record whose damaged length
-    // leaves only its type could pass, with the checksum of no data.
+    // Every writer writes both fields, even if they are zero. Otherwise a record whose damaged
+    // length leaves only its type could pass, with the checksum of no data.
     Some(RawRecord { kind: kind?, crc: crc?, data })
 }
 

@@ -1,8 +1,8 @@
 //! Distinguishes a hole in synced records from a torn write, using the records that follow it.
 //!
 //! A crash may persist any sectors of the writes since the last sync, so records after a hole prove
-//! nothing by themselves. But writes are issued one at a time, and one with entries, a snapshot or a
-//! vote is synced before the next begins. The unsynced bytes therefore have this form:
+//! nothing by themselves. But writes are issued one at a time, and one with entries, a snapshot or
+//! a vote is synced before the next begins. The unsynced bytes therefore have this form:
 //!
 //! ```text
 //!   state*  snapshot?  entry*  state?

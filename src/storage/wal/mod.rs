@@ -196,17 +196,57 @@ pub enum WalError {
     /// A disk operation failed.
     Disk(DiskError),
     /// No segment covers the start position.
-    NotFound { dir: FileName, index: u64 },
+    NotFound {
+        /// The directory.
+        dir: FileName,
+        /// The index of the start position.
+        index: u64,
+    },
     /// `create` was called for a directory that has segments.
-    Exists { dir: FileName },
+    Exists {
+        /// The directory.
+        dir: FileName,
+    },
     /// Sequences are not consecutive.
-    Gap { dir: FileName, before: u64, after: u64 },
+    Gap {
+        /// The directory.
+        dir: FileName,
+        /// The sequence number before the gap.
+        before: u64,
+        /// The sequence number after the gap.
+        after: u64,
+    },
     /// The bytes at `offset` are corrupt, and not a torn tail.
-    Corrupt { file: FileName, offset: u64, what: &'static str },
+    Corrupt {
+        /// The file.
+        file: FileName,
+        /// The position in the file, in bytes.
+        offset: u64,
+        /// What is wrong.
+        what: &'static str,
+    },
     /// An entry does not follow the one before it.
-    EntryGap { file: FileName, offset: u64, expected: u64, found: u64 },
+    EntryGap {
+        /// The file.
+        file: FileName,
+        /// The position in the file, in bytes.
+        offset: u64,
+        /// The index that should follow.
+        expected: u64,
+        /// The index of the entry.
+        found: u64,
+    },
     /// The snapshot record of the start position has another term.
-    SnapshotMismatch { file: FileName, offset: u64, expected: u64, found: u64 },
+    SnapshotMismatch {
+        /// The file.
+        file: FileName,
+        /// The position in the file, in bytes.
+        offset: u64,
+        /// The term of the start position.
+        expected: u64,
+        /// The term in the record.
+        found: u64,
+    },
 }
 
 impl fmt::Display for WalError {

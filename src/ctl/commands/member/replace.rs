@@ -214,7 +214,8 @@ impl ReplacementSteps {
         }
     }
 
-    // Each attempt reads the member list first: an earlier one may have succeeded without a response.
+    // Each attempt reads the member list first: an earlier one may have succeeded without a
+    // response.
 
     async fn remove(&self, id: u64) -> Result<(), StepError> {
         if self.client.members().await?.iter().any(|member| member.id == id) {

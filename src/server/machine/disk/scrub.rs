@@ -69,7 +69,8 @@ pub(crate) async fn verify(reader: &FileReader, target: ScrubTarget) -> Result<u
     .await?
 }
 
-/// Keeps a damaged file for the operator, before the node replaces it. Returns the name of the copy.
+/// Keeps a damaged file for the operator, before the node replaces it. Returns the name of the
+/// copy.
 pub(crate) async fn preserve(
     reader: &FileReader,
     target: &ScrubTarget,

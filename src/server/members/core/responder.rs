@@ -32,7 +32,8 @@ impl UnaryResponder {
         }
     }
 
-    /// Refuses the call so that the client retries on another member. See [`refuse_stream_after_goaway`].
+    /// Refuses the call so that the client retries on another member. See
+    /// [`refuse_stream_after_goaway`].
     pub fn redirect_to_other_member(self, metrics: &RefCell<GrpcMetrics>) {
         metrics.borrow_mut().record_handled(self.call, Code::Unavailable as u8);
         refuse_stream_after_goaway(self.respond);

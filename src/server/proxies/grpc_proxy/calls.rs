@@ -117,7 +117,8 @@ impl UnaryProxy {
                 self.forward_with_namespace(&call, message, none, strip).await
             }
             "/etcdserverpb.Cluster/MemberList" if !self.advertised.is_empty() => {
-                // A member decides whether this client may list members. It needs no quorum for that.
+                // A member decides whether this client may list members. It needs no quorum for
+                // that.
                 let request = pb::MemberListRequest { linearizable: false };
                 self.upstream.call_unary(&call, &request.encode_to_vec().into(), true).await?;
                 self.member_list().await
@@ -272,7 +273,8 @@ impl UnaryProxy {
         Ok(response)
     }
 
-    /// The cached response, if its revision is not compacted and the client may still read the keys.
+    /// The cached response, if its revision is not compacted and the client may still read the
+    /// keys.
     async fn cached(
         &self,
         cache_key: &CacheKey,

@@ -268,8 +268,8 @@ impl SharedWatches {
 
     /// Starts a client's watch at revision `start`, or at the current revision if it is 0.
     ///
-    /// It joins a shared watch only if a member has just authorized it. Otherwise it gets a watch of
-    /// its own, which the member accepts or refuses.
+    /// It joins a shared watch only if a member has just authorized it. Otherwise it gets a watch
+    /// of its own, which the member accepts or refuses.
     pub async fn join(
         self: &Rc<Self>,
         watch_key: &WatchKey,

@@ -1,4 +1,5 @@
-//! CPU profiles of this process, in the format of Go's tools ([`crate::machine::runtime::profile_file`]).
+//! CPU profiles of this process, in the format of Go's tools
+//! ([`crate::machine::runtime::profile_file`]).
 //!
 //! During a profile, a system timer interrupts the running thread a hundred times per second of CPU
 //! time. The signal handler records the thread's stack by following frame pointers, which
