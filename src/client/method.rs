@@ -43,7 +43,7 @@ impl<Q, R> Copy for Method<Q, R> {}
 impl<Q, R> Method<Q, R> {
     /// Describes the method at `path`, such as `/etcdserverpb.KV/Range`. It requires a leader.
     pub const fn new(path: &'static str, idempotency: Idempotency) -> Method<Q, R> {
-        Method { path, idempotency: repeat, needs_leader: true, types: PhantomData }
+        Method { path, idempotency, needs_leader: true, types: PhantomData }
     }
 
     /// The method's `:path`.
