@@ -111,4 +111,4 @@ norn_words::variants! { LogLevel:
     4 Off;
 }
 norn_words::fields! { LogLine { level, text } }
-norn_words::fields! { LogSink { threshold, lines } else { stale_acks = Vec::new() } }
+norn_words::fields! { LogSink { threshold, lines, stale_acks } }
