@@ -45,7 +45,7 @@ pub async fn save(mut rng: Rng) {
 
 /// Compares a saved snapshot with its checksum, and its keys with those of the members.
 fn check(state: &State, node: usize, file: &Path) -> CheckResult {
-    let broken = |why: String| Failure::new("A saved snapshot is whole.", why);
+    let broken = |why: String| Failure::new("A saved snapshot is complete.", why);
     let database = Database::open(file).map_err(broken)?;
     database.verify(file).map_err(broken)?;
     let hashed = hash_kv(&database, 0).map_err(broken)?;

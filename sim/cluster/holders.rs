@@ -19,13 +19,13 @@ impl LockHolders {
         let highest = self.highest.insert(lock, fence).unwrap_or(0);
         if fence <= highest {
             let detail = format!("lock {lock}: {fence} after {highest}");
-            return Err(Failure::new("Each holder of a lock has a higher number.", detail));
+            return Err(Failure::new("A lock's fencing tokens strictly increase.", detail));
         }
         if let Some((other, since)) = self.held.insert(lock, (holder, fence)) {
             let detail = format!(
                 "lock {lock}: machine {other} has it since revision {since} and knows of no loss, machine {holder} got it at {fence}"
             );
-            return Err(Failure::new("A lock has one holder who knows of no loss.", detail));
+            return Err(Failure::new("At most one client believes that it holds a lock.", detail));
         }
         Ok(())
     }

@@ -107,7 +107,7 @@ pub async fn run_watcher(number: usize, mut rng: Rng) {
             && !matches!(error, Error::Compacted { .. })
         {
             let detail = format!("watch {number} from {start}: {error}");
-            return state.fail(Failure::new("A watch goes on after every failure.", detail));
+            return state.fail(Failure::new("A watch resumes after every failure.", detail));
         }
     }
 }

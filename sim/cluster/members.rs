@@ -126,7 +126,7 @@ pub fn on_exit(state: &Rc<State>, rng: &mut Rng, host: usize, how: ProcessExit) 
     }
     let detail = format!("n{}: {how:?}\n{}", host + 1, last.join("\n"));
     state.fail(Failure::new(
-        "A member opens after every crash, and does not end by itself.",
+        "A member restarts after every crash, and never exits unexpectedly.",
         detail,
     ));
 }

@@ -30,7 +30,7 @@ pub fn start(state: &State, host: usize) {
         let log = Log::new("info", "json", "default").expect("a level that there is");
         let ended = grpc_proxy::serve_with(&flags, Rc::new(log)).await;
         let detail = format!("{ended:?}");
-        self::state().fail(Failure::new("A proxy does not end by itself.", detail));
+        self::state().fail(Failure::new("A proxy never exits unexpectedly.", detail));
     });
 }
 

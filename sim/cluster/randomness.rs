@@ -203,7 +203,7 @@ impl Environment for SeededEnvironment {
             && self.state.counts.borrow().flipped_bits == 0
         {
             let detail = format!("n{}: {line}", host + 1);
-            self.state.fail(Failure::new("Only damaged data raises the alarm CORRUPT.", detail));
+            self.state.fail(Failure::new("Only corrupt data raises the CORRUPT alarm.", detail));
         }
         self.state.record_with_detail(EventKind::Log { node: host }, || line.to_owned());
         self.state.push_log_line(host, line);
@@ -229,7 +229,10 @@ impl Environment for SeededEnvironment {
 
     fn swallowed(&mut self, from: Host, to: Host) {
         let detail = format!("n{} goes on reading what n{} sends", to + 1, from + 1);
-        self.state.fail(Failure::new("A member hangs up where bytes make no sense.", detail));
+        self.state.fail(Failure::new(
+            "A member closes a peer connection that carries invalid data.",
+            detail,
+        ));
     }
 
     fn sends(&mut self, host: Host, messages: &[Message]) {

@@ -14,7 +14,7 @@ use crate::tracing::history::{CheckResult, Failure};
 /// Size limit of a member's recording. A part is a 64th of it, so most incarnations have several
 /// parts.
 const BYTES_MAX: u64 = 8 << 20;
-const INVARIANT: &str = "A recorded member does the same when it is replayed.";
+const INVARIANT: &str = "Replaying a recording reproduces the member's output.";
 
 fn folder(state: &State) -> PathBuf {
     state.folder().join("flight")

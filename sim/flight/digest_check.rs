@@ -32,7 +32,10 @@ impl DigestCheck {
         let before = self.last.insert(node, *now).unwrap_or_default();
         if (now.term < before.term) || now.commit < before.commit || now.applied < before.applied {
             let detail = format!("n{}: {before:?}, then {now:?}", node + 1);
-            return Err(Failure::new("Term, commit and applied never fall.", detail));
+            return Err(Failure::new(
+                "Term, commit index and applied index never decrease.",
+                detail,
+            ));
         }
         let (revision, by) = *self.revisions.entry(now.applied).or_insert((now.revision, node));
         if revision != now.revision {

@@ -273,7 +273,7 @@ impl Replay {
             ReplayStep::Part { agrees: Some(true) } => self.summaries[node].images += 1,
             ReplayStep::Part { agrees: Some(false) } => {
                 self.failure = Some(Failure::new(
-                    "A replayed member is what it was.",
+                    "A replayed member's state matches its recorded image.",
                     format!("n{} after {} turns", node + 1, self.members[node].turns),
                 ));
             }

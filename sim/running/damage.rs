@@ -116,5 +116,5 @@ pub(crate) fn check_start_without_wal(disk: &MemDisk, config: &Config) -> CheckR
         return Ok(());
     }
     let detail = format!("refused: {is_refused}; {} disk operations", copy.ops() - before);
-    Err(Failure::new("A start without the WAL is refused, and changes nothing.", detail))
+    Err(Failure::new("A start without the WAL is refused, and leaves the disk unchanged.", detail))
 }

@@ -96,7 +96,7 @@ pub fn drill(seed: u64, now_us: u64, members: &[Member], raft: &RaftCheck) -> Ch
 
 fn violation(place: usize, why: &str) -> Failure {
     Failure::new(
-        "The last survivor goes on alone with all it has.",
+        "Forcing a new cluster preserves the survivor's data.",
         format!("n{}: {why}", place + 1),
     )
 }

@@ -46,7 +46,7 @@ struct RestoredCluster {
 }
 
 fn violation(why: impl Into<String>) -> Failure {
-    Failure::new("A restored cluster begins with what was saved.", why)
+    Failure::new("A restored cluster starts with the snapshot's data.", why)
 }
 
 /// Unwraps results of this machine's own file system, which is not under test.

@@ -45,9 +45,9 @@ impl RunStatus {
 pub fn exit_status_for(failure: &Failure) -> RunStatus {
     match failure.promise {
         "A healed cluster serves through every member and converges."
-        | "A lease that nobody renews ends."
-        | "A run comes to an end."
-        | "A watcher is told everything in the end." => RunStatus::Liveness,
+        | "A lease that is not renewed expires."
+        | "Every run terminates."
+        | "A watch eventually delivers every event." => RunStatus::Liveness,
         "A node never panics." | "A member never panics." => RunStatus::Panic,
         _ => RunStatus::Safety,
     }

@@ -27,7 +27,7 @@ pub fn check_limits<R: Reader>(node: &Node<R>, response_slack: usize) -> CheckRe
         let more = if holding.is_bytes { BYTES_SLACK } else { response_slack };
         if holding.count > holding.limit.saturating_add(more) {
             let detail = format!("{:x}: {holding:?}", node.id());
-            return Err(Failure::new("Nothing grows past its limit.", detail));
+            return Err(Failure::new("Resource usage stays within its bounds.", detail));
         }
     }
     Ok(())
@@ -48,5 +48,5 @@ pub fn check_abandoned_calls<R: Reader>(
         return Ok(());
     }
     let detail = format!("{:x}: {held} calls, of which {calls} are waited for", node.id());
-    Err(Failure::new("Calls that nobody waits for are forgotten.", detail))
+    Err(Failure::new("Abandoned requests are released.", detail))
 }

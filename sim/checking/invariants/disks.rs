@@ -92,7 +92,10 @@ impl DurableStateCheck {
         let commit = raft.committed().0;
         if commit < node.applied() || commit > raft.last_index().0 {
             let detail = format!("{id:x}: applied {}, {:?}", node.applied(), raft.status());
-            return Err(Failure::new("Applied, committed and last are in this order.", detail));
+            return Err(Failure::new(
+                "The applied, commit and last indexes are in ascending order.",
+                detail,
+            ));
         }
         if is_elected {
             self.check_election(id, raft)?;
@@ -127,7 +130,7 @@ impl DurableStateCheck {
         if !voted(NodeId(id)).unwrap_or(false) {
             let detail =
                 format!("{id:x} leads term {term}, on its disk: {}", self.members[&id].term);
-            return Err(Failure::new("A leader has its term and vote on its disk.", detail));
+            return Err(Failure::new("A leader's term and vote are durable.", detail));
         }
         // Only entries that were committed in earlier terms are required. A leader may be elected
         // late, when other members are in later terms, and need not have the entries committed
@@ -142,7 +145,7 @@ impl DurableStateCheck {
                     "{id:x} leads term {term} and ends at {}; committed: entry {last} of term {wanted}, there: {has:?}",
                     raft.last_index()
                 );
-                return Err(Failure::new("A leader holds everything that was committed.", detail));
+                return Err(Failure::new("A leader has every committed entry.", detail));
             }
         }
         Ok(())
@@ -156,7 +159,7 @@ impl DurableStateCheck {
             && *wanted != term
         {
             let detail = format!("{id:x}: entry {commit} of term {term}, committed with {wanted}");
-            return Err(Failure::new("What is committed stays as it is.", detail));
+            return Err(Failure::new("A committed entry never changes.", detail));
         }
         if let Some((led, before)) = self.members[&id].led
             && raft.is_leader()
@@ -165,7 +168,7 @@ impl DurableStateCheck {
         {
             let detail = format!("{id:x} in term {led}: entry {commit} of term {term}");
             return Err(Failure::new(
-                "Only entries of its own term are committed by counting.",
+                "A leader commits by counting replicas only in its own term.",
                 detail,
             ));
         }
@@ -189,7 +192,7 @@ impl DurableStateCheck {
             let detail = format!(
                 "{id:x} commits entry {commit} of term {term}; durable (member, snapshot, last (term, index)): {disks:x?}"
             );
-            return Err(Failure::new("What is committed is on the disks of a majority.", detail));
+            return Err(Failure::new("A committed entry is durable on a majority.", detail));
         }
         Ok(())
     }
@@ -221,8 +224,8 @@ impl DurableState {
         if is_back || (term == self.term && vote != self.vote && self.vote != 0) {
             let before = (self.term, self.vote, self.last);
             let promise = match self.is_fresh {
-                true => "A restart remembers term, vote and log.",
-                false => "A member votes once in a term.",
+                true => "Term, vote and log survive a restart.",
+                false => "A member votes at most once per term.",
             };
             let detail =
                 format!("{id:x}: (term, vote, last (term, index)) {before:x?}, then {now:x?}");
@@ -253,7 +256,7 @@ impl DurableState {
             if let Some((index, term)) = replaced.iter().find(is_lost) {
                 let detail =
                     format!("{id:x} had entry {index} of term {term}, and now ends at {last}");
-                return Err(Failure::new("A member keeps what is committed.", detail));
+                return Err(Failure::new("A member never loses a committed entry.", detail));
             }
         }
         self.track_in_flight(id, raft, committed)?;
@@ -330,7 +333,7 @@ impl DurableState {
             let detail = format!(
                 "{id:x} has entry {index} of term {term} on its disk, and replaces all from {from} on"
             );
-            return Err(Failure::new("A member keeps what is committed.", detail));
+            return Err(Failure::new("A member never loses a committed entry.", detail));
         }
         Ok(())
     }
@@ -346,7 +349,7 @@ fn check_single_pending_conf_change(id: u64, raft: &RawNode) -> CheckResult {
     let changes: Vec<_> = open.iter().filter(|entry| entry.kind != EntryKind::Normal).collect();
     if raft.term().0 > 1 && changes.len() > 1 {
         let detail = format!("{id:x} leads term {}: {changes:?}", raft.term());
-        return Err(Failure::new("One change of the membership at a time.", detail));
+        return Err(Failure::new("At most one membership change is pending.", detail));
     }
     Ok(())
 }

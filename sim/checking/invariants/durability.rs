@@ -18,7 +18,7 @@ pub fn check(ops: &[Op], model: &Model) -> CheckResult {
     for kv in model.events.values().flatten().filter(is_unique) {
         if !written_once.insert(&kv.value) {
             let detail = format!("{kv:?}");
-            return Err(Failure::new("A write happens at most once.", detail));
+            return Err(Failure::new("A write is applied at most once.", detail));
         }
     }
     for op in ops {
@@ -29,7 +29,7 @@ pub fn check(ops: &[Op], model: &Model) -> CheckResult {
             Outcome::Refused(_) => {
                 if op.ask.values().iter().any(|value| written.contains(value)) {
                     let failure =
-                        Failure::new("A refused write does not happen.", format!("{op:?}"));
+                        Failure::new("A rejected write is not applied.", format!("{op:?}"));
                     return Err(failure.with_ops(&[op]));
                 }
             }

@@ -53,7 +53,7 @@ impl HashCheck {
         };
         let detail =
             format!("applied {index}: {} differs on n{} and n{}", one.0, *by + 1, node + 1);
-        Err(Failure::new("Members that applied the same store the same.", detail))
+        Err(Failure::new("Members with equal applied indexes have equal state.", detail))
     }
 
     pub fn check_content(
@@ -73,6 +73,6 @@ impl HashCheck {
             kvs.len(),
             wanted.len()
         );
-        Err(Failure::new("A member's content at a revision is what the log says.", detail))
+        Err(Failure::new("A member's keys at a revision match the committed log.", detail))
     }
 }

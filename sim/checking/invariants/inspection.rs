@@ -21,7 +21,7 @@ use crate::workload::invalid_requests;
 #[doc(hidden)]
 pub use crate::compat::in_checking_invariants_inspection::*;
 
-const INVARIANT: &str = "What a member says of the cluster is so.";
+const INVARIANT: &str = "A member reports the cluster's state correctly.";
 /// Length of the key of a stored record, which is a revision. The keys of deletions are one byte
 /// longer.
 const REVISION_BYTES: usize = 17;

@@ -65,13 +65,13 @@ pub fn check(ops: &[Op], model: &Model, times: &ApplyTimes, drift_ppm: Option<u6
                 && ended.is_none_or(|at| at >= op.called.0);
             if !was_there {
                 let what = format!("granted at {granted:?} us, ended at {ended:?} us");
-                return Err(Failure::new("A lease that is renewed is there.", told(what)));
+                return Err(Failure::new("Only a live lease can be renewed.", told(what)));
             }
         } else if granted.is_some_and(|at| at < op.called.0)
             && ended.is_none_or(|at| at > returned.0)
         {
             let what = format!("granted at {granted:?} us, ended at {ended:?} us");
-            return Err(Failure::new("A lease that is there can be renewed.", told(what)));
+            return Err(Failure::new("Renewing a live lease succeeds.", told(what)));
         }
         let Some(drift_ppm) = drift_ppm.filter(|_| ttl > 0 && !revoked.contains(&id)) else {
             continue;
@@ -81,7 +81,7 @@ pub fn check(ops: &[Op], model: &Model, times: &ApplyTimes, drift_ppm: Option<u6
             && ended + RESOLUTION_US < op.called.0 + promised
         {
             let what = format!("it ended at {ended} us");
-            return Err(Failure::new("A lease never ends early.", told(what)));
+            return Err(Failure::new("A lease never expires early.", told(what)));
         }
     }
     Ok(())
@@ -94,5 +94,5 @@ pub fn check_all_expired(lives: &BTreeMap<i64, LeaseLifetime>, waited_us: u64) -
         return Ok(());
     }
     let detail = format!("after {} s: {left:?}", waited_us / 1_000_000);
-    Err(Failure::new("A lease that nobody renews ends.", detail))
+    Err(Failure::new("A lease that is not renewed expires.", detail))
 }

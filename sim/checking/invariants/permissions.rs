@@ -69,10 +69,7 @@ pub fn check(attempts: &[AuthAttempt], ops: &[Op], model: &Model) -> CheckResult
                 && users.all(|users| users.is_enabled)
             {
                 let detail = format!("{attempt:?}, over since index {at}");
-                return Err(Failure::new(
-                    "A token ends with the password that it was given for.",
-                    detail,
-                ));
+                return Err(Failure::new("A password change invalidates earlier tokens.", detail));
             }
         }
         let needs = match &attempt.wish {
@@ -88,8 +85,8 @@ pub fn check(attempts: &[AuthAttempt], ops: &[Op], model: &Model) -> CheckResult
             continue;
         }
         let invariant = match is_permitted {
-            true => "Nobody reads, writes or watches without permission.",
-            false => "Whoever has permission is let in.",
+            true => "No read, write or watch succeeds without permission.",
+            false => "An authorized request is not denied.",
         };
         let shown = if let AuthTarget::Op(op) = attempt.wish { vec![&ops[op]] } else { vec![] };
         return Err(Failure::new(invariant, format!("{attempt:?} {needs:?}")).with_ops(&shown));

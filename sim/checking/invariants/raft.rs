@@ -128,12 +128,15 @@ impl RaftCheck {
         let before = self.last.insert(id, now).unwrap_or_default();
         if now.0 < before.0 || now.1 < before.1 || now.2 < before.2 {
             let detail = format!("{id:x}: (term, commit, applied) {before:?} then {now:?}");
-            return Err(Failure::new("Term, commit and applied never fall.", detail));
+            return Err(Failure::new(
+                "Term, commit index and applied index never decrease.",
+                detail,
+            ));
         }
         let durable = self.durable.entry(id).or_default();
         if now.1 < *durable {
             let detail = format!("{id:x}: had made commit {durable} durable, and is at {}", now.1);
-            return Err(Failure::new("A restart remembers the commit index.", detail));
+            return Err(Failure::new("The commit index survives a restart.", detail));
         }
         *durable = node.durable_commit().max(*durable);
         self.disks.observe(node, is_elected)?;
@@ -242,7 +245,7 @@ impl RaftCheck {
             let detail = format!(
                 "index {index}: {revision} on {id:x}, {wanted} in the model; there: {entry:?}"
             );
-            return Err(Failure::new("A member's revision is that of the log.", detail));
+            return Err(Failure::new("A member's revision matches the committed log.", detail));
         }
         let version = self.model.version_at.range(..=index).next_back();
         if self.lost_at.is_none()
@@ -251,7 +254,7 @@ impl RaftCheck {
         {
             let (is, detail) = (node.cluster_version(), version);
             let detail = format!("index {index}: {is:?} on {id:x}, {detail:?} in the model");
-            return Err(Failure::new("The same log gives the same version.", detail));
+            return Err(Failure::new("The same log gives the same cluster version.", detail));
         }
         Ok(())
     }

@@ -16,7 +16,7 @@ pub fn check(ops: &[Op], model: &Model, times: &ApplyTimes) -> CheckResult {
             (times.applied_index_at(op.called.0), times.applied_index_at(returned.0));
         if !reason_held(&op.ask, reason, model, (from, until)) {
             let detail = format!("{op:?}\nbetween the entries {from} and {until} of the log");
-            return Err(Failure::new("A refusal has its reason.", detail).with_ops(&[op]));
+            return Err(Failure::new("Every rejection has a valid cause.", detail).with_ops(&[op]));
         }
     }
     Ok(())

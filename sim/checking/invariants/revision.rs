@@ -78,7 +78,7 @@ fn check_monotonic_reads(ops: &[Op]) -> CheckResult {
                 && op.revision() < before.revision()
             {
                 let detail = format!("first: {before:?}\nthen: {op:?}");
-                let failure = Failure::new("A member's revision never goes back.", detail);
+                let failure = Failure::new("A member's revision never decreases.", detail);
                 return Err(failure.with_ops(&[before, op]));
             }
         }
@@ -110,7 +110,7 @@ fn check_compaction(ops: &[Op]) -> CheckResult {
         };
         if let Some((first, _)) = compacted.iter().find(is_before) {
             let detail = format!("first: {first:?}\nthen: {op:?}");
-            return Err(Failure::new("What was compacted is not shown again.", detail));
+            return Err(Failure::new("A compacted revision cannot be read.", detail));
         }
     }
     Ok(())
@@ -175,5 +175,5 @@ fn check_response(op: &Op, model: &Model) -> CheckResult {
         _ => format!("{:?}", model.at(revision)),
     };
     let detail = format!("{op:?}\nthe log says: {state}");
-    Err(Failure::new("An answer shows the state at its revision.", detail).with_ops(&[op]))
+    Err(Failure::new("A response matches the state at its revision.", detail).with_ops(&[op]))
 }

@@ -20,7 +20,7 @@ pub fn check<R: norn_node::Reader>(host: usize, node: &Node<R>, model: &Model) -
     let (known, kept) = node.revision_counts();
     if known != kept && !node.store().is_compacting() {
         let detail = format!("n{}: {known} revisions in the index, {kept} on the disk", host + 1);
-        return Err(Failure::new("The disk keeps what the index knows, and no more.", detail));
+        return Err(Failure::new("The disk holds exactly the revisions in the index.", detail));
     }
     let own_leases: BTreeMap<i64, BTreeSet<Bytes>> = { node.lessor().ids().into_iter() }
         .map(|id| (id, node.lessor().keys_of(id).into_iter().flatten().cloned().collect()))
@@ -59,5 +59,5 @@ fn check_equal<T: PartialEq + Debug>(host: usize, what: &str, own: &T, wanted: &
         return Ok(());
     }
     let detail = format!("n{}, {what}: {own:?}\nthe log says: {wanted:?}", host + 1);
-    Err(Failure::new("A member knows what the log says.", detail))
+    Err(Failure::new("A member's state matches the committed log.", detail))
 }

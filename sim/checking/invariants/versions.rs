@@ -18,6 +18,6 @@ pub fn is_newest(cluster_version: Option<&str>) -> bool {
 
 /// The failure for a member that reports an old cluster version for too long.
 pub fn stale_version_failure(node: usize, cluster_version: Option<&str>) -> Failure {
-    let invariant = "A cluster that does not go back has the version of its members.";
+    let invariant = "Without a downgrade, the cluster version is that of the members.";
     Failure::new(invariant, format!("n{}: {cluster_version:?}", node + 1))
 }

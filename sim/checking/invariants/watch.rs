@@ -12,9 +12,12 @@ use crate::tracing::watch_history::{WatchHistory, header_revision};
 pub fn check(span: &WatchHistory, model: &Model, until: Option<i64>) -> CheckResult {
     let Some(created) = span.responses.iter().find(|r| r.created) else {
         return match until {
-            Some(_) => {
-                Err(violation("A watcher is created.", span, 0, "no answer to its creation"))
-            }
+            Some(_) => Err(violation(
+                "Every watch creation gets a response.",
+                span,
+                0,
+                "no answer to its creation",
+            )),
             None => Ok(()),
         };
     };
@@ -43,7 +46,7 @@ pub fn check(span: &WatchHistory, model: &Model, until: Option<i64>) -> CheckRes
         if now < shown || now > model.revision {
             let what = format!("revision {now} after {shown}; the log ends at {}", model.revision);
             return Err(violation(
-                "A watcher's revision never goes back, and was there.",
+                "A watch's revision never decreases, and never exceeds the store's.",
                 span,
                 at,
                 what,
@@ -56,7 +59,7 @@ pub fn check(span: &WatchHistory, model: &Model, until: Option<i64>) -> CheckRes
         if r.events.is_empty() && !r.canceled && now < last.max(start - 1) {
             let what = format!("progress at {now}, told up to {last}, wanted from {start}");
             return Err(violation(
-                "Progress is not behind what was told or asked for.",
+                "A progress notification never lags the delivered events or the start revision.",
                 span,
                 at,
                 what,
@@ -67,7 +70,7 @@ pub fn check(span: &WatchHistory, model: &Model, until: Option<i64>) -> CheckRes
             if (r.compact_revision <= last + 1 || !is_compacted) && r.compact_revision > 0 {
                 let what = format!("cancelled as compacted at {}", r.compact_revision);
                 return Err(violation(
-                    "Only what was compacted is lost to a watcher.",
+                    "A watch is cancelled as compacted only if its next revision was compacted.",
                     span,
                     at,
                     what,
@@ -79,7 +82,7 @@ pub fn check(span: &WatchHistory, model: &Model, until: Option<i64>) -> CheckRes
             let got = event.kv.clone().unwrap_or_default();
             let Some(next) = wanted.next() else {
                 return Err(violation(
-                    "A watcher is told only what happened.",
+                    "A watch delivers only committed events.",
                     span,
                     at,
                     format!("{got:?}"),
@@ -89,7 +92,7 @@ pub fn check(span: &WatchHistory, model: &Model, until: Option<i64>) -> CheckRes
             if *next != got || is_delete != (next.version == 0) {
                 let what = format!("told {got:?}\nexpected {next:?}");
                 return Err(violation(
-                    "A watcher is told every event once and in order.",
+                    "A watch delivers every event once and in order.",
                     span,
                     at,
                     what,
@@ -99,18 +102,33 @@ pub fn check(span: &WatchHistory, model: &Model, until: Option<i64>) -> CheckRes
             let may_miss = before.is_none() || got.mod_revision <= model.compacted;
             if event.prev_kv != before && !(event.prev_kv.is_none() && may_miss) {
                 let what = format!("{:?}, the log says {before:?}", event.prev_kv);
-                return Err(violation("A previous value is what was there.", span, at, what));
+                return Err(violation(
+                    "An event's prev_kv is the key's previous value.",
+                    span,
+                    at,
+                    what,
+                ));
             }
             last = got.mod_revision;
         }
         let rest: Option<&&KeyValue> = wanted.peek();
         if rest.is_some_and(|kv| kv.mod_revision == last) && !r.events.is_empty() {
             let what = format!("revision {last} is split");
-            return Err(violation("All of a revision comes in one response.", span, at, what));
+            return Err(violation(
+                "All events of a revision arrive in one response.",
+                span,
+                at,
+                what,
+            ));
         }
         if r.events.is_empty() && rest.is_some_and(|kv| kv.mod_revision <= header_revision(r)) {
             let what = format!("progress at {}, untold: {rest:?}", header_revision(r));
-            return Err(violation("Progress comes after all events up to it.", span, at, what));
+            return Err(violation(
+                "A progress notification follows all events up to its revision.",
+                span,
+                at,
+                what,
+            ));
         }
     }
     if let Some(until) = until
@@ -119,7 +137,7 @@ pub fn check(span: &WatchHistory, model: &Model, until: Option<i64>) -> CheckRes
     {
         let what = format!("at revision {until}, untold: {kv:?}");
         return Err(violation(
-            "A watcher is told everything in the end.",
+            "A watch eventually delivers every event.",
             span,
             span.responses.len(),
             what,

@@ -47,10 +47,10 @@ pub fn check(ops: &[Op], spans: &[WatchHistory]) -> CheckResult {
         }
         let (invariant, most) = match op.ask.is_serializable() {
             true => (
-                "A member shows what it told its watchers of.",
+                "A member's reads reflect the events that it has sent to watchers.",
                 lives.get(&(op.node, op.incarnation)).copied(),
             ),
-            false => ("What a watcher was told of is visible to later reads.", anywhere),
+            false => ("A delivered watch event is visible to later reads.", anywhere),
         };
         if let Some(most) = most
             && op.revision() < Some(most.revision)

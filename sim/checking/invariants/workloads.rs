@@ -31,10 +31,7 @@ fn check_bank_totals(ops: &[Op]) -> CheckResult {
         }
         let sum: i64 = r2.kvs.iter().filter_map(|kv| bank::balance(&kv.value)).sum();
         if sum != 0 {
-            return Err(Failure::new(
-                "Transfers leave the sum of all accounts alone.",
-                format!("{op:?}"),
-            ));
+            return Err(Failure::new("Transfers preserve the total balance.", format!("{op:?}")));
         }
     }
     Ok(())
@@ -59,7 +56,7 @@ fn check_list_prefixes(ops: &[Op]) -> CheckResult {
         let (whole, by) = longest[&kv.key];
         if !whole.value.starts_with(&kv.value) {
             let detail = format!("{op:?}\nand {by:?}");
-            return Err(Failure::new("A list that is appended to only grows.", detail));
+            return Err(Failure::new("An append-only list only grows.", detail));
         }
     }
     Ok(())
@@ -91,7 +88,7 @@ fn check_proclamations(model: &Model) -> CheckResult {
             let leader = queue.iter().min_by_key(|kv| kv.create_revision);
             if leader.is_none_or(|leader| leader.key != kv.key) {
                 let detail = format!("revision {revision}: {kv:?}\nin the queue: {queue:?}");
-                return Err(Failure::new("Only who was elected proclaims.", detail));
+                return Err(Failure::new("Only the elected leader can proclaim.", detail));
             }
         }
     }
@@ -120,7 +117,7 @@ fn check_leader_order(ops: &[Op]) -> CheckResult {
             && created < most
         {
             let detail = format!("first: {before:?}\nthen: {op:?}");
-            let failure = Failure::new("Leaders of an election follow each other.", detail);
+            let failure = Failure::new("An election has one leader at a time.", detail);
             return Err(failure.with_ops(&[before, op]));
         }
     }

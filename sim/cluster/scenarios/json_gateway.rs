@@ -29,7 +29,10 @@ pub async fn check_json_round_trip(state: &Rc<State>, client_host: usize) {
         let said = timeout(REQUEST_TIMEOUT, write_and_read(first, last)).await;
         if !matches!(said, Ok(Ok(true))) {
             let detail = format!("n{} and n{}: {said:?}", first + 1, last + 1);
-            fail_if_all_run("A value written in JSON is read in JSON.", detail);
+            fail_if_all_run(
+                "A value written through the JSON gateway can be read back through it.",
+                detail,
+            );
         }
     })
     .await;

@@ -45,7 +45,10 @@ pub async fn contend_for_locks(state: &Rc<State>, client_host: usize) {
         for client in clients.collect::<Vec<_>>() {
             // Other errors are explicit, and the client could retry.
             if let Ok(Err(broken @ CallError::Silence)) = client.await {
-                fail_if_all_run("Whoever waits for a lock gets it.", format!("{broken:?}"));
+                fail_if_all_run(
+                    "Every waiter eventually acquires the lock.",
+                    format!("{broken:?}"),
+                );
             }
         }
     })

@@ -79,7 +79,7 @@ pub fn start_member(host: usize, args: Vec<String>) {
 
 pub fn unexpected_exit_failure(host: usize, how: ProcessExit) -> Failure {
     let detail = format!("n{}: {how:?}", host + 1);
-    Failure::new("A member of a new cluster does not end by itself.", detail)
+    Failure::new("A member of a new cluster never exits unexpectedly.", detail)
 }
 
 /// Retries a request until a member responds. `None`: it responded with the `expected` error.
@@ -106,7 +106,7 @@ pub async fn call_with_retries<M: Message + Default>(
         };
         if State::now_us() >= until || state().has_failed() {
             let detail = format!("n{}: {method:?}: {broken:?}", host + 1);
-            return Err(Failure::new("A new cluster answers.", detail));
+            return Err(Failure::new("A new cluster serves requests.", detail));
         }
         madsim::time::sleep(POLL_INTERVAL).await;
     }

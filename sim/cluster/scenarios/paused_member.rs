@@ -39,7 +39,7 @@ pub async fn write_to_paused_member(state: &Rc<State>, client_host: usize) {
             && broken.is_timeout()
         {
             let detail = format!("n{} stood still for {PAUSE_DURATION:?}: {broken:?}", node + 1);
-            fail("A write that waited in a member that stood still is done.", detail);
+            fail("A write queued in a paused member completes.", detail);
         }
     })
     .await;

@@ -79,7 +79,10 @@ impl RebuildFaults {
                 if found.is_none_or(|kv| (kv.mod_revision, kv.version) != (revision, 1)) {
                     let detail =
                         format!("n{}: {key:?} of revision {revision}: {found:?}", host + 1);
-                    return Err(Failure::new("A new cluster keeps what it acknowledged.", detail));
+                    return Err(Failure::new(
+                        "A new cluster keeps its acknowledged writes.",
+                        detail,
+                    ));
                 }
             }
         }

@@ -79,14 +79,14 @@ pub async fn share_one_connection(state: &Rc<State>, client_host: usize) {
         let trouble = match asked {
             Ok(Ok(())) => return,
             Ok(Err(ScenarioError::Mismatched(detail))) => {
-                return fail("An answer belongs to its question.", detail);
+                return fail("Each response matches its request.", detail);
             }
             Ok(Err(ScenarioError::Late)) => {
-                return fail("Who watches hears of a change soon.", format!("n{}", member + 1));
+                return fail("A watch delivers an event promptly.", format!("n{}", member + 1));
             }
             Ok(Err(ScenarioError::Held(count))) => {
                 let detail = format!("n{}: {count} responses", member + 1);
-                return fail_if_all_run("A response that was read makes room for another.", detail);
+                return fail_if_all_run("Reading a response frees capacity for the next.", detail);
             }
             // Some members have small limits.
             Ok(Err(ScenarioError::Broken(broken))) if broken.error() == Error::TooManyRequests => {
@@ -96,7 +96,7 @@ pub async fn share_one_connection(state: &Rc<State>, client_host: usize) {
             Err(_) => "no end after a long time".to_owned(),
         };
         let detail = format!("n{}: {trouble}", member + 1);
-        fail_if_all_run("Whoever shares a connection is answered.", detail);
+        fail_if_all_run("Every request on a shared connection gets a response.", detail);
     })
     .await;
 }

@@ -58,7 +58,10 @@ pub async fn read_slowly(state: &Rc<State>, client_host: usize) {
                 Ok(Ok(false)) => "other values than were written".to_owned(),
                 other => format!("{other:?}"),
             };
-        fail_if_all_run("A slow client gets whole answers.", format!("n{}: {trouble}", member + 1));
+        fail_if_all_run(
+            "A slow client gets complete responses.",
+            format!("n{}: {trouble}", member + 1),
+        );
     })
     .await;
     state.slow_reader.set(None);

@@ -100,7 +100,7 @@ async fn wait_until_caught_up(state: &Rc<State>, rng: &mut Rng, away: usize) {
     while applied() < wanted && !state.has_failed() {
         if State::now_us() - from > CATCH_UP_TIMEOUT_US {
             let detail = format!("n{}: {} of {wanted}", away + 1, applied());
-            return fail("Who was away catches up.", detail);
+            return fail("A lagging member catches up.", detail);
         }
         run_until(state, rng, State::now_us() + POLL_INTERVAL_US).await;
     }

@@ -94,6 +94,6 @@ async fn add_member(survivor: usize, host: usize, is_learner: bool) -> Result<u6
     let list: pb::MemberListResponse =
         call_with_retries(survivor, Method::MemberList, &list, None).await?.unwrap_or_default();
     let added = list.members.iter().find(|member| member.peer_ur_ls == add.peer_ur_ls);
-    let missing = || Failure::new("Who goes on alone gets new companions.", format!("{list:?}"));
+    let missing = || Failure::new("Members can join a forced new cluster.", format!("{list:?}"));
     added.map(|member| member.id).ok_or_else(missing)
 }

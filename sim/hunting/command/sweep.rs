@@ -104,7 +104,7 @@ fn run_case(runner: &Runner, case: &Case, at: usize) -> Result<(CaseResult, bool
         if again.stats.hash != ran.stats.hash || again.promise != ran.promise {
             ran.exit = RunStatus::Difference;
             ran.text += &format!(
-                "FAILED seed {}: The same seed is the same run.\ntrace {:016x}, then, in another process, {:016x}\n",
+                "FAILED seed {}: The same seed produces the same run.\ntrace {:016x}, then, in another process, {:016x}\n",
                 case.seed, ran.stats.hash, again.stats.hash
             );
         }

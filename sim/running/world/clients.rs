@@ -204,7 +204,10 @@ impl World {
             let is_patient = long_ranges::is_slow(CallId(*token));
             if member.host.is_some() && member.is_member && !may_be_lost && !is_patient {
                 let detail = format!("n{}, token {token}: {waiting:?}", node + 1);
-                return Err(Failure::new("Whoever asks a member that runs is answered.", detail));
+                return Err(Failure::new(
+                    "Every request to a running member gets a response.",
+                    detail,
+                ));
             }
         }
         Ok(())

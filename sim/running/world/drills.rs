@@ -131,7 +131,10 @@ impl World {
             if self.now - from > RECOVERY_TIMEOUT_US {
                 let detail =
                     format!("n{} leads, n{} is the paused transfer target", leader + 1, other + 1);
-                return self.fail(Failure::new("A leader that cannot hand over goes on.", detail));
+                return self.fail(Failure::new(
+                    "A leader resumes serving after a failed leadership transfer.",
+                    detail,
+                ));
             }
             self.put_numbered(leader, number);
             number += 1;
@@ -175,7 +178,7 @@ impl World {
         let leads = self.members[leader].host.as_ref().is_some_and(|host| host.node().is_leader());
         if (leads || done.is_some()) && self.failure.is_none() {
             let detail = format!("n{}: is leader: {leads}, completed: {done:?}", leader + 1);
-            return self.fail(Failure::new("Learners are no quorum.", detail));
+            return self.fail(Failure::new("Learners do not count toward a quorum.", detail));
         }
         self.run_until_converged();
     }
@@ -221,7 +224,7 @@ impl World {
                 return;
             }
             if self.now - from > 2 * RECOVERY_TIMEOUT_US {
-                self.fail(Failure::new("Who was away catches up.", format!("{states:?}")));
+                self.fail(Failure::new("A lagging member catches up.", format!("{states:?}")));
             }
         }
     }
@@ -338,7 +341,7 @@ impl World {
         let is_done = matches!(self.ops[op].outcome, Outcome::Ok { .. });
         if is_alone && !is_done && self.failure.is_none() {
             let detail = format!("n{}: {:?}", leader + 1, self.ops[op]);
-            self.fail(Failure::new("A write is done although a member leaves.", detail));
+            self.fail(Failure::new("A write completes even if a member is removed.", detail));
         }
     }
 
@@ -375,7 +378,7 @@ impl World {
         if self.failure.is_none() && !self.raft.model.leases.contains_key(&LEASE_ID) {
             let detail = format!("granted for {LONG_TTL_S} s, after one of {short} s");
             self.fail(Failure::new(
-                "A lease does not end with an older one of its number.",
+                "A lease does not expire with an earlier lease of the same ID.",
                 detail,
             ));
         }
@@ -404,7 +407,7 @@ impl World {
         while self.ops[op].returned.is_none() && self.failure.is_none() {
             if self.now - from > RECOVERY_TIMEOUT_US {
                 let detail = format!("n{}: {:?}", leader + 1, self.ops[op]);
-                return self.fail(Failure::new("A late renewal is answered.", detail));
+                return self.fail(Failure::new("A late lease renewal gets a response.", detail));
             }
             self.run_until(self.now + POLL_INTERVAL_US);
         }
@@ -446,7 +449,7 @@ impl World {
         while applied(self, other) < wanted && self.failure.is_none() && is_intact(self) {
             if self.now - from > RECOVERY_TIMEOUT_US {
                 let detail = format!("n{}: {} of {wanted}", other + 1, applied(self, other));
-                return self.fail(Failure::new("Who was away catches up.", detail));
+                return self.fail(Failure::new("A lagging member catches up.", detail));
             }
             self.run_until(self.now + POLL_INTERVAL_US);
         }

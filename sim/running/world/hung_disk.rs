@@ -63,7 +63,7 @@ impl World {
                 self.served[other]
             );
             self.fail(Failure::new(
-                "A majority with working disks keeps renewed leases, and writes.",
+                "A majority with working disks keeps renewed leases alive and accepts writes.",
                 detail,
             ));
         }

@@ -28,7 +28,10 @@ impl World {
         };
         let image = serialize_image(host.node());
         let image_failure = |why: &str| {
-            Failure::new("A member goes on from its image.", format!("n{}: {why}", node + 1))
+            Failure::new(
+                "A member can resume from its state image.",
+                format!("n{}: {why}", node + 1),
+            )
         };
         let failure = match Node::resume(member.disk.clone(), image.clone()) {
             // Clients that are reading a large range response would have to switch to the copy.

@@ -155,7 +155,10 @@ impl World {
             && !self.raft.has_led(*to)
         {
             let detail = format!("n{} reports {to:x} as the leader", node + 1);
-            return self.fail(Failure::new("Leadership was moved where somebody says so.", detail));
+            return self.fail(Failure::new(
+                "After a successful leadership transfer, the target has been leader.",
+                detail,
+            ));
         }
         let between = (self.members[node].applied_before, host.node().applied());
         if self.raft.lost_at.is_none()

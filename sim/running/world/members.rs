@@ -98,7 +98,8 @@ impl World {
             Ok(Err(error)) if self.damaged_wals.contains(&node) => {
                 if member.disk.inner.ops() != ops_before {
                     let detail = format!("n{}: {error}", node + 1);
-                    return self.fail(Failure::new("A refused start changes nothing.", detail));
+                    return self
+                        .fail(Failure::new("A refused start leaves the disk unchanged.", detail));
                 }
                 self.counts.refused += 1;
                 self.trace.record_with_detail(self.now, EventKind::StartCut { node }, || {
@@ -111,7 +112,7 @@ impl World {
                 let files = ["member/wal", "member/snap", "member/rev"]
                     .map(|dir| (dir, disk.list(&FileName::new(dir)).unwrap_or_default()));
                 return self.fail(Failure::new(
-                    "A member opens after every crash.",
+                    "A member restarts after every crash.",
                     format!("n{}: {error}\non its disk: {files:?}", node + 1),
                 ));
             }
@@ -235,7 +236,7 @@ impl World {
                 return self.on_read_error(node, &reason);
             }
             let detail = format!("n{} could not read {file}, but kept running", node + 1);
-            return self.fail(Failure::new("Who cannot read its disk stops.", detail));
+            return self.fail(Failure::new("A member that cannot read its disk stops.", detail));
         }
         // A failed member keeps its pending calls, and one that is resuming from a pause may not
         // know yet which clients are gone.
@@ -374,7 +375,7 @@ impl World {
             }
             NodeEvent::Removed => {
                 let detail = format!("n{}", node + 1);
-                self.fail(Failure::new("Nobody is removed unasked.", detail));
+                self.fail(Failure::new("A member is removed only on request.", detail));
             }
             NodeEvent::Failed { reason } => {
                 self.trace
@@ -433,7 +434,7 @@ impl World {
         });
         if let Some(error) = error {
             let detail = format!("a copy of n{}: {error}", node + 1);
-            self.fail(Failure::new("A member opens after every crash.", detail));
+            self.fail(Failure::new("A member restarts after every crash.", detail));
         }
     }
 

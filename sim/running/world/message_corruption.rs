@@ -30,7 +30,7 @@ impl World {
         let read = codec::decode_message(Bytes::from(bytes.clone()));
         if read.as_ref() != Ok(message) {
             let detail = format!("{message:?}\ndecoded: {read:?}");
-            self.fail(Failure::new("A message is the same on the other side.", detail));
+            self.fail(Failure::new("A peer message survives encoding and decoding.", detail));
             return true;
         }
         self.corrupt_bytes(&mut bytes);
@@ -40,7 +40,7 @@ impl World {
             catch_unwind(AssertUnwindSafe(|| panics::capture(|| codec::decode_message(read))));
         if read.is_err() {
             let detail = format!("{message:?}, corrupted: {frame:?}: {}", panics::take_message());
-            self.fail(Failure::new("A damaged message is refused.", detail));
+            self.fail(Failure::new("A corrupt peer message is rejected.", detail));
         }
         true
     }

@@ -442,7 +442,7 @@ impl World {
             self.counts.events += 1;
             if self.counts.events > EVENTS_MAX {
                 let detail = format!("at {} s of simulated time", self.now / 1_000_000);
-                return self.fail(Failure::new("A run comes to an end.", detail));
+                return self.fail(Failure::new("Every run terminates.", detail));
             }
             self.handle_event(event);
         }

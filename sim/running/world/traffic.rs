@@ -69,7 +69,7 @@ impl World {
             Err(_) if self.members[from].disk.inner.unreadable().is_some() => Bytes::new(),
             Err(error) => {
                 let detail = format!("n{}: {file}: {error}", from + 1);
-                return self.fail(Failure::new("A snapshot that is to be sent is there.", detail));
+                return self.fail(Failure::new("An outgoing snapshot's file exists.", detail));
             }
         };
         let incarnation = self.members[from].incarnation;

@@ -36,7 +36,7 @@ impl World {
         let has_other_cause = member.is_rotten || member.may_fail || disk.is_limited();
         if !has_other_cause && !reason.contains(&file) {
             let detail = format!("n{}, of {file}: {reason}", node + 1);
-            return self.fail(Failure::new("An error of the disk names the file.", detail));
+            return self.fail(Failure::new("A disk error names the file.", detail));
         }
         self.crash(node, true, REPAIR_DOWNTIME_US);
     }

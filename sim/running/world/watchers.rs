@@ -125,10 +125,10 @@ impl World {
         let known = self.by_stream.get(&(stream, response.watch_id)).copied();
         if known.is_none() && listens && !response.events.is_empty() {
             let detail = format!("n{}: {response:?}", node + 1);
-            return self.fail(Failure::new("A watch that was cancelled is silent.", detail));
+            return self.fail(Failure::new("A cancelled watch gets no more responses.", detail));
         }
         if response.watch_id == -1 && response.canceled && listens {
-            return self.fail(Failure::new("A watch is created.", format!("{response:?}")));
+            return self.fail(Failure::new("Creating a watch succeeds.", format!("{response:?}")));
         }
         // A progress notification for a whole stream has watch ID -1 and applies to all of its
         // watches.
@@ -205,7 +205,7 @@ impl World {
         if !w.fragments.is_empty() && w.fragment_revision != revision {
             let detail =
                 format!("a fragment of revision {}, then {response:?}", w.fragment_revision);
-            return self.fail(Failure::new("The pieces of a response are complete.", detail));
+            return self.fail(Failure::new("A fragmented watch response is complete.", detail));
         }
         if response.fragment {
             w.fragment_revision = revision;
