@@ -21,11 +21,11 @@ fn main() -> ExitCode {
             "built without debug assertions, so fewer bugs are found: use `cargo sim` in a checkout, or `cargo install --profile sim`"
         );
     }
-    let done = match args::parse(std::env::args().skip(1)) {
+    let result = match args::parse(std::env::args().skip(1)) {
         Ok(args) => command::execute(&args),
         Err(error) => Err(format!("{error}\n{USAGE}")),
     };
-    match done {
+    match result {
         Ok(exit) => exit.into(),
         Err(error) => {
             eprintln!("{error}");

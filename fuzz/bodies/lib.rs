@@ -36,7 +36,7 @@ use norn_planted::Mutant;
 pub struct FuzzTarget {
     pub name: &'static str,
     pub body: fn(&[u8]),
-    /// The planted bug that this target must find from an empty corpus. `None` for the canary,
+    /// The mutant that this target must detect from an empty corpus. `None` for the canary,
     /// which is a bug itself.
     pub bug: Option<Mutant>,
     /// Length limit of the random inputs of the stable test.
@@ -155,17 +155,17 @@ pub const TARGETS: &[FuzzTarget] = &[
     },
 ];
 
-/// Turns on the planted bug that `NORN_PLANTED` names, in a build that has planted bugs. Each fuzz
-/// target calls it once. With `NORN_FUZZ_LIST` set, it instead prints the name of each target and
-/// its bug, and ends the process.
+/// Enables the mutant named by `NORN_PLANTED`. Each fuzz target calls this once.
+///
+/// If `NORN_FUZZ_LIST` is set, prints each target with its mutant and exits instead.
 ///
 /// # Panics
-/// There is no such bug, or the build has no planted bugs.
+/// The mutant is unknown, or the build has no mutants.
 pub fn init() {
     if std::env::var_os("NORN_FUZZ_LIST").is_some() {
         for target in TARGETS {
-            let Some(bug) = target.bug else { continue };
-            println!("{} {}", target.name, bug.name());
+            let Some(mutant) = target.bug else { continue };
+            println!("{} {}", target.name, mutant.name());
         }
         std::process::exit(0);
     }

@@ -25,12 +25,12 @@ fn run_case() -> Result<RunStatus, String> {
     let (mut case, mut file) = (Case::default(), None);
     let mut args = std::env::args().skip(1);
     while let Some(flag) = args.next() {
-        let mut value = || args.next().ok_or(format!("{flag} wants a value"));
+        let mut value = || args.next().ok_or(format!("{flag} requires a value"));
         if flag == "--recording" {
             file = Some(value()?);
         } else if !case.apply_flag(&flag, value)? {
             return Err(format!(
-                "unknown flag {flag}; this is the tool of `cargo sim --tier cluster`"
+                "unknown flag {flag}; this program is run by `cargo sim --tier cluster`"
             ));
         }
     }
@@ -87,6 +87,6 @@ fn summarize(report: &Report) -> CaseResult {
         drawn: counts.drawn as u64,
         cpu_us,
     };
-    let promise = failure.as_ref().map(|failure| failure.promise.to_owned());
-    CaseResult { exit, stats, tally: trace.tally.clone(), promise, text }
+    let invariant = failure.as_ref().map(|failure| failure.promise.to_owned());
+    CaseResult { exit, stats, tally: trace.tally.clone(), promise: invariant, text }
 }

@@ -17,10 +17,14 @@ usage: norn-sim run --seed N             run one seed, and describe its setup an
 
 What to run:
   --tier core|cluster         nodes in one thread (default), or whole servers under madsim
-  --profile swarm|calm|storm|ruin|busy
-                              a draw of faults (default), none, all, or none and clients that never think
-  --bug NAME                  (core tier) a mistake of the harness: must fail
-  --plant NAME                a mistake in the server (src/planted): must fail
+  --profile NAME              swarm: a random subset of the fault kinds (default)
+                              calm: no faults
+                              storm: every kind of fault
+                              ruin: more faults than a cluster can survive
+                              client: like storm, with requests made by norn-client
+                              busy: no faults, and clients that never pause
+  --bug NAME                  inject a bug into the harness; the run must fail (core tier)
+  --plant NAME                enable a mutant (docs/simulator/mutants.md); the run must fail
   --less WHAT                 what to omit, in the syntax of a shrunk case
 How:
   --jobs N                    number of processes or threads (sweep, bugs)
@@ -31,17 +35,17 @@ How:
   --runs N                    maximum number of runs (shrink; 1000)
   --out FILE                  (shrink, report, flight)
   --trace FILE                write every event as a line (run, replay, flight)
-  --tla FOLDER                only write Raft traces for TLA+ validation (run, sweep; core tier)
-  --from S, --until S         the part that is shown, in seconds from the first start (flight)
-  --starts N                  how often each mistake is hunted, seeds far apart (mutants; 5)
-  --budget-s N                CPU seconds for a start (mutants; 300)
+  --tla DIR                   only write Raft traces for TLA+ validation (run, sweep; core tier)
+  --from S, --until S         the time window to show, in seconds from the first start (flight)
+  --starts N                  trials per mutant, each with its own seeds (mutants; 5)
+  --budget-s N                CPU seconds per trial (mutants; 300)
   --quiet                     print only failures and totals
   --details                   print every option that the seed decides, instead of a summary (run)
 
 Without a subcommand, --seed implies run, --file implies bugs, and anything else sweep.
 The last line of sweep and bugs is `passed N of M`, that of mutants `caught N of M`.
-Exit status: 0 passed, 2 safety, 3 liveness, 4 panic, 5 not deterministic, 6 the simulator itself.
-A build that would check less, or plant nothing, ends with 6 and says so.
+Exit status: 0 passed, 2 safety, 3 liveness, 4 panic, 5 not deterministic, 6 simulator error.
+A build that lacks a required check or mutant prints an error and exits with 6.
 shrink and report exit with 0 once their output is written; replay exits like the run it replays.";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,11 +73,11 @@ pub struct Args {
     pub file: Option<String>,
     /// Directories with recordings of members.
     pub dirs: Vec<String>,
-    /// Start of the part that is shown, in seconds since the first start. `until_s` is its end.
+    /// Start of the time window to show, in seconds since the first start. `until_s` is its end.
     pub from_s: f64,
     pub until_s: f64,
     pub trace: Option<String>,
-    /// Folder for traces that raft's TLA+ specification can check.
+    /// Directory for traces that raft's TLA+ specification can check.
     pub tla: Option<String>,
     pub out: Option<String>,
     pub recording: Option<String>,
@@ -92,8 +96,8 @@ pub struct Args {
 /// Limit for a range of seeds, because each seed is an element of a list.
 const SEEDS_MAX: u64 = 1_000_000;
 
-fn parse_command(word: &str) -> Option<Command> {
-    Some(match word {
+fn parse_command(subcommand: &str) -> Option<Command> {
+    Some(match subcommand {
         "run" => Command::Run,
         "sweep" => Command::Sweep,
         "shrink" => Command::Shrink,
@@ -111,12 +115,12 @@ fn parse_command(word: &str) -> Option<Command> {
 /// Parses the command line. The error is a message for the user.
 pub fn parse(args: impl Iterator<Item = String>) -> Result<Args, String> {
     let mut args = args.peekable();
-    let word = args.peek().and_then(|word| parse_command(word));
-    if word.is_some() {
+    let subcommand = args.peek().and_then(|subcommand| parse_command(subcommand));
+    if subcommand.is_some() {
         args.next();
     }
     let mut parsed = Args {
-        command: word.unwrap_or(Command::Sweep),
+        command: subcommand.unwrap_or(Command::Sweep),
         cases: Vec::new(),
         file: None,
         dirs: Vec::new(),
@@ -141,7 +145,7 @@ pub fn parse(args: impl Iterator<Item = String>) -> Result<Args, String> {
     let number = |text: &str| text.parse::<u64>().map_err(|e| format!("{text}: {e}"));
     let seconds = |text: &str| text.parse::<f64>().map_err(|e| format!("{text}: {e}"));
     while let Some(flag) = args.next() {
-        let mut value = || args.next().ok_or(format!("{flag} wants a value"));
+        let mut value = || args.next().ok_or(format!("{flag} requires a value"));
         if case.apply_flag(&flag, &mut value)? {
             has_seed |= flag == "--seed";
             tier = if flag == "--tier" { Some(case.tier) } else { tier };
@@ -150,7 +154,7 @@ pub fn parse(args: impl Iterator<Item = String>) -> Result<Args, String> {
         match flag.as_str() {
             "--seeds" => {
                 let text = value()?;
-                let (a, b) = text.split_once("..").ok_or("--seeds wants A..B")?;
+                let (a, b) = text.split_once("..").ok_or("--seeds requires A..B")?;
                 let (a, b) = (number(a)?, number(b)?);
                 if b.saturating_sub(a) > SEEDS_MAX {
                     return Err(format!("--seeds {text}: over {SEEDS_MAX}"));
@@ -183,7 +187,7 @@ pub fn parse(args: impl Iterator<Item = String>) -> Result<Args, String> {
             _ => parsed.file = Some(flag),
         }
     }
-    if word.is_none() {
+    if subcommand.is_none() {
         parsed.command = match (&seed_file, has_seed) {
             (Some(_), _) => Command::Bugs,
             (None, true) => Command::Run,
@@ -193,7 +197,7 @@ pub fn parse(args: impl Iterator<Item = String>) -> Result<Args, String> {
     parsed.cases = match parsed.command {
         Command::Mutants => vec![case],
         Command::Flight if parsed.dirs.is_empty() => {
-            return Err("flight wants the directories of the recordings".to_owned());
+            return Err("flight requires the directories of the recordings".to_owned());
         }
         Command::Flight => vec![case],
         Command::Bugs => {
@@ -208,10 +212,12 @@ pub fn parse(args: impl Iterator<Item = String>) -> Result<Args, String> {
         }
         Command::Replay => match parsed.file {
             Some(_) => Vec::new(),
-            None => return Err("replay wants a file".to_owned()),
+            None => return Err("replay requires a file".to_owned()),
         },
         Command::Shrink | Command::Report if parsed.file.is_some() && !has_seed => Vec::new(),
-        _ if !has_seed => return Err(format!("{} wants --seed N", command_name(parsed.command))),
+        _ if !has_seed => {
+            return Err(format!("{} requires --seed N", command_name(parsed.command)));
+        }
         _ => vec![case],
     };
     if let Some((part, of)) = shard {
@@ -223,7 +229,7 @@ pub fn parse(args: impl Iterator<Item = String>) -> Result<Args, String> {
         return Err("no seeds to run".to_owned());
     }
     if parsed.out.is_none() && parsed.command == Command::Report {
-        return Err("report wants --out FILE".to_owned());
+        return Err("report requires --out FILE".to_owned());
     }
     if parsed.file.is_some()
         && !matches!(parsed.command, Command::Replay | Command::Shrink | Command::Report)

@@ -13,9 +13,9 @@ const CLUSTER: &str = "norn-sim-cluster";
 const CORE: &str = "norn-sim";
 /// Directory of this package in the checkout that it was built from.
 const SIM_DIR: &str = env!("CARGO_MANIFEST_DIR");
-/// Build directory of the core tier with planted bugs.
-const PLANTED_DIR: &str = "planted";
-/// Build directory of the core tier with traces of raft.
+/// Build directory of the core tier with mutants.
+const MUTANTS_DIR: &str = "planted";
+/// Build directory of the core tier with Raft tracing.
 const TRACED_DIR: &str = "traced";
 
 /// Command that makes `norn-sim` run one case for another `norn-sim`.
@@ -25,49 +25,49 @@ pub const ONE: &str = "one";
 #[derive(Debug)]
 pub struct Launcher {
     program: PathBuf,
-    first: Option<&'static str>,
+    subcommand: Option<&'static str>,
 }
 
 impl Launcher {
     /// This program itself, for the core tier.
     ///
     /// # Errors
-    /// The system does not say which program this is.
+    /// The path of the current executable is unavailable.
     pub fn own() -> Result<Launcher, String> {
         let program = std::env::current_exe().map_err(|error| error.to_string())?;
-        Ok(Launcher { program, first: Some(ONE) })
+        Ok(Launcher { program, subcommand: Some(ONE) })
     }
 
-    /// Builds the program of the cluster tier. `plants`: with planted bugs that can be turned on.
+    /// Builds the program of the cluster tier. If `with_mutants` is set, it includes the mutants.
     ///
     /// # Errors
-    /// Cargo failed, or the system refused to start it.
-    pub fn build(plants: bool) -> Result<Launcher, String> {
-        let (sim, dir) = match plants {
+    /// Cargo failed or could not be started.
+    pub fn build(with_mutants: bool) -> Result<Launcher, String> {
+        let (sim, dir) = match with_mutants {
             true => (mutated_sim()?, "madsim-planted"),
             false => (SIM_DIR.into(), "madsim"),
         };
-        Ok(Launcher { first: None, program: build(&sim, CLUSTER, dir, "--cfg madsim", &[])? })
+        Ok(Launcher { subcommand: None, program: build(&sim, CLUSTER, dir, "--cfg madsim", &[])? })
     }
 
-    /// Builds the core tier with planted bugs that can be turned on.
+    /// Builds the core tier with mutants that can be enabled at run time.
     ///
     /// # Errors
-    /// Cargo failed, or the system refused to start it.
+    /// Cargo failed or could not be started.
     pub fn build_planted_core() -> Result<Launcher, String> {
         Ok(Launcher {
-            first: Some(ONE),
-            program: build(&mutated_sim()?, CORE, PLANTED_DIR, "", &[])?,
+            subcommand: Some(ONE),
+            program: build(&mutated_sim()?, CORE, MUTANTS_DIR, "", &[])?,
         })
     }
 
-    /// Builds the core tier with traces of raft.
+    /// Builds the core tier with Raft tracing.
     ///
     /// # Errors
-    /// Cargo failed, or the system refused to start it.
+    /// Cargo failed or could not be started.
     pub fn build_traced_core() -> Result<Launcher, String> {
         let program = build(SIM_DIR.as_ref(), CORE, TRACED_DIR, "", &["raft-trace"])?;
-        Ok(Launcher { first: None, program })
+        Ok(Launcher { subcommand: None, program })
     }
 
     pub fn program(&self) -> &Path {
@@ -77,24 +77,24 @@ impl Launcher {
     /// Runs a case. `recording`: file for a record of all its events.
     ///
     /// # Errors
-    /// The program cannot be started, or did not run to its end.
+    /// The program cannot be started, or exited without a result.
     pub fn run(&self, case: &Case, recording: Option<&Path>) -> Result<CaseResult, String> {
         let mut command = Command::new(&self.program);
-        command.args(self.first).args(case.flags());
+        command.args(self.subcommand).args(case.flags());
         if let Some(file) = recording {
             command.arg("--recording").arg(file);
         }
         let name = self.program.display();
         let output = command.output().map_err(|error| format!("{name}: {error}"))?;
-        let said = String::from_utf8_lossy(&output.stdout);
-        let (mut text, mut stats, mut tally, mut promise) = (String::new(), None, None, None);
-        for line in said.lines() {
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        let (mut text, mut stats, mut tally, mut invariant) = (String::new(), None, None, None);
+        for line in stdout.lines() {
             if let Some(found) = Stats::parse(line) {
                 stats = Some(found);
             } else if let Some(found) = EventCounts::parse(line) {
                 tally = Some(found);
             } else {
-                promise = promise.or(parse_invariant(line).map(str::to_owned));
+                invariant = invariant.or(parse_invariant(line).map(str::to_owned));
                 text += line;
                 text.push('\n');
             }
@@ -105,7 +105,7 @@ impl Launcher {
             return Err(format!("seed {seed}: no result, {}\n{text}{errors}", output.status));
         };
         let exit = output.status.code().map_or(RunStatus::Harness, RunStatus::from_code);
-        Ok(CaseResult { exit, stats, tally, promise, text })
+        Ok(CaseResult { exit, stats, tally, promise: invariant, text })
     }
 }
 
@@ -118,7 +118,7 @@ fn build(
     features: &[&str],
 ) -> Result<PathBuf, String> {
     let target = builds()?.join(dir);
-    let (profile, folder) = profile();
+    let (profile, out_dir) = profile();
     eprintln!("building {program} (RUSTFLAGS=\"{flags}\")");
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let status = Command::new(cargo)
@@ -139,17 +139,17 @@ fn build(
     if !status.success() {
         return Err(format!("building {program}: {status}"));
     }
-    Ok(target.join(folder).join(program))
+    Ok(target.join(out_dir).join(program))
 }
 
-/// Cargo's profile for these builds, and the folder it builds into. If this program is a debug
+/// Cargo's profile for these builds, and its output directory. If this program is a debug
 /// build, as after `cargo test`, so are they: they build in half the time, which matters more for a
 /// short run than speed.
 fn profile() -> (&'static str, &'static str) {
     let own = std::env::current_exe().unwrap_or_default();
     let debug = own
         .parent()
-        .is_some_and(|folder| folder.ends_with("debug") && folder.join(".fingerprint").is_dir());
+        .is_some_and(|out_dir| out_dir.ends_with("debug") && out_dir.join(".fingerprint").is_dir());
     if debug { ("dev", "debug") } else { ("sim", "sim") }
 }
 
@@ -166,7 +166,7 @@ fn builds() -> Result<PathBuf, String> {
     }
     let target = profile.parent().ok_or("no target directory")?;
     // This program may be one of these builds itself.
-    let target = if target.ends_with(PLANTED_DIR) { target.parent() } else { Some(target) };
+    let target = if target.ends_with(MUTANTS_DIR) { target.parent() } else { Some(target) };
     Ok(target.ok_or("no target directory")?.to_owned())
 }
 

@@ -1,9 +1,8 @@
-//! The exam of the simulator: how long it needs to find each planted bug.
+//! Mutation testing: measures how long the simulator needs to detect each mutant.
 //!
-//! Every bug of the catalogue (`norn-planted`) is hunted from several starts, far from each other,
-//! in the tier and with the profile that the catalogue names. A start takes one seed after the
-//! other until a promise is broken or its CPU time is spent. In the core tier that is one process,
-//! of a build with the switch; in the cluster tier one per seed.
+//! Each mutant in the catalogue (`norn-planted`) gets several trials, in the tier and profile that
+//! the catalogue names. A trial runs consecutive seeds until an invariant is violated or its CPU
+//! budget is spent. The core tier uses one process per trial, the cluster tier one per seed.
 
 use std::collections::BTreeMap;
 use std::process::{Command, Stdio};
@@ -21,238 +20,246 @@ use crate::running::restored::restore;
 use crate::running::run::run;
 use crate::tracing::report::{self, RunStatus};
 
-/// Distance between the first seeds of two starts. No start takes as many seeds.
+/// Distance between the first seeds of two trials. No trial runs that many seeds.
 const STRIDE: u64 = 1_000_000;
-/// Limit for the address space of this process and of each that it starts. A planted bug may
-/// allocate memory without end, and then the process must fail, not the machine. A run needs a
-/// hundredth of that, but memory allocators reserve more than they use.
-const ADDRESSES_MAX: u64 = 12 << 30;
-/// Word before the result in the output of a hunting process.
-const FOUND: &str = "found";
+/// Address space limit for this process and its children, so that a mutant that allocates without
+/// bound cannot exhaust the machine. A run needs a hundredth of this, but allocators reserve more
+/// than they use.
+const ADDRESS_SPACE_MAX: u64 = 12 << 30;
+/// Prefix of the result line that a trial process prints.
+const RESULT_PREFIX: &str = "found";
 
-/// Result of one start.
+/// Result of one trial.
 #[derive(Clone, Debug, Default)]
-struct Find {
-    /// Promise that was broken. `None`: the bug was not found.
-    promise: Option<String>,
+struct Trial {
+    /// The violated invariant, or `None` if the mutant survived.
+    invariant: Option<String>,
     seeds: u64,
     cpu_us: u64,
 }
 
-/// Programs for the two tiers, and the CPU time for each start.
-struct Tools {
+/// The programs of both tiers, and the CPU budget per trial.
+struct TrialRunner {
     core: Option<Launcher>,
     cluster: Option<Launcher>,
     budget_us: u64,
 }
 
-/// `norn-sim mutants`: the whole exam.
+/// `norn-sim mutants`: runs all trials, and prints a table of the results.
 ///
 /// # Errors
 /// A program cannot be built or run.
 pub fn exam(args: &Args) -> Result<RunStatus, String> {
     let only = args.cases.first().and_then(|case| case.plant);
-    let wanted = |bug: &&Mutant| only.is_none_or(|only| **bug == only);
-    let bugs: Vec<Mutant> = Mutant::ALL
+    let wanted = |mutant: &&Mutant| only.is_none_or(|only| **mutant == only);
+    let mutants: Vec<Mutant> = Mutant::ALL
         .iter()
         .filter(wanted)
-        .filter(|bug| bug.detector() != Detector::Fuzz)
+        .filter(|mutant| mutant.detector() != Detector::Fuzz)
         .copied()
         .collect();
-    if bugs.is_empty() {
-        return Err("that one is for the fuzz targets: see fuzz/exam".to_owned());
+    if mutants.is_empty() {
+        return Err("only a fuzz target detects this mutant: see fuzz/exam".to_owned());
     }
-    let is_core = |bug: &Mutant| matches!(bug.detector(), Detector::Core(_) | Detector::Restored);
-    let core = bugs.iter().any(is_core).then(Launcher::build_planted_core).transpose()?;
-    let cluster = (!bugs.iter().all(is_core)).then(|| Launcher::build(true)).transpose()?;
-    let had = getrlimit(Resource::As);
-    let least = |limit: Option<u64>| limit.map_or(ADDRESSES_MAX, |limit| limit.min(ADDRESSES_MAX));
-    setrlimit(Resource::As, Rlimit { current: Some(least(had.current)), ..had })
-        .map_err(|error| format!("a limit of memory: {error}"))?;
+    let is_core =
+        |mutant: &Mutant| matches!(mutant.detector(), Detector::Core(_) | Detector::Restored);
+    let core = mutants.iter().any(is_core).then(Launcher::build_planted_core).transpose()?;
+    let cluster = (!mutants.iter().all(is_core)).then(|| Launcher::build(true)).transpose()?;
+    let limits = getrlimit(Resource::As);
+    let capped =
+        |limit: Option<u64>| limit.map_or(ADDRESS_SPACE_MAX, |limit| limit.min(ADDRESS_SPACE_MAX));
+    setrlimit(Resource::As, Rlimit { current: Some(capped(limits.current)), ..limits })
+        .map_err(|error| format!("cannot limit the address space: {error}"))?;
     let expected = norn_mutate::load().map_err(|error| error.to_string())?;
-    let tools = Tools { core, cluster, budget_us: args.budget_s * 1_000_000 };
-    println!("{} starts each, at most {} CPU seconds per start", args.starts, args.budget_s);
-    println!("| bug | mimics | looked for in | broken promise | seeds | CPU s | median |");
+    let runner = TrialRunner { core, cluster, budget_us: args.budget_s * 1_000_000 };
+    println!("{} trials per mutant, at most {} CPU seconds each", args.starts, args.budget_s);
+    println!("| mutant | mimics | tier, profile | violated invariant | seeds | CPU s | median |");
     println!("|---|---|---|---|---|---|---|");
 
-    let finds: Vec<Mutex<Vec<Find>>> = bugs.iter().map(|_| Mutex::default()).collect();
+    let trials: Vec<Mutex<Vec<Trial>>> = mutants.iter().map(|_| Mutex::default()).collect();
     let (next, error) = (AtomicUsize::new(0), Mutex::new(None));
     std::thread::scope(|scope| {
         for _ in 0..args.jobs {
             scope.spawn(|| {
                 loop {
                     let at = next.fetch_add(1, Ordering::Relaxed);
-                    let (bug, start) = (at / args.starts, at % args.starts);
-                    if bug >= bugs.len() || error.lock().expect("no holder panics").is_some() {
+                    let (mutant, start) = (at / args.starts, at % args.starts);
+                    if mutant >= mutants.len()
+                        || error.lock().expect("the mutex is not poisoned").is_some()
+                    {
                         return;
                     }
-                    match tools.hunt(bugs[bug], start as u64) {
-                        Ok(find) => {
-                            let mut finds = finds[bug].lock().expect("no holder panics");
-                            finds.push(find);
-                            if finds.len() == args.starts {
-                                println!("{}", row(bugs[bug], &expected, &mut finds));
+                    match runner.run_trial(mutants[mutant], start as u64) {
+                        Ok(trial) => {
+                            let mut trials =
+                                trials[mutant].lock().expect("the mutex is not poisoned");
+                            trials.push(trial);
+                            if trials.len() == args.starts {
+                                println!("{}", row(mutants[mutant], &expected, &mut trials));
                             }
                         }
                         Err(failed) => {
-                            error.lock().expect("no holder panics").get_or_insert(failed);
+                            error.lock().expect("the mutex is not poisoned").get_or_insert(failed);
                         }
                     }
                 }
             });
         }
     });
-    if let Some(error) = error.into_inner().expect("no holder panics") {
+    if let Some(error) = error.into_inner().expect("the mutex is not poisoned") {
         return Err(error);
     }
-    let all: Vec<Vec<Find>> =
-        finds.into_iter().map(|finds| finds.into_inner().expect("no holder panics")).collect();
+    let all: Vec<Vec<Trial>> = trials
+        .into_iter()
+        .map(|trials| trials.into_inner().expect("the mutex is not poisoned"))
+        .collect();
     Ok(summary(&all))
 }
 
-/// `norn-sim hunt`: one start, in a process of the build with planted bugs. The last line of its
-/// output has the result.
+/// `norn-sim hunt`: runs one trial in a build with mutants. The last line of its output is the
+/// result.
 ///
 /// # Errors
-/// No bug was named, or this build has no planted bugs.
+/// No mutant was named, or this build has no mutants.
 pub fn hunt(args: &Args) -> Result<RunStatus, String> {
     let case = args.cases.first().filter(|case| case.plant.is_some());
-    let case = case.ok_or("hunt wants --plant NAME")?;
+    let case = case.ok_or("hunt requires --plant NAME")?;
     if !norn_planted::is_switchable() {
-        return Err("hunt is for the build that has planted bugs".to_owned());
+        return Err("hunt requires a build with mutants".to_owned());
     }
     norn_planted::only(case.plant);
-    let mut find = Find::default();
+    let mut trial = Trial::default();
     let first = case.seed;
-    while find.promise.is_none() && find.cpu_us < args.budget_s * 1_000_000 {
-        let seed = first + find.seeds;
+    while trial.invariant.is_none() && trial.cpu_us < args.budget_s * 1_000_000 {
+        let seed = first + trial.seeds;
         let failure = match case.plant.map(Mutant::detector) {
             Some(Detector::Restored) => restore(seed).err(),
             _ => run(Case { seed, ..case.clone() }.options(), false).failure,
         };
-        find.seeds += 1;
-        find.cpu_us = cpu_us();
+        trial.seeds += 1;
+        trial.cpu_us = cpu_us();
         if let Some(failure) = failure {
             if !args.is_quiet {
                 println!("{}", report::collapse_padding(&failure.detail));
             }
             println!("seed {seed}");
-            find.promise = Some(failure.promise.to_owned());
+            trial.invariant = Some(failure.promise.to_owned());
         }
     }
-    let promise = find.promise.unwrap_or_default();
-    println!("{FOUND} {} {} {promise}", find.seeds, find.cpu_us);
+    let invariant = trial.invariant.unwrap_or_default();
+    println!("{RESULT_PREFIX} {} {} {invariant}", trial.seeds, trial.cpu_us);
     Ok(RunStatus::Pass)
 }
 
-impl Tools {
-    fn hunt(&self, bug: Mutant, start: u64) -> Result<Find, String> {
+impl TrialRunner {
+    fn run_trial(&self, mutant: Mutant, start: u64) -> Result<Trial, String> {
         let from = start * STRIDE;
-        match bug.detector() {
-            Detector::Core(profile) => self.core(bug, profile, from),
+        match mutant.detector() {
+            Detector::Core(profile) => self.core(mutant, profile, from),
             // A restore begins with a run of this profile.
-            Detector::Restored => self.core(bug, "storm", from),
-            Detector::Cluster(profile) => self.cluster(bug, profile, from),
-            Detector::Fuzz => unreachable!("not hunted here"),
+            Detector::Restored => self.core(mutant, "storm", from),
+            Detector::Cluster(profile) => self.cluster(mutant, profile, from),
+            Detector::Fuzz => unreachable!("fuzz mutants are filtered out"),
         }
     }
 
-    fn core(&self, bug: Mutant, profile: &str, from: u64) -> Result<Find, String> {
-        let program = self.core.as_ref().expect("built for it").program();
+    fn core(&self, mutant: Mutant, profile: &str, from: u64) -> Result<Trial, String> {
+        let program = self.core.as_ref().expect("the tier was built").program();
         let budget_s = self.budget_us / 1_000_000;
         let output = Command::new(program)
-            .args(["hunt", "--quiet", "--plant", bug.name(), "--profile", profile])
+            .args(["hunt", "--quiet", "--plant", mutant.name(), "--profile", profile])
             .args(["--seed", &from.to_string(), "--budget-s", &budget_s.to_string()])
             .stderr(Stdio::piped())
             .output()
             .map_err(|error| format!("{}: {error}", program.display()))?;
-        let said = String::from_utf8_lossy(&output.stdout);
-        let last = said.lines().last().and_then(|line| line.strip_prefix(FOUND));
-        let Some(mut words) = last.map(|line| line.trim_start().splitn(3, ' ')) else {
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        let last = stdout.lines().last().and_then(|line| line.strip_prefix(RESULT_PREFIX));
+        let Some(mut fields) = last.map(|line| line.trim_start().splitn(3, ' ')) else {
             let errors = String::from_utf8_lossy(&output.stderr);
-            return Err(format!("{} from seed {from}: {}\n{errors}", bug.name(), output.status));
+            return Err(format!("{} from seed {from}: {}\n{errors}", mutant.name(), output.status));
         };
-        let mut number = || words.next().and_then(|word| word.parse().ok()).unwrap_or(0);
+        let mut number = || fields.next().and_then(|field| field.parse().ok()).unwrap_or(0);
         let (seeds, cpu_us) = (number(), number());
-        let promise = words.next().filter(|text| !text.is_empty()).map(str::to_owned);
-        Ok(Find { promise, seeds, cpu_us })
+        let invariant = fields.next().filter(|text| !text.is_empty()).map(str::to_owned);
+        Ok(Trial { invariant, seeds, cpu_us })
     }
 
-    fn cluster(&self, bug: Mutant, profile: &str, from: u64) -> Result<Find, String> {
-        let launcher = self.cluster.as_ref().expect("built for it");
+    fn cluster(&self, mutant: Mutant, profile: &str, from: u64) -> Result<Trial, String> {
+        let launcher = self.cluster.as_ref().expect("the tier was built");
         let profile = case::parse_profile(profile).ok_or(format!("no profile {profile}"))?;
-        let mut find = Find::default();
-        while find.promise.is_none() && find.cpu_us < self.budget_us {
-            let (tier, seed, plant) = (Tier::Cluster, from + find.seeds, Some(bug));
+        let mut trial = Trial::default();
+        while trial.invariant.is_none() && trial.cpu_us < self.budget_us {
+            let (tier, seed, plant) = (Tier::Cluster, from + trial.seeds, Some(mutant));
             let ran =
                 launcher.run(&Case { tier, profile, seed, plant, ..Case::default() }, None)?;
-            find.seeds += 1;
-            find.cpu_us += ran.stats.cpu_us;
+            trial.seeds += 1;
+            trial.cpu_us += ran.stats.cpu_us;
             if ran.exit != RunStatus::Pass {
-                find.promise = Some(ran.promise.unwrap_or_default());
+                trial.invariant = Some(ran.promise.unwrap_or_default());
             }
         }
-        Ok(find)
+        Ok(trial)
     }
 }
 
-fn is_caught(finds: &[Find]) -> bool {
-    finds.iter().all(|find| find.promise.is_some())
+fn is_caught(trials: &[Trial]) -> bool {
+    trials.iter().all(|trial| trial.invariant.is_some())
 }
 
-fn median_s(finds: &[Find]) -> f64 {
-    let mut all: Vec<u64> = finds.iter().map(|find| find.cpu_us).collect();
+fn median_s(trials: &[Trial]) -> f64 {
+    let mut all: Vec<u64> = trials.iter().map(|trial| trial.cpu_us).collect();
     all.sort_unstable();
     all.get(all.len() / 2).map_or(0.0, |us| *us as f64 / 1e6)
 }
 
-/// The line of a bug in the table of results.
-fn row(bug: Mutant, patches: &[Patch], finds: &mut [Find]) -> String {
-    finds.sort_by_key(|find| find.cpu_us);
-    let mut promises: BTreeMap<&str, usize> = BTreeMap::new();
-    for promise in finds.iter().filter_map(|find| find.promise.as_deref()) {
-        *promises.entry(promise).or_default() += 1;
+/// Formats a mutant's row of the result table.
+fn row(mutant: Mutant, patches: &[Patch], trials: &mut [Trial]) -> String {
+    trials.sort_by_key(|trial| trial.cpu_us);
+    let mut violations: BTreeMap<&str, usize> = BTreeMap::new();
+    for invariant in trials.iter().filter_map(|trial| trial.invariant.as_deref()) {
+        *violations.entry(invariant).or_default() += 1;
     }
-    let often = promises.iter().max_by_key(|(_, times)| **times).map(|(promise, _)| *promise);
-    let more = promises.len().saturating_sub(1);
-    let promise = match (often, more) {
-        _ if !is_caught(finds) => "**NOT FOUND**".to_owned(),
+    let most_common =
+        violations.iter().max_by_key(|(_, times)| **times).map(|(invariant, _)| *invariant);
+    let more = violations.len().saturating_sub(1);
+    let invariant = match (most_common, more) {
+        _ if !is_caught(trials) => "**NOT FOUND**".to_owned(),
         (None, _) => String::new(),
-        (Some(promise), 0) => promise.to_owned(),
-        (Some(promise), more) => format!("{promise} (and {more} more)"),
+        (Some(invariant), 0) => invariant.to_owned(),
+        (Some(invariant), more) => format!("{invariant} (and {more} more)"),
     };
-    let expected = patches.iter().find(|patch| patch.mutant.as_deref() == Some(bug.name()));
-    let promise = match expected.and_then(|patch| patch.invariant.as_deref()) {
-        Some(expected) if !promises.contains_key(expected) => {
-            format!("{promise} (expected: {expected})")
+    let expected = patches.iter().find(|patch| patch.mutant.as_deref() == Some(mutant.name()));
+    let invariant = match expected.and_then(|patch| patch.invariant.as_deref()) {
+        Some(expected) if !violations.contains_key(expected) => {
+            format!("{invariant} (expected: {expected})")
         }
-        _ => promise,
+        _ => invariant,
     };
-    let list = |of: &dyn Fn(&Find) -> String| finds.iter().map(of).collect::<Vec<_>>().join(" ");
-    let tier = match bug.detector() {
+    let list = |of: &dyn Fn(&Trial) -> String| trials.iter().map(of).collect::<Vec<_>>().join(" ");
+    let tier = match mutant.detector() {
         Detector::Core(profile) => format!("core, {profile}"),
         Detector::Cluster(profile) => format!("cluster, {profile}"),
         Detector::Restored => "core, restored".to_owned(),
         Detector::Fuzz => String::new(),
     };
     format!(
-        "| `{}`: {} | {} | {tier} | {promise} | {} | {} | {:.1} |",
-        bug.name(),
-        bug.cause(),
-        bug.origin(),
-        list(&|find| find.seeds.to_string()),
-        list(&|find| format!("{:.1}", find.cpu_us as f64 / 1e6)),
-        median_s(finds),
+        "| `{}`: {} | {} | {tier} | {invariant} | {} | {} | {:.1} |",
+        mutant.name(),
+        mutant.cause(),
+        mutant.origin(),
+        list(&|trial| trial.seeds.to_string()),
+        list(&|trial| format!("{:.1}", trial.cpu_us as f64 / 1e6)),
+        median_s(trials),
     )
 }
 
-fn summary(all: &[Vec<Find>]) -> RunStatus {
-    let caught: Vec<&Vec<Find>> = all.iter().filter(|finds| is_caught(finds)).collect();
-    let mut medians: Vec<f64> = caught.iter().map(|finds| median_s(finds)).collect();
+fn summary(all: &[Vec<Trial>]) -> RunStatus {
+    let caught: Vec<&Vec<Trial>> = all.iter().filter(|trials| is_caught(trials)).collect();
+    let mut medians: Vec<f64> = caught.iter().map(|trials| median_s(trials)).collect();
     medians.sort_by(f64::total_cmp);
-    let soon = medians.iter().filter(|seconds| **seconds <= 30.0).count();
+    let fast = medians.iter().filter(|seconds| **seconds <= 30.0).count();
     let median = medians.get(medians.len() / 2).copied().unwrap_or(0.0);
-    println!("within 30 CPU seconds: {soon}; median of all: {median:.1} CPU seconds");
+    println!("within 30 CPU seconds: {fast}; median of all: {median:.1} CPU seconds");
     println!("caught {} of {}", caught.len(), all.len());
     if caught.len() == all.len() { RunStatus::Pass } else { RunStatus::Harness }
 }

@@ -21,8 +21,8 @@ pub use crate::compat::in_hunting_runner::*;
 #[derive(Default)]
 pub struct Runner {
     own: OnceLock<Launcher>,
-    /// Program of the core tier with planted bugs.
-    planted: Option<Launcher>,
+    /// Program of the core tier with mutants.
+    mutated_core: Option<Launcher>,
     cluster: Option<Launcher>,
 }
 
@@ -32,19 +32,20 @@ impl Runner {
     /// # Errors
     /// A program cannot be built, or a case is impossible.
     pub fn new<'a>(cases: impl IntoIterator<Item = &'a Case>) -> Result<Runner, String> {
-        let (mut is_needed, mut plants, mut plants_core) = (false, false, false);
+        let (mut needs_cluster, mut cluster_has_mutant, mut core_has_mutant) =
+            (false, false, false);
         for case in cases {
             let is_cluster = case.tier == Tier::Cluster;
-            is_needed |= is_cluster;
-            plants |= is_cluster && case.plant.is_some();
-            plants_core |= !is_cluster && case.plant.is_some();
+            needs_cluster |= is_cluster;
+            cluster_has_mutant |= is_cluster && case.plant.is_some();
+            core_has_mutant |= !is_cluster && case.plant.is_some();
             if is_cluster && case.bug.is_some() {
                 return Err("--bug is for the core tier, --plant for both".into());
             }
         }
-        let cluster = if is_needed { Some(Launcher::build(plants)?) } else { None };
-        let planted = plants_core.then(Launcher::build_planted_core).transpose()?;
-        Ok(Runner { own: OnceLock::new(), planted, cluster })
+        let cluster = if needs_cluster { Some(Launcher::build(cluster_has_mutant)?) } else { None };
+        let mutated_core = core_has_mutant.then(Launcher::build_planted_core).transpose()?;
+        Ok(Runner { own: OnceLock::new(), mutated_core, cluster })
     }
 
     pub fn run(&self, case: &Case) -> Result<CaseResult, String> {
@@ -79,7 +80,7 @@ impl Runner {
         match case.tier {
             Tier::Cluster => self.cluster.as_ref().ok_or("the cluster tier was not built".into()),
             Tier::Core if case.plant.is_some() => {
-                self.planted.as_ref().ok_or("the core tier was not built with planted bugs".into())
+                self.mutated_core.as_ref().ok_or("the core tier was not built with mutants".into())
             }
             Tier::Core => match self.own.get() {
                 Some(own) => Ok(own),
@@ -159,8 +160,8 @@ fn summarize(report: &Report) -> CaseResult {
         drawn: report.drawn as u64,
         cpu_us: 0,
     };
-    let promise = report.failure.as_ref().map(|failure| failure.promise.to_owned());
-    CaseResult { exit, stats, tally: report.tally.clone(), promise, text }
+    let invariant = report.failure.as_ref().map(|failure| failure.promise.to_owned());
+    CaseResult { exit, stats, tally: report.tally.clone(), promise: invariant, text }
 }
 
 #[cfg(test)]

@@ -11,12 +11,12 @@ use crate::tracing::page;
 use crate::tracing::report::{RunStatus, collapse_padding, exit_status_for};
 
 pub fn flight(args: &Args) -> Result<RunStatus, String> {
-    let plant = args.cases.first().and_then(|case| case.plant);
-    if plant.is_some() && !norn_planted::is_switchable() {
-        return with_mistakes();
+    let mutant = args.cases.first().and_then(|case| case.plant);
+    if mutant.is_some() && !norn_planted::is_switchable() {
+        return rerun_with_mutants();
     }
-    if plant.is_some() {
-        norn_planted::only(plant);
+    if mutant.is_some() {
+        norn_planted::only(mutant);
     }
     let members = args.dirs.iter().map(|dir| norn_flight::member_dirs(Path::new(dir)));
     let dirs = members.collect::<Result<Vec<_>, _>>()?.concat();
@@ -44,8 +44,8 @@ pub fn flight(args: &Args) -> Result<RunStatus, String> {
     })
 }
 
-/// Runs the same command in a build with planted bugs, for a recording of a member that had one.
-fn with_mistakes() -> Result<RunStatus, String> {
+/// Runs the same command in a build with mutants, to replay a member that had one enabled.
+fn rerun_with_mutants() -> Result<RunStatus, String> {
     let program = Launcher::build_planted_core()?;
     let name = program.program().display();
     let mut command = Command::new(program.program());
@@ -84,7 +84,7 @@ fn format_summary(summary: &Summary) -> String {
         text += "every turn reproduced its recorded output, byte for byte: disk writes, responses and peer messages\n";
     }
     text += &format!(
-        "{} calls of clients, of which {} were compared with the log; {} hashes of members agree\n",
+        "{} client requests, of which {} were compared with the log; {} member hashes match\n",
         summary.calls, summary.judged, summary.hashes_compared
     );
     text += &match &summary.failure {

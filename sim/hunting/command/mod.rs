@@ -22,8 +22,8 @@ pub use crate::compat::in_hunting_command::*;
 
 /// Runs a command. An error means that the simulator itself could not run it.
 pub fn execute(args: &Args) -> Result<RunStatus, String> {
-    if let Some(folder) = &args.tla {
-        return tla::write(args, folder);
+    if let Some(dir) = &args.tla {
+        return tla::write(args, dir);
     }
     match args.command {
         Command::Run => run::run(args),
@@ -40,10 +40,10 @@ pub fn execute(args: &Args) -> Result<RunStatus, String> {
 
 /// Commit of the source that this program was built from, as git describes it.
 pub fn git_commit() -> String {
-    let asked = std::process::Command::new("git")
+    let output = std::process::Command::new("git")
         .args(["-C", env!("CARGO_MANIFEST_DIR"), "describe", "--always", "--dirty"])
         .output();
-    let text = asked.ok().filter(|out| out.status.success()).map(|out| out.stdout);
+    let text = output.ok().filter(|out| out.status.success()).map(|out| out.stdout);
     text.map_or("unknown".into(), |text| String::from_utf8_lossy(&text).trim().to_owned())
 }
 

@@ -8,7 +8,7 @@ use crate::tracing::report::RunStatus;
 pub fn run_one(args: &Args) -> Result<RunStatus, String> {
     let case = args.cases.first().ok_or("no case")?;
     if case.plant.is_some() && !norn_planted::is_switchable() {
-        return Err("this build has no planted bugs to turn on".to_owned());
+        return Err("this build has no mutants".to_owned());
     }
     if case.plant.is_some() {
         norn_planted::only(case.plant);

@@ -11,13 +11,13 @@ use crate::tracing::report::RunStatus;
 
 pub fn replay(args: &Args) -> Result<RunStatus, String> {
     let file = args.file.as_ref().ok_or("no file")?;
-    let kept = SavedFailure::read(Path::new(file))?;
-    let case = kept.case().map_err(|error| format!("{file}: {error}"))?;
+    let saved = SavedFailure::read(Path::new(file))?;
+    let case = saved.case().map_err(|error| format!("{file}: {error}"))?;
     let runner = Runner::new([&case])?;
     println!(
         "{file}: {}\nsaved at commit {}, this is {}",
         case.command_line(),
-        kept.commit,
+        saved.commit,
         git_commit()
     );
     let ran = match &args.trace {
@@ -29,18 +29,18 @@ pub fn replay(args: &Args) -> Result<RunStatus, String> {
         }
     };
     print!("{}", format_result(&case, &ran));
-    if ran.stats.hash == kept.hash && ran.promise == kept.promise {
+    if ran.stats.hash == saved.hash && ran.promise == saved.promise {
         println!("the same run as the saved one: trace {:016x}", ran.stats.hash);
         return Ok(ran.exit);
     }
     println!(
         "NOT THE SAME RUN: trace {:016x} ({}) was saved, and now it is {:016x} ({})",
-        kept.hash,
-        kept.promise.as_deref().unwrap_or("passed"),
+        saved.hash,
+        saved.promise.as_deref().unwrap_or("passed"),
         ran.stats.hash,
         ran.promise.as_deref().unwrap_or("passed"),
     );
-    if kept.commit != git_commit() {
+    if saved.commit != git_commit() {
         println!("Another commit may behave differently: try the one that it was saved at.");
     }
     Ok(RunStatus::Difference)

@@ -25,8 +25,8 @@ pub fn shrink(args: &Args) -> Result<RunStatus, String> {
     let (from, small) = (shrinker.size(), shrinker.shrink()?);
     let (ran, recording) = runner.record(&small)?;
     if ran.promise.as_deref() != Some(shrinker.invariant()) {
-        let (promise, now) = (shrinker.invariant(), ran.promise.unwrap_or_default());
-        println!("NOT THE SAME RUN: broke {promise:?}, and once more {now:?}");
+        let (invariant, now) = (shrinker.invariant(), ran.promise.unwrap_or_default());
+        println!("NOT THE SAME RUN: violated {invariant:?}, but {now:?} when rerun");
         return Ok(RunStatus::Difference);
     }
     print!("{}", format_result(&small, &ran));

@@ -60,16 +60,16 @@ pub fn sweep(args: &Args) -> Result<RunStatus, String> {
                     let at = next.fetch_add(1, Ordering::Relaxed);
                     let Some(case) = args.cases.get(at) else { break };
                     let done = run_case(&runner, case, at);
-                    let mut sum = sum.lock().expect("no holder panics");
-                    let told = done.and_then(|(ran, is_twice)| {
+                    let mut sum = sum.lock().expect("the mutex is not poisoned");
+                    let reported = done.and_then(|(ran, is_twice)| {
                         sum.twice += usize::from(is_twice);
                         sum.add(&ran);
                         progress.clear();
                         report_case(args, case, &ran)?;
                         Ok(ran.exit == RunStatus::Pass || args.keeps_going)
                     });
-                    match told {
-                        Ok(goes_on) => stop.fetch_or(!goes_on, Ordering::Relaxed),
+                    match reported {
+                        Ok(proceeds) => stop.fetch_or(!proceeds, Ordering::Relaxed),
                         Err(error) => {
                             sum.error.get_or_insert(error);
                             stop.swap(true, Ordering::Relaxed)
@@ -81,7 +81,7 @@ pub fn sweep(args: &Args) -> Result<RunStatus, String> {
         }
     });
     progress.clear();
-    let sum = sum.into_inner().expect("no holder panics");
+    let sum = sum.into_inner().expect("the mutex is not poisoned");
     if let Some(error) = sum.error {
         return Err(error);
     }
@@ -94,7 +94,7 @@ pub fn sweep(args: &Args) -> Result<RunStatus, String> {
     Ok(sum.exit.unwrap_or(if sum.ran > 0 { RunStatus::Pass } else { RunStatus::Harness }))
 }
 
-/// Runs a case. The flag says whether it was run twice.
+/// Runs a case. Also returns whether it was rerun to check determinism.
 fn run_case(runner: &Runner, case: &Case, at: usize) -> Result<(CaseResult, bool), String> {
     let mut ran = runner.run(case)?;
     let every = if case.tier == Tier::Core { CORE_RERUN_ONE_IN } else { RERUN_ONE_IN };

@@ -1,4 +1,4 @@
-//! `--tla FOLDER`: writes raft's events of each seed to a file that the TLA+ specification of
+//! `--tla DIR`: writes raft's events of each seed to a file that the TLA+ specification of
 //! etcd-io/raft can check.
 
 use std::path::Path;
@@ -19,7 +19,7 @@ const UNMODELED_FAULTS: &str = "off=pre-votes,duplicates,late-replies";
 
 /// # Errors
 /// The build that writes traces cannot be made, or a file cannot be written.
-pub fn write(args: &Args, folder: &str) -> Result<RunStatus, String> {
+pub fn write(args: &Args, dir: &str) -> Result<RunStatus, String> {
     if args.cases.iter().any(|case| case.tier != Tier::Core) {
         return Err("--tla is for the core tier".to_owned());
     }
@@ -31,17 +31,17 @@ pub fn write(args: &Args, folder: &str) -> Result<RunStatus, String> {
             status.map_err(|error| format!("{}: {error}", launcher.program().display()))?;
         return Ok(status.code().map_or(RunStatus::Harness, RunStatus::from_code));
     }
-    std::fs::create_dir_all(folder).map_err(|error| format!("{folder}: {error}"))?;
-    write_all(args, Path::new(folder))
+    std::fs::create_dir_all(dir).map_err(|error| format!("{dir}: {error}"))?;
+    write_all(args, Path::new(dir))
 }
 
 #[cfg(not(feature = "raft-trace"))]
 fn write_all(_: &Args, _: &Path) -> Result<RunStatus, String> {
-    unreachable!("another build does it")
+    unreachable!("only the build with raft-trace writes traces")
 }
 
 #[cfg(feature = "raft-trace")]
-fn write_all(args: &Args, folder: &Path) -> Result<RunStatus, String> {
+fn write_all(args: &Args, dir: &Path) -> Result<RunStatus, String> {
     use crate::planning::reductions::Reductions;
     use crate::running::world::World;
 
@@ -57,10 +57,10 @@ fn write_all(args: &Args, folder: &Path) -> Result<RunStatus, String> {
         }
         let lines = norn_raft::trace::finish();
         events += lines.len();
-        let file = folder.join(format!("seed-{}.ndjson", case.seed));
+        let file = dir.join(format!("seed-{}.ndjson", case.seed));
         std::fs::write(&file, lines.join("\n") + "\n")
             .map_err(|error| format!("{}: {error}", file.display()))?;
     }
-    println!("{} traces with {events} events in {}", args.cases.len(), folder.display());
+    println!("{} traces with {events} events in {}", args.cases.len(), dir.display());
     Ok(RunStatus::Pass)
 }
