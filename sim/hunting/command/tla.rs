@@ -48,7 +48,7 @@ fn write_all(args: &Args, dir: &Path) -> Result<RunStatus, String> {
     let mut events = 0;
     for case in &args.cases {
         let mut options = case.options();
-        Less::parse(UNMODELED_FAULTS)?.apply(&mut options);
+        Reductions::parse(UNMODELED_FAULTS)?.apply(&mut options);
         let until = options.safety_us;
         norn_raft::trace::start(EVENTS_MAX);
         let mut world = World::new(options, false);
