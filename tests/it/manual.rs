@@ -94,11 +94,11 @@ fn every_recipe_is_tested() {
     assert_eq!(files, tried.map(|script| (*script).to_owned()).collect());
 }
 
-/// Text of the page with all flags, made from `nornd --help`.
+/// The text of docs/flags.md, generated from `nornd --help`.
 fn flags_page() -> String {
     let help = run(Command::new(server_path()).arg("--help"), TIMEOUT).ok();
     let (_, flags) = help.split_once("\nFlags:\n").expect("the flags");
-    let mut page = "# All flags\n\nMade from `nornd --help` by a test. [Configuration](configuration.md) explains the usual ones.\n\n\
+    let mut page = "# Flags\n\nGenerated from `nornd --help`. [Configuration](configuration.md) explains the common flags.\n\n\
                     | flag | default | meaning |\n|---|---|---|\n"
         .to_owned();
     let mut lines = flags.lines();
