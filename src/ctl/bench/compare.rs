@@ -45,9 +45,9 @@ const LIST_BIG: &str = "range, limit 1000 of all keys";
 const TXN: &str = "txn, one compare and one put";
 const KEEP_ALIVE: &str = "lease keepalive on a stream";
 const FAN_OUT: &str = "one key watched 1000 times on 10 streams, per event";
-const RESIDENT: &str = "resident with all keys";
-const RESTART: &str = "restart with all keys, to the first read";
-const DEFRAGMENT: &str = "longest wait of a put during defragmentation";
+const RESIDENT: &str = "RSS with all keys";
+const RESTART: &str = "restart with all keys, time to first read";
+const DEFRAGMENT: &str = "max put latency during defragmentation";
 
 /// The budget for a row: the cost of etcd 3.7.1, the limit for Norn, and the goal.
 pub fn budget(row: &str) -> Option<Budget> {
@@ -172,7 +172,7 @@ impl ServerRound<'_> {
         self.measure("count of 10 k keys", &Options { count_only: true, ..list.clone() })?;
         self.measure("keys only, limit 1000 of 10 k keys", &Options { keys_only: true, ..list })?;
         self.measure(TXN, &of(WorkloadKind::Txn))?;
-        self.measure("as kube-apiserver, with its watches", &of(WorkloadKind::Kube))?;
+        self.measure("kube-apiserver workload, with watches", &of(WorkloadKind::Kube))?;
         self.measure(KEEP_ALIVE, &of(WorkloadKind::KeepAlive))?;
         self.measure("lease grant", &Options { ttl: 3600, ..of(WorkloadKind::Grant) })?;
         self.measure(FAN_OUT, &Options { watchers: 1000, streams: 10, ..few.clone() })?;
@@ -196,9 +196,9 @@ impl ServerRound<'_> {
         let expiring = Options { ttl: EXPIRING_TTL_SECONDS, ..base };
         let expired = block_on(lease::measure_expiry(&expiring, EXPIRING))?;
         let micros = expired.server_cpu.as_secs_f64() * 1e6 / EXPIRING as f64;
-        self.add_cost("lease with a key that runs out (beside 1000 puts/s)", "us", micros);
+        self.add_cost("expiry of a lease with one key (at 1000 puts/s)", "us", micros);
         self.add_cost(
-            "longest wait of a put meanwhile",
+            "max put latency during lease expiry",
             "ms",
             expired.puts.quantile_micros(1.0) / 1e3,
         );
@@ -217,7 +217,7 @@ impl ServerRound<'_> {
             ..self.base.clone()
         };
         let took = block_on(whole_store::fill(&big))?;
-        self.add_cost("fill with all keys", "s", took.as_secs_f64());
+        self.add_cost("load all keys", "s", took.as_secs_f64());
         std::thread::sleep(SETTLE_TIME);
         self.add_cost(RESIDENT, "MB", rss_sum(&big.pids) as f64 / 1e6);
         self.measure(LIST_BIG, &Options { kind: WorkloadKind::List, limit: 1000, ..big.clone() })?;
@@ -233,7 +233,7 @@ impl ServerRound<'_> {
         servers.start_members()?;
         block_on(whole_store::wait_for_first_read(&big))?;
         self.add_cost(RESTART, "s", start.elapsed().as_secs_f64());
-        self.add_cost("resident after the restart", "MB", rss_sum(&servers.pids()) as f64 / 1e6);
+        self.add_cost("RSS after restart", "MB", rss_sum(&servers.pids()) as f64 / 1e6);
         Ok(())
     }
 
@@ -245,7 +245,7 @@ impl ServerRound<'_> {
         let range = Options { kind: WorkloadKind::Range, ..base.clone() };
         self.measure("range of one key, three nodes, sum", &range)?;
         self.measure(
-            "as kube-apiserver, three nodes, sum",
+            "kube-apiserver workload, three nodes, sum",
             &Options { kind: WorkloadKind::Kube, ..base },
         )?;
         Ok(())

@@ -34,16 +34,16 @@ const BY_KEYS: [(&str, &str, &str); 5] = [
     ("CPU of a range of one key", "range-by-keys", "us"),
     ("CPU of a range, limit 1000", "list-by-keys", "us"),
     ("Resident bytes per key", "memory-by-keys", "B"),
-    ("Restart to the first read", "restart-by-keys", "s"),
+    ("Time from restart to first read", "restart-by-keys", "s"),
 ];
 const BY_REVISIONS: [(&str, &str, &str); 2] = [
-    ("CPU of a put, by revisions that its key has", "put-by-revisions", "us"),
-    ("CPU of a range of one key, by revisions that it has", "range-by-revisions", "us"),
+    ("CPU of a put, by revisions per key", "put-by-revisions", "us"),
+    ("CPU of a range of one key, by revisions per key", "range-by-revisions", "us"),
 ];
 
 pub fn run(plan: &Plan) -> Result<Vec<GrowthChart>, String> {
     let mut all: Vec<GrowthChart> = Vec::new();
-    for (x_name, titles) in [("keys", &BY_KEYS[..]), ("revisions of each key", &BY_REVISIONS)] {
+    for (x_name, titles) in [("keys", &BY_KEYS[..]), ("revisions per key", &BY_REVISIONS)] {
         for (title, file, unit) in titles {
             let curve =
                 |(name, _): &(String, PathBuf)| Curve { name: name.clone(), points: Vec::new() };

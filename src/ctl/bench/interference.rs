@@ -59,7 +59,7 @@ const TRIES_MAX: usize = 20;
 /// its caches.
 const APISERVERS: usize = 5;
 
-const COMPACTION: &str = "a compaction of everything that is past";
+const COMPACTION: &str = "full compaction";
 
 /// Prefix of the error for a response above 2 GB, which no server can send. Such a list is skipped.
 const TOO_LARGE: &str = "ResourceExhausted: grpc";
@@ -71,25 +71,25 @@ type LongOperation = fn(&Options) -> Result;
 
 /// Long operations that are repeated while other clients put.
 const LONG_OPERATIONS: [(&str, LongOperation); 9] = [
-    ("a list of everything", |options| list_all(options, 1, pb::RangeRequest::default())),
-    ("a sorted list of everything", |options| {
+    ("full list", |options| list_all(options, 1, pb::RangeRequest::default())),
+    ("sorted full list", |options| {
         let order = pb::range_request::SortOrder::Descend as i32;
         let target = pb::range_request::SortTarget::Mod as i32;
         let sorted =
             pb::RangeRequest { sort_order: order, sort_target: target, ..Default::default() };
         list_all(options, 1, sorted)
     }),
-    ("ten lists of everything", |options| list_all(options, 10, pb::RangeRequest::default())),
-    ("the start of five apiservers", |options| {
+    ("10 concurrent full lists", |options| list_all(options, 10, pb::RangeRequest::default())),
+    ("startup of 5 apiservers", |options| {
         run_concurrently(APISERVERS, || block_on(whole_store::read_as_apiserver(options)))
     }),
     ("HashKV", |options| {
         call_once(options, HASH_KV, &pb::HashKvRequest::default().encode_to_vec())
     }),
-    ("a snapshot", |options| block_on(whole_store::download_snapshot(options)).map(drop)),
-    ("a scrub", |options| call_once(options, SCRUB, &[])),
+    ("snapshot", |options| block_on(whole_store::download_snapshot(options)).map(drop)),
+    ("scrub", |options| call_once(options, SCRUB, &[])),
     (COMPACTION, |options| block_on(whole_store::compact(options))),
-    ("puts on a key with 1,000 watchers", |options| {
+    ("fan-out to 1,000 watchers", |options| {
         let watched = Options {
             kind: WorkloadKind::Watch,
             watchers: 1_000,
@@ -149,7 +149,7 @@ fn measure(
             let (alone, _) = measure_put_latency(&options, &elsewhere, &mut |_| Ok(0.0))?;
             let (waited, seconds) = measure_put_latency(&options, &elsewhere, long)?;
             for (wait, what) in alone.into_iter().zip(LATENCY_LABELS) {
-                add(&format!("puts alone, {what}"), "ms", wait);
+                add(&format!("baseline, {what}"), "ms", wait);
             }
             let ratios = [0, 1, 2].map(|index| waited[index] / alone[index]);
             seen.push((machine::steal_time().saturating_sub(stolen), ratios, seconds));
@@ -161,9 +161,13 @@ fn measure(
         seen.truncate(rounds / 2 + 1);
         for (index, what) in LATENCY_LABELS.into_iter().enumerate() {
             let ratio = median(seen.iter().map(|(_, ratios, _)| ratios[index]));
-            add(&format!("beside {name}, {what}"), "times as long", ratio);
+            add(&format!("during {name}, {what}"), "x baseline", ratio);
         }
-        add(&format!("{name}, beside puts"), "s", median(seen.iter().map(|(.., took)| *took)));
+        add(
+            &format!("{name}, duration under put load"),
+            "s",
+            median(seen.iter().map(|(.., took)| *took)),
+        );
         Ok::<_, String>(())
     };
     for (name, long) in LONG_OPERATIONS.into_iter().filter(|(name, _)| plan.is_selected(name)) {
@@ -188,7 +192,7 @@ fn measure(
             repeat_until_done(is_done, Duration::ZERO, || block_on(connect_all(&secure)))
         })?;
     }
-    let name = "a member that joins";
+    let name = "member join";
     if plan.is_selected(name) {
         compare(name, 1, &mut |_| {
             let began = Instant::now();
@@ -197,7 +201,7 @@ fn measure(
         })?;
     }
     add(
-        "leaders lost, heartbeats that failed",
+        "leader changes and failed heartbeats",
         "",
         count_leader_instability(&options.endpoints)? - before,
     );
@@ -266,7 +270,7 @@ fn median(values: impl Iterator<Item = f64>) -> f64 {
     values[values.len() / 2]
 }
 
-const LATENCY_LABELS: [&str; 3] = ["p99", "longest wait", "p99 of an idle server"];
+const LATENCY_LABELS: [&str; 3] = ["p99", "max", "p99 of the control server"];
 
 /// The p99 and the maximum put latency, in milliseconds.
 fn tail_latencies(report: &Report) -> [f64; 2] {

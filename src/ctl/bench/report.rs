@@ -20,7 +20,7 @@ pub fn text(r: &Report, with_server: bool) -> String {
         row(&format!("latency {name}"), format!("{:.1} us", r.latency.quantile_micros(quantile)));
     }
     if r.unanswered > 0 {
-        row("never answered", r.unanswered.to_string());
+        row("no response", r.unanswered.to_string());
     }
     for (error, count) in &r.errors {
         row("errors", format!("{count} {error}"));

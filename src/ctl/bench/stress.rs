@@ -59,8 +59,8 @@ impl ServerRound<'_> {
     }
 
     fn add_latencies(&mut self, when: &str, report: &Report) {
-        for (name, quantile) in [("p99", 0.99), ("longest", 1.0)] {
-            let name = format!("put at half of that rate, {when}: {name}");
+        for (name, quantile) in [("p99", 0.99), ("max", 1.0)] {
+            let name = format!("put at half the peak rate, {when}: {name}");
             self.add(&name, "ms", report.latency.quantile_micros(quantile) / 1e3);
         }
         if !report.errors.is_empty() {
@@ -70,9 +70,9 @@ impl ServerRound<'_> {
 
     fn run(&mut self, plan: &Plan, binary: &Path, dir: &Path, nodes: usize) -> Result<(), String> {
         let held = machine::measure_stalls(STALL_MEASUREMENT);
-        let watchers = "before it, threads that only look at the clock, one per core: held up";
-        self.add(&format!("{watchers}, of their time"), "%", 100.0 * held.share);
-        self.add(&format!("{watchers}, longest"), "ms", held.longest.as_secs_f64() * 1e3);
+        let watchers = "scheduler stalls before the run";
+        self.add(&format!("{watchers} (share of time)"), "%", 100.0 * held.share);
+        self.add(&format!("{watchers} (max)"), "ms", held.longest.as_secs_f64() * 1e3);
         let mut servers = LocalCluster::start(binary, dir, nodes)?;
         let base = Options {
             kind: WorkloadKind::Put,
@@ -85,13 +85,13 @@ impl ServerRound<'_> {
         };
         block_on(whole_store::fill(&base))?;
         let full = block_on(run_workload(&base))?.per_second();
-        self.add("puts of 100 clients, as fast as answers come", "op/s", full);
+        self.add("peak put rate, 100 clients", "op/s", full);
 
         let half =
             Options { clients: HALF_RATE_CLIENTS, rate: (full / 2.0) as u64, ..base.clone() };
-        self.add_latencies("nothing else", &block_on(run_workload(&half))?);
+        self.add_latencies("baseline", &block_on(run_workload(&half))?);
         self.add_latencies(
-            "while it is compacted",
+            "during compaction",
             &run_with_background(&half, |over| compact_until_done(&base, over))?.0,
         );
         // Add a learner, because the other members need not wait for it.
@@ -101,7 +101,7 @@ impl ServerRound<'_> {
         });
         self.add_latencies("while a member joins", &joins?.0);
         // This shows how much is due to one more member on the machine, rather than to its joining.
-        self.add_latencies("beside the member that joined", &block_on(run_workload(&half))?);
+        self.add_latencies("after the member joined", &block_on(run_workload(&half))?);
 
         let overload = Options {
             clients: OVERLOAD_CLIENTS,
@@ -114,14 +114,18 @@ impl ServerRound<'_> {
         let report = block_on(run_workload(&overload))?;
         let after = count_leader_instability(&base.endpoints)?;
         let refused: u64 = report.errors.values().sum();
-        self.add("5000 clients at twice that rate: succeeded", "op/s", report.per_second());
-        self.add("5000 clients: of what 100 clients got", "%", 100.0 * report.per_second() / full);
+        self.add("5000 clients at twice the peak rate: succeeded", "op/s", report.per_second());
+        self.add(
+            "5000 clients: throughput relative to peak",
+            "%",
+            100.0 * report.per_second() / full,
+        );
         self.add("5000 clients: p99", "ms", report.latency.quantile_micros(0.99) / 1e3);
-        self.add("5000 clients: refused", "calls", refused as f64);
-        self.add("5000 clients: never answered", "calls", report.unanswered as f64);
+        self.add("5000 clients: rejected", "calls", refused as f64);
+        self.add("5000 clients: no response", "calls", report.unanswered as f64);
         let resident = report.rss_max_bytes as f64 / 1e6 / nodes as f64;
-        self.add("5000 clients: most memory of a member", "MB", resident);
-        self.add("5000 clients: leaders lost, heartbeats that failed", "", after - before);
+        self.add("5000 clients: peak RSS of a member", "MB", resident);
+        self.add("5000 clients: leader changes and failed heartbeats", "", after - before);
         Ok(())
     }
 }
