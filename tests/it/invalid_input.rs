@@ -159,6 +159,7 @@ fn mismatched_peer_url_exits_1() {
 
 #[test]
 fn second_server_does_not_serve_locked_data_dir() {
+    const LOCKED: &str = "another server is running on this data directory";
     let first = Server::start();
     let mut second = Server::prepare(ServerSetup::single_member());
     let data = format!("--data-dir={}", first.data_dir().display());
@@ -169,7 +170,7 @@ fn second_server_does_not_serve_locked_data_dir() {
     norn_tests::poll::until("a second server to wait or end", TIMEOUT, || {
         let lines = second.lines();
         assert!(!lines.iter().any(|l| l.contains("ready to serve client requests")), "{lines:#?}");
-        let waits = lines.iter().any(|l| l.contains("db file") || l.contains("lock"));
+        let waits = lines.iter().any(|l| l.contains("db file") || l.contains(LOCKED));
         (waits || !second.is_running()).then_some(())
     });
     second.kill();
