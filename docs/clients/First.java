@@ -17,12 +17,12 @@ public class First {
             long revision = kv.put(key, bytes("hello")).get().getHeader().getRevision();
             System.out.println(kv.get(key).get().getKvs().get(0).getValue());
 
-            var told = new CompletableFuture<String>();
+            var event = new CompletableFuture<String>();
             var since = WatchOption.builder().withRevision(revision + 1).build();
             try (var watch = client.getWatchClient().watch(key, since,
-                    change -> told.complete(change.getEvents().get(0).getKeyValue().getValue().toString()))) {
+                    change -> event.complete(change.getEvents().get(0).getKeyValue().getValue().toString()))) {
                 kv.put(key, bytes("hello again")).get();
-                System.out.println("told: " + told.get());
+                System.out.println("event: " + event.get());
             }
         }
     }

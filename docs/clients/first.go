@@ -37,5 +37,5 @@ func main() {
 	if _, err := client.Put(ctx, "greeting", "hello again"); err != nil {
 		log.Fatal(err)
 	}
-	fmt.Println("told:", string((<-changes).Events[0].Kv.Value))
+	fmt.Println("event:", string((<-changes).Events[0].Kv.Value))
 }

@@ -7,8 +7,8 @@ await client.put('greeting').value('hello');
 console.log(await client.get('greeting').string());
 
 const watcher = await client.watch().key('greeting').create();
-const told = new Promise((resolve) => watcher.once('put', resolve));
+const event = new Promise((resolve) => watcher.once('put', resolve));
 await client.put('greeting').value('hello again');
-console.log('told:', (await told).value.toString());
+console.log('event:', (await event).value.toString());
 await watcher.cancel();
 client.close();

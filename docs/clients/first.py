@@ -10,5 +10,5 @@ print(client.get("greeting")[0].decode())
 
 events, cancel = client.watch("greeting")
 client.put("greeting", "hello again")
-print("told:", next(events)["kv"]["value"].decode())
+print("event:", next(events)["kv"]["value"].decode())
 cancel()

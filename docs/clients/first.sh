@@ -12,7 +12,7 @@ echo
 curl -s "$url/kv/put" -d "{\"key\": \"$(encode greeting)\", \"value\": \"$(encode 'hello again')\"}" >/dev/null
 # Watch from the revision after the first write. The first response line confirms the watch, and the second is the event.
 # A watch stream stays open, so curl times out after five seconds.
-printf 'told: '
+printf 'event: '
 curl -sN --max-time 5 "$url/watch" -d "{\"create_request\": {\"key\": \"$(encode greeting)\", \"start_revision\": $((written + 1))}}" |
   sed -n '2{p;q;}' | field value | base64 --decode
 echo

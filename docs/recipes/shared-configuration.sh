@@ -44,4 +44,4 @@ END
 done
 
 { read -r kind && read -r key && read -r value; } <"$dir/changes"
-echo "told: $kind $key=$value"
+echo "event: $kind $key=$value"

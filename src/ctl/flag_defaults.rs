@@ -358,7 +358,7 @@ pub static COMMANDS: &[CommandSpec] = &[
                 "<user name or user:password> [options]",
                 "Adds a user",
                 &[
-                    flag("interactive", Bool, "true", "ask for the password on the terminal"),
+                    flag("interactive", Bool, "true", "prompt for the password on the terminal"),
                     flag("new-user-password", Text, "", "the password"),
                     flag(
                         "no-password",
@@ -381,7 +381,7 @@ pub static COMMANDS: &[CommandSpec] = &[
                 "passwd",
                 "<user name> [options]",
                 "Changes a password",
-                &[flag("interactive", Bool, "true", "ask for the password on the terminal")],
+                &[flag("interactive", Bool, "true", "prompt for the password on the terminal")],
             ),
             leaf_command(
                 "revoke-role",
@@ -399,7 +399,7 @@ pub static COMMANDS: &[CommandSpec] = &[
             "Replaces an etcd member with a Norn member, or the reverse",
             &[
                 PEER_URLS,
-                flag("yes", Bool, "false", "do not ask for confirmation"),
+                flag("yes", Bool, "false", "skip the confirmation prompt"),
                 flag("wait", Time, "1h", "timeout of each step"),
                 flag(
                     "stop-within",

@@ -50,7 +50,7 @@ impl fmt::Display for LockError {
         match self {
             LockError::Held(path) => write!(
                 f,
-                "{} is locked: a server is running here. Stop it, or ask it for a snapshot (nornctl snapshot save)",
+                "{} is locked: a server is running here. Stop it, or take a snapshot from it (nornctl snapshot save)",
                 path.display()
             ),
             LockError::Io(path, error) => write!(f, "{}: {error}", path.display()),

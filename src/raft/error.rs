@@ -101,7 +101,7 @@ impl fmt::Display for SafetyViolation {
             ),
             SafetyViolation::Lost { leader, acknowledged, last } => write!(
                 f,
-                "this member has told the leader {leader} that it has entry {acknowledged}, but its log ends at {last}"
+                "this member acknowledged entry {acknowledged} to leader {leader}, but its log ends at {last}"
             ),
         }
     }

@@ -81,7 +81,7 @@ pub static COMMANDS: &[CommandSpec] = &[
         "<data directory or snapshot>...",
         "Creates a new cluster from the most up-to-date data after quorum is lost",
         &[
-            flag("yes", Bool, "false", "do not ask for confirmation"),
+            flag("yes", Bool, "false", "skip the confirmation prompt"),
             flag(
                 "data-dir",
                 Text,

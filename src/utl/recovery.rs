@@ -66,7 +66,7 @@ fn candidates_table(all: &[RecoveryInput]) -> String {
             ]
         })
         .collect();
-    render(&["WHAT IS LEFT", "OF", "TERM", "LAST ENTRY", "REVISION", "MEMBERS"], &rows)
+    render(&["SOURCE", "ORIGIN", "TERM", "LAST ENTRY", "REVISION", "MEMBERS"], &rows)
 }
 
 fn confirm() -> Result<bool, String> {
@@ -129,13 +129,13 @@ impl RecoveryPlan<'_> {
             Some(place) => bootstrap::check_empty(place).map_err(command_error)?,
             None if best.member.is_none() && input.salvaged.is_some() => {
                 return bad_args(format!(
-                    "{} has no usable WAL: --data-dir must say where the new member goes",
+                    "{} has no usable WAL: --data-dir must name a directory for the new member",
                     best.path.display()
                 ));
             }
             None if best.member.is_none() => {
                 return bad_args(
-                    "a snapshot loses least: --data-dir must say where the new member goes",
+                    "a snapshot is the most recent copy: --data-dir must name a directory for the new member",
                 );
             }
             None if wal_dir.is_some() || best.path.join("member/wal").is_symlink() => {
@@ -200,9 +200,7 @@ impl RecoveryPlan<'_> {
         match &self.to {
             Some(place) => text += &format!("It is written into {}.\n", place.data_dir.display()),
             None => {
-                text += &format!(
-                    "It takes the place of the old one in {path}, which is kept beside it.\n"
-                );
+                text += &format!("It replaces the old one in {path}, which is kept beside it.\n");
             }
         }
         text

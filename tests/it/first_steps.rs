@@ -28,7 +28,7 @@ fn libraries_dir(language: &str) -> Option<PathBuf> {
 fn assert_example_works(command: &mut Command) {
     let server = Server::start();
     let output = run(command.env("ENDPOINT", server.client_address()), TIMEOUT);
-    assert_eq!(output.stdout, "hello\ntold: hello again\n", "{output:#?}");
+    assert_eq!(output.stdout, "hello\nevent: hello again\n", "{output:#?}");
 }
 
 #[test]

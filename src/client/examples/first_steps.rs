@@ -15,7 +15,7 @@ async fn main() -> Result<(), Error> {
     let mut watch = client.watch("greeting").await?;
     client.put("greeting", "hello again").await?;
     if let Some(changes) = watch.next().await {
-        println!("told: {}", changes?.events[0].kv.value_text());
+        println!("event: {}", changes?.events[0].kv.value_text());
     }
     Ok(())
 }

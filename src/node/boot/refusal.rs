@@ -21,7 +21,7 @@ pub(super) fn explain(refusal: BootRefusal, config: &Config) -> BootError {
             "{evidence} exists, but there is no write-ahead log in {wal}. {check}. If the log is lost: {REMEDY}"
         ),
         BootRefusal::Misplaced(file) => format!(
-            "{file} looks like data, but no start reads it there. If it is a backup, restore it into an empty directory (nornutl \
+            "{file} looks like data, but startup ignores it at that path. If it is a backup, restore it into an empty directory (nornutl \
              snapshot restore). If it is part of a member, --data-dir must name the directory that contains member/. Otherwise \
              move it away"
         ),

@@ -444,7 +444,7 @@ impl Log {
             Ok(()) => {}
             Err(DiskError::NoSpace { file }) => {
                 turn.warn(
-                    "no space for the write-ahead log; waiting for room",
+                    "no space for the write-ahead log; waiting for free space",
                     vec![("file", file.to_string())],
                 );
                 rewind_failed_batch(&mut write.batch.ops, ran);
@@ -515,7 +515,7 @@ impl Log {
             }
             Err(DiskError::NoSpace { file }) => {
                 turn.warn(
-                    "no space for the revision log; waiting for room",
+                    "no space for the revision log; waiting for free space",
                     vec![("file", file.to_string())],
                 );
                 write.batch.ops.drain(..ran);

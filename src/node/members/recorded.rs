@@ -211,7 +211,7 @@ fn differences(stored: &Members, members: &Members) -> Vec<Note> {
         let is_new = database != log;
         let fields = vec![("member-id", format!("{id:x}")), ("database", database), ("log", log)];
         is_new.then_some((
-            "the database was wrong about a member, and is corrected by the log",
+            "the database has a stale member record; correcting it from the log",
             fields,
         ))
     };

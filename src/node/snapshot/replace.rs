@@ -90,7 +90,7 @@ impl<R: Reader> Replacement<R> {
             PendingWrite::LiveFiles
         } else {
             let ticket = self.import.log.checkpoint(ops);
-            PendingWrite::Checkpoint(ticket.ok_or(BootError("checkpoint under way".into()))?)
+            PendingWrite::Checkpoint(ticket.ok_or(BootError("checkpoint in progress".into()))?)
         };
         Ok(())
     }
@@ -174,7 +174,7 @@ impl<R: Reader> Snapshots<R> {
             install.is_ready = true;
         }
         turn.warn(
-            "no space for a received snapshot beside the state; the state is removed first, and this member does not answer meanwhile",
+            "no space for a received snapshot beside the state; the state is removed first, and this member serves no requests meanwhile",
             vec![("dir", turn.config.rev_dir.to_string())],
         );
     }

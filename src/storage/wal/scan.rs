@@ -111,7 +111,7 @@ pub(super) fn scan(
         if at + 1 < segments.len()
             && !is_zero(disk, &reader.file, reader.offset, reader.file_bytes)?
         {
-            return Err(reader.corrupt("zeros in place of a record"));
+            return Err(reader.corrupt("zeros instead of a record"));
         }
         let (crc_at_start, offset) = (crc, reader.offset);
         crc = reader.crc;
