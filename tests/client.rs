@@ -198,7 +198,7 @@ impl Client {
     /// Opens a watch stream without waiting, because the server may send nothing, not even headers,
     /// before the first create request.
     pub fn open_watch(&self) -> WatchStream {
-        // The bound catches mistakes in tests: none may send this many requests without reading a
+        // The bound catches bugs in tests: none may send this many requests without reading a
         // response.
         let (requests, receiver) = mpsc::channel(1024);
         let mut watch = self.watch.clone();

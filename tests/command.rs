@@ -106,9 +106,9 @@ pub fn norn_sim_path() -> &'static Path {
 fn build_binary(name: &str) -> PathBuf {
     // <target>/<profile>/deps/it-<hash> or <target>/<profile>/norn-chaos
     let exe = std::env::current_exe().expect("the path of this program");
-    let mut profile_dir = exe.parent().expect("a program lies in a folder");
+    let mut profile_dir = exe.parent().expect("an executable has a parent directory");
     if profile_dir.ends_with("deps") {
-        profile_dir = profile_dir.parent().expect("deps lies in a folder");
+        profile_dir = profile_dir.parent().expect("deps has a parent directory");
     }
     if let (Some(cargo), Some(target_dir)) = (std::env::var_os("CARGO"), profile_dir.parent()) {
         let mut build = Command::new(cargo);

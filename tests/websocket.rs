@@ -62,7 +62,7 @@ impl WebSocket {
         let mut lines = Vec::new();
         loop {
             let mut line = String::new();
-            reader.read_line(&mut line).expect("the server answers");
+            reader.read_line(&mut line).expect("the server responds");
             match line.trim_end() {
                 "" => break,
                 line => lines.push(line.to_owned()),
@@ -77,7 +77,7 @@ impl WebSocket {
             HttpResponse { status: status.expect("a status"), headers, body: Vec::new() };
         if let Some(len) = response.header("content-length").and_then(|len| len.parse().ok()) {
             response.body = vec![0; len];
-            reader.read_exact(&mut response.body).expect("the body is as long as it says");
+            reader.read_exact(&mut response.body).expect("the body matches its Content-Length");
         }
         (WebSocket { reader }, response)
     }
@@ -134,7 +134,7 @@ impl WebSocket {
             127 => u64::from_be_bytes(self.read_array()),
             len => u64::from(len),
         };
-        let mut payload = vec![0; usize::try_from(len).expect("an answer fits into memory")];
+        let mut payload = vec![0; usize::try_from(len).expect("a response fits into memory")];
         self.reader.read_exact(&mut payload).expect("a frame is whole");
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         match head[0] {

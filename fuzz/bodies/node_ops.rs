@@ -226,7 +226,7 @@ impl Scenario {
             for (token, reply) in std::mem::take(&mut running.outputs.replies) {
                 // A cancelled call may already have completed.
                 let Some((at, key)) = self.pending.remove(&token) else { continue };
-                assert_eq!(at, *id, "answered by another node");
+                assert_eq!(at, *id, "response from another node");
                 if let (Some(key), Ok(reply)) = (key, reply) {
                     let reply = pb::PutResponse::decode(reply).expect("our own encoding");
                     let revision = reply.header.expect("a header").revision;
@@ -254,7 +254,7 @@ impl Scenario {
         }
     }
 
-    /// Ends all faults and checks the outcome: every call is answered, acknowledged puts are there,
+    /// Ends all faults and checks the outcome: every call has a response, acknowledged puts exist,
     /// all members have the same data, and the watch has seen every acknowledged put.
     fn finish(mut self) {
         self.world.blocked_links.clear();
@@ -268,7 +268,7 @@ impl Scenario {
             self.world.run(1_000);
             self.collect();
         }
-        assert!(self.pending.is_empty(), "never answered: {:?}", self.pending);
+        assert!(self.pending.is_empty(), "no response: {:?}", self.pending);
         let ids = self.ids.clone();
         self.world.run_until("a leader", |world| world.leader().is_some());
         let leader = self.world.leader().expect("just seen");

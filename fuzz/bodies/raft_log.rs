@@ -303,7 +303,7 @@ impl Follower {
         };
         self.raw.step(message).expect("a rival's message");
         let responses = self.drain(|message| message.kind == MessageKind::VoteResp);
-        let response = responses.last().expect("a vote request is answered");
+        let response = responses.last().expect("a vote request gets a response");
         assert_eq!(
             response.reject,
             (log_term, index) < (last_term, last),

@@ -90,7 +90,7 @@ fn check_directory(choices: &mut FuzzInput<'_>) {
     good.sort();
     let expected = good.iter().rev().find(|(name, _)| *name >= least);
     let found = snap_file::load_newest(&mut disk, &dir, &mut |name| name >= least);
-    let found = found.expect("damage is no failure");
+    let found = found.expect("corruption is not an I/O error");
     let found = found.map(|(name, data)| (name, data.to_vec()));
     assert_eq!(found.as_ref(), expected);
     assert_broken_files_renamed(&disk, &dir, &bad, least, expected.map(|(name, _)| *name));

@@ -131,7 +131,7 @@ pub fn segment(sequence: u64, index: u64) -> FileName {
     FileName::new(format!("member/wal/{sequence:016x}-{index:016x}.wal"))
 }
 
-/// A disk that has only the folder `member/wal`, or only `member`.
+/// A disk that has only the directory `member/wal`, or only `member`.
 pub fn empty_disk(with_wal: bool) -> MemDisk {
     let mut disk = MemDisk::new();
     let name = FileName::new(if with_wal { "member/wal" } else { "member" });

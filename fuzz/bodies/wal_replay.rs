@@ -181,7 +181,7 @@ fn check_replay(
     replay: &Replay,
 ) {
     let found = replay.entries.iter().map(|entry| (entry.term, entry.index, entry.data.to_vec()));
-    assert_eq!(found.collect::<Vec<_>>(), reference.entries, "not what the records say");
+    assert_eq!(found.collect::<Vec<_>>(), reference.entries, "entries differ from the records");
     for (at, entry) in replay.entries.iter().enumerate() {
         assert_eq!(entry.index, start.index + 1 + at as u64, "a gap");
         assert!(reference.whole.iter().any(|data| *data == entry.data), "never written: {entry:?}");

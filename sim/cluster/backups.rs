@@ -80,7 +80,7 @@ pub fn restore(state: &State, backup: &Backup, host: usize, bump: u64) -> Result
     copy(&folder, "", &mut world::disk_of(host)).map_err(|error| error.to_string())
 }
 
-/// Copies a folder of this machine onto a simulated disk.
+/// Copies a directory of this machine onto a simulated disk.
 fn copy(from: &Path, to: &str, disk: &mut impl Disk) -> Result<(), Box<dyn std::error::Error>> {
     disk.execute(&DiskOp::MakeDir { dir: FileName::new(to) })?;
     for entry in fs::read_dir(from)? {

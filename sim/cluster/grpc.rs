@@ -244,7 +244,7 @@ impl Channel {
                 Method::MemberUpdate => ask!(ClusterClient, member_update),
                 Method::MemberRemove => ask!(ClusterClient, member_remove),
                 Method::MemberPromote => ask!(ClusterClient, member_promote),
-                other => panic!("no client asks for {other:?}"),
+                other => panic!("no client sends {other:?}"),
             }
         }
     }

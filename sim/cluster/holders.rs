@@ -23,7 +23,7 @@ impl LockHolders {
         }
         if let Some((other, since)) = self.held.insert(lock, (holder, fence)) {
             let detail = format!(
-                "lock {lock}: machine {other} has it since revision {since} and knows of no loss, machine {holder} got it at {fence}"
+                "lock {lock}: machine {other} has it since revision {since} and believes that it still holds it, machine {holder} got it at {fence}"
             );
             return Err(Failure::new("At most one client believes that it holds a lock.", detail));
         }

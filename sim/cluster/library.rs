@@ -57,7 +57,7 @@ pub async fn run_op(client: &Client, ask: &OpRequest, within: Duration) -> Outco
         Asked::LeaseGrant => call(&client, &method::LEASE_GRANT, body).await,
         Asked::LeaseRevoke => call(&client, &method::LEASE_REVOKE, body).await,
         Asked::LeaseKeepAlive => call(&client, &method::LEASE_KEEP_ALIVE, body).await,
-        other => panic!("no client asks for {other:?}"),
+        other => panic!("no client sends {other:?}"),
     };
     match response {
         Ok(response) => workload::decode_outcome(ask, Ok(response)),

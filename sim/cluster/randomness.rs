@@ -194,7 +194,7 @@ impl Environment for SeededEnvironment {
     }
 
     fn said(&mut self, host: Host, line: &str) {
-        // The folder has another name in every run.
+        // The directory has another name in every run.
         let line = &line.replace(&*self.state.folder().to_string_lossy(), "");
         if let Err(failure) = recordings::check_line(host, line) {
             self.state.fail(failure);
@@ -223,12 +223,12 @@ impl Environment for SeededEnvironment {
 
     fn spoilt(&mut self, from: Host, to: Host) {
         self.state.counts.borrow_mut().spoilt += 1;
-        let text = || format!("nonsense instead of what it sends n{}", to + 1);
+        let text = || format!("corrupted its stream to n{}", to + 1);
         self.state.record_with_detail(EventKind::Log { node: from }, text);
     }
 
     fn swallowed(&mut self, from: Host, to: Host) {
-        let detail = format!("n{} goes on reading what n{} sends", to + 1, from + 1);
+        let detail = format!("n{} keeps reading from n{}", to + 1, from + 1);
         self.state.fail(Failure::new(
             "A member closes a peer connection that carries invalid data.",
             detail,

@@ -45,10 +45,10 @@ pub fn check(state: &State) -> CheckResult {
     let broken = |why: String| Failure::new(INVARIANT, why.replace(&*root.to_string_lossy(), ""));
     for member in norn_flight::member_dirs(&root).map_err(broken)? {
         replay(&member).map_err(broken)?;
-        let entries = fs::read_dir(&member).expect("the folder was just read");
+        let entries = fs::read_dir(&member).expect("the directory was just read");
         let parts: BTreeSet<_> = entries.flatten().map(|entry| entry.path()).collect();
         for part in parts.iter().skip(1).step_by(2) {
-            fs::remove_dir_all(part).expect("a folder of this run");
+            fs::remove_dir_all(part).expect("a directory of this run");
         }
         replay(&member).map_err(|why| broken(format!("{why}, without every second part")))?;
     }

@@ -205,7 +205,7 @@ async fn run_recovery_phase(state: &Rc<State>, rng: &mut Rng, client_host: usize
     }
 }
 
-/// Waits for all leases to expire, now that nobody renews them.
+/// Waits for all leases to expire, now that they are no longer renewed.
 async fn wait_for_leases_to_expire(state: &Rc<State>, rng: &mut Rng) {
     let from = State::now_us();
     while has_leases(state) && !state.has_failed() {

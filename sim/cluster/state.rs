@@ -114,7 +114,7 @@ pub enum Event {
     Ended { host: usize, incarnation: u64, how: norn_server::serve::ProcessExit },
     /// It is in the middle of a disk batch, where it was to crash.
     CrashPoint { host: usize, point: CrashPoint },
-    /// It leads a term that nobody led before.
+    /// It is the first leader of its term.
     Elected { host: usize },
     /// It became a member.
     Joined { host: usize },
@@ -212,7 +212,7 @@ impl State {
         // A proxy must not use a certificate with a common name: all its clients would be that
         // user.
         let user = if options.setting.has_proxy { "" } else { ROOT };
-        let files = TempDir::new().expect("a folder for temporary files");
+        let files = TempDir::new().expect("a directory for temporary files");
         let certificates =
             options.setting.has_tls.then(|| Certificates::new(files.path(), machines, user));
         let state = Rc::new(State {

@@ -184,7 +184,7 @@ impl RecordedMember {
     /// The outputs of the last turn, as text.
     pub fn describe_outputs(&self) -> String {
         let TurnOutputs { sent, replies, watch, .. } = &self.outputs;
-        format!("answers {replies:?}, messages {sent:?}, responses to watchers {watch:?}")
+        format!("responses {replies:?}, messages {sent:?}, responses to watchers {watch:?}")
     }
 
     /// Takes the outputs of the last turn.

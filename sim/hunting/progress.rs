@@ -24,7 +24,7 @@ impl Progress {
     }
 
     pub fn report(&self, done: usize, failed: usize) {
-        let mut last = self.last.lock().expect("no holder panics");
+        let mut last = self.last.lock().expect("the mutex is not poisoned");
         let every = if self.is_terminal { TERMINAL_INTERVAL } else { PLAIN_INTERVAL };
         if last.0.elapsed() < every {
             return;
@@ -40,7 +40,7 @@ impl Progress {
 
     /// Erases the line, so that other output can be printed.
     pub fn clear(&self) {
-        let mut last = self.last.lock().expect("no holder panics");
+        let mut last = self.last.lock().expect("the mutex is not poisoned");
         if std::mem::take(&mut last.1) {
             eprint!("\r\x1b[K");
             // The next report is due at once.

@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn shrinker_keeps_only_what_the_failure_needs() {
+    fn shrinker_minimizes_a_failing_case() {
         let mut shrinker = Shrinker::new(&case(), Budget::new(1000, None), run).unwrap();
         let less = shrinker.shrink().unwrap().less;
         assert_eq!(less.faults, Some(vec![3, 17]));

@@ -1,4 +1,4 @@
-//! What a seed stands for: topology, sizes, workload and fault mix. Everything is drawn here, and
+//! What a seed determines: topology, sizes, workload and fault mix. Everything is drawn here, and
 //! can be printed.
 
 use norn_node::{Limits, WatchLimits};

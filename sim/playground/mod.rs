@@ -140,7 +140,7 @@ mod tests {
         let mut playground = Playground::new(seed, 3);
         for (at, action) in actions {
             playground.run_until_ms(*at);
-            playground.apply_action(action.parse().expect("a deed"));
+            playground.apply_action(action.parse().expect("a valid action"));
         }
         playground.run_until_ms(until_ms);
         playground
@@ -205,7 +205,7 @@ mod tests {
         for ms in (0..=20_000).step_by(100) {
             steps.run_until_ms(ms);
             let now = actions.iter().filter(|(at, _)| *at == ms);
-            now.for_each(|(_, action)| steps.apply_action(action.parse().expect("a deed")));
+            now.for_each(|(_, action)| steps.apply_action(action.parse().expect("a valid action")));
         }
         let text =
             |playground: &Playground| serde_json::to_string(&playground.view()).expect("JSON");
@@ -218,7 +218,7 @@ mod tests {
         for text in
             ["kill-0", "start-2", "pause-1", "resume-1", "fill-4", "clear-4", "cut-0-1", "mend-1-0"]
         {
-            assert_eq!(text.parse::<UserAction>().expect("a deed").to_string(), text);
+            assert_eq!(text.parse::<UserAction>().expect("a valid action").to_string(), text);
         }
         for text in ["", "kill", "kill-x", "cut-1", "kill-1-2", "praise-1"] {
             assert!(text.parse::<UserAction>().is_err(), "{text}");

@@ -153,7 +153,7 @@ impl Survivor {
         self.tokens += 1;
         let (token, body) = (CallId(self.tokens), request.encode_to_vec().into());
         let call = Input::Call { token, method, body, by: Credentials::Server };
-        let response = self.run_until("answer", vec![call], |_, seen| {
+        let response = self.run_until("response", vec![call], |_, seen| {
             let mut replies = seen.replies.into_iter();
             replies.find(|(of, _)| *of == token).map(|(_, result)| result)
         })?;

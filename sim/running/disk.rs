@@ -42,7 +42,7 @@ impl SimDisk {
             DiskOp::Rename { from: aside, to: file.clone() },
             DiskOp::SyncDir { dir: FileName::new("member/snap") },
         ];
-        self.sim_batches.lock().expect("no holder panics").1 += 1;
+        self.sim_batches.lock().expect("the mutex is not poisoned").1 += 1;
         self.submit(DiskBatch {
             id: BatchId(SIM_BATCH_ID_BASE + number),
             queue: DiskQueue::Bulk,
@@ -52,7 +52,8 @@ impl SimDisk {
 
     /// Completions of the simulator's batches since the last call.
     pub fn take_snapshot_completions(&self) -> Vec<(u64, Result<(), DiskError>)> {
-        let done = std::mem::take(&mut self.sim_batches.lock().expect("no holder panics").0);
+        let done =
+            std::mem::take(&mut self.sim_batches.lock().expect("the mutex is not poisoned").0);
         done.into_iter().map(|c| (c.id.0 - SIM_BATCH_ID_BASE, c.result)).collect()
     }
 
@@ -71,7 +72,7 @@ impl Disk for SimDisk {
     fn execute(&mut self, op: &DiskOp) -> Result<(), DiskError> {
         // The node executes operations directly only when none of its batches is in flight.
         // Complete the simulator's batches first.
-        while self.sim_batches.lock().expect("no holder panics").1 > 0
+        while self.sim_batches.lock().expect("the mutex is not poisoned").1 > 0
             && self.inner.complete_next(DiskQueue::Bulk).is_some()
         {
             if let Some(done) = self.poll() {
@@ -92,7 +93,7 @@ impl Disk for SimDisk {
             if done.id.0 < SIM_BATCH_ID_BASE {
                 return Some(done);
             }
-            let mut foreign = self.sim_batches.lock().expect("no holder panics");
+            let mut foreign = self.sim_batches.lock().expect("the mutex is not poisoned");
             foreign.0.push(done);
             foreign.1 -= 1;
         }

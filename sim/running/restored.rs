@@ -51,7 +51,7 @@ fn violation(why: impl Into<String>) -> Failure {
 
 /// Unwraps results of this machine's own file system, which is not under test.
 fn expect_io<T>(result: io::Result<T>) -> T {
-    result.unwrap_or_else(|error| panic!("a file in the folder for temporary files: {error}"))
+    result.unwrap_or_else(|error| panic!("a file in the directory for temporary files: {error}"))
 }
 
 impl RestoredCluster {
@@ -126,14 +126,14 @@ impl RestoredCluster {
                 self.step()?;
             }
             match self.replies.remove(&token) {
-                Some(Ok(body)) => return Ok(M::decode(body).expect("an answer of this method")),
+                Some(Ok(body)) => return Ok(M::decode(body).expect("a response of this method")),
                 Some(Err(error)) => last = Some(error.to_string()),
                 None => {}
             }
         }
         let last = last.unwrap_or_default();
         Err(violation(format!(
-            "{method:?} of {id:x}: no answer within {REQUEST_TIMEOUT_MS} ms; {last}"
+            "{method:?} of {id:x}: no response within {REQUEST_TIMEOUT_MS} ms; {last}"
         )))
     }
 
@@ -210,7 +210,7 @@ pub fn restore(seed: u64) -> Result<usize, Failure> {
     }
     let (config, mut disk) = (member.config.clone(), member.disk.inner.snapshot_image());
     disk.crash(seed);
-    // The disk may have committed entries that no member had applied yet. The cluster goes on until
+    // The disk may have committed entries that no member had applied yet. The cluster runs until
     // they are applied.
     world.heal();
     world.run_until(world.options.safety_us + HEALED_US);

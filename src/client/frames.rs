@@ -103,7 +103,7 @@ mod tests {
                     found.push(String::decode(message).expect("a text"));
                 }
             }
-            assert_eq!(found, texts, "pieces of {size} bytes");
+            assert_eq!(found, texts, "chunks of {size} bytes");
         }
     }
 

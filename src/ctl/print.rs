@@ -51,7 +51,7 @@ pub enum Reply<'a> {
     Watch(&'a pb::WatchResponse),
     LeaseGrant(&'a pb::LeaseGrantResponse),
     LeaseRevoke(i64, &'a pb::LeaseRevokeResponse),
-    /// The flag says whether the keys were requested.
+    /// The flag is true if the keys were requested.
     TimeToLive(&'a pb::LeaseTimeToLiveResponse, bool),
     KeepAlive(&'a pb::LeaseKeepAliveResponse),
     Leases(&'a pb::LeaseLeasesResponse),

@@ -88,7 +88,7 @@ impl Block {
     /// Inserts at the position that [`Block::find`] gave.
     pub(crate) fn insert(&mut self, i: usize, key: &[u8], history: KeyHistory) {
         assert!(self.len() < KEYS_MAX, "a key is added to a block of {}", self.len());
-        debug_assert_eq!(self.find(key), Err(i), "place of the new key {}", key.escape_ascii());
+        debug_assert_eq!(self.find(key), Err(i), "position of the new key {}", key.escape_ascii());
         let common = common_prefix(&self.prefix, key);
         if common < self.prefix.len() {
             self.shorten_prefix(common);

@@ -76,7 +76,7 @@ impl<T: Clone + LiveCount> Branch<T> {
 
     /// Inserts a child at `i`, which must not be 0. All of its keys are at least `fence`.
     pub(crate) fn insert(&mut self, i: usize, fence: &[u8], child: T) {
-        debug_assert_eq!(self.find(fence), i - 1, "place of the fence {}", fence.escape_ascii());
+        debug_assert_eq!(self.find(fence), i - 1, "position of the fence {}", fence.escape_ascii());
         self.fences.insert(i - 1, fence);
         self.live_counts.insert(i, child.live_count() as u32);
         self.children.insert(i, Arc::new(child));

@@ -275,8 +275,8 @@ impl KeyIndex {
     }
 
     fn block(&self, position: Position) -> &Block {
-        let group = self.groups.get(position.group).expect("a place in the index");
-        group.get(position.block).expect("a place in the index")
+        let group = self.groups.get(position.group).expect("a valid index position");
+        group.get(position.block).expect("a valid index position")
     }
 
     fn block_mut(&mut self, position: Position) -> &mut Block {

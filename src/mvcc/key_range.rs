@@ -48,7 +48,7 @@ impl KeyRange {
 
     /// The part of the range from `key` on, which must be in the range.
     pub(crate) fn rest_from(&self, key: Bytes) -> KeyRange {
-        debug_assert!(self.contains(&key), "{self:?} goes on at {key:?}");
+        debug_assert!(self.contains(&key), "{self:?} resumes at {key:?}");
         match self {
             KeyRange::Key(_) => KeyRange::Key(key),
             KeyRange::Between(_, end) => KeyRange::Between(key, end.clone()),

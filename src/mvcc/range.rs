@@ -171,7 +171,7 @@ where
             }
         };
         result.map_err(Error::Values)?;
-        assert_eq!(out.len() - before, found.len(), "records read and revisions asked for");
+        assert_eq!(out.len() - before, found.len(), "records read and revisions requested");
         Ok(())
     }
 

@@ -85,7 +85,7 @@ impl ChunkedRange {
         held: Arc<()>,
     ) -> ChunkedRange {
         assert!(records_per_step > 0, "a step must read at least one record");
-        assert!(txn.is_some() || parts.len() == 1, "one range with {} answers", parts.len());
+        assert!(txn.is_some() || parts.len() == 1, "one range with {} responses", parts.len());
         ChunkedRange {
             txn,
             parts,

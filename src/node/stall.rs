@@ -1,6 +1,6 @@
 //! Detects a stalled disk: one that neither completes nor fails a write.
 //!
-//! The node's thread never waits for the disk, so a leader with such a disk goes on sending
+//! The node's thread never waits for the disk, so a leader with such a disk keeps sending
 //! heartbeats, and its followers commit without it. But it applies nothing, and so serves nothing:
 //! above all no lease renewals. It must notice that by itself, and transfer the leadership.
 //!

@@ -114,7 +114,7 @@ impl Log {
         let mut high = index;
         match self.term(low) {
             Ok(own) if own <= term => {}
-            // All known terms are too new: the answer lies in the compacted part.
+            // All known terms are too new: the result lies in the compacted part.
             _ => return (low.prev(), Term(0)),
         }
         assert!(low < high, "a search for term {term} from {low} to {high}");

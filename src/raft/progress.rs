@@ -111,7 +111,10 @@ impl Progress {
 
     /// Records that an append of `count` entries with `bytes` of payload was sent.
     pub(crate) fn on_sent(&mut self, count: usize, bytes: u64) {
-        assert!(!self.flow_paused, "an append is sent, and the last one is not answered: {self}");
+        assert!(
+            !self.flow_paused,
+            "an append is sent, while the previous one is unacknowledged: {self}"
+        );
         match self.state {
             ProgressState::Replicate => {
                 if count > 0 {

@@ -25,7 +25,7 @@ impl Raft {
             return;
         }
         let postponed = self.reads.waiting().1;
-        assert!(postponed == 0, "{postponed} older reads wait for a commit that took place");
+        assert!(postponed == 0, "{postponed} older reads wait for a commit that already happened");
         let committed = self.log.committed();
         let Message { from, entries, .. } = message;
         let is_alone = self.tracker.membership.is_sole_voter(self.id);

@@ -24,7 +24,7 @@ pub(crate) struct ReadQueue {
     postponed: Vec<Message>,
 }
 
-/// A read request, with the commit index at which it may be answered.
+/// A read request, with the commit index at which it may be served.
 #[derive(Clone, Debug)]
 pub(crate) struct PendingRead {
     pub(crate) from: NodeId,

@@ -366,12 +366,12 @@ mod tests {
             for to in compacted..=10 {
                 for after in 0..=12 {
                     let bytes = storage.payload_bytes(Index(after), Index(to));
-                    assert_eq!(bytes, naive(after, to), "{after}..={to} behind {compacted}");
+                    assert_eq!(bytes, naive(after, to), "{after}..={to} after {compacted}");
                 }
                 for bytes in 0..60 {
                     let first = (compacted..=to).find(|after| naive(*after, to) <= bytes);
                     let found = storage.compaction_index_for_bytes(Index(to), bytes);
-                    assert_eq!(Some(found.0), first, "{bytes} to {to} behind {compacted}");
+                    assert_eq!(Some(found.0), first, "{bytes} to {to} after {compacted}");
                 }
             }
         }

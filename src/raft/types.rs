@@ -38,7 +38,7 @@ impl fmt::Display for NodeId {
     }
 }
 
-/// Election term. 0 stands for "before any election" and, in a message, for "no term attached".
+/// Election term. 0 means "before any election" and, in a message, for "no term attached".
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Term(pub u64);
 
@@ -48,7 +48,7 @@ impl fmt::Display for Term {
     }
 }
 
-/// Position in the log. The first entry has index 1; 0 stands for "before the log".
+/// Position in the log. The first entry has index 1; 0 means "before the log".
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Index(pub u64);
 
@@ -229,7 +229,7 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// Whether this stands for "no snapshot". Old peers attach an empty one to messages of other
+    /// Whether this means "no snapshot". Old peers attach an empty one to messages of other
     /// kinds.
     pub fn is_empty(&self) -> bool {
         self.index == Index::ZERO

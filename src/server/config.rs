@@ -407,7 +407,7 @@ fn ms_or_default(values: &FlagValues, name: &str, default: u64) -> u64 {
     if values.is_zero_duration(name) { default } else { values.duration_ms(name) }
 }
 
-/// Options of the flight recorder: the folder and the size of the recording.
+/// Options of the flight recorder: the directory and the size of the recording.
 fn flight_recorder(values: &FlagValues) -> Option<norn_flight::Options> {
     let dir = Some(values.text("flight-recorder")).filter(|dir| !dir.is_empty())?;
     Some(norn_flight::Options {

@@ -220,7 +220,7 @@ pub enum DiskError {
         /// The file.
         file: FileName,
     },
-    /// The file or directory is not there.
+    /// The file or directory does not exist.
     NotFound {
         /// The file.
         file: FileName,

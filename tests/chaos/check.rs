@@ -104,6 +104,6 @@ fn compare_with_client_logs(
         }
     }
     for ((key, value), revision) in by_write {
-        problems.push(format!("{member}: {key}={value} at {revision}: nobody wrote it"));
+        problems.push(format!("{member}: {key}={value} at {revision}: never written"));
     }
 }

@@ -106,8 +106,8 @@ async fn read(client: &Client, key: &str, last_revision: &mut i64, log: &mut Cli
         (value.unwrap_or(u64::MAX), kv.mod_revision)
     });
     let problem = match (writes.iter().find(|w| w.value == value), acknowledged) {
-        (None, None) => (value != 0).then_some("a value nobody wrote"),
-        (None, Some(_)) => Some("lost or a value nobody wrote"),
+        (None, None) => (value != 0).then_some("a value that was never written"),
+        (None, Some(_)) => Some("lost, or a value that was never written"),
         (Some(w), Some(a)) if w.value == a.value => {
             (a.revision != Some(mod_revision)).then_some("another revision than acknowledged")
         }

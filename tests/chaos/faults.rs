@@ -64,7 +64,7 @@ impl FaultInjector {
         let victim = (leader + 1 + self.rng.below(2) as usize) % cluster.servers.len();
         let name = cluster.servers[victim].setup.name.clone();
         println!("  wipe {name}, a follower");
-        let old = cluster.servers[victim].client().status().await.expect("a follower answers");
+        let old = cluster.servers[victim].client().status().await.expect("a follower responds");
         let old = old.header.map_or(0, |h| h.member_id);
         cluster.servers[victim].kill();
         let client = cluster.servers[leader].client();

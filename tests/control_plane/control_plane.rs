@@ -48,9 +48,9 @@ pub struct ControlPlane {
 impl ControlPlane {
     pub fn prepare(options: Options) -> ControlPlane {
         machines::create_network();
-        let dir = tempfile::Builder::new().prefix("norn-test-").tempdir().expect("a folder");
+        let dir = tempfile::Builder::new().prefix("norn-test-").tempdir().expect("a directory");
         let logs = dir.path().join("logs");
-        std::fs::create_dir(&logs).expect("a folder");
+        std::fs::create_dir(&logs).expect("a directory");
         let kubeadm = Kubeadm::prepare(&options.kubernetes, dir.path());
         let flags = [format!("--quota-backend-bytes={QUOTA_BYTES}")];
         let store = StoreCluster::new(options.store, &kubeadm, dir.path(), &logs, &flags);

@@ -193,7 +193,7 @@ async fn check_custom_resources(cluster: &mut ControlPlane) -> Result<(), String
         let thing = json!({
             "apiVersion": "norn.test/v1", "kind": "Thing", "metadata": {"name": name}, "data": "x".repeat(kib << 10),
         });
-        let response = wait_for("an answer", SETTLE_TIMEOUT, async || {
+        let response = wait_for("a response", SETTLE_TIMEOUT, async || {
             let response = cluster.api.post(things, &thing).await?;
             // The apiserver may not know a new resource yet.
             if response.status == 404 { Err(response.message().to_owned()) } else { Ok(response) }

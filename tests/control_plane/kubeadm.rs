@@ -12,7 +12,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Kubeadm {
     program: PathBuf,
-    /// Folder for all files of kubeadm.
+    /// Directory for all files of kubeadm.
     dir: PathBuf,
 }
 
@@ -69,7 +69,7 @@ impl Kubeadm {
 
     fn run(&self, machine: usize, args: &[&str]) -> String {
         let dry_run_dir = self.dry_run_dir(machine);
-        std::fs::create_dir_all(&dry_run_dir).expect("a folder");
+        std::fs::create_dir_all(&dry_run_dir).expect("a directory");
         let mut command = Command::new(&self.program);
         run(command.args(args).env("KUBEADM_INIT_DRYRUN_DIR", dry_run_dir), TIMEOUT).ok()
     }

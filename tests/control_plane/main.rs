@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! .ci/control-plane                                        # finds the programs, and makes a network for itself
-//! .ci/control-plane --nodes 600 --count 2000               # the store's requests and processor time for 600 nodes and 2000 pods
+//! .ci/control-plane --nodes 600 --count 2000               # the store's requests and CPU time for 600 nodes and 2000 pods
 //! .ci/control-plane --server target/etcd-tools/etcd --ctl target/etcd-tools/etcdctl --utl target/etcd-tools/etcdutl
 //! ```
 //!
@@ -41,7 +41,7 @@ use tokio::time::sleep;
 
 use control_plane::ControlPlane;
 
-const USAGE: &str = "usage: norn-control-plane --kubernetes FOLDER [--server PATH] [--ctl PATH] [--utl PATH] [--nodes N] [--rounds N] [--only TEXT] [--count PODS]";
+const USAGE: &str = "usage: norn-control-plane --kubernetes DIR [--server PATH] [--ctl PATH] [--utl PATH] [--nodes N] [--rounds N] [--only TEXT] [--count PODS]";
 /// Pause between two checks of a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -49,7 +49,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const SETUP_STEPS: usize = 3;
 
 pub struct Options {
-    /// The folder with kube-apiserver and the others.
+    /// The directory with kube-apiserver and the others.
     kubernetes: PathBuf,
     store: store::Programs,
     nodes: usize,
@@ -138,7 +138,7 @@ impl Report {
         let cpu = cluster.store.cpu().saturating_sub(cpu);
         let mark = if done.is_ok() { "ok" } else { "FAILED" };
         println!(
-            "{mark:6} {:6.1} s, store's processor time {:6.2} s: {name}",
+            "{mark:6} {:6.1} s, store's CPU time {:6.2} s: {name}",
             start.elapsed().as_secs_f64(),
             cpu.as_secs_f64()
         );

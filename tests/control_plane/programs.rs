@@ -22,7 +22,7 @@ pub struct Program {
     pub arguments: Vec<String>,
     log: PathBuf,
     child: Option<Child>,
-    /// Processor time of earlier processes of this program.
+    /// CPU time of earlier processes of this program.
     earlier_cpu: Duration,
 }
 
@@ -100,7 +100,7 @@ impl Program {
         }
     }
 
-    /// Processor time of all processes of this program so far.
+    /// CPU time of all processes of this program so far.
     pub fn cpu(&self) -> Duration {
         let Some(child) = &self.child else { return self.earlier_cpu };
         let stat =

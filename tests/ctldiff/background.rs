@@ -28,14 +28,14 @@ impl PipeReader {
         let reader = std::thread::spawn(move || {
             let mut buffer = [0; 4096];
             while let Ok(n @ 1..) = from.read(&mut buffer) {
-                shared.lock().expect("no holder panics").extend_from_slice(&buffer[..n]);
+                shared.lock().expect("the mutex is not poisoned").extend_from_slice(&buffer[..n]);
             }
         });
         Self { bytes, reader: Some(reader) }
     }
 
     fn text(&self) -> String {
-        String::from_utf8_lossy(&self.bytes.lock().expect("no holder panics")).into_owned()
+        String::from_utf8_lossy(&self.bytes.lock().expect("the mutex is not poisoned")).into_owned()
     }
 
     fn join(&mut self) -> String {

@@ -23,7 +23,7 @@ impl Environment {
     pub fn new() -> Self {
         let port = || Port::reserve().expect("a free port");
         let ports = (0..MEMBERS).map(|_| (port(), port())).collect();
-        Self { ports, dir: TempDir::with_prefix("norn-ctldiff-").expect("a folder") }
+        Self { ports, dir: TempDir::with_prefix("norn-ctldiff-").expect("a directory") }
     }
 
     pub fn client_address(&self, i: usize) -> String {

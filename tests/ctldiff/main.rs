@@ -139,13 +139,13 @@ fn main() -> ExitCode {
             scope.spawn(|| {
                 while let Some((tools, scenario)) = work.get(next.fetch_add(1, Ordering::Relaxed)) {
                     let (compared, differing) = compare(&options, tools, scenario);
-                    let mut found = found.lock().expect("no holder panics");
+                    let mut found = found.lock().expect("the mutex is not poisoned");
                     *found = (found.0 + compared, found.1 + differing);
                 }
             });
         }
     });
-    let (compared, differing) = *found.lock().expect("no holder panics");
+    let (compared, differing) = *found.lock().expect("the mutex is not poisoned");
     println!("norn-ctldiff: {compared} outputs compared, {differing} differ");
     program::exit_code(differing == 0 && compared > 0)
 }

@@ -121,7 +121,7 @@ pub fn normalize_output(
             text = text.lines().map(|l| normalize_status_line(l) + "\n").collect();
         }
         let no_order =
-            // All endpoints are asked at the same time.
+            // All endpoints are queried concurrently.
             (has("endpoint") && has("health"))
             // The id of a new member can be anywhere in the order.
             || (joins && (has("member") || has("--cluster")))

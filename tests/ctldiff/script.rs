@@ -21,7 +21,7 @@
 //!
 //! `'...'` and `"..."` are quotes without escapes. `{main}` is the default endpoint of commands,
 //! `{all}` all endpoints, and `{n1}` that of a member. `{n1.peer}` is its peer URL, `{n1.id}` its
-//! id, and `{n1.data}` its data directory. `{dir}` is a folder, and `{mib}` a mebibyte of text.
+//! id, and `{n1.data}` its data directory. `{dir}` is a directory, and `{mib}` a mebibyte of text.
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {

@@ -66,7 +66,7 @@ impl<'a> ScriptRunner<'a> {
         nodes: usize,
         flags: &[&str],
     ) -> Self {
-        for entry in std::fs::read_dir(environment.dir.path()).expect("the folder") {
+        for entry in std::fs::read_dir(environment.dir.path()).expect("the directory") {
             std::fs::remove_file(entry.expect("an entry").path()).expect("a file of the last run");
         }
         let servers = runtime.block_on(environment.start(binary, nodes, flags));

@@ -70,7 +70,7 @@ impl RecordedWatchStream {
     }
 
     pub fn snapshot(&self) -> Received {
-        self.received.lock().expect("no holder panics").clone()
+        self.received.lock().expect("the mutex is not poisoned").clone()
     }
 }
 
@@ -147,7 +147,7 @@ impl Collector {
     }
 
     fn record(&self, id: i64, line: String) {
-        self.received.lock().expect("no holder panics").entry(id).or_default().push(line);
+        self.received.lock().expect("the mutex is not poisoned").entry(id).or_default().push(line);
     }
 }
 

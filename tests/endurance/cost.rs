@@ -19,7 +19,7 @@ fn cpu_time() -> Duration {
 
 fn print_cost(what: &str, count: usize, began: Duration) {
     let each = (cpu_time() - began).as_secs_f64() * 1e6 / count as f64;
-    println!("{what}: {each:.2} us of processor time");
+    println!("{what}: {each:.2} us of CPU time");
 }
 
 pub async fn run(endpoints: &str) -> ExitCode {
@@ -30,7 +30,7 @@ pub async fn run(endpoints: &str) -> ExitCode {
         tokio::spawn(async move {
             for number in 0..PUTS / TASKS {
                 let key = format!("cost/{task}/{}", number % 1000);
-                client.put(key, [b'x'; 100].as_slice()).await.expect("an answer");
+                client.put(key, [b'x'; 100].as_slice()).await.expect("a response");
             }
         })
     });

@@ -98,6 +98,6 @@ fn run_driver(options: &Options) -> ExitCode {
 async fn write_events(endpoints: &str) {
     let client = Client::new(endpoints).expect("endpoints");
     for number in 0..EVENTS {
-        client.put("cost/event", number.to_string()).await.expect("an answer");
+        client.put("cost/event", number.to_string()).await.expect("a response");
     }
 }

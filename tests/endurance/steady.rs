@@ -41,14 +41,14 @@ pub async fn run(endpoints: &str, time: Duration) -> ExitCode {
         }
     }
     for key in 0..WATCHES {
-        client.put(format!("steady/{key}"), "0").await.expect("an answer");
+        client.put(format!("steady/{key}"), "0").await.expect("a response");
         let watch = client.watch(format!("steady/{key}")).await.expect("a watch");
         tokio::spawn(check_watch(watch, Arc::clone(&stats)));
     }
     let mut leases = Vec::new();
     for index in 0..LEASES {
-        let lease = client.grant(TTL).await.expect("an answer");
-        client.put(format!("leased/{index}"), "").lease(lease).await.expect("an answer");
+        let lease = client.grant(TTL).await.expect("a response");
+        client.put(format!("leased/{index}"), "").lease(lease).await.expect("a response");
         leases.push(client.keep_alive(lease));
     }
     while stats.taken.load(SeqCst) < 2 * LOCKS {
@@ -81,7 +81,7 @@ pub async fn run(endpoints: &str, time: Duration) -> ExitCode {
         0
     };
     stats.is_over.store(true, SeqCst);
-    let remaining = client.range(norn_client::prefix("leased/")).await.expect("an answer").count;
+    let remaining = client.range(norn_client::prefix("leased/")).await.expect("a response").count;
     stats.leases_ended.store(LEASES - remaining as usize, SeqCst);
     report(&stats, all, missing)
 }
@@ -104,7 +104,7 @@ fn report(stats: &Stats, all: usize, missing: usize) -> ExitCode {
 
 async fn hold(client: Client, stats: Arc<Stats>, index: usize) {
     while !stats.is_over.load(SeqCst) {
-        let session = client.session(TTL).await.expect("an answer");
+        let session = client.session(TTL).await.expect("a response");
         if let Err(error) = hold_once(&session, &stats, index).await {
             assert_eq!(error, Error::SessionLost);
         }

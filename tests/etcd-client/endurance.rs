@@ -51,7 +51,7 @@ pub async fn endure(endpoints: &str, time: Duration) {
     for place in 0..2 * LOCKS {
         let (mut client, seen) = (client.clone(), Arc::clone(&seen));
         tokio::spawn(async move {
-            let id = client.lease_grant(TTL, None).await.expect("an answer").id();
+            let id = client.lease_grant(TTL, None).await.expect("a response").id();
             if place < LOCKS {
                 let options = LockOptions::new().with_lease(id);
                 client.lock(format!("lock/{place}"), Some(options)).await.expect("a lock");
@@ -66,7 +66,7 @@ pub async fn endure(endpoints: &str, time: Duration) {
         });
     }
     for key in 0..WATCHES {
-        client.put(format!("steady/{key}"), "0", None).await.expect("an answer");
+        client.put(format!("steady/{key}"), "0", None).await.expect("a response");
         let mut stream = client.watch(format!("steady/{key}"), None).await.expect("a watch");
         let seen = Arc::clone(&seen);
         tokio::spawn(async move {
@@ -77,9 +77,9 @@ pub async fn endure(endpoints: &str, time: Duration) {
         });
     }
     for place in 0..LEASES {
-        let id = client.lease_grant(TTL, None).await.expect("an answer").id();
+        let id = client.lease_grant(TTL, None).await.expect("a response").id();
         let options = PutOptions::new().with_lease(id);
-        client.put(format!("leased/{place}"), "", Some(options)).await.expect("an answer");
+        client.put(format!("leased/{place}"), "", Some(options)).await.expect("a response");
         let mut client = client.clone();
         tokio::spawn(async move { renew(&mut client, id).await });
     }
@@ -126,14 +126,14 @@ pub async fn cost(endpoints: &str) {
         tokio::spawn(async move {
             for number in 0..PUTS / TASKS {
                 let key = format!("cost/{task}/{}", number % 1000);
-                client.put(key, [b'x'; 100], None).await.expect("an answer");
+                client.put(key, [b'x'; 100], None).await.expect("a response");
             }
         })
     });
     for task in tasks.collect::<Vec<_>>() {
         task.await.expect("no panic");
     }
-    println!("a put: {:.2} us of processor time", (cpu_time_us() - began) / PUTS as f64);
+    println!("a put: {:.2} us of CPU time", (cpu_time_us() - began) / PUTS as f64);
     let mut streams = Vec::new();
     for _ in 0..COST_WATCHES {
         streams.push(client.clone().watch("cost/event", None).await.expect("a watch"));
@@ -153,5 +153,5 @@ pub async fn cost(endpoints: &str) {
         task.await.expect("no panic");
     }
     let count = (EVENTS * COST_WATCHES) as f64;
-    println!("an event: {:.2} us of processor time", (cpu_time_us() - began) / count);
+    println!("an event: {:.2} us of CPU time", (cpu_time_us() - began) / count);
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use etcd_client::*;
 
-const EXPECT_RESPONSE: &str = "an answer";
+const EXPECT_RESPONSE: &str = "a response";
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
 async fn main() {
@@ -58,8 +58,8 @@ fn passed(part: &str) {
 
 fn request_fault(what: &str) {
     println!("please {what}");
-    std::io::stdout().flush().expect("somebody listens");
-    std::io::stdin().lock().read_line(&mut String::new()).expect("somebody answers");
+    std::io::stdout().flush().expect("stdout is open");
+    std::io::stdin().lock().read_line(&mut String::new()).expect("stdin is readable");
 }
 
 async fn connect(endpoints: &[String]) -> Client {
@@ -177,7 +177,7 @@ async fn leases(mut client: Client) {
     client.put("leased", "x", leased.clone()).await.expect(EXPECT_RESPONSE);
     let (mut keeper, mut kept) = client.lease_keep_alive(id).await.expect(EXPECT_RESPONSE);
     keeper.keep_alive().await.expect(EXPECT_RESPONSE);
-    assert_eq!(kept.message().await.expect(EXPECT_RESPONSE).expect("an answer").ttl(), 600);
+    assert_eq!(kept.message().await.expect(EXPECT_RESPONSE).expect("a response").ttl(), 600);
     let keys = Some(LeaseTimeToLiveOptions::new().with_keys());
     let left = client.lease_time_to_live(id, keys).await.expect(EXPECT_RESPONSE);
     assert_eq!((left.granted_ttl(), left.keys()), (600, &[b"leased".to_vec()][..]));

@@ -68,7 +68,7 @@ fn main() -> ExitCode {
         println!("norn has no metric {name}");
     }
     println!(
-        "norn-httpdiff: {sent} requests, {differing} answered differently, {} metrics lacking",
+        "norn-httpdiff: {sent} requests, {differing} with different responses, {} metrics lacking",
         missing.len()
     );
     program::exit_code(differing == 0 && (missing.is_empty() || !options.metrics))

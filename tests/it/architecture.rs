@@ -147,7 +147,7 @@ impl Modules {
         let mut files = BTreeMap::new();
         let mut folders = vec![root.clone()];
         while let Some(folder) = folders.pop() {
-            for entry in std::fs::read_dir(&folder).expect("a folder") {
+            for entry in std::fs::read_dir(&folder).expect("a directory") {
                 let path = entry.expect("an entry").path();
                 let within = path.strip_prefix(&root).expect("within");
                 // Deprecated aliases refer to every layer, and the build script is not a module.
@@ -176,7 +176,7 @@ impl Modules {
         Self { files, state: source.state }
     }
 
-    /// Imports by folder. Imports of a module's submodules count as its own.
+    /// Imports by directory. Imports of a module's submodules count as its own.
     fn edges(&self) -> BTreeMap<ModulePath, ImportGraph> {
         let reexported: BTreeMap<&ModulePath, BTreeMap<String, String>> =
             self.files.iter().map(|(names, text)| (names, self.reexports(names, text))).collect();

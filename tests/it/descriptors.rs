@@ -22,7 +22,7 @@ const DESCRIPTORS: usize = 170;
 const FLOOD_CONNECTIONS: usize = 135;
 
 fn open_connections(address: &str, count: usize) -> Vec<TcpStream> {
-    (0..count).map(|_| TcpStream::connect(address).expect("room in the listen backlog")).collect()
+    (0..count).map(|_| TcpStream::connect(address).expect("space in the listen backlog")).collect()
 }
 
 /// A setup for a server that starts with low limits. The soft limit is half the hard one, as on

@@ -238,7 +238,7 @@ async fn proxy_progress_is_correct_for_all_watches_of_busy_stream() {
     let began = Instant::now();
     let (mut events, mut newest, mut responses, mut next_request_at) = (0, 1, 0, 0);
     while responses < 300 {
-        assert!(began.elapsed() < 2 * TIMEOUT, "only {responses} answers among {events} events");
+        assert!(began.elapsed() < 2 * TIMEOUT, "only {responses} responses among {events} events");
         if events >= next_request_at {
             stream.request_progress().await;
             // A request may get no response.
@@ -250,7 +250,7 @@ async fn proxy_progress_is_correct_for_all_watches_of_busy_stream() {
         }
         if response.watch_id == -1 {
             let revision = response.header.unwrap().revision;
-            assert_eq!((revision, revision), (newest, 1 + events), "answer {responses}");
+            assert_eq!((revision, revision), (newest, 1 + events), "response {responses}");
             (responses, next_request_at) = (responses + 1, events + 1);
         }
     }

@@ -121,7 +121,7 @@ fn errors_have_grpc_code_message_and_http_status() {
 
 /// Parses a response. Go's protobuf varies the kind of space after its name from build to build.
 fn parse_normalizing_spaces(response: &HttpResponse) -> Value {
-    serde_json::from_str(&response.text().replace('\u{a0}', " ")).expect("an answer is JSON")
+    serde_json::from_str(&response.text().replace('\u{a0}', " ")).expect("the response is JSON")
 }
 
 #[test]

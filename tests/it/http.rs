@@ -193,7 +193,7 @@ fn only_one_cpu_profile_runs_at_a_time() {
     });
     // The two requests may arrive in either order. The later one is rejected.
     let second = get(&address, "/debug/pprof/profile?seconds=1");
-    let first = taking.join().expect("an answer");
+    let first = taking.join().expect("a response");
     let (taken, refused) = if first.status == 200 { (first, second) } else { (second, first) };
     assert_eq!(
         (taken.status, taken.header("content-type"), taken.header("content-disposition")),
@@ -280,7 +280,7 @@ fn the_peer_port_shows_the_members() {
 }
 
 #[test]
-fn the_peer_port_answers_probes() {
+fn peer_port_serves_probes() {
     let server = Server::start();
     let response = get(&server.peer_address(), "/raft/probing");
     assert_eq!(response.status, 200);

@@ -44,7 +44,7 @@ async fn one_client_renews_twenty_thousand_leases_at_once() {
         frame.put_u8(0);
         frame.put_u32(message.len() as u32);
         frame.put_slice(&message);
-        renewals.send_data(frame.freeze(), id == LEASES).expect("room for a small frame");
+        renewals.send_data(frame.freeze(), id == LEASES).expect("window for a small frame");
     }
     let responses = async {
         let mut body = response.await?.into_body();
@@ -57,7 +57,7 @@ async fn one_client_renews_twenty_thousand_leases_at_once() {
         Ok::<_, h2::Error>(all.freeze())
     };
     let responses =
-        timeout(TIMEOUT, responses).await.expect("answers in time").expect("all answers");
+        timeout(TIMEOUT, responses).await.expect("responses in time").expect("all responses");
     let mut rest = &responses[..];
     let count = std::iter::from_fn(|| {
         let (head, tail) = rest.split_first_chunk::<5>()?;
@@ -162,7 +162,7 @@ async fn grpc_health_accepts_empty_service_name() {
     let address = server.client_address();
     let check = async |request: &[u8]| {
         let ended = call_with(&address, "/grpc.health.v1.Health/Check", &[], 0, request).await;
-        ended.expect("an answer").code
+        ended.expect("a response").code
     };
     assert_eq!(check(b"").await, Code::Ok as i32);
     assert_eq!(check(b"\x0a\0").await, Code::Ok as i32);

@@ -369,7 +369,7 @@ fn request_from_other_cluster(
     );
     stream.write_all(request.as_bytes()).expect("the peer port reads");
     let mut response = String::new();
-    stream.read_to_string(&mut response).expect("an answer");
+    stream.read_to_string(&mut response).expect("a response");
     let status = response.split(' ').nth(1).and_then(|s| s.parse().ok()).expect("a status");
     (status, response)
 }

@@ -183,7 +183,7 @@ impl<S: Read + Write> RawH2Connection<S> {
             match self.next_relevant_frame() {
                 Some((HEADERS, _)) => {}
                 Some((PING, _)) => return,
-                other => panic!("{other:?} instead of an answer"),
+                other => panic!("{other:?} instead of a response"),
             }
         }
     }

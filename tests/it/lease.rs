@@ -31,7 +31,7 @@ async fn ttl_has_minimum_and_maximum() {
     let server = Server::start_with(ServerSetup::default());
     let client = server.client();
     for ttl in [0, -3, 1, 2] {
-        assert_eq!(client.lease_grant(0, ttl).await.unwrap().ttl, 2, "asked for {ttl}");
+        assert_eq!(client.lease_grant(0, ttl).await.unwrap().ttl, 2, "requested {ttl}");
     }
     assert_eq!(client.lease_grant(0, 9_000_000_000).await.unwrap().ttl, 9_000_000_000);
     let long = client.lease_grant(0, 9_000_000_001).await;

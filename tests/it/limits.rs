@@ -320,7 +320,7 @@ async fn large_ranges_for_slow_clients_use_bounded_memory() {
     }
     client.put(put("k0999", "changed")).await.unwrap();
     let grown = server.rss_kib().saturating_sub(before);
-    assert!(grown < 40 << 10, "ten lists of 64 MB that nobody reads took {grown} KiB");
+    assert!(grown < 40 << 10, "ten unread lists of 64 MB took {grown} KiB");
     let (_connection, mut list) = lists.remove(0);
     let mut length = 0;
     while let Some(data) = list.data().await {

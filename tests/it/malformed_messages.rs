@@ -114,7 +114,7 @@ async fn every_method_rejects_undecodable_bytes() {
             let what = format!("{} {body:02x?}", call.path);
             let response =
                 call_raw(&client, call, Bytes::copy_from_slice(body), LONG_TIMEOUT).await;
-            let status = response.unwrap_or_else(|| panic!("{what}: no answer"));
+            let status = response.unwrap_or_else(|| panic!("{what}: no response"));
             let status = status.expect_err(&what);
             let prefix = match call.is_stream {
                 true => "grpc: failed to unmarshal the received message: ",
@@ -134,7 +134,7 @@ async fn every_method_rejects_oversized_messages() {
     let body = Bytes::from(vec![0; (2 << 20) + 1]);
     for call in &all_methods() {
         let response = call_raw(&client, call, body.clone(), LONG_TIMEOUT).await;
-        let status = response.unwrap_or_else(|| panic!("{}: no answer", call.path));
+        let status = response.unwrap_or_else(|| panic!("{}: no response", call.path));
         let status = status.expect_err(&call.path);
         let text = "grpc: received message larger than max (2097153 vs. 2097152)";
         assert_eq!(

@@ -80,7 +80,7 @@ fn unreachable_peer_is_logged_once() {
     let term = |line: &str| {
         line.contains("became pre-candidate") || line.contains("is starting a new election")
     };
-    norn_tests::poll::until("elections that nobody answers", Duration::from_secs(30), || {
+    norn_tests::poll::until("elections that get no votes", Duration::from_secs(30), || {
         (server.lines().iter().filter(|line| term(line)).count() >= 4).then_some(())
     });
     let lines = server.lines();

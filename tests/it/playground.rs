@@ -30,7 +30,7 @@ struct BrowserPage {
 
 impl BrowserPage {
     fn open(chromium: &PathBuf, url: &str) -> BrowserPage {
-        let profile = tempfile::tempdir().expect("a folder");
+        let profile = tempfile::tempdir().expect("a directory");
         let mut command = Command::new(chromium);
         if rustix::process::geteuid().is_root() {
             // For root, Chromium starts only without its sandbox.
@@ -50,7 +50,7 @@ impl BrowserPage {
             .by_ref()
             .map_while(Result::ok)
             .find_map(|line| Some(line.split_once("listening on ws://")?.1.to_owned()))
-            .expect("chromium says where it listens");
+            .expect("chromium prints its address");
         let address = address.split('/').next().expect("an address").to_owned();
         // The rest of the output must be read, because a full pipe would block the browser.
         std::thread::spawn(move || lines.for_each(drop));

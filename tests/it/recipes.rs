@@ -68,7 +68,7 @@ async fn wait_for_queue_len(client: &Client, name: &str, count: i64) {
 /// The next response to an observer: revision in the header, key and value.
 async fn next_leader(observer: &mut Streaming<LeaderResponse>) -> (i64, String, String) {
     let next = timeout(TIMEOUT, observer.message()).await.expect("in time");
-    let response = next.unwrap().expect("the stream goes on");
+    let response = next.unwrap().expect("the stream is open");
     let kv = response.kv.unwrap();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     (response.header.unwrap().revision, text(&kv.key), text(&kv.value))

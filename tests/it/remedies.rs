@@ -30,7 +30,7 @@ fn follow_remedy(server: &mut Server, refusal: &str) {
 
 /// With the flags of its first start, the server would come back as the removed member, forever.
 #[tokio::test]
-async fn readded_member_is_told_to_use_existing_state() {
+async fn readded_member_error_suggests_existing_state() {
     let mut cluster = Cluster::start(3);
     cluster.leader().await;
     let client = cluster.servers[0].client();

@@ -131,7 +131,7 @@ fn single_connection_thread_spawns_no_others() {
     let _load = ReadLoad::start(&server);
     poll::until("some load", TIMEOUT, || {
         let stat = std::fs::read_to_string(format!("/proc/{}/stat", server.pid())).ok()?;
-        // Processor time of the process, in hundredths of a second.
+        // CPU time of the process, in hundredths of a second.
         let time: u64 = stat.rsplit_once(')')?.1.split(' ').nth(12)?.parse().ok()?;
         (time > 100).then_some(())
     });

@@ -387,7 +387,7 @@ async fn unread_create_responses_cause_backpressure() {
     server.assert_alive();
     // No response is lost: the client can still read all of them.
     for i in 0..CREATES {
-        let response = responses.message().await.unwrap().expect("an answer");
+        let response = responses.message().await.unwrap().expect("a response");
         assert!(response.created, "{response:?}");
         assert_eq!(response.watch_id, i as i64);
     }

@@ -172,7 +172,7 @@ impl Cacher {
             let has_more = (response.kvs.len() as i64) < response.count;
             if has_more != response.more {
                 self.record_problem(format!(
-                    "a page of {} of {} says more: {}",
+                    "a page of {} of {} has more: {}",
                     response.kvs.len(),
                     response.count,
                     response.more
@@ -204,7 +204,11 @@ impl Cacher {
             all.extend(part.kvs);
         }
         if reported.1 != all.len() as i64 {
-            self.record_problem(format!("a stream of {} keys that says {}", all.len(), reported.1));
+            self.record_problem(format!(
+                "a stream of {} keys reports a count of {}",
+                all.len(),
+                reported.1
+            ));
         }
         // With an explicit revision, the header has the revision at which the response began.
         Ok((if revision == 0 { reported.0 } else { revision }, all))

@@ -80,7 +80,10 @@ impl WriteHistory {
                         !b.is_covered_by_list(at.0) && b.events.get(*at) != Some(*observed)
                     });
                     if let Some((at, observed)) = missing {
-                        let text = format!("{} heard {at:?} {observed:?}, {} not", a.name, b.name);
+                        let text = format!(
+                            "{} received {at:?} {observed:?}, but {} did not",
+                            a.name, b.name
+                        );
                         problems.push(text);
                     }
                 }
@@ -103,7 +106,7 @@ impl WriteHistory {
                 _ => false,
             };
             if !is_same {
-                problems.push(format!("{}: {key} at {revision}: heard {observed:?}", log.name));
+                problems.push(format!("{}: {key} at {revision}: received {observed:?}", log.name));
                 return;
             }
         }
@@ -111,7 +114,7 @@ impl WriteHistory {
             if let ObservedEvent::Put(value) = observed
                 && !self.values.contains(value)
             {
-                problems.push(format!("{}: nobody wrote {key} at {revision}", log.name));
+                problems.push(format!("{}: {key} was never written at {revision}", log.name));
                 return;
             }
         }

@@ -68,7 +68,7 @@ impl HashCheck {
         }
         let differs = wanted.iter().zip(kvs).find(|(a, b)| a != b);
         let detail = format!(
-            "n{} at revision {revision}: {} keys, the log says {}; first difference {differs:?}",
+            "n{} at revision {revision}: {} keys, expected {}; first difference {differs:?}",
             node + 1,
             kvs.len(),
             wanted.len()

@@ -204,5 +204,8 @@ fn decode<M: Message + Default>(body: Bytes) -> M {
 }
 
 fn mismatch(request: &impl Debug, reported: &impl Debug, wanted: &impl Debug) -> CheckResult {
-    Err(Failure::new(INVARIANT, format!("{request:?}: {reported:?}\nthe log says: {wanted:?}")))
+    Err(Failure::new(
+        INVARIANT,
+        format!("{request:?}: {reported:?}\nexpected from the log: {wanted:?}"),
+    ))
 }

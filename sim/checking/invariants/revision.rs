@@ -174,6 +174,6 @@ fn check_response(op: &Op, model: &Model) -> CheckResult {
         }
         _ => format!("{:?}", model.at(revision)),
     };
-    let detail = format!("{op:?}\nthe log says: {state}");
+    let detail = format!("{op:?}\nexpected from the log: {state}");
     Err(Failure::new("A response matches the state at its revision.", detail).with_ops(&[op]))
 }

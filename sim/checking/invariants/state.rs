@@ -58,6 +58,6 @@ fn check_equal<T: PartialEq + Debug>(host: usize, what: &str, own: &T, wanted: &
     if own == wanted {
         return Ok(());
     }
-    let detail = format!("n{}, {what}: {own:?}\nthe log says: {wanted:?}", host + 1);
+    let detail = format!("n{}, {what}: {own:?}\nexpected from the log: {wanted:?}", host + 1);
     Err(Failure::new("A member's state matches the committed log.", detail))
 }

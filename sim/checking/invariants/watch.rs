@@ -16,7 +16,7 @@ pub fn check(span: &WatchHistory, model: &Model, until: Option<i64>) -> CheckRes
                 "Every watch creation gets a response.",
                 span,
                 0,
-                "no answer to its creation",
+                "no response to the create request",
             )),
             None => Ok(()),
         };
@@ -57,7 +57,7 @@ pub fn check(span: &WatchHistory, model: &Model, until: Option<i64>) -> CheckRes
             continue;
         }
         if r.events.is_empty() && !r.canceled && now < last.max(start - 1) {
-            let what = format!("progress at {now}, told up to {last}, wanted from {start}");
+            let what = format!("progress at {now}, delivered up to {last}, start revision {start}");
             return Err(violation(
                 "A progress notification never lags the delivered events or the start revision.",
                 span,
@@ -90,7 +90,7 @@ pub fn check(span: &WatchHistory, model: &Model, until: Option<i64>) -> CheckRes
             };
             let is_delete = event.r#type == i32::from(EventType::Delete);
             if *next != got || is_delete != (next.version == 0) {
-                let what = format!("told {got:?}\nexpected {next:?}");
+                let what = format!("got {got:?}\nexpected {next:?}");
                 return Err(violation(
                     "A watch delivers every event once and in order.",
                     span,
@@ -101,7 +101,7 @@ pub fn check(span: &WatchHistory, model: &Model, until: Option<i64>) -> CheckRes
             let before = model.get_at(&got.key, got.mod_revision - 1);
             let may_miss = before.is_none() || got.mod_revision <= model.compacted;
             if event.prev_kv != before && !(event.prev_kv.is_none() && may_miss) {
-                let what = format!("{:?}, the log says {before:?}", event.prev_kv);
+                let what = format!("{:?}, expected {before:?}", event.prev_kv);
                 return Err(violation(
                     "An event's prev_kv is the key's previous value.",
                     span,
@@ -122,7 +122,7 @@ pub fn check(span: &WatchHistory, model: &Model, until: Option<i64>) -> CheckRes
             ));
         }
         if r.events.is_empty() && rest.is_some_and(|kv| kv.mod_revision <= header_revision(r)) {
-            let what = format!("progress at {}, untold: {rest:?}", header_revision(r));
+            let what = format!("progress at {}, undelivered: {rest:?}", header_revision(r));
             return Err(violation(
                 "A progress notification follows all events up to its revision.",
                 span,
@@ -135,7 +135,7 @@ pub fn check(span: &WatchHistory, model: &Model, until: Option<i64>) -> CheckRes
         && let Some(kv) = wanted.peek()
         && kv.mod_revision <= until
     {
-        let what = format!("at revision {until}, untold: {kv:?}");
+        let what = format!("at revision {until}, undelivered: {kv:?}");
         return Err(violation(
             "A watch eventually delivers every event.",
             span,

@@ -64,7 +64,7 @@ pub fn check(ops: &[Op], spans: &[WatchHistory]) -> CheckResult {
 fn violation(invariant: &'static str, delivered: DeliveredRevision<'_>, op: &Op) -> Failure {
     let DeliveredRevision { span, at, revision } = delivered;
     let detail = format!(
-        "told on n{} at {:?}: {:?}\nthen: {op:?}",
+        "delivered on n{} at {:?}: {:?}\nthen: {op:?}",
         span.node + 1,
         span.moments[at],
         span.responses[at],

@@ -75,7 +75,7 @@ async fn check_long_leases(first: usize, last: usize) -> Result<(), String> {
     let from = State::now_us();
     let gone = wait_for_delete_event(&mut stream);
     let late = Duration::from_secs((2 * UNRENEWED_TTL_S).unsigned_abs());
-    timeout(late, gone).await.map_err(|_| "nobody heard of the other lease's end")??;
+    timeout(late, gone).await.map_err(|_| "no event for the other lease's expiry")??;
     let lasted_s = (State::now_us() - from) as f64 / 1e6;
     // Members measure time by their own clocks.
     let wrong = UNRENEWED_TTL_S as f64 * state().options.drift_ppm as f64 / 1e6 + 1.0;

@@ -99,7 +99,7 @@ pub async fn call_with_retries<M: Message + Default>(
         };
         let broken: CallError = match attempt.await {
             Ok(response) => {
-                return Ok(Some(M::decode(response).expect("the answer of this method")));
+                return Ok(Some(M::decode(response).expect("a response of this method")));
             }
             Err(broken) if Some(broken.error()) == expected => return Ok(None),
             Err(broken) => broken,

@@ -108,7 +108,7 @@ impl RebuildFaults {
                 let Event::Ended { host, incarnation: NEW_INCARNATION, how } = event else {
                     continue;
                 };
-                // A member that is to join ends if it cannot ask the others.
+                // A joining member exits if it cannot reach the others.
                 let joins =
                     self.members.borrow()[&host].iter().any(|arg| arg.ends_with("=existing"));
                 if !joins && !world::disk_of(host).is_frozen() {
@@ -149,7 +149,7 @@ impl RebuildFaults {
                 && let Ok(channel) = Channel::open(*rng.pick(&hosts), REQUEST_TIMEOUT).await
                 && let Ok(response) = channel.call(Method::Put, put, REQUEST_TIMEOUT, false).await
             {
-                let header = pb::PutResponse::decode(response).expect("the answer to a put").header;
+                let header = pb::PutResponse::decode(response).expect("a put response").header;
                 self.acknowledged.borrow_mut().push((key, header.unwrap_or_default().revision));
             }
         }

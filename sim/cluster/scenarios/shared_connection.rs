@@ -93,7 +93,7 @@ pub async fn share_one_connection(state: &Rc<State>, client_host: usize) {
                 return;
             }
             Ok(Err(ScenarioError::Broken(broken))) => format!("{broken:?}"),
-            Err(_) => "no end after a long time".to_owned(),
+            Err(_) => "timed out".to_owned(),
         };
         let detail = format!("n{}: {trouble}", member + 1);
         fail_if_all_run("Every request on a shared connection gets a response.", detail);

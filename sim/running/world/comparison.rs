@@ -12,7 +12,7 @@ use crate::tracing::history::{CheckResult, OpRequest};
 use crate::workload;
 
 impl World {
-    /// Asks each member for the hash and the content of its own state.
+    /// Requests the hash and the content of each member's state.
     pub fn compare_members(&mut self) {
         let revisions = self.members.iter().filter_map(|m| m.host.as_ref());
         let lowest = revisions.map(|host| host.node().store().current()).min().unwrap_or(0);

@@ -27,7 +27,7 @@ const UNCOVERED_REQUESTS: [(&str, &str); 6] = [
     ("AuthenticateRequest", HASHED),
     ("AuthenticateRequest.name", HASHED),
     ("AuthenticateRequest.password", HASHED),
-    ("SnapshotRequest", "the node is asked for a file (Method::Export), and the server sends it"),
+    ("SnapshotRequest", "the node exports a file (Method::Export), and the server sends it"),
 ];
 const HASHED: &str = "the server hashes or compares passwords; the node has a request of its own";
 

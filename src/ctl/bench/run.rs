@@ -31,7 +31,7 @@ pub struct Report {
     /// How many of the errors had the code `Unimplemented`.
     pub unimplemented: u64,
     pub server_cpu: Duration,
-    /// Processor time of the servers' busiest thread.
+    /// CPU time of the servers' busiest thread.
     pub busiest_cpu: Duration,
     pub own_cpu: Duration,
     pub rss_bytes: u64,

@@ -105,7 +105,7 @@ pub(super) fn find_unknown(
     let ends = |name: &str, endings: &[&str]| endings.iter().any(|end| name.ends_with(end));
     let own =
         [wal_dir, snap_dir, rev_dir, &config.quarantine_dir()].map(|dir| dir.base().to_owned());
-    // Data directories are often nested, so another member below this one is no reason to refuse.
+    // Data directories are often nested, so another member below this one is not an error.
     let has_member = |name: &str| {
         let names = list(disk, &FileName::new(name).join(snap_dir.as_str()));
         names.is_ok_and(|names| !names.is_empty())

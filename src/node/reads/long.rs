@@ -27,7 +27,7 @@ pub(crate) const RECORDS_PER_STEP: usize = 200;
 /// error.
 const COMPACTION_WAIT_MS_MAX: u64 = 600_000;
 
-/// Guards for the long responses that were being read when an image was taken. Whoever resumes the
+/// Guards for the long responses that were being read when an image was taken. A host that resumes the
 /// image must drop each at the point where it was dropped in the recording.
 pub type ReaderGuards = BTreeMap<CallId, Arc<()>>;
 
@@ -81,7 +81,7 @@ impl LongRanges {
 
     fn register_reader(&mut self, call: CallId, main: i64, since: Time) -> Arc<()> {
         let is_read = self.active.iter().any(|held| held.call == call);
-        debug_assert!(!is_read, "{call:?} has two answers");
+        debug_assert!(!is_read, "{call:?} has two responses");
         let held = Arc::new(());
         self.active.push(ActiveReader {
             call,
@@ -182,8 +182,8 @@ impl LongRanges {
         txn: Option<Bytes>,
         parts: Vec<RangePart>,
     ) {
-        assert!(!parts.is_empty(), "a long answer to {token:?} without ranges");
-        assert!(self.is_chunking_enabled, "the host would not read the answer to {token:?}");
+        assert!(!parts.is_empty(), "a long response to {token:?} without ranges");
+        assert!(self.is_chunking_enabled, "the host would not read the response to {token:?}");
         let oldest = parts.iter().map(|part| part.scan.main()).min().unwrap_or_default();
         let held = self.register_reader(token, oldest, turn.now);
         let records = turn.config.compact_records.min(RECORDS_PER_STEP);

@@ -242,7 +242,7 @@ impl Exports {
                 }
                 return turn.fail(&reason);
             }
-            let mut ops = std::mem::take(&mut *job.ops.lock().expect("no holder panics"));
+            let mut ops = std::mem::take(&mut *job.ops.lock().expect("the mutex is not poisoned"));
             job.unsynced += ops.iter().map(DiskOp::data_len).sum::<usize>();
             if job.is_large && job.unsynced >= SYNC_BYTES {
                 job.unsynced = 0;

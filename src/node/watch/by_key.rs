@@ -44,7 +44,7 @@ impl<W: Ord> WatcherIndex<W> {
         }
     }
 
-    /// Removes a watcher. Nothing happens if it is not there.
+    /// Removes a watcher. Does nothing if it is absent.
     pub(crate) fn remove(&mut self, range: &KeyRange, watcher: &W) {
         match range {
             KeyRange::Key(key) => {

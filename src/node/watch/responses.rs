@@ -20,7 +20,7 @@ pub(super) fn encode_response(header: &Header, id: i64, rest: impl FnOnce(&mut W
 #[derive(Clone, Debug)]
 pub(super) struct EventResponseEncoder {
     head: Bytes,
-    /// Encoded size at which a response is fragmented, if its watcher asked for that.
+    /// Encoded size at which a response is fragmented, if its watcher requested that.
     fragment_bytes: usize,
 }
 

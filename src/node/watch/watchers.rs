@@ -195,7 +195,7 @@ pub struct Watchers {
     /// Previous values of one revision that are read at once. More go to the backlog.
     reads_max: usize,
     out: Vec<(StreamId, Bytes)>,
-    /// Encoded size at which a response is fragmented, if its watcher asked for that.
+    /// Encoded size at which a response is fragmented, if its watcher requested that.
     fragment_bytes: usize,
     progress_interval_ms: u64,
     limits: WatchLimits,
@@ -520,7 +520,7 @@ impl Watchers {
                 continue;
             }
             let watcher = &state.watchers[&id.1];
-            assert!(!watcher.is_synced && !watcher.is_compacted, "{id:?} is behind: {watcher:?}");
+            assert!(!watcher.is_synced && !watcher.is_compacted, "{id:?} is unsynced: {watcher:?}");
             let next = watcher.next;
             if next < compacted {
                 compacted_watchers.push(*id);

@@ -375,7 +375,7 @@ fn section_5_a_follower_behind_the_log_gets_a_snapshot() {
         let [first, _, third] = &sim.hosts[..] else { panic!("three hosts") };
         assert_eq!((first.applied, first.digest), (third.applied, third.digest));
         assert!(sim.payloads(3).len() < 20, "it came as a snapshot, not as entries");
-        // Replication goes on from there.
+        // Replication resumes from there.
         assert!(sim.propose(1, "after"));
         sim.settle(&[1, 3]);
         assert_eq!(sim.payloads(3).last().unwrap(), "after");
@@ -390,7 +390,7 @@ fn section_6_2_followers_of_a_live_leader_do_not_vote_and_a_cut_off_leader_steps
     assert!(!sim.elect(2, &[2, 3]), "3 has heard from its leader");
     assert_eq!(sim.raw(3).term(), term);
     sim.tick(1, 20);
-    assert_eq!(sim.raw(1).role(), Role::Follower, "nobody answered for two election timeouts");
+    assert_eq!(sim.raw(1).role(), Role::Follower, "no response for two election timeouts");
 }
 
 #[test]
@@ -434,7 +434,7 @@ fn section_6_4_a_new_leader_answers_reads_only_after_its_first_commit() {
     assert!(sim.raw(1).is_leader());
     sim.raw(1).read_index("read".into());
     sim.settle(&[1]);
-    let [(_, index)] = sim.host(1).reads[..] else { panic!("one answer") };
+    let [(_, index)] = sim.host(1).reads[..] else { panic!("expected one read state") };
     assert!(index >= acknowledged, "a read at {index} misses what was acknowledged");
 }
 

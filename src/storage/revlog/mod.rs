@@ -252,7 +252,7 @@ impl Default for RevLogOptions {
 /// State of the log as it was found when it was opened.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovered {
-    /// Index and term of the last batch that survived; 0 in an empty log. WAL replay goes on after
+    /// Index and term of the last batch that survived; 0 in an empty log. WAL replay resumes after
     /// it.
     pub applied_index: u64,
     /// Term of the last batch that survived.
@@ -324,7 +324,7 @@ pub enum RevLogError {
         /// What is wrong.
         what: &'static str,
     },
-    /// A file that the checkpoint lists is not there.
+    /// A file that the checkpoint lists is missing.
     Missing {
         /// The file.
         file: FileName,

@@ -273,7 +273,7 @@ impl Wal {
         Ok(segments)
     }
 
-    /// Emits one write, and a sync if it is asked for or the segment has become full (then also the
+    /// Emits one write, and a sync if one is requested or the segment has become full (then also the
     /// new segment).
     pub fn append(&mut self, save: &Save<'_>, ops: &mut Vec<DiskOp>) {
         if let Some(snapshot) = &save.snapshot {

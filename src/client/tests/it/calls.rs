@@ -27,14 +27,14 @@ async fn unresponsive_member_is_skipped() {
     cluster.move_leader(1).await.expect("all live");
     cluster.pause(0);
     let began = Instant::now();
-    client.put("a", "1").await.expect("the second member answers");
+    client.put("a", "1").await.expect("the second member responds");
     assert!(began.elapsed() < Duration::from_secs(10), "it took {:?}", began.elapsed());
     cluster.resume(0);
     // The member stops responding while a request is in flight.
     let client = client.with_endpoints(cluster.endpoints()).expect("the same options");
     client.get("a").await.expect("all live");
     cluster.pause(0);
-    let found = client.get("a").await.expect("another member answers");
+    let found = client.get("a").await.expect("another member responds");
     assert_eq!(found.expect("it was written").value_text(), "1");
 }
 
@@ -48,7 +48,7 @@ async fn member_without_a_leader_is_skipped() {
     let alone = client.with_endpoints(cluster.endpoints()[0].as_str()).expect("an endpoint");
     cluster
         .wait_for("a member that is alone", async |_| {
-            let status = alone.status().await.expect("it answers");
+            let status = alone.status().await.expect("the member responds");
             (status.leader == 0).then_some(())
         })
         .await;
@@ -56,7 +56,7 @@ async fn member_without_a_leader_is_skipped() {
     let error =
         alone.with_timeout(Duration::from_secs(1)).put("a", "3").await.expect_err("it is alone");
     assert!(matches!(error, Error::NotSent(_)), "{error:?}");
-    let old = alone.get("a").serializable().await.expect("it may answer such a read");
+    let old = alone.get("a").serializable().await.expect("a serializable read needs no quorum");
     assert_eq!(old.expect("it was written").value_text(), "1");
 }
 
@@ -67,10 +67,10 @@ async fn error_reports_whether_the_call_may_have_happened() {
     client.put("a", "1").await.expect("all live");
     cluster.pause(0);
     let quick = client.with_timeout(Duration::from_millis(500));
-    let error = quick.put("a", "2").await.expect_err("the member says nothing");
+    let error = quick.put("a", "2").await.expect_err("the member does not respond");
     assert!(error.may_have_happened(), "{error:?}");
     cluster.kill(0);
-    let error = quick.put("a", "3").await.expect_err("nobody is there");
+    let error = quick.put("a", "3").await.expect_err("no member is reachable");
     assert!(!error.may_have_happened(), "{error:?}");
     cluster.restart(0).expect("it starts again");
     let error = client.put("", "").await.expect_err("there is no empty key");
@@ -85,7 +85,7 @@ fn dropping_the_client_stops_all_tasks() {
     runtime.expect("a runtime").block_on(async {
         let (cluster, client) = three_member_cluster();
         let session = client.session(Duration::from_secs(10)).await.expect("a session");
-        let lock = session.lock("a").await.expect("nobody has it");
+        let lock = session.lock("a").await.expect("the lock is free");
         let watch = client.watch("b").await.expect("a watch");
         drop((watch, lock, session, client));
         let metrics = tokio::runtime::Handle::current().metrics();
@@ -114,7 +114,7 @@ async fn snapshot_is_not_limited_by_the_call_timeout() {
     }
     // The export takes nearly twice this timeout, and a status call a thousandth of it.
     let hasty = client.with_timeout(Duration::from_secs(1));
-    let mut snapshot = hasty.snapshot().await.expect("the first piece comes");
+    let mut snapshot = hasty.snapshot().await.expect("the first chunk arrives");
     let mut bytes = 0;
     while let Some(chunk) = snapshot.next().await.expect("the others follow") {
         bytes += chunk.len();

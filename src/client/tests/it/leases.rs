@@ -39,6 +39,6 @@ async fn session_reports_loss_before_its_lease_expires() {
     with_timeout("the loss", session.lost()).await;
     assert!(!session.is_alive());
     let one = client.with_endpoints(cluster.endpoints()[0].as_str()).expect("an endpoint");
-    let found = one.get("a").serializable().await.expect("it may answer such a read");
+    let found = one.get("a").serializable().await.expect("a serializable read needs no quorum");
     assert!(found.is_some(), "the key ends later");
 }

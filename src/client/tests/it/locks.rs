@@ -13,7 +13,7 @@ async fn lock_passes_to_the_next_waiter() {
     let (mut cluster, client) = three_member_cluster();
     let (one, other) = (client.session(TTL).await, client.session(TTL).await);
     let (one, other) = (one.expect("all live"), other.expect("all live"));
-    let first = one.lock("a").await.expect("nobody has it");
+    let first = one.lock("a").await.expect("the lock is free");
     let mut second = Box::pin(other.lock("a"));
     assert!(tokio::time::timeout(Duration::from_millis(300), &mut second).await.is_err());
     cluster.kill(0);
@@ -23,7 +23,7 @@ async fn lock_passes_to_the_next_waiter() {
     let third = tokio::time::timeout(Duration::from_millis(300), other.lock("a")).await;
     assert!(third.is_err());
     // A client that gave up waiting leaves no key behind.
-    with_timeout("the end of the third place", async {
+    with_timeout("the removal of the third waiter", async {
         while client.range(prefix("a/")).await.expect("two of three live").count > 1 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -39,7 +39,7 @@ async fn lock_wait_fails_when_the_session_is_lost() {
     let (_cluster, client) = three_member_cluster();
     let (one, other) = (client.session(TTL).await, client.session(TTL).await);
     let (one, other) = (one.expect("all live"), other.expect("all live"));
-    let _first = one.lock("a").await.expect("nobody has it");
+    let _first = one.lock("a").await.expect("the lock is free");
     let (waited, revoked) = tokio::join!(other.lock("a"), async {
         while client.range(prefix("a/")).await.expect("all live").count < 2 {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -60,7 +60,7 @@ async fn observer_sees_every_election_leader() {
         let leader = with_timeout("a leader", leaders.next()).await.expect("two of three live");
         assert_eq!(leader.value_text(), value);
     };
-    let first = one.campaign("e", "one").await.expect("nobody leads");
+    let first = one.campaign("e", "one").await.expect("the election has no leader");
     next("one").await;
     cluster.kill(0);
     first.proclaim("still one").await.expect("it leads");

@@ -16,7 +16,7 @@ struct RunningExample {
 fn example(name: &str, cluster: &Cluster) -> Command {
     // Cargo builds examples next to the directory of the test binaries.
     let own = std::env::current_exe().expect("this test");
-    let build: PathBuf = own.ancestors().nth(2).expect("the build's folder").into();
+    let build: PathBuf = own.ancestors().nth(2).expect("the build's directory").into();
     let mut command = Command::new(build.join("examples").join(name));
     command.env("ENDPOINTS", cluster.endpoints().join(","));
     command
@@ -30,7 +30,7 @@ impl RunningExample {
     }
 
     fn read_line(&mut self) -> String {
-        self.lines.next().expect("it goes on").expect("a line")
+        self.lines.next().expect("more output").expect("a line")
     }
 }
 

@@ -320,7 +320,7 @@ fn permissions_are_checked_at_apply_time() {
         },
     ];
     running.host.turn(now, inputs, &mut running.outputs);
-    world.run_until("both are answered", |w| w.nodes[&id].outputs.replies.contains_key(&second));
+    world.run_until("both have a response", |w| w.nodes[&id].outputs.replies.contains_key(&second));
     let replies = &world.nodes[&id].outputs.replies;
     assert!(replies[&first].is_ok());
     assert_eq!(replies[&second], Err(Error::AuthOldRevision));

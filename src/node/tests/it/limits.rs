@@ -385,7 +385,7 @@ fn time_to_finish_downgrade(every_ms: Option<u64>) -> Option<u64> {
         status.downgrade_info.unwrap().enabled
     };
     world.run(20_000);
-    assert!(is_enabled(&mut world), "nobody knows what the others run");
+    assert!(is_enabled(&mut world), "the other members' versions are unknown");
     for other in others {
         world.input(leader, Input::PeerVersion { id: other, version: Some((3, 7)) });
     }

@@ -53,11 +53,11 @@ impl Ports for NodeOutputs {
     }
 
     fn reply(&mut self, token: CallId, result: Result<Bytes, Error>) {
-        assert!(self.replies.insert(token, result).is_none(), "{token:?} was answered twice");
+        assert!(self.replies.insert(token, result).is_none(), "{token:?} got two responses");
     }
 
     fn range(&mut self, token: CallId, range: ChunkedRange) {
-        assert!(self.ranges.insert(token, range).is_none(), "{token:?} was answered twice");
+        assert!(self.ranges.insert(token, range).is_none(), "{token:?} got two responses");
     }
 
     fn watch(&mut self, stream: StreamId, response: Bytes) {

@@ -231,7 +231,7 @@ impl Acceptor {
 }
 
 impl HandshakeConfig {
-    /// Runs a handshake. Returns the connection, and the server name that the client asked for.
+    /// Runs a handshake. Returns the connection, and the server name that the client requested.
     async fn handshake(
         self: Arc<Self>,
         stream: Stream,

@@ -144,7 +144,7 @@ impl Options {
         }
     }
 
-    /// Suites that were asked for, but that our TLS library does not have.
+    /// Suites that were requested, but that our TLS library does not have.
     pub fn missing_suites(&self) -> Vec<String> {
         let missing = |name: &&String| !SUPPORTED_SUITES.contains(&full_name(name).as_str());
         self.suites.iter().filter(missing).cloned().collect()

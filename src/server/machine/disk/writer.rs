@@ -355,7 +355,7 @@ pub(crate) fn start_writeback(file: &File, at: u64, bytes: usize) {
     let _ = rustix::fs::fadvise(file, at, len, rustix::fs::Advice::DontNeed);
 }
 
-/// The error of a failed sync. A full disk is no exception here: the data of this sync may be lost,
+/// The error of a failed sync. This includes a full disk: the data of this sync may be lost,
 /// and a later sync would not report that. So waiting for space does not help.
 fn sync_failed(file: &FileName, error: &io::Error) -> DiskError {
     DiskError::Io { file: file.clone(), action: "sync", reason: error.to_string() }
@@ -420,7 +420,7 @@ mod tests {
         assert_eq!(
             (count_contiguous_writes(&ops, 6), count_contiguous_writes(&ops, 5)),
             (2, 1),
-            "as many bytes as asked for"
+            "as many bytes as requested"
         );
         assert_eq!(
             count_contiguous_writes(&[write("a", 0, b"one"), write("b", 3, b"two")], usize::MAX),

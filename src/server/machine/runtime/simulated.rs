@@ -240,7 +240,7 @@ pub fn kill(host: Host, death: CrashKind, seed: u64) {
     }
 }
 
-/// Pauses all tasks of a machine's process. Time goes on.
+/// Pauses all tasks of a machine's process. Time keeps advancing.
 pub fn pause(host: Host) {
     if let Some(node) = with_world(|world| world.machines[host].process) {
         madsim::runtime::Handle::current().pause(node);
@@ -253,7 +253,7 @@ pub fn resume(host: Host) {
     }
 }
 
-/// Asks a process to end (SIGTERM).
+/// Sends SIGTERM to a process.
 pub fn terminate(host: Host) {
     with_world(|world| world.machines[host].shutdown_signal.raise());
 }
@@ -282,7 +282,7 @@ pub fn jump_clock(host: Host, by: Duration) {
     with_world(|world| world.machines[host].clock.jump(at, by));
 }
 
-/// Sets a machine's wall clock back. Its monotonic clock goes on as before.
+/// Sets a machine's wall clock back. Its monotonic clock is unaffected.
 pub fn set_wall_clock_back(host: Host, by: Duration) {
     with_world(|world| world.machines[host].clock.set_back(by));
 }

@@ -384,7 +384,7 @@ mod tests {
         assert_eq!(write(&mut stream, &[b"head", &large]), Poll::Ready(4 + DIRECT_WRITE_BYTES_MIN));
         assert_eq!(calls(&flush), [format!("more {}", 8 + DIRECT_WRITE_BYTES_MIN)]);
         assert_eq!(drain(&flush), Poll::Ready(()));
-        assert_eq!(calls(&flush), ["push"], "nothing stays behind");
+        assert_eq!(calls(&flush), ["push"], "nothing stays buffered");
         assert_eq!(write(&mut stream, &[&large]), Poll::Ready(DIRECT_WRITE_BYTES_MIN));
         assert_eq!(write(&mut stream, &[b"tail"]), Poll::Ready(4));
         assert_eq!(drain(&flush), Poll::Ready(()));
@@ -427,7 +427,7 @@ mod tests {
             while drain(&flush).is_pending() {
                 flush.0.borrow_mut().stream.capacity = Some(capacity);
             }
-            assert!(flush.0.borrow().stream.got == input, "room for {capacity}");
+            assert!(flush.0.borrow().stream.got == input, "capacity {capacity}");
         }
     }
 

@@ -208,7 +208,7 @@ async fn check_not_bootstrapped(config: &ServerConfig, dialer: &Dialer) -> Resul
 
 /// Runs the bootstrap check: asks each initial member, once it is reachable, whether this member
 /// has run before. This continues while the log holds only the initial membership. The node ignores
-/// messages from a peer until that peer has said no, so a member that lost its disk cannot vote
+/// messages from a peer until that peer has denied it, so a member that lost its disk cannot vote
 /// even if all members start at once.
 pub fn spawn_bootstrap_checks(core: &Rc<Core>, config: &Rc<ServerConfig>) {
     let Start::New { members, .. } = new_cluster_start(config) else { return };

@@ -3,7 +3,7 @@
 //! ```text
 //!   message    u64 length, raftpb.Message                               length big endian
 //!   msgapp     0                                                        keep-alive
-//!              1, u64 count, count x (u64 length, raftpb.Entry), u64 commit    goes on where the last one ended
+//!              1, u64 count, count x (u64 length, raftpb.Entry), u64 commit    continues the previous one
 //!              2, u64 length, raftpb.Message                            anything else
 //! ```
 

@@ -170,7 +170,7 @@ impl ClientWatchStream {
     fn end_round(&mut self, number: u32) {
         self.round = None;
         match self.watches.progress_response(&self.receivers) {
-            // If the client's queue is full, drop the response. The client can ask again.
+            // If the client's queue is full, drop the response. The client can retry.
             Some(response) => drop(self.out.try_send(response)),
             None if number < ROUNDS_MAX => {
                 self.round = Some(self.watches.start_progress_round(&self.receivers, number + 1));

@@ -11,7 +11,7 @@ use crate::machine::runtime::sync::Notify;
 
 /// Maximum number of rounds per request. A round fails if a watch starts during it or an event
 /// overtakes a progress report. The limit keeps a busy stream from polling forever. Past it the
-/// client gets no response and asks again, as it would with a member whose watches are unsynced.
+/// client gets no response and retries, as it would with a member whose watches are unsynced.
 pub const ROUNDS_MAX: u32 = 16;
 
 /// One progress request to each watch of a stream. A newer client request replaces it.

@@ -1,4 +1,4 @@
-//! Reads every intact record of a damaged revision log, and says what is missing. Nothing is
+//! Reads every intact record of a damaged revision log, and reports what is missing. Nothing is
 //! written.
 //!
 //! Each revision record has its own checksum, so it is used even if its batch is damaged. Table
@@ -36,7 +36,7 @@ pub enum Liveness {
     Live,
     /// A compaction marked the record dead.
     Dead,
-    /// The `.live` file that would tell is lost.
+    /// The `.live` file that would decide it is lost.
     Unknown,
 }
 

@@ -100,7 +100,7 @@ mod tests {
     #[test]
     fn cpu_profile_names_hot_functions_and_is_exclusive() {
         let taken = runtime::block_on(async {
-            let sampling = Sampling::start().expect("nobody else takes one");
+            let sampling = Sampling::start().expect("no other profile is running");
             let second = Sampling::start().err();
             assert_eq!(second.as_deref(), Some("cpu profiling already in use"));
             busy_loop(Instant::now() + Duration::from_millis(500));

@@ -38,9 +38,9 @@ pub(super) struct Direction {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Side {
     Open,
-    /// Closed by its process or its machine. Data that arrives is answered with a reset.
+    /// Closed by its process or its machine. Incoming data triggers a reset.
     Closed,
-    /// The machine lost power. Nothing is answered until it is back.
+    /// The machine lost power. It sends nothing until it is back.
     Lost,
 }
 

@@ -187,7 +187,7 @@ pub(crate) async fn free_bytes(_: &Reader) -> Option<u64> {
     None
 }
 
-/// A simulated disk has only one place for the WAL.
+/// A simulated disk has only one location for the WAL.
 pub(crate) fn misplaced_wal(_: &Path, _: &Path) -> Option<std::path::PathBuf> {
     None
 }

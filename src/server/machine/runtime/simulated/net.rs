@@ -5,7 +5,7 @@
 //!   arrive with the next retransmission. Machines only notice a cut by the silence.
 //! - Connecting takes a round trip. Over a cut link, or to a machine without power, it waits and
 //!   tries again.
-//! - Data for a port without a listener, or for an end that is gone, is answered with a reset.
+//! - Data for a port without a listener, or for an end that is gone, triggers a reset.
 //! - A machine that loses power sends nothing. Its peers notice that when they send something after
 //!   it is back.
 //! - The number of bytes that were written and not read is limited. At the limit, writers wait.
