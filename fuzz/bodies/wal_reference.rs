@@ -74,9 +74,9 @@ pub fn decode_fields(mut bytes: &[u8]) -> Option<Vec<(u64, Value<'_>)>> {
                 if len > bytes.len() as u64 {
                     return None;
                 }
-                let (piece, rest) = bytes.split_at(len as usize);
+                let (chunk, rest) = bytes.split_at(len as usize);
                 bytes = rest;
-                Value::Bytes(piece)
+                Value::Bytes(chunk)
             }
             _ => return None,
         };

@@ -41,12 +41,12 @@ pub extern "C" fn run_until(ms: u32) {
 
 #[allow(unsafe_code, reason = "a name that the page can call")]
 #[unsafe(no_mangle)]
-pub extern "C" fn suffer(deed: u32, one: u32, other: u32) {
-    let Some((name, members)) = ACTIONS.get(deed as usize) else { return };
+pub extern "C" fn suffer(action: u32, one: u32, other: u32) {
+    let Some((name, members)) = ACTIONS.get(action as usize) else { return };
     let text =
         if *members == 1 { format!("{name}-{one}") } else { format!("{name}-{one}-{other}") };
-    if let Ok(deed) = text.parse() {
-        with_playground(|playground| playground.apply_action(deed));
+    if let Ok(action) = text.parse() {
+        with_playground(|playground| playground.apply_action(action));
     }
 }
 

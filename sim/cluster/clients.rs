@@ -127,8 +127,8 @@ async fn run_op(
     };
     let outcome = match library {
         None => {
-            let (made, answered) = tries.run(state, channels).await;
-            let outcome = workload::decode_outcome(&ask, answered.map_err(|broken| broken.error()));
+            let (made, result) = tries.run(state, channels).await;
+            let outcome = workload::decode_outcome(&ask, result.map_err(|broken| broken.error()));
             retries::final_outcome(made, &ask, outcome)
         }
         Some(library) => library::run_op(library, &ask, within).await,
@@ -186,8 +186,8 @@ impl RetryLoop<'_> {
                 (op.node, op.incarnation) = (node, incarnation);
             }
             let left = self.timeout.saturating_sub(began.elapsed());
-            let answered = channel.call(method, body.clone(), left, self.sends_deadline).await;
-            let Err(broken) = &answered else { return (made, answered) };
+            let result = channel.call(method, body.clone(), left, self.sends_deadline).await;
+            let Err(broken) = &result else { return (made, result) };
             if matches!(broken, CallError::Silence | CallError::Untouched) {
                 channels.remove(&place);
             }
@@ -195,7 +195,7 @@ impl RetryLoop<'_> {
             let repeats = matches!(broken, CallError::Untouched)
                 || retries::should_retry(self.ask, &broken.to_attempt_error());
             if is_over || !repeats {
-                return (made, answered);
+                return (made, result);
             }
             pause(retries::backoff_us(made, state.options.nodes).max(NO_THINK_US)).await;
             node = next();

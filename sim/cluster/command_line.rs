@@ -44,8 +44,8 @@ pub fn for_member(state: &State, host: usize) -> Vec<String> {
         flags.map(|(name, value)| format!("--{name}={value}")).into_iter().collect();
     if options.quota_bytes > 0 {
         // Once the faults have ended, the operator lifts the quota.
-        let room = if state.is_healed.get() { -1 } else { options.quota_bytes.cast_signed() };
-        args.push(format!("--quota-backend-bytes={room}"));
+        let quota = if state.is_healed.get() { -1 } else { options.quota_bytes.cast_signed() };
+        args.push(format!("--quota-backend-bytes={quota}"));
     }
     args.extend(state.certificates.borrow().iter().flat_map(Certificates::flags));
     let setting = &options.setting;

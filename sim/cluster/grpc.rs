@@ -191,7 +191,7 @@ impl Channel {
         timeout_after: Duration,
         sends_deadline: bool,
     ) -> Result<Bytes, CallError> {
-        let answered = async {
+        let pending = async {
             let response =
                 self.call_once(method, body.clone(), timeout_after, sends_deadline).await;
             match response {
@@ -202,7 +202,7 @@ impl Channel {
                 response => response,
             }
         };
-        timeout(timeout_after, answered).await.map_err(|_| CallError::Silence)?
+        timeout(timeout_after, pending).await.map_err(|_| CallError::Silence)?
     }
 
     async fn call_once(
@@ -221,8 +221,8 @@ impl Channel {
                 }
                 let client = $client::with_origin(self.clone(), origin());
                 let mut client = client.max_decoding_message_size(usize::MAX);
-                let answer = client.$call(request).await?;
-                Ok(answer.into_inner().encode_to_vec().into())
+                let response = client.$call(request).await?;
+                Ok(response.into_inner().encode_to_vec().into())
             }};
         }
         {

@@ -44,8 +44,8 @@ pub fn new_client(state: &State, rng: &mut Rng) -> Client {
 /// Runs one operation of the workload.
 pub async fn run_op(client: &Client, ask: &OpRequest, within: Duration) -> Outcome {
     let client = client.with_timeout(within);
-    let (asked, body) = workload::encode(ask);
-    let response = match asked {
+    let (method, body) = workload::encode(ask);
+    let response = match method {
         Asked::Range if ask.is_serializable() => {
             call(&client, &method::RANGE.without_leader(), body).await
         }
@@ -120,7 +120,7 @@ async fn receive_events(
     rng: &mut Rng,
 ) -> Result<(), Error> {
     let mut watch = ResumedWatch::open(client, request).await?;
-    let tell = |response: pb::WatchResponse| {
+    let record = |response: pb::WatchResponse| {
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
         let (node, events) = (0, response.events.len());
         state.record_with_detail(
@@ -130,12 +130,12 @@ async fn receive_events(
         let moment = state.timestamp();
         state.spans.borrow_mut()[at].record(moment, response);
     };
-    tell(watch.last_message().clone());
+    record(watch.last_message().clone());
     // After healing, keep the watch open: it must receive every event by the end.
     while state.is_healed.get() || !rng.chance_permille(10) {
-        let told = watch.next().await.expect("it has not ended before");
-        let response = told.inspect_err(|_| tell(watch.last_message().clone()))?;
-        tell(response);
+        let next = watch.next().await.expect("it has not ended before");
+        let response = next.inspect_err(|_| record(watch.last_message().clone()))?;
+        record(response);
         if !state.is_healed.get() && rng.chance_permille(state.options.slow_watcher_permille) {
             madsim::time::sleep(Duration::from_micros(rng.heavy_tailed(400_000))).await;
         }

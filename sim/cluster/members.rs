@@ -108,20 +108,20 @@ pub fn on_exit(state: &Rc<State>, rng: &mut Rng, host: usize, how: ProcessExit) 
         return;
     }
     let is_joining = host >= state.options.nodes && !members[host].was_open;
-    let has_no_room = world::disk_of(host).is_limited();
+    let is_disk_full = world::disk_of(host).is_limited();
     let has_misfit = State::now_us() < state.misfit_until_us.get();
     let may_end = members[host].may_end
         || members[host].is_rotten
         || is_frozen
         || is_joining
-        || has_no_room
+        || is_disk_full
         || has_misfit;
     let last = members[host].log.iter().rev().take(5).rev().cloned().collect::<Vec<_>>();
     drop(members);
     if may_end {
         // After a failed sync only the process restarts, and finds data in the page cache that is
         // not on disk.
-        let death = if is_frozen || has_no_room { CrashKind::Power } else { CrashKind::Process };
+        let death = if is_frozen || is_disk_full { CrashKind::Power } else { CrashKind::Process };
         return crash(state, rng, host, death, 100_000);
     }
     let detail = format!("n{}: {how:?}\n{}", host + 1, last.join("\n"));

@@ -92,23 +92,24 @@ async fn receive_one(
 ) -> Result<bool, CallError> {
     let is_new = state.spans.borrow()[at].responses.is_empty();
     let quiet = Duration::from_micros(rng.between(1_000_000, 4_000_000));
-    let heard = if is_new { None } else { madsim::time::timeout(quiet, stream.recv()).await.ok() };
-    let heard = match heard {
-        Some(heard) => heard?,
+    let received =
+        if is_new { None } else { madsim::time::timeout(quiet, stream.recv()).await.ok() };
+    let received = match received {
+        Some(received) => received?,
         // A quiet watch is normal, but its machine may have vanished silently: request progress.
         None => {
             if !is_new {
                 stream.send(&workload::watch_progress())?;
             }
-            let answered = madsim::time::timeout(REQUEST_TIMEOUT, stream.recv()).await;
-            answered.map_err(|_| CallError::Silence)??
+            let result = madsim::time::timeout(REQUEST_TIMEOUT, stream.recv()).await;
+            result.map_err(|_| CallError::Silence)??
         }
     };
-    let Some(response) = heard else { return Ok(true) };
+    let Some(response) = received else { return Ok(true) };
     let revision = response.header.as_ref().map_or(0, |header| header.revision);
     let (node, events) = (state.spans.borrow()[at].node, response.events.len());
-    let told = EventKind::Told { watcher: number, node, revision, events };
-    state.record_with_detail(told, || format!("{response:?}"));
+    let event = EventKind::Told { watcher: number, node, revision, events };
+    state.record_with_detail(event, || format!("{response:?}"));
     let is_slow =
         !state.is_healed.get() && rng.chance_permille(state.options.slow_watcher_permille);
     let asks_progress = !response.events.is_empty() && rng.chance_permille(100);

@@ -49,8 +49,8 @@ impl Ports for TurnOutputs {
         self.replies.push((token, result));
     }
 
-    fn range(&mut self, token: CallId, pieces: ChunkedRange) {
-        self.ranges.insert(token, pieces);
+    fn range(&mut self, token: CallId, chunks: ChunkedRange) {
+        self.ranges.insert(token, chunks);
     }
 
     fn watch(&mut self, stream: StreamId, response: Bytes) {
@@ -247,8 +247,8 @@ impl RecordedMember {
             self.end()?;
             return Ok(ReplayStep::Ended { is_known });
         };
-        let (given, course) = match event? {
-            RecordedEvent::Turn(given, course) => (given, course),
+        let (given, outcome) = match event? {
+            RecordedEvent::Turn(given, outcome) => (given, outcome),
             RecordedEvent::Part(part) => {
                 let agrees = self.running.as_mut().map(|running| running.enter_part(part));
                 return Ok(ReplayStep::Part { agrees: agrees.transpose()?.flatten() });
@@ -257,11 +257,11 @@ impl RecordedMember {
         self.turns += 1;
         self.has_turned = true;
         let Some(running) = &mut self.running else {
-            return Ok(ReplayStep::Shown(given, course.unwrap_or_default()));
+            return Ok(ReplayStep::Shown(given, outcome.unwrap_or_default()));
         };
         let seen = &mut self.outputs;
         let turned = catch_unwind(AssertUnwindSafe(|| {
-            panics::capture(|| running.turn(&given, course.as_ref(), seen))
+            panics::capture(|| running.turn(&given, outcome.as_ref(), seen))
         }));
         match turned {
             Err(_) => {
@@ -273,7 +273,7 @@ impl RecordedMember {
             Ok(Err(error)) => Err(error),
             Ok(Ok(true)) => Ok(ReplayStep::Turned(given)),
             Ok(Ok(false)) => {
-                let recorded = course.map(|course| course.standing).unwrap_or_default();
+                let recorded = outcome.map(|outcome| outcome.standing).unwrap_or_default();
                 Ok(ReplayStep::Differs { given, recorded })
             }
         }
@@ -381,10 +381,10 @@ impl RunningNode {
     fn turn(
         &mut self,
         given: &TurnInput,
-        course: Option<&TurnOutcome>,
+        outcome: Option<&TurnOutcome>,
         seen: &mut TurnOutputs,
     ) -> Result<bool, String> {
-        for token in course.iter().flat_map(|course| &course.ranges_over) {
+        for token in outcome.iter().flat_map(|outcome| &outcome.ranges_over) {
             seen.ranges.remove(token);
             seen.readers.remove(token);
         }
@@ -396,15 +396,15 @@ impl RunningNode {
             }
         }
         seen.witness.begin_turn();
-        match course {
-            Some(course) => self.host.disk_mut().begin_turn(course.done.clone()),
+        match outcome {
+            Some(outcome) => self.host.disk_mut().begin_turn(outcome.done.clone()),
             // The completions of this turn were not recorded.
             None => self.host.disk_mut().is_free = true,
         }
         self.host.turn(given.now, given.inputs.iter().cloned(), seen);
         let now = seen.witness.end_turn(self.host.node());
         if self.has_diverged
-            || course.is_none_or(|then| (now.sum, now.standing) == (then.sum, then.standing))
+            || outcome.is_none_or(|then| (now.sum, now.standing) == (then.sum, then.standing))
         {
             return Ok(true);
         }

@@ -278,7 +278,7 @@ impl Replay {
                 ));
             }
             ReplayStep::Part { agrees: None } => {}
-            ReplayStep::Shown(given, course) => self.on_digest_turn(now, node, &given, course),
+            ReplayStep::Shown(given, outcome) => self.on_digest_turn(now, node, &given, outcome),
             ReplayStep::Turned(given) => self.on_turn(now, node, &given),
             ReplayStep::Differs { given, recorded } => {
                 self.record_divergence(at_us, node, &given, &recorded);
@@ -401,17 +401,17 @@ impl Replay {
         now: Timestamp,
         node: usize,
         given: &TurnInput,
-        course: TurnOutcome,
+        outcome: TurnOutcome,
     ) {
         self.summaries[node].is_only_shown = true;
         self.record_inputs(now, node, given);
-        for message in &course.sent {
+        for message in &outcome.sent {
             self.by_id.insert(message.from.0, node);
             self.summaries[node].id = message.from.0;
             self.record_send(now.0, node, message);
         }
-        for (token, is_done) in course.answered {
-            let revision = course.standing.revision;
+        for (token, is_done) in outcome.answered {
+            let revision = outcome.standing.revision;
             self.history.on_response_digest(
                 now,
                 node,
@@ -423,9 +423,9 @@ impl Replay {
         self.trace.record_status(
             now.0,
             node,
-            recorded_status(self.summaries[node].id, &course.standing),
+            recorded_status(self.summaries[node].id, &outcome.standing),
         );
-        let seen = self.digest_check.observe(node, &course.standing);
+        let seen = self.digest_check.observe(node, &outcome.standing);
         self.record_verdict(seen);
     }
 

@@ -84,15 +84,15 @@ impl SavedFailure {
     /// # Errors
     /// The file cannot be read, or has no case in it.
     pub fn read(file: &Path) -> Result<SavedFailure, String> {
-        let told = |error: String| format!("{}: {error}", file.display());
-        let from = std::fs::File::open(file).map_err(|e| told(e.to_string()))?;
+        let with_path = |error: String| format!("{}: {error}", file.display());
+        let from = std::fs::File::open(file).map_err(|e| with_path(e.to_string()))?;
         let mut bytes = Vec::new();
         let read = from.take(BYTES_MAX as u64 + 1).read_to_end(&mut bytes);
-        read.map_err(|e| told(e.to_string()))?;
+        read.map_err(|e| with_path(e.to_string()))?;
         if bytes.len() > BYTES_MAX {
-            return Err(told(format!("no case of norn-sim: over {BYTES_MAX} bytes")));
+            return Err(with_path(format!("no case of norn-sim: over {BYTES_MAX} bytes")));
         }
-        SavedFailure::decode(&bytes).map_err(told)
+        SavedFailure::decode(&bytes).map_err(with_path)
     }
 }
 

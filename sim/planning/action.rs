@@ -45,7 +45,7 @@ impl FromStr for UserAction {
         let mut words = text.split('-');
         let name = words.next().unwrap_or_default();
         let mut member = || words.next().and_then(|word| word.parse().ok()).ok_or_else(wrong);
-        let deed = match name {
+        let action = match name {
             "kill" => UserAction::Kill(member()?),
             "start" => UserAction::Start(member()?),
             "pause" => UserAction::Pause(member()?),
@@ -56,6 +56,6 @@ impl FromStr for UserAction {
             "mend" => UserAction::Mend(member()?, member()?),
             _ => return Err(wrong()),
         };
-        if words.next().is_some() { Err(wrong()) } else { Ok(deed) }
+        if words.next().is_some() { Err(wrong()) } else { Ok(action) }
     }
 }

@@ -139,9 +139,9 @@ impl Case {
     pub fn name(&self) -> String {
         let (tier, profile) = (self.tier.name(), profile_name(self.profile));
         let bug = BUGS.iter().find(|(_, bug)| Some(*bug) == self.bug).map(|(name, _)| *name);
-        let mistake = bug.or(self.plant.map(Mutant::name));
-        let mistake = mistake.map_or(String::new(), |name| format!("-{name}"));
-        format!("{tier}-{profile}-{}{mistake}", self.seed)
+        let injected = bug.or(self.plant.map(Mutant::name));
+        let injected = injected.map_or(String::new(), |name| format!("-{name}"));
+        format!("{tier}-{profile}-{}{injected}", self.seed)
     }
 }
 

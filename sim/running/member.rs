@@ -106,8 +106,8 @@ impl Ports for TurnOutputs {
         self.replies.push((token, result));
     }
 
-    fn range(&mut self, token: CallId, pieces: ChunkedRange) {
-        self.ranges.push((token, pieces));
+    fn range(&mut self, token: CallId, chunks: ChunkedRange) {
+        self.ranges.push((token, chunks));
     }
 
     fn watch(&mut self, stream: StreamId, response: Bytes) {

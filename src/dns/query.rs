@@ -61,9 +61,9 @@ fn query_server(server: SocketAddr, name: &str) -> io::Result<Option<Vec<Target>
     question.questions.push(Question::new(owned, TYPE::SRV.into(), CLASS::IN.into(), false));
     let question = question.build_bytes_vec().map_err(invalid)?;
     let bytes = exchange_udp(server, &question, id)?;
-    let answer = Packet::parse(&bytes).map_err(invalid)?;
-    if !answer.has_flags(PacketFlag::TRUNCATION) {
-        return Ok(srv_targets(&answer));
+    let response = Packet::parse(&bytes).map_err(invalid)?;
+    if !response.has_flags(PacketFlag::TRUNCATION) {
+        return Ok(srv_targets(&response));
     }
     let bytes = exchange_tcp(server, &question)?;
     Ok(srv_targets(&Packet::parse(&bytes).map_err(invalid)?))
@@ -102,11 +102,11 @@ fn exchange_tcp(server: SocketAddr, question: &[u8]) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-fn srv_targets(answer: &Packet<'_>) -> Option<Vec<Target>> {
-    if !matches!(answer.rcode(), RCODE::NoError | RCODE::NameError) {
+fn srv_targets(response: &Packet<'_>) -> Option<Vec<Target>> {
+    if !matches!(response.rcode(), RCODE::NoError | RCODE::NameError) {
         return None;
     }
-    let mut targets: Vec<Target> = answer
+    let mut targets: Vec<Target> = response
         .answers
         .iter()
         .filter_map(|record| match &record.rdata {
@@ -132,13 +132,13 @@ mod tests {
 
     #[test]
     fn srv_targets_are_parsed_and_sorted() {
-        let mut answer = Packet::new_reply(7);
+        let mut response = Packet::new_reply(7);
         for (priority, host) in [(2, "b.example.com"), (1, "c.example.com"), (1, "a.example.com")] {
             let srv = SRV { priority, weight: 0, port: 2380, target: Name::new_unchecked(host) };
             let name = Name::new_unchecked("_etcd-server._tcp.example.com");
-            answer.answers.push(ResourceRecord::new(name, CLASS::IN, 60, RData::SRV(srv)));
+            response.answers.push(ResourceRecord::new(name, CLASS::IN, 60, RData::SRV(srv)));
         }
-        let bytes = answer.build_bytes_vec_compressed().unwrap();
+        let bytes = response.build_bytes_vec_compressed().unwrap();
         let found = srv_targets(&Packet::parse(&bytes).unwrap()).unwrap();
         let hosts: Vec<&str> = found.iter().map(|target| &*target.host).collect();
         assert_eq!(hosts, ["a.example.com", "c.example.com", "b.example.com"]);

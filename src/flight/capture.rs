@@ -54,9 +54,9 @@ impl MemberDirs {
         create_private_dir(&kept)?;
         let mut deferred = DeferredCopies { revisions: kept.join("rev"), files: Vec::new() };
         capture_changing_files(&self.wal(), &kept.join("wal"), &mut create_wal_stub)?;
-        for folder in ["snap", "rev"] {
-            let from = self.data_dir.join("member").join(folder);
-            capture_changing_files(&from, &kept.join(folder), &mut |from, to| {
+        for subdir in ["snap", "rev"] {
+            let from = self.data_dir.join("member").join(subdir);
+            capture_changing_files(&from, &kept.join(subdir), &mut |from, to| {
                 let linked = fs::hard_link(from, to);
                 if linked.as_ref().is_err_and(|error| error.kind() != io::ErrorKind::NotFound) {
                     deferred.files.push((File::open(from)?, to.to_owned()));

@@ -106,9 +106,9 @@ pub fn member_dirs(dir: &Path) -> Result<Vec<PathBuf>, String> {
     }
     let mut members = Vec::new();
     for entry in fs::read_dir(dir).map_err(with_path)? {
-        let folder = entry.map_err(with_path)?.path();
-        if folder.is_dir() && !part_numbers(&folder).map_err(with_path)?.is_empty() {
-            members.push(folder);
+        let subdir = entry.map_err(with_path)?.path();
+        if subdir.is_dir() && !part_numbers(&subdir).map_err(with_path)?.is_empty() {
+            members.push(subdir);
         }
     }
     members.sort();

@@ -64,8 +64,8 @@ impl RestoreOptions<'_> {
             let last = last_revision(from)?;
             let latest = last.checked_add(bump).filter(|latest| *latest <= INITIAL_REVISION_MAX);
             let latest = latest.ok_or_else(|| {
-                let room = INITIAL_REVISION_MAX.saturating_sub(last).max(0);
-                format!("--bump-revision must be at most {room} for this snapshot")
+                let bump_max = INITIAL_REVISION_MAX.saturating_sub(last).max(0);
+                format!("--bump-revision must be at most {bump_max} for this snapshot")
             })?;
             let (key, len) = Revision::new(latest, 0).to_bytes(false);
             let key = key[..len].to_vec();

@@ -184,9 +184,9 @@ fn append_message(after: u64, count: u64, data: &Bytes) -> Message {
 
 /// Encodes a message as one turn sends it.
 fn encoded(encoder: &mut Encoder, message: &Message) -> Vec<Bytes> {
-    let mut pieces = ChunkedBuffer::default();
-    encoder.encode(message, &mut pieces);
-    pieces.into_chunks()
+    let mut chunks = ChunkedBuffer::default();
+    encoder.encode(message, &mut chunks);
+    chunks.into_chunks()
 }
 
 fn bench_peer_stream(c: &mut Criterion) {

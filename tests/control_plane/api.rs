@@ -134,13 +134,13 @@ impl ApiClient {
                 .unwrap_or_else(|_| Value::from(String::from_utf8_lossy(&body).into_owned()));
             Ok(ApiResponse { status, body })
         };
-        let answer = timeout(CALL_TIMEOUT, whole)
+        let result = timeout(CALL_TIMEOUT, whole)
             .await
             .unwrap_or_else(|_| Err(format!("no response within {CALL_TIMEOUT:?}")));
-        if answer.is_err() {
+        if result.is_err() {
             self.sender = None;
         }
-        answer
+        result
     }
 
     async fn send(

@@ -36,10 +36,10 @@ async fn connect(endpoints: &str) -> Client {
 
 /// Renews a lease until the stream or the lease ends.
 async fn renew(client: &mut Client, id: i64) {
-    let Ok((mut keeper, mut answers)) = client.lease_keep_alive(id).await else { return };
+    let Ok((mut keeper, mut responses)) = client.lease_keep_alive(id).await else { return };
     while keeper.keep_alive().await.is_ok() {
-        match answers.message().await {
-            Ok(Some(answer)) if answer.ttl() > 0 => sleep(Duration::from_secs(TTL as u64 / 3)).await,
+        match responses.message().await {
+            Ok(Some(response)) if response.ttl() > 0 => sleep(Duration::from_secs(TTL as u64 / 3)).await,
             _ => return,
         }
     }
@@ -70,8 +70,8 @@ pub async fn endure(endpoints: &str, time: Duration) {
         let mut stream = client.watch(format!("steady/{key}"), None).await.expect("a watch");
         let seen = Arc::clone(&seen);
         tokio::spawn(async move {
-            while let Ok(Some(answer)) = stream.message().await {
-                seen.events.fetch_add(answer.events().len(), SeqCst);
+            while let Ok(Some(response)) = stream.message().await {
+                seen.events.fetch_add(response.events().len(), SeqCst);
             }
             seen.ended.fetch_add(1, SeqCst);
         });
@@ -100,7 +100,7 @@ pub async fn endure(endpoints: &str, time: Duration) {
     sleep(Duration::from_secs(TTL as u64)).await;
     seen.is_over.store(true, SeqCst);
     let options = GetOptions::new().with_prefix().with_count_only();
-    let there = client.get("leased/", Some(options)).await.map_or(0, |answer| answer.count());
+    let there = client.get("leased/", Some(options)).await.map_or(0, |response| response.count());
     let of = |count: &AtomicUsize| count.load(SeqCst);
     println!("locks and elections: {} lost", of(&seen.lost));
     println!("watches: {} of {all} events received, {} watches ended", of(&seen.events), of(&seen.ended));
@@ -144,8 +144,8 @@ pub async fn cost(endpoints: &str) {
         tokio::spawn(async move {
             let mut count = 0;
             while count < EVENTS {
-                let answer = stream.message().await.expect("no error").expect("no end");
-                count += answer.events().len();
+                let response = stream.message().await.expect("no error").expect("no end");
+                count += response.events().len();
             }
         })
     });

@@ -66,8 +66,8 @@ async fn connect(endpoints: &[String]) -> Client {
     Client::connect(endpoints, None).await.expect("a connection")
 }
 
-fn refused<T>(answer: Result<T, Error>) -> (tonic::Code, String) {
-    match answer {
+fn refused<T>(response: Result<T, Error>) -> (tonic::Code, String) {
+    match response {
         Err(Error::GRpcStatus(status)) => (status.code(), status.message().to_owned()),
         Err(other) => panic!("{other}"),
         Ok(_) => panic!("accepted"),
@@ -86,8 +86,8 @@ async fn keys(mut client: Client) {
         .with_prefix()
         .with_limit(2)
         .with_sort(SortTarget::Key, SortOrder::Descend);
-    let answer = client.get("key/", Some(options)).await.expect(EXPECT_RESPONSE);
-    assert_eq!((answer.kvs()[0].key(), answer.count(), answer.more()), (&b"key/7"[..], 7, true));
+    let response = client.get("key/", Some(options)).await.expect(EXPECT_RESPONSE);
+    assert_eq!((response.kvs()[0].key(), response.count(), response.more()), (&b"key/7"[..], 7, true));
     let old = client.get("key/1", Some(GetOptions::new().with_revision(first))).await;
     assert_eq!(old.expect(EXPECT_RESPONSE).kvs()[0].value(), b"one");
     let options = DeleteOptions::new().with_range("key/4").with_prev_key();
@@ -111,9 +111,9 @@ async fn transactions(mut client: Client) {
         .and_then([TxnOp::put("txn", "2", None), TxnOp::get("txn", None)])
         .or_else([TxnOp::txn(Txn::new().and_then([TxnOp::delete("txn", None)]))]);
     for succeeds in [true, false] {
-        let answer = client.txn(txn.clone()).await.expect(EXPECT_RESPONSE);
-        assert_eq!(answer.succeeded(), succeeds);
-        match &answer.op_responses()[..] {
+        let response = client.txn(txn.clone()).await.expect(EXPECT_RESPONSE);
+        assert_eq!(response.succeeded(), succeeds);
+        match &response.op_responses()[..] {
             [TxnOpResponse::Put(_), TxnOpResponse::Get(get)] => {
                 assert_eq!((get.kvs()[0].value(), succeeds), (&b"2"[..], true));
             }
@@ -130,9 +130,9 @@ async fn transactions(mut client: Client) {
 async fn events(stream: &mut WatchStream, count: usize) -> Vec<String> {
     let mut out = Vec::new();
     while out.len() < count {
-        let answer = stream.message().await.expect(EXPECT_RESPONSE).expect("the watch is open");
-        assert!(!answer.canceled(), "{}", answer.cancel_reason());
-        for event in answer.events() {
+        let response = stream.message().await.expect(EXPECT_RESPONSE).expect("the watch is open");
+        assert!(!response.canceled(), "{}", response.cancel_reason());
+        for event in response.events() {
             let kv = event.kv().expect("a key");
             let (key, value) = (kv.key_str().expect("text"), kv.value_str().expect("text"));
             out.push(format!("{:?} {key}={value}", event.event_type()));
@@ -148,16 +148,16 @@ async fn watches(mut client: Client) {
     client.delete("watch/a", None).await.expect(EXPECT_RESPONSE);
     assert_eq!(events(&mut stream, 2).await, ["Put watch/a=1", "Delete watch/a="]);
     stream.request_progress().await.expect(EXPECT_RESPONSE);
-    let answer = stream.message().await.expect(EXPECT_RESPONSE).expect("the watch is open");
-    assert!(answer.events().is_empty() && answer.header().expect("a header").revision() > 1);
+    let response = stream.message().await.expect(EXPECT_RESPONSE).expect("the watch is open");
+    assert!(response.events().is_empty() && response.header().expect("a header").revision() > 1);
     // A watch on compacted history is cancelled with the reason and the revision from which it can
     // resume.
     let options = WatchOptions::new().with_start_revision(1);
     let mut old = client.watch("watch/a", Some(options)).await.expect(EXPECT_RESPONSE);
     loop {
-        let answer = old.message().await.expect(EXPECT_RESPONSE).expect("the watch is open");
-        if answer.canceled() {
-            assert!(answer.compact_revision() > 1);
+        let response = old.message().await.expect(EXPECT_RESPONSE).expect("the watch is open");
+        if response.canceled() {
+            assert!(response.compact_revision() > 1);
             break;
         }
     }
@@ -234,9 +234,9 @@ impl QueueEntry {
         let txn = Txn::new()
             .when([Compare::create_revision(key.clone(), CompareOp::Equal, 0)])
             .and_then([put]);
-        let answer = client.txn(txn).await.expect(EXPECT_RESPONSE);
-        assert!(answer.succeeded());
-        let revision = answer.header().expect("a header").revision();
+        let response = client.txn(txn).await.expect(EXPECT_RESPONSE);
+        assert!(response.succeeded());
+        let revision = response.header().expect("a header").revision();
         Self { client, prefix: format!("{prefix}/"), key, lease, revision }
     }
 
@@ -317,9 +317,9 @@ async fn maintenance(mut client: Client, members: usize) {
     assert!(alarms.alarms().is_empty());
     let mut snapshot = client.snapshot().await.expect(EXPECT_RESPONSE);
     let (mut got, mut left) = (0, 1);
-    while let Some(piece) = snapshot.message().await.expect(EXPECT_RESPONSE) {
-        got += piece.blob().len();
-        left = piece.remaining_bytes();
+    while let Some(chunk) = snapshot.message().await.expect(EXPECT_RESPONSE) {
+        got += chunk.blob().len();
+        left = chunk.remaining_bytes();
     }
     assert!(got > 0 && left == 0, "{got} bytes, {left} left");
 }

@@ -145,9 +145,9 @@ impl Modules {
     fn read(source: &CrateSource) -> Self {
         let root = repository_root().join(source.root);
         let mut files = BTreeMap::new();
-        let mut folders = vec![root.clone()];
-        while let Some(folder) = folders.pop() {
-            for entry in std::fs::read_dir(&folder).expect("a directory") {
+        let mut directories = vec![root.clone()];
+        while let Some(directory) = directories.pop() {
+            for entry in std::fs::read_dir(&directory).expect("a directory") {
                 let path = entry.expect("an entry").path();
                 let within = path.strip_prefix(&root).expect("within");
                 // Deprecated aliases refer to every layer, and the build script is not a module.
@@ -158,7 +158,7 @@ impl Modules {
                     continue;
                 }
                 if path.is_dir() {
-                    folders.push(path);
+                    directories.push(path);
                 } else if path.extension().is_some_and(|end| end == "rs")
                     && !path.ends_with("main.rs")
                 {

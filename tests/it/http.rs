@@ -175,8 +175,8 @@ fn enable_pprof_serves_profiles() {
 fn debug_log_level_enables_request_pages() {
     let server = Server::start_with(ServerSetup::single_member().flag("--log-level=debug"));
     let address = server.client_address();
-    let asked = post(&address, "/v3/kv/put", br#"{"key":"a2V5"}"#);
-    assert_eq!(asked.status, 200, "{}", asked.text());
+    let range = post(&address, "/v3/kv/put", br#"{"key":"a2V5"}"#);
+    assert_eq!(range.status, 200, "{}", range.text());
     let page = get(&address, "/debug/requests").text();
     let row = "<td>etcdserverpb.KV/Put</td><td>0</td><td>1</td><td>0</td>";
     assert!(page.contains(row), "{page}");

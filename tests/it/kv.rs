@@ -104,9 +104,9 @@ async fn range_delete_is_one_revision_and_returns_prev_kvs() {
 #[tokio::test]
 async fn put_returns_prev_kv_when_requested() {
     let (_server, client) = server_with(&[]).await;
-    let asked = |value| PutRequest { prev_kv: true, ..put("a", value) };
-    assert!(client.put(asked("1")).await.unwrap().prev_kv.is_none());
-    let previous = client.put(asked("2")).await.unwrap().prev_kv.unwrap();
+    let put_with_prev = |value| PutRequest { prev_kv: true, ..put("a", value) };
+    assert!(client.put(put_with_prev("1")).await.unwrap().prev_kv.is_none());
+    let previous = client.put(put_with_prev("2")).await.unwrap().prev_kv.unwrap();
     assert_eq!((&previous.value[..], previous.mod_revision), (&b"1"[..], 2));
 }
 

@@ -156,12 +156,12 @@ async fn alarms_reject_only_the_affected_requests() {
     client.delete(del("a")).await.unwrap();
     client.compact(3).await.unwrap();
     // Member ID 0 does not mean all members.
-    let nobody = AlarmRequest {
+    let unknown_member = AlarmRequest {
         action: AlarmAction::Deactivate.into(),
         member_id: 0,
         alarm: AlarmType::Nospace.into(),
     };
-    assert_eq!(client.alarm(nobody).await.unwrap().alarms, []);
+    assert_eq!(client.alarm(unknown_member).await.unwrap().alarms, []);
     change_alarm(&client, AlarmAction::Deactivate, &full).await;
     client.put(put("a", "1")).await.unwrap();
     client.lease_grant(7, 600).await.unwrap();

@@ -226,8 +226,8 @@ async fn move_leader_transfers_leadership() {
     let term = other.status().await.unwrap().raft_term;
     let wrong = other.move_leader(id).await;
     assert_refused(wrong, Code::FailedPrecondition, "etcdserver: not leader");
-    let nobody = client.move_leader(4711).await;
-    assert_refused(nobody, Code::FailedPrecondition, "etcdserver: bad leader transferee");
+    let unknown_member = client.move_leader(4711).await;
+    assert_refused(unknown_member, Code::FailedPrecondition, "etcdserver: bad leader transferee");
     client.move_leader(id).await.unwrap();
     assert_eq!(cluster.leader().await, target);
     other.put(put("a", "1")).await.unwrap();

@@ -112,8 +112,8 @@ async fn promotion_requires_root_on_client_and_peer_ports() {
 
     let address = cluster.servers[leader].peer_address();
     let path = format!("/members/promote/{id}");
-    let nobody = exchange(&address, "POST", &path, b"");
-    assert!(nobody.status != 200 && nobody.text().contains("user name is empty"), "{nobody:?}");
+    let unknown = exchange(&address, "POST", &path, b"");
+    assert!(unknown.status != 200 && unknown.text().contains("user name is empty"), "{unknown:?}");
     let send =
         |token: &str| exchange_with(&address, "POST", &path, &[("Authorization", token)], b"");
     let denied = send(&alice);

@@ -119,7 +119,7 @@ fn find_chromium() -> Option<PathBuf> {
     }
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&path)
-        .map(|folder| folder.join("chromium"))
+        .map(|dir| dir.join("chromium"))
         .find(|program| program.exists());
     if found.is_none() {
         norn_tests::skip::skip("chromium is not installed");

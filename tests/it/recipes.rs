@@ -169,10 +169,14 @@ async fn recipe_errors_keep_message_but_have_code_unknown() {
     let missing = "\"leader\" field must be provided";
     assert_refused(proclaim(&client, None, "v").await, Code::Unknown, missing);
     assert_refused(resign(&client, None).await, Code::Unknown, missing);
-    let nobody = LeaderKey { name: bytes("e"), lease: 1, ..Default::default() };
+    let unknown_leader = LeaderKey { name: bytes("e"), lease: 1, ..Default::default() };
     let empty = "etcdserver: key is not provided";
-    assert_refused(proclaim(&client, Some(nobody.clone()), "v").await, Code::Unknown, empty);
-    assert_refused(resign(&client, Some(nobody)).await, Code::Unknown, empty);
+    assert_refused(
+        proclaim(&client, Some(unknown_leader.clone()), "v").await,
+        Code::Unknown,
+        empty,
+    );
+    assert_refused(resign(&client, Some(unknown_leader)).await, Code::Unknown, empty);
     assert_refused(unlock(&client, "").await, Code::Unknown, empty);
 }
 

@@ -119,8 +119,8 @@ async fn reads_on_other_threads_follow_the_same_rules() {
     }
     enable_auth(&client).await;
     for _ in 0..READS {
-        let nobody = client.range(get("a")).await;
-        assert_refused(nobody, Code::InvalidArgument, "etcdserver: user name is empty");
+        let anonymous = client.range(get("a")).await;
+        assert_refused(anonymous, Code::InvalidArgument, "etcdserver: user name is empty");
     }
     drop(load);
 }

@@ -134,8 +134,8 @@ impl Writer {
     }
 
     async fn send(&mut self, key: &str, request: TxnRequest, change: Change) {
-        let answer = match self.endpoint.client().txn(request).await {
-            Ok(answer) => answer,
+        let txn_response = match self.endpoint.client().txn(request).await {
+            Ok(txn_response) => txn_response,
             Err(status) => {
                 // The lease has expired, so the write did not happen.
                 if status.message().contains("requested lease not found") {
@@ -148,8 +148,8 @@ impl Writer {
                 return;
             }
         };
-        let revision = answer.header.map_or(0, |header| header.revision);
-        if answer.succeeded {
+        let revision = txn_response.header.map_or(0, |header| header.revision);
+        if txn_response.succeeded {
             let is_delete = matches!(change, Change::Delete);
             self.known.insert(key.to_owned(), if is_delete { 0 } else { revision });
             self.written.record_acknowledged(revision, key, change);
@@ -157,7 +157,7 @@ impl Writer {
         }
         // Only a lease expiry or an earlier write with an unknown outcome can cause this, because
         // no other client writes these objects.
-        match answer.responses.first().and_then(|response| response.response.as_ref()) {
+        match txn_response.responses.first().and_then(|response| response.response.as_ref()) {
             Some(Response::ResponseRange(range)) => {
                 let revision = range.kvs.first().map_or(0, |kv| kv.mod_revision);
                 self.known.insert(key.to_owned(), revision);

@@ -59,29 +59,29 @@ pub fn check(ops: &[Op], model: &Model, times: &ApplyTimes, drift_ppm: Option<u6
         }
         let granted = life.and_then(|life| times.time_of(life.granted));
         let ended = life.and_then(|life| life.ended).and_then(|index| times.time_of(index));
-        let told = |what: String| format!("{op:?}\n{what}");
+        let describe = |what: String| format!("{op:?}\n{what}");
         if ttl > 0 {
             let was_there = granted.is_some_and(|at| at <= returned.0)
                 && ended.is_none_or(|at| at >= op.called.0);
             if !was_there {
                 let what = format!("granted at {granted:?} us, ended at {ended:?} us");
-                return Err(Failure::new("Only a live lease can be renewed.", told(what)));
+                return Err(Failure::new("Only a live lease can be renewed.", describe(what)));
             }
         } else if granted.is_some_and(|at| at < op.called.0)
             && ended.is_none_or(|at| at > returned.0)
         {
             let what = format!("granted at {granted:?} us, ended at {ended:?} us");
-            return Err(Failure::new("Renewing a live lease succeeds.", told(what)));
+            return Err(Failure::new("Renewing a live lease succeeds.", describe(what)));
         }
         let Some(drift_ppm) = drift_ppm.filter(|_| ttl > 0 && !revoked.contains(&id)) else {
             continue;
         };
-        let promised = ttl.cast_unsigned() * 1_000_000 * 1_000_000 / (1_000_000 + drift_ppm);
+        let min_lifetime_us = ttl.cast_unsigned() * 1_000_000 * 1_000_000 / (1_000_000 + drift_ppm);
         if let Some(ended) = ended
-            && ended + RESOLUTION_US < op.called.0 + promised
+            && ended + RESOLUTION_US < op.called.0 + min_lifetime_us
         {
             let what = format!("it ended at {ended} us");
-            return Err(Failure::new("A lease never expires early.", told(what)));
+            return Err(Failure::new("A lease never expires early.", describe(what)));
         }
     }
     Ok(())

@@ -70,9 +70,9 @@ impl RaftCheck {
             self.leaders.entry(node.raft().term().0).or_insert(node.id());
         }
         self.advance_model();
-        let said = self.model.at_index.get(&node.applied());
+        let expected = self.model.at_index.get(&node.applied());
         let (revision, applied) = (node.store().current(), node.applied());
-        if applied > 0 && said.is_none_or(|(wanted, _)| *wanted != revision) {
+        if applied > 0 && expected.is_none_or(|(wanted, _)| *wanted != revision) {
             self.lost_at.get_or_insert(applied);
         }
     }

@@ -100,13 +100,13 @@ fn check_compaction(ops: &[Op]) -> CheckResult {
         }
     }
     for op in ops.iter().filter(|op| !op.ask.is_serializable()) {
-        let asked = match (&op.ask, &op.outcome) {
+        let requested = match (&op.ask, &op.outcome) {
             (OpRequest::Range { revision, .. }, Outcome::Ok { .. }) if *revision > 0 => *revision,
             (OpRequest::Query(r), Outcome::Ok { .. }) if r.revision > 0 => r.revision,
             _ => continue,
         };
         let is_before = |(first, at): &&(&Op, i64)| {
-            *at > asked && first.returned.is_some_and(|returned| returned < op.called)
+            *at > requested && first.returned.is_some_and(|returned| returned < op.called)
         };
         if let Some((first, _)) = compacted.iter().find(is_before) {
             let detail = format!("first: {first:?}\nthen: {op:?}");
@@ -123,8 +123,8 @@ fn check_response(op: &Op, model: &Model) -> CheckResult {
         (OpRequest::Get { key, .. }, OpResponse::Found(kvs)) => {
             model.get_at(key, revision).as_slice() == kvs.as_slice()
         }
-        (OpRequest::Range { revision: asked, .. }, OpResponse::Found(kvs)) => {
-            let at = if *asked > 0 { *asked } else { revision };
+        (OpRequest::Range { revision: requested, .. }, OpResponse::Found(kvs)) => {
+            let at = if *requested > 0 { *requested } else { revision };
             model.at(at) == *kvs
         }
         (OpRequest::Delete { key }, OpResponse::Deleted(0)) => {
@@ -145,14 +145,14 @@ fn check_response(op: &Op, model: &Model) -> CheckResult {
             let mut view = ModelView::at(model, revision - i64::from(gone.deleted > 0));
             view.delete(r) == *gone && matches_logged_changes(model, revision, view.changes)
         }
-        (OpRequest::Write(r), OpResponse::Written(answered)) => {
+        (OpRequest::Write(r), OpResponse::Written(result)) => {
             let mut view = ModelView::at(model, revision - 1);
-            view.put(r).as_ref() == Ok(answered)
+            view.put(r).as_ref() == Ok(result)
                 && matches_logged_changes(model, revision, view.changes)
         }
-        (OpRequest::Txn(r), OpResponse::Txn(answered)) => {
+        (OpRequest::Txn(r), OpResponse::Txn(result)) => {
             let mut view = ModelView::at(model, revision - i64::from(response.wrote(&op.ask)));
-            view.txn(r).as_ref() == Ok(answered)
+            view.txn(r).as_ref() == Ok(result)
                 && matches_logged_changes(model, revision, view.changes)
         }
         _ => true,
@@ -162,8 +162,8 @@ fn check_response(op: &Op, model: &Model) -> CheckResult {
     }
     let state = match &op.ask {
         OpRequest::Txn(r) => {
-            let answered = |base| ModelView::at(model, base).txn(r);
-            format!("{:?} (before: {:?})", answered(revision), answered(revision - 1))
+            let result = |base| ModelView::at(model, base).txn(r);
+            format!("{:?} (before: {:?})", result(revision), result(revision - 1))
         }
         OpRequest::Get { key, .. } | OpRequest::Delete { key } | OpRequest::Swap { key, .. } => {
             format!(

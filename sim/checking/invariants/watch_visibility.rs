@@ -30,12 +30,12 @@ pub fn check(ops: &[Op], spans: &[WatchHistory]) -> CheckResult {
     // Skip lease renewals: as in etcd, they are served from memory, without a current revision.
     let counts =
         |op: &&Op| op.revision().is_some() && !matches!(op.ask, OpRequest::KeepAlive { .. });
-    let mut asked: Vec<&Op> = ops.iter().filter(counts).collect();
-    asked.sort_by_key(|op| op.called);
+    let mut reads: Vec<&Op> = ops.iter().filter(counts).collect();
+    reads.sort_by_key(|op| op.called);
     let mut anywhere: Option<DeliveredRevision<'_>> = None;
     let mut lives: BTreeMap<(usize, u64), DeliveredRevision<'_>> = BTreeMap::new();
     let mut delivered = delivered.into_iter().peekable();
-    for op in asked {
+    for op in reads {
         while let Some((_, next)) = delivered.next_if(|(moment, _)| *moment < op.called) {
             if anywhere.is_none_or(|most| next.revision > most.revision) {
                 anywhere = Some(next);

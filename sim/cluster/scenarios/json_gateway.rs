@@ -26,9 +26,9 @@ pub async fn check_json_round_trip(state: &Rc<State>, client_host: usize) {
         return;
     };
     run_client(client_host, move || async move {
-        let said = timeout(REQUEST_TIMEOUT, write_and_read(first, last)).await;
-        if !matches!(said, Ok(Ok(true))) {
-            let detail = format!("n{} and n{}: {said:?}", first + 1, last + 1);
+        let result = timeout(REQUEST_TIMEOUT, write_and_read(first, last)).await;
+        if !matches!(result, Ok(Ok(true))) {
+            let detail = format!("n{} and n{}: {result:?}", first + 1, last + 1);
             fail_if_all_run(
                 "A value written through the JSON gateway can be read back through it.",
                 detail,
@@ -46,9 +46,9 @@ async fn write_and_read(first: usize, last: usize) -> io::Result<bool> {
             while !state().is_auth_enabled.get() {
                 madsim::time::sleep(POLL_INTERVAL).await;
             }
-            let who = json!({"name": ROOT, "password": PASSWORD});
-            let told = post(first, "/v3/auth/authenticate", "", &who).await?;
-            told["token"].as_str().unwrap_or_default().to_owned()
+            let credentials = json!({"name": ROOT, "password": PASSWORD});
+            let auth = post(first, "/v3/auth/authenticate", "", &credentials).await?;
+            auth["token"].as_str().unwrap_or_default().to_owned()
         }
     };
     // Base64 of "probe" and "in JSON".

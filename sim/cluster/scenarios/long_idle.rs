@@ -62,16 +62,16 @@ pub async fn run_idle_period(state: &Rc<State>, rng: &mut Rng, client_host: usiz
 }
 
 async fn check_long_leases(first: usize, last: usize) -> Result<(), String> {
-    let say = |broken: CallError| format!("{broken:?}");
-    let channel = Channel::open(first, REQUEST_TIMEOUT).await.map_err(say)?;
-    let kept = grant(&channel, KEPT_TTL_S, "kept").await.map_err(say)?;
-    let idle = Channel::open(last, REQUEST_TIMEOUT).await.map_err(say)?;
+    let describe = |broken: CallError| format!("{broken:?}");
+    let channel = Channel::open(first, REQUEST_TIMEOUT).await.map_err(describe)?;
+    let kept = grant(&channel, KEPT_TTL_S, "kept").await.map_err(describe)?;
+    let idle = Channel::open(last, REQUEST_TIMEOUT).await.map_err(describe)?;
     let mut stream = idle.watch();
     let forgotten =
         WatchHistory { key: Some(Bytes::from_static(b"forgotten")), ..WatchHistory::default() };
-    stream.send(&workload::watch(&forgotten, false, 0, false)).map_err(say)?;
-    stream.recv().await.map_err(say)?;
-    grant(&channel, UNRENEWED_TTL_S, "forgotten").await.map_err(say)?;
+    stream.send(&workload::watch(&forgotten, false, 0, false)).map_err(describe)?;
+    stream.recv().await.map_err(describe)?;
+    grant(&channel, UNRENEWED_TTL_S, "forgotten").await.map_err(describe)?;
     let from = State::now_us();
     let gone = wait_for_delete_event(&mut stream);
     let late = Duration::from_secs((2 * UNRENEWED_TTL_S).unsigned_abs());
@@ -91,19 +91,24 @@ async fn check_long_leases(first: usize, last: usize) -> Result<(), String> {
         let renew = pb::LeaseKeepAliveRequest { id: kept }.encode_to_vec();
         let renewed =
             channel.call(Method::LeaseKeepAlive, renew.into(), REQUEST_TIMEOUT, false).await;
-        let renewed = pb::LeaseKeepAliveResponse::decode(renewed.map_err(say)?).expect("a renewal");
+        let renewed =
+            pb::LeaseKeepAliveResponse::decode(renewed.map_err(describe)?).expect("a renewal");
         if renewed.ttl != KEPT_TTL_S {
             return Err(format!("renewed in time: {renewed:?}"));
         }
     }
     let get = pb::RangeRequest { key: Bytes::from_static(b"kept"), ..Default::default() };
     let got = idle.call(Method::Range, get.encode_to_vec().into(), REQUEST_TIMEOUT, false).await;
-    let got = pb::RangeResponse::decode(got.map_err(say)?).expect("a range");
+    let got = pb::RangeResponse::decode(got.map_err(describe)?).expect("a range");
     if got.kvs.len() != 1 {
         return Err(format!("a key with a lease that was renewed: {got:?}"));
     }
     let revoke = pb::LeaseRevokeRequest { id: kept }.encode_to_vec().into();
-    channel.call(Method::LeaseRevoke, revoke, REQUEST_TIMEOUT, false).await.map(drop).map_err(say)
+    channel
+        .call(Method::LeaseRevoke, revoke, REQUEST_TIMEOUT, false)
+        .await
+        .map(drop)
+        .map_err(describe)
 }
 
 /// Grants a lease and attaches a key to it.
@@ -119,8 +124,8 @@ async fn grant(channel: &Channel, ttl: i64, key: &'static str) -> Result<i64, Ca
 
 async fn wait_for_delete_event(stream: &mut WatchStream) -> Result<(), String> {
     loop {
-        let heard = stream.recv().await.map_err(|broken| format!("{broken:?}"))?;
-        let response = heard.ok_or("the watch ended")?;
+        let received = stream.recv().await.map_err(|broken| format!("{broken:?}"))?;
+        let response = received.ok_or("the watch ended")?;
         let is_end = |event: &norn_proto::mvccpb::Event| {
             event.r#type == i32::from(norn_proto::mvccpb::event::EventType::Delete)
         };

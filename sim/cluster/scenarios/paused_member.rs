@@ -30,12 +30,12 @@ pub async fn write_to_paused_member(state: &Rc<State>, client_host: usize) {
         let Ok(channel) = Channel::open(node, REQUEST_TIMEOUT).await else { return };
         world::pause(node);
         madsim::time::sleep(PAUSE_DURATION - WRITE_LEAD_TIME).await;
-        let asked = spawn_local(async move { put_probe(&channel, "waits").await });
+        let pending = spawn_local(async move { put_probe(&channel, "waits").await });
         madsim::time::sleep(WRITE_LEAD_TIME).await;
         world::resume(node);
         // An earlier fault may still restart the member. It then returns an error, and clients fail
         // over.
-        if let Ok(Err(broken)) = asked.await
+        if let Ok(Err(broken)) = pending.await
             && broken.is_timeout()
         {
             let detail = format!("n{} stood still for {PAUSE_DURATION:?}: {broken:?}", node + 1);

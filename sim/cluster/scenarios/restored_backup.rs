@@ -70,12 +70,12 @@ async fn restore(state: &State, rng: &mut Rng, backup: &Backup) -> CheckResult {
 
 /// Whether a watch from this revision gets events. A broken connection counts as no.
 async fn watch_delivers_events(host: usize, revision: i64) -> bool {
-    let heard = async {
+    let first_event = async {
         let mut stream = Channel::open(host, REQUEST_TIMEOUT).await.ok()?.watch();
         let span = WatchHistory { start: revision, ..WatchHistory::default() };
         stream.send(&workload::watch(&span, false, 0, false)).ok()?;
-        while stream.recv().await.ok()?.filter(|told| !told.canceled)?.events.is_empty() {}
+        while stream.recv().await.ok()?.filter(|response| !response.canceled)?.events.is_empty() {}
         Some(())
     };
-    matches!(timeout(REQUEST_TIMEOUT, heard).await, Ok(Some(())))
+    matches!(timeout(REQUEST_TIMEOUT, first_event).await, Ok(Some(())))
 }

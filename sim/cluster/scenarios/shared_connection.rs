@@ -75,8 +75,8 @@ pub async fn share_one_connection(state: &Rc<State>, client_host: usize) {
     };
     let (member, seed) = (*member, state.options.seed);
     run_client(client_host, move || async move {
-        let asked = timeout(2 * REQUEST_TIMEOUT, run_clients(member, seed)).await;
-        let trouble = match asked {
+        let result = timeout(2 * REQUEST_TIMEOUT, run_clients(member, seed)).await;
+        let trouble = match result {
             Ok(Ok(())) => return,
             Ok(Err(ScenarioError::Mismatched(detail))) => {
                 return fail("Each response matches its request.", detail);
@@ -160,21 +160,21 @@ async fn write_and_read_back(
     let own = pb::RangeRequest { key: key.clone(), ..Default::default() };
     // The compare fails, so the response is that of the failure branch.
     let long_key = Bytes::from(vec![b'~'; LONG_KEY_BYTES]);
-    let nobody = compare_equal(&long_key, TargetUnion::Version(1));
-    let look = txn(vec![nobody], vec![], vec![Request::RequestRange(own)]).encode_to_vec();
-    let look = Bytes::from(look);
+    let never_true = compare_equal(&long_key, TargetUnion::Version(1));
+    let read_own = txn(vec![never_true], vec![], vec![Request::RequestRange(own)]).encode_to_vec();
+    let read_own = Bytes::from(read_own);
     let options = &state().options;
-    let answered_us = 4 * (options.latency_us + options.disk_us);
+    let response_us = 4 * (options.latency_us + options.disk_us);
     for change in 1..=CHANGES {
         let value = Bytes::from(format!("{number} for the {change}. time"));
         let put = workload::put(&key, &value, 0).encode_to_vec();
         channel.call(Method::Put, put.into(), REQUEST_TIMEOUT, false).await?;
         if rng.chance_permille(700) {
-            let patience = Duration::from_micros(rng.below(answered_us));
+            let cancel_after = Duration::from_micros(rng.below(response_us));
             let value = format!("{number} gave up the {change}. time");
-            let _ = timeout(patience, put_ignoring_result(&channel, member, value)).await;
+            let _ = timeout(cancel_after, put_ignoring_result(&channel, member, value)).await;
         }
-        let seen = channel.call(Method::Txn, look.clone(), REQUEST_TIMEOUT, false).await?;
+        let seen = channel.call(Method::Txn, read_own.clone(), REQUEST_TIMEOUT, false).await?;
         let seen = pb::TxnResponse::decode(seen);
         let is_own = |response: &pb::ResponseOp| match &response.response {
             Some(Response::ResponseRange(own)) => {
@@ -203,12 +203,13 @@ async fn put_ignoring_result(channel: &Channel, member: usize, value: String) {
 
 /// Receives every change of every client, in order. Returns the open stream.
 async fn receive_all_events(mut stream: WatchStream) -> Result<WatchStream, ScenarioError> {
-    let mut heard: BTreeMap<(i64, Bytes), i64> = BTreeMap::new();
-    while heard.len() < WATCHES * CLIENTS || heard.values().any(|version| *version < CHANGES) {
+    let mut versions: BTreeMap<(i64, Bytes), i64> = BTreeMap::new();
+    while versions.len() < WATCHES * CLIENTS || versions.values().any(|version| *version < CHANGES)
+    {
         let Some(response) = stream.recv().await? else { return Err(CallError::Silence.into()) };
         for event in response.events {
             let kv = event.kv.unwrap_or_default();
-            let version = heard.entry((response.watch_id, kv.key.clone())).or_default();
+            let version = versions.entry((response.watch_id, kv.key.clone())).or_default();
             *version += 1;
             if *version != kv.version {
                 return Err(ScenarioError::Mismatched(format!(

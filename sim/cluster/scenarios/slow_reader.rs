@@ -84,15 +84,16 @@ async fn write_and_read_back(member: usize, step_bytes: usize) -> Result<bool, C
         channel.call(Method::Put, put.encode_to_vec().into(), REQUEST_TIMEOUT, false).await?;
         values.push(value);
     }
-    let mut heard = Vec::new();
-    while heard.len() < values.len() {
-        let told = stream.recv().await?.ok_or(CallError::Silence)?;
-        if told.compact_revision > 0 {
+    let mut received = Vec::new();
+    while received.len() < values.len() {
+        let response = stream.recv().await?.ok_or(CallError::Silence)?;
+        if response.compact_revision > 0 {
             break;
         }
-        heard.extend(told.events.into_iter().map(|event| event.kv.unwrap_or_default().value));
+        received
+            .extend(response.events.into_iter().map(|event| event.kv.unwrap_or_default().value));
     }
-    let mut is_whole = values.starts_with(&heard);
+    let mut is_whole = values.starts_with(&received);
     let all =
         pb::RangeRequest { key: key.clone(), range_end: range_end.clone(), ..Default::default() };
     let mut reads = Vec::new();

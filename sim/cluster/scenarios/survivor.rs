@@ -54,9 +54,9 @@ pub async fn force_new_cluster(state: &Rc<State>, rng: &mut Rng, client_host: us
 async fn rebuild(rng: &mut Rng, hosts: [usize; 3], revision: i64) -> CheckResult {
     let (faults, [survivor, second, third]) = (RebuildFaults::begin(rng), hosts);
     let command_line = |count: usize| {
-        let founding =
+        let bootstrap =
             InitialCluster { token: "sim", hosts: &hosts[..count], is_joined: count > 1 };
-        founding.command_line(hosts[count - 1])
+        bootstrap.command_line(hosts[count - 1])
     };
     crash(survivor, CrashKind::Power, rng);
     faults.interrupt_starts(survivor);

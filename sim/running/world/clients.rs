@@ -117,19 +117,20 @@ impl World {
 
     pub(super) fn on_deadline(&mut self, op: usize) {
         let Some(InFlightOp { token, .. }) = self.in_flight.get(&op).copied() else { return };
-        let asked = self.waiting.remove(&token);
+        let pending = self.waiting.remove(&token);
         let mut outcome = Outcome::Unknown;
         if self.options.bug == Some(HarnessMutant::LostWriteAcked) && self.ops[op].ask.is_write() {
             let revision = self.clients[self.ops[op].client].revision_seen + 1;
             outcome = Outcome::Ok { revision, answer: crate::tracing::history::OpResponse::Done };
         }
         self.complete_op(op, outcome);
-        if let Some((node, _)) = asked {
+        if let Some((node, _)) = pending {
             let token = CallId(token);
             // A server that knows the call's deadline sees it expire. Otherwise it sees the client
             // cancel.
-            let is_told = token.0.is_multiple_of(2);
-            let end = if is_told { Input::Overdue { token } } else { Input::Forget { token } };
+            let reports_deadline = token.0.is_multiple_of(2);
+            let end =
+                if reports_deadline { Input::Overdue { token } } else { Input::Forget { token } };
             self.turn(node, end);
         }
     }

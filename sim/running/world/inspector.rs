@@ -172,7 +172,7 @@ impl World {
     /// Writes, deletes or reads many keys with one request.
     fn send_bulk_request(&mut self, node: usize) {
         self.inspector.requests_sent += 1;
-        let (rng, asked) = (&mut self.inspector.rng, self.inspector.requests_sent);
+        let (rng, sent) = (&mut self.inspector.rng, self.inspector.requests_sent);
         let key = |number: u64| Bytes::from(format!("c/{number:03}"));
         let from = rng.below(BULK_KEYS);
         let range_end = key(from + rng.below(BULK_KEYS / 4));
@@ -181,7 +181,7 @@ impl World {
                 let step = rng.between(1, 5);
                 let long = if self.options.has_long_values { LONG_BYTES } else { 0 };
                 let puts = (0..rng.between(1, BULK_PUTS_MAX)).map(|at| {
-                    let value = Bytes::from(format!("many-{asked}-{at}{:>long$}", ""));
+                    let value = Bytes::from(format!("many-{sent}-{at}{:>long$}", ""));
                     Request::RequestPut(workload::put(
                         &key((from + at * step) % BULK_KEYS),
                         &value,

@@ -336,8 +336,8 @@ impl World {
         for (token, result) in outputs.replies {
             self.on_reply(node, token, result);
         }
-        for (token, pieces) in outputs.ranges {
-            self.schedule_range_chunk(node, LongRange { token, chunks: pieces, read: Vec::new() });
+        for (token, chunks) in outputs.ranges {
+            self.schedule_range_chunk(node, LongRange { token, chunks: chunks, read: Vec::new() });
         }
         for (stream, response) in outputs.watch {
             self.on_watch_response(node, stream, response);

@@ -405,8 +405,10 @@ fn run_comparison(name: &str, line: &CommandLine, args: &[String], base: Options
     };
     match line.text("report") {
         "" => print!("{}", pages.text),
-        folder => {
-            pages.write(Path::new(folder)).map_err(|e| error_exit(format!("{folder}: {e}")))?;
+        report_dir => {
+            pages
+                .write(Path::new(report_dir))
+                .map_err(|e| error_exit(format!("{report_dir}: {e}")))?;
         }
     }
     Ok(())

@@ -15,11 +15,11 @@ pub struct MarkdownReport {
 }
 
 impl MarkdownReport {
-    pub fn write(&self, folder: &Path) -> std::io::Result<()> {
-        std::fs::create_dir_all(folder)?;
-        std::fs::write(folder.join(self.file), &self.text)?;
+    pub fn write(&self, dir: &Path) -> std::io::Result<()> {
+        std::fs::create_dir_all(dir)?;
+        std::fs::write(dir.join(self.file), &self.text)?;
         for (name, svg) in &self.charts {
-            std::fs::write(folder.join(name), svg)?;
+            std::fs::write(dir.join(name), svg)?;
         }
         Ok(())
     }

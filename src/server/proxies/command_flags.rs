@@ -23,10 +23,11 @@ impl CommandFlags {
         let mut values: Vec<String> = table.iter().map(|flag| flag.default.to_owned()).collect();
         let mut args = args.iter();
         while let Some(arg) = args.next() {
-            let said = arg.strip_prefix("--").ok_or_else(|| format!("unknown argument {arg:?}"))?;
-            let (name, value) = match said.split_once('=') {
+            let flag_text =
+                arg.strip_prefix("--").ok_or_else(|| format!("unknown argument {arg:?}"))?;
+            let (name, value) = match flag_text.split_once('=') {
                 Some((name, value)) => (name, Some(value.to_owned())),
-                None => (said, None),
+                None => (flag_text, None),
             };
             let Some(index) = table.iter().position(|flag| flag.name == name) else {
                 let names = table.iter().map(|flag| flag.name);
@@ -49,8 +50,10 @@ impl CommandFlags {
                 _ => None,
             };
             if let Some(problem) = problem {
-                let said = quote(value.as_bytes());
-                return Err(format!("invalid argument {said} for \"--{name}\" flag: {problem}"));
+                let flag_text = quote(value.as_bytes());
+                return Err(format!(
+                    "invalid argument {flag_text} for \"--{name}\" flag: {problem}"
+                ));
             }
             values[index] = value;
         }
@@ -120,7 +123,7 @@ pub fn run(
     serve: impl FnOnce(CommandFlags) -> Result<(), String>,
 ) -> i32 {
     let asks_for_help = |arg: &String| arg == "--help" || arg == "-h";
-    let (arg, said) = split_subcommand(table, args);
+    let (arg, flag_text) = split_subcommand(table, args);
     match arg {
         Some("start") if !args.iter().any(asks_for_help) => {}
         Some(arg) if arg != "start" && arg != "help" => {
@@ -132,7 +135,7 @@ pub fn run(
             return 0;
         }
     }
-    match CommandFlags::parse(table, &said).and_then(serve) {
+    match CommandFlags::parse(table, &flag_text).and_then(serve) {
         Ok(()) => 0,
         Err(error) => {
             eprintln!("Error: {error}");

@@ -128,8 +128,8 @@ fn identify(wal: &mut SalvagedWal, store: &SalvagedStore<'_>) -> Option<MemberId
         .filter(|(table, _)| matches!(table, Table::Members | Table::MembersRemoved))
         .peekable();
     let own = format!("{:x}", identity.id);
-    let can_tell = store.log.points[last].has_all_tables && known.peek().is_some();
-    if !can_tell || known.any(|(_, id)| *id == own) {
+    let is_decidable = store.log.points[last].has_all_tables && known.peek().is_some();
+    if !is_decidable || known.any(|(_, id)| *id == own) {
         return Some(identity);
     }
     let what = format!("not used: it is the WAL of member {own}, which the store does not know");

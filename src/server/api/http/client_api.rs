@@ -41,8 +41,8 @@ where
     {
         return page(400, PLAIN, format!("{COMMON_NAME_IGNORED}\n"));
     }
-    let folder = config.gateway.then_some(gateway::PATH_PREFIX);
-    let redirect = paths::redirect_to_canonical(request.method(), request.uri(), folder);
+    let subtree = config.gateway.then_some(gateway::PATH_PREFIX);
+    let redirect = paths::redirect_to_canonical(request.method(), request.uri(), subtree);
     let mut response = if request.method() == HttpMethod::OPTIONS {
         Response::new(Body::empty())
     } else if let Some(redirect) = redirect {

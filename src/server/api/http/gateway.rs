@@ -101,8 +101,8 @@ pub const PATH_PREFIX: &str = "/v3/";
 /// Whether a path belongs to the gateway.
 pub fn is_gateway_path(path: &str) -> bool {
     let path = paths::without_v3beta(path);
-    let folder = path.split('/').nth(1).and_then(paths::percent_decode);
-    folder.as_deref() == Some("v3") && path.matches('/').count() > 1
+    let first_segment = path.split('/').nth(1).and_then(paths::percent_decode);
+    first_segment.as_deref() == Some("v3") && path.matches('/').count() > 1
 }
 
 /// The path without `/v3`.

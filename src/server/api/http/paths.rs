@@ -28,17 +28,17 @@ pub fn reject_invalid(uri: &Uri) -> Option<Response<Body>> {
     })
 }
 
-/// The redirect for a path that is not canonical, if one is needed. `folder` is a served directory
+/// The redirect for a path that is not canonical, if one is needed. `subtree` is a served directory
 /// with its trailing slash.
 pub fn redirect_to_canonical(
     method: &Method,
     uri: &Uri,
-    folder: Option<&str>,
+    subtree: Option<&str>,
 ) -> Option<Response<Body>> {
     let path = without_v3beta(uri.path());
     let clean = clean_path(&path);
-    let to = match folder {
-        Some(folder) if folder.strip_suffix('/') == Some(&clean) => folder.to_owned(),
+    let to = match subtree {
+        Some(subtree) if subtree.strip_suffix('/') == Some(&clean) => subtree.to_owned(),
         _ if clean != path => escape_path(&clean),
         _ => return None,
     };

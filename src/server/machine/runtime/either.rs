@@ -46,9 +46,9 @@ impl<A: CorkableStream, B: CorkableStream> AsyncWrite for Either<A, B> {
     fn poll_write_vectored(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        pieces: &[IoSlice<'_>],
+        bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        either!(self.get_mut(), stream => Pin::new(stream).poll_write_vectored(cx, pieces))
+        either!(self.get_mut(), stream => Pin::new(stream).poll_write_vectored(cx, bufs))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -68,9 +68,9 @@ impl<A: CorkableStream, B: CorkableStream> CorkableStream for Either<A, B> {
     fn poll_write_more(
         &mut self,
         cx: &mut Context<'_>,
-        pieces: &[IoSlice<'_>],
+        bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        either!(self, stream => stream.poll_write_more(cx, pieces))
+        either!(self, stream => stream.poll_write_more(cx, bufs))
     }
 
     fn push(&mut self) -> io::Result<()> {

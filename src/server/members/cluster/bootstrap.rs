@@ -364,7 +364,7 @@ fn sorted(urls: &[String]) -> Vec<String> {
 
 async fn check_versions(urls: &[String], dialer: &Dialer) -> Result<(), String> {
     const INCOMPATIBLE: &str = "incompatible with current running cluster";
-    let mut answered = false;
+    let mut has_responded = false;
     for url in urls {
         let result = time::timeout(DOWNGRADE_QUERY_TIMEOUT, dialer.get(url, "/downgrade/enabled"));
         if let Ok(Ok((200, body))) = result.await
@@ -376,7 +376,7 @@ async fn check_versions(urls: &[String], dialer: &Dialer) -> Result<(), String> 
             ));
         }
         if let Ok((200, body)) = dialer.get(url, "/version").await {
-            answered = true;
+            has_responded = true;
             let json: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
             let cluster = json.get("etcdcluster").and_then(|v| v.as_str()).unwrap_or_default();
             if norn_node::parse_version(cluster) > norn_node::parse_version(SERVER_VERSION) {
@@ -391,7 +391,7 @@ async fn check_versions(urls: &[String], dialer: &Dialer) -> Result<(), String> 
             }
         }
     }
-    match answered {
+    match has_responded {
         true => Ok(()),
         false => Err(format!(
             "{INCOMPATIBLE}: no other member reported its version ({}). At least one must be running",

@@ -171,11 +171,11 @@ mod tests {
         let at = |ms| Some(Time::from_ms(ms));
         let late = calls.add(waiter(), request_info(), at(30)).ok().unwrap();
         let early = calls.add(waiter(), request_info(), at(10)).ok().unwrap();
-        let answered = calls.add(waiter(), request_info(), at(5)).ok().unwrap();
+        let completed = calls.add(waiter(), request_info(), at(5)).ok().unwrap();
         calls.add(waiter(), request_info(), None).ok().unwrap();
-        assert!(calls.take(answered).is_some());
+        assert!(calls.take(completed).is_some());
         assert_eq!(calls.deadline(), at(10));
-        assert!(calls.is_live(early) && !calls.is_live(answered));
+        assert!(calls.is_live(early) && !calls.is_live(completed));
         assert!(calls.pop_overdue(Time::from_ms(9)).is_none());
         let overdue: Vec<CallId> =
             std::iter::from_fn(|| calls.pop_overdue(Time::from_ms(30))).collect();

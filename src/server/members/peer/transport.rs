@@ -467,7 +467,7 @@ impl Transport {
             .body(Body::Stream(body))?;
         let taken = Rc::new(Cell::new(0));
         let count = Rc::clone(&taken);
-        let (file, asked) = (file.clone(), Rc::clone(local));
+        let (file, node) = (file.clone(), Rc::clone(local));
         let feed = task::spawn_local(async move {
             if parts.send(BodyPart::Raw(first.into())).await.is_err() {
                 return;
@@ -479,7 +479,7 @@ impl Transport {
                     return;
                 }
                 count.set(at);
-                if asked.is_asked() {
+                if node.is_asked() {
                     time::sleep(SNAPSHOT_PAUSE).await;
                 }
             }
@@ -624,8 +624,8 @@ impl<L: LocalMember> StreamReader<L> {
             .add_peer_headers(dialer::request("GET", url, &path))
             .header("X-Raft-To", format!("{:x}", self.peer))
             .body(Full::default())?;
-        let asked = time::timeout(READ_TIMEOUT, sender.send_request(request)).await?;
-        let response = asked?;
+        let result = time::timeout(READ_TIMEOUT, sender.send_request(request)).await?;
+        let response = result?;
         match response.status().as_u16() {
             200 => {}
             410 => {

@@ -330,8 +330,8 @@ trait HasHeader {
 }
 
 macro_rules! headed {
-    ($($answer:ident)*) => {
-        $(impl HasHeader for pb::$answer {
+    ($($response:ident)*) => {
+        $(impl HasHeader for pb::$response {
             fn header(&self) -> Option<pb::ResponseHeader> {
                 self.header
             }

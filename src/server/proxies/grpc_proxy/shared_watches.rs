@@ -464,8 +464,8 @@ impl SharedWatches {
         };
         upstream_stream.send(&request.encode_to_vec(), false);
         loop {
-            let answer = select! {
-                answer = upstream_stream.next() => answer,
+            let received = select! {
+                received = upstream_stream.next() => received,
                 () = shared.progress_requested.notified() => {
                     let request = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
                     let request = WatchRequest { request_union: Some(request) };
@@ -473,7 +473,7 @@ impl SharedWatches {
                     continue;
                 }
             };
-            let message = match answer {
+            let message = match received {
                 Ok(Some(message)) => message,
                 Ok(None) => {
                     return WatchEnd::Failed(Status::new(

@@ -68,16 +68,20 @@ impl CollectorClient {
         request.headers_mut().extend(self.headers.clone());
         let (response, mut body) = connection.send_request(request, false).map_err(text)?;
         body.send_data(self.frame(message), true).map_err(text)?;
-        let (head, answer) = response.await.map_err(text)?.into_parts();
+        let (head, response_body) = response.await.map_err(text)?.into_parts();
         let mut status = Status::from_trailers(&head.headers);
         if status.is_none() {
-            let mut answer = answer;
-            while let Some(chunk) = answer.data().await {
+            let mut response_body = response_body;
+            while let Some(chunk) = response_body.data().await {
                 let bytes = chunk.map_err(text)?.len();
-                answer.flow_control().release_capacity(bytes).map_err(text)?;
+                response_body.flow_control().release_capacity(bytes).map_err(text)?;
             }
-            status =
-                answer.trailers().await.map_err(text)?.as_ref().and_then(Status::from_trailers);
+            status = response_body
+                .trailers()
+                .await
+                .map_err(text)?
+                .as_ref()
+                .and_then(Status::from_trailers);
         }
         match status {
             Some(status) if status.code == 0 => Ok(()),
