@@ -212,7 +212,7 @@ impl Channel {
         within: Duration,
         tells_server: bool,
     ) -> Result<Bytes, CallError> {
-        macro_rules! ask {
+        macro_rules! unary {
             ($client:ident, $call:ident) => {{
                 let message = Message::decode(body).expect("a valid request");
                 let mut request = tonic::Request::new(message);
@@ -227,23 +227,23 @@ impl Channel {
         }
         {
             match method {
-                Method::Range => ask!(KvClient, range),
-                Method::Put => ask!(KvClient, put),
-                Method::DeleteRange => ask!(KvClient, delete_range),
-                Method::Txn => ask!(KvClient, txn),
-                Method::Compact => ask!(KvClient, compact),
-                Method::LeaseGrant => ask!(LeaseClient, lease_grant),
-                Method::LeaseRevoke => ask!(LeaseClient, lease_revoke),
+                Method::Range => unary!(KvClient, range),
+                Method::Put => unary!(KvClient, put),
+                Method::DeleteRange => unary!(KvClient, delete_range),
+                Method::Txn => unary!(KvClient, txn),
+                Method::Compact => unary!(KvClient, compact),
+                Method::LeaseGrant => unary!(LeaseClient, lease_grant),
+                Method::LeaseRevoke => unary!(LeaseClient, lease_revoke),
                 Method::LeaseKeepAlive => self.keep_alive(body).await,
-                Method::Alarm => ask!(MaintenanceClient, alarm),
-                Method::Defragment => ask!(MaintenanceClient, defragment),
-                Method::Downgrade => ask!(MaintenanceClient, downgrade),
-                Method::HashKv => ask!(MaintenanceClient, hash_kv),
-                Method::MemberList => ask!(ClusterClient, member_list),
-                Method::MemberAdd => ask!(ClusterClient, member_add),
-                Method::MemberUpdate => ask!(ClusterClient, member_update),
-                Method::MemberRemove => ask!(ClusterClient, member_remove),
-                Method::MemberPromote => ask!(ClusterClient, member_promote),
+                Method::Alarm => unary!(MaintenanceClient, alarm),
+                Method::Defragment => unary!(MaintenanceClient, defragment),
+                Method::Downgrade => unary!(MaintenanceClient, downgrade),
+                Method::HashKv => unary!(MaintenanceClient, hash_kv),
+                Method::MemberList => unary!(ClusterClient, member_list),
+                Method::MemberAdd => unary!(ClusterClient, member_add),
+                Method::MemberUpdate => unary!(ClusterClient, member_update),
+                Method::MemberRemove => unary!(ClusterClient, member_remove),
+                Method::MemberPromote => unary!(ClusterClient, member_promote),
                 other => panic!("no client sends {other:?}"),
             }
         }

@@ -80,7 +80,7 @@ impl Network {
             && self.rng.chance_permille(self.late_reply_permille)
         {
             // Other late replies are limited to half an election timeout. Later ones would keep a
-            // leader in office that nobody follows, and its lease responses are not confirmed by a
+            // leader without followers in office, and its lease responses are not confirmed by a
             // quorum.
             let is_vote = matches!(message.kind, MessageKind::VoteResp | MessageKind::PreVoteResp);
             let late_us = if is_vote { 2_000_000 } else { self.election_us / 2 };

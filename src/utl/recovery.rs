@@ -164,7 +164,7 @@ impl RecoveryPlan<'_> {
 
     fn describe(&self, loss: &DataLoss) -> String {
         let path = self.best.path.display();
-        let mut text = format!("\n{path} loses least. ");
+        let mut text = format!("\n{path} is the most recent copy. ");
         if let Some(report) = &self.salvage_report {
             text += &format!("It is damaged, and is salvaged.\n{report}");
         }

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! .ci/control-plane                                        # finds the programs, and makes a network for itself
-//! .ci/control-plane --nodes 600 --count 2000               # the store's requests and CPU time for 600 nodes and 2000 pods
+//! .ci/control-plane --nodes 600 --count 2000               # counts requests and CPU time
 //! .ci/control-plane --server target/etcd-tools/etcd --ctl target/etcd-tools/etcdctl --utl target/etcd-tools/etcdutl
 //! ```
 //!

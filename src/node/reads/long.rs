@@ -27,8 +27,8 @@ pub(crate) const RECORDS_PER_STEP: usize = 200;
 /// error.
 const COMPACTION_WAIT_MS_MAX: u64 = 600_000;
 
-/// Guards for the long responses that were being read when an image was taken. A host that resumes the
-/// image must drop each at the point where it was dropped in the recording.
+/// Guards for the long responses that were being read when an image was taken. A host that resumes
+/// the image must drop each at the point where it was dropped in the recording.
 pub type ReaderGuards = BTreeMap<CallId, Arc<()>>;
 
 /// Long responses that are being read. They hold back compactions.

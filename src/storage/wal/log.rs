@@ -273,8 +273,8 @@ impl Wal {
         Ok(segments)
     }
 
-    /// Emits one write, and a sync if one is requested or the segment has become full (then also the
-    /// new segment).
+    /// Emits one write, and a sync if requested or if the segment is full. A full segment also
+    /// starts a new one.
     pub fn append(&mut self, save: &Save<'_>, ops: &mut Vec<DiskOp>) {
         if let Some(snapshot) = &save.snapshot {
             self.encoder.snapshot(snapshot);

@@ -3,7 +3,8 @@
 //! ```text
 //!   message    u64 length, raftpb.Message                               length big endian
 //!   msgapp     0                                                        keep-alive
-//!              1, u64 count, count x (u64 length, raftpb.Entry), u64 commit    continues the previous one
+//!              1, u64 count, count x (u64 length, raftpb.Entry), u64 commit
+//!                                                                       continues the last append
 //!              2, u64 length, raftpb.Message                            anything else
 //! ```
 
