@@ -337,7 +337,7 @@ impl World {
             self.on_reply(node, token, result);
         }
         for (token, chunks) in outputs.ranges {
-            self.schedule_range_chunk(node, LongRange { token, chunks: chunks, read: Vec::new() });
+            self.schedule_range_chunk(node, LongRange { token, chunks, read: Vec::new() });
         }
         for (stream, response) in outputs.watch {
             self.on_watch_response(node, stream, response);
