@@ -90,7 +90,7 @@ impl ReadQueue {
         let retry_at = now + RETRY_MS;
         match &mut self.round {
             Some(round) => {
-                assert!(!round.contexts.contains(&context), "{context:?} is asked for twice");
+                assert!(!round.contexts.contains(&context), "{context:?} was requested twice");
                 round.contexts.push(context);
                 round.retry_at = retry_at;
             }

@@ -263,7 +263,7 @@ mod tests {
     proptest! {
         /// Differential test against another HPACK encoder.
         #[test]
-        fn what_others_encode_is_read(blocks in prop::collection::vec(prop::collection::vec(field(), 0..9), 1..20)) {
+        fn decodes_what_another_hpack_encoder_writes(blocks in prop::collection::vec(prop::collection::vec(field(), 0..9), 1..20)) {
             let (mut encoder, mut decoder) = (loona_hpack::Encoder::new(), Decoder::default());
             for fields in blocks {
                 let block = encoder.encode(fields.iter().map(|(name, value)| (&name[..], &value[..])));

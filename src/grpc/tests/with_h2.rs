@@ -198,7 +198,7 @@ fn call_strategy() -> impl Strategy<Value = CallSpec> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 60, max_shrink_iters: 12, failure_persistence: None, ..ProptestConfig::default() })]
     #[test]
-    fn every_call_is_answered(
+    fn every_call_gets_a_response(
         calls in prop::collection::vec(call_strategy(), 1..30),
         pipe in prop_oneof![1..50_usize, 1_000..100_000_usize],
         read_max in prop_oneof![1..20_usize, 1_000..70_000_usize],

@@ -6,7 +6,7 @@ mod runner;
 use std::path::Path;
 
 #[test]
-fn every_script_prints_what_it_expects() {
+fn scripts_print_their_expected_output() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata");
     let files = runner::find_scripts(&dir).expect("testdata can be read");
     assert!(files.len() >= 14, "only {} scripts found", files.len());
