@@ -73,7 +73,7 @@ impl ReadQueue {
 
     /// Whether to request a round: a new one, or a retry of the current one. `is_needed` forces a
     /// new one even without a read. The caller must then register a new context with
-    /// [`Reads::asked`].
+    /// [`ReadQueue::register_request`].
     pub(crate) fn wants_round(&self, now: Time, is_needed: bool) -> bool {
         match &self.round {
             Some(round) => now >= round.retry_at,

@@ -65,10 +65,10 @@ impl ReloadingKeyPair {
         ReloadingKeyPair { pair: pair.clone(), last: Mutex::new(None) }
     }
 
-    /// Like [`Pair::read`], but parses the files only when they have changed.
+    /// Like [`KeyPairPaths::read`], but parses the files only when they have changed.
     ///
     /// # Errors
-    /// The same as for [`Pair::read`].
+    /// The same as for [`KeyPairPaths::read`].
     pub fn read(&self) -> Result<Arc<SingleCertAndKey>, String> {
         let files = [read(&self.pair.cert)?, read(&self.pair.key)?];
         // The value is replaced as a whole, so it is valid even after a panic of another thread.

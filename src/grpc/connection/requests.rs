@@ -27,7 +27,7 @@ pub struct PartialHeaderBlock {
 pub enum Inbound {
     /// The next chunk of the body.
     Data(Bytes),
-    /// No data is available. [`Change::Readable`] signals when there is more.
+    /// No data is available. [`StreamEvent::Readable`] signals when there is more.
     #[doc(alias = "Pending")]
     Later,
     /// The client has sent everything.

@@ -116,8 +116,8 @@ impl Connection {
         self.reset_streams.push_back(id);
     }
 
-    /// Whether data on this stream would be sent at once. If not, [`Change::Writable`] signals when
-    /// to try again. `None` if the stream is closed.
+    /// Whether data on this stream would be sent at once. If not, [`StreamEvent::Writable`] signals
+    /// when to try again. `None` if the stream is closed.
     pub fn has_send_capacity(&mut self, id: u32) -> Option<bool> {
         let is_free = self.send_window.available() > 0 && self.output.len() < OUTPUT_BYTES_MAX;
         let stream = self.streams.get_mut(&id)?;

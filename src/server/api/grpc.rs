@@ -53,7 +53,8 @@ pub fn has_grpc_content_type(metadata: &impl Metadata) -> bool {
     metadata.value("content-type").is_some_and(|value| value.starts_with(b"application/grpc"))
 }
 
-/// Serves one gRPC request. The common unary case needs no task: [`Answer`] sends its response.
+/// Serves one gRPC request. The common unary case needs no task: [`UnaryResponder`] sends its
+/// response.
 pub fn accept(
     core: &Rc<Core>,
     request: http2_stream::Request,

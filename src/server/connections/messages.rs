@@ -66,7 +66,7 @@ pub enum ConnectionCommand {
     Leave,
     /// Migrate the connection back to the node thread.
     Return,
-    /// The reply to [`News::MayRead`].
+    /// The reply to [`ConnectionEvent::MayRead`].
     Reads {
         round: u64,
         allowed: BarrierResult,

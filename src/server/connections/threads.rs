@@ -2,7 +2,7 @@
 //!
 //! Every connection starts on the node thread, so that a lone client waits for no other thread.
 //! While that thread is saturated, active connections migrate to I/O threads, a quarter at a time.
-//! Their requests come back in batches (see [`super::letters`]). When the load drops, the
+//! Their requests come back in batches (see [`super::messages`]). When the load drops, the
 //! connections migrate back.
 
 pub mod io_thread;
@@ -51,7 +51,7 @@ pub trait ReadService {
     fn node(&self) -> Option<Arc<SharedNode>>;
 
     /// Runs a read barrier for the requests received so far, and calls `then` with the result: see
-    /// [`MayRead`].
+    /// [`BarrierResult`].
     #[doc(alias = "read_barrier")]
     fn may_read(self: Rc<Self>, then: Box<dyn FnOnce(BarrierResult)>);
 

@@ -38,7 +38,7 @@ const IO_SLICES_MAX: usize = 256;
 pub(super) struct FileWriter {
     root: Arc<SharedDisk>,
     files: HashMap<FileName, OpenFile>,
-    /// The value of [`Root::names`] for which the handles are valid.
+    /// The value of [`SharedDisk::namespace_version`] for which the handles are valid.
     namespace_version: u64,
     /// Whether the current batch is of the bulk queue, which no client waits for.
     is_bulk: bool,
