@@ -131,7 +131,7 @@ fn cpu_us() -> u64 {
 fn summarize(report: &Report) -> CaseResult {
     let seed = report.options.seed;
     let mut text = format!(
-        "seed {seed}: trace {:016x}, {} members, {:.0} s, {} operations ({} unknown), revision {}, {} terms, {:?}, \
+        "seed {seed}: trace {:016x}, {} members, {:.0} s, {} operations ({} unknown), revision {}, {} terms, {}, \
          {} hashes compared{}{}\n",
         report.trace_hash,
         report.options.nodes,

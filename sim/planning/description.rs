@@ -49,7 +49,7 @@ impl Display for CaseDescription<'_> {
             f,
             "members",
             &format!(
-                "{}, {} apart, with disks that sync in {}; an election after {} of silence",
+                "{}; network latency {}, fsync {}, election timeout {}",
                 o.nodes,
                 Micros(o.latency_us),
                 Micros(o.disk_us),
@@ -70,7 +70,7 @@ impl Display for CaseDescription<'_> {
             ),
         )?;
         line(f, "operations", &format_shares(&CALLS, &o.weights))?;
-        line(f, "stories", &format_shares(&WORKLOADS, &o.stories))?;
+        line(f, "workloads", &format_shares(&WORKLOADS, &o.stories))?;
         let faults = describe_faults(options, self.0.tier);
         let (first, others) = faults.split_first().map_or(("none", &[][..]), |(a, b)| (a, b));
         line(f, "faults", first)?;
@@ -97,7 +97,7 @@ fn describe_faults(o: &Options, tier: Tier) -> Vec<String> {
     let hard = &o.hardships;
     let whole_servers = [
         ("a peer stream is corrupted", hard.nonsense_every_us),
-        ("all members are restarted, one after the other", hard.rolling_every_us),
+        ("a rolling restart", hard.rolling_every_us),
         ("a long process pause", hard.long_pause_every_us),
         ("some links become slow", hard.slow_links_every_us),
         ("some links are throttled", hard.narrow_links_every_us),

@@ -108,9 +108,9 @@ impl Status {
     }
 }
 
-/// Matches grpc-go's format.
 impl std::error::Error for Status {}
 
+/// Matches grpc-go's format.
 impl fmt::Display for Status {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "rpc error: code = {:?} desc = {}", self.code, self.message)

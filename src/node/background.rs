@@ -204,7 +204,7 @@ impl BackgroundTasks {
     /// be removed. An index image is only valid if no revision is removed before its checkpoint.
     /// The same holds for `.live` files already written for a checkpoint, which would have to be
     /// rewritten.
-    pub(crate) fn compaction_due<R: Reader>(
+    pub(crate) fn next_compaction_step_at<R: Reader>(
         &self,
         turn: &Turn,
         state: &State<R>,

@@ -432,14 +432,14 @@ impl<R: Reader> Node<R> {
         }
     }
 
-    fn compaction_due(&self) -> Option<Time> {
+    fn next_compaction_step_at(&self) -> Option<Time> {
         let Node { turn, state, calls, long_ranges, snapshots, tasks: upkeep, .. } = self;
-        upkeep.compaction_due(turn, state, &snapshots.exports, &calls.hashes, long_ranges)
+        upkeep.next_compaction_step_at(turn, state, &snapshots.exports, &calls.hashes, long_ranges)
     }
 
     /// Removes compacted revisions.
     fn compact(&mut self) {
-        if self.compaction_due().is_some_and(|due| due <= self.turn.now) {
+        if self.next_compaction_step_at().is_some_and(|due| due <= self.turn.now) {
             let Node { turn, log, state, tasks: upkeep, .. } = self;
             upkeep.compaction.step(turn, &mut log.work, state);
         }
@@ -457,7 +457,7 @@ impl<R: Reader> Node<R> {
             return turn.now;
         }
         let due = [
-            self.compaction_due(),
+            self.next_compaction_step_at(),
             self.calls.hashes.due(turn),
             snapshots.exports.due(turn),
             snapshots.replacement_due(turn, work),

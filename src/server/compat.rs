@@ -1419,3 +1419,11 @@ impl crate::metrics::NetworkMetrics {
         self.snapshot_receive_started(from);
     }
 }
+
+#[doc(hidden)]
+impl crate::members::core::pending_calls::PendingCalls {
+    #[deprecated(note = "renamed to `into_waiters`")]
+    pub fn into_callers(self) -> impl Iterator<Item = crate::members::core::pending_calls::Waiter> {
+        self.into_waiters()
+    }
+}

@@ -2,7 +2,7 @@
 
 use norn_go as go;
 use norn_server::config::file::{self as config_file, ConfigFileError};
-use norn_server::config::flags::{self, FlagError, FlagsError};
+use norn_server::config::flags::{self, FlagsError, ParseArgsError};
 use norn_server::config::removed_flags::removed_flag_advice;
 use norn_server::config::{ServerConfig, default_host};
 use norn_server::log::{Level, Log, LogError, Value};
@@ -57,13 +57,13 @@ fn run(all: &[String], variables: Vec<(String, String)>) -> ProcessExit {
     }
     let values = match flags::parse_args(&all[1..], variables) {
         Ok(values) => values,
-        Err(FlagError::Invalid(FlagsError::Usage(text))) => return usage_error(&text, None),
-        Err(FlagError::Invalid(FlagsError::Help)) => {
+        Err(ParseArgsError::Invalid(FlagsError::Usage(text))) => return usage_error(&text, None),
+        Err(ParseArgsError::Invalid(FlagsError::Help)) => {
             print!("{}", flags::usage());
             return ProcessExit::Code(0);
         }
-        Err(FlagError::Invalid(flags_error)) => return log_flags_error(&flags_error, all),
-        Err(ref error @ FlagError::Unknown { ref name }) => {
+        Err(ParseArgsError::Invalid(flags_error)) => return log_flags_error(&flags_error, all),
+        Err(ref error @ ParseArgsError::Unknown { ref name }) => {
             let suggestion = || flags::nearest(name).map(|flag| format!("Did you mean --{flag}?"));
             return usage_error(&error.to_string(), removed_flag_advice(name).or_else(suggestion));
         }

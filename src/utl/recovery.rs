@@ -176,8 +176,8 @@ impl RecoveryPlan<'_> {
                     .to_owned()
             }
             DataLoss::Possible(gone) => format!(
-                "Writes may be lost: {} could acknowledge them without the others. \
-                 Name their directories, too, if anything of them is left.\n",
+                "Writes may be lost: {} formed a quorum without these copies. \
+                 Also pass their data directories, if they still exist.\n",
                 gone.join(" and ")
             ),
             DataLoss::SinceSnapshot => {

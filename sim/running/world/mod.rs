@@ -242,7 +242,9 @@ pub struct Counts {
     pub messages: u64,
     pub full_disks: u64,
     pub flipped_bits: u64,
+    /// Injected read errors.
     pub unread: u64,
+    /// Misdirected writes.
     pub strays: u64,
     pub refused: u64,
     pub joins: u64,
@@ -252,6 +254,34 @@ pub struct Counts {
     pub images: u64,
     /// Watch responses that arrived in fragments.
     pub pieces: u64,
+}
+
+/// Lists the counts that are not zero.
+impl std::fmt::Display for Counts {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} events", self.events)?;
+        let counts = [
+            (self.turns, "turns"),
+            (self.messages, "messages"),
+            (self.faults as u64, "faults"),
+            (self.crashes, "crashes"),
+            (self.boot_crashes, "crashes during startup"),
+            (self.partitions, "partitions"),
+            (self.failed_syncs, "failed fsyncs"),
+            (self.unread, "failed reads"),
+            (self.strays, "misdirected writes"),
+            (self.full_disks, "full disks"),
+            (self.flipped_bits, "flipped bits"),
+            (self.refused, "refused starts"),
+            (self.snapshots, "snapshots"),
+            (self.joins, "members added"),
+            (self.leaves, "members removed"),
+            (self.images, "resumptions from an image"),
+            (self.pieces, "fragmented watch responses"),
+        ];
+        let mut occurred = counts.iter().filter(|(count, _)| *count > 0);
+        occurred.try_for_each(|(count, name)| write!(f, ", {count} {name}"))
+    }
 }
 
 pub struct World {

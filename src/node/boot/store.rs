@@ -208,10 +208,7 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
     /// copies this file would forever save the data as of the takeover.
     fn retire_database(&mut self, index: u64, applied: u64) -> Result<(), BootError> {
         let (prefix, text) = match index >= applied {
-            true => (
-                TAKEN_OVER_DB_PREFIX,
-                "etcd's database is taken over: nothing needs to be done, and the old file may be removed",
-            ),
+            true => (TAKEN_OVER_DB_PREFIX, "imported etcd's database; the old file can be removed"),
             false => (
                 UNUSED_DB_PREFIX,
                 "this database is older than the member's data, and is NOT used; to go back to a backup, run nornutl snapshot restore",

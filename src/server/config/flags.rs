@@ -94,15 +94,19 @@ impl FlagValues {
 }
 
 /// A reason to end the process before the server starts.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FlagsError {
     /// A text for stderr, followed by the usage. The exit code is 2.
+    #[error("{0}")]
     Usage(String),
     /// The user asked for help.
+    #[error("flag: help requested")]
     Help,
     /// A log line `failed to verify flags` with this text. The exit code is 1.
+    #[error("{0}")]
     Verify(String),
     /// An environment variable that a flag shadows, for a fatal log line. The exit code is 1.
+    #[error("environment variable {0} conflicts with its flag")]
     Conflict(String),
 }
 
@@ -128,20 +132,20 @@ pub fn parse(
     env: impl IntoIterator<Item = (String, String)>,
 ) -> Result<FlagValues, FlagsError> {
     parse_args(args, env).map_err(|error| match error {
-        FlagError::Unknown { .. } => FlagsError::Usage(error.to_string()),
-        FlagError::Invalid(refusal) => refusal,
+        ParseArgsError::Unknown { .. } => FlagsError::Usage(error.to_string()),
+        ParseArgsError::Invalid(refusal) => refusal,
     })
 }
 
 /// Why [`parse_args`] returned no values.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
-pub enum FlagError {
+pub enum ParseArgsError {
     /// There is no flag with this name. The message is that of Go's `flag` package.
     #[error("flag provided but not defined: -{name}")]
     Unknown { name: String },
     /// Any other reason.
-    #[error("{0:?}")]
+    #[error(transparent)]
     Invalid(FlagsError),
 }
 
@@ -149,30 +153,32 @@ pub enum FlagError {
 pub fn parse_args(
     args: &[String],
     env: impl IntoIterator<Item = (String, String)>,
-) -> Result<FlagValues, FlagError> {
+) -> Result<FlagValues, ParseArgsError> {
     let mut values = FlagValues::default();
     let mut rest = args.iter();
     while let Some(arg) = rest.next() {
         let Some(body) = arg.strip_prefix("--").or_else(|| arg.strip_prefix('-')) else {
-            return Err(FlagError::Invalid(FlagsError::Verify(format!(
+            return Err(ParseArgsError::Invalid(FlagsError::Verify(format!(
                 "\"{arg}\" is not a valid flag"
             ))));
         };
         if body.is_empty() || body.starts_with('-') || body.starts_with('=') {
-            return Err(FlagError::Invalid(FlagsError::Usage(format!("bad flag syntax: {arg}"))));
+            return Err(ParseArgsError::Invalid(FlagsError::Usage(format!(
+                "bad flag syntax: {arg}"
+            ))));
         }
         let (name, inline) = match body.split_once('=') {
             Some((name, value)) => (name, Some(value.to_owned())),
             None => (body, None),
         };
         if name == "help" || name == "h" {
-            return Err(FlagError::Invalid(FlagsError::Help));
+            return Err(ParseArgsError::Invalid(FlagsError::Help));
         }
         if IGNORED.contains(&name) {
             continue;
         }
         let Some(flag) = find(name) else {
-            return Err(FlagError::Unknown { name: name.to_owned() });
+            return Err(ParseArgsError::Unknown { name: name.to_owned() });
         };
         let value = match (flag.kind, inline) {
             (_, Some(value)) => value,
@@ -180,7 +186,7 @@ pub fn parse_args(
             (_, None) => match rest.next() {
                 Some(value) => value.clone(),
                 None => {
-                    return Err(FlagError::Invalid(FlagsError::Usage(format!(
+                    return Err(ParseArgsError::Invalid(FlagsError::Usage(format!(
                         "flag needs an argument: -{name}"
                     ))));
                 }
@@ -192,7 +198,7 @@ pub fn parse_args(
                 FlagKind::Bool => format!("invalid boolean value {quoted} for -{name}: {reason}"),
                 _ => format!("invalid value {quoted} for flag -{name}: {reason}"),
             };
-            return Err(FlagError::Invalid(FlagsError::Usage(text)));
+            return Err(ParseArgsError::Invalid(FlagsError::Usage(text)));
         }
         values.set(flag, value);
     }
@@ -210,7 +216,7 @@ pub fn parse_args(
         return Ok(values);
     }
     for (variable, value) in env {
-        read_variable(&mut values, &variable, value).map_err(FlagError::Invalid)?;
+        read_variable(&mut values, &variable, value).map_err(ParseArgsError::Invalid)?;
     }
     Ok(values)
 }

@@ -93,6 +93,7 @@ pub enum ConnectionEvent {
         stream: u32,
         head: Arc<RequestHead>,
         data: Bytes,
+        /// Whether `data` ends the request body.
         is_read: bool,
     },
     /// More of a request body. `is_read` marks its end.

@@ -125,15 +125,8 @@ impl PendingCalls {
 
     /// Removes all calls. The sequence counter is kept so that no call ID is reused.
     pub fn take_all(&mut self) -> PendingCalls {
-        let tokens = self.last_sequence;
-        std::mem::replace(self, PendingCalls { last_sequence: tokens, ..PendingCalls::default() })
-    }
-
-    /// The old name of [`into_waiters`](Self::into_waiters), for programs that were written for
-    /// earlier versions.
-    #[doc(hidden)]
-    pub fn into_callers(self) -> impl Iterator<Item = Waiter> {
-        self.into_waiters()
+        let last_sequence = self.last_sequence;
+        std::mem::replace(self, PendingCalls { last_sequence, ..PendingCalls::default() })
     }
 
     pub fn into_waiters(self) -> impl Iterator<Item = Waiter> {
