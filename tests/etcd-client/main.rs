@@ -66,7 +66,7 @@ async fn connect(endpoints: &[String]) -> Client {
     Client::connect(endpoints, None).await.expect("a connection")
 }
 
-fn refused<T>(response: Result<T, Error>) -> (tonic::Code, String) {
+fn expect_status<T>(response: Result<T, Error>) -> (tonic::Code, String) {
     match response {
         Err(Error::GRpcStatus(status)) => (status.code(), status.message().to_owned()),
         Err(other) => panic!("{other}"),
