@@ -199,11 +199,16 @@ impl Environment for SeededEnvironment {
         if let Err(failure) = recordings::check_line(host, line) {
             self.state.fail(failure);
         }
-        if line.contains("raising the alarm CORRUPT")
-            && self.state.counts.borrow().flipped_bits == 0
-        {
-            let detail = format!("n{}: {line}", host + 1);
-            self.state.fail(Failure::new("Only corrupt data raises the CORRUPT alarm.", detail));
+        // These reactions to corruption would hide a bug that merely looks like it.
+        const NEED_CORRUPTION: [(&str, &str); 2] = [
+            ("raising the alarm CORRUPT", "Only corrupt data raises the CORRUPT alarm."),
+            ("a snapshot for a repair", "Only a corrupt disk needs a repair from a peer."),
+        ];
+        let is_intact = self.state.counts.borrow().flipped_bits == 0;
+        for (message, invariant) in NEED_CORRUPTION {
+            if is_intact && line.contains(message) {
+                self.state.fail(Failure::new(invariant, format!("n{}: {line}", host + 1)));
+            }
         }
         self.state.record_with_detail(EventKind::Log { node: host }, || line.to_owned());
         self.state.push_log_line(host, line);
