@@ -37,4 +37,4 @@ pub use turn::{NodeStatus, TurnInput, TurnObserver, TurnOutcome};
 pub use compat::*;
 
 /// The format version. A recording with another version needs the build that made it.
-pub const VERSION: u32 = 3;
+pub const VERSION: u32 = 2;

@@ -185,7 +185,7 @@ impl<R: Reader> Node<R> {
         if !from.is_empty() {
             return Err(DecodeError(format!("{} trailing bytes after the image", from.len())));
         }
-        let node = Node {
+        let mut node = Node {
             turn: Turn {
                 config,
                 now,
@@ -249,6 +249,7 @@ impl<R: Reader> Node<R> {
             },
             has_pending_ready: false,
         };
+        node.log.raft.mute_stale_acks();
         Ok((node, readers))
     }
 }

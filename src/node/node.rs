@@ -252,7 +252,7 @@ impl<R: Reader> Node<R> {
     }
 
     fn handle_ready(&mut self, mut ready: RaftReady) {
-        for line in self.log.raft.drain_log_without_stale_acks() {
+        for line in self.log.raft.drain_log() {
             self.turn.emit(NodeEvent::Raft(line));
         }
         if let Some(soft) = ready.soft_state {

@@ -50,8 +50,8 @@ const LINES_MAX: usize = 65_536;
 pub(crate) struct LogSink {
     threshold: LogLevel,
     lines: Vec<LogLine>,
-    /// Positions in `lines` of those about stale storage acknowledgements, ascending.
-    stale_acks: Vec<usize>,
+    /// Not part of an image: the application sets it again after decoding one.
+    pub(crate) mutes_stale_acks: bool,
 }
 
 impl LogSink {
@@ -71,23 +71,12 @@ impl LogSink {
 
     /// Logs that storage acknowledged an entry that is stable already.
     pub(crate) fn push_stale_ack(&mut self, text: std::fmt::Arguments<'_>) {
-        if self.accepts(LogLevel::Info) {
-            self.stale_acks.push(self.lines.len());
+        if self.accepts(LogLevel::Info) && !self.mutes_stale_acks {
             self.push(LogLevel::Info, text.to_string());
         }
     }
 
-    pub(crate) fn drain_without_stale_acks(&mut self) -> Vec<LogLine> {
-        let stale_acks = std::mem::take(&mut self.stale_acks);
-        let lines = self.drain().into_iter().enumerate();
-        lines
-            .filter(|(at, _)| stale_acks.binary_search(at).is_err())
-            .map(|(_, line)| line)
-            .collect()
-    }
-
     pub(crate) fn drain(&mut self) -> Vec<LogLine> {
-        self.stale_acks.clear();
         std::mem::take(&mut self.lines)
     }
 }
@@ -111,4 +100,4 @@ norn_words::variants! { LogLevel:
     4 Off;
 }
 norn_words::fields! { LogLine { level, text } }
-norn_words::fields! { LogSink { threshold, lines, stale_acks } }
+norn_words::fields! { LogSink { threshold, lines } else { mutes_stale_acks = false } }

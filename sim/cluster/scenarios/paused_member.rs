@@ -38,7 +38,7 @@ pub async fn write_to_paused_member(state: &Rc<State>, client_host: usize) {
         if let Ok(Err(broken)) = pending.await
             && broken.is_timeout()
         {
-            let detail = format!("n{} stood still for {PAUSE_DURATION:?}: {broken:?}", node + 1);
+            let detail = format!("n{} was paused for {PAUSE_DURATION:?}: {broken:?}", node + 1);
             fail("A write queued in a paused member completes.", detail);
         }
     })

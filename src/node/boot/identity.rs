@@ -160,8 +160,11 @@ fn new_raft(
     applied: Index,
     storage: MemStorage,
 ) -> Result<RawNode, BootError> {
-    RawNode::with_log_level(config.raft_config(id, applied), storage, LogLevel::Info)
-        .map_err(|error| BootError(error.to_string()))
+    let mut raft =
+        RawNode::with_log_level(config.raft_config(id, applied), storage, LogLevel::Info)
+            .map_err(|error| BootError(error.to_string()))?;
+    raft.mute_stale_acks();
+    Ok(raft)
 }
 
 fn wal_metadata(node_id: u64, cluster_id: u64) -> Bytes {
