@@ -82,7 +82,8 @@ fn membership_corrections_are_logged() {
     let events = &world.nodes[&FIRST].outputs.events;
     let corrected = events.iter().filter(|event| match event {
         NodeEvent::Log { text, fields, .. } => {
-            text.contains("corrected") && fields.iter().any(|(_, value)| value.contains("learner"))
+            text.contains("correcting it")
+                && fields.iter().any(|(_, value)| value.contains("learner"))
         }
         _ => false,
     });
