@@ -38,7 +38,7 @@ fn unknown_flag_exits_2_and_is_named() {
 
 #[test]
 fn flags_that_were_removed_are_unknown() {
-    for flag in ["enable-v2", "proxy", "experimental-corrupt-check-time", "debug", "discovery"] {
+    for flag in ["enable-v2", "proxy", "experimental-enable-v2v3", "debug", "discovery"] {
         let output = run(Command::new(server_path()).arg(format!("--{flag}=x")), TIMEOUT);
         assert_exits(&output, 2, &format!("flag provided but not defined: -{flag}"));
     }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use norn_go::parse_duration_ns;
 use serde_json::{Map, Value};
 
-use super::flags::{Flag, FlagKind, FlagValues, find};
+use super::flags::{DeprecatedFlag, Flag, FlagKind, FlagValues, KnownFlag, find};
 use norn_go::urls as url;
 
 #[doc(hidden)]
@@ -131,6 +131,7 @@ pub fn read(yaml: &str) -> Result<FlagValues, ConfigFileError> {
         Value::Object(fields) => read_fields(&mut values, fields)?,
         other => return Err(type_mismatch(kind_of(&other), "value", "embed.configYAML")),
     }
+    values.apply_deprecated();
     Ok(values)
 }
 
@@ -179,9 +180,8 @@ fn read_fields(values: &mut FlagValues, fields: Map<String, Value>) -> Result<()
             true => "configYAML.configJSON",
             false => "configYAML.Config",
         };
-        if let Some(flag) =
-            find(&key).filter(|flag| !matches!(flag.name, "config-file" | "version"))
-        {
+        let known = KnownFlag::find(&key, DeprecatedFlag::find_with_successor);
+        if let Some(flag) = known.filter(|_| !matches!(&*key, "config-file" | "version")) {
             set_flag(values, flag, &format!("{owner}.{key}"), &value)?;
         }
     }
@@ -210,7 +210,7 @@ fn read_section(
         let key = key.to_ascii_lowercase();
         let known = SECTIONS.iter().find(|(s, k, _)| *s == section && *k == key);
         if let Some(flag) = known.and_then(|(_, _, flag)| find(flag)) {
-            set_flag(values, flag, &format!("{of}.{path}.{key}"), &value)?;
+            set_flag(values, KnownFlag::Current(flag), &format!("{of}.{path}.{key}"), &value)?;
         }
     }
     Ok(())
@@ -218,10 +218,11 @@ fn read_section(
 
 fn set_flag(
     values: &mut FlagValues,
-    flag: &'static Flag,
+    known: KnownFlag,
     path: &str,
     value: &Value,
 ) -> Result<(), ConfigFileError> {
+    let flag = known.flag();
     let wrong =
         |what: String| Err(type_mismatch(&what, &format!("struct field {path}"), go_type(flag)));
     let text = match (value, flag.kind) {
@@ -247,6 +248,8 @@ fn set_flag(
                 None => return wrong(format!("number {number}")),
             }
         }
+        // Without quotes, YAML reads a version as a number.
+        (Value::Number(number), _) if flag.name == "max-cluster-version" => number.to_string(),
         // etcd refuses the next two forms. We accept them, because they can mean only one thing.
         (Value::String(text), FlagKind::Duration) if parse_duration_ns(text).is_some() => {
             text.clone()
@@ -263,7 +266,7 @@ fn set_flag(
         (other, _) => return wrong(kind_of(other).to_owned()),
     };
     check(flag, &text)?;
-    values.set(flag, text);
+    known.set(values, text);
     Ok(())
 }
 
@@ -280,6 +283,11 @@ fn check(flag: &Flag, text: &str) -> Result<(), ConfigFileError> {
     let checked = match flag.kind {
         FlagKind::Urls => urls.try_for_each(url::check),
         FlagKind::Origins => urls.filter(|url| *url != "*").try_for_each(url::check),
+        FlagKind::Enum(allowed)
+            if !allowed.contains(&text) && flag.name == "max-cluster-version" =>
+        {
+            Err(format!("invalid value {text:?}"))
+        }
         FlagKind::Enum(allowed)
             if !allowed.contains(&text) && flag.name == "initial-cluster-state" =>
         {

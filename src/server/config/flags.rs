@@ -3,11 +3,14 @@
 //! Parsing gives every flag a well-formed string value. [`config`](super) checks that the values
 //! are consistent.
 
+mod deprecated;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use norn_go::{parse_bool, parse_duration_ns, parse_int, parse_uint, quote};
 
+pub(super) use self::deprecated::DeprecatedFlag;
 use super::flag_defaults::IGNORED;
 pub(crate) use super::flag_defaults::flag;
 pub use super::flag_defaults::{FLAGS, Flag, FlagKind, GATES};
@@ -25,6 +28,9 @@ pub struct FlagValues {
     explicit: BTreeMap<&'static str, ()>,
     /// Whether the values come from a configuration file.
     pub is_file: bool,
+    /// Deprecated flags and their values, by name, until their successors are known.
+    deprecated: BTreeMap<&'static str, (DeprecatedFlag, String)>,
+    deprecation_warnings: Vec<String>,
 }
 
 impl FlagValues {
@@ -55,6 +61,24 @@ impl FlagValues {
             value = format!("{before},{value}");
         }
         self.set.insert(flag.name, value);
+    }
+
+    pub(super) fn set_deprecated(&mut self, old: DeprecatedFlag, value: String) {
+        self.explicit.insert(old.flag.name, ());
+        self.deprecated.insert(old.flag.name, (old, value));
+    }
+
+    /// Passes the values of deprecated flags on to their successors. Called last, because a
+    /// successor that is set takes precedence.
+    pub(super) fn apply_deprecated(&mut self) {
+        for (old, value) in std::mem::take(&mut self.deprecated).into_values() {
+            let warning = old.apply(self, &value);
+            self.deprecation_warnings.push(warning);
+        }
+    }
+
+    pub(super) fn deprecation_warnings(&self) -> &[String] {
+        &self.deprecation_warnings
     }
 
     pub fn is_set(&self, name: &str) -> bool {
@@ -126,6 +150,38 @@ pub fn find(name: &str) -> Option<&'static Flag> {
     FLAGS.iter().find(|flag| flag.name == name)
 }
 
+/// A flag under its current name or a deprecated one.
+#[derive(Clone, Copy)]
+pub(super) enum KnownFlag {
+    Current(&'static Flag),
+    Deprecated(DeprecatedFlag),
+}
+
+impl KnownFlag {
+    pub(super) fn find(
+        name: &str,
+        find_deprecated: fn(&str) -> Option<DeprecatedFlag>,
+    ) -> Option<KnownFlag> {
+        find(name)
+            .map(KnownFlag::Current)
+            .or_else(|| find_deprecated(name).map(KnownFlag::Deprecated))
+    }
+
+    pub(super) fn flag(&self) -> &Flag {
+        match self {
+            KnownFlag::Current(flag) => flag,
+            KnownFlag::Deprecated(old) => &old.flag,
+        }
+    }
+
+    pub(super) fn set(self, values: &mut FlagValues, value: String) {
+        match self {
+            KnownFlag::Current(flag) => values.set(flag, value),
+            KnownFlag::Deprecated(old) => values.set_deprecated(old, value),
+        }
+    }
+}
+
 /// Parses the arguments, without the program's name, and the environment.
 pub fn parse(
     args: &[String],
@@ -177,9 +233,9 @@ pub fn parse_args(
         if IGNORED.contains(&name) {
             continue;
         }
-        let Some(flag) = find(name) else {
-            return Err(ParseArgsError::Unknown { name: name.to_owned() });
-        };
+        let unknown = || ParseArgsError::Unknown { name: name.to_owned() };
+        let known = KnownFlag::find(name, DeprecatedFlag::find).ok_or_else(unknown)?;
+        let flag = known.flag();
         let value = match (flag.kind, inline) {
             (_, Some(value)) => value,
             (FlagKind::Bool, None) => "true".to_owned(),
@@ -192,6 +248,9 @@ pub fn parse_args(
                 }
             },
         };
+        if matches!(known, KnownFlag::Deprecated(old) if old.is_unsupported(&value)) {
+            return Err(unknown());
+        }
         if let Err(reason) = check(flag, &value) {
             let quoted = quote(value.as_bytes());
             let text = match flag.kind {
@@ -200,7 +259,7 @@ pub fn parse_args(
             };
             return Err(ParseArgsError::Invalid(FlagsError::Usage(text)));
         }
-        values.set(flag, value);
+        known.set(&mut values, value);
     }
     let mut env: Vec<(String, String)> =
         env.into_iter().filter(|(name, _)| name.starts_with("ETCD_")).collect();
@@ -218,18 +277,20 @@ pub fn parse_args(
     for (variable, value) in env {
         read_variable(&mut values, &variable, value).map_err(ParseArgsError::Invalid)?;
     }
+    values.apply_deprecated();
     Ok(values)
 }
 
 fn read_variable(values: &mut FlagValues, variable: &str, value: String) -> Result<(), FlagsError> {
     let name = variable["ETCD_".len()..].to_lowercase().replace('_', "-");
-    let flag = find(&name).filter(|flag| flag.name != "version");
-    let Some(flag) = flag else {
+    let known = KnownFlag::find(&name, DeprecatedFlag::find_with_successor);
+    let Some(known) = known.filter(|_| name != "version") else {
         let text = "unrecognized environment variable";
         let pair = format!("{variable}={value}");
         values.notes.push(("warn", text, "environment-variable", pair));
         return Ok(());
     };
+    let flag = known.flag();
     if values.is_set(flag.name) {
         return Err(FlagsError::Conflict(variable.to_owned()));
     }
@@ -244,7 +305,7 @@ fn read_variable(values: &mut FlagValues, variable: &str, value: String) -> Resu
     }
     let text = "recognized and used environment variable";
     values.notes.push(("info", text, "variable-name", variable.to_owned()));
-    values.set(flag, value);
+    known.set(values, value);
     Ok(())
 }
 

@@ -1,5 +1,6 @@
-//! Flags of older etcd versions. They are rejected as in etcd 3.7, and the error names the
-//! replacement.
+//! Advice for flags of older etcd versions that are rejected as in etcd 3.7.
+
+use super::flags::DeprecatedFlag;
 
 #[doc(hidden)]
 pub use crate::compat::in_config_removed_flags::*;
@@ -40,36 +41,6 @@ const REMOVED: &[RemovedFlag] = &[
         version: "3.7",
         instead: "use --discovery-token and --discovery-endpoints",
     },
-    RemovedFlag {
-        names: &["experimental-initial-corrupt-check"],
-        version: "3.7",
-        instead: "use --feature-gates=InitialCorruptCheck=true",
-    },
-    RemovedFlag {
-        names: &["experimental-compact-hash-check-enabled"],
-        version: "3.7",
-        instead: "use --feature-gates=CompactHashCheck=true",
-    },
-    RemovedFlag {
-        names: &["experimental-enable-lease-checkpoint"],
-        version: "3.7",
-        instead: "use --feature-gates=LeaseCheckpoint=true",
-    },
-    RemovedFlag {
-        names: &["experimental-enable-lease-checkpoint-persist"],
-        version: "3.7",
-        instead: "use --feature-gates=LeaseCheckpoint=true,LeaseCheckpointPersist=true",
-    },
-    RemovedFlag {
-        names: &["experimental-stop-grpc-service-on-defrag"],
-        version: "3.7",
-        instead: "use --feature-gates=StopGRPCServiceOnDefrag=true",
-    },
-    RemovedFlag {
-        names: &["experimental-txn-mode-write-with-shared-buffer"],
-        version: "3.7",
-        instead: "use --feature-gates=TxnModeWriteWithSharedBuffer=true",
-    },
 ];
 
 /// Advice for a flag that was removed. `None`: it never existed, or still does.
@@ -77,8 +48,8 @@ pub fn removed_flag_advice(name: &str) -> Option<String> {
     if let Some(flag) = REMOVED.iter().find(|flag| flag.names.contains(&name)) {
         return Some(format!("etcd {} removed --{name}; {}", flag.version, flag.instead));
     }
-    let new = name.strip_prefix("experimental-")?;
-    super::flags::find(new).map(|_| format!("etcd 3.7 removed --{name}; use --{new}"))
+    let instead = DeprecatedFlag::find(name)?.replacement("true")?;
+    Some(format!("etcd 3.7 removed --{name}; use {instead}"))
 }
 
 #[cfg(test)]
