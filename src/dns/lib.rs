@@ -4,7 +4,7 @@
 //! because it is only used at startup.
 
 mod query;
-mod servers;
+mod resolv_conf;
 
 pub use query::{Target, lookup};
 

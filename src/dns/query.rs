@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE};
 
-use crate::servers;
+use crate::resolv_conf::ResolvConf;
 
 /// Timeout of one query. As in the C library, each server is tried twice.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -26,14 +26,32 @@ pub struct Target {
     pub port: u16,
 }
 
-/// The SRV records of a name, in order.
+/// The SRV records of a name, in order. The search list of `resolv.conf` completes a relative name.
 ///
 /// # Errors
 /// The name has no SRV records, or no server responds. The message is Go's.
 pub fn lookup(name: &str) -> Result<Vec<Target>, String> {
+    search(&ResolvConf::from_system(), name)
+}
+
+/// Queries the candidates for `name` until one has records.
+fn search(conf: &ResolvConf, name: &str) -> Result<Vec<Target>, String> {
+    let mut failure = String::new();
+    for candidate in conf.candidates(name) {
+        match query(&conf.servers, &candidate) {
+            Ok(targets) => return Ok(targets),
+            // The error is about the name that the user gave.
+            Err(error) if candidate == name.trim_end_matches('.') => failure = error,
+            Err(_) => {}
+        }
+    }
+    Err(failure)
+}
+
+fn query(servers: &[SocketAddr], name: &str) -> Result<Vec<Target>, String> {
     let failed = |server: SocketAddr, reason: &str| format!("lookup {name} on {server}: {reason}");
     let mut last = format!("lookup {name}: no DNS server");
-    for server in (0..ROUNDS).flat_map(|_| servers::all()) {
+    for &server in (0..ROUNDS).flat_map(|_| servers) {
         match query_server(server, name) {
             Ok(Some(targets)) if !targets.is_empty() => return Ok(targets),
             // A negative response is final.
@@ -129,6 +147,39 @@ mod tests {
     use simple_dns::rdata::SRV;
 
     use super::*;
+
+    #[test]
+    fn relative_name_is_completed_by_the_search_list() {
+        let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+        let mut conf = ResolvConf::parse("search a.local b.local\noptions ndots:5\n", "");
+        conf.servers = vec![socket.local_addr().unwrap()];
+        std::thread::spawn(move || {
+            let mut bytes = [0; DATAGRAM_BYTES];
+            while let Ok((length, client)) = socket.recv_from(&mut bytes) {
+                let query = Packet::parse(&bytes[..length]).unwrap();
+                let (name, mut response) =
+                    (query.questions[0].qname.clone(), Packet::new_reply(query.id()));
+                if name.to_string() == "_s._tcp.etcd.b.local" {
+                    let srv = SRV {
+                        priority: 0,
+                        weight: 0,
+                        port: 2380,
+                        target: Name::new_unchecked("m"),
+                    };
+                    response.answers.push(ResourceRecord::new(
+                        name,
+                        CLASS::IN,
+                        60,
+                        RData::SRV(srv),
+                    ));
+                }
+                socket.send_to(&response.build_bytes_vec().unwrap(), client).unwrap();
+            }
+        });
+        assert_eq!(search(&conf, "_s._tcp.etcd").unwrap()[0].host, "m");
+        let missing = format!("lookup _s._tcp.other on {}: no such host", conf.servers[0]);
+        assert_eq!(search(&conf, "_s._tcp.other"), Err(missing));
+    }
 
     #[test]
     fn srv_targets_are_parsed_and_sorted() {

@@ -1,4 +1,4 @@
-//! The DNS servers to query.
+//! The resolver's configuration: the DNS servers to query, and the search list.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -6,29 +6,76 @@ use std::net::{IpAddr, SocketAddr};
 /// cannot specify a port.
 const SERVER_ENV_VAR: &str = "NORN_DNS_SERVER";
 const RESOLV_CONF: &str = "/etc/resolv.conf";
+const HOSTNAME: &str = "/proc/sys/kernel/hostname";
 const PORT: u16 = 53;
-/// Maximum number of servers, as in the C library.
+/// Maximum number of servers, and maximum of the option `ndots`, as in the C library.
 const SERVERS_MAX: usize = 3;
+const NDOTS_MAX: usize = 15;
+/// Maximum length of a domain name, without the final dot.
+const NAME_BYTES_MAX: usize = 253;
 
-pub(super) fn all() -> Vec<SocketAddr> {
-    if let Some(server) = std::env::var(SERVER_ENV_VAR).ok().and_then(|text| text.parse().ok()) {
-        return vec![server];
-    }
-    let servers = parse_resolv_conf(&std::fs::read_to_string(RESOLV_CONF).unwrap_or_default());
-    // Like the C library, falls back to localhost if the file lists no server.
-    if servers.is_empty() { vec![SocketAddr::new([127, 0, 0, 1].into(), PORT)] } else { servers }
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct ResolvConf {
+    pub(crate) servers: Vec<SocketAddr>,
+    search: Vec<String>,
+    /// A name with at least this many dots is tried as it is before the search list.
+    ndots: usize,
 }
 
-fn parse_resolv_conf(text: &str) -> Vec<SocketAddr> {
-    text.lines()
-        .filter_map(|line| {
-            let mut words = line.split_whitespace();
-            (words.next()? == "nameserver").then(|| words.next())?
-        })
-        .filter_map(|address| address.parse::<IpAddr>().ok())
-        .map(|address| SocketAddr::new(address, PORT))
-        .take(SERVERS_MAX)
-        .collect()
+impl ResolvConf {
+    pub(crate) fn from_system() -> ResolvConf {
+        let read =
+            |path| String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned();
+        let mut conf = ResolvConf::parse(&read(RESOLV_CONF), read(HOSTNAME).trim());
+        if let Some(server) = std::env::var(SERVER_ENV_VAR).ok().and_then(|text| text.parse().ok())
+        {
+            conf.servers = vec![server];
+        }
+        conf
+    }
+
+    /// The defaults are the C library's: the server on localhost, and the domain of `hostname`.
+    pub(crate) fn parse(text: &str, hostname: &str) -> ResolvConf {
+        let own_domain = hostname.split_once('.').map(|(_, domain)| domain);
+        let (mut servers, mut search, mut ndots) = (Vec::new(), Vec::from_iter(own_domain), 1);
+        for line in text.lines() {
+            let mut words =
+                line.split_whitespace().take_while(|word| !word.starts_with(['#', ';']));
+            match words.next() {
+                Some("nameserver") => {
+                    let address = words.next().and_then(|address| address.parse::<IpAddr>().ok());
+                    servers.extend(address.map(|address| SocketAddr::new(address, PORT)));
+                }
+                Some("domain") => search = words.take(1).collect(),
+                Some("search") => search = words.collect(),
+                Some("options") => {
+                    let given = words.filter_map(|word| word.strip_prefix("ndots:")?.parse().ok());
+                    ndots = given.last().unwrap_or(ndots).min(NDOTS_MAX);
+                }
+                _ => {}
+            }
+        }
+        servers.truncate(SERVERS_MAX);
+        if servers.is_empty() {
+            servers.push(SocketAddr::new([127, 0, 0, 1].into(), PORT));
+        }
+        let search = search.into_iter().map(|domain| domain.trim_end_matches('.'));
+        let search = search.filter(|domain| !domain.is_empty()).map(str::to_owned).collect();
+        ResolvConf { servers, search, ndots }
+    }
+
+    /// The absolute names to query for `name`, in order.
+    pub(crate) fn candidates(&self, name: &str) -> Vec<String> {
+        if let Some(absolute) = name.strip_suffix('.') {
+            return vec![absolute.to_owned()];
+        }
+        let completed = self.search.iter().map(|domain| format!("{name}.{domain}"));
+        let mut names: Vec<String> =
+            completed.filter(|name| name.len() <= NAME_BYTES_MAX).collect();
+        let position = if name.matches('.').count() >= self.ndots { 0 } else { names.len() };
+        names.insert(position, name.to_owned());
+        names
+    }
 }
 
 #[cfg(test)]
@@ -36,10 +83,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parses_nameservers_from_resolv_conf() {
+    fn parses_nameservers() {
         let text = "# nameserver 1.1.1.1\r\nsearch example.com\nnameserver 10.0.0.1\r\n nameserver ::1 # near\nnameserver x\n";
         let servers: Vec<SocketAddr> =
             ["10.0.0.1:53", "[::1]:53"].iter().map(|server| server.parse().unwrap()).collect();
-        assert_eq!(parse_resolv_conf(text), servers);
+        assert_eq!(ResolvConf::parse(text, "").servers, servers);
+    }
+
+    #[test]
+    fn search_list_and_ndots_order_the_candidates() {
+        let candidates = |text, name| ResolvConf::parse(text, "host.own").candidates(name);
+        let pod = "search svc.local. local # two\noptions edns0 ndots:3\n";
+        assert_eq!(candidates(pod, "a.b.c"), ["a.b.c.svc.local", "a.b.c.local", "a.b.c"]);
+        assert_eq!(candidates(pod, "a.b.c.d"), ["a.b.c.d", "a.b.c.d.svc.local", "a.b.c.d.local"]);
+        assert_eq!(candidates(pod, "a.b."), ["a.b"]);
+        assert_eq!(candidates("search x y\ndomain z\n", "a.b"), ["a.b", "a.b.z"]);
+        assert_eq!(candidates("", "a.b"), ["a.b", "a.b.own"]);
+        assert_eq!(candidates("search .\n", "a.b"), ["a.b"]);
     }
 }
