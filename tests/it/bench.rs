@@ -89,3 +89,27 @@ fn rate_flag_limits_throughput() {
     let rate = report["per_second"].as_f64().expect("a number");
     assert!((100.0..=250.0).contains(&rate), "{report}");
 }
+
+#[tokio::test]
+async fn store_with_other_keys_is_left_alone() {
+    use norn_tests::req::{all, del, prefix, put};
+    let server = Server::start();
+    let client = server.client();
+    for key in ["/registry/pods/default/a", "k8s/config", "\u{1}", "m", "z"] {
+        let revision = crate::revision(&client.put(put(key, "v")).await.unwrap().header);
+        for command in ["put", "kube", "fill", "range", "grant", "expire", "defrag"] {
+            let output = run(&mut nornbench(&server, &[command]), TIMEOUT);
+            assert!(
+                !output.status.success() && output.stderr.contains("--disposable"),
+                "{output:?}"
+            );
+        }
+        assert_eq!(crate::revision(&client.range(all()).await.unwrap().header), revision);
+        run(&mut nornbench(&server, &["read-all"]), TIMEOUT).ok();
+        client.delete(del(key)).await.unwrap();
+    }
+    client.put(put("/registry/pods/default/a", "v")).await.unwrap();
+    json_report(&server, &["kube", "--disposable"]);
+    json_report(&server, &["kube", "--nodes=20", "--disposable"]);
+    assert_eq!(client.range(prefix("/registry/")).await.unwrap().count, 1);
+}

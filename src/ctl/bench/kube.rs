@@ -20,8 +20,8 @@ const LEASE_BYTES: usize = 400;
 /// Number of objects per page of a list, as in kube-apiserver's caches.
 const PAGE: i64 = 500;
 pub const COMPACT_INTERVAL: Duration = Duration::from_secs(5);
-const PODS: &str = "/registry/pods/";
-const LEASES: &str = "/registry/leases/";
+const PODS: &str = "/nornbench/pods/";
+const LEASES: &str = "/nornbench/leases/";
 
 /// The next request of a client. The numbers are percentages.
 #[derive(Clone, Copy)]

@@ -9,6 +9,7 @@ mod histogram;
 mod interference;
 mod kube;
 mod lease;
+mod live_store;
 mod machine;
 mod nodes;
 mod options;
@@ -73,6 +74,12 @@ static GLOBALS: &[Flag] = &[
     ),
     flag("seed", Int, "1", "seed of keys and values"),
     flag("pid", List, "", "server processes whose cost is reported (repeatable)"),
+    flag(
+        "disposable",
+        Bool,
+        "false",
+        "run although the store has other keys; the run may fill, overwrite or compact it",
+    ),
     flag("json", Bool, "false", "one JSON object instead of a table"),
 ];
 
@@ -291,8 +298,13 @@ fn run_command(args: &[String]) -> CommandResult {
         _ => WorkloadKind::Put,
     };
     let options = parse_options(&line, kind)?;
+    if matches!(name, "beside" | "compare" | "growth" | "strain") {
+        return run_comparison(name, &line, args, options);
+    }
+    if !live_store::is_read_only(name) && !line.bool("disposable") {
+        refuse_live_store(&options)?;
+    }
     match name {
-        "beside" | "compare" | "growth" | "strain" => run_comparison(name, &line, args, options),
         "fill" | "read-all" | "snapshot" | "defrag" | "expire" => {
             let text = block_on(run_one_shot(name, &line, &options)).map_err(error_exit)?;
             print!("{text}");
@@ -310,6 +322,17 @@ fn run_command(args: &[String]) -> CommandResult {
                 _ => Ok(()),
             }
         }
+    }
+}
+
+fn refuse_live_store(options: &Options) -> CommandResult {
+    match block_on(live_store::find_foreign_key(options)).map_err(error_exit)? {
+        None => Ok(()),
+        Some((endpoint, key)) => failed(format!(
+            "{endpoint} has data that is not from nornbench, such as the key {}. A benchmark can fill the quota and compact the \
+             history: use an empty cluster, or pass --disposable if this data may be lost",
+            norn_go::quote(&key)
+        )),
     }
 }
 

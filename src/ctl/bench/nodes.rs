@@ -53,9 +53,9 @@ const FILL_PUTS: usize = 100;
 /// Pause of the loop while nothing is due.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-const RESOURCES: [&str; 4] = [LEASES, NODES, "/registry/pods/", "/registry/events/"];
-const LEASES: &str = "/registry/leases/";
-const NODES: &str = "/registry/minions/";
+const RESOURCES: [&str; 4] = [LEASES, NODES, "/nornbench/pods/", "/nornbench/events/"];
+const LEASES: &str = "/nornbench/leases/";
+const NODES: &str = "/nornbench/minions/";
 
 /// An object that one apiserver writes.
 struct Object {

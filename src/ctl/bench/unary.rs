@@ -69,9 +69,9 @@ pub async fn run_connection(shared: Rc<RunState>, index: usize, clients: usize) 
         if o.rate > 0 {
             wire.flush().await?;
             // Once everything is sent, the read can safely be cancelled.
-            let _ = tokio::time::timeout(Duration::from_millis(1), wire.exchange(&mut events))
+            tokio::time::timeout(Duration::from_millis(1), wire.exchange(&mut events))
                 .await
-                .unwrap_or(Ok(()));
+                .unwrap_or(Ok(()))?;
         } else {
             wire.exchange(&mut events).await?;
         }

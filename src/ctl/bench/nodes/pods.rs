@@ -102,7 +102,7 @@ impl Pods {
 
     fn new_pod(&mut self) -> Object {
         self.count += 1;
-        let key = format!("/registry/pods/default/{}-{:09}", self.apiserver, self.count);
+        let key = format!("/nornbench/pods/default/{}-{:09}", self.apiserver, self.count);
         Object { key, revision: 0 }
     }
 
@@ -151,7 +151,7 @@ impl Pods {
             Step::Create | Step::Update => (TXN, update_txn(new, &self.value, 0)),
             Step::Event => {
                 let number = event + *done as u64;
-                let key = format!("/registry/events/default/{}-{number:09}", self.apiserver);
+                let key = format!("/nornbench/events/default/{}-{number:09}", self.apiserver);
                 let event = Object { key, revision: 0 };
                 (TXN, update_txn(&event, &self.value[..EVENT_BYTES], self.lease()))
             }

@@ -1,0 +1,77 @@
+//! Keeps benchmarks away from stores that hold real data. A workload can fill the quota, overwrite
+//! keys, and compact history that watchers still need.
+
+use norn_proto::etcdserverpb as pb;
+use prost::Message as _;
+
+use crate::options::Options;
+use crate::requests::RANGE;
+use crate::shared::RunState;
+use crate::unary::call;
+use crate::wire::GrpcConnection;
+
+/// The key ranges that the workloads write, in order.
+const OWN_RANGES: [(&[u8], &[u8]); 4] = [
+    (b"/nornbench/", b"/nornbench0"),
+    (b"k0", b"k:"),
+    (b"leased-", b"leased."),
+    (b"written meanwhile", b"written meanwhile\0"),
+];
+
+/// Whether a command leaves the store as it is.
+pub fn is_read_only(command: &str) -> bool {
+    matches!(command, "read-all" | "snapshot")
+}
+
+/// Returns a key that no workload writes, from any of the endpoints, with that endpoint.
+pub async fn find_foreign_key(options: &Options) -> Result<Option<(String, Vec<u8>)>, String> {
+    let shared = RunState::new(options);
+    for (index, endpoint) in options.endpoints.iter().enumerate() {
+        let mut wire = shared.connect(index).await.map_err(|error| error.to_string())?;
+        wire.keeps_messages = true;
+        if let Some(key) = find_at(&mut wire).await? {
+            return Ok(Some((endpoint.clone(), key)));
+        }
+    }
+    Ok(None)
+}
+
+async fn find_at(wire: &mut GrpcConnection) -> Result<Option<Vec<u8>>, String> {
+    let mut from: &[u8] = b"\0";
+    for (start, end) in OWN_RANGES {
+        if let Some(key) = first_key(wire, from, start).await? {
+            return Ok(Some(key));
+        }
+        from = end;
+    }
+    if let Some(key) = first_key(wire, from, b"\0").await? {
+        return Ok(Some(key));
+    }
+    // Real keys such as `k8s/config` sort among the numbered ones. Each digit is sampled.
+    for digit in b'0'..=b'9' {
+        let key = first_key(wire, &[b'k', digit], &[b'k', digit + 1]).await?;
+        if let Some(key) = key.filter(|key| !key[1..].iter().all(u8::is_ascii_digit)) {
+            return Ok(Some(key));
+        }
+    }
+    Ok(None)
+}
+
+async fn first_key(
+    wire: &mut GrpcConnection,
+    from: &[u8],
+    to: &[u8],
+) -> Result<Option<Vec<u8>>, String> {
+    let request = pb::RangeRequest {
+        key: from.to_vec().into(),
+        range_end: to.to_vec().into(),
+        limit: 1,
+        keys_only: true,
+        ..Default::default()
+    };
+    let response =
+        call(wire, RANGE, &request.encode_to_vec()).await.map_err(|error| error.to_string())?;
+    let response = response.map_err(|failure| failure.message)?;
+    let response = pb::RangeResponse::decode(&response[..]).map_err(|error| error.to_string())?;
+    Ok(response.kvs.first().map(|kv| kv.key.to_vec()))
+}
