@@ -50,6 +50,18 @@ impl TestCa {
         let mut params = CertificateParams::new(hosts).expect("names of hosts");
         params.distinguished_name.push(DnType::CommonName, name);
         params.serial_number = Some(serial.into());
+        self.sign(name, &params)
+    }
+
+    /// Like [`issue`](Self::issue), for a certificate that expires when this year begins.
+    pub fn issue_expiring(&self, name: &str, year: i32) -> CertAndKey {
+        let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).expect("a host");
+        params.distinguished_name.push(DnType::CommonName, name);
+        params.not_after = date_time_ymd(year, 1, 1);
+        self.sign(name, &params)
+    }
+
+    fn sign(&self, name: &str, params: &CertificateParams) -> CertAndKey {
         let key = KeyPair::generate().expect("a key");
         let certificate = params.signed_by(&key, &self.issuer).expect("a certificate");
         CertAndKey {

@@ -168,3 +168,31 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is using {{ $value | humanizePercentage }} of its file descriptors"
           description: "At the limit, new connections have to wait. Raise the file descriptor limit, or look for clients that leak connections."
+
+  - name: norn-tls
+    rules:
+      - alert: NornCertificateExpiresSoon
+        expr: norn_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: a certificate in {{ $labels.file }} (--{{ $labels.flag }}) expires in {{ $value | humanizeDuration }}"
+          description: "Replace the file; no restart is needed. If your certificates are short-lived by design, lower this threshold."
+
+      - alert: NornCertificateExpiring
+        expr: norn_tls_certificate_expiry_timestamp_seconds - time() < 86400
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }}: a certificate in {{ $labels.file }} (--{{ $labels.flag }}) has expired, or expires within a day"
+          description: "New connections fail once it has expired. Replace the file; no restart is needed."
+
+      - alert: NornTlsReloadFails
+        expr: norn_tls_reload_failed > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot reload {{ $labels.file }} (--{{ $labels.flag }}) or its key"
+          description: "The member uses the previous contents, and would fail to restart. Its log has the reason."

@@ -1,10 +1,11 @@
 //! A certificate and its private key, read from files.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use rustls::pki_types::CertificateDer;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
+use crate::reloading::Reloading;
 use crate::{Certificate, pem, private_key, read};
 
 /// Paths of a certificate and its key. The certificate file may also contain intermediates.
@@ -46,39 +47,57 @@ impl KeyPairPaths {
     }
 }
 
-/// A key pair whose files may be replaced at any time. They are read for every handshake but parsed
-/// only when they change, because parsing an RSA key takes as long as the rest of the handshake.
+/// A key pair whose files may be replaced at any time, and one after the other. They are read for
+/// every handshake.
 #[derive(Debug)]
 pub struct ReloadingKeyPair {
     pair: KeyPairPaths,
-    last: Mutex<Option<CachedKeyPair>>,
+    last: Reloading<ParsedKeyPair>,
 }
 
-#[derive(Debug)]
-struct CachedKeyPair {
-    files: [Vec<u8>; 2],
-    parsed: Arc<SingleCertAndKey>,
+#[derive(Clone, Debug)]
+struct ParsedKeyPair {
+    resolver: Arc<SingleCertAndKey>,
+    chain: Arc<[CertificateDer<'static>]>,
 }
 
 impl ReloadingKeyPair {
     pub fn new(pair: &KeyPairPaths) -> ReloadingKeyPair {
-        ReloadingKeyPair { pair: pair.clone(), last: Mutex::new(None) }
+        ReloadingKeyPair { pair: pair.clone(), last: Reloading::new() }
     }
 
-    /// Like [`KeyPairPaths::read`], but parses the files only when they have changed.
+    /// Like [`KeyPairPaths::read`], but returns the last valid pair while the files are invalid.
     ///
     /// # Errors
-    /// The same as for [`KeyPairPaths::read`].
+    /// The files have never been valid.
     pub fn read(&self) -> Result<Arc<SingleCertAndKey>, String> {
-        let files = [read(&self.pair.cert)?, read(&self.pair.key)?];
-        // The value is replaced as a whole, so it is valid even after a panic of another thread.
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(last) = last.as_ref().filter(|last| last.files == files) {
-            return Ok(Arc::clone(&last.parsed));
-        }
-        let parsed = self.pair.parse(&files[0], &files[1])?;
-        *last = Some(CachedKeyPair { files, parsed: Arc::clone(&parsed) });
-        Ok(parsed)
+        Ok(self.reload()?.resolver)
+    }
+
+    /// Why the last read did not use the files as they were, if so.
+    pub fn reload_error(&self) -> Option<String> {
+        self.last.error()
+    }
+
+    /// The certificates that a handshake would present now, starting with the leaf.
+    ///
+    /// # Errors
+    /// The files have never been valid.
+    pub fn chain(&self) -> Result<Vec<Certificate>, String> {
+        let chain = self.reload()?.chain;
+        Ok(chain.iter().filter_map(|der| Certificate::from_der(der).ok()).collect())
+    }
+
+    /// The path of the certificate file.
+    pub fn cert_path(&self) -> &str {
+        &self.pair.cert
+    }
+
+    fn reload(&self) -> Result<ParsedKeyPair, String> {
+        self.last.read(&[&self.pair.cert, &self.pair.key], |files, _| {
+            let resolver = self.pair.parse(&files[0], &files[1])?;
+            Ok(ParsedKeyPair { resolver, chain: certificates(&files[0])?.into() })
+        })
     }
 
     /// Reads the current leaf certificate. Also returns the path of its file.

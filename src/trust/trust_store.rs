@@ -55,8 +55,16 @@ impl TrustStore {
     /// # Errors
     /// The file cannot be read, or has an invalid certificate.
     pub fn from_file(path: &str) -> Result<TrustStore, String> {
+        TrustStore::from_pem(&read(path)?, path)
+    }
+
+    /// Like [`from_file`](Self::from_file), for the contents of the file at `path`.
+    ///
+    /// # Errors
+    /// A certificate is invalid.
+    pub fn from_pem(file: &[u8], path: &str) -> Result<TrustStore, String> {
         let mut authorities = TrustStore::default();
-        for block in pem::blocks(&read(path)?) {
+        for block in pem::blocks(file) {
             let certificate =
                 Certificate::from_der(&block.bytes).map_err(|error| match &*block.label {
                     "CERTIFICATE" => format!("{error} ({path})"),
@@ -81,6 +89,11 @@ impl TrustStore {
             }
         }
         authorities
+    }
+
+    /// The time at which the first of the certificates expires, in Unix seconds.
+    pub fn earliest_expiry(&self) -> Option<i64> {
+        self.by_subject.values().flatten().map(|certificate| certificate.validity.1).min()
     }
 
     fn add(&mut self, certificate: Certificate) {
@@ -161,6 +174,29 @@ enum ChainRole {
 }
 
 impl Certificate {
+    /// Checks the validity period. `now` is Unix time in seconds.
+    ///
+    /// # Errors
+    /// The certificate has expired or is not yet valid. The message is Go's.
+    pub fn check_validity(&self, now: i64) -> Result<(), VerifyError> {
+        let (first, last) = self.validity;
+        let why = match now {
+            _ if now < first => format!("before {}", format_rfc3339(first)),
+            _ if now > last => format!("after {}", format_rfc3339(last)),
+            _ => return Ok(()),
+        };
+        let now = format_rfc3339(now);
+        let text = format!(
+            "x509: certificate has expired or is not yet valid: current time {now} is {why}"
+        );
+        Err(VerifyError { text, kind: VerifyErrorKind::Expired })
+    }
+
+    /// The end of the validity period, in Unix seconds.
+    pub fn not_after(&self) -> i64 {
+        self.validity.1
+    }
+
     /// Validates this certificate for its role in a chain. `descendants` are the certificates
     /// before it, starting with the leaf.
     fn validate_for_role(
@@ -172,17 +208,7 @@ impl Certificate {
         if self.has_unhandled_critical_extension {
             return Err("x509: unhandled critical extension".to_owned().into());
         }
-        let (first, last) = self.validity;
-        if now < first || now > last {
-            let (now, first, last) =
-                (format_rfc3339(now), format_rfc3339(first), format_rfc3339(last));
-            let why = match now < first {
-                true => format!("current time {now} is before {first}"),
-                false => format!("current time {now} is after {last}"),
-            };
-            let text = format!("x509: certificate has expired or is not yet valid: {why}");
-            return Err(VerifyError { text, kind: VerifyErrorKind::Expired });
-        }
+        self.check_validity(now)?;
         let authority = self.basic_constraints;
         if role == ChainRole::Intermediate && !authority.is_some_and(|authority| authority.is_ca) {
             let text = "x509: certificate is not authorized to sign other certificates";

@@ -53,7 +53,7 @@ pub fn run_ctl(
     run(command.args(args), TIMEOUT)
 }
 
-fn can_get(server: &Server, ca: &str, own: Option<&CertAndKey>) -> bool {
+pub fn can_get(server: &Server, ca: &str, own: Option<&CertAndKey>) -> bool {
     run_ctl(nornctl_path(), server, ca, own, &["get", "a"]).status.success()
 }
 
@@ -85,7 +85,12 @@ fn connect(
 
 /// Fetches a page over HTTP/1.1 and TLS. Fails if one side rejected the other's certificate, or the
 /// response was truncated.
-fn https_get(address: &str, ca: &str, own: Option<&CertAndKey>, path: &str) -> io::Result<String> {
+pub fn https_get(
+    address: &str,
+    ca: &str,
+    own: Option<&CertAndKey>,
+    path: &str,
+) -> io::Result<String> {
     let mut stream = connect(address, ca, own)?;
     let request = format!("GET {path} HTTP/1.1\r\nHost: norn\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes())?;
@@ -214,7 +219,7 @@ fn renewed_certs_take_effect_on_next_connection() {
     assert!(can_get(&server, &new.file, None) && !can_get(&server, &old.file, None));
     let key = std::fs::read(&pair.key).unwrap();
     std::fs::write(&pair.key, "nonsense").unwrap();
-    assert!(!can_get(&server, &new.file, None));
+    assert!(can_get(&server, &new.file, None), "the previous key stays in use");
     server.wait_log("tls: failed to find any PEM data in key input");
     std::fs::write(&pair.key, key).unwrap();
     assert!(can_get(&server, &new.file, None));

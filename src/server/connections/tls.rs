@@ -1,8 +1,8 @@
 //! TLS for clients and between members, by etcd's rules (operations.md 3.5).
 //!
-//! Certificates and keys are reloaded for every handshake, so a renewed file applies from the next
-//! connection on. CAs are loaded once, at startup. Sessions are not resumed: a client that
-//! reconnects presents its certificate again.
+//! Certificates, keys and CAs are reloaded for every handshake, so a replaced file applies from the
+//! next connection on. Sessions are not resumed: a client that reconnects presents its certificate
+//! again.
 
 mod acceptor;
 mod allowed_names;

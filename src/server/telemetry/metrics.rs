@@ -8,6 +8,7 @@
 //!   watchers at once.
 //! - Metrics of the proxy and of the store of API version 2 stay at 0, as in etcd's own server.
 
+mod certificates;
 pub(crate) mod grpc;
 mod health;
 mod member;
@@ -15,6 +16,7 @@ mod network;
 mod process;
 mod turns;
 
+pub(crate) use certificates::CertificateMetrics;
 pub use grpc::{CLIENT_API_VERSION, GrpcMetrics, StartedCall, StreamFailure};
 pub use health::HealthMetrics;
 pub use network::NetworkMetrics;
@@ -48,6 +50,9 @@ pub trait MetricsProvider {
     /// Calls `f` with the sources for one scrape.
     #[doc(alias = "with_sources")]
     fn measured<T>(&self, f: impl FnOnce(&MetricSources<'_>) -> T) -> T;
+
+    /// Writes metrics that do not come from the sources.
+    fn write_more(&self, _page: &mut MetricsPage) {}
 }
 
 /// Writes process metrics such as memory and open files.
@@ -57,10 +62,12 @@ pub fn write_process(page: &mut MetricsPage) {
 
 /// Renders all metrics as text.
 pub fn render(provider: &impl MetricsProvider) -> String {
-    provider.measured(write)
+    let mut page = provider.measured(write);
+    provider.write_more(&mut page);
+    page.finish()
 }
 
-fn write(sources: &MetricSources<'_>) -> String {
+fn write(sources: &MetricSources<'_>) -> MetricsPage {
     let mut page = MetricsPage::default();
     member::write(&mut page, sources.node, sources.turns.io_thread_ranges());
     sources.turns.write(&mut page);
@@ -99,7 +106,7 @@ fn write(sources: &MetricSources<'_>) -> String {
         1.0,
     );
     write_constant_zeros(&mut page);
-    page.finish()
+    page
 }
 
 /// Writes the metrics that are always 0. See the module documentation.

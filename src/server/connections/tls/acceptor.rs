@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use norn_trust::{CertPolicy, CertVerifier, Certificate, ReloadingKeyPair, TrustStore};
+use norn_trust::{CertPolicy, CertVerifier, Certificate, ReloadingKeyPair, ReloadingTrustStore};
 use rustls::AlertDescription;
 use rustls::crypto::CryptoProvider;
 use rustls::server::{Acceptor as Hello, NoServerSessionStorage};
@@ -46,7 +46,7 @@ struct HandshakeConfig {
     versions: Vec<&'static SupportedProtocolVersion>,
     protocols: Vec<Vec<u8>>,
     /// CAs and policy for client certificates. `None` if clients need no certificate.
-    client_auth: Option<(Arc<TrustStore>, Arc<dyn CertPolicy>)>,
+    client_auth: Option<(ReloadingTrustStore, Arc<dyn CertPolicy>)>,
 }
 
 /// A failed handshake, for the log.
@@ -111,7 +111,8 @@ impl Acceptor {
         let client_auth = match options.client_cert_auth || !options.trusted_ca_file.is_empty() {
             false => None,
             true => {
-                Some((options.trust_store()?, Arc::new(PeerCertPolicy::for_incoming(options)) as _))
+                let trust_store = ReloadingTrustStore::open(&options.trusted_ca_file)?;
+                Some((trust_store, Arc::new(PeerCertPolicy::for_incoming(options)) as _))
             }
         };
         let protocols: &[&[u8]] = match serves {
@@ -169,13 +170,27 @@ impl Acceptor {
             let common_name = names.common_name.filter(|name| !name.is_empty()).map(Arc::from);
             Ok((MaybeTlsStream::tls(stream), TlsPeerIdentity { common_name }))
         });
-        let rejected = match result.await {
+        let result = result.await;
+        self.log_reload_errors(log);
+        let rejected = match result {
             Ok(Ok(accepted)) => return Some(accepted),
             Ok(Err(rejected)) => rejected,
             Err(_) => HandshakeFailure::new("", "i/o timeout"),
         };
         self.log_failure(&rejected, address, own_address, log);
         None
+    }
+
+    /// Logs the files that were invalid at the last handshake.
+    fn log_reload_errors(&self, log: &Log) {
+        let HandshakeConfig { key_pair, client_auth, .. } = &*self.handshakes;
+        let ca_error = client_auth.as_ref().and_then(|(trust_store, _)| trust_store.reload_error());
+        for error in key_pair.reload_error().into_iter().chain(ca_error) {
+            if self.failures.count("", &error).is_some() {
+                let text = "failed to reload a TLS file; its previous contents stay in use";
+                log.warn(text, &[("error", (&error).into())]);
+            }
+        }
     }
 
     /// Logs each cause once per host. Repeats are counted.
@@ -216,8 +231,16 @@ impl Acceptor {
         if cause != Cause::CertificateRejected {
             return None;
         }
-        let (certificate, file) = self.handshakes.key_pair.certificate().ok()?;
-        let names = CertNames::from(certificate);
+        let key_pair = &self.handshakes.key_pair;
+        let (chain, file) = (key_pair.chain().ok()?, key_pair.cert_path());
+        let now = time::unix().as_secs().cast_signed();
+        if let Some(error) = chain.iter().find_map(|one| one.check_validity(now).err()) {
+            return Some(format!(
+                "the other side does not accept our certificate {file}: {}. Replace the file, or correct the clock",
+                error.text
+            ));
+        }
+        let names = CertNames::from(chain.into_iter().next()?);
         let ip_addresses = names.ip_addresses.iter().map(ToString::to_string);
         let names: Vec<String> = names.dns_names.iter().cloned().chain(ip_addresses).collect();
         let names = if names.is_empty() { "no name".to_owned() } else { names.join(", ") };
@@ -240,9 +263,9 @@ impl HandshakeConfig {
         let hello = hello
             .map_err(|error| HandshakeFailure::from_io("", &error, &CertVerifier::default()))?;
         let name = hello.client_hello().server_name().unwrap_or_default().to_owned();
-        let client_auth = self.client_auth.clone();
-        let verifier = client_auth
-            .map(|(trust_store, rule)| Arc::new(CertVerifier::new(Some(trust_store), Some(rule))));
+        let verifier = self.client_auth.as_ref().map(|(trust_store, policy)| {
+            Arc::new(CertVerifier::new(Some(trust_store.current()), Some(Arc::clone(policy))))
+        });
         let config =
             self.config(verifier.clone()).map_err(|error| HandshakeFailure::new(&name, error))?;
         match hello.into_stream(config.into()).await {

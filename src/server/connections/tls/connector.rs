@@ -4,7 +4,7 @@ use std::cell::OnceCell;
 use std::io;
 use std::sync::Arc;
 
-use norn_trust::{CertVerifier, ReloadingKeyPair, TrustStore};
+use norn_trust::{CertVerifier, ReloadingKeyPair, ReloadingTrustStore, TrustStore};
 use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
@@ -21,7 +21,7 @@ pub struct PeerTlsConnector {
     key_pair: Option<ReloadingKeyPair>,
     /// The CAs for the peer's certificate. The inner `None` skips verification, as for self-signed
     /// certificates. They are loaded lazily, because reading the system's takes a while.
-    trust_store: OnceCell<Option<Arc<TrustStore>>>,
+    trust_store: OnceCell<Option<ReloadingTrustStore>>,
 }
 
 impl PeerTlsConnector {
@@ -44,13 +44,14 @@ impl PeerTlsConnector {
     }
 
     fn trust_store(&self) -> Result<Option<Arc<TrustStore>>, String> {
-        if let Some(authorities) = self.trust_store.get() {
-            return Ok(authorities.clone());
+        if self.trust_store.get().is_none() {
+            let options = &self.options;
+            let verifies = !options.is_auto && !options.trusts_everybody;
+            let opened = verifies.then(|| ReloadingTrustStore::open(&options.trusted_ca_file));
+            let opened = opened.transpose()?;
+            self.trust_store.get_or_init(|| opened);
         }
-        let options = &self.options;
-        let verifies = !options.is_auto && !options.trusts_everybody;
-        let authorities = verifies.then(|| options.trust_store()).transpose()?;
-        Ok(self.trust_store.get_or_init(|| authorities).clone())
+        Ok(self.trust_store.get().and_then(Option::as_ref).map(ReloadingTrustStore::current))
     }
 
     /// Runs the handshake with the member at `host`.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use norn_trust::{KeyPairPaths, TrustStore};
+use norn_trust::KeyPairPaths;
 use rustls::crypto::CryptoProvider;
 use rustls::{SupportedProtocolVersion, version};
 
@@ -106,15 +106,6 @@ impl Options {
             });
         }
         provider.into()
-    }
-
-    /// The trusted CAs: those in the file, or else the system's.
-    pub(super) fn trust_store(&self) -> Result<Arc<TrustStore>, String> {
-        let authorities = match self.trusted_ca_file.as_str() {
-            "" => TrustStore::from_system(),
-            path => TrustStore::from_file(path)?,
-        };
-        Ok(Arc::new(authorities))
     }
 
     pub(super) fn protocol_versions(&self) -> Vec<&'static SupportedProtocolVersion> {

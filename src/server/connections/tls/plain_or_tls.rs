@@ -27,6 +27,13 @@ impl MaybeTlsStream {
         }
     }
 
+    pub(crate) fn remote_address(&self) -> Option<std::net::SocketAddr> {
+        match self {
+            Either::One(stream) => stream.remote_address(),
+            Either::Other(stream) => stream.get_ref().0.remote_address(),
+        }
+    }
+
     pub fn tls(stream: impl Into<TlsStream<Stream>>) -> MaybeTlsStream {
         Either::Other(Box::new(stream.into()))
     }

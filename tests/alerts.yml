@@ -1,0 +1,32 @@
+# Unit tests of docs/monitoring/alerts.yml, for `promtool test rules`.
+rule_files: [../docs/monitoring/alerts.yml]
+tests:
+  - name: all members are down
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_has_leader{job="etcd",instance="a"}', values: 1x4 stale}
+      - {series: 'etcd_server_has_leader{job="etcd",instance="b"}', values: 1x4 stale}
+      - {series: 'etcd_server_has_leader{job="other",instance="c"}', values: 1x30}
+    promql_expr_test:
+      - {eval_time: 4m, expr: ALERTS, exp_samples: []}
+      - eval_time: 30m
+        expr: count by (alertname, job) (ALERTS{alertstate="firing",severity="critical"})
+        exp_samples: [{labels: '{alertname="NornClusterDown",job="etcd"}', value: 1}]
+
+  # The clock of a test starts at 0.
+  - name: certificates expire in an hour, a week and a year
+    interval: 1m
+    input_series:
+      - {series: 'norn_tls_certificate_expiry_timestamp_seconds{flag="hour"}', values: 3600x120}
+      - {series: 'norn_tls_certificate_expiry_timestamp_seconds{flag="week"}', values: 604800x120}
+      - {series: 'norn_tls_certificate_expiry_timestamp_seconds{flag="year"}', values: 31536000x120}
+      - {series: 'norn_tls_reload_failed{flag="rotated"}', values: 0x117 1 1 1}
+      - {series: 'norn_tls_reload_failed{flag="invalid"}', values: 1x120}
+    promql_expr_test:
+      - eval_time: 2h
+        expr: count by (alertname, flag) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="NornCertificateExpiring",flag="hour"}', value: 1}
+          - {labels: '{alertname="NornCertificateExpiresSoon",flag="hour"}', value: 1}
+          - {labels: '{alertname="NornCertificateExpiresSoon",flag="week"}', value: 1}
+          - {labels: '{alertname="NornTlsReloadFails",flag="invalid"}', value: 1}
