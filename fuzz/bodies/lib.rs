@@ -29,6 +29,7 @@ pub mod wal_replay;
 #[path = "../../src/node/tests/it/world.rs"]
 #[allow(dead_code, unreachable_pub)]
 mod world;
+pub mod x509;
 
 use norn_planted::Mutant;
 
@@ -151,6 +152,13 @@ pub const TARGETS: &[FuzzTarget] = &[
         body: config::body,
         bug: Some(Mutant::FileDurationInMillis),
         bytes_max: 120,
+        cases: 1000,
+    },
+    FuzzTarget {
+        name: "x509",
+        body: x509::body,
+        bug: Some(Mutant::PathLengthOffByOne),
+        bytes_max: 40,
         cases: 1000,
     },
 ];

@@ -427,6 +427,8 @@ catalogue! {
     // For the fuzz targets only.
     /// Frame padding is treated as data.
     PaddingKept: "constructed", Fuzz;
+    /// A CA may have one more intermediate below it than its path length allows.
+    PathLengthOffByOne: "constructed", Fuzz;
     /// A torn WAL tail is reported, but left in the file.
     WalTailUnrepaired: "14140", Fuzz;
     /// The revision log accepts a batch that breaks the checksum chain.

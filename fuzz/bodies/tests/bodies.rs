@@ -77,6 +77,7 @@ targets! {
     flags
     gateway_json
     config
+    x509
 }
 
 #[test]
