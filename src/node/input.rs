@@ -91,7 +91,8 @@ pub enum Input {
         id: u64,
         active: bool,
     },
-    /// A member's version as (major, minor). `None` if it could not be queried.
+    /// A member's version as (major, minor). `None` if it could not be queried. With this member's
+    /// own ID, it is the version that this member advertises, which limits the cluster version.
     PeerVersion {
         id: u64,
         version: Option<(u64, u64)>,

@@ -93,7 +93,9 @@ pub use reads::stream::{RangeStream, StreamStep};
 pub use resource_usage::ResourceUsage;
 pub use state::index_image::decode_index_image;
 pub use time::Time;
-pub use versions::{CLUSTER_VERSION, SERVER_VERSION, parse_version, short_version};
+pub use versions::{
+    CLUSTER_VERSION, ORIGINAL_VERSION_KEY, SERVER_VERSION, parse_version, short_version,
+};
 pub use watch::limits::{RESPONSES_IN_FLIGHT_MAX, WatchLimits};
 pub use watch::watchers::Watchers;
 pub use wire::{Header, Writer};

@@ -9,6 +9,7 @@ use crate::config::Start;
 use crate::input::NodeEvent;
 use crate::members::{Members, quorum};
 use crate::turn::Turn;
+use crate::versions::{SERVER_VERSION, parse_version};
 use crate::{Error, Time};
 
 /// Number of missed ticks after which a leader must reconfirm its leadership, as in etcd.
@@ -146,6 +147,12 @@ impl PeerLiveness {
     fn reaches_leader(&self, raft: &RawNode) -> bool {
         let leader = raft.leader();
         leader == raft.id() || self.peers.get(&leader).is_none_or(|peer| !peer.is_lost)
+    }
+
+    /// The version that the member `own` advertises to its peers. Its host reports it like a peer's
+    /// if it is not [`SERVER_VERSION`].
+    pub(crate) fn own_version(&self, own: NodeId) -> Option<(u64, u64)> {
+        self.peers.get(&own).and_then(|peer| peer.version).or(parse_version(SERVER_VERSION))
     }
 
     fn active_since(&self, id: NodeId) -> Option<Time> {

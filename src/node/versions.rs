@@ -4,6 +4,9 @@
 pub const SERVER_VERSION: &str = "3.7.1";
 /// Highest cluster version that this server takes part in.
 pub const CLUSTER_VERSION: &str = "3.7.0";
+/// Key in the bucket `meta` for the cluster version before the first upgrade that a Norn member
+/// applied. etcd ignores it. Members may differ in it, so it is not hashed.
+pub const ORIGINAL_VERSION_KEY: &str = "nornOriginalClusterVersion";
 
 /// `X.Y` of `X.Y.Z`.
 pub fn short_version(version: &str) -> &str {

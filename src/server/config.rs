@@ -346,6 +346,12 @@ impl ServerConfig {
         Ok(config)
     }
 
+    /// The version above which this member keeps the cluster version from rising, as (major,
+    /// minor).
+    pub(crate) fn max_cluster_version(&self) -> Option<(u64, u64)> {
+        norn_node::parse_version(self.flags.text("max-cluster-version"))
+    }
+
     fn add_warnings(&mut self, values: &FlagValues) {
         let mut warn = |text: &str| self.warnings.push(text.to_owned());
         if self.name == "default" {
@@ -356,6 +362,9 @@ impl ServerConfig {
         }
         if values.text("data-dir").is_empty() {
             warn("'data-dir' was empty; using default");
+        }
+        for warning in values.deprecation_warnings() {
+            warn(warning);
         }
         if values.is_set("max-snapshots") {
             warn("--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8.");

@@ -7,3 +7,4 @@ pub(crate) mod flight;
 pub(crate) mod owner;
 pub mod peer;
 pub(crate) mod repair;
+pub(crate) mod version_limit;

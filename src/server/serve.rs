@@ -33,6 +33,7 @@ use crate::members::owner::EmbedderLink;
 use crate::members::peer::Transport;
 use crate::members::repair::startup::Startup;
 use crate::members::repair::{presence, scrub};
+use crate::members::version_limit;
 use crate::telemetry::spans::RequestTracer;
 
 #[doc(hidden)]
@@ -323,6 +324,15 @@ async fn run_once(
         core.enable_tracing(RequestTracer::start(options, &log)?);
         let fields = [("collector", (&options.collector).into())];
         log.info("distributed tracing setup enabled", &fields);
+    }
+    version_limit::start(&core);
+    for (prefix, options, urls) in [
+        ("", &client_tls, [&all_urls, &config.listen_metrics_urls]),
+        ("peer-", &peer_tls, [&config.listen_peer_urls, &config.advertise_peer_urls]),
+    ] {
+        if urls.into_iter().flatten().any(|url| tls::is_tls_url(url)) {
+            core.certificates.borrow_mut().add(prefix, options);
+        }
     }
     task::spawn_local(Rc::clone(&core).run());
     task::spawn_local(Rc::clone(&transport).keep_alive());
@@ -661,6 +671,7 @@ fn log_start(config: &ServerConfig, log: &Log, is_initialized: bool) {
 fn node_config(config: &ServerConfig, started: Instant) -> Config {
     let zero = time::unix().saturating_sub(started.elapsed());
     let first_url = config.advertise_peer_urls.first().map_or("", |url| url.as_str());
+    let defaults = Config::new(&config.name, first_url);
     runtime::adjust_config(Config {
         asks_founders: true,
         force_new_cluster: config.force_new_cluster,
@@ -677,6 +688,8 @@ fn node_config(config: &ServerConfig, started: Instant) -> Config {
         txn_ops_max: config.txn_ops_max,
         snapshot_count: config.snapshot_count,
         catch_up_entries: config.catch_up_entries,
+        // etcd also trims its log with every snapshot.
+        memory_entries: defaults.memory_entries.min(config.snapshot_count),
         wals_max: config.wals_max,
         snapshots_max: config.snapshots_max,
         auto_compaction: config.auto_compaction,
@@ -688,6 +701,6 @@ fn node_config(config: &ServerConfig, started: Instant) -> Config {
         downgrade_check_ms: config.downgrade_check_ms,
         seed: runtime::seed(),
         unix_ms_at_zero: u64::try_from(zero.as_millis()).unwrap_or(0),
-        ..Config::new(&config.name, first_url)
+        ..defaults
     })
 }

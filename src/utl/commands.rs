@@ -121,8 +121,15 @@ fn export(line: &CommandLine) -> CommandResult {
         data_dir: to.into(),
         wal_dir: Some(line.text("wal-dir")).filter(|dir| !dir.is_empty()).map(PathBuf::from),
     };
-    let exported =
-        export::export(data_dir(from)?, &to, lock_timeout(line)).map_err(command_error)?;
+    let target = match line.text("target-version") {
+        "" => None,
+        text => Some(migrate::parse_version(text).or_else(bad_args)?),
+    };
+    if target.is_some_and(|target| !(migrate::OLDEST..=migrate::NEWEST).contains(&target)) {
+        return bad_args("--target-version must be 3.5, 3.6 or 3.7");
+    }
+    let exported = export::export_for(data_dir(from)?, &to, lock_timeout(line), target);
+    let exported = exported.map_err(command_error)?;
     ownership::log_ownership(&to);
     println!(
         "{} is member {:x} at revision {}, for etcd {} or newer",

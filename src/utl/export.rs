@@ -1,28 +1,31 @@
 //! `export`: converts a member's data directory into one for etcd. etcd then runs as the same
 //! member of the same cluster.
 
-use std::collections::BTreeMap;
+mod version;
+
 use std::time::Duration;
 
 use norn_raft::{Index, codec};
 use norn_storage::wal::{WalEntry, WalHardState};
 
+use self::version::{ExportVersion, format_version};
 use crate::bootstrap::{self, InitialLog, LogPosition};
 use crate::database::Database;
 use crate::layered_disk::DataDirPaths;
 use crate::layered_disk::lock::DirectoryLock;
+use crate::migrate::Version;
 use crate::offline_member::{EntryScope, OfflineMember, with_salvage_hint};
-use crate::source;
+use crate::{log, source};
 
 pub struct Exported {
     pub id: u64,
     pub revision: i64,
-    /// The newest etcd version that has written to this cluster, if known. Older versions may not
-    /// start with the data.
+    /// The oldest etcd version that starts with the data, if known.
     pub version: Option<String>,
 }
 
-/// Writes the member in `from` to `to`. `from` does not change.
+/// Writes the member in `from` to `to`. `from` does not change. The export is for the etcd version
+/// that the cluster was migrated from.
 ///
 /// # Errors
 /// `from` is in use or damaged, `to` is not empty, or the disk is full.
@@ -30,6 +33,16 @@ pub fn export(
     from: DataDirPaths,
     to: &DataDirPaths,
     timeout: Duration,
+) -> Result<Exported, String> {
+    export_for(from, to, timeout, None)
+}
+
+/// Like [`export`], for the etcd version `target` if there is one.
+pub(crate) fn export_for(
+    from: DataDirPaths,
+    to: &DataDirPaths,
+    timeout: Duration,
+    target: Option<Version>,
 ) -> Result<Exported, String> {
     bootstrap::check_empty(to)?;
     let _lock = DirectoryLock::for_tool(&from, timeout)?;
@@ -42,30 +55,43 @@ pub fn export(
     let raft = node.raft();
     let hard = raft.status().hard_state;
     let applied = LogPosition { index: node.applied(), term: node.applied_term() };
+    let version = ExportVersion::choose(&database, target, node.downgrade_target().as_deref())?;
+    let lowered = version.lowered.map(format_version);
     // Entries not known to be committed may be committed nonetheless. This member has acknowledged
     // them and must keep them.
-    let following = (applied.index + 1..=raft.last_index().0).map_while(|index| {
-        let entry = raft.entry(Index(index))?;
-        Some(WalEntry { term: entry.term.0, index, data: codec::encode_entry(entry) })
-    });
+    let mut following = Vec::new();
+    for entry in (applied.index + 1..=raft.last_index().0).map_while(|at| raft.entry(Index(at))) {
+        if let Some(limit) = target.or(version.lowered) {
+            version::check_entry(entry, limit)?;
+        }
+        let (term, index) = (entry.term.0, entry.index.0);
+        following.push(WalEntry { term, index, data: codec::encode_entry(entry) });
+    }
     let initial_log = InitialLog {
         id: node.id(),
         cluster_id: node.cluster_id(),
         founding: Vec::new(),
         applied,
-        following: following.collect(),
+        following,
         state: WalHardState {
             term: hard.term.0,
             vote: hard.vote.0,
             commit: hard.commit.0.max(applied.index),
         },
         conf_state: node.members().conf_state(),
-        members_json: node.members().v2_store_json(node.cluster_version()),
+        members_json: node.members().v2_store_json(lowered.as_deref().or(node.cluster_version())),
     };
-    bootstrap::write_member(to, &initial_log, &database, BTreeMap::new())?;
+    bootstrap::write_member(to, &initial_log, &database, version.edits())?;
+    if let Some(lowered) = lowered.as_deref().filter(|_| node.members().len() > 1) {
+        let text = "the export has a lower cluster version than the other members: stop and export \
+                    all of them before you start etcd. For a rolling rollback, pass their version \
+                    as --target-version";
+        let current = node.cluster_version().unwrap_or_default();
+        log::line("warn", text, &[("export-version", lowered), ("cluster-version", current)]);
+    }
     Ok(Exported {
         id: node.id(),
         revision: node.store().current(),
-        version: node.storage_version(),
+        version: lowered.or_else(|| node.storage_version()),
     })
 }

@@ -53,6 +53,12 @@ pub static COMMANDS: &[CommandSpec] = &[
             DATA_DIR,
             flag("to", Text, "", "the new data directory"),
             flag("wal-dir", Text, "", "directory for its write-ahead log, if not under --to"),
+            flag(
+                "target-version",
+                Text,
+                "",
+                "etcd version as X.Y (default: the one that the cluster was migrated from)",
+            ),
         ],
     ),
     command(

@@ -136,19 +136,23 @@ impl Migration {
     }
 
     fn write_version(&self, path: &std::path::Path, version: Version) -> Result<(), String> {
-        let mut meta = BucketEdit::default();
-        if version >= FIRST_WITH_STORAGE_VERSION {
-            meta = meta.put("storageVersion", format!("{}.{}.0", version.0, version.1));
-        } else {
-            meta.deletes.insert("storageVersion".into());
-        }
-        let edits = BTreeMap::from([("meta", meta)]);
+        let edits = BTreeMap::from([("meta", storage_version_edit(version))]);
         let database = Database::open(path)?;
         let write = |to: &std::path::Path| database::copy(&database.reader, to, edits);
         let kept = replace::replace_file(path, "migrate", write)?;
         log::line("info", "kept the old database", &[("path", &kept.display().to_string())]);
         Ok(())
     }
+}
+
+/// The change to the bucket `meta` that sets the storage version.
+pub(crate) fn storage_version_edit(version: Version) -> BucketEdit {
+    let mut meta = BucketEdit::default();
+    if version >= FIRST_WITH_STORAGE_VERSION {
+        return meta.put("storageVersion", format!("{}.{}.0", version.0, version.1));
+    }
+    meta.deletes.insert("storageVersion".into());
+    meta
 }
 
 /// Returns a database's storage version. If none is stored, it is inferred from the contents.

@@ -149,6 +149,7 @@ const FLAGS: &[(&str, FlagEvidence)] = &[
     ),
     ("max-learners", In("limits.rs")),
     ("force-new-cluster", In("offline.rs")),
+    ("max-cluster-version", In("rollback.rs")),
     ("serve-without-leader", In("flags.rs")),
     ("connection-threads", In("threads.rs")),
     ("flight-recorder", In("flight.rs")),

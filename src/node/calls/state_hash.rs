@@ -10,13 +10,14 @@ use norn_storage::revlog::{Rows, Table};
 use crate::auth::FIRST_REVISION;
 use crate::backend::Backend;
 use crate::state::buckets::{KEY_BUCKET, bucket_name};
-use crate::{Error, Reader};
+use crate::{Error, ORIGINAL_VERSION_KEY, Reader};
 
 const TABLES_BEFORE_KEYS: [Table; 5] =
     [Table::Alarm, Table::Auth, Table::AuthRoles, Table::AuthUsers, Table::Cluster];
 /// Tables that are hashed after the keys and the leases.
 const TABLES_AFTER_KEYS: [Table; 3] = [Table::Members, Table::MembersRemoved, Table::Meta];
-const SKIPPED_META_KEYS: [&[u8]; 3] = [b"term", b"consistent_index", b"storageVersion"];
+const SKIPPED_META_KEYS: [&[u8]; 4] =
+    [b"term", b"consistent_index", b"storageVersion", ORIGINAL_VERSION_KEY.as_bytes()];
 /// Every this many bytes of a record count as one more record against the budget of a step.
 const BYTES_PER_WORK_UNIT: usize = 1 << 10;
 

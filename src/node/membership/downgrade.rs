@@ -2,8 +2,7 @@
 //! cluster version. Members are then replaced with older ones, one by one. A leader that sees only
 //! older ones ends the downgrade.
 //!
-//! Members of this version never see the end of their own downgrade, but one may lead a cluster
-//! that is downgrading from the next version.
+//! A member of this version counts as an older one if it advertises that version.
 
 use norn_proto::{etcdserverpb as pb, membershippb};
 use norn_raft::RawNode;
@@ -16,7 +15,7 @@ use crate::liveness::PeerLiveness;
 use crate::membership::Membership;
 use crate::state::State;
 use crate::turn::Turn;
-use crate::versions::{SERVER_VERSION, parse_version};
+use crate::versions::parse_version;
 use crate::{Error, Reader};
 
 /// Starts a Downgrade call. This member may be lagging, so it needs a ReadIndex round to know
@@ -115,7 +114,7 @@ impl Membership {
         let Some(target) = state.downgrade_target() else { return };
         let wanted = parse_version(&target);
         let version = |id| match id == state.id {
-            true => parse_version(SERVER_VERSION),
+            true => contact.own_version(id),
             false => contact.peers.get(&id).and_then(|peer| peer.version),
         };
         let mut members = state.members.iter();

@@ -14,7 +14,9 @@ use crate::membership::Membership;
 use crate::membership::downgrade::downgraded_version;
 use crate::state::State;
 use crate::turn::Turn;
-use crate::versions::{CLUSTER_VERSION, SERVER_VERSION, parse_version, short_version};
+use crate::versions::{
+    CLUSTER_VERSION, ORIGINAL_VERSION_KEY, SERVER_VERSION, parse_version, short_version,
+};
 
 /// Interval at which the leader checks the members' versions.
 const VERSION_CHECK_MS: u64 = 4_000;
@@ -69,6 +71,9 @@ impl Membership {
         ];
         let to = short_version(version).to_owned();
         let before = state.cluster_version.replace(version.to_owned());
+        if let Some(before) = &before {
+            record_original_version(state, before, version);
+        }
         match before.as_deref().map(|from| short_version(from).to_owned()) {
             None => {
                 fields.push(("cluster-version", to));
@@ -95,13 +100,22 @@ impl Membership {
     }
 }
 
+/// Records the version that the cluster had before its first upgrade, for a later rollback.
+fn record_original_version<R: Reader>(state: &mut State<R>, from: &str, to: &str) {
+    let is_upgrade = (Some((3, 5))..parse_version(to)).contains(&parse_version(from));
+    let key = Bytes::from_static(ORIGINAL_VERSION_KEY.as_bytes());
+    if is_upgrade && state.backend.log.table(Table::Meta).get(&key).is_none() {
+        state.backend.set(Table::Meta, key, Bytes::copy_from_slice(from.as_bytes()));
+    }
+}
+
 /// The cluster version to set, or `None` to keep the current one.
 fn decide_cluster_version<R: Reader>(
     turn: &mut Turn,
     state: &State<R>,
     contact: &PeerLiveness,
 ) -> Option<String> {
-    let mut lowest = parse_version(SERVER_VERSION);
+    let mut lowest = contact.own_version(state.id);
     for member in state.members.iter().filter(|m| m.node_id() != state.id) {
         let version = contact.peers.get(&member.node_id()).and_then(|peer| peer.version);
         lowest = lowest.zip(version).map(|(a, b)| a.min(b));

@@ -40,7 +40,7 @@ pub(crate) const fn flag(
 const STATES: &[&str] = &["new", "existing"];
 const FALLBACKS: &[&str] = &["exit", "proxy"];
 const DEPRECATIONS: &[&str] =
-    &["", "write-only", "write-only-skip-check", "write-only-drop-data", "gone"];
+    &["", "not-yet", "write-only", "write-only-skip-check", "write-only-drop-data", "gone"];
 
 /// Every flag of etcd 3.7.1, in its groups.
 pub const FLAGS: &[Flag] = &[
@@ -544,6 +544,12 @@ pub const FLAGS: &[Flag] = &[
         "Continue as a single-member cluster after permanent quorum loss.",
     ),
     flag(
+        "max-cluster-version",
+        FlagKind::Enum(&["", "3.5", "3.6", "3.7"]),
+        "",
+        "Norn only: keep the cluster version from rising above 3.5 or 3.6, to allow a rolling rollback.",
+    ),
+    flag(
         "serve-without-leader",
         FlagKind::Bool,
         "false",
@@ -592,6 +598,8 @@ pub(super) const NO_EFFECT: &[(&str, &str)] = &[
     ("bootstrap-defrag-threshold-megabytes", "free space is reclaimed continuously"),
     ("client-cert-file", "the JSON gateway does not connect to its own server"),
     ("client-key-file", "the JSON gateway does not connect to its own server"),
+    ("discovery-keepalive-time", "discovery polls, and each request has its own timeout"),
+    ("discovery-keepalive-timeout", "discovery polls, and each request has its own timeout"),
     ("raft-read-timeout", "heartbeats detect a silent member"),
     ("raft-write-timeout", "heartbeats detect a member that does not read"),
 ];

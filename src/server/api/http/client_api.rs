@@ -168,10 +168,15 @@ fn method_not_allowed() -> Response<Body> {
 }
 
 pub fn version(core: &Core) -> String {
+    version_of(core, norn_node::SERVER_VERSION)
+}
+
+/// The body of `/version`, with `server` as this member's version.
+pub(super) fn version_of(core: &Core, server: &str) -> String {
     core.with_node(|node| {
         format!(
             "{{\"etcdserver\":\"{}\",\"etcdcluster\":\"{}\",\"storage\":\"{}\"}}",
-            norn_node::SERVER_VERSION,
+            server,
             node.cluster_version().unwrap_or("not_decided"),
             node.storage_version().unwrap_or_else(|| "unknown".to_owned()),
         )
