@@ -6,3 +6,4 @@ pub mod prometheus;
 
 #[doc(hidden)]
 pub use crate::compat::in_formats::*;
+pub(crate) mod response_count;

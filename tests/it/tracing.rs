@@ -1,5 +1,6 @@
 //! Tracing: spans of requests, as an OpenTelemetry collector receives them.
 
+use std::collections::BTreeSet;
 use std::io::Read as _;
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use flate2::read::GzDecoder;
 use h2::server::SendResponse;
 use http::{HeaderMap, HeaderValue, Request, Response};
-use norn_tests::command::server_is_etcd;
+use norn_tests::command::{find_tool, server_is_etcd};
 use norn_tests::req::*;
 use norn_tests::{Server, ServerSetup};
 use prost::Message;
@@ -48,6 +49,24 @@ struct Span {
     start: u64,
     #[prost(fixed64, tag = "8")]
     end: u64,
+    #[prost(message, repeated, tag = "9")]
+    attributes: Vec<Attribute>,
+}
+#[derive(Clone, PartialEq, Message)]
+struct Attribute {
+    #[prost(string, tag = "1")]
+    key: String,
+    #[prost(message, optional, tag = "2")]
+    value: Option<AttributeValue>,
+}
+#[derive(Clone, PartialEq, Message)]
+struct AttributeValue {
+    #[prost(string, optional, tag = "1")]
+    text: Option<String>,
+    #[prost(bool, optional, tag = "2")]
+    boolean: Option<bool>,
+    #[prost(int64, optional, tag = "3")]
+    number: Option<i64>,
 }
 
 async fn handle_export(
@@ -125,7 +144,8 @@ async fn put_span_has_a_child_for_each_phase() {
         assert!(resource.windows(name.len()).any(|part| part == name.as_bytes()), "{name}");
     }
     let whole = spans.iter().find(|span| span.name == "etcdserverpb.KV/Put").unwrap();
-    let parts: Vec<&Span> = spans.iter().filter(|span| span.parent == whole.id).collect();
+    let parts: Vec<&Span> =
+        spans.iter().filter(|span| span.parent == whole.id && span.name != "put").collect();
     let names: Vec<&str> = parts.iter().map(|span| span.name.as_str()).collect();
     // A single member is its own quorum, so a write waits only for its disk.
     assert_eq!(names, ["queue", "disk", "apply", "reply"]);
@@ -134,6 +154,74 @@ async fn put_span_has_a_child_for_each_phase() {
     assert_eq!(parts[0].start, whole.start);
     assert!(parts.windows(2).all(|pair| pair[0].end == pair[1].start));
     assert_eq!(parts.last().unwrap().end, whole.end);
+}
+
+/// Sends every kind of operation, and returns their spans with the names of their parents.
+async fn operation_spans(setup: ServerSetup) -> BTreeSet<String> {
+    const OPERATIONS: [&str; 10] = [
+        "put",
+        "range",
+        "range_streaming",
+        "delete_range",
+        "txn",
+        "compact",
+        "lease_grant",
+        "lease_renew",
+        "lease_revoke",
+        "watch",
+    ];
+    let (address, mut exports) = start_collector().await;
+    let mut setup = setup
+        .with_short_timeouts()
+        .flag("--enable-distributed-tracing=true")
+        .flag(format!("--distributed-tracing-address={address}"))
+        .flag("--distributed-tracing-sampling-rate=1000000");
+    setup.variables.push(("OTEL_BSP_SCHEDULE_DELAY".into(), "100".into()));
+    let server = Server::start_with(setup);
+    let client = server.client();
+    client.put(put("k", "v")).await.unwrap();
+    norn_tests::http::post(&server.client_address(), "/v3/kv/put", br#"{"key":"anNvbg=="}"#);
+    client.range(prefix("k")).await.unwrap();
+    assert!(client.range_stream(prefix("k")).await.1.is_none());
+    client.txn(txn(vec![], vec![op_put(put("t", "v"))], vec![op_get(get("t"))])).await.unwrap();
+    client.delete(del_prefix("t")).await.unwrap();
+    client.compact(2).await.unwrap();
+    client.lease_grant(7, 60).await.unwrap();
+    client.keep_alive(7).await.unwrap();
+    client.lease_revoke(7).await.unwrap();
+    let mut watches = client.watch(watch_prefix("w")).await;
+    // etcd ends the span of a watch when the watch is cancelled.
+    watches.cancel(0).await;
+    watches.next().await;
+    drop(watches);
+    let mut spans: Vec<Span> = Vec::new();
+    loop {
+        let described: BTreeSet<String> =
+            (spans.iter().filter(|span| OPERATIONS.contains(&&*span.name)))
+                .filter_map(|span| {
+                    let parent = spans
+                        .iter()
+                        .find(|parent| parent.id == span.parent && parent.trace == span.trace)?;
+                    Some(format!("{} in {}: {:?}", span.name, parent.name, span.attributes))
+                })
+                .collect();
+        if described.len() > OPERATIONS.len() {
+            return described;
+        }
+        let export = tokio::time::timeout(TIMEOUT, exports.recv()).await;
+        let (_, export) = export.unwrap_or_else(|_| panic!("only {described:#?}")).unwrap();
+        let scopes = export.resource_spans.into_iter().flat_map(|group| group.scope_spans);
+        spans.extend(scopes.flat_map(|scope| scope.spans));
+    }
+}
+
+#[tokio::test]
+async fn operations_have_etcds_spans_and_attributes() {
+    let ours = operation_spans(ServerSetup::default()).await;
+    let Some(etcd) = find_tool("NORN_TEST_ETCD", "etcd") else { return };
+    let theirs = operation_spans(ServerSetup::with_binary(etcd)).await;
+    let different: Vec<_> = ours.symmetric_difference(&theirs).collect();
+    assert!(different.is_empty(), "{different:#?}");
 }
 
 fn gunzip(message: &[u8]) -> Vec<u8> {

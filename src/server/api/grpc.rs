@@ -12,6 +12,7 @@ mod scrub;
 pub mod streams;
 
 use std::future::{Future, poll_fn};
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -32,12 +33,14 @@ use crate::connections::grpc_timeout;
 use crate::connections::http2_stream::{self, Responder, refuse_stream_after_goaway, send_status};
 use crate::connections::metadata::Metadata;
 use crate::connections::reply::{Body, Status, grpc_response};
+use crate::connections::traffic::RemoteAddress;
 use crate::members::core::{Core, UnaryResponder, pending_calls};
 use crate::telemetry::metrics::{CLIENT_API_VERSION, StartedCall};
 // The alias makes `tokio::select!` work with the simulation's runtime, too.
 use crate::machine::runtime as tokio;
 use crate::machine::runtime::sync::mpsc;
-use crate::telemetry::spans;
+use crate::machine::runtime::time::Instant;
+use crate::telemetry::spans::{self, CallSpan};
 
 #[doc(hidden)]
 pub use crate::compat::in_api_grpc::*;
@@ -111,6 +114,8 @@ pub fn accept(
             serve_unary(method, stream_request, deadline, response, span);
         }
         _ => {
+            let stream_request =
+                RequestStream { span: sample_call(core, at, head), ..stream_request };
             let served = serve_in_task(stream_request, response, needs_leader, deadline);
             tokio::task::spawn_local(served);
         }
@@ -132,7 +137,23 @@ fn request_stream(
         ),
         _ => (credentials(core, headers, extensions), None),
     };
-    RequestStream { caller: Caller { core: Rc::clone(core), by }, route, source, expiring }
+    let (caller, remote) = (Caller { core: Rc::clone(core), by }, RemoteAddress::of(extensions));
+    RequestStream { caller, route, source, expiring, remote, span: None }
+}
+
+/// Starts the span of a call that a task serves, if the call is sampled.
+fn sample_call(core: &Core, route: usize, headers: &impl Metadata) -> Option<CallSpan> {
+    let (tracer, (service, method, ..)) = (core.telemetry()?, ROUTES[route]);
+    Some(CallSpan::new(tracer, tracer.sample(headers, (service, method))?))
+}
+
+/// Records the status of a call in its span. A stream gets its status when it ends.
+fn end_span(span: Option<&CallSpan>, result: &Result<Reply, Status>) {
+    match (span, result) {
+        (Some(span), Ok(Reply::Message(_))) => span.set_code(0),
+        (Some(span), Err(status)) => span.set_code(status.code),
+        _ => {}
+    }
 }
 
 /// Records the start of a call and its client's API version. Calls that a learner does not serve
@@ -189,11 +210,12 @@ fn serve_unary(
     response: UnaryResponder,
     span: Option<spans::SampledRequest>,
 ) {
+    let observed = (stream_request.remote, span);
     // The message usually arrives together with the headers.
     match stream_request.poll_unary(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(Ok(message)) => {
             let Caller { core, by } = stream_request.caller;
-            core.submit_traced(by, method, message, deadline, response, span);
+            core.submit_traced(by, method, message, deadline, response, observed);
         }
         Poll::Ready(Err(status)) => {
             response.finish(&stream_request.caller.grpc_metrics, Err(status));
@@ -204,7 +226,7 @@ fn serve_unary(
                 let Caller { core, by } = stream_request.caller;
                 match message {
                     Ok(message) => {
-                        core.submit_traced(by, method, message, deadline, response, span);
+                        core.submit_traced(by, method, message, deadline, response, observed);
                     }
                     Err(status) => response.finish(&core.grpc_metrics, Err(status)),
                 }
@@ -221,7 +243,7 @@ async fn serve_in_task(
     deadline: Option<Duration>,
 ) {
     let UnaryResponder { mut respond, call } = response;
-    let core = Rc::clone(&stream_request.caller.core);
+    let (core, span) = (Rc::clone(&stream_request.caller.core), stream_request.span.clone());
     let served = with_deadline(deadline, dispatch(stream_request, needs_leader));
     let result = tokio::select! {
         result = served => result,
@@ -229,12 +251,14 @@ async fn serve_in_task(
             return core.grpc_metrics.borrow_mut().record_handled(call, Code::Canceled as u8);
         }
     };
+    end_span(span.as_ref(), &result);
     match result {
         Ok(Reply::Message(message)) => {
             UnaryResponder { respond, call }.finish(&core.grpc_metrics, Ok(message));
         }
         Ok(Reply::Stream(body)) => {
-            http2_stream::send(respond, grpc_response(MeteredStream::body(core, call, body))).await;
+            http2_stream::send(respond, grpc_response(MeteredStream::body(core, call, body, span)))
+                .await;
         }
         Err(status) => UnaryResponder { respond, call }.finish(&core.grpc_metrics, Err(status)),
     }
@@ -256,9 +280,37 @@ async fn dispatch(mut stream_request: RequestStream, needs_leader: bool) -> Resu
         _ => {}
     }
     let message = poll_fn(|cx| stream_request.poll_unary(cx)).await?;
-    let caller = &stream_request.caller;
+    let _span = stream_request.span.as_ref().map(|span| span.operation(&message));
+    let RequestStream { caller, remote, route: at, .. } = &stream_request;
+    let (began, request_bytes) = (Instant::now(), message.len());
+    let result = serve_message(caller, *remote, route, message).await;
+    // The node's turn logs a plain request. A stream, like a contended lock, is expected to last.
+    if ROUTES[*at].2 == "unary" && !matches!(route, Route::Unary(_) | Route::Recipe(_)) {
+        let response_bytes = match &result {
+            Ok(Reply::Message(response)) => Some(response.len()),
+            _ => None,
+        };
+        caller.log_composite_request(
+            (*at, *remote),
+            began.elapsed(),
+            request_bytes,
+            response_bytes,
+        );
+    }
+    result
+}
+
+/// Serves a call that has one request message.
+async fn serve_message(
+    caller: &Caller,
+    remote: Option<SocketAddr>,
+    route: Route,
+    message: Bytes,
+) -> Result<Reply, Status> {
     Ok(match route {
-        Route::Unary(method) => Reply::Message(caller.call(method, message).await?),
+        Route::Unary(method) => {
+            Reply::Message(caller.call_from(remote, caller.by.clone(), method, message).await?)
+        }
         Route::TimeToLive => Reply::Message(leader_calls::time_to_live(caller, message).await?),
         Route::Downgrade => Reply::Message(leader_calls::downgrade(caller, message).await?),
         Route::Promote => Reply::Message(leader_calls::promote(caller, message).await?),
@@ -277,7 +329,7 @@ async fn dispatch(mut stream_request: RequestStream, needs_leader: bool) -> Resu
         Route::Authenticate => Reply::Message(passwords::authenticate(caller, message).await?),
         Route::UserAdd => Reply::Message(passwords::add_user(caller, message).await?),
         Route::ChangePassword => Reply::Message(passwords::change_password(caller, message).await?),
-        Route::Watch | Route::KeepAlive => unreachable!("streaming routes are handled above"),
+        Route::Watch | Route::KeepAlive => unreachable!("these have a stream of requests"),
     })
 }
 
@@ -294,6 +346,18 @@ pub async fn call(
     deadline: Option<Duration>,
     needs_leader: bool,
 ) -> Result<Reply, Status> {
+    call_from(core, (at, None), messages, headers, deadline, needs_leader).await
+}
+
+/// Like [`call`], for the client at `remote`.
+pub(crate) async fn call_from(
+    core: &Rc<Core>,
+    (at, remote): (usize, Option<SocketAddr>),
+    messages: mpsc::Receiver<Bytes>,
+    headers: &HeaderMap,
+    deadline: Option<Duration>,
+    needs_leader: bool,
+) -> Result<Reply, Status> {
     let call = match start_call(core, at, headers) {
         Ok(call) => call,
         Err((call, status)) => {
@@ -303,6 +367,8 @@ pub async fn call(
     };
     let stream_request =
         request_stream(core, at, MessageSource::Channel(messages), headers, &Extensions::new());
+    let span = sample_call(core, at, headers);
+    let stream_request = RequestStream { remote, span: span.clone(), ..stream_request };
     let served = async {
         if needs_leader && !core.with_node(|node| node.has_leader()) {
             return Err(Error::NoLeader.into());
@@ -310,6 +376,7 @@ pub async fn call(
         with_deadline(deadline, dispatch(stream_request, needs_leader)).await
     };
     let result = served.await;
+    end_span(span.as_ref(), &result);
     let mut metrics = core.grpc_metrics.borrow_mut();
     match &result {
         Ok(Reply::Message(message)) => {
@@ -321,7 +388,9 @@ pub async fn call(
     }
     drop(metrics);
     Ok(match result? {
-        Reply::Stream(body) => Reply::Stream(MeteredStream::body(Rc::clone(core), call, body)),
+        Reply::Stream(body) => {
+            Reply::Stream(MeteredStream::body(Rc::clone(core), call, body, span))
+        }
         message => message,
     })
 }

@@ -23,7 +23,7 @@ use crate::connections::http2_link::ConnectionHandle;
 use crate::connections::http2_stream::{Request, RequestBody, Responder, cancelled, send};
 use crate::connections::threads::{IoThreadPool, RequestHandler};
 use crate::connections::tls::{MaybeTlsStream, TlsPeerIdentity};
-use crate::connections::traffic::ListenerKind;
+use crate::connections::traffic::{ListenerKind, RemoteAddress};
 use crate::members::core::Core;
 // The alias makes tokio's macros work with the simulation's runtime, too.
 use crate::machine::runtime as tokio;
@@ -98,6 +98,9 @@ pub async fn serve(
     let mut extensions = Extensions::new();
     if let Some(tls_peer) = tls_peer {
         extensions.insert(tls_peer);
+    }
+    if let Some(address) = wire.remote_address() {
+        extensions.insert(RemoteAddress(address));
     }
     let (threads, config) = (core.threads().cloned(), Rc::clone(config));
     let accept = move |request, respond| accept(&core, &config, request, &extensions, respond);

@@ -19,7 +19,7 @@ use crate::api::http::{client_api, peer_api, websocket};
 use crate::api::http2;
 use crate::config::ServerConfig;
 use crate::connections::tls::{self, Acceptor, MaybeTlsStream, TlsPeerIdentity};
-use crate::connections::traffic::ListenerKind;
+use crate::connections::traffic::{ListenerKind, RemoteAddress};
 use crate::machine::runtime::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use crate::machine::runtime::net::{Listener, Stream};
 use crate::machine::runtime::sync::watch;
@@ -194,6 +194,7 @@ async fn serve_connection(
     // it stops accepting, not when its last connection ends.
     drop(context);
     permit.wait_for_batch_slot().await;
+    let remote = stream.remote_address().map(RemoteAddress);
     let (mut stream, flush) = WriteBuffer::new(stream);
     let is_secure = tls_peer.is_some();
     let is_http2 = match serves {
@@ -214,7 +215,7 @@ async fn serve_connection(
         drop(stream);
         Box::pin(http2::serve(core, flush.into_parts(), tls_peer, serves, &config, stop)).await;
     } else {
-        let served = Box::pin(serve_http1(core, config, stream, tls_peer, serves, stop));
+        let served = Box::pin(serve_http1(core, config, stream, (remote, tls_peer), serves, stop));
         flush.run_with_flush(served).await;
     }
     if is_secure {
@@ -227,7 +228,7 @@ async fn serve_http1(
     core: Rc<Core>,
     config: Rc<ServerConfig>,
     stream: WriteBuffer<MaybeTlsStream>,
-    tls_peer: Option<TlsPeerIdentity>,
+    (remote, tls_peer): (Option<RemoteAddress>, Option<TlsPeerIdentity>),
     serves: ListenerKind,
     mut stop: watch::Receiver<bool>,
 ) {
@@ -235,6 +236,9 @@ async fn serve_http1(
     let upgrade = Rc::new(RefCell::new(None));
     let (node, kept) = (Rc::clone(&core), Rc::clone(&upgrade));
     let service = service_fn(move |mut request: Request<Incoming>| {
+        if let Some(remote) = remote {
+            request.extensions_mut().insert(remote);
+        }
         if let Some(tls_peer) = &tls_peer {
             request.extensions_mut().insert(tls_peer.clone());
         }

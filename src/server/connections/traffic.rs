@@ -13,3 +13,13 @@ pub enum ListenerKind {
     Metrics,
     Peers,
 }
+
+/// The address of a TCP client. Each request on its connection has it in its extensions.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RemoteAddress(pub(crate) std::net::SocketAddr);
+
+impl RemoteAddress {
+    pub(crate) fn of(extensions: &http::Extensions) -> Option<std::net::SocketAddr> {
+        extensions.get::<RemoteAddress>().map(|remote| remote.0)
+    }
+}

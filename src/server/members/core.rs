@@ -24,6 +24,7 @@ mod watch_sender;
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::pin::pin;
 use std::rc::Rc;
@@ -43,13 +44,14 @@ use self::long_ranges::LongRanges;
 use self::pending_calls::{PendingCalls, Waiter};
 pub(crate) use self::repairs::Repairs;
 pub use self::responder::UnaryResponder;
-use self::slow_work::SlowLogThresholds;
+use self::slow_work::{CompletedCall, ResponseStats, SlowLogThresholds};
 use self::watch_sender::WatchSender;
 use crate::config::ServerConfig;
 use crate::connections::reply::{BodyPart, Status};
 use crate::connections::threads::IoThreadPool;
 use crate::connections::threads::shared_node::SharedNode;
 use crate::formats::jwt::JwtProvider;
+use crate::formats::prometheus::MetricsPage;
 use crate::log::{Level, Log, Value};
 use crate::machine::runtime::disk::{Disk, Reader};
 use crate::machine::runtime::sync::{Notify, mpsc, oneshot, watch};
@@ -57,8 +59,8 @@ use crate::machine::runtime::time::Instant;
 use crate::machine::runtime::{self, task, time};
 use crate::members::peer::{LocalMember, Transport};
 use crate::telemetry::metrics::{
-    DiskMetrics, GrpcMetrics, HealthMetrics, MetricSources, MetricsProvider, RequestInfo,
-    TurnMetrics,
+    CertificateMetrics, DiskMetrics, GrpcMetrics, HealthMetrics, MetricSources, MetricsProvider,
+    RequestInfo, TurnMetrics,
 };
 use crate::telemetry::spans::{self, RequestTracer};
 
@@ -105,6 +107,10 @@ pub struct Core {
     /// The I/O threads. Unset if there are none.
     threads: OnceCell<Rc<IoThreadPool>>,
     pub(crate) repairs: Repairs,
+    /// The value of `--max-cluster-version`, as (major, minor).
+    pub(crate) max_cluster_version: Option<(u64, u64)>,
+    /// The certificate files in use, for their metrics.
+    pub(crate) certificates: RefCell<CertificateMetrics>,
 }
 
 #[derive(Default)]
@@ -113,9 +119,9 @@ struct TurnOutputs {
     /// Responses produced in this turn, sent when it ends.
     responses: Vec<(UnaryResponder, Result<Bytes, Error>)>,
     /// Long ranges started in this turn, read in chunks after it ends.
-    ranges: Vec<(Waiter, ChunkedRange)>,
+    ranges: Vec<(Waiter, RequestInfo, ChunkedRange)>,
     /// Calls completed in this turn. Their latencies are recorded when it ends.
-    completed: Vec<(CallId, RequestInfo, Option<Error>)>,
+    completed: Vec<CompletedCall>,
     streams: BTreeMap<StreamId, WatchSender>,
     /// Watch streams with new responses in this turn, flushed when it ends.
     dirty_streams: Vec<StreamId>,
@@ -134,7 +140,13 @@ impl Ports for TurnOutputs {
 
     fn reply(&mut self, token: CallId, result: Result<Bytes, Error>) {
         let Some((waiter, info)) = self.calls.take(token) else { return };
-        self.completed.push((token, info, result.as_ref().err().cloned()));
+        let stats = result.as_ref().map(|response| ResponseStats::of(info.method(), response));
+        self.completed.push(CompletedCall {
+            token,
+            info,
+            result: stats.map_err(Error::clone),
+            is_complete: true,
+        });
         match waiter {
             Waiter::Client(response) => self.responses.push((response, result)),
             Waiter::Task(waiter) => {
@@ -146,8 +158,9 @@ impl Ports for TurnOutputs {
 
     fn range(&mut self, token: CallId, range: ChunkedRange) {
         let Some((waiter, info)) = self.calls.take(token) else { return };
-        self.completed.push((token, info, None));
-        self.ranges.push((waiter, range));
+        self.ranges.push((waiter, info.clone(), range));
+        let result = Ok(ResponseStats::default());
+        self.completed.push(CompletedCall { token, info, result, is_complete: false });
     }
 
     fn watch(&mut self, stream: StreamId, response: Bytes) {
@@ -228,6 +241,8 @@ impl Core {
             telemetry: OnceCell::new(),
             threads: OnceCell::new(),
             repairs: Repairs::default(),
+            max_cluster_version: config.max_cluster_version(),
+            certificates: RefCell::default(),
         })
     }
 
@@ -281,8 +296,19 @@ impl Core {
         method: Method,
         body: Bytes,
     ) -> Result<Bytes, Error> {
+        self.call_from(None, by, method, body).await
+    }
+
+    /// Like [`call_as`](Self::call_as), for the client at `remote`.
+    pub(crate) async fn call_from(
+        &self,
+        remote: Option<SocketAddr>,
+        by: Credentials,
+        method: Method,
+        body: Bytes,
+    ) -> Result<Bytes, Error> {
         let (sender, receiver) = oneshot::channel();
-        let info = RequestInfo::new(method, &body).with_body(&body);
+        let info = RequestInfo::new(method, &body).with_body(&body).with_remote(remote);
         let added = self.outbox.borrow_mut().calls.add(Waiter::Task(sender), info, None);
         let Ok(token) = added else { return Err(Error::TooManyRequests) };
         let mut guard = CancelOnDrop { core: self, token, is_done: false };
@@ -302,7 +328,7 @@ impl Core {
         timeout: Option<Duration>,
         response: UnaryResponder,
     ) {
-        self.submit_traced(by, method, body, timeout, response, None);
+        self.submit_traced(by, method, body, timeout, response, (None, None));
     }
 
     pub(crate) fn submit_traced(
@@ -312,14 +338,14 @@ impl Core {
         body: Bytes,
         timeout: Option<Duration>,
         response: UnaryResponder,
-        span: Option<spans::SampledRequest>,
+        (remote, span): (Option<SocketAddr>, Option<spans::SampledRequest>),
     ) {
         if self.is_removed() {
             return response.redirect_to_other_member(&self.grpc_metrics);
         }
         let deadline =
             timeout.map(|after| pending_calls::client_deadline(self.started.elapsed(), after));
-        let info = RequestInfo::new(method, &body).with_body(&body);
+        let info = RequestInfo::new(method, &body).with_body(&body).with_remote(remote);
         let added = self.outbox.borrow_mut().calls.add(Waiter::Client(response), info, deadline);
         match added {
             Ok(token) => {
@@ -512,17 +538,19 @@ impl Core {
         for (response, result) in responses.drain(..) {
             response.finish(&self.grpc_metrics, result.map_err(Status::from));
         }
-        for (waiter, range) in ranges {
-            long_ranges::spawn(self, waiter, range);
+        for (waiter, info, range) in ranges {
+            long_ranges::spawn(self, waiter, info, range);
         }
         self.log_slow_turn(apply, &completed);
-        for (token, info, error) in completed.drain(..) {
+        for CompletedCall { token, info, result, is_complete } in completed.drain(..) {
             if let Some((telemetry, applied)) = applied {
-                let code = error.as_ref().map_or(0, |error| error.code() as u8);
-                telemetry.finish(token, began, applied, code);
+                let code = result.as_ref().err().map_or(0, |error| error.code() as u8);
+                telemetry.finish(token, info.body(), (began, applied), code);
             }
-            self.log_request(&info, error.is_none());
-            self.turn_metrics.record_completed(info, error.as_ref(), &self.disk_metrics);
+            if is_complete {
+                self.log_request(&info, result.as_ref().ok().copied());
+            }
+            self.turn_metrics.record_completed(info, result.as_ref().err(), &self.disk_metrics);
         }
         // Put the emptied vectors back to reuse their allocations.
         let mut outbox = self.outbox.borrow_mut();
@@ -655,6 +683,10 @@ impl LocalMember for Core {
 }
 
 impl MetricsProvider for Core {
+    fn write_more(&self, page: &mut MetricsPage) {
+        self.certificates.borrow().write(page);
+    }
+
     fn measured<T>(&self, f: impl FnOnce(&MetricSources<'_>) -> T) -> T {
         self.with_node(|node| {
             f(&MetricSources {

@@ -4,15 +4,18 @@
 //!
 //! The node is not involved. A request's progress is inferred from the raft log indexes.
 
+mod call;
 mod collector;
 mod export;
 mod messages;
+mod operations;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use norn_node::{CallId, Node, Reader};
 use norn_raft::Index;
 use tracing::Dispatch;
@@ -20,7 +23,9 @@ use tracing::dispatcher::with_default;
 use tracing_subscriber::Registry;
 use tracing_subscriber::layer::SubscriberExt as _;
 
-use self::export::{SPAN_TARGET, SpanExportLayer};
+pub(crate) use self::call::CallSpan;
+use self::export::{SPAN_TARGET, SpanExportLayer, SpanPosition};
+use self::operations::emit;
 use crate::config::tracing_flags::TracingConfig;
 use crate::connections::metadata::Metadata;
 use crate::log::Log;
@@ -67,11 +72,28 @@ impl TraceParent {
 #[derive(Clone, Copy, Debug)]
 pub struct SampledRequest {
     trace: u128,
+    /// The ID of the RPC's span.
+    id: u64,
     parent: Option<u64>,
     service: &'static str,
     method: &'static str,
     unix: Duration,
     began: Instant,
+}
+
+impl SampledRequest {
+    /// The position of a new span inside the RPC's.
+    fn child(&self, from: Instant, to: Instant) -> SpanPosition {
+        let unix_ns =
+            |at: Instant| (self.unix + (at.max(self.began) - self.began)).as_nanos() as u64;
+        SpanPosition {
+            trace: self.trace,
+            id: runtime::seed(),
+            parent: self.id,
+            start_unix_ns: unix_ns(from),
+            end_unix_ns: unix_ns(to),
+        }
+    }
 }
 
 /// A traced request and the times of the stages it has reached.
@@ -119,7 +141,8 @@ impl RequestTracer {
         let trace =
             parent.map_or_else(|| u128::from_be_bytes(runtime::secure_random()), |p| p.trace);
         let (unix, began) = (time::unix(), Instant::now());
-        Some(SampledRequest { trace, parent: parent.map(|p| p.span), service, method, unix, began })
+        let (id, parent) = (runtime::seed(), parent.map(|parent| parent.span));
+        Some(SampledRequest { trace, id, parent, service, method, unix, began })
     }
 
     /// Starts tracing a request that is submitted to the node.
@@ -159,32 +182,65 @@ impl RequestTracer {
 
     /// Finishes a request's trace. `began` is the start of the turn that completed it, `applied` is
     /// when that turn had applied it, and `code` is the gRPC status.
-    pub fn finish(&self, token: CallId, began: Instant, applied: Instant, code: u8) {
+    pub fn finish(
+        &self,
+        token: CallId,
+        message: &Bytes,
+        (began, applied): (Instant, Instant),
+        code: u8,
+    ) {
         let Some(traced) = self.traced.borrow_mut().remove(&token) else { return };
-        let SampledRequest { trace, parent, service, method, unix, began: arrived } =
-            traced.request;
-        let since = |at: Instant| (at - arrived).as_nanos() as u64;
+        let (request, ended) = (traced.request, Instant::now());
         let taken = traced.dequeued_at.unwrap_or(began);
         let committed = traced.committed_at.unwrap_or(began);
         // If a quorum was faster than the local disk, the request did not wait for the disk.
         let on_disk = traced.synced_at.filter(|at| *at <= committed).unwrap_or(taken);
+        self.emit_call(&request, ended, code);
+        let mut from = request.began;
+        for (stage, end) in [
+            ("queue", taken),
+            ("disk", on_disk),
+            ("quorum", committed),
+            ("apply", applied),
+            ("reply", ended),
+        ] {
+            if end > from {
+                let at = request.child(from, end);
+                with_default(&self.spans, || emit!(at, "stage", span.name = stage));
+                from = end;
+            }
+        }
+        self.emit_operation(&request, (request.began, applied), message);
+    }
+
+    fn emit_call(&self, request: &SampledRequest, ended: Instant, code: u8) {
+        let SampledRequest { id, parent, service, method, began, .. } = *request;
+        let at = SpanPosition { id, parent: parent.unwrap_or(0), ..request.child(began, ended) };
         with_default(&self.spans, || {
-            // Each value is the end of a stage, in nanoseconds since the request arrived.
-            drop(tracing::info_span!(
-                target: SPAN_TARGET,
-                "request",
-                trace,
-                parent,
-                service,
-                method,
-                code,
-                start = unix.as_nanos() as u64,
-                queue = since(taken),
-                disk = since(on_disk),
-                quorum = since(committed),
-                apply = since(applied),
-                reply = since(Instant::now()),
-            ));
+            emit!(
+                at,
+                "call",
+                span.name = format!("{service}/{method}"),
+                span.is_server = true,
+                span.has_failed = code != 0,
+                rpc.system = "grpc",
+                rpc.service = service,
+                rpc.method = method,
+                rpc.grpc.status_code = code
+            );
+        });
+    }
+
+    fn emit_operation(
+        &self,
+        request: &SampledRequest,
+        (from, to): (Instant, Instant),
+        message: &Bytes,
+    ) {
+        let at = request.child(from, to);
+        // A malformed message has no operation. The span of its RPC has the error.
+        let _ = with_default(&self.spans, || {
+            operations::emit_operation(at, request.method, message.clone())
         });
     }
 

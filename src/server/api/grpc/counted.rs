@@ -9,6 +9,7 @@ use futures_util::Stream;
 use crate::connections::reply::{Body, BodyPart, frame_lengths};
 use crate::members::core::Core;
 use crate::telemetry::metrics::StartedCall;
+use crate::telemetry::spans::CallSpan;
 
 /// A response stream that records metrics for its messages and its end.
 pub struct MeteredStream {
@@ -16,6 +17,7 @@ pub struct MeteredStream {
     /// `None`: the stream has ended.
     call: Option<StartedCall>,
     body: Body,
+    span: Option<CallSpan>,
 }
 
 impl Stream for MeteredStream {
@@ -36,13 +38,16 @@ impl Stream for MeteredStream {
 }
 
 impl MeteredStream {
-    pub fn body(core: Rc<Core>, call: StartedCall, body: Body) -> Body {
-        Body::from_stream(MeteredStream { core, call: Some(call), body })
+    pub fn body(core: Rc<Core>, call: StartedCall, body: Body, span: Option<CallSpan>) -> Body {
+        Body::from_stream(MeteredStream { core, call: Some(call), body, span })
     }
 
     fn end(&mut self, code: u8) {
         if let Some(call) = self.call.take() {
             self.core.grpc_metrics.borrow_mut().record_handled(call, code);
+            if let Some(span) = self.span.take() {
+                span.set_code(code);
+            }
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The request messages of a call, from gRPC or from the gateway.
 
 use std::future::poll_fn;
+use std::net::SocketAddr;
 use std::task::{Context, Poll, Waker, ready};
 
 use bytes::Bytes;
@@ -11,6 +12,7 @@ use crate::api::auth::{Caller, ExpiringToken};
 use crate::connections::http2_stream::RequestBody;
 use crate::connections::reply::Status;
 use crate::machine::runtime::sync::mpsc;
+use crate::telemetry::spans::CallSpan;
 
 /// A client's call, whose messages are read one by one.
 pub struct RequestStream {
@@ -19,6 +21,9 @@ pub struct RequestStream {
     pub(super) source: MessageSource,
     /// The caller's JWT, if it may expire before the last message arrives.
     pub(super) expiring: Option<ExpiringToken>,
+    pub(super) remote: Option<SocketAddr>,
+    /// `None` if the call is not traced, or if the node's turns trace it.
+    pub(super) span: Option<CallSpan>,
 }
 
 pub(super) enum MessageSource {

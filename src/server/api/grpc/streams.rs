@@ -118,6 +118,7 @@ async fn read_watch_requests(core: &Rc<Core>, mut requests_in: RequestStream, st
                 return core.end_watch(stream, status);
             }
         };
+        let _span = requests_in.span.as_ref().map(|span| span.operation(&body));
         if let Credentials::Token(_) = requests_in.caller.by {
             // The node learns of a token later than the member that issued it, so this call waits
             // until it has caught up. If the token is invalid, the node rejects the watch request.
@@ -249,8 +250,11 @@ impl<L: Future<Output = ()>> KeepAliveStream<L> {
                 next = if renewals.len() < RENEWALS_MAX { requests_in.try_next() } else { None };
             }
             *is_answering = !renewals.is_empty();
-            let renewed =
-                renewals.into_iter().map(async |(caller, message)| renew(&caller, message).await);
+            let span = requests_in.span.as_ref();
+            let renewed = renewals.into_iter().map(async |(caller, message)| {
+                let _span = span.map(|span| span.operation(&message));
+                renew(&caller, message).await
+            });
             let mut replies = Vec::new();
             for reply in join_all(renewed).await {
                 match reply {

@@ -22,6 +22,7 @@ use super::paths;
 use crate::api::grpc::framing::{check_len, message_bytes_max};
 use crate::api::grpc::{self, Reply};
 use crate::connections::reply::{Body, BodyPart, FRAME_HEAD_BYTES, JSON, Status, page};
+use crate::connections::traffic::RemoteAddress;
 use crate::formats::json::values::JsonSplitter;
 use crate::formats::json::{self, MethodTypes};
 use crate::machine::runtime::sync::mpsc;
@@ -162,7 +163,8 @@ where
         return error_response(&Error::DeadlineExceeded.into());
     }
     let needs_leader = headers.get(grpc::HAS_LEADER).is_some_and(|value| value == "true");
-    match grpc::call(core, at, given, &headers, deadline, needs_leader).await {
+    let remote = RemoteAddress::of(&head.extensions);
+    match grpc::call_from(core, (at, remote), given, &headers, deadline, needs_leader).await {
         Ok(Reply::Message(message)) => match json::encode(&descriptors.answer, message) {
             Ok(json) => json_response(Body::text(json)),
             Err(text) => error_response(&Status::new(Code::Internal, text)),

@@ -22,8 +22,9 @@ use crate::machine::runtime::disk::SnapshotReceiver;
 use crate::machine::runtime::time::{self, Instant};
 use crate::members::core::Core;
 use crate::members::peer::codec::{SnapshotHeaderDecoder, SnapshotHeaderError, StreamKind};
-use crate::members::peer::transport::{hex_header, snapshot_index};
+use crate::members::peer::transport::{STREAM_ESTABLISHED, hex_header, snapshot_index};
 use crate::members::repair::transfer;
+use crate::members::version_limit;
 
 /// Largest raft message in a POST.
 const POST_BYTES_MAX: usize = 512 << 20;
@@ -54,7 +55,7 @@ async fn route(
 ) -> Response<Body> {
     let is = |wanted: HttpMethod| *method == wanted;
     match path {
-        "/version" if is(HttpMethod::GET) => page(200, JSON, client_api::version(core)),
+        "/version" if is(HttpMethod::GET) => page(200, JSON, version_json(core)),
         "/members" if is(HttpMethod::GET) => page(200, JSON, members_json(core)),
         "/raft/probing" if is(HttpMethod::GET) => {
             let now = norn_go::timestamp(time::unix());
@@ -104,6 +105,13 @@ async fn downgrade_enabled(core: &Core) -> Response<Body> {
             page(200, "text/plain", is_enabled.to_string())
         }
         Err(error) => page(500, PLAIN, format!("failed linearized read: {error}\n")),
+    }
+}
+
+fn version_json(core: &Core) -> String {
+    match version_limit::advertised_version(core) {
+        Some((major, minor)) => client_api::version_of(core, &format!("{major}.{minor}.0")),
+        None => client_api::version(core),
     }
 }
 
@@ -177,11 +185,19 @@ fn serve_stream(core: &Rc<Core>, path: &str, headers: &HeaderMap) -> Response<Bo
     }
     let to = headers.get("X-Raft-To").and_then(|value| value.to_str().ok());
     if to.and_then(|id| u64::from_str_radix(id, 16).ok()) != Some(core.transport.id()) {
+        core.transport.log_id_mismatch(&core.log, from, to.unwrap_or_default());
         return page(412, PLAIN, "to field mismatch\n");
     }
     let Some(parts) = core.transport.attach(from, kind) else {
         return page(404, PLAIN, "error sender not found\n");
     };
+    let (local, remote) = (format!("{:x}", core.transport.id()), format!("{from:x}"));
+    let fields = [
+        ("stream-writer-type", kind.log_name().into()),
+        ("local-member-id", (&local).into()),
+        ("remote-peer-id", (&remote).into()),
+    ];
+    core.log.info(STREAM_ESTABLISHED, &fields);
     Response::new(Body::Stream(parts))
 }
 
@@ -273,11 +289,23 @@ async fn receive_snapshot(core: &Rc<Core>, request: Request<Incoming>) -> Respon
     let name = FileName::new(format!("member/snap/{index:016x}.snap.db"));
     let (from, metrics) = (message.from.0, &core.transport.metrics);
     let began = Instant::now();
+    let (local, sender) = (format!("{:x}", core.transport.id()), format!("{from:x}"));
+    let mut fields = vec![
+        ("local-member-id", (&local).into()),
+        ("remote-snapshot-sender-id", (&sender).into()),
+        ("incoming-snapshot-index", index.cast_signed().into()),
+    ];
+    core.log.info("receiving database snapshot", &fields);
     metrics.snapshot_receive_started(from);
     let stored = save_database(core, &name, first, body).await;
     metrics.snapshot_received(from, began.elapsed(), stored.is_ok());
     match stored {
         Ok(len) => {
+            let took = norn_go::format_duration(began.elapsed());
+            let size = i64::try_from(len).unwrap_or(i64::MAX);
+            fields.push(("incoming-snapshot-size-bytes", size.into()));
+            fields.push(("download-took", (&took).into()));
+            core.log.info("received and saved database snapshot", &fields);
             metrics.received(from, len);
             core.disk_metrics.received.observe(began.elapsed());
             core.input(Input::SnapshotReceived { message, file: name });
@@ -285,8 +313,8 @@ async fn receive_snapshot(core: &Rc<Core>, request: Request<Incoming>) -> Respon
         }
         Err(error) => {
             let text = error.to_string();
-            core.log
-                .warn("failed to save incoming database snapshot", &[("error", (&text).into())]);
+            fields.push(("error", (&text).into()));
+            core.log.warn("failed to save incoming database snapshot", &fields);
             page(500, PLAIN, format!("failed to save KV snapshot: {text}\n"))
         }
     }

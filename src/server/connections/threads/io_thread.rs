@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::task::Waker;
@@ -53,6 +54,7 @@ pub async fn run_io_thread(
                     let MigratingConnection { connection, mut wire, began } = *moved;
                     let hosted = HostedConnection::new(
                         id,
+                        wire.remote_address(),
                         connection,
                         began,
                         Rc::clone(&sender),
@@ -100,12 +102,17 @@ struct HostedConnection {
     /// Bytes of each response sent since the last capacity notification.
     unreported: RefCell<BTreeMap<u32, usize>>,
     is_recalled: Cell<bool>,
+    remote: Option<SocketAddr>,
     reads: Option<Rc<LocalReads>>,
     /// Number of calls being served here. The connection only migrates when there are none.
     local_calls: Cell<usize>,
 }
 
 impl ReadResponder for HostedConnection {
+    fn remote_address(&self) -> Option<SocketAddr> {
+        self.remote
+    }
+
     fn respond(&self, stream: u32, message: Result<Bytes, Error>) {
         self.with(|connection| match message {
             Ok(message) => send_unary(connection, stream, message),
@@ -126,6 +133,7 @@ impl ReadResponder for HostedConnection {
 impl HostedConnection {
     fn new(
         id: ConnectionId,
+        remote: Option<SocketAddr>,
         connection: Connection,
         began: Instant,
         sender: Rc<BatchSender<(ConnectionId, ConnectionEvent)>>,
@@ -143,6 +151,7 @@ impl HostedConnection {
             body_in_flight: RefCell::default(),
             unreported: RefCell::default(),
             is_recalled: Cell::new(false),
+            remote,
         })
     }
 

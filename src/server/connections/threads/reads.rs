@@ -28,6 +28,7 @@ use crate::connections::messages::{
     BarrierResult, ConnectionEvent, ConnectionId, NO_CONNECTION, ServedRead,
 };
 use crate::connections::reply::FRAME_HEAD_BYTES;
+use crate::formats::response_count::range_count;
 use crate::machine::runtime::sync::Notify;
 use crate::machine::runtime::task;
 use crate::machine::runtime::time::{self, Instant};
@@ -57,6 +58,8 @@ pub struct ReceivedCall {
 
 /// The connection of a call. Exactly one method is called for each call that was accepted.
 pub trait ReadResponder {
+    fn remote_address(&self) -> Option<std::net::SocketAddr>;
+
     fn respond(&self, stream: u32, message: Result<Bytes, Error>);
 
     /// Forwards the call to the node thread.
@@ -226,8 +229,18 @@ impl LocalReads {
             let QueuedRead { call, request, received_at: asked_at, .. } = read;
             self.waiting.set(self.waiting.get() - 1);
             let length = response.as_ref().map(Bytes::len).map_err(Error::clone);
+            let count = response.as_deref().map_or(0, range_count);
+            let remote = call.from.remote_address();
             call.from.respond(call.stream, response);
-            ServedRead { head: call.head, question: request, asked_at, read_in, answer: length }
+            ServedRead {
+                remote,
+                count,
+                head: call.head,
+                question: request,
+                asked_at,
+                read_in,
+                answer: length,
+            }
         });
         let answered: Vec<ServedRead> = answered.collect();
         if !answered.is_empty() {

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use norn_node::Method;
 
 use super::Core;
+use super::slow_work::ResponseStats;
 use crate::connections::grpc_methods::{ROUTES, Route};
 use crate::connections::messages::{BarrierResult, ServedRead};
 use crate::connections::threads::ReadService;
@@ -40,9 +41,16 @@ impl ReadService for Core {
         }
         drop(metrics);
         self.turn_metrics.record_io_thread_reads(&calls);
-        for ServedRead { question: request, asked_at, answer: response, .. } in calls {
-            let info = RequestInfo::started_at(asked_at, Method::Range, &request);
-            self.log_request(&info, response.is_ok());
+        for ServedRead { question: request, asked_at, answer: response, remote, count, .. } in calls
+        {
+            let info =
+                RequestInfo::started_at(asked_at, Method::Range, &request).with_remote(remote);
+            let stats = response.as_ref().ok().map(|bytes| ResponseStats {
+                bytes: *bytes,
+                count,
+                succeeded: true,
+            });
+            self.log_request(&info, stats);
             self.turn_metrics.record_completed(info, response.as_ref().err(), &self.disk_metrics);
         }
     }

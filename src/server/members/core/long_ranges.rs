@@ -6,15 +6,17 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use norn_node::{ChunkedRange, Code, Error, Input, RangeStep};
+use norn_node::{ChunkedRange, Code, Error, Input, Method, RangeStep};
 
 use super::pending_calls::Waiter;
+use super::slow_work::ResponseStats;
 use super::{Core, UnaryResponder};
 use crate::connections::http2_stream;
 use crate::connections::reply::{Body, BodyPart, Status, frame_head, grpc_response};
 use crate::connections::threads::shared_node::SharedNode;
 use crate::machine::runtime::sync::mpsc;
 use crate::machine::runtime::{run_on_helper, task};
+use crate::telemetry::metrics::RequestInfo;
 
 /// Maximum number of chunks queued for the connection, per response.
 const QUEUED_CHUNKS_MAX: usize = 4;
@@ -46,9 +48,10 @@ impl LongRanges {
 }
 
 /// Reads a long range on a helper thread and sends it to `waiter`.
-pub(super) fn spawn(core: &Rc<Core>, waiter: Waiter, range: ChunkedRange) {
+pub(super) fn spawn(core: &Rc<Core>, waiter: Waiter, info: RequestInfo, range: ChunkedRange) {
     let running = &core.long_ranges.running;
     if running.get() >= RUNNING_MAX {
+        core.log_request(&info, None);
         return reject_overloaded(core, waiter);
     }
     running.set(running.get() + 1);
@@ -58,9 +61,11 @@ pub(super) fn spawn(core: &Rc<Core>, waiter: Waiter, range: ChunkedRange) {
             let (sender, parts) = mpsc::channel(QUEUED_CHUNKS_MAX);
             task::spawn_local(async move {
                 let core = &running.0;
-                let (length, end) = run_on_helper(stream_response(node, range, sender)).await;
-                if let Some(length) = length {
-                    core.grpc_metrics.borrow_mut().record_sent(call.route, length);
+                let (stats, end) =
+                    run_on_helper(stream_response(node, info.method(), range, sender)).await;
+                core.log_request(&info, stats.filter(|_| matches!(end, Some(Ok(())))));
+                if let Some(stats) = stats {
+                    core.grpc_metrics.borrow_mut().record_sent(call.route, stats.bytes);
                 }
                 let code = match end.map(|end| core.check_read_result(end)) {
                     Some(Ok(())) => 0,
@@ -74,6 +79,9 @@ pub(super) fn spawn(core: &Rc<Core>, waiter: Waiter, range: ChunkedRange) {
         Waiter::Task(waiter) => {
             task::spawn_local(async move {
                 let response = run_on_helper(collect_response(node, range)).await;
+                let stats =
+                    response.as_ref().ok().map(|bytes| ResponseStats::of(info.method(), bytes));
+                running.0.log_request(&info, stats);
                 // A send error means that the caller is gone.
                 let _ = waiter.send(running.0.check_read_result(response));
             });
@@ -106,23 +114,32 @@ async fn next_step(node: &SharedNode, range: &mut ChunkedRange) -> Result<RangeS
     node.read_between_turns(|node| range.next(node)).await
 }
 
-/// Sends the response as one gRPC message, followed by the status. Returns the message length, if
-/// sending began, and the call's result, which is `None` if the client is gone.
+/// Sends the response as one gRPC message, followed by the status. Returns the message's
+/// statistics, if sending began, and the call's result, which is `None` if the client is gone.
 async fn stream_response(
     node: Arc<SharedNode>,
+    method: Method,
     mut range: ChunkedRange,
     parts: mpsc::Sender<BodyPart>,
-) -> (Option<usize>, Option<Result<(), Error>>) {
-    let mut total_length = None;
+) -> (Option<ResponseStats>, Option<Result<(), Error>>) {
+    let mut stats = None;
     let end = loop {
         let part = match next_step(&node, &mut range).await {
             Ok(RangeStep::Later) if parts.is_closed() => break None,
             Ok(RangeStep::Later) => continue,
             Ok(RangeStep::Length(length)) => {
-                total_length = Some(length as usize);
+                stats = Some(ResponseStats { bytes: length as usize, ..ResponseStats::default() });
                 BodyPart::Raw(Bytes::copy_from_slice(&frame_head(length as usize)))
             }
-            Ok(RangeStep::Bytes(bytes)) => BodyPart::Raw(bytes),
+            Ok(RangeStep::Bytes(bytes)) => {
+                // Chunks end between fields, so each can be searched for them.
+                if let Some(stats) = &mut stats {
+                    let chunk = ResponseStats::of(method, &bytes);
+                    stats.count += chunk.count;
+                    stats.succeeded |= chunk.succeeded;
+                }
+                BodyPart::Raw(bytes)
+            }
             Ok(RangeStep::Over) => {
                 let _ = parts.send(BodyPart::End(Status::OK)).await;
                 break Some(Ok(()));
@@ -139,7 +156,7 @@ async fn stream_response(
     while !range.free_incrementally() {
         task::yield_now().await;
     }
-    (total_length, end)
+    (stats, end)
 }
 
 async fn collect_response(node: Arc<SharedNode>, mut range: ChunkedRange) -> Result<Bytes, Error> {

@@ -32,6 +32,16 @@ pub fn describe_request(method: Method, body: &Bytes) -> String {
     text
 }
 
+/// etcd's `request count`: 1 for a put, and for a transaction the length of the branch that ran.
+pub fn count_operations(method: Method, body: &Bytes, succeeded: bool) -> i64 {
+    match method {
+        Method::Put => 1,
+        Method::Txn => pb::TxnRequest::decode(body.clone())
+            .map_or(0, |txn| if succeeded { txn.success } else { txn.failure }.len() as i64),
+        _ => 0,
+    }
+}
+
 fn describe_operation(request: &Request) -> String {
     let mut text = String::new();
     let mut field = |name: &str, value: String| {

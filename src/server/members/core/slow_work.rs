@@ -1,12 +1,14 @@
 //! Slow-operation log lines, worded as in etcd because operators search for them.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use norn_node::{CallId, Error};
+use norn_node::{CallId, Error, Method};
 
 use super::Core;
-use super::request_text::describe_request;
+use super::request_text::{count_operations, describe_request};
 use crate::connections::grpc_methods::{ROUTES, Route};
+use crate::formats::response_count::{deleted_count, has_succeeded, range_count};
 use crate::log::Level;
 use crate::machine::runtime::time;
 use crate::telemetry::metrics::RequestInfo;
@@ -21,14 +23,53 @@ pub(super) struct SlowLogThresholds {
     pub(super) request: Duration,
 }
 
+/// A call that a turn has completed.
+pub(super) struct CompletedCall {
+    pub(super) token: CallId,
+    pub(super) info: RequestInfo,
+    pub(super) result: Result<ResponseStats, Error>,
+    /// False for a long range, whose response is read after the turn and logged then.
+    pub(super) is_complete: bool,
+}
+
+/// What the log says about a response.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct ResponseStats {
+    pub(super) bytes: usize,
+    /// Number of keys in the range, or of deleted keys.
+    pub(super) count: i64,
+    /// Whether the comparisons of a transaction held.
+    pub(super) succeeded: bool,
+}
+
+impl ResponseStats {
+    pub(super) fn of(method: Method, response: &[u8]) -> ResponseStats {
+        let count = match method {
+            Method::Range => range_count(response),
+            Method::DeleteRange => deleted_count(response),
+            _ => 0,
+        };
+        let succeeded = method == Method::Txn && has_succeeded(response);
+        ResponseStats { bytes: response.len(), count, succeeded }
+    }
+}
+
+/// The fields of a `request stats` line.
+struct RequestStats {
+    took: Duration,
+    remote: Option<SocketAddr>,
+    name: String,
+    request_count: i64,
+    request_bytes: i64,
+    content: String,
+    /// `None`: the request failed.
+    response: Option<ResponseStats>,
+}
+
 impl Core {
     /// Logs slow work after a turn. `apply` is the time per applied request, and `completed` lists
     /// the calls that the turn completed.
-    pub(super) fn log_slow_turn(
-        &self,
-        apply: Option<Duration>,
-        completed: &[(CallId, RequestInfo, Option<Error>)],
-    ) {
+    pub(super) fn log_slow_turn(&self, apply: Option<Duration>, completed: &[CompletedCall]) {
         if let Some(took) = apply.filter(|took| *took > self.slow_log_thresholds.apply) {
             let (took, expected) = (
                 norn_go::format_duration(took),
@@ -36,7 +77,7 @@ impl Core {
             );
             // If several requests were applied together, it is unknown which of them took the time.
             let request = match completed {
-                [(_, info, _)] => describe_request(info.method(), info.body()),
+                [CompletedCall { info, .. }] => describe_request(info.method(), info.body()),
                 [] => "from another member, or the cluster's own".to_owned(),
                 several => format!("one of {}", several.len()),
             };
@@ -55,30 +96,75 @@ impl Core {
         }
     }
 
-    /// Logs a request if it was slow, or if the log level is debug.
-    pub(super) fn log_request(&self, info: &RequestInfo, is_ok: bool) {
+    /// Logs a request to the node if it was slow, or if the log level is debug. `response` is
+    /// `None` if it failed.
+    pub(super) fn log_request(&self, info: &RequestInfo, response: Option<ResponseStats>) {
         let took = info.elapsed();
-        let level =
-            if took > self.slow_log_thresholds.request { Level::Warn } else { Level::Debug };
-        if !self.log.is_enabled(level) {
-            return;
-        }
-        let began = norn_go::timestamp(time::unix().saturating_sub(took));
-        let route = ROUTES.iter().find(|route| route.3 == Route::Unary(info.method()));
-        let name = match route {
-            Some((service, method, ..)) => format!("/{service}/{method}"),
-            None => format!("{:?}", info.method()),
+        let Some(level) = self.request_log_level(took) else { return };
+        let (method, body) = (info.method(), info.body());
+        let route = ROUTES.iter().position(|route| route.3 == Route::Unary(method));
+        let stats = RequestStats {
+            took,
+            remote: info.remote(),
+            name: route.map_or_else(|| format!("{method:?}"), method_path),
+            request_count: count_operations(method, body, response.is_some_and(|r| r.succeeded)),
+            request_bytes: info.bytes(),
+            content: describe_request(method, body),
+            response,
         };
-        let (took, content) =
-            (norn_go::format_duration(took), describe_request(info.method(), info.body()));
+        self.write_request_stats(level, &stats);
+    }
+
+    /// Like [`log_request`](Self::log_request), for an RPC that a task serves, such as
+    /// Authenticate. `route` is its index in [`ROUTES`].
+    pub(crate) fn log_composite_request(
+        &self,
+        (route, remote): (usize, Option<SocketAddr>),
+        took: Duration,
+        request_bytes: usize,
+        response_bytes: Option<usize>,
+    ) {
+        let Some(level) = self.request_log_level(took) else { return };
+        let stats = RequestStats {
+            took,
+            remote,
+            name: method_path(route),
+            request_count: 0,
+            request_bytes: i64::try_from(request_bytes).unwrap_or(i64::MAX),
+            content: String::new(),
+            response: response_bytes.map(|bytes| ResponseStats { bytes, ..Default::default() }),
+        };
+        self.write_request_stats(level, &stats);
+    }
+
+    fn request_log_level(&self, took: Duration) -> Option<Level> {
+        let is_slow = took > self.slow_log_thresholds.request;
+        Some(if is_slow { Level::Warn } else { Level::Debug })
+            .filter(|level| self.log.is_enabled(*level))
+    }
+
+    fn write_request_stats(&self, level: Level, stats: &RequestStats) {
+        let began = norn_go::timestamp(time::unix().saturating_sub(stats.took));
+        let took = norn_go::format_duration(stats.took);
+        let remote = stats.remote.map(|remote| remote.to_string()).unwrap_or_default();
+        let response = stats.response.unwrap_or_default();
         let fields = [
             ("start time", (&began).into()),
             ("time spent", (&took).into()),
-            ("response type", (&name).into()),
-            ("request size", info.bytes().into()),
-            ("request content", (&content).into()),
-            ("success", is_ok.into()),
+            ("remote", (&remote).into()),
+            ("response type", (&stats.name).into()),
+            ("request count", stats.request_count.into()),
+            ("request size", stats.request_bytes.into()),
+            ("response count", response.count.into()),
+            ("response size", i64::try_from(response.bytes).unwrap_or(i64::MAX).into()),
+            ("request content", (&stats.content).into()),
+            ("success", stats.response.is_some().into()),
         ];
         self.log.line(level, None, "request stats", &fields);
     }
+}
+
+fn method_path(route: usize) -> String {
+    let (service, method, ..) = ROUTES[route];
+    format!("/{service}/{method}")
 }

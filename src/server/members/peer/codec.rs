@@ -75,6 +75,14 @@ pub enum StreamKind {
 }
 
 impl StreamKind {
+    /// The stream's name in etcd's log.
+    pub(crate) fn log_name(self) -> &'static str {
+        match self {
+            StreamKind::MsgApp => "stream MsgApp v2",
+            StreamKind::Message => "stream Message",
+        }
+    }
+
     pub fn path(self) -> &'static str {
         match self {
             StreamKind::Message => "message",

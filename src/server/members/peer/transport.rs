@@ -21,7 +21,7 @@ use super::pool::ConnectionPool;
 use crate::connections::dialer::{self, Dialer};
 use crate::connections::reply::{Body, BodyPart};
 use crate::log::throttle::LogThrottle;
-use crate::log::{Log, Value};
+use crate::log::{Level, Log, Value};
 use crate::machine::runtime::disk::Reader;
 use crate::machine::runtime::sync::mpsc;
 use crate::machine::runtime::task::JoinHandle;
@@ -83,10 +83,14 @@ const SNAPSHOT_PAUSE: Duration = Duration::from_millis(1);
 /// A snapshot transfer is aborted after this long without progress. The receiver may have lost
 /// power and would never respond.
 const SNAPSHOT_STALL_TIMEOUT: Duration = Duration::from_secs(20);
-/// Maximum number of bytes read from the error body when a member rejects a snapshot.
+/// Maximum number of bytes read from the error body when a member rejects a request.
 const ERROR_BODY_BYTES_MAX: usize = 1 << 10;
 /// Oldest cluster version that we can talk to.
 const MIN_CLUSTER_VERSION: &str = "3.0.0";
+
+/// etcd's log message for a new stream. Start scripts wait for it to tell whether a member still
+/// belongs to its cluster.
+pub(crate) const STREAM_ESTABLISHED: &str = "established TCP streaming connection with remote peer";
 
 /// What the transport needs from the local member.
 pub trait LocalMember {
@@ -243,6 +247,19 @@ impl Transport {
         }
         let urls = urls.split(',').map(str::to_owned).collect();
         unknown_peers.entry(from).or_insert_with(|| UnknownPeer { urls, pipeline: Rc::default() });
+    }
+
+    /// Logs that the member `from` has taken this one for the member `to`.
+    pub(crate) fn log_id_mismatch(&self, log: &Log, from: u64, to: &str) {
+        let (local, from) = (format!("{:x}", self.id()), format!("{from:x}"));
+        if self.dial_errors.count("ID mismatch", &from).is_some() {
+            let fields = [
+                ("local-member-id", (&local).into()),
+                ("remote-peer-id-from", (&from).into()),
+                ("remote-peer-id-header", to.into()),
+            ];
+            log.warn("ignored streaming request; ID mismatch", &fields);
+        }
     }
 
     /// Creates the outgoing stream that a peer has requested.
@@ -504,9 +521,7 @@ impl Transport {
         if status == 204 {
             return Ok(());
         }
-        let error_body = http_body_util::Limited::new(response.into_body(), ERROR_BODY_BYTES_MAX);
-        let error_body = error_body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
-        Err(format!("status {status}: {}", String::from_utf8_lossy(&error_body).trim_end()).into())
+        Err(format!("status {status}: {}", error_text(response.into_body()).await).into())
     }
 
     /// Sends keep-alives, so that idle streams stay open.
@@ -560,6 +575,14 @@ impl Transport {
     }
 }
 
+/// Reads the reason from the body of an error response.
+async fn error_text(body: Incoming) -> String {
+    let body = http_body_util::Limited::new(body, ERROR_BODY_BYTES_MAX).collect();
+    let body = time::timeout(READ_TIMEOUT, body).await.ok().and_then(Result::ok);
+    let body = body.map(|body| body.to_bytes()).unwrap_or_default();
+    String::from_utf8_lossy(&body).trim_end().to_owned()
+}
+
 pub fn snapshot_index(message: &Message) -> u64 {
     message.snapshot.as_ref().map_or(0, |snapshot| snapshot.index.0)
 }
@@ -589,14 +612,31 @@ impl<L: LocalMember> StreamReader<L> {
             let pause = time::sleep(REDIAL_INTERVAL);
             if let Some(url) = self.urls.get(attempt % self.urls.len().max(1)) {
                 match self.open(url).await {
-                    // A broken stream is normal, for example when the other member restarts.
-                    Ok(body) => drop(self.read(body).await),
+                    Ok(body) => {
+                        self.log_stream(Level::Info, STREAM_ESTABLISHED, None);
+                        let error = self.read(body).await.err();
+                        let error =
+                            error.map_or_else(|| "EOF".to_owned(), |error| error_chain(&*error));
+                        let text = "lost TCP streaming connection with remote peer";
+                        self.log_stream(Level::Warn, text, Some(&error));
+                    }
                     Err(error) => self.log_dial_error(url, &error_chain(&*error)),
                 }
             }
             attempt += 1;
             pause.await;
         }
+    }
+
+    fn log_stream(&self, level: Level, text: &str, error: Option<&str>) {
+        let (local, remote) = (format!("{:x}", self.transport.id()), format!("{:x}", self.peer));
+        let mut fields = vec![
+            ("stream-reader-type", self.kind.log_name().into()),
+            ("local-member-id", (&local).into()),
+            ("remote-peer-id", (&remote).into()),
+        ];
+        fields.extend(error.map(|error| ("error", error.into())));
+        self.local.log().line(level, None, text, &fields);
     }
 
     /// Logs each cause once. Repeats are counted.
@@ -632,6 +672,8 @@ impl<L: LocalMember> StreamReader<L> {
                 self.local.removed();
                 return Err("removed member".into());
             }
+            // The body is the whole error, as in etcd's log: "cluster ID mismatch", for example.
+            412 => return Err(error_text(response.into_body()).await.into()),
             status => return Err(format!("status {status}").into()),
         }
         let version = response.headers().get("X-Server-Version").and_then(|v| v.to_str().ok());

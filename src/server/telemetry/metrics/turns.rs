@@ -27,6 +27,8 @@ pub struct RequestInfo {
     bytes: usize,
     /// The encoded request, for log lines.
     body: Bytes,
+    /// The client's address. `None` for the server's own calls, and on a Unix socket.
+    remote: Option<std::net::SocketAddr>,
 }
 
 impl RequestInfo {
@@ -44,7 +46,14 @@ impl RequestInfo {
             Method::Auth(AuthCall::Status) => Some("AuthStatus"),
             _ => None,
         };
-        RequestInfo { method, kind, at: Instant::now(), bytes: body.len(), body: Bytes::new() }
+        RequestInfo {
+            method,
+            kind,
+            at: Instant::now(),
+            bytes: body.len(),
+            body: Bytes::new(),
+            remote: None,
+        }
     }
 
     /// Describes a request that arrived on another thread at `at`.
@@ -55,6 +64,14 @@ impl RequestInfo {
     /// Keeps the request body so that it can be logged.
     pub fn with_body(self, body: &Bytes) -> RequestInfo {
         RequestInfo { body: body.clone(), ..self }
+    }
+
+    pub(crate) fn with_remote(self, remote: Option<std::net::SocketAddr>) -> RequestInfo {
+        RequestInfo { remote, ..self }
+    }
+
+    pub(crate) fn remote(&self) -> Option<std::net::SocketAddr> {
+        self.remote
     }
 
     pub fn method(&self) -> Method {

@@ -19,15 +19,26 @@ use super::collector::CollectorClient;
 use super::messages::{self as otlp, ExportRequest, Span};
 use crate::config::tracing_flags::TracingConfig;
 use crate::log::Log;
-use crate::machine::runtime::{self, time};
+use crate::machine::runtime::time;
 
 /// The `tracing` target of the exported spans.
 pub const SPAN_TARGET: &str = "norn::request";
 /// Maximum number of spans queued for the collector, which is a few megabytes. Further ones are
 /// dropped, and their number is logged.
 const QUEUED_SPANS_MAX: usize = 20_000;
-/// The stages of a request, in order.
-const STAGES: [&str; 5] = ["queue", "disk", "quorum", "apply", "reply"];
+/// Maximum number of spans per export, as in OpenTelemetry's SDKs. With the longest keys they stay
+/// below the 4 MiB that a collector accepts.
+const EXPORT_SPANS_MAX: usize = 512;
+
+/// The IDs and times of a span. A `parent` of 0 means none.
+#[derive(Clone, Copy, Debug)]
+pub struct SpanPosition {
+    pub trace: u128,
+    pub id: u64,
+    pub parent: u64,
+    pub start_unix_ns: u64,
+    pub end_unix_ns: u64,
+}
 
 #[derive(Debug, Default)]
 struct SpanQueue {
@@ -35,68 +46,46 @@ struct SpanQueue {
     dropped: usize,
 }
 
-/// Collects the fields of a span created by [`RequestTracer`](super::RequestTracer).
-#[derive(Default)]
-struct FieldVisitor {
-    trace: u128,
-    numbers: BTreeMap<&'static str, u64>,
-    texts: BTreeMap<&'static str, String>,
-}
+/// Builds an OTLP span from the fields of a `tracing` span. Fields that start with `span.` describe
+/// the span itself, and all others become attributes.
+struct SpanBuilder(Span);
 
-impl Visit for FieldVisitor {
-    fn record_u128(&mut self, _: &Field, value: u128) {
-        self.trace = value;
+impl Visit for SpanBuilder {
+    fn record_u128(&mut self, _: &Field, trace: u128) {
+        self.0.trace_id = trace.to_be_bytes().to_vec();
     }
 
     fn record_u64(&mut self, field: &Field, value: u64) {
-        self.numbers.insert(field.name(), value);
+        match field.name() {
+            "span.id" => self.0.span_id = value.to_be_bytes().to_vec(),
+            "span.parent" if value == 0 => {}
+            "span.parent" => self.0.parent_span_id = value.to_be_bytes().to_vec(),
+            "span.start" => self.0.start_unix_ns = value,
+            "span.end" => self.0.end_unix_ns = value,
+            _ => self.record_i64(field, value.cast_signed()),
+        }
+    }
+
+    fn record_i64(&mut self, field: &Field, value: i64) {
+        self.0.attributes.push(otlp::int_attribute(field.name(), value));
+    }
+
+    fn record_bool(&mut self, field: &Field, value: bool) {
+        match field.name() {
+            "span.is_server" => self.0.kind = if value { otlp::SERVER } else { otlp::INTERNAL },
+            "span.has_failed" => self.0.status = value.then_some(otlp::SpanStatus { code: 2 }),
+            name => self.0.attributes.push(otlp::bool_attribute(name, value)),
+        }
     }
 
     fn record_str(&mut self, field: &Field, value: &str) {
-        self.texts.insert(field.name(), value.to_owned());
+        match field.name() {
+            "span.name" => value.clone_into(&mut self.0.name),
+            name => self.0.attributes.push(otlp::string_attribute(name, value)),
+        }
     }
 
     fn record_debug(&mut self, _: &Field, _: &dyn Debug) {}
-}
-
-impl FieldVisitor {
-    /// Builds a span for the request and a child span for each stage that took time.
-    fn spans(&self) -> Vec<Span> {
-        let number = |name: &str| self.numbers.get(name).copied().unwrap_or(0);
-        let text = |name: &str| self.texts.get(name).map_or("", |text| text.as_str());
-        let (start, id, code) = (number("start"), runtime::seed(), number("code"));
-        let span = |name: String, (id, parent): (u64, u64), from: u64, to: u64| Span {
-            trace_id: self.trace.to_be_bytes().to_vec(),
-            span_id: id.to_be_bytes().to_vec(),
-            parent_span_id: if parent == 0 { Vec::new() } else { parent.to_be_bytes().to_vec() },
-            name,
-            kind: otlp::INTERNAL,
-            start_unix_ns: start + from,
-            end_unix_ns: start + to,
-            attributes: Vec::new(),
-            status: None,
-        };
-        let name = format!("{}/{}", text("service"), text("method"));
-        let mut whole = span(name, (id, number("parent")), 0, number("reply"));
-        whole.kind = otlp::SERVER;
-        whole.attributes = vec![
-            otlp::string_attribute("rpc.system", "grpc"),
-            otlp::string_attribute("rpc.service", text("service")),
-            otlp::string_attribute("rpc.method", text("method")),
-            otlp::int_attribute("rpc.grpc.status_code", code.cast_signed()),
-        ];
-        whole.status = (code != 0).then_some(otlp::SpanStatus { code: 2 });
-        let mut spans = vec![whole];
-        let mut before = 0;
-        for stage in STAGES {
-            let end = number(stage).max(before);
-            if end > before {
-                spans.push(span(stage.to_owned(), (runtime::seed(), id), before, end));
-            }
-            before = end;
-        }
-        spans
-    }
 }
 
 #[derive(Debug)]
@@ -142,13 +131,14 @@ impl<S: Subscriber> Layer<S> for SpanExportLayer {
     }
 
     fn on_new_span(&self, attributes: &Attributes<'_>, _: &Id, _: Context<'_, S>) {
-        let mut fields = FieldVisitor::default();
-        attributes.record(&mut fields);
+        let name = attributes.metadata().name().to_owned();
+        let mut span = SpanBuilder(Span { name, kind: otlp::INTERNAL, ..Span::default() });
+        attributes.record(&mut span);
         let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if waiting.spans.len() >= QUEUED_SPANS_MAX {
             waiting.dropped += 1;
         } else {
-            waiting.spans.append(&mut fields.spans());
+            waiting.spans.push(span.0);
         }
     }
 }
@@ -174,9 +164,22 @@ impl Exporter {
     pub async fn flush(&self) {
         let SpanQueue { spans, dropped } =
             std::mem::take(&mut *self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
-        if spans.is_empty() {
-            return;
+        let mut error =
+            (dropped > 0).then(|| format!("{dropped} spans are missing: there were too many"));
+        for batch in spans.chunks(EXPORT_SPANS_MAX) {
+            // The other batches would each wait for the same failure.
+            if let Err(failure) = self.export(batch.to_vec()).await {
+                error = Some(failure);
+                break;
+            }
         }
+        if let Some(error) = error {
+            let fields = [("collector", (&self.collector.url).into()), ("error", (&error).into())];
+            self.log.warn("spans did not reach the collector", &fields);
+        }
+    }
+
+    async fn export(&self, spans: Vec<Span>) -> Result<(), String> {
         let scope =
             otlp::Scope { name: "norn".to_owned(), version: env!("CARGO_PKG_VERSION").to_owned() };
         let scope_spans = vec![otlp::ScopeSpans { scope: Some(scope), spans }];
@@ -184,13 +187,6 @@ impl Exporter {
             vec![otlp::ResourceSpans { resource: Some(self.resource.clone()), scope_spans }];
         let message = ExportRequest { resource_spans }.encode_to_vec();
         let sent = time::timeout(self.timeout, self.collector.send(&message)).await;
-        let error = match sent {
-            Ok(Ok(())) if dropped == 0 => return,
-            Ok(Ok(())) => format!("{dropped} requests are missing: there were too many"),
-            Ok(Err(error)) => error,
-            Err(_) => "it did not respond".to_owned(),
-        };
-        let fields = [("collector", (&self.collector.url).into()), ("error", (&error).into())];
-        self.log.warn("spans did not reach the collector", &fields);
+        sent.unwrap_or_else(|_| Err("it did not respond".to_owned()))
     }
 }

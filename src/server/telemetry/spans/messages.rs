@@ -83,15 +83,25 @@ pub struct KeyValue {
 pub struct AnyValue {
     #[prost(string, optional, tag = "1")]
     pub text: Option<String>,
+    #[prost(bool, optional, tag = "2")]
+    pub boolean: Option<bool>,
     #[prost(int64, optional, tag = "3")]
     pub number: Option<i64>,
 }
 
 pub fn string_attribute(key: &str, value: &str) -> KeyValue {
-    let value = AnyValue { text: Some(value.to_owned()), number: None };
+    let value = AnyValue { text: Some(value.to_owned()), ..AnyValue::default() };
     KeyValue { key: key.to_owned(), value: Some(value) }
 }
 
 pub fn int_attribute(key: &str, value: i64) -> KeyValue {
-    KeyValue { key: key.to_owned(), value: Some(AnyValue { text: None, number: Some(value) }) }
+    KeyValue {
+        key: key.to_owned(),
+        value: Some(AnyValue { number: Some(value), ..AnyValue::default() }),
+    }
+}
+
+pub fn bool_attribute(key: &str, value: bool) -> KeyValue {
+    let value = AnyValue { boolean: Some(value), ..AnyValue::default() };
+    KeyValue { key: key.to_owned(), value: Some(value) }
 }
