@@ -26,6 +26,7 @@ pub mod cluster;
 pub mod command;
 pub mod files;
 pub mod http;
+pub mod page;
 pub mod poll;
 #[path = "../src/testing/port.rs"]
 pub mod port;

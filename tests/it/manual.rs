@@ -9,11 +9,12 @@ use std::time::Duration;
 
 use norn_tests::command::{etcdctl, nornctl_path, run, server_is_etcd, server_path};
 use norn_tests::http::get;
+use norn_tests::page::read as read_doc;
 use norn_tests::pb::alarm_request::AlarmAction;
 use norn_tests::pb::{AlarmRequest, AlarmType};
 use norn_tests::poll::within;
 use norn_tests::port::Port;
-use norn_tests::{Cluster, Server, req};
+use norn_tests::{Server, ServerSetup, req};
 use regex::Regex;
 
 /// Timeout for a recipe, on a machine that is busy with other tests.
@@ -21,11 +22,6 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 fn docs_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs")
-}
-
-fn read_doc(name: &str) -> String {
-    let path = docs_dir().join(name);
-    fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
 /// Output of a script, as its page shows it.
@@ -209,8 +205,15 @@ async fn alerts_and_dashboard_read_metrics_that_exist() {
         alerts.iter().chain(&dashboard).flat_map(|query| metric_names(query)).collect();
 
     // Some metrics appear only after the first event that they count: another member, requests, an
-    // alarm.
-    let mut cluster = Cluster::start(3);
+    // alarm. Others need TLS.
+    let dir = tempfile::tempdir().expect("a directory");
+    let pair = norn_tests::authority::TestCa::new(dir.path(), "ca").issue("member");
+    let setup = ServerSetup::default()
+        .flag(format!("--peer-cert-file={}", pair.cert))
+        .flag(format!("--peer-key-file={}", pair.key))
+        .flag(format!("--peer-trusted-ca-file={}", dir.path().join("ca.crt").display()));
+    let mut cluster = crate::tls::prepare_tls_peers(3, &setup);
+    crate::tls::start_all(&mut cluster);
     let leader = cluster.leader().await;
     let client = cluster.servers[leader].client();
     client.put(req::put("a", "1")).await.expect("a put");
@@ -225,6 +228,15 @@ async fn alerts_and_dashboard_read_metrics_that_exist() {
         missing.is_empty().then_some(())
     });
     assert!(found.is_some(), "no member shows {missing:?}");
+}
+
+#[test]
+fn alerts_fire_when_they_should() {
+    if Command::new("promtool").arg("--version").output().is_err() {
+        return norn_tests::skip::skip("promtool is missing: run .ci/install");
+    }
+    let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("alerts.yml");
+    run(Command::new("promtool").args(["test", "rules"]).arg(tests), TIMEOUT).ok();
 }
 
 #[test]

@@ -1,0 +1,297 @@
+//! The commands of the getting-started, security, migration and Kubernetes pages, as they are
+//! written there.
+
+use std::path::Path;
+use std::time::Duration;
+
+use norn_tests::Server;
+use norn_tests::command::{etcdctl, find_tool, nornctl_path, run};
+use norn_tests::page::{self, Page, Terminal};
+use norn_tests::poll::until;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+fn fails(page: &Page, commands: &str) -> bool {
+    !run(&mut page.command(commands), TIMEOUT).status.success()
+}
+
+#[test]
+fn getting_started() {
+    let server = Server::start();
+    let mut page = Page::open("getting-started.md");
+    // The README has written one key.
+    page.sh(&format!(
+        "export ETCDCTL_ENDPOINTS={}\nnornctl put greeting hello",
+        server.client_url()
+    ));
+    assert!(page.run("nornctl put config/color blue").ends_with("config/size\nlarge\n1\n"));
+
+    let watch = page.take("nornctl watch");
+    let watch = page.spawn(&watch);
+    until("a watcher", TIMEOUT, || {
+        let metrics = norn_tests::http::get(&server.client_address(), "/metrics").text();
+        metrics.contains("etcd_debugging_mvcc_watcher_total 1").then_some(())
+    });
+    page.run("nornctl put config/color green");
+    watch.wait_for("PUT\nconfig/color\ngreen\n");
+
+    let revisions = page.take("nornctl get config/color -w json");
+    page.spawn(&revisions)
+        .wait_for("config/color\nblue\nPUT\nconfig/color\nblue\nPUT\nconfig/color\ngreen\n");
+    assert!(page.run("nornctl txn").starts_with("SUCCESS"));
+
+    let lease = page.take("lease=");
+    page.spawn(&lease).wait_for("keepalived with TTL(30)");
+
+    page.replace("sleep 5", "-- sh -c 'mkdir held && sleep 1 && rmdir held'");
+    let lock = page.take("nornctl lock");
+    [page.spawn(&lock), page.spawn(&lock)].into_iter().for_each(Terminal::join);
+    page.finish();
+}
+
+/// Replaces the addresses of the three machines that the pages use. Returns their client and peer
+/// addresses.
+fn replace_machines(page: &mut Page) -> [(String, String); 3] {
+    [1, 2, 3].map(|n| {
+        (
+            page.replace_address(&format!("10.0.0.{n}:2379")),
+            page.replace_address(&format!("10.0.0.{n}:2380")),
+        )
+    })
+}
+
+/// The flags of a member that the pages abbreviate as `...`.
+fn url_flags(scheme: &str, n: usize) -> String {
+    format!(
+        "--listen-client-urls {scheme}://10.0.0.{n}:2379 --advertise-client-urls {scheme}://10.0.0.{n}:2379 \
+         --listen-peer-urls {scheme}://10.0.0.{n}:2380 --initial-advertise-peer-urls {scheme}://10.0.0.{n}:2380"
+    )
+}
+
+#[test]
+fn security() {
+    let mut page = Page::open("security.md");
+    page.replace_address("127.0.0.1:15379");
+    page.replace_address("127.0.0.1:15380");
+    page.replace(",https://127.0.0.1:2379", "");
+    let machines = replace_machines(&mut page);
+    page.run("mkdir -p tls");
+    let single = page.take("nornd --name secure");
+    let _single = page.spawn(&single).ready();
+    assert_eq!(page.run("export ETCDCTL_ENDPOINTS"), "OK\n");
+    assert!(fails(
+        &page,
+        "env -u ETCDCTL_CERT -u ETCDCTL_KEY nornctl --command-timeout 1s get greeting"
+    ));
+
+    page.run("request -x509");
+    let first = page.take("nornd --name n1");
+    let members = [1, 2, 3].map(|n| {
+        let command = first.replace("/var/lib/norn", &format!("data{n}"));
+        let command = command
+            .replace("name n1", &format!("name n{n}"))
+            .replace("tls/n1", &format!("tls/n{n}"));
+        page.spawn(&command.replace("urls https://10.0.0.1", &format!("urls https://10.0.0.{n}")))
+    });
+    let _members = members.map(Terminal::ready);
+    page.sh("ETCDCTL_ENDPOINTS=https://10.0.0.2:2379 nornctl put k v");
+    let get_members = |name: &str| {
+        let peer = &machines[0].1;
+        format!(
+            "curl --fail --noproxy '*' --cacert tls/peer-ca.pem --cert tls/{name}.pem --key tls/{name}.key https://{peer}/members"
+        )
+    };
+    assert!(page.sh(&get_members("n2-peer")).contains("\"n3\""));
+    for client in ["alice", "root", "server", "n2"] {
+        assert!(fails(&page, &get_members(client)), "the peer port accepts {client}");
+    }
+
+    page.run("nornctl user add root");
+    assert_eq!(page.run("nornctl --user alice"), "OK\nalice\nroot\n");
+    assert!(fails(&page, "nornctl --user alice:wonder put other x"));
+    assert!(page.run("nornctl user get alice").contains("Roles: app"));
+
+    page.replace_address("10.0.0.4:2379");
+    page.replace_address("10.0.0.4:2380");
+    let jwt = page
+        .take("openssl genpkey")
+        .replace("...", &format!("--name jwt {}", url_flags("http", 4)));
+    let _jwt = page.spawn(&jwt).ready();
+    page.sh("export ETCDCTL_ENDPOINTS=10.0.0.4:2379 ETCDCTL_CACERT= ETCDCTL_CERT= ETCDCTL_KEY=\n\
+             nornctl user add root:a; nornctl user grant-role root root; nornctl auth enable\n\
+             nornctl --user root:a put k v");
+    page.finish();
+}
+
+#[test]
+fn migrating_from_etcd() {
+    let (Some(etcd), Some(etcdctl)) = (find_tool("NORN_TEST_ETCD_3_5", "etcd-3.5"), etcdctl())
+    else {
+        return;
+    };
+    let mut page = Page::open("migrating-from-etcd.md");
+    page.install("etcd", &etcd);
+    page.install("etcdctl", &etcdctl);
+    page.replace("/var/lib/etcd", "etcd-data");
+    let machines = replace_machines(&mut page);
+    page.replace("127.0.0.1:2379", &machines[0].0);
+    page.replace_address("10.0.0.11:2379");
+    page.replace_address("10.0.0.11:2380");
+    let n1 = format!("{} --initial-cluster n1=http://10.0.0.1:2380", url_flags("http", 1));
+    let get = |page: &mut Page, n: usize| {
+        page.sh(&format!("nornctl --endpoints 10.0.0.{n}:2379 get k --print-value-only"))
+    };
+
+    let server = page.spawn(&format!("exec etcd --name n1 --data-dir /var/lib/etcd {n1}")).ready();
+    page.sh("etcdctl --endpoints 10.0.0.1:2379 put k from-etcd");
+    page.run("etcdctl --endpoints");
+    server.stop();
+    let in_place = page.take("nornd --name n1").replace("...", &n1);
+    let server = page.spawn(&format!("exec {in_place}")).ready();
+    assert_eq!(get(&mut page, 1), "from-etcd\n");
+    page.sh("nornctl --endpoints 10.0.0.1:2379 put k from-norn");
+    server.stop();
+
+    // The rollback comes before the live migration, which ends the member n1.
+    let live = page.take("nornctl --endpoints");
+    let rollback =
+        page.take("nornutl export").replace("...", &n1).replace("\netcd ", "\nexec etcd ");
+    let _server = page.spawn(&rollback).ready();
+    assert_eq!(get(&mut page, 1), "from-norn\n");
+
+    let migration = page.spawn(&format!("echo yes | {live}"));
+    migration.wait_for("--initial-cluster-state");
+    let cluster = "--initial-cluster-state existing --initial-cluster";
+    let m1 = format!(
+        "nornd --name m1 {} {cluster} n1=http://10.0.0.1:2380,m1=http://10.0.0.11:2380",
+        url_flags("http", 11)
+    );
+    let _m1 = page.spawn(&m1).ready();
+    migration.join();
+    assert_eq!(get(&mut page, 11), "from-norn\n");
+
+    // Replaces a member that never started. With the same URL, within one second, it would get the
+    // ID that was just removed.
+    page.sh("export ETCDCTL_ENDPOINTS=10.0.0.11:2379");
+    let added = page.sh("nornctl member add n2 --peer-urls=http://10.0.0.3:2380 --learner");
+    let lost = added.split_whitespace().nth(1).expect("an ID");
+    let n2 = format!(
+        "{} --initial-cluster m1=http://10.0.0.11:2380,n2=http://10.0.0.2:2380",
+        url_flags("http", 2)
+    );
+    let replace =
+        page.take("nornctl member remove").replace("88d4de49ca4359c2", lost).replace("...", &n2);
+    let [remove, add, start, promote] = replace.lines().collect::<Vec<_>>()[..] else {
+        panic!("{replace}")
+    };
+    page.sh(remove);
+    let added = page.sh(add);
+    let _n2 = page.spawn(start).ready();
+    let promote = promote.replace("NEW_ID", added.split_whitespace().nth(1).expect("an ID"));
+    until("the learner to catch up", TIMEOUT, || (!fails(&page, &promote)).then_some(()));
+    assert_eq!(get(&mut page, 2), "from-norn\n");
+    page.finish();
+}
+
+/// The command of the static pod that this kubeadm writes for the page's configuration.
+fn kubeadm_command(page: &mut Page, kubeadm: &Path) -> String {
+    let documented = &page::blocks(&page::read("kubernetes.md"), "yaml")[0];
+    let (dir, kubeadm) = (page.dir().display().to_string(), kubeadm.display());
+    let version = page.sh(&format!("{kubeadm} version -o short"));
+    let config = format!(
+        "apiVersion: kubeadm.k8s.io/v1beta4\nkind: InitConfiguration\n\
+         localAPIEndpoint: {{advertiseAddress: 10.0.0.1}}\n\
+         nodeRegistration: {{name: cp1, criSocket: 'unix://{dir}/none.sock'}}\n---\n\
+         {documented}kubernetesVersion: {version}certificatesDir: {dir}/pki\n"
+    );
+    std::fs::write(page.dir().join("kubeadm.yaml"), config).expect("a file");
+    page.sh(&format!(
+        "for name in ca server peer healthcheck-client; do {kubeadm} init phase certs etcd-$name --config kubeadm.yaml; done\n\
+         mkdir manifests\n\
+         KUBEADM_INIT_DRYRUN_DIR=manifests {kubeadm} init phase etcd local --dry-run --config kubeadm.yaml"
+    ));
+    let manifest = page.sh("cat $(find manifests -name etcd.yaml)");
+    assert!(manifest.contains("image: registry.example.com/norn/etcd:3.7.1-norn."), "{manifest}");
+    let words = manifest.lines().skip_while(|line| line.trim() != "- command:").skip(1);
+    let words: Vec<&str> = words.map_while(|line| line.strip_prefix("    - ")).collect();
+    // Both client URLs become the same one.
+    format!("exec {}", words.join(" ").replace(",https://10.0.0.1:2379", ""))
+}
+
+/// Runs the page with the kubeadm in this directory of `target`.
+fn kubernetes(installed: &str) {
+    let kubeadm =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../target/{installed}/bin/kubeadm"));
+    if !kubeadm.exists() {
+        return norn_tests::skip::skip("kubeadm is missing: run .ci/kubernetes");
+    }
+    let Some(etcd) = find_tool("NORN_TEST_ETCD_3_5", "etcd-3.5") else { return };
+    let mut page = Page::open("kubernetes.md");
+    page.install("etcd-3.5", &etcd);
+    page.install("etcdctl", nornctl_path());
+    let pod = kubeadm_command(&mut page, &kubeadm);
+    let machines = replace_machines(&mut page);
+    page.replace("127.0.0.1:2379", &machines[0].0);
+    let metrics = page.replace_address("127.0.0.1:2381");
+    page.replace("/var/lib/etcd", "etcd-data");
+    page.replace("=/pki/", "=pki/etcd/");
+    page.replace("/backup/$(date +%a-%H).db", "backup.db");
+    let norn = pod.replacen("etcd", "nornd", 1);
+    let ctl = "nornctl --endpoints=https://127.0.0.1:2379 --cacert=/pki/ca.crt --cert=/pki/healthcheck-client.crt --key=/pki/healthcheck-client.key";
+
+    // .ci/package/image runs the build command.
+    page.take(".ci/package/build");
+    let server = page.spawn(&norn).ready();
+    for probe in ["/livez", "/readyz"] {
+        assert_eq!(norn_tests::http::get(&metrics, probe).text(), "ok\n");
+    }
+    page.sh(&format!("{ctl} put /registry/k v"));
+    let cron_job = &page::blocks(&page::read("kubernetes.md"), "yaml")[1];
+    let (_, backup) = cron_job.split_once("args:\n").expect("the command of the CronJob");
+    let backup = backup.split_once("volumeMounts").expect("its end").0;
+    page.sh(&backup.trim().trim_start_matches("- ").replace('\n', " "));
+    server.stop();
+
+    // kubeadm 1.33 writes the flags of etcd 3.5, so its manifest also runs on that.
+    let export = page.take("nornutl export");
+    if pod.contains("--experimental-initial-corrupt-check") {
+        page.sh(&export.replacen("export", "export --target-version 3.5", 1));
+        let server = page.spawn(&pod.replacen("etcd", "etcd-3.5", 1)).ready();
+        assert_eq!(page.sh(&format!("{ctl} get /registry/k")), "/registry/k\nv\n");
+        server.stop();
+    } else {
+        page.sh(&export);
+    }
+
+    // .ci/control-plane runs kube-apiserver with these flags, on three members.
+    assert!(page.take("kube-apiserver").contains("--etcd-servers="));
+
+    let restore = page.take("mv /var/lib/etcd");
+    // The certificates are valid for 127.0.0.1, so the three members can share them.
+    let members = [1, 2, 3].map(|n| {
+        let on_node = |text: &str| {
+            let text = text.replace("/var/lib/etcd", &format!("cp{n}-data"));
+            let text = text
+                .replace("name cp1", &format!("name cp{n}"))
+                .replace("name=cp1", &format!("name=cp{n}"));
+            let text = text.replace("urls=https://127.0.0.1:2379", "urls=https://10.0.0.1:2379");
+            let text = text.replace("urls=https://10.0.0.1", &format!("urls=https://10.0.0.{n}"));
+            text.replace("urls https://10.0.0.1", &format!("urls https://10.0.0.{n}"))
+        };
+        page.sh(&format!("mkdir cp{n}-data\n{}", on_node(&restore)));
+        page.spawn(&on_node(&norn).replace("http://127.0.0.1:2381", ""))
+    });
+    let _members = members.map(Terminal::ready);
+    assert!(page.sh(&format!("{ctl} get /registry/k -w json")).contains("\"revision\":1000000002"));
+    page.finish();
+}
+
+#[test]
+fn kubernetes_with_kubeadm_1_33() {
+    kubernetes("kubeadm-1.33");
+}
+
+#[test]
+fn kubernetes_with_kubeadm_1_34() {
+    kubernetes("kubernetes");
+}
