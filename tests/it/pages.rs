@@ -139,7 +139,7 @@ fn migrating_from_etcd() {
     page.replace_address("10.0.0.11:2380");
     let n1 = format!("{} --initial-cluster n1=http://10.0.0.1:2380", url_flags("http", 1));
     let get = |page: &mut Page, n: usize| {
-        page.sh(&format!("nornctl --endpoints 10.0.0.{n}:2379 get k --print-value-only"))
+        page.sh(&format!("ETCDCTL_ENDPOINTS=10.0.0.{n}:2379 nornctl get k --print-value-only"))
     };
 
     let server = page.spawn(&format!("exec etcd --name n1 --data-dir /var/lib/etcd {n1}")).ready();
