@@ -12,7 +12,7 @@ use prost::Message;
 use tokio::select;
 
 use crate::client::{Client, ClientInner};
-use crate::connection::{CallKind, Connection, RpcStream};
+use crate::connection::{CallKind, Connection, OpenCallGuard, RpcStream};
 use crate::error::{AttemptError, AttemptOutcome, Error};
 use crate::frames::encode_frame;
 use crate::method::{AUTHENTICATE, Idempotency, LEASE_KEEP_ALIVE, Method, WATCH};
@@ -274,7 +274,7 @@ impl RetryState {
 
     async fn authenticate(&mut self, core: &ClientInner) -> Result<(), Error> {
         loop {
-            let failure = match core.pool.connection().await {
+            let failure = match core.pool.connection(CallKind::Unary).await {
                 Err(failure) => failure,
                 Ok(connection) => match core.token(&connection).await {
                     Ok(_) => return Ok(()),
@@ -296,8 +296,12 @@ impl RetryState {
         request: &EncodedRequest,
         deadline: Option<Duration>,
     ) -> Result<OpenedStream, AttemptError> {
-        let connection = core.pool.connection().await?;
-        let result = self.attempt_on(core, &connection, request, deadline).await;
+        let (connection, result) = loop {
+            let connection = core.pool.connection(request.kind).await?;
+            let Some(guard) = connection.reserve(request.kind) else { continue };
+            let result = self.attempt_on(core, &connection, guard, request, deadline).await;
+            break (connection, result);
+        };
         let is_healthy = match &result {
             Ok(_) => true,
             Err(failure) => {
@@ -316,6 +320,7 @@ impl RetryState {
         &mut self,
         core: &ClientInner,
         connection: &Arc<Connection>,
+        guard: OpenCallGuard,
         request: &EncodedRequest,
         deadline: Option<Duration>,
     ) -> Result<OpenedStream, AttemptError> {
@@ -337,7 +342,7 @@ impl RetryState {
         let may_fail_over =
             request.idempotency != Idempotency::Never && core.pool.addresses.len() > 1;
         self.connection = Some(Arc::clone(connection));
-        let exchange = send_request(core, connection, request, headers);
+        let exchange = send_request(core, connection, guard, request, headers);
         let result = if may_fail_over {
             select! {
                 biased;
@@ -440,12 +445,13 @@ impl RetryState {
 async fn send_request(
     core: &ClientInner,
     connection: &Connection,
+    guard: OpenCallGuard,
     request: &EncodedRequest,
     headers: HeaderMap,
 ) -> Result<(RpcStream, Bytes), AttemptError> {
     let EncodedRequest { kind: length, end_stream: is_whole, .. } = *request;
     let path = request.path.clone();
-    let mut exchange = connection.call(path, headers, length, core.response_bytes_max).await?;
+    let mut exchange = connection.call(path, headers, guard, core.response_bytes_max).await?;
     exchange.send(request.framed.clone(), is_whole)?;
     let no_answer = || {
         AttemptError::responded(Status::new(
@@ -486,7 +492,8 @@ impl ClientInner {
             EncodedRequest::new(&AUTHENTICATE, CallKind::Unary, &message, self.send_bytes_max)
                 .map_err(|_| AttemptError::not_sent("the password is too long"))?;
         let headers = self.headers(None, true, None);
-        let response = send_request(self, connection, &request, headers).await;
+        let response =
+            send_request(self, connection, connection.reserve_unary(), &request, headers).await;
         // The call that needs the token has not been sent, so it cannot have taken effect.
         let (_, response) = response.map_err(|failure| match failure.outcome {
             AttemptOutcome::Lost => AttemptError { outcome: AttemptOutcome::NotSent, ..failure },

@@ -20,14 +20,44 @@ use crate::keepalive::{KeepaliveConfig, KeepaliveState, ReadCountingStream};
 use crate::runtime::{AsyncStream, Runtime};
 use crate::status::{Code, Status};
 
-/// Flow-control windows per stream and per connection. They are large so that big range responses
-/// do not wait for window updates.
-const STREAM_WINDOW: u32 = 4 << 20;
-const CONNECTION_WINDOW: u32 = 16 << 20;
-/// `h2`'s limits on unread small frames and on locally reset streams. Its defaults would close the
-/// connection of a slow reader with many watches.
-const SMALL_FRAMES_COST_MAX: usize = 64 << 20;
+/// The connection's flow-control window: the largest that HTTP/2 allows. `h2` releases it only as
+/// streams are read, so it must exceed the windows of all streams that may stay unread.
+const CONNECTION_WINDOW: u32 = i32::MAX as u32;
+/// `h2` closes a connection when its unread small frames exceed this budget. That would let unread
+/// streams end the others, and their windows bound these frames already.
+const SMALL_FRAMES_COST_MAX: usize = usize::MAX;
+/// `h2`'s limit on locally reset streams. Its default would close a connection with many watches.
 const RESET_STREAMS_MAX: usize = 1_000_000;
+
+/// What a connection is used for. HTTP/2 gives all its streams the same window, which is the data
+/// that an unread stream holds in memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ConnectionRole {
+    /// Unary calls and the first few streams.
+    Primary,
+    /// The streams for which the primary connection has no capacity.
+    Overflow,
+}
+
+impl ConnectionRole {
+    fn stream_window(self) -> u32 {
+        match self {
+            // Large, so that ranges and snapshots do not wait for window updates.
+            ConnectionRole::Primary => 4 << 20,
+            ConnectionRole::Overflow => 256 << 10,
+        }
+    }
+
+    /// Maximum number of long-lived streams on one connection.
+    fn streams_max(self) -> usize {
+        match self {
+            // Unread, they hold 64 MiB.
+            ConnectionRole::Primary => 16,
+            // Unread, they take half of the connection's window.
+            ConnectionRole::Overflow => 4096,
+        }
+    }
+}
 
 /// The `:scheme` and `:authority` of a connection's requests.
 #[derive(Clone, Debug)]
@@ -39,6 +69,7 @@ pub(crate) struct Origin {
 pub(crate) struct Connection {
     sender: SendRequest<Bytes>,
     origin: Origin,
+    role: ConnectionRole,
     pub keepalive: Arc<KeepaliveState>,
     /// Index of the endpoint in the client's list.
     pub endpoint: usize,
@@ -65,11 +96,12 @@ impl Connection {
         origin: Origin,
         keep_alive: KeepaliveConfig,
         endpoint: usize,
+        role: ConnectionRole,
     ) -> io::Result<Connection> {
         let pulse = Arc::new(KeepaliveState::default());
         let mut builder = h2::client::Builder::new();
         builder
-            .initial_window_size(STREAM_WINDOW)
+            .initial_window_size(role.stream_window())
             .initial_connection_window_size(CONNECTION_WINDOW)
             .max_local_error_reset_streams(Some(RESET_STREAMS_MAX))
             .data_frame_budget(SMALL_FRAMES_COST_MAX)
@@ -98,24 +130,47 @@ impl Connection {
                 () = watched.run(&*tasks, pings, keep_alive) => {}
             }
         }));
-        Ok(Connection { sender, origin, keepalive: pulse, endpoint })
+        Ok(Connection { sender, origin, role, keepalive: pulse, endpoint })
     }
 
-    /// Whether the server's limit on concurrent streams is reached.
-    pub fn is_full(&self) -> bool {
-        let open = self.keepalive.calls.load(Relaxed) + self.keepalive.streams.load(Relaxed);
-        open >= self.sender.current_max_send_streams()
+    /// Whether another call of this kind fits within the server's limit on concurrent streams, and
+    /// within ours.
+    pub fn has_capacity(&self, kind: CallKind) -> bool {
+        self.fits(kind, self.keepalive.streams.load(Relaxed))
+    }
+
+    fn fits(&self, kind: CallKind, streams: usize) -> bool {
+        let open = self.keepalive.calls.load(Relaxed) + streams;
+        // A server may announce a limit of zero for a while. Another connection would not help.
+        open < self.sender.current_max_send_streams().max(1)
+            && (kind == CallKind::Unary || streams < self.role.streams_max())
+    }
+
+    /// Counts a call as open. Returns `None` for a stream if other calls have taken the capacity
+    /// since this connection was chosen.
+    pub fn reserve(&self, kind: CallKind) -> Option<OpenCallGuard> {
+        if kind == CallKind::Unary {
+            return Some(self.reserve_unary());
+        }
+        let one_more = |streams| self.fits(kind, streams).then_some(streams + 1);
+        self.keepalive.streams.fetch_update(Relaxed, Relaxed, one_more).ok()?;
+        Some(OpenCallGuard { keepalive: Arc::clone(&self.keepalive), kind })
+    }
+
+    /// Counts a unary call as open.
+    pub fn reserve_unary(&self) -> OpenCallGuard {
+        self.keepalive.calls.fetch_add(1, Relaxed);
+        OpenCallGuard { keepalive: Arc::clone(&self.keepalive), kind: CallKind::Unary }
     }
 
     pub async fn call(
         &self,
         path: PathAndQuery,
         headers: HeaderMap,
-        length: CallKind,
+        guard: OpenCallGuard,
         answer_bytes_max: usize,
     ) -> Result<RpcStream, AttemptError> {
         let unsent = |error: h2::Error| AttemptError::not_sent(error.to_string());
-        let guard = OpenCallGuard::new(&self.keepalive, length);
         let mut sender = self.sender.clone().ready().await.map_err(unsent)?;
         let mut uri = http::uri::Parts::default();
         uri.scheme = Some(self.origin.scheme.clone());
@@ -133,18 +188,12 @@ impl Connection {
 }
 
 /// Counts a call as open until dropped.
-struct OpenCallGuard {
+pub(crate) struct OpenCallGuard {
     keepalive: Arc<KeepaliveState>,
     kind: CallKind,
 }
 
 impl OpenCallGuard {
-    fn new(pulse: &Arc<KeepaliveState>, length: CallKind) -> OpenCallGuard {
-        let open = OpenCallGuard { keepalive: Arc::clone(pulse), kind: length };
-        open.count().fetch_add(1, Relaxed);
-        open
-    }
-
     fn count(&self) -> &AtomicUsize {
         match self.kind {
             CallKind::Unary => &self.keepalive.calls,

@@ -9,7 +9,7 @@ use http::uri::{Authority, Scheme};
 use tokio::select;
 
 use crate::address::{Address, DialTarget};
-use crate::connection::{Connection, Origin};
+use crate::connection::{CallKind, Connection, ConnectionRole, Origin};
 use crate::error::{AttemptError, Error};
 use crate::keepalive::KeepaliveConfig;
 use crate::proxy::Proxy;
@@ -55,12 +55,17 @@ impl Dialer {
         address.wants_tls.unwrap_or(self.prefers_tls)
     }
 
-    async fn connect(&self, address: &Address, endpoint: usize) -> io::Result<Connection> {
+    async fn connect(
+        &self,
+        address: &Address,
+        endpoint: usize,
+        role: ConnectionRole,
+    ) -> io::Result<Connection> {
         let authority = address.authority().parse::<Authority>().map_err(io::Error::other)?;
         let scheme = if self.uses_tls(address) { Scheme::HTTPS } else { Scheme::HTTP };
         let stream = self.connect_transport(address, &["h2"]).await?;
         let origin = Origin { scheme, authority };
-        Connection::handshake(&self.runtime, stream, origin, self.keep_alive, endpoint).await
+        Connection::handshake(&self.runtime, stream, origin, self.keep_alive, endpoint, role).await
     }
 }
 
@@ -74,7 +79,8 @@ pub(crate) struct EndpointPool {
 }
 
 struct PoolState {
-    current: Option<Arc<Connection>>,
+    /// The connections that new calls use, indexed by role.
+    current: [Option<Arc<Connection>>; 2],
     /// For each endpoint, a sequence number of when it was last abandoned. The lowest is tried
     /// first.
     abandoned_seq: Vec<usize>,
@@ -93,7 +99,8 @@ impl EndpointPool {
         }
         let left = (0..count).map(|at| (at + count - first % count) % count).collect();
         let addresses = endpoints.iter().map(|text| Address::parse(text)).collect();
-        let state = Mutex::new(PoolState { current: None, abandoned_seq: left, next_seq: count });
+        let state =
+            Mutex::new(PoolState { current: [None, None], abandoned_seq: left, next_seq: count });
         Ok(EndpointPool { dialer, addresses, state, dial_lock: tokio::sync::Mutex::new(None) })
     }
 
@@ -103,14 +110,14 @@ impl EndpointPool {
     }
 
     /// The connection for the next call.
-    pub async fn connection(&self) -> Result<Arc<Connection>, AttemptError> {
-        if let Some(connection) = self.current() {
+    pub async fn connection(&self, kind: CallKind) -> Result<Arc<Connection>, AttemptError> {
+        if let Some(connection) = self.current(kind) {
             return Ok(connection);
         }
         let world = &self.dialer.runtime;
         let asked_at = world.now();
         let mut last = self.dial_lock.lock().await;
-        if let Some(connection) = self.current() {
+        if let Some(connection) = self.current(kind) {
             return Ok(connection);
         }
         // Waiting callers share this failure. Otherwise each would dial in turn, and the last would
@@ -119,15 +126,20 @@ impl EndpointPool {
             return Err(failure.clone());
         }
         let began = world.now();
+        let has_primary = self.state().current[ConnectionRole::Primary as usize].is_some();
+        let role = match kind {
+            CallKind::Stream if has_primary => ConnectionRole::Overflow,
+            _ => ConnectionRole::Primary,
+        };
         let dialed = select! {
             biased;
-            dialed = self.dial() => dialed,
+            dialed = self.dial(role) => dialed,
             () = world.sleep(self.dialer.timeout) => Err(io::ErrorKind::TimedOut.into()),
         };
         match dialed {
             Ok(connection) => {
                 let connection = Arc::new(connection);
-                self.state().current = Some(Arc::clone(&connection));
+                self.state().current[role as usize] = Some(Arc::clone(&connection));
                 Ok(connection)
             }
             Err(error) => {
@@ -138,29 +150,30 @@ impl EndpointPool {
         }
     }
 
-    /// The current connection, if it can take another call.
-    fn current(&self) -> Option<Arc<Connection>> {
+    /// A current connection that can take another call of this kind.
+    fn current(&self, kind: CallKind) -> Option<Arc<Connection>> {
         let mut state = self.state();
-        let current = state.current.as_ref()?;
-        if current.is_full() {
-            return None;
-        }
+        let roles: &[ConnectionRole] = match kind {
+            CallKind::Unary => &[ConnectionRole::Primary],
+            CallKind::Stream => &[ConnectionRole::Primary, ConnectionRole::Overflow],
+        };
+        let mut usable = roles.iter().filter_map(|role| state.current[*role as usize].as_ref());
+        let current = Arc::clone(usable.find(|current| current.has_capacity(kind))?);
         if current.keepalive.is_unresponsive() && self.addresses.len() > 1 {
-            let endpoint = current.endpoint;
-            state.abandon(endpoint);
+            state.abandon(current.endpoint);
             return None;
         }
-        state.current.clone()
+        Some(current)
     }
 
     /// Dials all endpoints with staggered starts, and takes the first that connects.
-    async fn dial(&self) -> io::Result<Connection> {
+    async fn dial(&self, role: ConnectionRole) -> io::Result<Connection> {
         let mut order: Vec<usize> = (0..self.addresses.len()).collect();
         {
             let state = self.state();
             order.sort_by_key(|endpoint| state.abandoned_seq[*endpoint]);
         }
-        let dial = |endpoint: usize| self.dialer.connect(&self.addresses[endpoint], endpoint);
+        let dial = |endpoint: usize| self.dialer.connect(&self.addresses[endpoint], endpoint, role);
         let sleep = |length| self.dialer.runtime.sleep(length);
         let connection =
             norn_dial::happy_eyeballs::race_connections(order.clone(), dial, sleep).await?;
@@ -187,8 +200,8 @@ impl EndpointPool {
     /// Abandons the current endpoint.
     pub fn switch_endpoint(&self) {
         let mut state = self.state();
-        if let Some(endpoint) = state.current.as_ref().map(|current| current.endpoint) {
-            state.abandon(endpoint);
+        for current in state.current.clone().into_iter().flatten() {
+            state.abandon(current.endpoint);
         }
     }
 
@@ -196,7 +209,7 @@ impl EndpointPool {
     /// over.
     pub fn abandon(&self, connection: &Arc<Connection>) {
         let mut state = self.state();
-        if state.current.as_ref().is_some_and(|current| Arc::ptr_eq(current, connection)) {
+        if state.current.iter().flatten().any(|current| Arc::ptr_eq(current, connection)) {
             state.abandon(connection.endpoint);
         }
     }
@@ -206,8 +219,8 @@ impl PoolState {
     fn abandon(&mut self, endpoint: usize) {
         self.abandoned_seq[endpoint] = self.next_seq;
         self.next_seq += 1;
-        if self.current.as_ref().is_some_and(|current| current.endpoint == endpoint) {
-            self.current = None;
+        for current in &mut self.current {
+            current.take_if(|current| current.endpoint == endpoint);
         }
     }
 }

@@ -7,6 +7,7 @@ mod bench;
 mod calls;
 mod certificates;
 mod client_libraries;
+mod client_unread_streams;
 mod clients;
 mod config;
 mod corruption;

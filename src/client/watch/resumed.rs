@@ -17,8 +17,8 @@ use crate::method::{Idempotency, WATCH};
 use crate::runtime::BoxFuture;
 use crate::status::{Code, Status};
 
-/// A watch on a dedicated stream. Nothing is buffered here: HTTP/2 flow control applies
-/// backpressure to the server while the caller does not read.
+/// A watch on a dedicated stream. While the caller does not read, HTTP/2 flow control applies
+/// backpressure to this watch alone.
 pub struct ResumedWatch {
     client: Client,
     /// The request for reopening the stream. Its `start_revision` is always the point to resume
