@@ -14,6 +14,7 @@ use tokio::select;
 use crate::client::{Client, ClientInner};
 use crate::connection::{CallKind, Connection, OpenCallGuard, RpcStream};
 use crate::error::{AttemptError, AttemptOutcome, Error};
+use crate::etcd_error::EtcdError;
 use crate::frames::encode_frame;
 use crate::method::{AUTHENTICATE, Idempotency, LEASE_KEEP_ALIVE, Method, WATCH};
 use crate::status::{Code, Status};
@@ -22,15 +23,24 @@ use crate::status::{Code, Status};
 /// election takes.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(25);
 const MAX_BACKOFF: Duration = Duration::from_millis(400);
-/// Maximum number of auth tokens fetched for one call. Every change to users or roles invalidates
-/// all tokens.
-const TOKEN_REFRESHES_MAX: usize = 100;
+/// Maximum number of retries of one call after its identity was rejected. Every change to users or
+/// roles invalidates all tokens, so a series of changes causes a series of rejections.
+const AUTH_RETRIES_MAX: u32 = 100;
+
+const UNRESPONSIVE: &str = "the member is not responding";
+
+/// The delay before a retry that follows `earlier` delayed retries.
+pub(crate) fn backoff(earlier: u32) -> Duration {
+    INITIAL_BACKOFF.saturating_mul(1 << earlier.min(10)).min(MAX_BACKOFF)
+}
 
 /// A stream that has received its first response.
 pub(crate) struct OpenedStream {
     pub exchange: RpcStream,
     pub first: Bytes,
     pub connection: Arc<Connection>,
+    /// The auth token that the stream was opened with.
+    pub token: Option<HeaderValue>,
 }
 
 /// A request, encoded and ready to send.
@@ -228,12 +238,16 @@ pub(crate) struct RetryState {
     first_failure: Option<Duration>,
     retry_timeout: Option<Duration>,
     attempts: u32,
-    token_refreshes: usize,
+    auth_retries: u32,
     /// Whether an earlier attempt may have taken effect.
     is_indeterminate: bool,
     last_status: Option<Status>,
     /// Token of the last attempt.
-    token: Option<HeaderValue>,
+    pub token: Option<HeaderValue>,
+    /// Whether the request forwards another client's token.
+    forwards_token: bool,
+    /// Finds a rejection in the first response. A watch is rejected by a message, not by a status.
+    pub find_rejection: fn(&Bytes) -> Option<AttemptError>,
     /// Connection of the attempt in flight.
     connection: Option<Arc<Connection>>,
     /// Whether the call fails when no member has a leader, instead of waiting for one.
@@ -248,10 +262,12 @@ impl RetryState {
             first_failure: None,
             retry_timeout: None,
             attempts: 0,
-            token_refreshes: 0,
+            auth_retries: 0,
             is_indeterminate: false,
             last_status: None,
             token: None,
+            forwards_token: false,
+            find_rejection: |_| None,
             connection: None,
             fail_without_leader: false,
         }
@@ -263,9 +279,18 @@ impl RetryState {
         request: &EncodedRequest,
         deadline: Option<Duration>,
     ) -> Result<OpenedStream, Error> {
+        self.forwards_token =
+            ["token", "authorization"].iter().any(|name| request.headers.contains_key(*name));
         loop {
             let failure = match self.attempt(core, request, deadline).await {
-                Ok(opened) => return Ok(opened),
+                Ok(opened) => match (self.find_rejection)(&opened.first) {
+                    Some(rejection)
+                        if self.needs_auth_retry(core, request.path.as_str(), &rejection) =>
+                    {
+                        rejection
+                    }
+                    _ => return Ok(opened),
+                },
                 Err(failure) => failure,
             };
             self.on_failure(core, request.path.as_str(), failure).await?;
@@ -347,14 +372,31 @@ impl RetryState {
             select! {
                 biased;
                 result = exchange => result,
-                () = connection.keepalive.wait_unresponsive() => Err(AttemptError::lost("the member is not responding")),
+                () = connection.keepalive.wait_unresponsive() => Err(AttemptError::lost(UNRESPONSIVE)),
             }
         } else {
             exchange.await
         };
         self.connection = None;
         let (exchange, first) = result?;
-        Ok(OpenedStream { exchange, first, connection: Arc::clone(connection) })
+        let (connection, token) = (Arc::clone(connection), self.token.clone());
+        Ok(OpenedStream { exchange, first, connection, token })
+    }
+
+    /// Whether the member rejected the caller's identity, and may accept it in another attempt.
+    fn needs_auth_retry(&self, core: &ClientInner, path: &str, failure: &AttemptError) -> bool {
+        let has_password = core.tokens.credentials.is_some();
+        match failure.status.etcd_error() {
+            _ if self.forwards_token => false,
+            // A request that is authenticated by certificate has raced with a change to users or
+            // roles.
+            Some(EtcdError::AuthOldRevision) => has_password || self.token.is_none(),
+            // etcd 3.4 rejects a watch with this error whatever the cause.
+            Some(EtcdError::PermissionDenied) => {
+                has_password && path == WATCH.path && self.auth_retries == 0
+            }
+            _ => has_password && failure.is_token_rejection(),
+        }
     }
 
     /// Decides whether to retry a failed attempt, and backs off after each round over the
@@ -379,14 +421,18 @@ impl RetryState {
         let is_certain = failure.had_no_effect();
         self.is_indeterminate |= !is_certain && self.idempotency != Idempotency::Read;
         let members = core.pool.addresses.len() as u32;
-        if failure.needs_new_token(core.tokens.credentials.is_some()) {
+        if self.needs_auth_retry(core, path, &failure) {
             core.tokens.invalidate(self.token.as_ref());
-            self.token_refreshes += 1;
-            return if self.token_refreshes < TOKEN_REFRESHES_MAX {
-                Ok(())
-            } else {
-                Err(self.error(failure))
-            };
+            self.auth_retries += 1;
+            if self.auth_retries >= AUTH_RETRIES_MAX || self.has_retried_too_long(core) {
+                return Err(self.error(failure));
+            }
+            self.last_status = Some(failure.status);
+            // The first rejection is the normal end of a token, and is retried at once.
+            if let Some(earlier) = self.auth_retries.checked_sub(2) {
+                core.pool.dialer.runtime.sleep(backoff(earlier)).await;
+            }
+            return Ok(());
         }
         let is_retryable = match failure.outcome {
             _ if failure.is_leaderless() && self.fail_without_leader => self.attempts < members,
@@ -400,11 +446,8 @@ impl RetryState {
             // The other members may be down now and accept the call later.
             _ if failure.is_learner() => members > 1,
             _ => {
-                use Code::{Canceled, DeadlineExceeded, Unavailable};
-                let code = failure.status.code;
-                let is_transient = matches!(code, Unavailable | Canceled | DeadlineExceeded);
                 let is_idempotent = self.idempotency != Idempotency::Never;
-                is_transient && (is_certain || is_idempotent)
+                failure.is_transient() && (is_certain || is_idempotent)
             }
         };
         if !is_retryable || self.has_retried_too_long(core) {
@@ -412,9 +455,7 @@ impl RetryState {
         }
         self.last_status = Some(failure.status);
         if self.attempts.is_multiple_of(members) {
-            let rounds = (self.attempts / members - 1).min(10);
-            let backoff = INITIAL_BACKOFF.saturating_mul(1 << rounds).min(MAX_BACKOFF);
-            core.pool.dialer.runtime.sleep(backoff).await;
+            core.pool.dialer.runtime.sleep(backoff(self.attempts / members - 1)).await;
         }
         Ok(())
     }
@@ -474,7 +515,13 @@ impl ClientInner {
     async fn token(&self, connection: &Connection) -> Result<Option<HeaderValue>, AttemptError> {
         let fetch =
             async |name: &str, password: &str| self.authenticate(connection, name, password).await;
-        self.tokens.get(fetch).await
+        select! {
+            biased;
+            token = self.tokens.get(&connection.token_fetch_lock, fetch) => token,
+            () = connection.keepalive.wait_unresponsive(), if self.pool.addresses.len() > 1 => {
+                Err(AttemptError::not_sent(UNRESPONSIVE))
+            }
+        }
     }
 
     /// Fetches a token.
@@ -495,9 +542,12 @@ impl ClientInner {
         let response =
             send_request(self, connection, connection.reserve_unary(), &request, headers).await;
         // The call that needs the token has not been sent, so it cannot have taken effect.
-        let (_, response) = response.map_err(|failure| match failure.outcome {
-            AttemptOutcome::Lost => AttemptError { outcome: AttemptOutcome::NotSent, ..failure },
-            _ => failure,
+        let (_, response) = response.map_err(|failure| {
+            if failure.outcome == AttemptOutcome::Lost || failure.is_transient() {
+                AttemptError { outcome: AttemptOutcome::NotSent, ..failure }
+            } else {
+                failure
+            }
         })?;
         let response = norn_proto::etcdserverpb::AuthenticateResponse::decode(response);
         response

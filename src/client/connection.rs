@@ -73,6 +73,9 @@ pub(crate) struct Connection {
     pub keepalive: Arc<KeepaliveState>,
     /// Index of the endpoint in the client's list.
     pub endpoint: usize,
+    /// Held while an auth token is fetched. Each connection has its own, so that a member that does
+    /// not respond cannot block the calls that have failed over.
+    pub token_fetch_lock: tokio::sync::Mutex<()>,
 }
 
 /// Whether a call is unary or a long-lived stream.
@@ -130,7 +133,8 @@ impl Connection {
                 () = watched.run(&*tasks, pings, keep_alive) => {}
             }
         }));
-        Ok(Connection { sender, origin, role, keepalive: pulse, endpoint })
+        let token_fetch_lock = tokio::sync::Mutex::new(());
+        Ok(Connection { sender, origin, role, keepalive: pulse, endpoint, token_fetch_lock })
     }
 
     /// Whether another call of this kind fits within the server's limit on concurrent streams, and

@@ -137,7 +137,7 @@ impl AttemptError {
                         | Unavailable
                         | Unknown
                 );
-                !may || self.is_leaderless() || self.is_learner()
+                !may || self.is_leaderless() || self.is_learner() || self.is_auth_rejection()
             }
         }
     }
@@ -152,14 +152,19 @@ impl AttemptError {
         self.status.etcd_error() == Some(EtcdError::NotSupportedForLearner)
     }
 
-    /// Whether a new auth token would help. `has_password`: the client can fetch one.
-    pub fn needs_new_token(&self, has_password: bool) -> bool {
+    /// Whether the member did not accept the caller's identity, so that a new auth token may help.
+    pub fn is_token_rejection(&self) -> bool {
         use EtcdError::{AuthOldRevision, InvalidAuthToken, UserEmpty};
-        has_password
-            && matches!(
-                self.status.etcd_error(),
-                Some(InvalidAuthToken | AuthOldRevision | UserEmpty)
-            )
+        matches!(self.status.etcd_error(), Some(InvalidAuthToken | AuthOldRevision | UserEmpty))
+    }
+
+    fn is_auth_rejection(&self) -> bool {
+        self.is_token_rejection() || self.status.etcd_error() == Some(EtcdError::PermissionDenied)
+    }
+
+    /// Whether the status code means that the same request may succeed later.
+    pub fn is_transient(&self) -> bool {
+        matches!(self.status.code, Code::Unavailable | Code::Canceled | Code::DeadlineExceeded)
     }
 }
 

@@ -40,6 +40,14 @@ pub enum EtcdError {
 impl Status {
     /// Identifies a well-known error. `None` for any other status.
     pub fn etcd_error(&self) -> Option<EtcdError> {
+        // etcd 3.4 and 3.5 do not translate these errors in their maintenance RPCs.
+        match self.message.as_str() {
+            "auth: invalid auth token" => return Some(EtcdError::InvalidAuthToken),
+            "auth: revision in header is old" => return Some(EtcdError::AuthOldRevision),
+            "auth: user name is empty" => return Some(EtcdError::UserEmpty),
+            "auth: permission denied" => return Some(EtcdError::PermissionDenied),
+            _ => {}
+        }
         Some(match self.message.strip_prefix("etcdserver: ")? {
             "no leader" => EtcdError::NoLeader,
             "rpc not supported for learner" => EtcdError::NotSupportedForLearner,

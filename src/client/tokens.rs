@@ -21,8 +21,6 @@ pub(crate) struct TokenCache {
     /// Name and password.
     pub credentials: Option<(String, String)>,
     state: Mutex<TokenState>,
-    /// Held while fetching a token, so that concurrent calls share one fetch.
-    fetching: tokio::sync::Mutex<()>,
 }
 
 impl TokenCache {
@@ -33,7 +31,7 @@ impl TokenCache {
             (Some(_), None) => TokenState::Missing,
             (None, None) => TokenState::NotNeeded,
         };
-        TokenCache { credentials, state: Mutex::new(known), fetching: tokio::sync::Mutex::new(()) }
+        TokenCache { credentials, state: Mutex::new(known) }
     }
 
     fn state(&self) -> MutexGuard<'_, TokenState> {
@@ -49,15 +47,17 @@ impl TokenCache {
         }
     }
 
-    /// Returns the token for a call, using `fetch` if a new one is needed.
+    /// Returns the token for a call, using `fetch` if a new one is needed. Concurrent calls with
+    /// the same `fetch_lock` share one fetch.
     pub async fn get(
         &self,
+        fetch_lock: &tokio::sync::Mutex<()>,
         fetch: impl AsyncFnOnce(&str, &str) -> Result<String, AttemptError>,
     ) -> Result<Option<HeaderValue>, AttemptError> {
         if let Some(current) = self.current() {
             return Ok(current);
         }
-        let _turn = self.fetching.lock().await;
+        let _turn = fetch_lock.lock().await;
         if let Some(current) = self.current() {
             return Ok(current);
         }

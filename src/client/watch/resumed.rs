@@ -3,12 +3,13 @@
 
 use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use norn_proto::etcdserverpb as pb;
 use pb::watch_request::RequestUnion;
 use prost::Message;
 
-use crate::call::{EncodedRequest, OpenedStream, RetryState};
+use crate::call::{EncodedRequest, OpenedStream, RetryState, backoff};
 use crate::client::Client;
 use crate::connection::CallKind;
 use crate::error::{AttemptError, Error};
@@ -16,6 +17,9 @@ use crate::frames::encode_frame;
 use crate::method::{Idempotency, WATCH};
 use crate::runtime::BoxFuture;
 use crate::status::{Code, Status};
+
+/// A stream that ends sooner than this is reopened with backoff, although it was accepted.
+const STABLE_AFTER: Duration = Duration::from_secs(1);
 
 /// A watch on a dedicated stream. While the caller does not read, HTTP/2 flow control applies
 /// backpressure to this watch alone.
@@ -33,6 +37,10 @@ pub struct ResumedWatch {
     delivers_progress: bool,
     last_message: pb::WatchResponse,
     state: StreamState,
+    /// When the current stream was opened.
+    opened_at: Duration,
+    /// Number of consecutive streams that ended within [`STABLE_AFTER`].
+    unstable_streams: u32,
 }
 
 enum StreamState {
@@ -75,28 +83,29 @@ impl ResumedWatch {
         // revision that may be compacted by then.
         request.progress_notify = true;
         let question = encode_create_request(client, &request)?;
-        let mut tries = RetryState::new(Idempotency::Read);
-        tries.fail_without_leader = ends_without_leader;
+        let mut tries = retry_state(ends_without_leader);
         let opened = client.open(&question, client.timeout, &mut tries).await?;
         let created = decode_response(&opened.first)?;
+        if created.canceled {
+            return Err(cancellation_error(&created));
+        }
         let revision = created.header.as_ref().map_or(0, |header| header.revision);
         if request.start_revision == 0 {
             request.start_revision = revision.saturating_add(1);
         }
         let told_revision = request.start_revision.saturating_sub(1);
-        let mut watch = ResumedWatch {
+        let watch = ResumedWatch {
             client: client.clone(),
             request,
             delivered_revision: told_revision,
             header_revision: 0,
             fail_without_leader: ends_without_leader,
             delivers_progress: tells_progress,
-            last_message: created.clone(),
+            last_message: created,
             state: StreamState::Open(Box::new(opened)),
+            opened_at: client.runtime().now(),
+            unstable_streams: 0,
         };
-        if created.canceled {
-            watch.handle_cancellation(&created)?;
-        }
         Ok(watch)
     }
 
@@ -117,6 +126,7 @@ impl ResumedWatch {
                 StreamState::Opening(opening) => match ready!(opening.as_mut().poll(cx)) {
                     Ok((opened, created)) => {
                         self.state = StreamState::Open(Box::new(opened));
+                        self.opened_at = self.client.runtime().now();
                         Ok(created)
                     }
                     Err(error) => Err(error),
@@ -183,27 +193,31 @@ impl ResumedWatch {
     /// # Errors
     /// The watch cannot be resumed.
     fn handle_cancellation(&mut self, reply: &pb::WatchResponse) -> Result<(), Error> {
-        if reply.compact_revision != 0 {
-            return Err(Error::Compacted { revision: reply.compact_revision });
+        let has_password = self.client.inner.tokens.credentials.is_some();
+        let failure = cancellation_failure(reply);
+        // The rejection of a creation has been retried already.
+        if reply.created || !has_password || !failure.is_token_rejection() {
+            return Err(cancellation_error(reply));
         }
-        let reason = &reply.cancel_reason;
-        let reason = reason.split_once("desc = ").map_or(reason.as_str(), |(_, reason)| reason);
-        let failure = AttemptError::responded(Status::new(Code::FailedPrecondition, reason));
-        if failure.needs_new_token(self.client.inner.tokens.credentials.is_some()) {
-            self.reopen(failure);
-            return Ok(());
-        }
-        Err(Error::Refused(failure.status))
+        self.reopen(failure);
+        Ok(())
     }
 
     fn reopen(&mut self, failure: AttemptError) {
         let (client, request) = (self.client.clone(), self.request.clone());
-        let ends_without_leader = self.fail_without_leader;
+        let mut tries = retry_state(self.fail_without_leader);
+        if let StreamState::Open(opened) = &self.state {
+            tries.token = opened.token.clone();
+        }
+        let is_stable = client.runtime().now().saturating_sub(self.opened_at) >= STABLE_AFTER;
+        self.unstable_streams = if is_stable { 0 } else { self.unstable_streams.saturating_add(1) };
+        let delay = self.unstable_streams.checked_sub(2).map(backoff);
         self.state = StreamState::Opening(Box::pin(async move {
             let question = encode_create_request(&client, &request)?;
-            let mut tries = RetryState::new(Idempotency::Read);
-            tries.fail_without_leader = ends_without_leader;
             tries.on_failure(&client.inner, question.path.as_str(), failure).await?;
+            if let Some(delay) = delay {
+                client.runtime().sleep(delay).await;
+            }
             let opened = tries.run(&client.inner, &question, None).await?;
             let created = decode_response(&opened.first)?;
             Ok((opened, created))
@@ -229,6 +243,29 @@ impl ResumedWatch {
         let framed =
             encode_frame(&message, self.client.inner.send_bytes_max).map_err(Error::Refused)?;
         opened.exchange.send(framed, false).map_err(Error::from)
+    }
+}
+
+fn retry_state(fail_without_leader: bool) -> RetryState {
+    let mut retry = RetryState::new(Idempotency::Read);
+    retry.fail_without_leader = fail_without_leader;
+    retry.find_rejection = |first| {
+        let response = decode_response(first).ok()?;
+        response.canceled.then(|| cancellation_failure(&response))
+    };
+    retry
+}
+
+fn cancellation_failure(response: &pb::WatchResponse) -> AttemptError {
+    let reason = &response.cancel_reason;
+    let reason = reason.split_once("desc = ").map_or(reason.as_str(), |(_, reason)| reason);
+    AttemptError::responded(Status::new(Code::FailedPrecondition, reason))
+}
+
+fn cancellation_error(response: &pb::WatchResponse) -> Error {
+    match response.compact_revision {
+        0 => Error::Refused(cancellation_failure(response).status),
+        revision => Error::Compacted { revision },
     }
 }
 
