@@ -5,7 +5,7 @@ use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use norn_proto::etcdserverpb as pb;
+use norn_proto::{etcdserverpb as pb, mvccpb};
 use pb::watch_request::RequestUnion;
 use prost::Message;
 
@@ -36,6 +36,8 @@ pub struct ResumedWatch {
     /// Whether progress notifications are delivered to the caller.
     delivers_progress: bool,
     last_message: pb::WatchResponse,
+    /// The events of the fragments received so far, which belong to one response.
+    fragments: Vec<mvccpb::Event>,
     state: StreamState,
     /// When the current stream was opened.
     opened_at: Duration,
@@ -50,9 +52,10 @@ enum StreamState {
 }
 
 impl ResumedWatch {
-    /// Opens a watch and waits until the server has created it.
-    /// # Errors
+    /// Opens a watch and waits until the server has created it. If the request sets `fragment`, the
+    /// fragments of a response are delivered as one response.
     ///
+    /// # Errors
     /// The server rejects the watch, or the client's timeout expires.
     pub async fn open(
         client: &Client,
@@ -102,6 +105,7 @@ impl ResumedWatch {
             fail_without_leader: ends_without_leader,
             delivers_progress: tells_progress,
             last_message: created,
+            fragments: Vec::new(),
             state: StreamState::Open(Box::new(opened)),
             opened_at: client.runtime().now(),
             unstable_streams: 0,
@@ -166,9 +170,17 @@ impl ResumedWatch {
         if reply.created {
             return Ok(None);
         }
+        // A fragment may end within a revision, and a watch can only resume between revisions.
+        if reply.fragment {
+            self.fragments.append(&mut reply.events);
+            return Ok(None);
+        }
+        if !self.fragments.is_empty() {
+            self.fragments.append(&mut reply.events);
+            reply.events = std::mem::take(&mut self.fragments);
+        }
         let told = self.delivered_revision;
-        let revision =
-            |event: &norn_proto::mvccpb::Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
+        let revision = |event: &mvccpb::Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
         let now = reply.header.as_ref().map_or(0, |header| header.revision);
         if reply.events.is_empty() {
             // Resume at this revision, not after it: some etcd versions send a progress
@@ -205,6 +217,7 @@ impl ResumedWatch {
 
     fn reopen(&mut self, failure: AttemptError) {
         let (client, request) = (self.client.clone(), self.request.clone());
+        self.fragments.clear();
         let mut tries = retry_state(self.fail_without_leader);
         if let StreamState::Open(opened) = &self.state {
             tries.token = opened.token.clone();
