@@ -61,6 +61,9 @@ impl fmt::Display for Error {
             Error::NotSent(status) => {
                 write!(f, "no member accepted the request: {}", status.message)
             }
+            Error::Unanswered(status) if may_follow_apply(status) => {
+                write!(f, "{} (the request may have taken effect)", status.message)
+            }
             Error::Unanswered(status) => {
                 write!(f, "no response, the request may have taken effect: {}", status.message)
             }
@@ -123,6 +126,7 @@ impl AttemptError {
         match self.outcome {
             AttemptOutcome::NotSent => true,
             AttemptOutcome::Lost => false,
+            AttemptOutcome::Responded if may_follow_apply(&self.status) => false,
             AttemptOutcome::Responded => {
                 use Code::{
                     Aborted, Canceled, DataLoss, DeadlineExceeded, Internal, Unavailable, Unknown,
@@ -166,6 +170,15 @@ impl AttemptError {
     pub fn is_transient(&self) -> bool {
         matches!(self.status.code, Code::Unavailable | Code::Canceled | Code::DeadlineExceeded)
     }
+}
+
+/// Whether a server may send this error after it has applied the request, although its code
+/// otherwise means a rejection. The write that exceeds the quota is applied and then reported as
+/// failed, and the size of a response is known only after the apply.
+fn may_follow_apply(status: &Status) -> bool {
+    status.etcd_error() == Some(EtcdError::NoSpace)
+        || status.code == Code::ResourceExhausted
+            && status.message.contains("trying to send message larger than max")
 }
 
 impl From<AttemptError> for Error {

@@ -19,7 +19,8 @@ pub enum EtcdError {
     Compacted,
     /// The lease has expired, was revoked, or never existed.
     LeaseNotFound,
-    /// The quota is exceeded, and the NOSPACE alarm is active.
+    /// The quota is exceeded, and the NOSPACE alarm is active. A write that fails with this error
+    /// may have been applied.
     NoSpace,
     /// The user's roles do not permit the request.
     PermissionDenied,
