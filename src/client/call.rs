@@ -16,6 +16,7 @@ use crate::connection::{CallKind, Connection, OpenCallGuard, RpcStream};
 use crate::error::{AttemptError, AttemptOutcome, Error};
 use crate::etcd_error::EtcdError;
 use crate::frames::encode_frame;
+use crate::keepalive::upload_time;
 use crate::method::{AUTHENTICATE, Idempotency, LEASE_KEEP_ALIVE, Method, WATCH};
 use crate::status::{Code, Status};
 
@@ -369,10 +370,19 @@ impl RetryState {
         self.connection = Some(Arc::clone(connection));
         let exchange = send_request(core, connection, guard, request, headers);
         let result = if may_fail_over {
+            // A slow upload looks like an unresponsive member, so a retry gets time for it.
+            let grace =
+                if self.attempts > 0 { upload_time(request.framed.len()) } else { Duration::ZERO };
+            let unresponsive = async {
+                if !grace.is_zero() {
+                    core.pool.dialer.runtime.sleep(grace).await;
+                }
+                connection.keepalive.wait_unresponsive().await;
+            };
             select! {
                 biased;
                 result = exchange => result,
-                () = connection.keepalive.wait_unresponsive() => Err(AttemptError::lost(UNRESPONSIVE)),
+                () = unresponsive => Err(AttemptError::lost(UNRESPONSIVE)),
             }
         } else {
             exchange.await
@@ -493,6 +503,7 @@ async fn send_request(
     let EncodedRequest { kind: length, end_stream: is_whole, .. } = *request;
     let path = request.path.clone();
     let mut exchange = connection.call(path, headers, guard, core.response_bytes_max).await?;
+    let _in_flight = connection.keepalive.track_request(request.framed.len());
     exchange.send(request.framed.clone(), is_whole)?;
     let no_answer = || {
         AttemptError::responded(Status::new(

@@ -16,7 +16,7 @@ use tokio::select;
 
 use crate::error::AttemptError;
 use crate::frames::FrameDecoder;
-use crate::keepalive::{KeepaliveConfig, KeepaliveState, ReadCountingStream};
+use crate::keepalive::{KeepaliveConfig, KeepaliveState, MonitoredStream};
 use crate::runtime::{AsyncStream, Runtime};
 use crate::status::{Code, Status};
 
@@ -109,7 +109,7 @@ impl Connection {
             .max_local_error_reset_streams(Some(RESET_STREAMS_MAX))
             .data_frame_budget(SMALL_FRAMES_COST_MAX)
             .enable_push(false);
-        let counted = ReadCountingStream { inner: wire, keepalive: Arc::clone(&pulse) };
+        let counted = MonitoredStream::new(wire, Arc::clone(&pulse));
         let (sender, mut connection) =
             builder.handshake::<_, Bytes>(counted).await.map_err(io::Error::other)?;
         let mut pings = connection.ping_pong();

@@ -2,7 +2,7 @@
 
 use std::future::pending;
 use std::io;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::task::{Context, Poll, ready};
@@ -23,6 +23,17 @@ const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(2);
 /// Minimum ping interval. etcd closes connections that ping more often than every 5 seconds.
 const PING_INTERVAL_MIN: Duration = Duration::from_secs(6);
 
+/// The slowest upload that is not taken for a failure, in bytes per second. A ping is queued after
+/// the requests that were sent before it.
+const UPLOAD_RATE_MIN: u64 = 16 << 10;
+/// Limit of the time allowed for uploads, so that a dead connection is still detected.
+const UPLOAD_TIME_MAX: Duration = Duration::from_secs(120);
+
+/// The time that requests of this size may need to reach the server.
+pub(crate) fn upload_time(bytes: usize) -> Duration {
+    Duration::from_secs(bytes as u64 / UPLOAD_RATE_MIN).min(UPLOAD_TIME_MAX)
+}
+
 /// Keepalive settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KeepaliveConfig {
@@ -38,8 +49,10 @@ pub(crate) struct KeepaliveConfig {
 /// The liveness of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct KeepaliveState {
-    /// Number of completed reads.
-    reads: AtomicUsize,
+    /// Number of transport events that show that the peer is alive.
+    activity: AtomicUsize,
+    /// Total size of the requests that wait for their first response.
+    request_bytes: AtomicUsize,
     /// Number of unary calls in flight.
     pub calls: AtomicUsize,
     /// Number of long-lived streams, such as watches.
@@ -51,6 +64,12 @@ pub(crate) struct KeepaliveState {
 impl KeepaliveState {
     pub fn is_unresponsive(&self) -> bool {
         self.is_unresponsive.load(Relaxed)
+    }
+
+    /// Counts a request as in flight until the guard is dropped.
+    pub fn track_request(&self, bytes: usize) -> RequestGuard<'_> {
+        self.request_bytes.fetch_add(bytes, Relaxed);
+        RequestGuard { state: self, bytes }
     }
 
     /// Waits until the peer is unresponsive.
@@ -69,12 +88,12 @@ impl KeepaliveState {
         keep_alive: KeepaliveConfig,
     ) {
         let Some(mut pings) = pings else { return pending().await };
-        let (mut reads, mut quiet_since, mut pinged) = (0, world.now(), None);
+        let (mut activity, mut quiet_since, mut pinged) = (0, world.now(), None);
         loop {
             world.sleep(CHECK_INTERVAL).await;
-            let (now, count) = (world.now(), self.reads.load(Relaxed));
-            if count != reads {
-                (reads, quiet_since) = (count, now);
+            let (now, count) = (world.now(), self.activity.load(Relaxed));
+            if count != activity {
+                (activity, quiet_since) = (count, now);
                 continue;
             }
             let timeout = match (self.calls.load(Relaxed), self.streams.load(Relaxed)) {
@@ -87,49 +106,91 @@ impl KeepaliveState {
                 continue;
             }
             pinged = Some(now);
-            let mut pong = pin!(pings.ping(Ping::opaque()));
             select! {
                 biased;
-                response = &mut pong => if response.is_err() { return } else { continue },
-                () = world.sleep(UNRESPONSIVE_AFTER.min(keep_alive.timeout)) => {}
-            }
-            self.is_unresponsive.store(true, Relaxed);
-            self.became_unresponsive.notify_waiters();
-            select! {
-                biased;
-                response = &mut pong => if response.is_err() { return },
-                () = world.sleep(keep_alive.timeout.saturating_sub(UNRESPONSIVE_AFTER)) => return,
+                response = pings.ping(Ping::opaque()) => if response.is_err() { return },
+                () = self.wait_dead(world, keep_alive.timeout) => return,
             }
             self.is_unresponsive.store(false, Relaxed);
         }
     }
+
+    /// Runs while a ping is in flight. Returns when the transport has been inactive for `timeout`,
+    /// plus the time that the requests in flight may need.
+    async fn wait_dead(&self, world: &dyn Runtime, timeout: Duration) {
+        let (mut activity, mut quiet_since) = (self.activity.load(Relaxed), world.now());
+        loop {
+            world.sleep(CHECK_INTERVAL.min(timeout)).await;
+            let (now, count) = (world.now(), self.activity.load(Relaxed));
+            if count != activity {
+                (activity, quiet_since) = (count, now);
+            }
+            let quiet = now.saturating_sub(quiet_since);
+            let is_unresponsive = quiet >= UNRESPONSIVE_AFTER.min(timeout);
+            self.is_unresponsive.store(is_unresponsive, Relaxed);
+            if is_unresponsive {
+                self.became_unresponsive.notify_waiters();
+            }
+            if quiet >= timeout.saturating_add(upload_time(self.request_bytes.load(Relaxed))) {
+                return;
+            }
+        }
+    }
 }
 
-/// A transport that counts its reads as signs of liveness.
-pub(crate) struct ReadCountingStream {
-    pub inner: Box<dyn AsyncStream>,
-    pub keepalive: Arc<KeepaliveState>,
+/// See [`KeepaliveState::track_request`].
+pub(crate) struct RequestGuard<'a> {
+    state: &'a KeepaliveState,
+    bytes: usize,
 }
 
-impl AsyncRead for ReadCountingStream {
+impl Drop for RequestGuard<'_> {
+    fn drop(&mut self) {
+        self.state.request_bytes.fetch_sub(self.bytes, Relaxed);
+    }
+}
+
+/// A transport that reports the activity of its peer.
+pub(crate) struct MonitoredStream {
+    inner: Box<dyn AsyncStream>,
+    keepalive: Arc<KeepaliveState>,
+    is_write_blocked: bool,
+}
+
+impl MonitoredStream {
+    pub fn new(inner: Box<dyn AsyncStream>, keepalive: Arc<KeepaliveState>) -> MonitoredStream {
+        MonitoredStream { inner, keepalive, is_write_blocked: false }
+    }
+
+    /// A write proves nothing unless it was blocked: then the peer has acknowledged earlier data.
+    fn record_write<T>(&mut self, result: Poll<T>) -> Poll<T> {
+        if std::mem::replace(&mut self.is_write_blocked, result.is_pending()) && result.is_ready() {
+            self.keepalive.activity.fetch_add(1, Relaxed);
+        }
+        result
+    }
+}
+
+impl AsyncRead for MonitoredStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let read = ready!(Pin::new(&mut self.inner).poll_read(cx, buf));
-        self.keepalive.reads.fetch_add(1, Relaxed);
+        self.keepalive.activity.fetch_add(1, Relaxed);
         Poll::Ready(read)
     }
 }
 
-impl AsyncWrite for ReadCountingStream {
+impl AsyncWrite for MonitoredStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.inner).poll_write(cx, buf)
+        let result = Pin::new(&mut self.inner).poll_write(cx, buf);
+        self.record_write(result)
     }
 
     fn poll_write_vectored(
@@ -137,7 +198,8 @@ impl AsyncWrite for ReadCountingStream {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.inner).poll_write_vectored(cx, bufs)
+        let result = Pin::new(&mut self.inner).poll_write_vectored(cx, bufs);
+        self.record_write(result)
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -24,6 +24,8 @@ const RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
 /// 5 seconds.
 const KEEP_ALIVE_MIN: Duration = Duration::from_secs(10);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(6);
+/// Replaces a dial or keepalive timeout of zero, which no connection could meet.
+const TIMEOUT_IF_ZERO: Duration = Duration::from_secs(20);
 
 /// Client options: endpoints, TLS, credentials and timeouts.
 ///
@@ -119,19 +121,21 @@ impl Options {
         self
     }
 
-    /// Sets the timeout for one round of dialing all endpoints. The default is 5 seconds.
+    /// Sets the timeout for one round of dialing all endpoints. The default is 5 seconds. Zero
+    /// means 20 seconds, as in grpc-go.
     #[must_use]
     pub fn dial_timeout(mut self, timeout: Duration) -> Options {
-        self.dial_timeout = timeout;
+        self.dial_timeout = if timeout.is_zero() { TIMEOUT_IF_ZERO } else { timeout };
         self
     }
 
     /// Configures keepalive pings on a connection with watches. A ping is sent after `time` without
     /// data; the default and minimum is 10 seconds. If no ack arrives within `timeout`, the watches
-    /// resume on another member.
+    /// resume on another member. A `timeout` of zero means 20 seconds, as in grpc-go.
     #[must_use]
     pub fn keep_alive(mut self, time: Duration, timeout: Duration) -> Options {
         let time = time.max(KEEP_ALIVE_MIN);
+        let timeout = if timeout.is_zero() { TIMEOUT_IF_ZERO } else { timeout };
         self.keep_alive = KeepaliveConfig { time, timeout, ..self.keep_alive };
         self
     }
