@@ -10,6 +10,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::address::Endpoints;
 use crate::error::Error;
+use crate::lease::KeptLeases;
 use crate::options::Options;
 use crate::pool::EndpointPool;
 use crate::runtime::{Runtime, Tokio};
@@ -45,6 +46,7 @@ pub struct Client {
 pub(crate) struct ClientInner {
     pub pool: EndpointPool,
     pub tokens: TokenCache,
+    pub kept_leases: KeptLeases,
     /// Headers sent with every call.
     pub headers: HeaderMap,
     pub send_bytes_max: usize,
@@ -92,6 +94,7 @@ impl Client {
         let core = ClientInner {
             pool,
             tokens: TokenCache::new(options.credentials.clone(), token),
+            kept_leases: KeptLeases::default(),
             headers,
             send_bytes_max: options.send_bytes_max,
             response_bytes_max: options.response_bytes_max,

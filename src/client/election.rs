@@ -67,9 +67,10 @@ impl Leadership {
         &self.0.key
     }
 
-    /// Whether this session is certain to be the leader now.
+    /// Whether this session is certain to be the leader now. If another client deletes the leader
+    /// key, this returns `false` once [`Leadership::lost`] or [`Leadership::proclaim`] notices it.
     pub fn is_held(&self) -> bool {
-        self.0.session.is_alive()
+        self.0.is_held()
     }
 
     /// Updates the leader's value without a new election.
@@ -94,7 +95,11 @@ impl Leadership {
             .then(client.put(key, value).lease(self.0.session.lease()))
             .idempotent()
             .await?;
-        if proclaimed.succeeded { Ok(()) } else { Err(Error::SessionLost) }
+        if !proclaimed.succeeded {
+            self.0.mark_lost();
+            return Err(Error::SessionLost);
+        }
+        Ok(())
     }
 
     /// Waits until leadership is lost or may be lost. Returns before another client can be elected,
@@ -106,8 +111,7 @@ impl Leadership {
     /// Gives up leadership, so that the next candidate is elected.
     ///
     /// # Errors
-    /// The leader key cannot be deleted. The next candidate is then elected when the session
-    /// expires.
+    /// The leader key cannot be deleted. The deletion is then retried in the background.
     pub async fn resign(self) -> Result<(), Error> {
         self.0.leave().await
     }

@@ -1,28 +1,19 @@
 //! Leases. Keys attached to a lease are deleted when it expires. Keep-alives fail over between
 //! members.
 
-use std::fmt;
-use std::sync::Arc;
+mod handle;
+mod renewal;
+
 use std::time::Duration;
 
 use norn_proto::etcdserverpb as pb;
-use tokio::select;
-use tokio::sync::watch;
 
+pub(crate) use self::handle::KeptLeases;
+pub use self::handle::LeaseKeepAlive;
+pub(crate) use self::renewal::Confirmation;
 use crate::client::Client;
 use crate::error::Error;
 use crate::method;
-use crate::runtime::Runtime;
-
-/// A lease is renewed after its TTL divided by this.
-const RENEW_INTERVAL_DIVISOR: u32 = 3;
-/// A renewal times out after the TTL divided by this, but no sooner than the minimum. It is then
-/// retried on another member.
-const RENEW_TIMEOUT_DIVISOR: u32 = 6;
-const RENEW_TIMEOUT_MIN: Duration = Duration::from_millis(300);
-const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// The TTL divided by this is the safety margin for clock drift.
-const CLOCK_DRIFT_DIVISOR: u32 = 20;
 
 /// A lease as the cluster sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,9 +45,13 @@ impl Client {
     /// # Ok(()) });
     /// ```
     pub async fn grant(&self, time: Duration) -> Result<i64, Error> {
+        Ok(self.send_grant(time).await?.id)
+    }
+
+    pub(crate) async fn send_grant(&self, time: Duration) -> Result<pb::LeaseGrantResponse, Error> {
         let ttl = time.as_millis().div_ceil(1000).try_into().unwrap_or(i64::MAX);
         let request = pb::LeaseGrantRequest { ttl, id: 0 };
-        Ok(self.call(&method::LEASE_GRANT, &request).await?.id)
+        self.call(&method::LEASE_GRANT, &request).await
     }
 
     /// Revokes a lease and deletes its keys.
@@ -73,7 +68,9 @@ impl Client {
     /// There is no such lease.
     pub async fn revoke(&self, lease: i64) -> Result<(), Error> {
         let request = pb::LeaseRevokeRequest { id: lease };
-        self.call(&method::LEASE_REVOKE, &request).await.map(drop)
+        self.call(&method::LEASE_REVOKE, &request).await?;
+        self.inner.kept_leases.end(lease);
+        Ok(())
     }
 
     /// Returns a lease's TTL and keys, or `None` if it has expired or was revoked.
@@ -141,176 +138,6 @@ impl Client {
     /// # Ok(()) });
     /// ```
     pub fn keep_alive(&self, lease: i64) -> LeaseKeepAlive {
-        self.spawn_keep_alive(lease, None)
-    }
-
-    /// Spawns the keep-alive task. `known`: when the lease was granted, by the client's clock, and
-    /// its TTL.
-    pub(crate) fn spawn_keep_alive(
-        &self,
-        lease: i64,
-        known: Option<(Duration, Duration)>,
-    ) -> LeaseKeepAlive {
-        let valid_until = known.map(|(began, time)| began + safe_ttl(time));
-        let (sender, state) = watch::channel(RenewalState {
-            renewals: 0,
-            response: pb::LeaseKeepAliveResponse::default(),
-            valid_until,
-            error: None,
-        });
-        let client = self.clone();
-        self.runtime().spawn(Box::pin(async move {
-            // The channel is closed when the last handle is dropped.
-            select! {
-                () = sender.closed() => {}
-                () = keep_alive_loop(&client, lease, known, &sender) => {}
-            }
-        }));
-        LeaseKeepAlive { id: lease, runtime: Arc::clone(self.runtime()), state, seen: 0 }
-    }
-}
-
-fn safe_ttl(time: Duration) -> Duration {
-    time - time / CLOCK_DRIFT_DIVISOR
-}
-
-async fn keep_alive_loop(
-    client: &Client,
-    lease: i64,
-    known: Option<(Duration, Duration)>,
-    sender: &watch::Sender<RenewalState>,
-) {
-    let world = client.runtime();
-    let mut time = known.map_or(Duration::ZERO, |(_, time)| time);
-    let mut next = known.map_or(world.now(), |(began, time)| began + time / RENEW_INTERVAL_DIVISOR);
-    loop {
-        world.sleep(next.saturating_sub(world.now())).await;
-        // Count the TTL from the send time. The member receives the request later, so the lease
-        // lasts at least that long.
-        let sent = world.now();
-        let timeout = match time.is_zero() {
-            true => client.timeout.unwrap_or(RENEW_TIMEOUT_MIN.saturating_mul(10)),
-            false => (time / RENEW_TIMEOUT_DIVISOR).max(RENEW_TIMEOUT_MIN),
-        };
-        match client.with_timeout(timeout).send_keep_alive(lease).await {
-            Ok(response) if response.ttl > 0 => {
-                time = seconds(response.ttl);
-                next = sent + time / RENEW_INTERVAL_DIVISOR;
-                sender.send_modify(|state| {
-                    state.renewals += 1;
-                    state.response = response;
-                    state.valid_until = Some(sent + safe_ttl(time));
-                });
-            }
-            Ok(_) => return publish_error(sender, Error::SessionLost),
-            Err(error @ (Error::Refused(_) | Error::Setup(_))) => {
-                return publish_error(sender, error);
-            }
-            Err(_) => next = world.now() + RETRY_DELAY,
-        }
-    }
-}
-
-fn publish_error(sender: &watch::Sender<RenewalState>, error: Error) {
-    sender.send_modify(|state| state.error = Some(error));
-}
-
-#[derive(Clone, Debug)]
-struct RenewalState {
-    renewals: u64,
-    /// Response to the last renewal.
-    response: pb::LeaseKeepAliveResponse,
-    /// Time until which the lease is certainly alive, by the client's clock. `None`: no response
-    /// yet.
-    valid_until: Option<Duration>,
-    error: Option<Error>,
-}
-
-/// A handle to a lease that is renewed in the background. When all clones are dropped, renewals
-/// stop and the lease expires after its TTL.
-#[derive(Clone)]
-pub struct LeaseKeepAlive {
-    id: i64,
-    runtime: Arc<dyn Runtime>,
-    state: watch::Receiver<RenewalState>,
-    /// Number of renewals that [`LeaseKeepAlive::renewed`] has reported.
-    seen: u64,
-}
-
-impl fmt::Debug for LeaseKeepAlive {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LeaseKeepAlive").field("id", &self.id).finish_non_exhaustive()
-    }
-}
-
-impl LeaseKeepAlive {
-    /// The lease ID.
-    pub fn id(&self) -> i64 {
-        self.id
-    }
-
-    /// Waits for the next renewal and returns the new TTL.
-    ///
-    /// # Errors
-    /// The lease has expired or was revoked. While no member responds, this keeps waiting.
-    pub async fn renewed(&mut self) -> Result<Duration, Error> {
-        loop {
-            {
-                let state = self.state.borrow_and_update();
-                if state.renewals > self.seen {
-                    self.seen = state.renewals;
-                    return Ok(seconds(state.response.ttl));
-                }
-                if let Some(error) = &state.error {
-                    return Err(error.clone());
-                }
-            }
-            if self.state.changed().await.is_err() {
-                return Err(Error::SessionLost);
-            }
-        }
-    }
-
-    /// The raw response to the last renewal.
-    pub fn response(&self) -> pb::LeaseKeepAliveResponse {
-        self.state.borrow().response
-    }
-
-    /// Whether the lease is certainly alive now.
-    pub fn is_alive(&self) -> bool {
-        let state = self.state.borrow();
-        state.error.is_none() && state.valid_until.is_none_or(|until| self.runtime.now() < until)
-    }
-
-    /// Waits until the lease has expired or may have. Returns before the TTL runs out, after which
-    /// another client may acquire what the lease protected.
-    pub async fn lost(&self) {
-        let mut state = self.state.clone();
-        loop {
-            let until = {
-                let state = state.borrow_and_update();
-                if state.error.is_some() {
-                    return;
-                }
-                state.valid_until
-            };
-            let now = self.runtime.now();
-            let left = match until {
-                Some(until) if until <= now => return,
-                Some(until) => until - now,
-                None => Duration::MAX,
-            };
-            let over = async {
-                match left {
-                    Duration::MAX => std::future::pending().await,
-                    left => self.runtime.sleep(left).await,
-                }
-            };
-            select! {
-                biased;
-                changed = state.changed() => if changed.is_err() { return },
-                () = over => {}
-            }
-        }
+        LeaseKeepAlive::spawn(self, lease, None)
     }
 }

@@ -70,9 +70,10 @@ impl Lock {
         self.0.revision
     }
 
-    /// Whether the lock is certainly held now.
+    /// Whether the lock is certainly held now. If another client deletes the lock's key, only
+    /// [`Lock::lost`] notices it, and this returns `false` from then on.
     pub fn is_held(&self) -> bool {
-        self.0.session.is_alive()
+        self.0.is_held()
     }
 
     /// Waits until the lock is lost or may be lost. Returns before another client can acquire it,
@@ -84,7 +85,7 @@ impl Lock {
     /// Releases the lock.
     ///
     /// # Errors
-    /// The lock's key cannot be deleted. The lock is then released when the session expires.
+    /// The lock's key cannot be deleted. The deletion is then retried in the background.
     pub async fn unlock(self) -> Result<(), Error> {
         self.0.leave().await
     }

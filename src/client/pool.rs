@@ -197,6 +197,11 @@ impl EndpointPool {
         )
     }
 
+    /// The connection that unary calls use now, if there is one.
+    pub fn primary(&self) -> Option<Arc<Connection>> {
+        self.state().current[ConnectionRole::Primary as usize].clone()
+    }
+
     /// Abandons the current endpoint.
     pub fn switch_endpoint(&self) {
         let mut state = self.state();

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::lease::LeaseKeepAlive;
+use crate::lease::{Confirmation, LeaseKeepAlive, seconds};
 
-/// How long a dropped session or lock tries to clean up. After that, the lease is left to expire.
+/// Timeout of a request that cleans up after a dropped session or lock.
 pub(crate) const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Client {
@@ -26,9 +26,11 @@ impl Client {
     /// # Ok(()) });
     /// ```
     pub async fn session(&self, time: Duration) -> Result<Session, Error> {
-        let began = self.runtime().now();
-        let lease = self.grant(time).await?;
-        let kept = self.spawn_keep_alive(lease, Some((began, time)));
+        let sent = self.runtime().now();
+        let lease = self.send_grant(time).await?;
+        // The server raises a TTL that is below its minimum.
+        let grant = Confirmation { sent, received: self.runtime().now(), ttl: seconds(lease.ttl) };
+        let kept = LeaseKeepAlive::spawn(self, lease.id, Some(grant));
         let (client, places) = (self.clone(), AtomicUsize::new(0));
         Ok(Session(Arc::new(SessionInner {
             client,
@@ -80,14 +82,22 @@ impl Session {
         self.0.keep_alive.lost().await;
     }
 
-    /// Revokes the lease, which releases the session's keys, locks and elections at once.
+    /// Revokes the lease, which releases the session's keys, locks and elections at once. Its
+    /// clones, locks and leaderships report the loss before the request is sent.
     ///
     /// # Errors
     /// The lease cannot be revoked. It then expires after its TTL.
     pub async fn close(self) -> Result<(), Error> {
+        self.client().inner.kept_leases.end(self.lease());
         self.client().revoke(self.lease()).await?;
         self.0.is_closed.store(true, Relaxed);
         Ok(())
+    }
+
+    /// Returns a future that completes when the lease is no longer renewed. It does not keep the
+    /// session alive.
+    pub(crate) fn renewals_stopped(&self) -> impl Future<Output = ()> + use<> {
+        self.0.keep_alive.stopped()
     }
 
     /// Returns a number that distinguishes this session's waiters.

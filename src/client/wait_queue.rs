@@ -2,6 +2,9 @@
 //! lowest create revision is at the head. The key layout matches Go's `concurrency` package, so
 //! Rust and Go programs can share a queue.
 
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+
 use bytes::Bytes;
 use tokio::select;
 
@@ -13,6 +16,12 @@ use crate::session::{CLEANUP_TIMEOUT, Session};
 use crate::txn::{Compare, OpResponse};
 use crate::watch::EventKind;
 
+/// Delay between the attempts to delete the key of a dropped waiter.
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a dropped waiter deletes its key if the request that creates it may still be in
+/// flight. Together, the attempts outlast a server's request timeout.
+const UNCONFIRMED_DELETES_MAX: u32 = 15;
+
 /// A session's key in a queue. Dropping it leaves the queue.
 pub(crate) struct Waiter {
     pub session: Session,
@@ -22,7 +31,10 @@ pub(crate) struct Waiter {
     /// Revision at which the key was last seen.
     pub revision: i64,
     prefix: Bytes,
-    is_held: bool,
+    /// Whether the key may exist, so that it must be deleted on drop.
+    needs_cleanup: bool,
+    /// Whether the key is known to be deleted, or its deletion would go unnoticed.
+    is_lost: AtomicBool,
 }
 
 impl Waiter {
@@ -40,8 +52,15 @@ impl Waiter {
         // From here on the key may exist even if this future is dropped, so create the `Waiter`
         // now: it deletes the key on drop.
         let (session, key) = (session.clone(), key);
-        let mut waiter =
-            Waiter { session, key, fencing_token: 0, revision: 0, prefix: queue, is_held: true };
+        let mut waiter = Waiter {
+            session,
+            key,
+            fencing_token: 0,
+            revision: 0,
+            prefix: queue,
+            needs_cleanup: true,
+            is_lost: AtomicBool::new(false),
+        };
         let enter = client
             .txn()
             .when(Compare::missing(&waiter.key))
@@ -98,6 +117,15 @@ impl Waiter {
         }
     }
 
+    /// Whether the session is certainly alive, and no deletion of the key has been noticed.
+    pub fn is_held(&self) -> bool {
+        !self.is_lost.load(Relaxed) && self.session.is_alive()
+    }
+
+    pub fn mark_lost(&self) {
+        self.is_lost.store(true, Relaxed);
+    }
+
     /// Waits until the key is lost or may be lost: the session expires, or the key is deleted.
     pub async fn lost(&self) {
         let client = self.session.client().without_timeout();
@@ -110,36 +138,63 @@ impl Waiter {
             biased;
             () = self.session.lost() => {}
             // Return on an error, too: after it we would miss the deletion.
-            _ = wait_for_delete(&client, &own, self.revision) => {}
+            _ = wait_for_delete(&client, &own, self.revision) => self.mark_lost(),
         }
     }
 
     /// Leaves the queue.
     pub async fn leave(mut self) -> Result<(), Error> {
         let left = delete(self.session.client(), &self.key).await;
-        self.is_held = left.is_err();
-        left
+        self.needs_cleanup = left.is_err();
+        left.map(drop)
     }
 }
 
 impl Drop for Waiter {
     fn drop(&mut self) {
-        if !self.is_held {
+        if !self.needs_cleanup {
             return;
         }
         // The task holds the client, not the session: a session with no other handle must end here,
         // and revoking its lease deletes the key.
         let (client, key) = (self.session.client().with_timeout(CLEANUP_TIMEOUT), self.key.clone());
-        self.session.client().runtime().spawn(Box::pin(async move {
-            // If this fails, the key expires with its lease.
-            let _ = delete(&client, &key).await;
-        }));
+        let stopped = self.session.renewals_stopped();
+        let deletes_max = if self.fencing_token == 0 { UNCONFIRMED_DELETES_MAX } else { 1 };
+        let task = async move { clean_up(&client, &key, deletes_max, stopped).await };
+        self.session.client().runtime().spawn(Box::pin(task));
     }
 }
 
-/// Deletes a waiter's key. Keys are never reused, so this is idempotent.
-async fn delete(client: &Client, key: &Bytes) -> Result<(), Error> {
-    client.txn().then(client.delete(key)).idempotent().await.map(drop)
+/// Deletes a dropped waiter's key, which would block the queue for as long as the session lives.
+/// Gives up when `deletes_max` deletions have found no key, or when the renewals have stopped, so
+/// that the key expires.
+async fn clean_up(
+    client: &Client,
+    key: &Bytes,
+    deletes_max: u32,
+    renewals_stopped: impl Future<Output = ()>,
+) {
+    let (mut renewals_stopped, mut deletes) = (std::pin::pin!(renewals_stopped), 0);
+    loop {
+        if let Ok(existed) = delete(client, key).await {
+            deletes += 1;
+            if existed || deletes == deletes_max {
+                return;
+            }
+        }
+        select! {
+            biased;
+            () = &mut renewals_stopped => return,
+            () = client.runtime().sleep(CLEANUP_INTERVAL) => {}
+        }
+    }
+}
+
+/// Deletes a waiter's key, and returns whether it existed. Keys are never reused, so this is
+/// idempotent.
+async fn delete(client: &Client, key: &Bytes) -> Result<bool, Error> {
+    let exists = Compare::create_revision(key).is_not(0);
+    Ok(client.txn().when(exists).then(client.delete(key)).idempotent().await?.succeeded)
 }
 
 /// Waits for the deletion of a key that existed at `revision`.
