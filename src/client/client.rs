@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::address::Endpoints;
 use crate::error::Error;
-use crate::lease::KeptLeases;
+use crate::kept_leases::KeptLeases;
 use crate::options::Options;
 use crate::pool::EndpointPool;
 use crate::runtime::{Runtime, Tokio};

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use norn_proto::etcdserverpb as pb;
 
-pub(crate) use self::handle::KeptLeases;
 pub use self::handle::LeaseKeepAlive;
 pub(crate) use self::renewal::Confirmation;
 use crate::client::Client;

@@ -33,6 +33,7 @@ mod error;
 mod etcd_error;
 mod frames;
 mod keepalive;
+mod kept_leases;
 mod keys;
 mod kv;
 mod lease;

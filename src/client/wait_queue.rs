@@ -193,7 +193,7 @@ async fn clean_up(
 /// Deletes a waiter's key, and returns whether it existed. Keys are never reused, so this is
 /// idempotent.
 async fn delete(client: &Client, key: &Bytes) -> Result<bool, Error> {
-    let exists = Compare::create_revision(key).is_not(0);
+    let exists = Compare::exists(key);
     Ok(client.txn().when(exists).then(client.delete(key)).idempotent().await?.succeeded)
 }
 

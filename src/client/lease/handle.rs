@@ -1,50 +1,19 @@
 //! The handle of a lease that is kept alive, which tells whether the lease is certainly alive.
 
-use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use norn_proto::etcdserverpb as pb;
 use tokio::select;
 use tokio::sync::watch;
 
-use super::renewal::{Confirmation, RenewalState, keep_alive_loop};
+use super::renewal::{Confirmation, keep_alive_loop};
 use super::seconds;
 use crate::client::Client;
 use crate::error::Error;
+use crate::kept_leases::RenewalState;
 use crate::runtime::Runtime;
-
-type Publisher = watch::Sender<RenewalState>;
-
-/// The leases that a client keeps alive, so that their handles learn of a revocation at once.
-#[derive(Default)]
-pub(crate) struct KeptLeases(Mutex<BTreeMap<i64, Vec<Weak<Publisher>>>>);
-
-impl KeptLeases {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<i64, Vec<Weak<Publisher>>>> {
-        // No lock holder panics in the middle of an update.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Reports the lease as lost to all its handles, and stops its renewals.
-    pub fn end(&self, lease: i64) {
-        let publishers = self.lock().remove(&lease).unwrap_or_default();
-        for publisher in publishers.iter().filter_map(Weak::upgrade) {
-            publisher.send_modify(|state| state.end(Error::SessionLost));
-        }
-    }
-
-    /// Forgets the lease's keep-alive tasks that have ended.
-    fn prune(&self, lease: i64) {
-        let mut leases = self.lock();
-        let Some(publishers) = leases.get_mut(&lease) else { return };
-        publishers.retain(|publisher| publisher.strong_count() > 0);
-        if publishers.is_empty() {
-            leases.remove(&lease);
-        }
-    }
-}
 
 /// A handle to a lease that is renewed in the background. When all clones are dropped, renewals
 /// stop and the lease expires after its TTL.
@@ -69,9 +38,10 @@ impl fmt::Debug for LeaseKeepAlive {
 impl LeaseKeepAlive {
     /// Spawns the keep-alive task. `grant` is known if this client has just granted the lease.
     pub(crate) fn spawn(client: &Client, id: i64, grant: Option<Confirmation>) -> LeaseKeepAlive {
-        let (publisher, state) = watch::channel(RenewalState::new(grant));
+        let (publisher, state) =
+            watch::channel(RenewalState::new(grant.map(Confirmation::valid_until)));
         let publisher = Arc::new(publisher);
-        client.inner.kept_leases.lock().entry(id).or_default().push(Arc::downgrade(&publisher));
+        client.inner.kept_leases.insert(id, &publisher);
         let (running, task) = watch::channel(());
         let (runtime, client) = (Arc::clone(client.runtime()), client.clone());
         runtime.spawn(Box::pin(async move {

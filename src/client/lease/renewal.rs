@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use super::seconds;
 use crate::client::Client;
 use crate::error::Error;
+use crate::kept_leases::RenewalState;
 
 /// A lease is renewed after its TTL divided by this.
 const RENEW_INTERVAL_DIVISOR: u32 = 3;
@@ -39,7 +40,7 @@ pub(crate) struct Confirmation {
 impl Confirmation {
     /// Counts the TTL from the send time. The member receives the request later, so the lease lasts
     /// at least that long.
-    fn valid_until(self) -> Duration {
+    pub fn valid_until(self) -> Duration {
         self.sent + (self.ttl - self.ttl / CLOCK_DRIFT_DIVISOR)
     }
 
@@ -49,30 +50,6 @@ impl Confirmation {
         let latency = self.received.saturating_sub(self.sent);
         let delay = (latency + latency / 2).min(self.ttl / RENEW_INTERVAL_DIVISOR);
         delay.max(self.ttl / HEDGE_DELAY_DIVISOR).max(HEDGE_DELAY_MIN)
-    }
-}
-
-/// What the keep-alive task publishes to the handles.
-#[derive(Clone, Debug)]
-pub(super) struct RenewalState {
-    pub renewals: u64,
-    /// Response to the last renewal.
-    pub response: pb::LeaseKeepAliveResponse,
-    /// Time until which the lease is certainly alive, by the client's clock. `None`: no response
-    /// yet.
-    pub valid_until: Option<Duration>,
-    /// Why the renewals have ended.
-    pub error: Option<Error>,
-}
-
-impl RenewalState {
-    pub fn new(grant: Option<Confirmation>) -> RenewalState {
-        let (response, valid_until) = (Default::default(), grant.map(Confirmation::valid_until));
-        RenewalState { renewals: 0, response, valid_until, error: None }
-    }
-
-    pub fn end(&mut self, error: Error) {
-        self.error.get_or_insert(error);
     }
 }
 
