@@ -97,9 +97,24 @@ impl CommandLine {
     }
 
     pub fn int(&self, name: &str) -> i64 {
-        self.text(name).parse().unwrap_or(0)
+        let text = self.text(name);
+        go::parse_int(text).or_else(|| text.parse().ok()).unwrap_or(0)
     }
 
+    /// The value of an integer flag that is unsigned in etcd's tools.
+    ///
+    /// # Errors
+    /// The value is negative.
+    pub fn uint(&self, name: &str) -> CommandResult<u64> {
+        u64::try_from(self.int(name)).or_else(|_| {
+            let value = go::quote(self.text(name).as_bytes());
+            exit::failed(format!(
+                "invalid argument {value} for \"--{name}\" flag: must not be negative"
+            ))
+        })
+    }
+
+    /// The value of a duration flag. A negative one counts as zero.
     pub fn duration(&self, name: &str) -> Duration {
         go::parse_duration(self.text(name)).unwrap_or_default()
     }
@@ -138,9 +153,12 @@ impl CommandLine {
     fn set(&mut self, flag: &Flag, value: &str) -> Result<(), String> {
         match flag.kind {
             FlagKind::Bool => drop(go::parse_bool(value)?),
-            FlagKind::Int => drop(go::parse_i64(value, 10)?),
-            FlagKind::Time => drop(go::parse_duration(value)?),
-            FlagKind::Text | FlagKind::List => {}
+            // The stricter parsers provide Go's error messages.
+            FlagKind::Int if go::parse_int(value).is_none() => drop(go::parse_i64(value, 10)?),
+            FlagKind::Time if go::parse_duration_ns(value).is_none() => {
+                go::parse_duration(value)?;
+            }
+            FlagKind::Int | FlagKind::Time | FlagKind::Text | FlagKind::List => {}
         }
         let name = flag.name;
         match self.values.get_mut(name) {

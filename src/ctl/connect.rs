@@ -24,6 +24,12 @@ pub use crate::compat::old_client::{Repeat, Streaming, rpc_error};
 #[doc(hidden)]
 pub use crate::compat::in_connect::*;
 
+/// The shortest timeout for a round of dialing. In etcdctl, `--dial-timeout` never ends a
+/// connection attempt, so a short one must not make connecting impossible.
+const DIAL_ROUND_MIN: Duration = Duration::from_secs(2);
+/// The same for a single endpoint, where no other waits for the next round. It is grpc-go's.
+const SINGLE_DIAL_MIN: Duration = Duration::from_secs(20);
+
 /// Connection options from the global flags.
 #[derive(Debug, Clone)]
 pub struct Config {
@@ -51,6 +57,13 @@ impl Config {
             }
         }
         let text = |name: &str| line.text(name).to_owned();
+        let (send, receive) = (line.int("max-request-bytes"), line.int("max-recv-bytes"));
+        if receive > 0 && send > receive {
+            let text = format!(
+                "gRPC message recv limit ({receive} bytes) must be greater than send limit ({send} bytes)"
+            );
+            return Err(CommandError::new(exit::BAD_CONNECTION, text));
+        }
         let limit = |name: &str, default: usize| match line.int(name) {
             0 => default,
             n => usize::try_from(n).unwrap_or(default),
@@ -77,11 +90,15 @@ impl Config {
     }
 
     fn options(&self) -> Options {
+        let dials_long = self.endpoints.len() == 1 || self.dial_timeout.is_zero();
+        let dial_min = if dials_long { SINGLE_DIAL_MIN } else { DIAL_ROUND_MIN };
+        // Zero disables the pings of an idle connection.
+        let idle = if self.keepalive_time.is_zero() { Duration::MAX } else { self.keepalive_time };
         let mut options = Options::new(Endpoints::from(self.endpoints.as_slice()))
             .start_with_first_endpoint()
             .timeout(Some(self.command_timeout))
-            .dial_timeout(self.dial_timeout)
-            .keep_alive(self.keepalive_time, self.keepalive_timeout)
+            .dial_timeout(self.dial_timeout.max(dial_min))
+            .keep_alive(idle, self.keepalive_timeout)
             .message_limits(self.send_bytes_max, self.receive_bytes_max);
         if !self.tls.is_empty() || !self.insecure_transport {
             options = options.tls(self.tls.options());
@@ -188,8 +205,17 @@ impl Client {
         let bad = |error: Error| CallFailure::from(error).exit(exit::BAD_CONNECTION);
         let setup = |error: Error| CommandError::new(exit::BAD_CONNECTION, error);
         let client = config.options().client().map_err(setup)?;
-        client.authenticate().await.map_err(bad)?;
+        // etcdctl limits authentication by the dial timeout, where zero means none.
+        let authenticating = match config.command_timeout.max(config.dial_timeout) {
+            Duration::ZERO => client.without_timeout(),
+            timeout => client.with_timeout(timeout),
+        };
+        authenticating.authenticate().await.map_err(bad)?;
         Ok(Self { config, client })
+    }
+
+    pub(crate) fn with_unlimited_calls(self) -> Self {
+        Self { client: self.client.without_timeout(), ..self }
     }
 
     pub fn config(&self) -> &Config {

@@ -469,7 +469,12 @@ pub static COMMANDS: &[CommandSpec] = &[
                 flag("rev", Int, "0", "only changes from this revision on"),
                 flag("dest-prefix", Text, "", "prefix of the copies, instead of --prefix"),
                 flag("no-dest-prefix", Bool, "false", "the copies have no prefix"),
-                flag("max-txn-ops", Int, "128", "maximum number of operations per transaction"),
+                flag(
+                    "max-txn-ops",
+                    Int,
+                    "128",
+                    "maximum number of operations per transaction (0: no limit)",
+                ),
                 flag("dest-cert", Text, "", "client certificate file for the destination"),
                 flag("dest-key", Text, "", "client key file for the destination"),
                 flag("dest-cacert", Text, "", "CA bundle for the destination's certificate"),

@@ -83,9 +83,6 @@ pub fn range_request(line: &CommandLine) -> CommandResult<pb::RangeRequest> {
         "VERSION" => SortTarget::Version,
         _ => return feature(format!("bad sort target {sort_by}")),
     };
-    if sort_target != SortTarget::Key && sort_order == SortOrder::None {
-        sort_order = SortOrder::Ascend;
-    }
     // Keys are in ascending order anyway, and servers refuse to stream a range with an explicit
     // order.
     if sort_target == SortTarget::Key && sort_order == SortOrder::Ascend && line.bool("stream") {
@@ -100,20 +97,22 @@ pub fn range_request(line: &CommandLine) -> CommandResult<pb::RangeRequest> {
             return feature(format!("getMin{what}(={a}) > getMax{what}(={b})"));
         }
     }
+    // As in etcdctl, a negative revision counts as not given.
+    let revision = |name| line.int(name).max(0);
     Ok(pb::RangeRequest {
         key,
         range_end,
         limit: line.int("limit"),
-        revision: line.int("rev"),
+        revision: revision("rev"),
         sort_order: sort_order as i32,
         sort_target: sort_target as i32,
         serializable,
         keys_only: line.bool("keys-only"),
         count_only: line.bool("count-only"),
-        min_mod_revision: line.int("min-mod-rev"),
-        max_mod_revision: line.int("max-mod-rev"),
-        min_create_revision: line.int("min-create-rev"),
-        max_create_revision: line.int("max-create-rev"),
+        min_mod_revision: revision("min-mod-rev"),
+        max_mod_revision: revision("max-mod-rev"),
+        min_create_revision: revision("min-create-rev"),
+        max_create_revision: revision("max-create-rev"),
     })
 }
 

@@ -70,7 +70,7 @@ pub async fn keep_alive(c: &Context) -> CommandResult {
         return bad_args("lease keep-alive command needs lease ID as argument");
     };
     let id = parse_lease_id(id)?;
-    let client = c.client().await?;
+    let client = c.long_running_client().await?;
     if c.line.bool("once") {
         let request = pb::LeaseKeepAliveRequest { id };
         let reply = client.call(&method::LEASE_KEEP_ALIVE, &request).await;

@@ -17,14 +17,14 @@ use crate::connect::{CallFailure, Client};
 use crate::context::Context;
 use crate::print::Reply;
 
-/// TTL of a leader's session in seconds.
-const ELECTION_TTL: i64 = 60;
+/// TTL in seconds of a leader's session, and of a lock's if `--ttl` is not positive.
+const DEFAULT_TTL: i64 = 60;
 
 pub async fn lock(c: &Context) -> CommandResult {
     let Some((name, command)) = c.line.args.split_first() else {
         return bad_args("lock takes a lock name argument and an optional command to execute");
     };
-    let client = c.client().await?;
+    let client = c.long_running_client().await?;
     let session = open_session(&client, c.line.int("ttl")).await?;
     let lock = tokio::select! {
         lock = session.lock(go::unescape_bytes(name)) => lock.map_err(|error| session_error("", error))?,
@@ -44,7 +44,7 @@ pub async fn lock(c: &Context) -> CommandResult {
 }
 
 async fn open_session(client: &Client, ttl: i64) -> CommandResult<Session> {
-    let time = Duration::from_secs(ttl.try_into().unwrap_or_default());
+    let time = Duration::from_secs(if ttl > 0 { ttl } else { DEFAULT_TTL }.unsigned_abs());
     Ok(client.session(time).await.map_err(CallFailure::from)?)
 }
 
@@ -132,7 +132,7 @@ pub async fn elect(c: &Context) -> CommandResult {
 }
 
 async fn observe(c: &Context, name: &str) -> CommandResult {
-    let client = c.client().await?;
+    let client = c.long_running_client().await?;
     let mut leaders = client.observe(go::unescape_bytes(name));
     loop {
         let next = tokio::select! {
@@ -145,8 +145,8 @@ async fn observe(c: &Context, name: &str) -> CommandResult {
 }
 
 async fn campaign(c: &Context, name: &str, proposal: &str) -> CommandResult {
-    let client = c.client().await?;
-    let session = open_session(&client, ELECTION_TTL).await?;
+    let client = c.long_running_client().await?;
+    let session = open_session(&client, DEFAULT_TTL).await?;
     let leadership = tokio::select! {
         won = session.campaign(go::unescape_bytes(name), go::unescape_bytes(proposal)) => {
             won.map_err(|error| session_error("elect: ", error))?

@@ -17,6 +17,9 @@ use crate::tls::TlsFiles;
 
 /// Number of keys that are read at a time.
 const PAGE: i64 = 1000;
+/// Maximum number of keys per transaction of the initial copy: the default limit of servers. In
+/// etcdctl, a high `--max-txn-ops` cannot make this copy fail either.
+const COPY_BATCH_MAX: usize = 128;
 /// Time between two reports of the number of keys.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -36,7 +39,10 @@ pub async fn make_mirror(c: &Context) -> CommandResult {
         (false, "") => prefix,
         (false, given) => given,
     };
-    let batch_max = usize::try_from(c.line.int("max-txn-ops")).unwrap_or(0).max(1);
+    let batch_max = match c.line.uint("max-txn-ops")? {
+        0 => usize::MAX,
+        ops => usize::try_from(ops).unwrap_or(usize::MAX),
+    };
     let mirror = Mirror {
         // The clients have no timeout, because a mirror must survive any failure of either cluster.
         source: c.client().await?.without_timeout(),
@@ -131,8 +137,9 @@ impl Mirror {
             if revision == 0 {
                 revision = reply.header.map_or(0, |header| header.revision);
             }
-            let puts = reply.kvs.iter().map(|kv| self.put_op(kv)).collect();
-            self.write(puts).await?;
+            for kvs in reply.kvs.chunks(COPY_BATCH_MAX) {
+                self.write(kvs.iter().map(|kv| self.put_op(kv)).collect()).await?;
+            }
             match reply.kvs.last() {
                 Some(last) if reply.more => key = [&last.key[..], b"\0"].concat().into(),
                 _ => return Ok(revision),
