@@ -22,9 +22,9 @@ pub fn one_argument<'a>(line: &'a CommandLine, command: &str) -> CommandResult<&
 
 /// How long to wait for a locked data directory. `--timeout=0` means no limit.
 pub fn lock_timeout(line: &CommandLine) -> Duration {
-    match line.duration("timeout") {
-        Duration::ZERO => Duration::MAX,
-        time => time,
+    match norn_go::parse_duration_ns(line.text("timeout")) {
+        Some(0) => Duration::MAX,
+        _ => line.duration("timeout"),
     }
 }
 

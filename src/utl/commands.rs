@@ -167,8 +167,8 @@ fn hashkv(line: &CommandLine, form: OutputFormat) -> CommandResult {
 
 fn snapshot_restore(line: &CommandLine) -> CommandResult {
     let from = one_argument(line, "snapshot restore")?;
-    let bump_revision = u64::try_from(line.int("bump-revision"))
-        .or_else(|_| bad_args("--bump-revision must not be below 0"))?;
+    let bump_revision = line.uint("bump-revision")?;
+    line.uint("initial-memory-map-size")?;
     let mark_compacted = line.bool("mark-compacted");
     if (bump_revision > 0) != mark_compacted {
         return bad_args("--mark-compacted required if --revision-bump > 0");
