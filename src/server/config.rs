@@ -275,10 +275,11 @@ impl ServerConfig {
             strict_reconfig_check: values.bool("strict-reconfig-check"),
             learners_max: usize::try_from(values.int("max-learners")).unwrap_or(0),
             quota_bytes: values.int("quota-backend-bytes"),
-            request_bytes_max: values.uint("max-request-bytes") as usize,
+            // Limits that are derived from it add to it, and must not overflow.
+            request_bytes_max: values.uint("max-request-bytes").min(isize::MAX as u64) as usize,
             txn_ops_max: values.uint("max-txn-ops") as usize,
             connections_max: usize::MAX,
-            streams_max: u32::try_from(values.uint("max-concurrent-streams")).unwrap_or(u32::MAX),
+            streams_max: streams_max(values.uint("max-concurrent-streams")),
             keepalive_ms,
             keepalive_timeout_ms,
             keepalive_min: match values.duration("grpc-keepalive-min-time") {
@@ -507,6 +508,11 @@ fn check_bindable(url: &str) -> Result<(), String> {
         return Ok(());
     }
     Err(format!("expected IP in URL for binding ({url})"))
+}
+
+/// The limit that `--max-concurrent-streams` sets. Zero means none.
+pub(crate) fn streams_max(flag: u64) -> u32 {
+    u32::try_from(flag).ok().filter(|streams| *streams > 0).unwrap_or(u32::MAX)
 }
 
 #[cfg(test)]
