@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use norn_go::{parse_bool, parse_duration, parse_uint, quote};
+use norn_go::{parse_bool, parse_duration, parse_duration_ns, parse_int, parse_uint, quote};
 
 use crate::config::flags::{Flag, FlagKind, nearest_of};
 
@@ -45,7 +45,12 @@ impl CommandFlags {
             };
             let problem = match table[index].kind {
                 FlagKind::Bool => parse_bool(&value).err(),
-                FlagKind::Duration => parse_duration(&value).err(),
+                FlagKind::Duration if parse_duration_ns(&value).is_none() => {
+                    parse_duration(&value).err()
+                }
+                FlagKind::Int if parse_int(&value).is_none() && parse_uint(&value).is_none() => {
+                    Some("not a number".to_owned())
+                }
                 FlagKind::Uint if parse_uint(&value).is_none() => Some("not a number".to_owned()),
                 _ => None,
             };
@@ -79,10 +84,12 @@ impl CommandFlags {
         parse_bool(self.str(name)).unwrap_or(false)
     }
 
+    /// A negative number counts as zero.
     pub fn uint(&self, name: &str) -> u64 {
         parse_uint(self.str(name)).unwrap_or(0)
     }
 
+    /// A negative duration counts as zero.
     pub fn duration(&self, name: &str) -> Duration {
         parse_duration(self.str(name)).unwrap_or_default()
     }
