@@ -15,6 +15,7 @@
 //! | `command` | a child process with a deadline; where the stock tools are |
 //! | `files` | sparse copies of data directories, and evidence that nothing was changed |
 //! | `port` | ports that no other program uses; the file is that of `norn-testing` |
+//! | `slow_link` | a TCP relay with latency and limited bandwidth |
 //! | `poll` | waiting for a condition |
 //! | `program` | options, runtime and end of the programs beside the tests |
 //! | `skip` | visible reports of tests that lack a tool |
@@ -36,6 +37,7 @@ pub mod req;
 pub mod rng;
 pub mod server;
 pub mod skip;
+pub mod slow_link;
 pub mod websocket;
 
 pub use client::{Client, WatchStream};

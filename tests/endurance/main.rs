@@ -4,8 +4,12 @@
 //! A client program holds 20 locks, 20 elections, 1,000 watches and 50 leases while the members are
 //! killed and immediately restarted in turn. The program is either this one, using `norn-client`,
 //! or `norn-etcd-client`, using the `etcd-client` crate.
+//!
+//! With `--slow`, no member is killed. Instead the client has short-lived auth tokens, a slow link
+//! and a stalled reader.
 
 mod cost;
+mod slow;
 mod steady;
 
 use std::io::{BufRead, BufReader};
@@ -18,10 +22,12 @@ use norn_tests::program::{self, Args};
 use norn_tests::{Cluster, ServerSetup};
 
 const USAGE: &str =
-    "usage: norn-endurance [--seconds N] [--client PROGRAM] [--cost] [--server PROGRAM]
-  --seconds N       how long members are killed (default 60)
+    "usage: norn-endurance [--seconds N] [--client PROGRAM] [--cost | --slow [--proxy]] [--server PROGRAM]
+  --seconds N       how long faults are injected (default 60)
   --client PROGRAM  another program that takes `endure ENDPOINTS SECONDS` and `cost ENDPOINTS`
   --cost            measures CPU time per put and per event instead
+  --slow            3 s tokens, 200 ms round trips, a stalled reader and resets instead of kills
+  --proxy           with --slow: connects through the server's grpc-proxy
   --server PROGRAM  the server, if not the one of the tests";
 
 /// Number of events that the watches of `--cost` get.
@@ -33,16 +39,27 @@ struct Options {
     seconds: u64,
     client: Option<PathBuf>,
     is_cost: bool,
+    is_slow: bool,
+    uses_proxy: bool,
     server: PathBuf,
 }
 
 fn parse_options(args: &mut Args) -> Result<Options, String> {
-    Ok(Options {
+    let options = Options {
         seconds: args.number("--seconds", 60)?,
         client: args.value("--client")?.map(PathBuf::from),
         is_cost: args.flag("--cost"),
+        is_slow: args.flag("--slow"),
+        uses_proxy: args.flag("--proxy"),
         server: args.server()?,
-    })
+    };
+    if options.uses_proxy && !options.is_slow {
+        return Err("--proxy needs --slow".to_owned());
+    }
+    if options.is_slow && (options.is_cost || options.client.is_some()) {
+        return Err("--slow excludes --cost and --client".to_owned());
+    }
+    Ok(options)
 }
 
 fn main() -> ExitCode {
@@ -53,7 +70,12 @@ fn main() -> ExitCode {
             program::runtime().block_on(steady::run(endpoints, time))
         }
         ["cost", endpoints] => program::runtime().block_on(cost::run(endpoints)),
-        _ => run_driver(&program::parse_options(USAGE, parse_options)),
+        _ => match program::parse_options(USAGE, parse_options) {
+            Options { is_slow: true, server, seconds, uses_proxy, .. } => {
+                slow::run(&server, Duration::from_secs(seconds), uses_proxy)
+            }
+            options => run_driver(&options),
+        },
     }
 }
 

@@ -1,11 +1,12 @@
-//! Locks, watches and leases that `norn-client` holds while members are killed.
+//! Locks, watches and leases that `norn-client` holds while faults are injected.
 
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
-use norn_client::{Client, Compare, Error, Session};
+use norn_client::{Client, Compare, Error, LeaseKeepAlive, Session};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 const LOCKS: usize = 20;
@@ -31,37 +32,103 @@ struct Stats {
 }
 
 pub async fn run(endpoints: &str, time: Duration) -> ExitCode {
-    let client = Client::new(endpoints).expect("endpoints").without_timeout();
-    let held = (0..2 * LOCKS).map(|_| AtomicUsize::new(0)).collect();
-    let stats = Arc::new(Stats { held, ..Stats::default() });
-    for index in 0..2 * LOCKS {
-        // The first task holds the lock for the whole time, and the second must not get it.
-        for _ in 0..2 {
-            tokio::spawn(hold(client.clone(), Arc::clone(&stats), index));
+    let client = Client::new(endpoints).expect("endpoints");
+    let workload = Workload::start(&client, WATCHES, 1).await;
+    println!("ready");
+    norn_tests::program::exit_code(workload.run(time).await)
+}
+
+/// The locks, elections, watches and leases of one client.
+pub struct Workload {
+    client: Client,
+    stats: Arc<Stats>,
+    /// The watched keys of each writer.
+    keys: Vec<Vec<String>>,
+    leases: Vec<LeaseKeepAlive>,
+}
+
+impl Workload {
+    /// Acquires everything. The watched keys are divided among `writers` concurrent tasks.
+    pub async fn start(client: &Client, watches: usize, writers: usize) -> Workload {
+        let client = client.without_timeout();
+        let held = (0..2 * LOCKS).map(|_| AtomicUsize::new(0)).collect();
+        let stats = Arc::new(Stats { held, ..Stats::default() });
+        for index in 0..2 * LOCKS {
+            // The first task holds the lock for the whole time, and the second must not get it.
+            for _ in 0..2 {
+                tokio::spawn(hold(client.clone(), Arc::clone(&stats), index));
+            }
         }
+        let keys_of =
+            |writer| (writer..watches).step_by(writers).map(|key| format!("steady/{key}"));
+        let keys: Vec<Vec<String>> = (0..writers).map(|writer| keys_of(writer).collect()).collect();
+        let watching: JoinSet<()> = keys
+            .iter()
+            .map(|keys| start_watches(client.clone(), Arc::clone(&stats), keys.clone()))
+            .collect();
+        let leases: JoinSet<_> =
+            (0..LEASES).map(|index| keep_lease(client.clone(), index)).collect();
+        let (_, leases) = (watching.join_all().await, leases.join_all().await);
+        while stats.taken.load(SeqCst) < 2 * LOCKS {
+            sleep(PAUSE).await;
+        }
+        Workload { client, stats, keys, leases }
     }
-    for key in 0..WATCHES {
-        client.put(format!("steady/{key}"), "0").await.expect("a response");
-        let watch = client.watch(format!("steady/{key}")).await.expect("a watch");
+
+    /// Writes the watched keys for this long. Prints a report, and returns whether all was well.
+    pub async fn run(self, time: Duration) -> bool {
+        let Workload { client, stats, keys, leases } = self;
+        let until = Instant::now() + time;
+        let writers: JoinSet<usize> = keys
+            .into_iter()
+            .map(|keys| write_rounds(client.clone(), Arc::clone(&stats), keys, until))
+            .collect();
+        let all: usize = writers.join_all().await.into_iter().sum();
+        let all_delivered = async {
+            while stats.events.load(SeqCst) < all {
+                sleep(PAUSE).await;
+            }
+        };
+        let missing = if timeout(TTL, all_delivered).await.is_err() {
+            all - stats.events.load(SeqCst)
+        } else {
+            0
+        };
+        stats.is_over.store(true, SeqCst);
+        let remaining =
+            client.range(norn_client::prefix("leased/")).await.expect("a response").count;
+        stats.leases_ended.store(leases.len() - remaining as usize, SeqCst);
+        report(&stats, all, missing)
+    }
+}
+
+async fn start_watches(client: Client, stats: Arc<Stats>, keys: Vec<String>) {
+    for key in keys {
+        client.put(&key, "0").await.expect("a response");
+        let watch = client.watch(key).await.expect("a watch");
         tokio::spawn(check_watch(watch, Arc::clone(&stats)));
     }
-    let mut leases = Vec::new();
-    for index in 0..LEASES {
-        let lease = client.grant(TTL).await.expect("a response");
-        client.put(format!("leased/{index}"), "").lease(lease).await.expect("a response");
-        leases.push(client.keep_alive(lease));
-    }
-    while stats.taken.load(SeqCst) < 2 * LOCKS {
-        sleep(PAUSE).await;
-    }
-    println!("ready");
-    let (until, mut round) = (Instant::now() + time, 0);
+}
+
+async fn keep_lease(client: Client, index: usize) -> LeaseKeepAlive {
+    let lease = client.grant(TTL).await.expect("a response");
+    client.put(format!("leased/{index}"), "").lease(lease).await.expect("a response");
+    client.keep_alive(lease)
+}
+
+/// Increments each key in turn. Returns the number of writes.
+async fn write_rounds(
+    client: Client,
+    stats: Arc<Stats>,
+    keys: Vec<String>,
+    until: Instant,
+) -> usize {
+    let mut round = 0;
     while Instant::now() < until {
-        for key in 0..WATCHES {
+        for key in &keys {
             // Each write is conditional on the previous value, so it is safe to retry.
-            let key = format!("steady/{key}");
-            let write = client.txn().when(Compare::value(&key).is(round.to_string()));
-            let write = write.then(client.put(&key, (round + 1).to_string()));
+            let write = client.txn().when(Compare::value(key).is(round.to_string()));
+            let write = write.then(client.put(key, (round + 1).to_string()));
             if write.idempotent().await.is_err() {
                 stats.unknown.fetch_add(1, SeqCst);
             }
@@ -69,24 +136,10 @@ pub async fn run(endpoints: &str, time: Duration) -> ExitCode {
         }
         round += 1;
     }
-    let all = WATCHES * round;
-    let all_delivered = async {
-        while stats.events.load(SeqCst) < all {
-            sleep(PAUSE).await;
-        }
-    };
-    let missing = if timeout(TTL, all_delivered).await.is_err() {
-        all - stats.events.load(SeqCst)
-    } else {
-        0
-    };
-    stats.is_over.store(true, SeqCst);
-    let remaining = client.range(norn_client::prefix("leased/")).await.expect("a response").count;
-    stats.leases_ended.store(LEASES - remaining as usize, SeqCst);
-    report(&stats, all, missing)
+    keys.len() * round
 }
 
-fn report(stats: &Stats, all: usize, missing: usize) -> ExitCode {
+fn report(stats: &Stats, all: usize, missing: usize) -> bool {
     let of = |count: &AtomicUsize| count.load(SeqCst);
     println!("locks and elections: {} lost, {} held twice", of(&stats.lost), of(&stats.twice));
     println!(
@@ -99,7 +152,7 @@ fn report(stats: &Stats, all: usize, missing: usize) -> ExitCode {
     println!("writes with an unknown outcome: {}", of(&stats.unknown));
     let faults =
         [&stats.lost, &stats.twice, &stats.gaps, &stats.ended, &stats.leases_ended, &stats.unknown];
-    norn_tests::program::exit_code(missing == 0 && faults.iter().all(|count| of(count) == 0))
+    missing == 0 && faults.iter().all(|count| of(count) == 0)
 }
 
 async fn hold(client: Client, stats: Arc<Stats>, index: usize) {
