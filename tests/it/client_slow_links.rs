@@ -1,0 +1,51 @@
+//! `norn-client` and `nornctl` on links with high latency or low bandwidth.
+
+use std::process::Command;
+use std::time::Duration;
+
+use norn_client::{Client, Options};
+use norn_tests::Server;
+use norn_tests::command::{nornctl_path, run, server_path};
+use norn_tests::slow_link::{LinkSetup, SlowLink};
+
+const TIMEOUT: Duration = Duration::from_secs(180);
+
+fn link_with_delay(server: &Server, delay: Duration) -> SlowLink {
+    SlowLink::start(&server.client_address(), LinkSetup { delay, ..Default::default() })
+}
+
+#[tokio::test]
+async fn session_survives_a_round_trip_of_a_fifth_of_its_ttl() {
+    let (server, ttl) = (Server::start(), Duration::from_secs(4));
+    let link = link_with_delay(&server, ttl / 10);
+    let client = Client::new(link.address()).unwrap();
+    client.status().await.unwrap();
+    let session = client.session(ttl).await.unwrap();
+    assert!(tokio::time::timeout(ttl, session.lost()).await.is_err(), "the session is lost");
+}
+
+#[tokio::test]
+async fn upload_may_outlast_the_keepalive_timeout() {
+    let server = Server::start();
+    let setup = LinkSetup { bytes_per_second: Some(80_000), ..Default::default() };
+    let link = SlowLink::start(&server.client_address(), setup);
+    let options = Options::new(link.address()).keep_alive(TIMEOUT, Duration::from_millis(200));
+    options.client().unwrap().put("k", vec![7; 300_000]).await.unwrap();
+}
+
+#[test]
+fn dial_timeout_does_not_prevent_connecting() {
+    let server = Server::start();
+    let link = link_with_delay(&server, Duration::from_millis(20));
+    for timeout in ["0", "-1s", "1ms"] {
+        let mut command = Command::new(nornctl_path());
+        command.arg(format!("--endpoints={}", link.address()));
+        run(command.arg(format!("--dial-timeout={timeout}")).args(["put", "k", "v"]), TIMEOUT).ok();
+    }
+}
+
+#[test]
+fn short_endurance_run_with_a_slow_link_passes() {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_norn-endurance"));
+    run(command.args(["--slow", "--seconds", "6", "--server"]).arg(server_path()), TIMEOUT).ok();
+}
