@@ -28,6 +28,8 @@ const MAX_BACKOFF: Duration = Duration::from_millis(400);
 /// roles invalidates all tokens, so a series of changes causes a series of rejections.
 const AUTH_RETRIES_MAX: u32 = 100;
 
+/// How long a stream that is closed in the background waits for its status.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 const UNRESPONSIVE: &str = "the member is not responding";
 
 /// The delay before a retry that follows `earlier` delayed retries.
@@ -163,7 +165,26 @@ impl Client {
     ) -> Result<Bytes, Error> {
         let mut retry = RetryState::new(request.idempotency);
         let opened = run_with_timeout(self, timeout, &mut retry, request).await?;
+        if !request.end_stream {
+            self.close_in_background(opened.exchange);
+        }
         Ok(opened.first)
+    }
+
+    /// Ends a bidirectional stream whose one response has arrived. Waiting for its status would
+    /// cost the caller another round trip, and dropping it would count as a cancellation.
+    fn close_in_background(&self, mut exchange: RpcStream) {
+        if exchange.send(Bytes::new(), true).is_err() {
+            return;
+        }
+        let runtime = Arc::clone(self.runtime());
+        self.runtime().spawn(Box::pin(async move {
+            select! {
+                biased;
+                _ = exchange.next() => {}
+                () = runtime.sleep(CLOSE_TIMEOUT) => {}
+            }
+        }));
     }
 
     /// Opens a stream: sends the first request and waits for the first response.
@@ -512,10 +533,7 @@ async fn send_request(
         ))
     };
     let first = exchange.next().await?.ok_or_else(no_answer)?;
-    if length == CallKind::Unary {
-        if !is_whole {
-            exchange.send(Bytes::new(), true)?;
-        }
+    if length == CallKind::Unary && is_whole {
         // The status follows the response.
         exchange.next().await?;
     }

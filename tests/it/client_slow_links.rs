@@ -15,13 +15,16 @@ fn link_with_delay(server: &Server, delay: Duration) -> SlowLink {
 }
 
 #[tokio::test]
-async fn session_survives_a_round_trip_of_a_fifth_of_its_ttl() {
-    let (server, ttl) = (Server::start(), Duration::from_secs(4));
-    let link = link_with_delay(&server, ttl / 10);
+async fn session_survives_a_round_trip_of_nearly_a_third_of_its_ttl() {
+    let (server, ttl) = (Server::start(), Duration::from_secs(3));
+    let link = link_with_delay(&server, ttl * 3 / 20);
     let client = Client::new(link.address()).unwrap();
     client.status().await.unwrap();
     let session = client.session(ttl).await.unwrap();
-    assert!(tokio::time::timeout(ttl, session.lost()).await.is_err(), "the session is lost");
+    assert!(
+        tokio::time::timeout(ttl * 3 / 2, session.lost()).await.is_err(),
+        "the session is lost"
+    );
 }
 
 #[tokio::test]
