@@ -29,8 +29,8 @@ const OUTPUT_BYTES_MAX: usize = 64 << 10;
 /// acknowledgements.
 const BACKPRESSURE_BYTES: usize = 1 << 20;
 /// Flood protection: number of frames that a client may send within [`FLOOD_WINDOW`] without
-/// getting a response. Non-empty DATA frames do not count. A client sends two for each call that it
-/// cancels, and some have thousands of calls.
+/// getting a response. DATA frames that carry or end a request do not count, and neither do the
+/// frames that open and cancel a call: without a leader, a client may cancel any number of calls.
 const FLOOD_FRAMES_MAX: u32 = 100_000;
 /// Interval after which the frame count is reset. Otherwise an idle client that pings every few
 /// seconds would reach the limit within weeks.
@@ -218,7 +218,7 @@ impl Connection {
             // RFC, section 6.10: the frames of a header block must be contiguous.
             return protocol_error;
         }
-        if head.kind != frame::DATA || payload.is_empty() {
+        if self.counts_as_flood(head, payload) {
             if now.saturating_sub(self.unanswered_since) > FLOOD_WINDOW {
                 (self.unanswered, self.unanswered_since) = (0, now);
             }
@@ -242,6 +242,19 @@ impl Connection {
             frame::GOAWAY | frame::PUSH_PROMISE => protocol_error,
             // RFC, section 4.1: unknown frame types are ignored.
             _ => Ok(()),
+        }
+    }
+
+    /// Whether a frame counts towards [`FLOOD_FRAMES_MAX`]. The HEADERS frame of a request counts
+    /// until its stream is cancelled.
+    fn counts_as_flood(&self, head: FrameHead, payload: &[u8]) -> bool {
+        match head.kind {
+            frame::DATA if !payload.is_empty() => false,
+            frame::DATA if head.has_flag(frame::END_STREAM) => {
+                !matches!(self.stream_state(head.stream), State::Open)
+            }
+            frame::RST_STREAM => !self.is_open(head.stream),
+            _ => true,
         }
     }
 

@@ -275,6 +275,7 @@ impl Connection {
     /// Removes a closed stream and releases the connection capacity of its unread data.
     pub(super) fn remove_stream(&mut self, id: u32) -> Option<Box<Stream>> {
         let stream = self.streams.remove(&id)?;
+        self.unanswered = self.unanswered.saturating_sub(1);
         self.buffered_bytes -= stream.outbound.iter().map(Bytes::len).sum::<usize>();
         if !stream.inbound.is_empty() {
             self.release_capacity(stream.inbound.len() as u32);

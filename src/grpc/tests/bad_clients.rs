@@ -117,9 +117,11 @@ fn floods_end_the_connection() {
             client.send(WINDOW_UPDATE, 0, 0, &(1 + round % 2).to_be_bytes());
         }),
         ("unanswered requests", &request),
-        ("reset requests", &|client, round| {
-            request(client, round);
-            client.send(RST_STREAM, 0, 2 * round + 1, &8_u32.to_be_bytes());
+        ("resets of a closed stream", &|client, round| {
+            if round == 0 {
+                request(client, round);
+            }
+            client.send(RST_STREAM, 0, 1, &8_u32.to_be_bytes());
         }),
     ];
     for (name, act) in floods {
@@ -129,6 +131,21 @@ fn floods_end_the_connection() {
     }
     let pings = flood(true, |client, _| client.send(PING, 0, 0, &[0; 8]));
     assert_eq!(pings, (3, calm));
+}
+
+/// Without a leader, no call gets a response before its client cancels it.
+#[test]
+fn cancelled_calls_do_not_end_the_connection() {
+    let mut client = RawClient::new();
+    client.send(HEADERS, END_HEADERS, 1, REQUEST);
+    for stream in (3..).step_by(2).take(150_000) {
+        client.send(HEADERS, END_HEADERS, stream, REQUEST);
+        client.send(DATA, 0, stream, b"request");
+        client.send(DATA, END_STREAM, stream, &[]);
+        client.send(RST_STREAM, 0, stream, &8_u32.to_be_bytes());
+    }
+    assert_eq!(client.goaway_code(), None);
+    assert_eq!(client.connection.open_streams().collect::<Vec<_>>(), [1]);
 }
 
 #[test]
