@@ -38,6 +38,7 @@ mod invalid_input;
 mod keepalive;
 mod kv;
 mod leaderless;
+mod learner_reads;
 mod lease;
 mod limits;
 mod load;

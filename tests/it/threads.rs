@@ -41,7 +41,7 @@ impl Drop for ReadLoad {
 }
 
 /// Whether a connection thread has been started.
-fn has_connection_thread(server: &Server) -> bool {
+pub fn has_connection_thread(server: &Server) -> bool {
     let threads =
         std::fs::read_dir(format!("/proc/{}/task", server.pid())).expect("the server runs");
     threads.flatten().any(|thread| {

@@ -259,7 +259,11 @@ impl IoThread {
         let then = move |allowed| {
             sender.send((NO_CONNECTION, ConnectionCommand::Reads { round, allowed }));
         };
-        match threads.server.upgrade() {
+        // At a learner, or with authentication, only a turn can serve or reject a read. A barrier
+        // before that would delay it, and without a leader turn a rejection into a timeout.
+        let needs_turn =
+            |node: Arc<SharedNode>| node.read(|node| node.is_learner() || node.is_auth_enabled());
+        match threads.server.upgrade().filter(|server| !server.node().is_some_and(needs_turn)) {
             Some(server) => server.may_read(Box::new(then)),
             None => then(None),
         }
