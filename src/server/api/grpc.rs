@@ -11,7 +11,7 @@ mod request_stream;
 mod scrub;
 pub mod streams;
 
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
@@ -28,13 +28,14 @@ use self::request_stream::MessageSource;
 pub use self::request_stream::RequestStream;
 use crate::api::auth::{Caller, ExpiringToken, credentials, passwords, stream_credentials};
 use crate::connections::compression::{Compression, FromHeaders as _};
+use crate::connections::grpc_deadline::Deadline;
 use crate::connections::grpc_methods::{ROUTES, Route};
-use crate::connections::grpc_timeout;
 use crate::connections::http2_stream::{self, Responder, refuse_stream_after_goaway, send_status};
 use crate::connections::metadata::Metadata;
-use crate::connections::reply::{Body, Status, grpc_response};
+use crate::connections::reply::{Body, Status};
 use crate::connections::traffic::RemoteAddress;
-use crate::members::core::{Core, UnaryResponder, pending_calls};
+use crate::connections::{grpc_head, grpc_timeout};
+use crate::members::core::{Core, UnaryResponder};
 use crate::telemetry::metrics::{CLIENT_API_VERSION, StartedCall};
 // The alias makes `tokio::select!` work with the simulation's runtime, too.
 use crate::machine::runtime as tokio;
@@ -69,6 +70,9 @@ pub fn accept(
     }
     let http2_stream::Request { head, body } = request;
     let head = &*head;
+    if let Err(invalid) = grpc_head::check(head) {
+        return invalid.send(respond);
+    }
     let deadline = match grpc_timeout::read(head) {
         Ok(Some(Duration::ZERO)) => return send_status(respond, &Error::DeadlineExceeded.into()),
         Ok(deadline) => deadline,
@@ -79,7 +83,7 @@ pub fn accept(
         match Compression::of(head) {
             Ok(compression) => {
                 let frames = MessageReader::new(core, compression);
-                tokio::task::spawn_local(scrub::serve(caller, frames, body, respond));
+                tokio::task::spawn_local(scrub::serve(caller, frames, body, deadline, respond));
             }
             Err(status) => send_status(respond, &status),
         }
@@ -221,8 +225,10 @@ fn serve_unary(
             response.finish(&stream_request.caller.grpc_metrics, Err(status));
         }
         Poll::Pending => {
+            let deadline = Deadline::after(deadline);
             tokio::task::spawn_local(async move {
-                let message = poll_fn(|cx| stream_request.poll_unary(cx)).await;
+                let message = deadline.run(poll_fn(|cx| stream_request.poll_unary(cx))).await;
+                let deadline = deadline.remaining();
                 let Caller { core, by } = stream_request.caller;
                 match message {
                     Ok(message) => {
@@ -244,7 +250,8 @@ async fn serve_in_task(
 ) {
     let UnaryResponder { mut respond, call } = response;
     let (core, span) = (Rc::clone(&stream_request.caller.core), stream_request.span.clone());
-    let served = with_deadline(deadline, dispatch(stream_request, needs_leader));
+    let deadline = Deadline::after(deadline);
+    let served = deadline.run(dispatch(stream_request, needs_leader));
     let result = tokio::select! {
         result = served => result,
         () = http2_stream::cancelled(&mut respond) => {
@@ -257,8 +264,8 @@ async fn serve_in_task(
             UnaryResponder { respond, call }.finish(&core.grpc_metrics, Ok(message));
         }
         Ok(Reply::Stream(body)) => {
-            http2_stream::send(respond, grpc_response(MeteredStream::body(core, call, body, span)))
-                .await;
+            let body = MeteredStream::body(core, call, deadline.limit(body), span);
+            deadline.send(respond, body).await;
         }
         Err(status) => UnaryResponder { respond, call }.finish(&core.grpc_metrics, Err(status)),
     }
@@ -369,11 +376,12 @@ pub(crate) async fn call_from(
         request_stream(core, at, MessageSource::Channel(messages), headers, &Extensions::new());
     let span = sample_call(core, at, headers);
     let stream_request = RequestStream { remote, span: span.clone(), ..stream_request };
+    let deadline = Deadline::after(deadline);
     let served = async {
         if needs_leader && !core.with_node(|node| node.has_leader()) {
             return Err(Error::NoLeader.into());
         }
-        with_deadline(deadline, dispatch(stream_request, needs_leader)).await
+        deadline.run(dispatch(stream_request, needs_leader)).await
     };
     let result = served.await;
     end_span(span.as_ref(), &result);
@@ -389,22 +397,8 @@ pub(crate) async fn call_from(
     drop(metrics);
     Ok(match result? {
         Reply::Stream(body) => {
-            Reply::Stream(MeteredStream::body(Rc::clone(core), call, body, span))
+            Reply::Stream(MeteredStream::body(Rc::clone(core), call, deadline.limit(body), span))
         }
         message => message,
     })
-}
-
-async fn with_deadline(
-    deadline: Option<Duration>,
-    served: impl Future<Output = Result<Reply, Status>>,
-) -> Result<Reply, Status> {
-    match deadline {
-        Some(after) => {
-            let timeout = after.saturating_add(pending_calls::DEADLINE_GRACE);
-            let served = tokio::time::timeout(timeout, served).await;
-            served.unwrap_or_else(|_| Err(Error::DeadlineExceeded.into()))
-        }
-        None => served.await,
-    }
 }

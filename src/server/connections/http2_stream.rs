@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use http::header::{CONTENT_TYPE, HeaderValue};
-use http::{HeaderMap, Response};
+use http::{HeaderMap, Response, StatusCode};
 use http_body::{Body as _, Frame};
 use norn_grpc::connection::{self, Field};
 use norn_grpc::{Reason, RequestHead};
@@ -150,7 +150,12 @@ impl Responder {
 
 /// Sends a trailers-only response with this status.
 pub fn send_status(respond: Responder, status: &Status) {
-    respond.send_headers(200, &status_headers(status), true);
+    send_http_status(respond, StatusCode::OK, status);
+}
+
+/// Like [`send_status`], with another HTTP status.
+pub(crate) fn send_http_status(respond: Responder, http_status: StatusCode, status: &Status) {
+    respond.send_headers(http_status.as_u16(), &status_headers(status), true);
 }
 
 /// The headers of a trailers-only response.

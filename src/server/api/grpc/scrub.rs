@@ -2,6 +2,7 @@
 //! metrics.
 
 use std::future::poll_fn;
+use std::time::Duration;
 
 use norn_node::{Code, Error, Method};
 use norn_proto::etcdserverpb as pb;
@@ -10,20 +11,26 @@ use prost::Message;
 
 use super::framing::MessageReader;
 use crate::api::auth::Caller;
+use crate::connections::grpc_deadline::Deadline;
 use crate::connections::http2_stream::{self, RequestBody, Responder, send_status};
 use crate::connections::reply::{Body, BodyPart, Status, framed, grpc_response};
+use crate::machine::runtime::task;
 use crate::members::repair::scrub;
 
 pub(super) const PATH: &str = "/nornpb.Maintenance/Scrub";
 
-/// Runs a scrub to its end, even if the client goes away.
+/// Runs a scrub to its end, even if the client goes away or its deadline passes.
 pub(super) async fn serve(
     caller: Caller,
     mut frames: MessageReader,
     mut body: RequestBody,
+    timeout: Option<Duration>,
     respond: Responder,
 ) {
-    match run(&caller, &mut frames, &mut body).await {
+    let running = task::spawn_local(async move { run(&caller, &mut frames, &mut body).await });
+    let interrupted = || Err(Status::new(Code::Unavailable, "the scrub was interrupted"));
+    let report = async { running.await.unwrap_or_else(|_| interrupted()) };
+    match Deadline::after(timeout).run(report).await {
         Ok(report) => {
             let parts =
                 [BodyPart::Message(framed(&report.encode_to_vec())), BodyPart::End(Status::OK)];

@@ -22,6 +22,7 @@ use norn_grpc::RequestHead;
 use norn_node::{Error, ShortRange};
 
 use super::shared_node::SharedNode;
+use crate::connections::grpc_head;
 use crate::connections::grpc_timeout::{self, DEADLINE_GRACE};
 use crate::connections::mailbox::BatchSender;
 use crate::connections::messages::{
@@ -278,14 +279,10 @@ impl LocalReads {
 /// Parses a request that this thread can serve, with its timeout. `None` for any other request, or
 /// one that needs the node thread.
 fn parse_local_read(head: &RequestHead, data: &Bytes) -> Option<(ShortRange, Option<Duration>)> {
-    let (mut is_grpc, mut has_timeout) = (false, false);
+    let mut has_timeout = false;
     for (name, value) in head.iter() {
         let is_plain = match name {
             b":path" => value == PATH,
-            b"content-type" => {
-                is_grpc = value.starts_with(b"application/grpc");
-                is_grpc
-            }
             b"grpc-encoding" => value == b"identity",
             b"client-api-version" => std::str::from_utf8(value).is_ok(),
             b"grpc-timeout" => {
@@ -303,7 +300,10 @@ fn parse_local_read(head: &RequestHead, data: &Bytes) -> Option<(ShortRange, Opt
     let mut body = data.clone();
     let (flag, len) = (body.try_get_u8().ok()?, body.try_get_u32().ok()?);
     let is_whole = flag == 0 && len as usize == body.len() && body.len() <= REQUEST_BYTES_MAX;
-    if !is_grpc || !is_whole || timeout.is_some_and(|timeout| timeout.is_zero()) {
+    if grpc_head::check(head).is_err()
+        || !is_whole
+        || timeout.is_some_and(|timeout| timeout.is_zero())
+    {
         return None;
     }
     Some((ShortRange::decode(body)?, timeout))
