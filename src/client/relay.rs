@@ -56,7 +56,24 @@ impl Client {
     /// # Errors
     /// The server rejects the request, or the timeout expires.
     pub async fn relay(&self, call: &RelayedCall, message: &[u8]) -> Result<Bytes, Error> {
-        self.unary(&call.encode_request(message, CallKind::Unary, true), self.timeout).await
+        let request = call.encode_request(message, CallKind::Unary, true);
+        Ok(self.open_relayed(&request).await?.first)
+    }
+
+    /// Sends a request and waits for the first response. A caller that requires a leader gets an
+    /// error if no member has one.
+    async fn open_relayed(&self, request: &EncodedRequest) -> Result<OpenedStream, Error> {
+        let mut retry = RetryState::new(request.idempotency);
+        retry.fail_without_leader =
+            request.headers.get("hasleader").is_some_and(|value| value == "true");
+        self.open(request, self.timeout, &mut retry).await
+    }
+
+    /// The endpoint that the next call goes to. Connects if necessary, and returns `None` if no
+    /// endpoint is reachable.
+    pub async fn current_endpoint(&self) -> Option<&str> {
+        let connection = self.inner.pool.connection(CallKind::Unary).await.ok()?;
+        Some(&self.endpoints()[connection.endpoint])
     }
 
     /// Forwards a streaming call. The stream opens when the first request is sent.
@@ -89,6 +106,19 @@ impl RelayedStream {
         self.pending.push_back((Bytes::copy_from_slice(message), is_last));
     }
 
+    /// The endpoint that serves the stream. `None` before the first response and after the end.
+    pub fn endpoint(&self) -> Option<&str> {
+        let StreamState::Open(opened) = &self.state else { return None };
+        Some(&self.client.endpoints()[opened.connection.endpoint])
+    }
+
+    /// Sends later calls to another endpoint than the one that serves this stream.
+    pub fn abandon_endpoint(&self) {
+        if let StreamState::Open(opened) = &self.state {
+            self.client.inner.pool.abandon(&opened.connection);
+        }
+    }
+
     /// Returns the next response, or `None` if the call ended with status OK. Cancel safe.
     ///
     /// # Errors
@@ -106,10 +136,8 @@ impl RelayedStream {
                     };
                     let request = self.call.encode_request(&message, CallKind::Stream, is_last);
                     let client = self.client.clone();
-                    self.state = StreamState::Opening(Box::pin(async move {
-                        let mut tries = RetryState::new(request.idempotency);
-                        client.open(&request, client.timeout, &mut tries).await
-                    }));
+                    let opening = async move { client.open_relayed(&request).await };
+                    self.state = StreamState::Opening(Box::pin(opening));
                 }
                 StreamState::Opening(opening) => match ready!(opening.as_mut().poll(cx)) {
                     Ok(opened) => {
