@@ -18,7 +18,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Response, Status, Streaming};
+use tonic::{Request, Response, Status, Streaming};
 
 /// Default deadline of a call.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(20);
@@ -198,11 +198,17 @@ impl Client {
     /// Opens a watch stream without waiting, because the server may send nothing, not even headers,
     /// before the first create request.
     pub fn open_watch(&self) -> WatchStream {
+        self.open_watch_as(None)
+    }
+
+    /// Like [`Client::open_watch`], with an auth token.
+    pub fn open_watch_as(&self, token: Option<&str>) -> WatchStream {
         // The bound catches bugs in tests: none may send this many requests without reading a
         // response.
         let (requests, receiver) = mpsc::channel(1024);
         let mut watch = self.watch.clone();
-        let opening = tokio::spawn(async move { watch.watch(ReceiverStream::new(receiver)).await });
+        let request = with_token(token, ReceiverStream::new(receiver));
+        let opening = tokio::spawn(async move { watch.watch(request).await });
         WatchStream {
             requests,
             responses: WatchResponses::Opening(opening),
@@ -217,6 +223,15 @@ impl Client {
         assert!(created.created && !created.canceled, "{created:?}");
         stream
     }
+}
+
+/// A request with an auth token, if there is one.
+pub fn with_token<T>(token: Option<&str>, message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    if let Some(token) = token {
+        request.metadata_mut().insert("token", token.parse().expect("a token is ASCII"));
+    }
+    request
 }
 
 /// A bidirectional watch stream.

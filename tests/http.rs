@@ -92,7 +92,7 @@ fn send(
     Ok(stream)
 }
 
-fn read_response(mut stream: TcpStream) -> std::io::Result<HttpResponse> {
+fn read_response(mut stream: impl Read) -> std::io::Result<HttpResponse> {
     let mut raw = Vec::new();
     stream.read_to_end(&mut raw)?;
     parse(&raw).ok_or_else(|| {
@@ -109,13 +109,25 @@ pub struct JsonLines {
 impl JsonLines {
     /// Sends a POST request and returns once the server has responded with status 200.
     pub fn post(address: &str, path: &str, body: &[u8]) -> std::io::Result<JsonLines> {
-        let mut reader = BufReader::new(send(address, "POST", path, &[], body, READ_TIMEOUT)?);
+        JsonLines::post_with(address, path, &[], body)?
+            .map_err(|response| std::io::Error::other(format!("{response:?}")))
+    }
+
+    /// Like [`JsonLines::post`], with additional headers. A response with another status is
+    /// returned whole.
+    pub fn post_with(
+        address: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: &[u8],
+    ) -> std::io::Result<Result<JsonLines, HttpResponse>> {
+        let mut reader = BufReader::new(send(address, "POST", path, headers, body, READ_TIMEOUT)?);
         let mut head = String::new();
         while reader.read_line(&mut head)? > 2 {}
         if !head.starts_with("HTTP/1.1 200 ") {
-            return Err(std::io::Error::other(head));
+            return read_response(head.as_bytes().chain(reader)).map(Err);
         }
-        Ok(JsonLines { reader, text: Vec::new() })
+        Ok(Ok(JsonLines { reader, text: Vec::new() }))
     }
 
     fn read_chunk(&mut self) -> std::io::Result<bool> {

@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `server` | one process: flags, log, signals, restart on the same ports and directory |
 //! | `cluster` | several of them |
+//! | `forwarder` | the process of a gateway or a proxy |
 //! | `client` | typed gRPC calls with deadlines, and a watch stream |
 //! | `bare` | one call without a client library |
 //! | `req` | short forms of the requests |
@@ -26,6 +27,7 @@ pub mod client;
 pub mod cluster;
 pub mod command;
 pub mod files;
+pub mod forwarder;
 pub mod http;
 pub mod page;
 pub mod poll;

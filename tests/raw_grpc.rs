@@ -3,14 +3,16 @@
 
 use std::time::Duration;
 
-use bytes::{BufMut, Bytes, BytesMut};
-use h2::RecvStream;
-use h2::client::SendRequest;
-use http::{Request, Response};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use h2::client::{ResponseFuture, SendRequest};
+use h2::{RecvStream, SendStream};
+use http::{HeaderMap, Request, Response};
 use prost::Message;
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
+
+use crate::client::CALL_TIMEOUT;
 
 /// The status with which a call or a stream ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -103,6 +105,24 @@ impl Connection {
         Ok(send(self.client.clone(), &url, &[], frame).await?.into_body())
     }
 
+    /// Sends only the headers of a call. `headers` may replace `:method` and `content-type`.
+    pub async fn open_call(&self, path: &str, headers: &[(&str, &str)]) -> OpenCall {
+        let mut request = Request::post(format!("http://{}{path}", self.address));
+        if !headers.iter().any(|(name, _)| *name == "content-type") {
+            request = request.header("content-type", "application/grpc");
+        }
+        for (name, value) in headers {
+            request = match *name {
+                ":method" => request.method(*value),
+                name => request.header(name, *value),
+            };
+        }
+        let request = request.header("te", "trailers").body(()).expect("headers that HTTP has");
+        let mut client = self.client.clone().ready().await.expect("an open connection");
+        let (head, requests) = client.send_request(request, false).expect("an open connection");
+        OpenCall { requests, head, body: None, buffer: BytesMut::new(), http_status: 0 }
+    }
+
     async fn call_framed(
         &self,
         path: &str,
@@ -122,6 +142,66 @@ impl Connection {
 impl Drop for Connection {
     fn drop(&mut self) {
         self.driver.abort();
+    }
+}
+
+/// A call whose messages are sent and read one by one.
+pub struct OpenCall {
+    requests: SendStream<Bytes>,
+    head: ResponseFuture,
+    body: Option<RecvStream>,
+    buffer: BytesMut,
+    /// 0 until the response has begun.
+    pub http_status: u16,
+}
+
+impl OpenCall {
+    pub fn send(&mut self, message: &impl Message, is_last: bool) {
+        // An error means that the server has ended the call, which `next` reports.
+        let _ = self.requests.send_data(frame_message(0, &message.encode_to_vec()), is_last);
+    }
+
+    /// Waits until the server resets the stream, without reading from it.
+    pub async fn wait_reset(&mut self) {
+        let reset = std::future::poll_fn(|cx| self.requests.poll_reset(cx));
+        timeout(CALL_TIMEOUT, reset).await.expect("a reset in time").expect("an open connection");
+    }
+
+    /// The next encoded response. Panics if there is none in time.
+    ///
+    /// # Errors
+    /// The call has ended with this status, which may be OK. A reset counts as `Cancelled`.
+    pub async fn next(&mut self) -> Result<Bytes, GrpcStatus> {
+        timeout(CALL_TIMEOUT, self.read()).await.expect("a response or a status in time")
+    }
+
+    async fn read(&mut self) -> Result<Bytes, GrpcStatus> {
+        let reset = |error: h2::Error| GrpcStatus::new(tonic::Code::Cancelled, &error.to_string());
+        let body = match &mut self.body {
+            Some(body) => body,
+            None => {
+                let (head, body) = (&mut self.head).await.map_err(reset)?.into_parts();
+                self.http_status = head.status.as_u16();
+                if head.headers.contains_key("grpc-status") {
+                    return Err(status_in(&head.headers));
+                }
+                self.body.insert(body)
+            }
+        };
+        loop {
+            if let Some(([_, len @ ..], rest)) = self.buffer.split_first_chunk::<5>()
+                && let len = u32::from_be_bytes(*len) as usize
+                && len <= rest.len()
+            {
+                self.buffer.advance(5);
+                return Ok(self.buffer.split_to(len).freeze());
+            }
+            let Some(data) = body.data().await.transpose().map_err(reset)? else {
+                return Err(status_in(&body.trailers().await.map_err(reset)?.unwrap_or_default()));
+            };
+            let _ = body.flow_control().release_capacity(data.len());
+            self.buffer.put(data);
+        }
     }
 }
 
@@ -168,11 +248,15 @@ async fn call_for_status(
         }
         ending = body.trailers().await?.unwrap_or_default();
     }
+    Ok(status_in(&ending))
+}
+
+fn status_in(ending: &HeaderMap) -> GrpcStatus {
     let text = |name: &str| {
         ending.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned())
     };
     let code = text("grpc-status")
         .and_then(|code| code.parse().ok())
         .expect("every response has a grpc-status");
-    Ok(GrpcStatus { code, message: text("grpc-message").unwrap_or_default() })
+    GrpcStatus { code, message: text("grpc-message").unwrap_or_default() }
 }

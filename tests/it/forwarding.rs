@@ -1,72 +1,18 @@
 //! `nornd gateway` and `nornd grpc-proxy`: one address for a whole cluster.
 
-use std::io::{BufRead, BufReader};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use norn_tests::command::{run, server_is_etcd, server_path};
+pub use norn_tests::forwarder::Forwarder;
+use norn_tests::forwarder::endpoints;
 use norn_tests::pb::{DeleteRangeRequest, RangeRequest, WatchCreateRequest};
 use norn_tests::poll::until_async;
-use norn_tests::port::Port;
 use norn_tests::req::*;
 use norn_tests::{Client, Cluster, ServerSetup};
 use rustix::process::{Pid, Signal, WaitOptions, waitpid};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
-
-/// `nornd gateway` or `nornd grpc-proxy`, killed when dropped.
-pub struct Forwarder {
-    child: Child,
-    pub port: Port,
-}
-
-impl Drop for Forwarder {
-    fn drop(&mut self) {
-        drop(self.child.kill());
-        drop(self.child.wait());
-    }
-}
-
-impl Forwarder {
-    /// Starts a forwarder. `command` is the program, with flags that name the members.
-    pub fn start(command: &mut Command) -> Forwarder {
-        let port = Port::reserve().expect("a free port");
-        let mut child = command
-            .arg(format!("--listen-addr={}", port.address()))
-            .stderr(Stdio::piped())
-            .spawn()
-            .expect("the forwarder starts");
-        let mut lines = BufReader::new(child.stderr.take().expect("stderr is piped")).lines();
-        let mut log = String::new();
-        let is_ready = lines.any(|line| {
-            let line = line.unwrap_or_default();
-            log = format!("{log}{line}\n");
-            line.contains("ready to proxy client requests") || line.contains("started gRPC proxy")
-        });
-        assert!(is_ready, "the forwarder is never ready: {log}");
-        // The output must be read, because a full pipe would block the forwarder.
-        std::thread::spawn(move || lines.for_each(drop));
-        Forwarder { child, port }
-    }
-
-    pub fn gateway(cluster: &Cluster) -> Forwarder {
-        let mut command = Command::new(server_path());
-        command.args(["gateway", "start", "--retry-delay=100ms"]);
-        Forwarder::start(command.arg(endpoints(cluster)))
-    }
-
-    pub fn proxy(cluster: &Cluster, flags: &[&str]) -> Forwarder {
-        let mut command = Command::new(server_path());
-        command.args(["grpc-proxy", "start"]).args(flags);
-        Forwarder::start(command.arg(endpoints(cluster)))
-    }
-}
-
-fn endpoints(cluster: &Cluster) -> String {
-    let addresses: Vec<String> =
-        cluster.servers.iter().map(|server| server.client_address()).collect();
-    format!("--endpoints={}", addresses.join(","))
-}
 
 #[tokio::test]
 async fn forwarder_flags_may_precede_the_subcommand() {
@@ -197,19 +143,22 @@ async fn proxy_progress_waits_for_newly_created_watch() {
     let (client, member) = (Client::new(&proxy.port.url()), &cluster.servers[0]);
     client.put(put("old", "1")).await.unwrap();
     let mut stream = client.open_watch();
-    let quiet = WatchCreateRequest { watch_id: 7, ..watch("quiet") };
-    stream.create(quiet.clone()).await;
+    stream.create(watch("quiet")).await;
 
     member.signal(Signal::STOP);
     waitpid(Pid::from_raw(member.pid().cast_signed()), WaitOptions::UNTRACED).expect("it stops");
     stream.request_progress().await;
     stream.send_create(WatchCreateRequest { start_revision: 1, ..watch("old") }).await;
-    // The proxy rejects a duplicate ID by itself, which shows that it has handled the earlier
-    // requests.
-    assert!(stream.create(quiet).await.canceled);
+    // The requests have reached the proxy once it has rejected a later call on this connection.
+    let (_, unimplemented) = client.range_stream(get("old")).await;
+    assert!(unimplemented.is_some());
     member.signal(Signal::CONT);
 
-    let created = stream.next().await;
+    let mut created = stream.next().await;
+    // The member may report progress before it has created the watch.
+    if created.watch_id == -1 {
+        created = stream.next().await;
+    }
     assert!(created.created, "{created:?}");
     let events = stream.next().await;
     assert_eq!(events.events.len(), 1, "{events:?}");
