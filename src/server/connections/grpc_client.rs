@@ -17,7 +17,8 @@ use crate::connections::reply::Status;
 use crate::connections::tls;
 use crate::log::Log;
 use crate::log::throttle::LogThrottle;
-use crate::machine::runtime;
+use crate::machine::runtime::sync::watch;
+use crate::machine::runtime::{self, select};
 
 /// Time to find a reachable member, after which the caller gets an error and may retry. etcd's
 /// client library waits as long: 100 attempts, 25 ms apart.
@@ -68,6 +69,8 @@ pub struct UpstreamKeepalive {
 /// A gRPC client for the members of a cluster.
 pub struct GrpcClient {
     client: RefCell<Client>,
+    /// Endpoints that cannot serve while another one can.
+    avoided: watch::Sender<Vec<String>>,
     /// Round-robin counter for HTTP requests.
     next_endpoint: Cell<usize>,
     log: Rc<Log>,
@@ -99,7 +102,8 @@ impl GrpcClient {
         }
         let client = options.client().map_err(|error| error.to_string())?;
         let (client, failures) = (RefCell::new(client), LogThrottle::default());
-        Ok(GrpcClient { client, next_endpoint: Cell::new(0), log, failures })
+        let avoided = watch::Sender::new(Vec::new());
+        Ok(GrpcClient { client, avoided, next_endpoint: Cell::new(0), log, failures })
     }
 
     fn client(&self) -> Client {
@@ -113,6 +117,39 @@ impl GrpcClient {
             && let Ok(client) = client.with_endpoints(urls)
         {
             self.client.replace(client);
+        }
+    }
+
+    pub fn endpoints(&self) -> Vec<String> {
+        self.client.borrow().endpoints().to_vec()
+    }
+
+    /// A client with a connection of its own to one member. `None` if a TLS file cannot be used.
+    pub fn for_endpoint(&self, url: &str) -> Option<GrpcClient> {
+        Some(GrpcClient {
+            client: RefCell::new(self.client().with_endpoints(url).ok()?),
+            avoided: watch::Sender::new(Vec::new()),
+            next_endpoint: Cell::new(0),
+            log: Rc::clone(&self.log),
+            failures: LogThrottle::default(),
+        })
+    }
+
+    /// Sends new calls to other members than these, and ends the streams that they serve.
+    pub async fn avoid(&self, urls: Vec<String>) {
+        let client = self.client();
+        for _ in &urls {
+            match client.current_endpoint().await {
+                Some(current) if urls.iter().any(|url| url == current) => client.switch_endpoint(),
+                _ => break,
+            }
+        }
+        if *self.avoided.borrow() != urls {
+            if !urls.is_empty() {
+                let text = "avoiding members that have no leader or do not respond";
+                self.log.warn(text, &[("endpoints", (&urls.join(",")).into())]);
+            }
+            self.avoided.send_replace(urls);
         }
     }
 
@@ -153,7 +190,7 @@ impl GrpcClient {
     /// The path of the call is malformed.
     pub fn open(self: &Rc<Self>, call: &UpstreamCall) -> Result<UpstreamStream, Status> {
         let stream = self.client().relay_stream(call.to_relayed(Idempotency::Read)?);
-        Ok(UpstreamStream { stream, upstream: Rc::clone(self) })
+        Ok(UpstreamStream { stream, avoided: self.avoided.subscribe(), upstream: Rc::clone(self) })
     }
 
     /// The status that our client gets for an error.
@@ -186,6 +223,7 @@ pub fn client_tls(options: &tls::Options) -> Tls {
 /// One open call to a member. Dropping it cancels the call.
 pub struct UpstreamStream {
     stream: RelayedStream,
+    avoided: watch::Receiver<Vec<String>>,
     upstream: Rc<GrpcClient>,
 }
 
@@ -194,11 +232,35 @@ impl UpstreamStream {
         self.stream.send(message, is_last);
     }
 
-    /// Waits for the next response. `None` if the call ended without an error.
+    /// Waits for the next response. `None` if the call ended without an error. Cancel safe.
     ///
     /// # Errors
-    /// The status with which the call ended.
+    /// The status with which the call ended. `Unavailable` if its member is now avoided.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Status> {
-        self.stream.next().await.map_err(|error| self.upstream.to_status(&error))
+        while !self.is_on_avoided_member() {
+            select! {
+                next = self.stream.next() => {
+                    return next.map_err(|error| self.upstream.to_status(&error));
+                }
+                _ = self.avoided.changed() => {}
+            }
+            // A stream that is still opening may be waiting for an avoided member.
+            if self.stream.endpoint().is_none() && !self.avoided.borrow().is_empty() {
+                break;
+            }
+        }
+        self.stream.abandon_endpoint();
+        Err(Status::new(Code::Unavailable, "the member has no leader or does not respond"))
     }
+
+    fn is_on_avoided_member(&self) -> bool {
+        let endpoint = self.stream.endpoint();
+        self.avoided.borrow().iter().any(|url| Some(url.as_str()) == endpoint)
+    }
+}
+
+/// Whether a stream that ended with this status may succeed if it is opened again. A client that
+/// requires a leader must learn that there is none.
+pub fn is_transient(status: &Status) -> bool {
+    status.code == Code::Unavailable as u8 && *status != norn_node::Error::NoLeader.into()
 }

@@ -1,18 +1,23 @@
 //! `nornd grpc-proxy`: multiplexes client calls onto a few connections to the cluster. Clients
-//! share watches on the same keys, lease renewals and cached reads.
+//! share watches on the same keys, and cached reads.
 
 mod authorization;
 mod calls;
 mod client_streams;
 mod connections;
 mod http_endpoints;
+mod member_health;
+mod member_watch;
 mod namespace;
 mod options;
 mod progress;
 mod range_cache;
 mod registration;
 mod renewals;
+mod response_queue;
 mod shared_watches;
+mod watch_receiver;
+mod watch_stream;
 
 use std::cell::{Cell, RefCell};
 use std::path::Path;
@@ -24,7 +29,6 @@ use prost::Message;
 use self::calls::UnaryProxy;
 use self::namespace::Namespace;
 use self::options::{FLAGS, Options};
-use self::renewals::LeaseRenewals;
 use self::shared_watches::SharedWatches;
 use crate::api::http2::Http2Limits;
 use crate::api::listen::ListenerContext;
@@ -41,7 +45,7 @@ use crate::proxies::{command_flags, discovered_endpoints};
 /// A running proxy.
 struct Proxy {
     calls: UnaryProxy,
-    renewals: Rc<LeaseRenewals>,
+    watches: Rc<SharedWatches>,
     http2_limits: Http2Limits,
     request_bytes_max: usize,
     pprof_enabled: bool,
@@ -53,7 +57,7 @@ struct Proxy {
 
 /// Runs the `grpc-proxy` command with the arguments that follow it. Returns the exit code.
 pub fn run(args: &[String]) -> i32 {
-    let about = "Forwards calls to the members of a cluster, coalescing watches and lease renewals and caching reads";
+    let about = "Forwards calls to the members of a cluster, coalescing watches and caching reads";
     command_flags::run(("grpc-proxy", about), FLAGS, args, |flags| {
         let options = Options::from_flags(&flags)?;
         let log = Log::new(if options.is_verbose { "debug" } else { "info" }, "json", "default")?;
@@ -97,6 +101,7 @@ async fn serve(mut options: Options, log: Rc<Log>) -> Result<(), String> {
     if !options.sync_interval.is_zero() {
         task::spawn_local(sync_endpoints(Rc::clone(&proxy.calls.upstream), options.sync_interval));
     }
+    task::spawn_local(member_health::monitor(Rc::clone(&proxy.calls.upstream)));
     log.info("started gRPC proxy", &[("address", (&options.listen).into())]);
     crate::serve::notify_systemd();
     connections::accept(proxy, listener, limiter).await;
@@ -110,13 +115,11 @@ fn build_proxy(options: &mut Options, log: &Rc<Log>) -> Result<Proxy, String> {
     let upstream = GrpcClient::new(tls, endpoints, keepalive, bytes_max, Rc::clone(log))?;
     let upstream = Rc::new(upstream);
     let namespace = Namespace::new(&options.namespace);
-    let renewals = Rc::new(LeaseRenewals::new(Rc::clone(&upstream)));
     let resolver = options.resolver.take();
     let resolver_prefix = resolver.as_ref().map(|resolver| resolver.prefix.clone());
     if let Some(resolver) = resolver {
         task::spawn_local(registration::keep_registered(
             Rc::clone(&upstream),
-            Rc::clone(&renewals),
             namespace.clone(),
             resolver,
             options.advertised.clone(),
@@ -128,7 +131,6 @@ fn build_proxy(options: &mut Options, log: &Rc<Log>) -> Result<Proxy, String> {
         upstream,
         namespace,
         cache: RefCell::default(),
-        watches,
         advertised: options.advertised.clone(),
         resolver_prefix,
         serializable_ordering: options.serializable_ordering,
@@ -136,7 +138,7 @@ fn build_proxy(options: &mut Options, log: &Rc<Log>) -> Result<Proxy, String> {
     };
     Ok(Proxy {
         calls,
-        renewals,
+        watches,
         http2_limits: options.http2_limits,
         request_bytes_max: options.request_bytes_max,
         pprof_enabled: options.pprof_enabled,

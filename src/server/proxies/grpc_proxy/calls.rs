@@ -11,19 +11,16 @@ use norn_proto::etcdserverpb::{self as pb, request_op::Request};
 use norn_proto::{v3electionpb, v3lockpb};
 use prost::Message;
 
-use super::authorization::may_read;
+use super::authorization::{auth_token, may_read};
 use super::namespace::Namespace;
 use super::range_cache::{CacheKey, RangeCache};
 use super::registration;
-use super::shared_watches::SharedWatches;
 use crate::connections::grpc_client::{GrpcClient, UpstreamCall};
 use crate::connections::reply::Status;
 
 /// Methods that are safe to retry. etcd's client retries them too.
 const RETRYABLE_METHODS: &[&str] = &[
     "/etcdserverpb.Lease/LeaseGrant",
-    "/etcdserverpb.Lease/LeaseRevoke",
-    "/etcdserverpb.Lease/LeaseTimeToLive",
     "/etcdserverpb.Lease/LeaseLeases",
     "/etcdserverpb.Cluster/MemberList",
     "/etcdserverpb.Maintenance/Alarm",
@@ -42,7 +39,6 @@ pub struct UnaryProxy {
     pub upstream: Rc<GrpcClient>,
     pub namespace: Namespace,
     pub cache: RefCell<RangeCache>,
-    pub watches: Rc<SharedWatches>,
     /// The address shown in member lists. If empty, the cluster's members are shown.
     pub advertised: String,
     /// The key prefix under which the proxies of a cluster register, if they do.
@@ -58,11 +54,19 @@ fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
     M::decode(message).map_err(|error| Error::Malformed(error.to_string()).into())
 }
 
-/// The call's auth token. Responses are shared only among clients with the same token, because
-/// others may not be allowed to read them.
-pub fn auth_token(headers: &HeaderMap) -> Bytes {
-    let token = headers.get("token").or_else(|| headers.get("authorization"));
-    token.map(|token| Bytes::copy_from_slice(token.as_bytes())).unwrap_or_default()
+/// Invalidates the cached responses for some keys when a call ends. A call that failed or was
+/// cancelled may still have been applied.
+struct Invalidation<'a> {
+    cache: &'a RefCell<RangeCache>,
+    keys: Vec<(Bytes, Bytes)>,
+    /// The revision of the call's response, or 0 without one.
+    revision: i64,
+}
+
+impl Drop for Invalidation<'_> {
+    fn drop(&mut self) {
+        self.cache.borrow_mut().invalidate(&self.keys, self.revision);
+    }
 }
 
 impl UnaryProxy {
@@ -98,7 +102,7 @@ impl UnaryProxy {
                 let mut request: pb::TxnRequest = decode(message)?;
                 self.namespace.prefix_txn(&mut request);
                 let mut keys = Vec::new();
-                collect_written_keys(&request, &mut keys);
+                collect_keys(&request, &mut keys);
                 let mut response: pb::TxnResponse = self.write(&call, &request, keys).await?;
                 self.namespace.strip_txn(&mut response);
                 Ok(response.encode_to_vec().into())
@@ -110,11 +114,13 @@ impl UnaryProxy {
                 Ok(response)
             }
             "/etcdserverpb.Lease/LeaseTimeToLive" => {
-                let none = |_: &mut pb::LeaseTimeToLiveRequest| {};
-                let strip = |response: &mut pb::LeaseTimeToLiveResponse| {
-                    response.keys.iter_mut().for_each(|key| self.namespace.strip_key(key));
-                };
-                self.forward_with_namespace(&call, message, none, strip).await
+                let response = self.upstream.call_unary(&call, &message, true).await?;
+                let mut response: pb::LeaseTimeToLiveResponse = decode(response)?;
+                self.namespace.filter_keys(&mut response.keys);
+                Ok(response.encode_to_vec().into())
+            }
+            "/etcdserverpb.Lease/LeaseRevoke" => {
+                self.write_unknown_keys(self.upstream.call_unary(&call, &message, true)).await
             }
             "/etcdserverpb.Cluster/MemberList" if !self.advertised.is_empty() => {
                 // A member decides whether this client may list members. It needs no quorum for
@@ -123,8 +129,11 @@ impl UnaryProxy {
                 self.upstream.call_unary(&call, &request.encode_to_vec().into(), true).await?;
                 self.member_list().await
             }
-            path if path.starts_with("/v3lockpb.") || path.starts_with("/v3electionpb.") => {
+            "/v3electionpb.Election/Leader" => {
                 self.forward_lock_or_election(&call, path, message).await
+            }
+            path if path.starts_with("/v3lockpb.") || path.starts_with("/v3electionpb.") => {
+                self.write_unknown_keys(self.forward_lock_or_election(&call, path, message)).await
             }
             path => {
                 self.upstream.call_unary(&call, &message, RETRYABLE_METHODS.contains(&path)).await
@@ -143,7 +152,8 @@ impl UnaryProxy {
         let names = &self.namespace;
         match path {
             "/v3lockpb.Lock/Lock" => {
-                let add = |request: &mut v3lockpb::LockRequest| names.prefix_key(&mut request.name);
+                let add =
+                    |request: &mut v3lockpb::LockRequest| names.prefix_name(&mut request.name);
                 let strip =
                     |response: &mut v3lockpb::LockResponse| names.strip_key(&mut response.key);
                 self.forward_with_namespace(call, message, add, strip).await
@@ -160,7 +170,7 @@ impl UnaryProxy {
                 .await
             }
             "/v3electionpb.Election/Campaign" => {
-                let add = |r: &mut v3electionpb::CampaignRequest| names.prefix_key(&mut r.name);
+                let add = |r: &mut v3electionpb::CampaignRequest| names.prefix_name(&mut r.name);
                 let strip =
                     |a: &mut v3electionpb::CampaignResponse| names.strip_leader_key(&mut a.leader);
                 self.forward_with_namespace(call, message, add, strip).await
@@ -177,7 +187,7 @@ impl UnaryProxy {
                 .await
             }
             "/v3electionpb.Election/Leader" => {
-                let add = |r: &mut v3electionpb::LeaderRequest| names.prefix_key(&mut r.name);
+                let add = |r: &mut v3electionpb::LeaderRequest| names.prefix_name(&mut r.name);
                 let strip = |a: &mut v3electionpb::LeaderResponse| names.strip_kvs(&mut a.kv);
                 self.forward_with_namespace(call, message, add, strip).await
             }
@@ -214,23 +224,39 @@ impl UnaryProxy {
         Ok(response.encode_to_vec().into())
     }
 
-    async fn write<A: Message + Default + HasHeader>(
+    /// Forwards a call after which the cached responses for `keys` may be stale.
+    async fn write<A: Message + Default>(
         &self,
         call: &UpstreamCall,
         request: &impl Message,
         keys: Vec<(Bytes, Bytes)>,
     ) -> Result<A, Status> {
-        let response = self.upstream.call_unary(call, &request.encode_to_vec().into(), false).await;
-        let response = response.and_then(decode::<A>);
-        let revision = response.as_ref().map_or(0, HasHeader::revision);
-        // A failed write may still have been applied, so its keys are invalidated too.
-        self.cache.borrow_mut().invalidate(&keys, revision);
-        self.observe_revision(revision);
-        response
+        let request = request.encode_to_vec().into();
+        decode(self.invalidate_after(keys, self.upstream.call_unary(call, &request, false)).await?)
+    }
+
+    /// Runs a call that writes keys without naming them.
+    async fn write_unknown_keys(
+        &self,
+        call: impl Future<Output = Result<Bytes, Status>>,
+    ) -> Result<Bytes, Status> {
+        self.invalidate_after(vec![(Bytes::new(), Bytes::from_static(b"\0"))], call).await
+    }
+
+    async fn invalidate_after(
+        &self,
+        keys: Vec<(Bytes, Bytes)>,
+        call: impl Future<Output = Result<Bytes, Status>>,
+    ) -> Result<Bytes, Status> {
+        let mut invalidation = Invalidation { cache: &self.cache, keys, revision: 0 };
+        let response = call.await?;
+        let AnyResponse { header } = decode(response.clone())?;
+        invalidation.revision = header.unwrap_or_default().revision;
+        self.observe_revision(invalidation.revision);
+        Ok(response)
     }
 
     fn observe_revision(&self, revision: i64) {
-        self.watches.observe_revision(revision);
         self.max_revision.set(self.max_revision.get().max(revision));
     }
 
@@ -247,7 +273,7 @@ impl UnaryProxy {
         let cache_key =
             CacheKey { token: auth_token(headers), request: request.encode_to_vec().into() };
         if is_serializable
-            && let Some(response) = self.cached(&cache_key, &keys, request.revision).await
+            && let Some(response) = self.cached(headers, &cache_key, &keys, request.revision).await
         {
             return Ok(response);
         }
@@ -255,7 +281,7 @@ impl UnaryProxy {
         let (mut response, revision) = loop {
             let response = self.upstream.call_unary(call, &encoded, true).await?;
             let decoded: pb::RangeResponse = decode(response)?;
-            let revision = decoded.revision();
+            let revision = decoded.header.unwrap_or_default().revision;
             if !self.serializable_ordering || revision >= self.max_revision.get() {
                 break (decoded, revision);
             }
@@ -277,12 +303,13 @@ impl UnaryProxy {
     /// keys.
     async fn cached(
         &self,
+        headers: &HeaderMap,
         cache_key: &CacheKey,
         (key, end): &(Bytes, Bytes),
         revision: i64,
     ) -> Option<Bytes> {
         let is_cached = self.cache.borrow().contains(cache_key);
-        let is_authorized = is_cached && may_read(&self.upstream, &cache_key.token, key, end).await;
+        let is_authorized = is_cached && may_read(&self.upstream, headers, key, end).await;
         let mut cache = self.cache.borrow_mut();
         if !is_authorized || cache.is_compacted(revision) {
             cache.remove(cache_key);
@@ -306,37 +333,28 @@ impl UnaryProxy {
     }
 }
 
-/// Adds the keys that a transaction may write, in either of its branches.
-fn collect_written_keys(txn: &pb::TxnRequest, keys: &mut Vec<(Bytes, Bytes)>) {
+/// Adds all keys that a transaction names. Its comparisons and reads may show the client that a
+/// cached response is stale, and the client then expects a newer one.
+fn collect_keys(txn: &pb::TxnRequest, keys: &mut Vec<(Bytes, Bytes)>) {
+    keys.extend(txn.compare.iter().map(|compare| (compare.key.clone(), compare.range_end.clone())));
     for op in txn.success.iter().chain(&txn.failure) {
         match &op.request {
             Some(Request::RequestPut(put)) => keys.push((put.key.clone(), Bytes::new())),
             Some(Request::RequestDeleteRange(delete)) => {
                 keys.push((delete.key.clone(), delete.range_end.clone()));
             }
-            Some(Request::RequestTxn(txn)) => collect_written_keys(txn, keys),
-            Some(Request::RequestRange(_)) | None => {}
+            Some(Request::RequestRange(range)) => {
+                keys.push((range.key.clone(), range.range_end.clone()));
+            }
+            Some(Request::RequestTxn(txn)) => collect_keys(txn, keys),
+            None => {}
         }
     }
 }
 
-/// A response with a `ResponseHeader`.
-trait HasHeader {
-    fn header(&self) -> Option<pb::ResponseHeader>;
-
-    fn revision(&self) -> i64 {
-        self.header().map_or(0, |header| header.revision)
-    }
+/// The field with which the response to every write begins.
+#[derive(Message)]
+struct AnyResponse {
+    #[prost(message, optional, tag = "1")]
+    header: Option<pb::ResponseHeader>,
 }
-
-macro_rules! headed {
-    ($($response:ident)*) => {
-        $(impl HasHeader for pb::$response {
-            fn header(&self) -> Option<pb::ResponseHeader> {
-                self.header
-            }
-        })*
-    };
-}
-
-headed! { RangeResponse PutResponse DeleteRangeResponse TxnResponse }

@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderMap, Request};
@@ -9,26 +10,29 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use norn_node::Code;
+use norn_node::{Code, Error};
 use norn_proto::v3electionpb::{LeaderRequest, LeaderResponse};
 use prost::Message;
 
 use super::client_streams::{self, RequestMessages};
-use super::{Proxy, http_endpoints};
-use crate::api::grpc::{is_grpc, route};
+use super::{Proxy, http_endpoints, renewals, watch_stream};
+use crate::api::grpc::streams::decode;
+use crate::api::grpc::{has_grpc_content_type, is_grpc, route};
 use crate::api::http2;
 use crate::api::listen::limiter::ConnectionLimiter;
 use crate::api::listen::{ACCEPT_RETRY, HEADER_TIMEOUT, HTTP2_PREFACE, ListenerContext};
 use crate::connections::compression::{Compression, FromHeaders as _};
 use crate::connections::grpc_client::UpstreamCall;
+use crate::connections::grpc_deadline::Deadline;
 use crate::connections::grpc_frames::MessageReader;
 use crate::connections::grpc_methods::{ROUTES, Route};
 use crate::connections::http2_stream::{
     self, RequestBody, Responder, cancelled, send, send_status,
 };
-use crate::connections::reply::{Body, BodyPart, Status, framed, grpc_response};
+use crate::connections::reply::{Body, BodyPart, Status, framed};
 use crate::connections::tls::MaybeTlsStream;
 use crate::connections::traffic::ListenerKind;
+use crate::connections::{grpc_head, grpc_timeout};
 use crate::machine::runtime::net::Stream;
 use crate::machine::runtime::sync::watch;
 use crate::machine::runtime::time::HyperTimer;
@@ -75,6 +79,11 @@ async fn serve_connection(
         drop(stream);
         let limits = proxy.http2_limits;
         let accept = move |request: http2_stream::Request, respond| {
+            if has_grpc_content_type(&*request.head)
+                && let Err(invalid) = grpc_head::check(&request.head)
+            {
+                return invalid.send(respond);
+            }
             // A request that is not valid HTTP is reset, because `respond` is dropped.
             if let Some(request) = request.into_http() {
                 task::spawn_local(serve_request(Rc::clone(&proxy), request, respond));
@@ -105,6 +114,11 @@ async fn serve_request(proxy: Rc<Proxy>, request: Request<RequestBody>, mut resp
         return send(respond, page).await;
     }
     let (head, body) = request.into_parts();
+    let deadline = match grpc_timeout::read(&head.headers) {
+        Ok(Some(Duration::ZERO)) => return send_status(respond, &Error::DeadlineExceeded.into()),
+        Ok(timeout) => Deadline::after(timeout),
+        Err(status) => return send_status(respond, &status),
+    };
     let route = match route(head.uri.path()) {
         Ok(route) => route,
         Err(status) => return send_status(respond, &status),
@@ -114,7 +128,7 @@ async fn serve_request(proxy: Rc<Proxy>, request: Request<RequestBody>, mut resp
         Err(status) => return send_status(respond, &status),
     };
     let requests = RequestMessages { frames, body };
-    let result = handle_grpc(&proxy, route, &head.headers, requests);
+    let result = deadline.run(handle_grpc(&proxy, route, &head.headers, requests));
     // When a client cancels its call, the call to the cluster is cancelled, too.
     let result = select! {
         result = result => result,
@@ -126,7 +140,7 @@ async fn serve_request(proxy: Rc<Proxy>, request: Request<RequestBody>, mut resp
         proxy.log.info("call", &fields);
     }
     match result {
-        Ok(body) => send(respond, grpc_response(body)).await,
+        Ok(body) => deadline.send(respond, deadline.limit(body)).await,
         Err(status) => send_status(respond, &status),
     }
 }
@@ -140,39 +154,32 @@ async fn handle_grpc(
     let calls = &proxy.calls;
     let (service, method, _, kind) = ROUTES[at];
     let path = format!("/{service}/{method}");
+    let call = UpstreamCall::for_client(&path, headers);
     match kind {
         Route::Watch => {
-            let (watches, namespace) = (Rc::clone(&calls.watches), calls.namespace.clone());
-            return Ok(client_streams::watch(watches, namespace, headers, requests));
+            return Ok(watch_stream::serve(Rc::clone(&proxy.watches), headers, requests));
         }
-        Route::KeepAlive => {
-            let renewals = Rc::clone(&proxy.renewals);
-            return Ok(client_streams::keep_alive(renewals, headers, requests));
-        }
+        Route::KeepAlive => return Ok(renewals::serve(Rc::clone(&calls.upstream), call, requests)),
         Route::RangeStream => return Err(client_streams::unimplemented_status(method)),
         _ => {}
     }
     let message = requests.next().await;
     let message = message.unwrap_or_else(|| Err(Status::new(Code::Internal, "unexpected EOF")))?;
-    let call = UpstreamCall::for_client(&path, headers);
+    let upstream = &calls.upstream;
     match kind {
         Route::Snapshot | Route::HealthWatch => {
-            client_streams::forward_stream(&calls.upstream, &call, &message, |response| response)
-                .await
+            client_streams::forward_stream(upstream, &call, &message, Ok)
         }
         Route::Observe => {
-            let mut request: LeaderRequest = crate::api::grpc::streams::decode(message)?;
-            calls.namespace.prefix_key(&mut request.name);
+            let mut request: LeaderRequest = decode(message)?;
+            calls.namespace.prefix_name(&mut request.name);
             let namespace = calls.namespace.clone();
-            let strip = move |response: Bytes| match LeaderResponse::decode(response.clone()) {
-                Ok(mut leader) => {
-                    namespace.strip_kvs(&mut leader.kv);
-                    leader.encode_to_vec().into()
-                }
-                Err(_) => response,
+            let strip = move |response: Bytes| {
+                let mut leader: LeaderResponse = decode(response)?;
+                namespace.strip_kvs(&mut leader.kv);
+                Ok(leader.encode_to_vec().into())
             };
-            client_streams::forward_stream(&calls.upstream, &call, &request.encode_to_vec(), strip)
-                .await
+            client_streams::forward_stream(upstream, &call, &request.encode_to_vec(), strip)
         }
         _ => {
             let response = calls.handle(&path, headers, message).await?;

@@ -7,15 +7,13 @@ use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, Method, Request, Response};
 use norn_proto::etcdserverpb::RangeRequest;
-use norn_proto::etcdserverpb::WatchCreateRequest;
 use prost::Message;
 
 use super::Proxy;
-use super::shared_watches::{WatchKey, WatchReceiver};
+use super::member_watch::{MemberWatch, WatchKey};
 use crate::api::http::debug;
 use crate::connections::reply::{Body, JSON, PLAIN, page};
 use crate::formats::prometheus::MetricsPage;
-use crate::machine::runtime::sync::mpsc;
 use crate::machine::runtime::time;
 
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -84,25 +82,15 @@ async fn upstream_health(proxy: &Rc<Proxy>) -> Result<(), String> {
 /// Whether the proxy can open a watch.
 async fn proxy_health(proxy: &Rc<Proxy>) -> Result<(), String> {
     let key = Bytes::from_static(HEALTH_KEY.as_bytes());
-    let (out, mut parts) = mpsc::channel(1);
-    let request = WatchCreateRequest { key: key.clone(), ..WatchCreateRequest::default() };
-    let receiver = Rc::new(WatchReceiver::new(0, &request, out));
-    let (end, token) = (Bytes::new(), Bytes::new());
-    let watch_key = WatchKey { key, end, token, needs_leader: false };
-    let watches = &proxy.calls.watches;
-    let check = async {
-        watches.join(&watch_key, &receiver, 0).await;
-        parts.recv().await
-    };
-    let result = time::timeout(HEALTH_TIMEOUT, check).await;
-    watches.leave(&watch_key, &receiver);
-    result.map(drop).map_err(|_| "WATCH TIMEOUT".to_owned())
+    let watch_key = WatchKey { key, ..WatchKey::default() };
+    let check = MemberWatch::open(&proxy.calls.upstream, &watch_key, 0);
+    // A refusal still shows that the member is working.
+    time::timeout(HEALTH_TIMEOUT, check).await.map(drop).map_err(|_| "WATCH TIMEOUT".to_owned())
 }
 
 fn proxy_metrics(proxy: &Proxy) -> String {
     let mut page = MetricsPage::default();
-    let calls = &proxy.calls;
-    let cache = calls.cache.borrow();
+    let cache = proxy.calls.cache.borrow();
     let numbers = [
         (
             "etcd_grpc_proxy_cache_keys_total",
@@ -114,7 +102,7 @@ fn proxy_metrics(proxy: &Proxy) -> String {
         (
             "etcd_grpc_proxy_watchers_coalescing_total",
             "Total number of current watchers coalescing",
-            calls.watches.watches_saved() as f64,
+            proxy.watches.watches_saved() as f64,
         ),
     ];
     for (name, help, value) in numbers {
@@ -123,7 +111,7 @@ fn proxy_metrics(proxy: &Proxy) -> String {
     page.counter(
         "etcd_grpc_proxy_events_coalescing_total",
         "Total number of events coalescing",
-        calls.watches.events_saved.get(),
+        proxy.watches.events_saved.get(),
     );
     crate::telemetry::metrics::write_process(&mut page);
     page.finish()

@@ -20,8 +20,15 @@ impl Namespace {
         self.0.is_empty()
     }
 
-    /// Adds the prefix to a key.
+    /// Adds the prefix to a key. An empty key stays empty, so that the member rejects it.
     pub fn prefix_key(&self, key: &mut Bytes) {
+        if !key.is_empty() {
+            self.prefix_name(key);
+        }
+    }
+
+    /// Adds the prefix to the name of a lock or an election, which may be empty.
+    pub fn prefix_name(&self, key: &mut Bytes) {
         if !self.is_empty() {
             let mut whole = BytesMut::with_capacity(self.0.len() + key.len());
             whole.put_slice(&self.0);
@@ -35,6 +42,12 @@ impl Namespace {
         if key.starts_with(&self.0) {
             *key = key.slice(self.0.len()..);
         }
+    }
+
+    /// Removes the keys that are outside the namespace, and the prefix from the others.
+    pub fn filter_keys(&self, keys: &mut Vec<Bytes>) {
+        keys.retain(|key| key.len() > self.0.len() && key.starts_with(&self.0));
+        keys.iter_mut().for_each(|key| self.strip_key(key));
     }
 
     /// Adds the prefix to a key, and to the end of its range if there is one.
@@ -103,7 +116,7 @@ impl Namespace {
 
     pub fn prefix_leader_key(&self, leader: &mut Option<v3electionpb::LeaderKey>) {
         if let Some(leader) = leader {
-            self.prefix_key(&mut leader.name);
+            self.prefix_name(&mut leader.name);
             self.prefix_key(&mut leader.key);
         }
     }
@@ -131,7 +144,8 @@ mod tests {
         assert_eq!(of(b"a/", b"k", b""), pair(b"a/k", b""));
         assert_eq!(of(b"a/", b"k", b"l"), pair(b"a/k", b"a/l"));
         assert_eq!(of(b"a/", b"k", b"\0"), pair(b"a/k", b"a0"));
-        assert_eq!(of(b"a\xff", b"", b"\0"), pair(b"a\xff", b"b"));
+        assert_eq!(of(b"a\xff", b"k", b"\0"), pair(b"a\xffk", b"b"));
+        assert_eq!(of(b"a/", b"", b"l"), pair(b"", b"a/l"));
         assert_eq!(of(b"\xff", b"k", b"\0"), pair(b"\xffk", b"\0"));
         assert_eq!(of(b"", b"k", b"\0"), pair(b"k", b"\0"));
     }

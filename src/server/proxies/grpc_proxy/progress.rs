@@ -51,13 +51,12 @@ pub struct ResumeBounds {
     pub complete: Option<i64>,
 }
 
-/// The highest revision after which all watches can resume, if there is one. For a stream without
-/// watches it is `newest`.
-pub fn common_revision(positions: impl Iterator<Item = ResumeBounds>, newest: i64) -> Option<i64> {
+/// The highest revision after which all watches can resume, if there is one.
+pub fn common_revision(positions: impl Iterator<Item = ResumeBounds>) -> Option<i64> {
     let (mut passed, mut complete) = (0, None);
     for position in positions {
         passed = passed.max(position.passed);
         complete = Some(position.complete?.min(complete.unwrap_or(i64::MAX)));
     }
-    Some(complete.unwrap_or(newest)).filter(|revision| *revision >= passed)
+    complete.filter(|revision| *revision >= passed)
 }

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
+use http::HeaderValue;
 
 /// Cache limits in entries and bytes. The entry count matches etcd's proxy, and the byte limit is
 /// what a small machine can spare.
@@ -13,7 +14,7 @@ const BYTES_MAX: usize = 64 << 20;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct CacheKey {
     /// The client's auth token. Only clients with the same token may see the response.
-    pub token: Bytes,
+    pub token: Option<HeaderValue>,
     pub request: Bytes,
 }
 
@@ -89,7 +90,7 @@ impl RangeCache {
         }
     }
 
-    /// Invalidates the responses that cover these keys, which were written at `revision`.
+    /// Invalidates the responses that cover these keys, which may have changed by `revision`.
     pub fn invalidate(&mut self, keys: &[(Bytes, Bytes)], revision: i64) {
         self.written = self.written.max(revision);
         let bytes = &mut self.bytes;
@@ -135,7 +136,7 @@ mod tests {
     }
 
     fn cache_key_for(request: &'static str) -> CacheKey {
-        CacheKey { token: Bytes::new(), request: bytes(request) }
+        CacheKey { token: None, request: bytes(request) }
     }
 
     #[test]
@@ -157,8 +158,7 @@ mod tests {
     #[test]
     fn evicts_least_recently_used() {
         let mut cache = RangeCache::default();
-        let ask =
-            |number: usize| CacheKey { token: Bytes::new(), request: number.to_string().into() };
+        let ask = |number: usize| CacheKey { token: None, request: number.to_string().into() };
         for number in 0..=ENTRIES_MAX {
             cache.put(ask(number), (bytes("a"), bytes("")), bytes("x"), 1);
             cache.get(&ask(0));

@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 
 use super::namespace::Namespace;
 use super::options::ResolverOptions;
-use super::renewals::LeaseRenewals;
 use crate::connections::grpc_client::{GrpcClient, UpstreamCall};
 use crate::connections::reply::Status;
 use crate::log::Log;
@@ -75,7 +74,6 @@ pub async fn list_proxies(
 /// Registers this proxy, and renews its lease until the process ends.
 pub async fn keep_registered(
     upstream: Rc<GrpcClient>,
-    renewals: Rc<LeaseRenewals>,
     namespace: Namespace,
     resolver: ResolverOptions,
     address: String,
@@ -95,14 +93,21 @@ pub async fn keep_registered(
         let interval = Duration::from_secs(resolver.ttl_s.unsigned_abs()) / 3;
         loop {
             time::sleep(interval).await;
-            match renewals.renew(&Bytes::new(), lease).await {
-                Ok(response) if response.ttl > 0 => {}
+            // After a failure, the TTL leaves time for another attempt.
+            if let Ok(Some(..=0)) = time::timeout(interval, renew(&upstream, lease)).await {
                 // The lease has expired, so register again.
-                Ok(_) => break,
-                Err(_) => time::sleep(RETRY_DELAY).await,
+                break;
             }
         }
     }
+}
+
+/// Renews a lease, and returns its TTL. `None` if the call failed.
+async fn renew(upstream: &Rc<GrpcClient>, id: i64) -> Option<i64> {
+    let call = UpstreamCall::internal("/etcdserverpb.Lease/LeaseKeepAlive");
+    let mut stream = upstream.open(&call).ok()?;
+    stream.send(&pb::LeaseKeepAliveRequest { id }.encode_to_vec(), false);
+    Some(pb::LeaseKeepAliveResponse::decode(stream.next().await.ok()??).ok()?.ttl)
 }
 
 async fn register(

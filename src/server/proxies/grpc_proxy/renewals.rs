@@ -1,141 +1,106 @@
-//! Lease renewals for all clients. Clients with the same token share one stream to the cluster. If
-//! a renewal for a lease is in flight, others for that lease wait for its response. The member
-//! authorizes each renewal with that token.
+//! Forwards the lease renewals of one client stream on an upstream stream of its own.
+//!
+//! A member serves the renewals of a stream in order, and ends the stream at the first one that it
+//! denies. On a shared stream, clients would wait for each other and get each other's errors.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::VecDeque;
+use std::future::pending;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use norn_node::Code;
-use norn_proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
-use prost::Message;
 
-use super::authorization::token_headers;
-use crate::connections::grpc_client::{GrpcClient, UpstreamCall};
-use crate::connections::reply::Status;
-use crate::machine::runtime::sync::{mpsc, oneshot};
-use crate::machine::runtime::{select, task, time};
+use super::client_streams::RequestMessages;
+use super::response_queue::ResponseQueue;
+use crate::connections::grpc_client::{GrpcClient, UpstreamCall, UpstreamStream, is_transient};
+use crate::connections::reply::{Body, Status};
+use crate::machine::runtime::{select, time};
 
-const PATH: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
-/// Time without a renewal after which a stream is closed.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Maximum number of attempts, each on a different member. By then the client would have retried
+/// Size of the renewals in flight from which no more are read. It holds about 20,000, and is a
+/// quarter of a member's window for one stream.
+const IN_FLIGHT_BYTES_MAX: usize = 256 << 10;
+/// Size of a message's length prefix.
+const PREFIX_BYTES: usize = 5;
+/// Maximum number of consecutive upstream streams that fail. By then the client would have retried
 /// anyway.
 const ATTEMPTS_MAX: usize = 5;
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-type RenewalResult = Result<LeaseKeepAliveResponse, Status>;
-
-/// An upstream keep-alive stream for one auth token.
-struct KeepAliveStream {
-    requests: mpsc::UnboundedSender<i64>,
-    waiting: RefCell<BTreeMap<i64, Vec<oneshot::Sender<RenewalResult>>>>,
+pub fn serve(upstream: Rc<GrpcClient>, call: UpstreamCall, requests: RequestMessages) -> Body {
+    let (in_flight, in_flight_bytes) = (VecDeque::new(), 0);
+    let renewals = Renewals { upstream, call, stream: None, in_flight, in_flight_bytes };
+    ResponseQueue::serve(|out| renewals.run(requests, out))
 }
 
-pub struct LeaseRenewals {
+struct Renewals {
     upstream: Rc<GrpcClient>,
-    /// Streams by token.
-    streams: RefCell<BTreeMap<Bytes, Rc<KeepAliveStream>>>,
+    call: UpstreamCall,
+    /// Opened when there is a renewal to send.
+    stream: Option<UpstreamStream>,
+    /// Renewals without a response, oldest first. They are sent again after a failover.
+    in_flight: VecDeque<Bytes>,
+    in_flight_bytes: usize,
 }
 
-impl LeaseRenewals {
-    pub fn new(upstream: Rc<GrpcClient>) -> LeaseRenewals {
-        LeaseRenewals { upstream, streams: RefCell::default() }
-    }
-
-    pub async fn renew(self: &Rc<Self>, token: &Bytes, id: i64) -> RenewalResult {
-        let mut tries = 0;
-        loop {
-            let receiver = self.enqueue(token, id);
-            let unavailable =
-                || Err(Status::new(Code::Unavailable, "there is no connection available"));
-            let response = receiver.await.unwrap_or_else(|_| unavailable());
-            tries += 1;
-            match &response {
-                Err(status) if status.code == Code::Unavailable as u8 && tries < ATTEMPTS_MAX => {
-                    time::sleep(RETRY_DELAY).await;
-                }
-                _ => return response,
+impl Renewals {
+    async fn run(
+        mut self,
+        mut requests: RequestMessages,
+        out: ResponseQueue,
+    ) -> Result<(), Status> {
+        let (mut is_sending, mut failures) = (true, 0);
+        while is_sending || !self.in_flight.is_empty() {
+            let is_drained = out.is_drained();
+            let may_read = is_sending && is_drained && self.in_flight_bytes < IN_FLIGHT_BYTES_MAX;
+            select! {
+                response = self.next_response() => match response {
+                    Ok(response) => {
+                        failures = 0;
+                        out.push(&response);
+                    }
+                    Err(status) if is_transient(&status) && failures + 1 < ATTEMPTS_MAX => {
+                        failures += 1;
+                        self.stream = None;
+                        time::sleep(RETRY_DELAY).await;
+                    }
+                    Err(status) => return Err(status),
+                },
+                request = requests.next(), if may_read => match request {
+                    Some(request) => self.send(&request?),
+                    None => is_sending = false,
+                },
+                () = out.drained(), if !is_drained => {}
             }
         }
+        Ok(())
     }
 
-    fn enqueue(self: &Rc<Self>, token: &Bytes, id: i64) -> oneshot::Receiver<RenewalResult> {
-        let stream = self.stream_for(token);
-        let (response, receiver) = oneshot::channel();
-        let mut waiting = stream.waiting.borrow_mut();
-        let others = waiting.entry(id).or_default();
-        others.push(response);
-        if others.len() == 1 {
-            // If the stream has just ended, the waiting callers get its error.
-            let _ = stream.requests.send(id);
+    fn send(&mut self, request: &[u8]) {
+        if let Some(stream) = &mut self.stream {
+            stream.send(request, false);
         }
-        receiver
+        self.in_flight_bytes += PREFIX_BYTES + request.len();
+        // A slice would pin the whole receive buffer.
+        self.in_flight.push_back(Bytes::copy_from_slice(request));
     }
 
-    fn stream_for(self: &Rc<Self>, token: &Bytes) -> Rc<KeepAliveStream> {
-        let mut streams = self.streams.borrow_mut();
-        let stream = streams.entry(token.clone()).or_insert_with(|| {
-            let (requests, lease_ids) = mpsc::unbounded_channel();
-            let stream = Rc::new(KeepAliveStream { requests, waiting: RefCell::default() });
-            let (renewals, served, token) = (Rc::clone(self), Rc::clone(&stream), token.clone());
-            task::spawn_local(async move {
-                let status = renewals.run_stream(&token, &served, lease_ids).await;
-                renewals.streams.borrow_mut().remove(&token);
-                for response in
-                    std::mem::take(&mut *served.waiting.borrow_mut()).into_values().flatten()
-                {
-                    // A send error means that the caller is gone.
-                    let _ = response.send(Err(status.clone()));
-                }
-            });
-            stream
-        });
-        Rc::clone(stream)
-    }
-
-    async fn run_stream(
-        &self,
-        token: &Bytes,
-        stream: &KeepAliveStream,
-        mut lease_ids: mpsc::UnboundedReceiver<i64>,
-    ) -> Status {
-        let mut upstream_stream =
-            match self.upstream.open(&UpstreamCall::for_client(PATH, &token_headers(token))) {
-                Ok(upstream_stream) => upstream_stream,
-                Err(status) => return status,
-            };
+    /// Cancel safe.
+    async fn next_response(&mut self) -> Result<Bytes, Status> {
+        let stream = match &mut self.stream {
+            Some(stream) => stream,
+            None if self.in_flight.is_empty() => return pending().await,
+            None => {
+                let stream = self.stream.insert(self.upstream.open(&self.call)?);
+                self.in_flight.iter().for_each(|request| stream.send(request, false));
+                stream
+            }
+        };
         let ended = || Status::new(Code::Unavailable, "the member ended the stream");
-        loop {
-            let received = select! {
-                id = lease_ids.recv() => {
-                    let Some(id) = id else { return ended() };
-                    let request = LeaseKeepAliveRequest { id }.encode_to_vec();
-                    upstream_stream.send(&request, false);
-                    Ok(None)
-                }
-                response = upstream_stream.next() => match response {
-                    Ok(None) => return ended(),
-                    response => response,
-                },
-                () = time::sleep(IDLE_TIMEOUT) => match stream.waiting.borrow().is_empty() {
-                    true => return ended(),
-                    false => Ok(None),
-                },
-            };
-            let response =
-                match received.map(|response| response.map(LeaseKeepAliveResponse::decode)) {
-                    Ok(None) => continue,
-                    Ok(Some(Ok(response))) => response,
-                    Ok(Some(Err(error))) => return Status::new(Code::Internal, error.to_string()),
-                    Err(status) => return status,
-                };
-            let waiting = stream.waiting.borrow_mut().remove(&response.id).unwrap_or_default();
-            for other in waiting {
-                let _ = other.send(Ok(response));
-            }
+        let response = stream.next().await?.ok_or_else(ended)?;
+        if let Some(request) = self.in_flight.pop_front() {
+            self.in_flight_bytes -= PREFIX_BYTES + request.len();
         }
+        Ok(response)
     }
 }

@@ -1,0 +1,141 @@
+//! One watch on a member, with an upstream stream of its own.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue};
+use norn_node::Code;
+use norn_proto::etcdserverpb::watch_request::RequestUnion;
+use norn_proto::etcdserverpb::{self as pb, WatchCreateRequest, WatchRequest, WatchResponse};
+use prost::Message;
+
+use crate::api::grpc::HAS_LEADER;
+use crate::api::grpc::streams::decode;
+use crate::connections::grpc_client::{GrpcClient, UpstreamCall, UpstreamStream, is_transient};
+use crate::connections::reply::Status;
+use crate::machine::runtime::time;
+
+const PATH: &str = "/etcdserverpb.Watch/Watch";
+/// Delay before another attempt to open a watch.
+pub const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// What is watched, and by whom. Only watches with equal keys are shared.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct WatchKey {
+    pub key: Bytes,
+    pub end: Bytes,
+    pub token: Option<HeaderValue>,
+    /// Whether the watch ends when there is no leader.
+    pub needs_leader: bool,
+}
+
+impl WatchKey {
+    fn upstream_call(&self) -> UpstreamCall {
+        let mut headers = HeaderMap::new();
+        if let Some(token) = &self.token {
+            headers.insert("token", token.clone());
+        }
+        if self.needs_leader {
+            headers.insert(HAS_LEADER, HeaderValue::from_static("true"));
+        }
+        UpstreamCall::for_client(PATH, &headers)
+    }
+}
+
+/// Why a watch was not opened.
+pub enum OpenError {
+    /// The member refused it with this response.
+    Refused(Box<WatchResponse>),
+    /// The stream ended with this status.
+    Failed(Status),
+}
+
+impl OpenError {
+    /// The status for a client whose existing watch cannot continue, usually because its token has
+    /// expired since. `Unavailable` makes it reconnect and resume, as if its member had failed. A
+    /// cancellation would end the watch for good.
+    pub fn into_interruption(self) -> Status {
+        match self {
+            OpenError::Refused(response) => {
+                let reason = response.cancel_reason;
+                let text = format!("the proxy cannot resume a watch, so create it again: {reason}");
+                Status::new(Code::Unavailable, text)
+            }
+            OpenError::Failed(status) => status,
+        }
+    }
+}
+
+/// A watch that a member has accepted. Dropping it cancels the watch.
+pub struct MemberWatch {
+    stream: UpstreamStream,
+    /// The header of the member's `created` response.
+    pub header: pb::ResponseHeader,
+    /// The lowest revision that an event can have.
+    pub start: i64,
+}
+
+impl MemberWatch {
+    /// Opens a watch at revision `start`, or after the current revision if it is 0. Retries while
+    /// no member is reachable.
+    pub async fn open(
+        upstream: &Rc<GrpcClient>,
+        watch_key: &WatchKey,
+        start: i64,
+    ) -> Result<MemberWatch, OpenError> {
+        loop {
+            match MemberWatch::open_once(upstream, watch_key, start).await {
+                Err(OpenError::Failed(status)) if is_transient(&status) => {}
+                opened => return opened,
+            }
+            time::sleep(RETRY_DELAY).await;
+        }
+    }
+
+    async fn open_once(
+        upstream: &Rc<GrpcClient>,
+        watch_key: &WatchKey,
+        start: i64,
+    ) -> Result<MemberWatch, OpenError> {
+        let stream = upstream.open(&watch_key.upstream_call()).map_err(OpenError::Failed)?;
+        let mut watch = MemberWatch { stream, header: pb::ResponseHeader::default(), start };
+        watch.send(RequestUnion::CreateRequest(WatchCreateRequest {
+            key: watch_key.key.clone(),
+            range_end: watch_key.end.clone(),
+            start_revision: start,
+            prev_kv: true,
+            progress_notify: true,
+            ..WatchCreateRequest::default()
+        }));
+        let response = watch.next().await.map_err(OpenError::Failed)?;
+        if response.canceled {
+            return Err(OpenError::Refused(Box::new(response)));
+        }
+        watch.header = response.header.unwrap_or_default();
+        if start == 0 {
+            watch.start = watch.header.revision + 1;
+        }
+        Ok(watch)
+    }
+
+    /// Whether the watch begins with events from the member's history.
+    pub fn starts_in_history(&self) -> bool {
+        self.start <= self.header.revision
+    }
+
+    /// The member responds only if the watch has no events left in the history.
+    pub fn request_progress(&mut self) {
+        self.send(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
+    }
+
+    fn send(&mut self, request: RequestUnion) {
+        self.stream.send(&WatchRequest { request_union: Some(request) }.encode_to_vec(), false);
+    }
+
+    /// Waits for the next response. Cancel safe.
+    pub async fn next(&mut self) -> Result<WatchResponse, Status> {
+        let ended = || Status::new(Code::Unavailable, "the member ended the watch");
+        decode(self.stream.next().await?.ok_or_else(ended)?)
+    }
+}

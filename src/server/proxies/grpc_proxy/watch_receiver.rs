@@ -1,0 +1,198 @@
+//! One watch of a client. It tracks the next revision that it needs, so it can move between
+//! upstream watches without losing or duplicating events.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+use norn_proto::etcdserverpb::watch_create_request::FilterType;
+use norn_proto::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchResponse};
+use norn_proto::mvccpb::Event;
+use norn_proto::mvccpb::event::EventType;
+use prost::Message;
+
+use super::member_watch::{MemberWatch, WatchKey};
+use super::progress::{ProgressRound, ResumeBounds};
+use super::response_queue::ResponseQueue;
+use crate::connections::reply::Status;
+use crate::machine::runtime::sync::mpsc;
+
+/// The watch ID of responses that are not about one watch: progress responses and refusals.
+pub const NO_WATCH_ID: i64 = -1;
+
+/// The client stream of a receiver.
+#[derive(Clone)]
+pub struct ReceiverOutput {
+    pub responses: ResponseQueue,
+    /// Takes the IDs of paused receivers, so it holds at most one for each watch.
+    pub paused: mpsc::UnboundedSender<i64>,
+}
+
+pub struct WatchReceiver {
+    id: i64,
+    pub watch_key: WatchKey,
+    out: ReceiverOutput,
+    /// Next revision that the client needs. Older events are skipped.
+    next: Cell<i64>,
+    /// The last header sent to the client. After a failover, the new member may lag behind it.
+    last_header: Cell<ResponseHeader>,
+    wants_prev_kv: bool,
+    wants_progress: bool,
+    filters: Vec<i32>,
+    /// The round of a progress request that waits for this watch.
+    round: RefCell<Option<Rc<ProgressRound>>>,
+    /// Revision of the last report for such a round.
+    reported: Cell<Option<i64>>,
+    is_paused: Cell<bool>,
+    is_ended: Cell<bool>,
+}
+
+pub fn event_revision(event: &Event) -> i64 {
+    event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
+}
+
+impl WatchReceiver {
+    /// Creates a receiver that starts where `watch` does, and sends its `created` response.
+    pub fn create(
+        id: i64,
+        watch_key: WatchKey,
+        request: WatchCreateRequest,
+        watch: &MemberWatch,
+        out: ReceiverOutput,
+    ) -> WatchReceiver {
+        let receiver = WatchReceiver {
+            id,
+            watch_key,
+            out,
+            next: Cell::new(watch.start),
+            last_header: Cell::new(watch.header),
+            wants_prev_kv: request.prev_kv,
+            wants_progress: request.progress_notify,
+            filters: request.filters,
+            round: RefCell::default(),
+            reported: Cell::new(None),
+            is_paused: Cell::new(false),
+            is_ended: Cell::new(false),
+        };
+        receiver.send(WatchResponse { created: true, ..WatchResponse::default() });
+        receiver
+    }
+
+    pub fn next_revision(&self) -> i64 {
+        self.next.get()
+    }
+
+    /// Sends the part of a response that the client needs. If its queue is full, pauses the
+    /// receiver instead and returns `false`.
+    pub fn deliver(&self, response: &WatchResponse) -> bool {
+        let header = response.header;
+        let Some(last) = response.events.last() else {
+            self.deliver_progress(response);
+            return true;
+        };
+        let mut wanted = response.events.iter().filter(|event| self.wants(event)).peekable();
+        if let Some(first) = wanted.peek() {
+            if self.out.responses.is_full() {
+                self.next.set(event_revision(first));
+                self.is_paused.set(true);
+                // An error means that the client is gone.
+                let _ = self.out.paused.send(self.id);
+                return false;
+            }
+            let own_copy = |event: &Event| Event {
+                r#type: event.r#type,
+                kv: event.kv.clone(),
+                prev_kv: event.prev_kv.clone().filter(|_| self.wants_prev_kv),
+            };
+            let events = wanted.map(own_copy).collect();
+            self.send(WatchResponse { header, events, ..WatchResponse::default() });
+        }
+        self.next.set(self.next.get().max(event_revision(last) + 1));
+        true
+    }
+
+    /// Whether the receiver was paused. It no longer is.
+    pub fn take_paused(&self) -> bool {
+        self.is_paused.take()
+    }
+
+    fn wants(&self, event: &Event) -> bool {
+        let filter = match event.r#type() {
+            EventType::Put => FilterType::Noput,
+            EventType::Delete => FilterType::Nodelete,
+        };
+        event_revision(event) >= self.next.get() && !self.filters.contains(&(filter as i32))
+    }
+
+    /// Handles a response without events: everything up to its revision has been sent.
+    fn deliver_progress(&self, response: &WatchResponse) {
+        let header = response.header;
+        let revision = header.unwrap_or_default().revision;
+        // The upstream watch may lag behind the client, which would get duplicate events if it
+        // resumed from there.
+        if revision + 1 < self.next.get() {
+            return;
+        }
+        if let Some(round) = self.round.take() {
+            self.reported.set(Some(revision));
+            round.count_down();
+        }
+        if self.wants_progress
+            && response.watch_id != NO_WATCH_ID
+            && revision >= self.last_header.get().revision
+            && !self.out.responses.is_full()
+        {
+            self.send(WatchResponse { header, ..WatchResponse::default() });
+        }
+    }
+
+    /// Sends a response, keeping the header revision monotonic.
+    fn send(&self, mut response: WatchResponse) {
+        let last = self.last_header.get();
+        let header = response.header.get_or_insert(last);
+        header.revision = header.revision.max(last.revision);
+        self.last_header.set(*header);
+        response.watch_id = self.id;
+        self.out.responses.push(&response.encode_to_vec());
+    }
+
+    /// Ends the watch with this response.
+    pub fn cancel(&self, response: &WatchResponse) {
+        let header = response.header.or(Some(self.last_header.get()));
+        let response = WatchResponse { header, watch_id: self.id, ..response.clone() };
+        self.out.responses.push(&response.encode_to_vec());
+        self.is_ended.set(true);
+        if let Some(round) = self.round.take() {
+            round.count_down();
+        }
+    }
+
+    /// Ends the client's whole stream.
+    pub fn fail(&self, status: Status) {
+        self.out.responses.end(status);
+    }
+
+    pub fn is_ended(&self) -> bool {
+        self.is_ended.get()
+    }
+
+    /// Makes `round` wait for this watch's next progress report.
+    pub fn join_round(&self, round: &Rc<ProgressRound>) {
+        self.round.replace(Some(Rc::clone(round)));
+    }
+
+    pub fn awaits_progress(&self) -> bool {
+        self.round.borrow().is_some()
+    }
+
+    pub fn resume_bounds(&self) -> ResumeBounds {
+        let last = self.next.get().saturating_sub(1);
+        let complete = self.reported.get().map(|reported| reported.max(last));
+        ResumeBounds { passed: last.max(self.last_header.get().revision), complete }
+    }
+
+    /// Records a progress response for the whole stream, and returns a header for it.
+    pub fn advance_header(&self, revision: i64) -> ResponseHeader {
+        self.last_header.set(ResponseHeader { revision, ..self.last_header.get() });
+        self.last_header.get()
+    }
+}
