@@ -3,6 +3,7 @@
 mod addresses;
 mod architecture;
 mod auth;
+mod authorization_matrix;
 mod bench;
 mod calls;
 mod certificates;
