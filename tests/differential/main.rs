@@ -8,6 +8,9 @@
 //! With `--all`, a run continues after a difference as long as both servers have the same keys, and
 //! nothing is shrunk.
 //!
+//! With `--proxy`, the operations go through each server's `grpc-proxy`, with authentication
+//! ([`proxied`]).
+//!
 //! Each seed yields a list of operations ([`ops`]) that runs on two fresh servers ([`pair`]). The
 //! first difference ends the run: the list is truncated after it and shrunk ([`shrink`]), and the
 //! remainder is printed. With etcd on both sides there must be no difference.
@@ -16,6 +19,8 @@ mod members;
 mod normal;
 mod ops;
 mod pair;
+mod proxied;
+mod proxied_ops;
 mod shrink;
 mod watches;
 
@@ -34,11 +39,22 @@ struct Options {
     ops: usize,
     shrink_runs: usize,
     all: bool,
+    proxy: bool,
     /// Number of seeds that run in parallel. Most of the time, they wait.
     jobs: usize,
 }
 
-const USAGE: &str = "usage: norn-diff --etcd PATH --norn PATH [--seeds A..B] [--ops N] [--shrink RUNS] [--jobs N] [--all]";
+impl Options {
+    /// Runs the operations on new servers. With `all`, it tries to continue after a difference.
+    async fn compare(&self, list: &[ops::Op], all: bool) -> Vec<pair::Difference> {
+        match self.proxy {
+            true => proxied::run(&self.etcd, &self.norn, list, all).await,
+            false => pair::run(&self.etcd, &self.norn, list, all).await,
+        }
+    }
+}
+
+const USAGE: &str = "usage: norn-diff --etcd PATH --norn PATH [--seeds A..B] [--ops N] [--shrink RUNS] [--jobs N] [--all] [--proxy]";
 
 fn main() -> ExitCode {
     let options = program::parse_options(USAGE, parse_options);
@@ -69,8 +85,9 @@ async fn run(options: Options) -> usize {
 
 /// Runs a seed. Returns a report, and whether the servers differ.
 async fn run_seed(options: &Options, seed: u64) -> (String, bool) {
-    let list = ops::generate(seed, options.ops);
-    let found = pair::run(&options.etcd, &options.norn, &list, options.all).await;
+    let generate = if options.proxy { proxied_ops::generate } else { ops::generate };
+    let list = generate(seed, options.ops);
+    let found = options.compare(&list, options.all).await;
     let mut report = String::new();
     for one in &found {
         let _ = writeln!(report, "seed {seed}: operation {}: {}", one.at, one.text);
@@ -100,6 +117,7 @@ fn parse_options(args: &mut Args) -> Result<Options, String> {
         ops: args.number("--ops", 300)?,
         shrink_runs: args.number("--shrink", 150)?,
         all: args.flag("--all"),
+        proxy: args.flag("--proxy"),
         jobs: args.number("--jobs", 1)?,
     })
 }

@@ -199,6 +199,28 @@ pub enum Op {
     Progress {
         stream: usize,
     },
+    /// Only in runs through the proxies.
+    Auth(AuthChange),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum User {
+    Root,
+    /// May read and write half of the keys.
+    Alice,
+    Anonymous,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum AuthChange {
+    /// Sends the following calls as this user.
+    CallAs(User),
+    /// Waits until Alice's token has expired. Her watch streams stay open.
+    ExpireToken,
+    /// Gets a new token for Alice, and replaces one of her watch streams.
+    LogIn { stream: usize },
+    /// Grants Alice her role, or revokes it.
+    SetRole(bool),
 }
 
 impl Op {

@@ -22,9 +22,9 @@ pub struct Difference {
 }
 
 /// Time limit for watch events to arrive.
-const WATCH_TIMEOUT: Duration = Duration::from_secs(20);
+pub const WATCH_TIMEOUT: Duration = Duration::from_secs(20);
 /// Operations between two comparisons of the watchers.
-const OPS_PER_WATCH_CHECK: usize = 20;
+pub const OPS_PER_WATCH_CHECK: usize = 20;
 
 pub struct ServerUnderTest {
     server: Server,
@@ -40,7 +40,7 @@ impl ServerUnderTest {
         server.launch();
         server.wait_ready();
         let client = server.client();
-        let streams = (0..STREAMS).map(|_| RecordedWatchStream::open(&client)).collect();
+        let streams = (0..STREAMS).map(|_| RecordedWatchStream::new(client.open_watch())).collect();
         Self { server, client, streams, added: 0 }
     }
 }
@@ -48,13 +48,13 @@ impl ServerUnderTest {
 /// Revisions that the run has reached. They are the same on both sides as long as the servers
 /// agree.
 #[derive(Clone, Copy, Debug)]
-struct ReachedRevisions {
-    revision: i64,
-    compacted: i64,
+pub struct ReachedRevisions {
+    pub revision: i64,
+    pub compacted: i64,
 }
 
 impl ReachedRevisions {
-    fn resolve(&self, revision: Rev) -> i64 {
+    pub fn resolve(&self, revision: Rev) -> i64 {
         match revision {
             Rev::Exactly(n) => n,
             Rev::Now(n) => self.revision + n,
@@ -150,7 +150,7 @@ async fn watchers_differ(
     reached: &ReachedRevisions,
 ) -> Option<String> {
     for side in sides.iter() {
-        catch_up(&side.client, reached.compacted.max(1)).await;
+        catch_up(side.client.open_watch(), reached.compacted.max(1)).await;
     }
     let start = Instant::now();
     loop {
@@ -181,7 +181,7 @@ async fn cancel_compacted(sides: &mut [ServerUnderTest; 2], received: &[Received
     }
 }
 
-fn first_difference(received: &[Vec<Received>]) -> String {
+pub fn first_difference(received: &[Vec<Received>]) -> String {
     for (stream, (theirs, ours)) in received[0].iter().zip(&received[1]).enumerate() {
         let ids: std::collections::BTreeSet<i64> =
             theirs.keys().chain(ours.keys()).copied().collect();
@@ -299,6 +299,7 @@ async fn apply(side: &mut ServerUnderTest, op: &Op, reached: &ReachedRevisions) 
             let request = AlarmRequest { action: *action, member_id: *member, alarm: *alarm };
             OpResult::from_response(client.alarm(request).await)
         }
+        Op::Auth(_) => unreachable!("only runs through the proxies have authentication"),
         Op::Status => OpResult::from_response(client.status().await),
         Op::Members => OpResult::from_response(client.member_list().await),
         Op::Member(change) => change.apply(side).await,
@@ -324,7 +325,7 @@ async fn apply(side: &mut ServerUnderTest, op: &Op, reached: &ReachedRevisions) 
 
 /// Waits until the server has handled all requests on a stream. Some requests have no response, so
 /// this sends a create request that is rejected immediately and waits for that.
-async fn flush_stream(stream: &mut RecordedWatchStream) {
+pub async fn flush_stream(stream: &mut RecordedWatchStream) {
     let refused = WatchCreateRequest { start_revision: -1, ..req::watch("settle") };
     stream.create(refused).await;
 }
@@ -367,7 +368,7 @@ async fn merged_range_stream(client: &Client, request: RangeRequest) -> OpResult
     OpResult { text: broken + &response.text, ..response }
 }
 
-fn range_request(range: &ops::Range, reached: &ReachedRevisions) -> RangeRequest {
+pub fn range_request(range: &ops::Range, reached: &ReachedRevisions) -> RangeRequest {
     let [min_mod, max_mod, min_create, max_create] = range.filters.map(|r| reached.resolve(r));
     RangeRequest {
         key: req::bytes(&range.key),
@@ -386,7 +387,7 @@ fn range_request(range: &ops::Range, reached: &ReachedRevisions) -> RangeRequest
     }
 }
 
-fn put_request(put: &ops::Put) -> PutRequest {
+pub fn put_request(put: &ops::Put) -> PutRequest {
     PutRequest {
         key: req::bytes(&put.key),
         value: req::bytes(&put.value),
@@ -397,7 +398,7 @@ fn put_request(put: &ops::Put) -> PutRequest {
     }
 }
 
-fn delete_request(delete: &ops::Delete) -> DeleteRangeRequest {
+pub fn delete_request(delete: &ops::Delete) -> DeleteRangeRequest {
     DeleteRangeRequest {
         key: req::bytes(&delete.key),
         range_end: req::bytes(&delete.end),
@@ -405,7 +406,7 @@ fn delete_request(delete: &ops::Delete) -> DeleteRangeRequest {
     }
 }
 
-fn txn_request(txn: &ops::Txn, reached: &ReachedRevisions) -> TxnRequest {
+pub fn txn_request(txn: &ops::Txn, reached: &ReachedRevisions) -> TxnRequest {
     let branch = |list: &[TxnOp]| list.iter().map(|op| txn_op(op, reached)).collect();
     TxnRequest {
         compare: txn.compares.iter().map(|c| compare_request(c, reached)).collect(),
@@ -442,7 +443,7 @@ fn compare_request(compare: &ops::Compare, reached: &ReachedRevisions) -> Compar
     }
 }
 
-fn watch_request(watch: &ops::Watch, reached: &ReachedRevisions) -> WatchCreateRequest {
+pub fn watch_request(watch: &ops::Watch, reached: &ReachedRevisions) -> WatchCreateRequest {
     WatchCreateRequest {
         key: req::bytes(&watch.key),
         range_end: req::bytes(&watch.end),

@@ -3,7 +3,7 @@
 
 use crate::Options;
 use crate::ops::Op;
-use crate::pair::{self, Difference};
+use crate::pair::Difference;
 
 pub async fn shrink(options: &Options, list: Vec<Op>, found: Difference) -> (Vec<Op>, Difference) {
     let (mut best, mut last) = (list, found);
@@ -49,5 +49,5 @@ pub async fn shrink(options: &Options, list: Vec<Op>, found: Difference) -> (Vec
 }
 
 async fn first_difference(options: &Options, list: &[Op]) -> Option<Difference> {
-    pair::run(&options.etcd, &options.norn, list, false).await.into_iter().next()
+    options.compare(list, false).await.into_iter().next()
 }

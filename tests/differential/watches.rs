@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use norn_tests::Client;
 use norn_tests::client::format_event;
 use norn_tests::pb::watch_request::RequestUnion;
 use norn_tests::pb::*;
@@ -16,7 +15,7 @@ use crate::normal::Normalize;
 /// recorded under [`BROKEN`].
 pub type Received = BTreeMap<i64, Vec<String>>;
 
-const CANCELED: &str = "canceled";
+pub const CANCELED: &str = "canceled";
 pub const BROKEN: i64 = i64::MIN;
 
 #[derive(Debug)]
@@ -27,12 +26,12 @@ pub struct RecordedWatchStream {
 }
 
 impl RecordedWatchStream {
-    pub fn open(client: &Client) -> Self {
+    pub fn new(stream: WatchStream) -> Self {
         let (requests, wanted) = mpsc::channel(64);
         let (created_to, created) = mpsc::channel(64);
         let received = Arc::new(Mutex::new(Received::new()));
         let collector = Collector {
-            stream: client.open_watch(),
+            stream,
             received: Arc::clone(&received),
             created: created_to,
             last_event: BTreeMap::new(),
@@ -41,18 +40,25 @@ impl RecordedWatchStream {
         Self { requests, received, created }
     }
 
-    /// Creates a watcher and waits for the response.
+    /// Creates a watcher, and renders the response.
     pub async fn create(&mut self, request: WatchCreateRequest) -> String {
-        self.send(RequestUnion::CreateRequest(request)).await;
-        let wait = tokio::time::timeout(norn_tests::client::CALL_TIMEOUT, self.created.recv());
-        match wait.await {
-            Ok(Some(mut response)) => {
+        match self.try_create(request).await {
+            Ok(mut response) => {
                 response.header.normal();
                 format!("{response:?}")
             }
-            Ok(None) => "the watch stream ended".to_owned(),
-            Err(_) => "no response to a watch create".to_owned(),
+            Err(problem) => problem.to_owned(),
         }
+    }
+
+    /// Creates a watcher and waits for the response.
+    pub async fn try_create(
+        &mut self,
+        request: WatchCreateRequest,
+    ) -> Result<WatchResponse, &'static str> {
+        self.send(RequestUnion::CreateRequest(request)).await;
+        let wait = tokio::time::timeout(norn_tests::client::CALL_TIMEOUT, self.created.recv());
+        wait.await.map_err(|_| "no response to a watch create")?.ok_or("the watch stream ended")
     }
 
     pub async fn send(&self, request: RequestUnion) {
@@ -152,10 +158,9 @@ impl Collector {
 }
 
 /// Waits until every existing watcher of the server has caught up with its history. A new watcher
-/// with history, on its own stream, catches up in the same or a later round, and only then does it
-/// get a progress response.
-pub async fn catch_up(client: &Client, revision: i64) {
-    let mut stream = client.open_watch();
+/// with history, on the new `stream`, catches up in the same or a later round, and only then does
+/// it get a progress response.
+pub async fn catch_up(mut stream: WatchStream, revision: i64) {
     let create = WatchCreateRequest { start_revision: revision, ..req::watch("no such key") };
     stream.create(create).await;
     let limit = std::time::Duration::from_millis(20);
