@@ -98,10 +98,10 @@ impl SharedWatches {
         });
     }
 
-    /// Stops delivering events to a receiver.
-    pub fn detach(&self, receiver: &Rc<WatchReceiver>) {
-        for shared in self.with_key(&receiver.watch_key) {
-            self.detach_if(&shared, |other| Rc::ptr_eq(other, receiver));
+    /// Removes the receivers that have ended from the watches with this key.
+    pub fn detach_ended(&self, watch_key: &WatchKey) {
+        for shared in self.with_key(watch_key) {
+            self.detach_if(&shared, |receiver| receiver.is_ended());
         }
     }
 

@@ -160,6 +160,11 @@ impl WatchReceiver {
         let header = response.header.or(Some(self.last_header.get()));
         let response = WatchResponse { header, watch_id: self.id, ..response.clone() };
         self.out.responses.push(&response.encode_to_vec());
+        self.end();
+    }
+
+    /// Marks the watch as ended, so that no progress request waits for it.
+    pub fn end(&self) {
         self.is_ended.set(true);
         if let Some(round) = self.round.take() {
             round.count_down();

@@ -3,7 +3,7 @@
 //! Clients match `created` responses to their requests by order. So watches are opened on the
 //! cluster concurrently, but requests take effect in the order of their arrival.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::{pending, ready};
 use std::rc::Rc;
 
@@ -27,8 +27,8 @@ use super::watch_receiver::{NO_WATCH_ID, ReceiverOutput, WatchReceiver};
 use crate::api::grpc::HAS_LEADER;
 use crate::api::grpc::streams::decode;
 use crate::connections::reply::{Body, Status};
-use crate::machine::runtime::select;
 use crate::machine::runtime::sync::mpsc;
+use crate::machine::runtime::{select, task};
 
 /// Maximum number of watches on one stream. More than any client needs, and a few hundred megabytes
 /// of memory.
@@ -76,7 +76,10 @@ struct WatchStream {
 
 impl Drop for WatchStream {
     fn drop(&mut self) {
-        self.receivers.values().for_each(|receiver| self.watches.detach(receiver));
+        // Many receivers may share one watch, which is then searched only once.
+        self.receivers.values().for_each(|receiver| receiver.end());
+        let keys: BTreeSet<_> = self.receivers.values().map(|one| &one.watch_key).collect();
+        keys.into_iter().for_each(|watch_key| self.watches.detach_ended(watch_key));
     }
 }
 
@@ -105,7 +108,11 @@ impl WatchStream {
             };
             select! {
                 number = round_end => self.end_round(number),
-                Some(step) = self.steps.next() => self.finish(step)?,
+                Some(step) = self.steps.next() => {
+                    self.finish(step)?;
+                    // A burst of requests must not delay other clients.
+                    task::yield_now().await;
+                }
                 () = self.out.responses.drained(), if !is_drained => {}
                 request = requests.next(), if may_start && is_sending => match request {
                     Some(request) => self.start_request(decode(request?)?),
@@ -169,8 +176,8 @@ impl WatchStream {
             }
             Step::Cancel(id) => {
                 if let Some(receiver) = self.receivers.remove(&id) {
-                    self.watches.detach(&receiver);
                     receiver.cancel(&WatchResponse { canceled: true, ..WatchResponse::default() });
+                    self.watches.detach_ended(&receiver.watch_key);
                 }
             }
             Step::Progress => self.start_round(1),
