@@ -254,8 +254,13 @@ impl UpstreamStream {
     }
 
     fn is_on_avoided_member(&self) -> bool {
-        let endpoint = self.stream.endpoint();
-        self.avoided.borrow().iter().any(|url| Some(url.as_str()) == endpoint)
+        let avoided = self.avoided.borrow();
+        let Some(url) = self.stream.endpoint().filter(|_| !avoided.is_empty()) else {
+            return false;
+        };
+        let is_among = |urls: &[String]| urls.iter().any(|other| other == url);
+        // The endpoints may have been replaced since, and name the same member by another URL.
+        is_among(&avoided) || !is_among(self.upstream.client.borrow().endpoints())
     }
 }
 
