@@ -4,9 +4,11 @@
 //! Where etcd's proxy is known to deviate from its own member, the member is the reference:
 //! - it serves cached reads to anybody, and keeps them after a lease is revoked;
 //! - it renews leases without the client's token;
-//! - it loses the codes of errors and most of a watch's headers, so those are not compared.
+//! - depending on timing, its coalesced watches lose events, and miss or invent compactions. So
+//!   every watch is also opened on the member, whose events are the expected ones.
 //!
-//! Every watch is also opened on etcd's member, which shows when both proxies have caught up.
+//! etcd's proxy also loses the codes of errors and most of a watch's headers, so those are not
+//! compared.
 
 use std::path::Path;
 use std::process::Command;
@@ -292,16 +294,12 @@ impl Run {
                 .streams
                 .each_ref()
                 .map(|streams| streams.iter().map(received).collect::<Vec<_>>());
-            if of_proxy == ours && of_member == ours {
+            if of_member == ours {
                 return None;
             }
             if start.elapsed() > WATCH_TIMEOUT {
-                let (at, theirs) =
-                    if of_member == ours { ("proxy", of_proxy) } else { ("member", of_member) };
-                return Some(format!(
-                    "beside etcd's {at}: {}",
-                    pair::first_difference(&[theirs, ours])
-                ));
+                let note = if of_proxy == ours { " (etcd's proxy agrees with Norn's)" } else { "" };
+                return Some(pair::first_difference(&[of_member, ours]) + note);
             }
             sleep(Duration::from_millis(5)).await;
         }
