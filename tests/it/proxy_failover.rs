@@ -58,6 +58,8 @@ async fn assert_proxy_leaves_member(fault: fn(&mut Cluster, usize)) {
     assert_eq!(events.events(1).await[0], "PUT k=v@2");
     renewals.send(&LeaseKeepAliveRequest { id: 7 }, false);
     assert_eq!(LeaseKeepAliveResponse::decode(renewals.next().await.unwrap()).unwrap().ttl, 600);
+    // A graceful shutdown would wait for its calls to time out.
+    cluster.kill(member);
 }
 
 #[tokio::test]

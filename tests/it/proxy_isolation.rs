@@ -208,6 +208,8 @@ async fn denied_renewal_does_not_fail_other_clients_of_the_proxy() {
     let mut allowed = connection.open_call(KEEP_ALIVE, &token).await;
     for _ in 0..20 {
         let mut denied = connection.open_call(KEEP_ALIVE, &token).await;
+        denied.send(&LeaseKeepAliveRequest { id: 1 }, false);
+        denied.next().await.unwrap();
         denied.send(&LeaseKeepAliveRequest { id: 2 }, false);
         allowed.send(&LeaseKeepAliveRequest { id: 1 }, false);
         assert_eq!(denied.next().await.unwrap_err().code, Code::PermissionDenied as i32);
