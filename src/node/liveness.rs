@@ -150,9 +150,10 @@ impl PeerLiveness {
     }
 
     /// The version that the member `own` advertises to its peers. Its host reports it like a peer's
-    /// if it is not [`SERVER_VERSION`].
+    /// if it is below [`SERVER_VERSION`].
     pub(crate) fn own_version(&self, own: NodeId) -> Option<(u64, u64)> {
-        self.peers.get(&own).and_then(|peer| peer.version).or(parse_version(SERVER_VERSION))
+        let highest = parse_version(SERVER_VERSION);
+        self.peers.get(&own).and_then(|peer| peer.version).or(highest).min(highest)
     }
 
     fn active_since(&self, id: NodeId) -> Option<Time> {

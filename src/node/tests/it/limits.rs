@@ -400,6 +400,17 @@ fn time_to_finish_downgrade(every_ms: Option<u64>) -> Option<u64> {
 }
 
 #[test]
+fn own_advertised_version_cannot_raise_the_cluster_version() {
+    let mut world = TestCluster::new(1, |_| {});
+    let leader = world.leader();
+    world.input(leader, Input::PeerVersion { id: leader, version: Some((3, 8)) });
+    world.run(10_000);
+    let status: pb::StatusResponse =
+        world.call(leader, Method::Status, &pb::StatusRequest {}).unwrap();
+    assert_eq!(status.storage_version, "3.7.0");
+}
+
+#[test]
 fn downgrade_finishes_at_the_next_check() {
     assert_eq!(Config::new("n", "http://n:1").downgrade_check_ms, Some(5_000));
     let often = time_to_finish_downgrade(Some(500)).unwrap();
