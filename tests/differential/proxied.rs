@@ -192,12 +192,7 @@ impl Run {
         match op {
             Op::Auth(change) => return self.change_auth(*change).await,
             Op::Watch(watch) => {
-                let mut request = pair::watch_request(watch, &self.reached);
-                // If a start is negative and the user is denied, the members name different
-                // reasons.
-                if watch.stream != 0 {
-                    request.start_revision = request.start_revision.max(0);
-                }
+                let request = pair::watch_request(watch, &self.reached);
                 let mut results = Vec::new();
                 for streams in &mut self.streams {
                     results.push(render_created(

@@ -327,11 +327,11 @@ impl Watchers {
     ) {
         let Some(state) = self.streams.get_mut(&stream) else { return };
         let range = watched_range(r);
-        let refused = if let Some(error) = refused {
+        let refused = if r.start_revision < 0 {
+            Some("etcdserver: mvcc: required revision has been compacted".to_owned())
+        } else if let Some(error) = refused {
             // Go's gRPC prints errors in this form.
             Some(format!("rpc error: code = {:?} desc = {error}", error.code()))
-        } else if r.start_revision < 0 {
-            Some("etcdserver: mvcc: required revision has been compacted".to_owned())
         } else if range.is_empty() {
             Some("mvcc: watcher range is empty".to_owned())
         } else if r.watch_id != 0 && state.watchers.contains_key(&r.watch_id) {
