@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use norn_trust::{CertVerifier, KeyPairPaths, ReloadingKeyPair, TrustStore};
+use norn_trust::{CertVerifier, KeyPairPaths, ReloadingKeyPair, ReloadingTrustStore};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -28,7 +28,7 @@ impl Tls {
         Tls::default()
     }
 
-    /// Trusts only the CAs in this PEM file.
+    /// Trusts only the CAs in this PEM file, which is reloaded when it changes.
     #[must_use]
     pub fn ca_file(mut self, file: impl Into<String>) -> Tls {
         self.ca_file = file.into();
@@ -55,11 +55,9 @@ impl Tls {
     /// # Errors
     /// A file is unusable. The message names the file and the problem.
     pub fn load(&self) -> Result<ClientTlsConnector, String> {
-        let authorities = match (self.insecure_skip_verify, self.ca_file.as_str()) {
-            (true, _) => None,
-            (false, "") => Some(Arc::new(TrustStore::from_system())),
-            (false, path) => Some(Arc::new(TrustStore::from_file(path)?)),
-        };
+        let authorities = (!self.insecure_skip_verify)
+            .then(|| ReloadingTrustStore::open(&self.ca_file))
+            .transpose()?;
         let (cert, key) = self.cert_and_key.clone();
         if cert.is_empty() != key.is_empty() {
             return Err(format!(
@@ -78,7 +76,7 @@ pub struct ClientTlsConnector {
     /// The client certificate, reloaded when its file changes.
     client_cert: Option<ReloadingKeyPair>,
     /// `None`: the server's certificate is not verified.
-    trust_store: Option<Arc<TrustStore>>,
+    trust_store: Option<ReloadingTrustStore>,
 }
 
 impl ClientTlsConnector {
@@ -96,7 +94,10 @@ impl ClientTlsConnector {
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        let verifier = Arc::new(CertVerifier::new(self.trust_store.clone(), None));
+        let verifier = Arc::new(CertVerifier::new(
+            self.trust_store.as_ref().map(ReloadingTrustStore::current),
+            None,
+        ));
         let mut config = self.config(Arc::clone(&verifier)).map_err(io::Error::other)?;
         config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
         let result = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
