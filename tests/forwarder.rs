@@ -42,6 +42,11 @@ impl Forwarder {
         Forwarder { child, port }
     }
 
+    /// `None` while the process runs.
+    pub fn exit_status(&mut self) -> Option<std::process::ExitStatus> {
+        self.child.try_wait().ok()?
+    }
+
     pub fn gateway(cluster: &Cluster) -> Forwarder {
         let mut command = Command::new(server_path());
         command.args(["gateway", "start", "--retry-delay=100ms"]);

@@ -2,12 +2,11 @@
 //! the gRPC proxy. Connections are reset regularly, so that streams resume with expired tokens.
 
 use std::path::Path;
-use std::process::{Child, Command, ExitCode, Stdio};
+use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 use norn_client::{Client, Error, Options, Watch};
-use norn_tests::port::Port;
-use norn_tests::server::wait_listening;
+use norn_tests::forwarder::Forwarder;
 use norn_tests::slow_link::{LinkSetup, SlowLink};
 use norn_tests::{Cluster, ServerSetup, program};
 use tokio::task::JoinSet;
@@ -46,7 +45,7 @@ pub fn run(server: &Path, time: Duration, uses_proxy: bool) -> ExitCode {
     let link_to = |target: &str| SlowLink::start(target, LinkSetup { delay, ..Default::default() });
     let to_members: Vec<SlowLink> =
         cluster.servers.iter().map(|server| link_to(&server.client_address())).collect();
-    let mut proxy = uses_proxy.then(|| Proxy::start(server, &to_members, dir.path()));
+    let mut proxy = uses_proxy.then(|| start_proxy(server, &to_members, dir.path()));
     let mut hops = vec![to_members];
     if let Some(proxy) = &proxy {
         hops.insert(0, vec![link_to(&proxy.port.address())]);
@@ -56,7 +55,7 @@ pub fn run(server: &Path, time: Duration, uses_proxy: bool) -> ExitCode {
         runtime.block_on(async { timeout(time + 2 * TIMEOUT, endure(&hops, time)).await });
     let mut problems = finished.unwrap_or_else(|_| vec!["the workload is stuck".to_owned()]);
     problems.extend(cluster.problems());
-    if let Some(status) = proxy.as_mut().and_then(|proxy| proxy.child.try_wait().ok()?) {
+    if let Some(status) = proxy.as_mut().and_then(Forwarder::exit_status) {
         problems.push(format!("the proxy has ended: {status}"));
     }
     program::report_problems(&problems)
@@ -129,32 +128,11 @@ fn addresses(links: &[SlowLink]) -> String {
     links.iter().map(SlowLink::address).collect::<Vec<_>>().join(",")
 }
 
-/// A `grpc-proxy` process, killed when dropped.
-struct Proxy {
-    child: Child,
-    port: Port,
-}
-
-impl Proxy {
-    fn start(server: &Path, members: &[SlowLink], dir: &Path) -> Proxy {
-        let port = Port::reserve().expect("a free port");
-        let child = Command::new(server)
+fn start_proxy(server: &Path, members: &[SlowLink], dir: &Path) -> Forwarder {
+    Forwarder::start(
+        Command::new(server)
             .args(["grpc-proxy", "start"])
             .arg(format!("--endpoints={}", addresses(members)))
-            .arg(format!("--listen-addr={}", port.address()))
-            .arg(format!("--data-dir={}", dir.display()))
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("the proxy starts");
-        let proxy = Proxy { child, port };
-        wait_listening(&proxy.port.address());
-        proxy
-    }
-}
-
-impl Drop for Proxy {
-    fn drop(&mut self) {
-        drop(self.child.kill());
-        drop(self.child.wait());
-    }
+            .arg(format!("--data-dir={}", dir.display())),
+    )
 }
