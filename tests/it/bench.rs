@@ -97,7 +97,7 @@ async fn store_with_other_keys_is_left_alone() {
     let client = server.client();
     for key in ["/registry/pods/default/a", "k8s/config", "\u{1}", "m", "z"] {
         let revision = crate::revision(&client.put(put(key, "v")).await.unwrap().header);
-        for command in ["put", "kube", "fill", "range", "grant", "expire", "defrag"] {
+        for command in ["put", "kube", "fill", "mixed", "grant", "expire", "defrag"] {
             let output = run(&mut nornbench(&server, &[command]), TIMEOUT);
             assert!(
                 !output.status.success() && output.stderr.contains("--disposable"),

@@ -20,7 +20,7 @@ const OWN_RANGES: [(&[u8], &[u8]); 4] = [
 
 /// Whether a command leaves the store as it is.
 pub fn is_read_only(command: &str) -> bool {
-    matches!(command, "read-all" | "snapshot")
+    matches!(command, "range" | "list" | "stream" | "read-all" | "snapshot")
 }
 
 /// Returns a key that no workload writes, from any of the endpoints, with that endpoint.
