@@ -137,3 +137,19 @@ fn single_connection_thread_spawns_no_others() {
     });
     assert!(!has_connection_thread(&server));
 }
+
+#[test]
+fn slow_reads_on_other_threads_are_logged_with_their_client() {
+    let setup = ServerSetup::single_member().flag("--connection-threads=2");
+    let server = Server::start_with(setup.flag("--warning-unary-request-duration=1ns"));
+    let _load = ReadLoad::start(&server);
+    poll::until("a thread for connections", TIMEOUT, || {
+        has_connection_thread(&server).then_some(())
+    });
+    let before = server.lines().len();
+    let lines = poll::until("more reads", TIMEOUT, || {
+        Some(server.lines()).filter(|lines| lines.len() > before + 5_000)
+    });
+    let reads: Vec<_> = lines[before..].iter().filter(|line| line.contains("KV/Range")).collect();
+    assert!(!reads.is_empty() && reads.iter().all(|line| line.contains("\"remote\":\"127.0.0.1:")));
+}

@@ -134,9 +134,6 @@ pub struct MigratingConnection {
 
 /// A call that was served on its connection's thread.
 pub struct ServedRead {
-    pub(crate) remote: Option<std::net::SocketAddr>,
-    /// The `count` of the response.
-    pub(crate) count: i64,
     pub head: Arc<RequestHead>,
     /// The request message.
     pub question: Bytes,

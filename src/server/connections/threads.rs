@@ -8,6 +8,7 @@
 pub mod io_thread;
 mod reads;
 pub mod shared_node;
+pub(crate) mod slow_reads;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -50,6 +50,7 @@ use crate::config::ServerConfig;
 use crate::connections::reply::{BodyPart, Status};
 use crate::connections::threads::IoThreadPool;
 use crate::connections::threads::shared_node::SharedNode;
+use crate::connections::threads::slow_reads::SlowReads;
 use crate::formats::jwt::JwtProvider;
 use crate::formats::prometheus::MetricsPage;
 use crate::log::{Level, Log, Value};
@@ -216,9 +217,11 @@ impl Core {
             apply: Duration::from_millis(config.warning_apply_ms),
             request: Duration::from_millis(config.warning_request_ms),
         };
+        let logged_from =
+            if log.is_enabled(Level::Debug) { Duration::ZERO } else { timeout.request };
         let (node, disk) = host.into_parts();
         Rc::new(Core {
-            node: Arc::new(SharedNode::new(node)),
+            node: Arc::new(SharedNode::with_slow_reads(node, SlowReads::new(logged_from))),
             disk: RefCell::new(disk),
             outbox: RefCell::default(),
             inbox: RefCell::default(),

@@ -401,9 +401,10 @@ fn time_to_finish_downgrade(every_ms: Option<u64>) -> Option<u64> {
 
 #[test]
 fn own_advertised_version_cannot_raise_the_cluster_version() {
-    let mut world = TestCluster::new(1, |_| {});
-    let leader = world.leader();
-    world.input(leader, Input::PeerVersion { id: leader, version: Some((3, 8)) });
+    let (mut world, leader, others) = three_node_cluster(|_| {});
+    for id in others.into_iter().chain([leader]) {
+        world.input(leader, Input::PeerVersion { id, version: Some((3, 8)) });
+    }
     world.run(10_000);
     let status: pb::StatusResponse =
         world.call(leader, Method::Status, &pb::StatusRequest {}).unwrap();

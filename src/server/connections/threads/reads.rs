@@ -22,6 +22,7 @@ use norn_grpc::RequestHead;
 use norn_node::{Error, ShortRange};
 
 use super::shared_node::SharedNode;
+use super::slow_reads::SlowRead;
 use crate::connections::grpc_head;
 use crate::connections::grpc_timeout::{self, DEADLINE_GRACE};
 use crate::connections::mailbox::BatchSender;
@@ -226,22 +227,25 @@ impl LocalReads {
         read_in: Option<Duration>,
         responses: impl Iterator<Item = (QueuedRead, Result<Bytes, Error>)>,
     ) {
+        let now = Instant::now();
         let answered = responses.map(|(read, response)| {
             let QueuedRead { call, request, received_at: asked_at, .. } = read;
             self.waiting.set(self.waiting.get() - 1);
             let length = response.as_ref().map(Bytes::len).map_err(Error::clone);
-            let count = response.as_deref().map_or(0, range_count);
-            let remote = call.from.remote_address();
-            call.from.respond(call.stream, response);
-            ServedRead {
-                remote,
-                count,
-                head: call.head,
-                question: request,
-                asked_at,
-                read_in,
-                answer: length,
+            let took = now - asked_at;
+            if took >= self.node.slow_reads.threshold {
+                self.node.slow_reads.push(SlowRead {
+                    remote: call.from.remote_address(),
+                    request: request.clone(),
+                    took,
+                    response: response
+                        .as_deref()
+                        .ok()
+                        .map(|bytes| (bytes.len(), range_count(bytes))),
+                });
             }
+            call.from.respond(call.stream, response);
+            ServedRead { head: call.head, question: request, asked_at, read_in, answer: length }
         });
         let answered: Vec<ServedRead> = answered.collect();
         if !answered.is_empty() {

@@ -4,9 +4,11 @@ use std::future::pending;
 use std::hint::spin_loop;
 use std::pin::pin;
 use std::sync::{PoisonError, RwLock, RwLockWriteGuard};
+use std::time::Duration;
 
 use norn_node::Node;
 
+use super::slow_reads::SlowReads;
 use crate::machine::runtime::disk::Reader;
 use crate::machine::runtime::sync::Notify;
 
@@ -21,11 +23,16 @@ pub struct SharedNode {
     node: RwLock<Node<Reader>>,
     /// Wakes tasks that wait for the end of a turn.
     turn_ended: Notify,
+    pub(crate) slow_reads: SlowReads,
 }
 
 impl SharedNode {
     pub fn new(node: Node<Reader>) -> SharedNode {
-        SharedNode { node: RwLock::new(node), turn_ended: Notify::new() }
+        SharedNode::with_slow_reads(node, SlowReads::new(Duration::MAX))
+    }
+
+    pub(crate) fn with_slow_reads(node: Node<Reader>, slow_reads: SlowReads) -> SharedNode {
+        SharedNode { node: RwLock::new(node), turn_ended: Notify::new(), slow_reads }
     }
 
     /// Reads the node from its own thread. That is the only writer, so this never waits.

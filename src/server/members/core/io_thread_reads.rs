@@ -41,16 +41,14 @@ impl ReadService for Core {
         }
         drop(metrics);
         self.turn_metrics.record_io_thread_reads(&calls);
-        for ServedRead { question: request, asked_at, answer: response, remote, count, .. } in calls
-        {
-            let info =
-                RequestInfo::started_at(asked_at, Method::Range, &request).with_remote(remote);
-            let stats = response.as_ref().ok().map(|bytes| ResponseStats {
-                bytes: *bytes,
-                count,
-                succeeded: true,
-            });
-            self.log_request(&info, stats);
+        for read in self.node.slow_reads.take() {
+            let info = RequestInfo::new(Method::Range, &read.request).with_body(&read.request);
+            let stats =
+                read.response.map(|(bytes, count)| ResponseStats { bytes, count, succeeded: true });
+            self.log_request_that_took(read.took, &info.with_remote(read.remote), stats);
+        }
+        for ServedRead { question: request, asked_at, answer: response, .. } in calls {
+            let info = RequestInfo::started_at(asked_at, Method::Range, &request);
             self.turn_metrics.record_completed(info, response.as_ref().err(), &self.disk_metrics);
         }
     }

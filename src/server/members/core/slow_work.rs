@@ -99,7 +99,15 @@ impl Core {
     /// Logs a request to the node if it was slow, or if the log level is debug. `response` is
     /// `None` if it failed.
     pub(super) fn log_request(&self, info: &RequestInfo, response: Option<ResponseStats>) {
-        let took = info.elapsed();
+        self.log_request_that_took(info.elapsed(), info, response);
+    }
+
+    pub(super) fn log_request_that_took(
+        &self,
+        took: Duration,
+        info: &RequestInfo,
+        response: Option<ResponseStats>,
+    ) {
         let Some(level) = self.request_log_level(took) else { return };
         let (method, body) = (info.method(), info.body());
         let route = ROUTES.iter().position(|route| route.3 == Route::Unary(method));
