@@ -186,7 +186,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }}: a certificate in {{ $labels.file }} (--{{ $labels.flag }}) has expired, or expires within a day"
-          description: "New connections fail once it has expired. Replace the file; no restart is needed."
+          description: "New connections that depend on it fail once it has expired. Replace it, or remove it if it is an unused CA. No restart is needed."
 
       - alert: NornTlsReloadFails
         expr: norn_tls_reload_failed > 0
@@ -195,4 +195,4 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} cannot reload {{ $labels.file }} (--{{ $labels.flag }}) or its key"
-          description: "The member uses the previous contents, and would fail to restart. Its log has the reason."
+          description: "With an invalid CRL, the member rejects all connections. For other files it uses the previous contents, and would fail to restart. Its log has the reason."

@@ -326,14 +326,14 @@ async fn run_once(
         log.info("distributed tracing setup enabled", &fields);
     }
     version_limit::start(&core);
-    for (prefix, options, urls) in [
-        ("", &client_tls, [&all_urls, &config.listen_metrics_urls]),
-        ("peer-", &peer_tls, [&config.listen_peer_urls, &config.advertise_peer_urls]),
-    ] {
-        if urls.into_iter().flatten().any(|url| tls::is_tls_url(url)) {
-            core.certificates.borrow_mut().add(prefix, options);
-        }
-    }
+    let has_tls =
+        |urls: [&Vec<String>; 2]| urls.into_iter().flatten().any(|url| tls::is_tls_url(url));
+    let client = has_tls([&all_urls, &config.listen_metrics_urls]).then_some(&client_tls);
+    let peer =
+        has_tls([&config.listen_peer_urls, &config.advertise_peer_urls]).then_some(&peer_tls);
+    let monitoring = core.tls_monitor.start(client, peer);
+    monitoring
+        .map_err(|error| format!("cannot start the thread that reloads TLS files: {error}"))?;
     task::spawn_local(Rc::clone(&core).run());
     task::spawn_local(Rc::clone(&transport).keep_alive());
     task::spawn_local(transport.poll_versions(Rc::clone(&core)));

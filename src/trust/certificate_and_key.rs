@@ -1,11 +1,12 @@
 //! A certificate and its private key, read from files.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rustls::pki_types::CertificateDer;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
-use crate::reloading::Reloading;
+use crate::reloading::{Registry, Reloading};
 use crate::{Certificate, pem, private_key, read};
 
 /// Paths of a certificate and its key. The certificate file may also contain intermediates.
@@ -63,7 +64,9 @@ struct ParsedKeyPair {
 
 impl ReloadingKeyPair {
     pub fn new(pair: &KeyPairPaths) -> ReloadingKeyPair {
-        ReloadingKeyPair { pair: pair.clone(), last: Reloading::new() }
+        static IN_USE: Registry<ParsedKeyPair> = Registry::new(BTreeMap::new());
+        let last = Reloading::new(&IN_USE, vec![pair.cert.clone(), pair.key.clone()]);
+        ReloadingKeyPair { pair: pair.clone(), last }
     }
 
     /// Like [`KeyPairPaths::read`], but returns the last valid pair while the files are invalid.
@@ -94,7 +97,7 @@ impl ReloadingKeyPair {
     }
 
     fn reload(&self) -> Result<ParsedKeyPair, String> {
-        self.last.read(&[&self.pair.cert, &self.pair.key], |files, _| {
+        self.last.read(|files, _| {
             let resolver = self.pair.parse(&files[0], &files[1])?;
             Ok(ParsedKeyPair { resolver, chain: certificates(&files[0])?.into() })
         })

@@ -1,9 +1,12 @@
 //! A trust store that follows its CA file.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::TrustStore;
-use crate::reloading::Reloading;
+use crate::reloading::{Registry, Reloading};
+
+static IN_USE: Registry<Arc<TrustStore>> = Registry::new(BTreeMap::new());
 
 /// Trusted CAs whose file may be replaced at any time.
 #[derive(Debug)]
@@ -28,7 +31,10 @@ impl ReloadingTrustStore {
     pub fn open(path: &str) -> Result<ReloadingTrustStore, String> {
         let store = ReloadingTrustStore(match path {
             "" => Source::System(Arc::new(TrustStore::from_system())),
-            path => Source::File { path: path.to_owned(), store: Reloading::new() },
+            path => Source::File {
+                path: path.to_owned(),
+                store: Reloading::new(&IN_USE, vec![path.to_owned()]),
+            },
         });
         store.read()?;
         Ok(store)
@@ -51,7 +57,7 @@ impl ReloadingTrustStore {
     fn read(&self) -> Result<Arc<TrustStore>, String> {
         match &self.0 {
             Source::System(store) => Ok(Arc::clone(store)),
-            Source::File { path, store } => store.read(&[path], |files, is_reload| {
+            Source::File { path, store } => store.read(|files, is_reload| {
                 let store = TrustStore::from_pem(&files[0], path)?;
                 // A file is empty for a moment while it is overwritten.
                 if is_reload && store.names.is_empty() {

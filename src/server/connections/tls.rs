@@ -9,12 +9,14 @@ mod allowed_names;
 mod auto_tls;
 mod connector;
 mod member_address;
+mod monitor;
 mod options;
 mod plain_or_tls;
 
 pub use acceptor::Acceptor;
 pub use auto_tls::with_self_signed_certificate;
 pub use connector::PeerTlsConnector;
+pub(crate) use monitor::{FileStatus, TlsMonitor};
 pub use options::Options;
 pub(crate) use options::TlsVersions;
 pub use plain_or_tls::MaybeTlsStream;

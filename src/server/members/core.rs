@@ -51,8 +51,10 @@ use crate::connections::reply::{BodyPart, Status};
 use crate::connections::threads::IoThreadPool;
 use crate::connections::threads::shared_node::SharedNode;
 use crate::connections::threads::slow_reads::SlowReads;
+use crate::connections::tls::TlsMonitor;
 use crate::formats::jwt::JwtProvider;
 use crate::formats::prometheus::MetricsPage;
+use crate::log::throttle::LogThrottle;
 use crate::log::{Level, Log, Value};
 use crate::machine::runtime::disk::{Disk, Reader};
 use crate::machine::runtime::sync::{Notify, mpsc, oneshot, watch};
@@ -60,8 +62,8 @@ use crate::machine::runtime::time::Instant;
 use crate::machine::runtime::{self, task, time};
 use crate::members::peer::{LocalMember, Transport};
 use crate::telemetry::metrics::{
-    CertificateMetrics, DiskMetrics, GrpcMetrics, HealthMetrics, MetricSources, MetricsProvider,
-    RequestInfo, TurnMetrics,
+    DiskMetrics, GrpcMetrics, HealthMetrics, MetricSources, MetricsProvider, RequestInfo,
+    TurnMetrics, certificates,
 };
 use crate::telemetry::spans::{self, RequestTracer};
 
@@ -110,8 +112,8 @@ pub struct Core {
     pub(crate) repairs: Repairs,
     /// The value of `--max-cluster-version`, as (major, minor).
     pub(crate) max_cluster_version: Option<(u64, u64)>,
-    /// The certificate files in use, for their metrics.
-    pub(crate) certificates: RefCell<CertificateMetrics>,
+    pub(crate) tls_monitor: TlsMonitor,
+    tls_errors: LogThrottle,
 }
 
 #[derive(Default)]
@@ -245,7 +247,8 @@ impl Core {
             threads: OnceCell::new(),
             repairs: Repairs::default(),
             max_cluster_version: config.max_cluster_version(),
-            certificates: RefCell::default(),
+            tls_monitor: TlsMonitor::default(),
+            tls_errors: LogThrottle::default(),
         })
     }
 
@@ -687,7 +690,19 @@ impl LocalMember for Core {
 
 impl MetricsProvider for Core {
     fn write_more(&self, page: &mut MetricsPage) {
-        self.certificates.borrow().write(page);
+        let files = self.tls_monitor.statuses();
+        certificates::write(page, &files);
+        // An alert on these metrics needs the reason in the log, also without a handshake.
+        for file in &files {
+            if let Some(error) = &file.error
+                && self.tls_errors.count(file.flag, error).is_some()
+            {
+                self.log.warn(
+                    "failed to reload a TLS file",
+                    &[("flag", file.flag.into()), ("error", error.into())],
+                );
+            }
+        }
     }
 
     fn measured<T>(&self, f: impl FnOnce(&MetricSources<'_>) -> T) -> T {

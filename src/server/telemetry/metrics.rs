@@ -8,7 +8,7 @@
 //!   watchers at once.
 //! - Metrics of the proxy and of the store of API version 2 stay at 0, as in etcd's own server.
 
-mod certificates;
+pub(crate) mod certificates;
 pub(crate) mod grpc;
 mod health;
 mod member;
@@ -16,7 +16,6 @@ mod network;
 mod process;
 mod turns;
 
-pub(crate) use certificates::CertificateMetrics;
 pub use grpc::{CLIENT_API_VERSION, GrpcMetrics, StartedCall, StreamFailure};
 pub use health::HealthMetrics;
 pub use network::NetworkMetrics;

@@ -187,8 +187,7 @@ impl Acceptor {
         let ca_error = client_auth.as_ref().and_then(|(trust_store, _)| trust_store.reload_error());
         for error in key_pair.reload_error().into_iter().chain(ca_error) {
             if self.failures.count("", &error).is_some() {
-                let text = "failed to reload a TLS file; its previous contents stay in use";
-                log.warn(text, &[("error", (&error).into())]);
+                log.warn("failed to reload a TLS file", &[("error", (&error).into())]);
             }
         }
     }
