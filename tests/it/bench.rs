@@ -95,7 +95,7 @@ async fn store_with_other_keys_is_left_alone() {
     use norn_tests::req::{all, del, prefix, put};
     let server = Server::start();
     let client = server.client();
-    for key in ["/registry/pods/default/a", "k8s/config", "\u{1}", "m", "z"] {
+    for key in ["/registry/pods/default/a", "k1", "leased-ips/a", "\u{1}", "m", "z"] {
         let revision = crate::revision(&client.put(put(key, "v")).await.unwrap().header);
         for command in ["put", "kube", "fill", "mixed", "grant", "expire", "defrag"] {
             let output = run(&mut nornbench(&server, &[command]), TIMEOUT);
@@ -108,8 +108,28 @@ async fn store_with_other_keys_is_left_alone() {
         run(&mut nornbench(&server, &["read-all"]), TIMEOUT).ok();
         client.delete(del(key)).await.unwrap();
     }
+    json_report(&server, &["put"]);
     client.put(put("/registry/pods/default/a", "v")).await.unwrap();
+    assert!(!run(&mut nornbench(&server, &["put"]), TIMEOUT).status.success());
     json_report(&server, &["kube", "--disposable"]);
     json_report(&server, &["kube", "--nodes=20", "--disposable"]);
     assert_eq!(client.range(prefix("/registry/")).await.unwrap().count, 1);
+}
+
+#[test]
+fn started_servers_do_not_inherit_the_variables_of_a_real_member() {
+    let dir = tempfile::tempdir().unwrap();
+    let wal = dir.path().join("wal");
+    let mut command = Command::new(nornbench_path());
+    command.args([
+        "beside",
+        "--only=scrub",
+        "--rounds=1",
+        "--keys=100",
+        "--duration=1s",
+        "--warmup=100ms",
+        "--norn",
+    ]);
+    run(command.arg(norn_tests::command::server_path()).env("ETCD_WAL_DIR", &wal), TIMEOUT).ok();
+    assert!(!wal.exists());
 }

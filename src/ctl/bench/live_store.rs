@@ -5,11 +5,14 @@ use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
 
 use crate::options::Options;
-use crate::requests::RANGE;
+use crate::requests::{PUT, RANGE, encode_put};
 use crate::shared::RunState;
 use crate::unary::call;
 use crate::wire::GrpcConnection;
 
+/// Marks a store that was empty when a benchmark first used it. Names alone cannot tell real keys
+/// from those of a workload.
+const MARKER: &[u8] = b"/nornbench/disposable";
 /// The key ranges that the workloads write, in order.
 const OWN_RANGES: [(&[u8], &[u8]); 4] = [
     (b"/nornbench/", b"/nornbench0"),
@@ -23,7 +26,7 @@ pub fn is_read_only(command: &str) -> bool {
     matches!(command, "range" | "list" | "stream" | "read-all" | "snapshot")
 }
 
-/// Returns a key that no workload writes, from any of the endpoints, with that endpoint.
+/// Returns a key that is not from a benchmark, with its endpoint. Marks empty stores.
 pub async fn find_foreign_key(options: &Options) -> Result<Option<(String, Vec<u8>)>, String> {
     let shared = RunState::new(options);
     for (index, endpoint) in options.endpoints.iter().enumerate() {
@@ -37,6 +40,19 @@ pub async fn find_foreign_key(options: &Options) -> Result<Option<(String, Vec<u
 }
 
 async fn find_at(wire: &mut GrpcConnection) -> Result<Option<Vec<u8>>, String> {
+    if first_key(wire, MARKER, b"").await?.is_none() {
+        let key = first_key(wire, b"\0", b"\0").await?;
+        if key.is_none() {
+            let mut message = Vec::new();
+            encode_put(&mut message, MARKER, b"");
+            let response = call(wire, PUT, &message).await.map_err(|error| error.to_string())?;
+            response.map_err(|failure| failure.message)?;
+        }
+        // Another benchmark may have marked the store meanwhile.
+        if key.as_deref() != Some(MARKER) {
+            return Ok(key);
+        }
+    }
     let mut from: &[u8] = b"\0";
     for (start, end) in OWN_RANGES {
         if let Some(key) = first_key(wire, from, start).await? {
@@ -44,17 +60,7 @@ async fn find_at(wire: &mut GrpcConnection) -> Result<Option<Vec<u8>>, String> {
         }
         from = end;
     }
-    if let Some(key) = first_key(wire, from, b"\0").await? {
-        return Ok(Some(key));
-    }
-    // Real keys such as `k8s/config` sort among the numbered ones. Each digit is sampled.
-    for digit in b'0'..=b'9' {
-        let key = first_key(wire, &[b'k', digit], &[b'k', digit + 1]).await?;
-        if let Some(key) = key.filter(|key| !key[1..].iter().all(u8::is_ascii_digit)) {
-            return Ok(Some(key));
-        }
-    }
-    Ok(None)
+    first_key(wire, from, b"\0").await
 }
 
 async fn first_key(

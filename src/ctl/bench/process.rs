@@ -174,7 +174,14 @@ impl LocalCluster {
         let mut started = 0;
         for member in stopped {
             started += 1;
-            let mut child = Command::new(&self.binary)
+            let mut command = Command::new(&self.binary);
+            // The variables of a real member, such as ETCD_WAL_DIR, would lead to its data.
+            for (name, _) in std::env::vars_os() {
+                if name.as_encoded_bytes().starts_with(b"ETCD_") {
+                    command.env_remove(name);
+                }
+            }
+            let mut child = command
                 .args(["--name", &member.name, "--data-dir"])
                 .arg(self.dir.join(&member.name))
                 .args(["--initial-cluster-state", if is_new { "new" } else { "existing" }])
