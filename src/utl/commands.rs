@@ -128,7 +128,17 @@ fn export(line: &CommandLine) -> CommandResult {
     if target.is_some_and(|target| !(migrate::OLDEST..=migrate::NEWEST).contains(&target)) {
         return bad_args("--target-version must be 3.5, 3.6 or 3.7");
     }
-    let exported = export::export_for(data_dir(from)?, &to, lock_timeout(line), target);
+    let wal_dir =
+        Some(line.text("source-wal-dir")).filter(|dir| !dir.is_empty()).map(PathBuf::from);
+    let from = DataDirPaths { wal_dir, ..data_dir(from)? };
+    let member = from.data_dir.join("member");
+    if from.wal_dir.is_none() && member.is_dir() && !member.join("wal").exists() {
+        return failed(format!(
+            "{} has no member/wal. If the member runs with --wal-dir, pass that directory as --source-wal-dir; if its WAL is lost, use `nornutl salvage`",
+            from.data_dir.display()
+        ));
+    }
+    let exported = export::export_for(from, &to, lock_timeout(line), target);
     let exported = exported.map_err(command_error)?;
     ownership::log_ownership(&to);
     println!(

@@ -51,6 +51,7 @@ pub static COMMANDS: &[CommandSpec] = &[
         "Converts a Norn data directory into one that etcd can start on",
         &[
             DATA_DIR,
+            flag("source-wal-dir", Text, "", "the member's --wal-dir, if it has one"),
             flag("to", Text, "", "the new data directory"),
             flag("wal-dir", Text, "", "directory for its write-ahead log, if not under --to"),
             flag(

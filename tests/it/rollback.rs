@@ -177,3 +177,24 @@ async fn backup_of_norn_reaches_every_etcd() {
         assert_keys(&cluster, 1).await;
     }
 }
+
+#[tokio::test]
+async fn member_with_a_wal_dir_is_exported() {
+    let Some(etcd) = etcd("3.5") else { return };
+    let dir = tempfile::tempdir().unwrap();
+    let [old, new] = ["old", "new"].map(|name| dir.path().join(name).display().to_string());
+    let mut cluster =
+        Cluster::start_with(1, &ServerSetup::single_member().flag(format!("--wal-dir={old}")));
+    write(&cluster, "norn").await;
+    let server = &mut cluster.servers[0];
+    server.kill();
+    assert!(export(server, &[]).stderr.contains("--source-wal-dir"));
+    switch_to_etcd(
+        server,
+        &etcd,
+        &["--target-version=3.5", "--source-wal-dir", &old, "--wal-dir", &new],
+    );
+    server.setup.flags.push(format!("--wal-dir={new}"));
+    crate::tls::start_all(&mut cluster);
+    assert_keys(&cluster, 1).await;
+}
