@@ -202,12 +202,6 @@ impl ServerConfig {
                 ));
             }
         }
-        // etcd's sample configuration file has `proxy`, and etcd accepts it there.
-        if values.text("discovery-fallback") == "proxy" && !values.is_file {
-            return Err("v2 proxy is deprecated, and --discovery-fallback can't be configured as \
-                 \"proxy\""
-                .into());
-        }
         for url in &listen_client_http_urls {
             if listen_client_urls.contains(url) {
                 return Err(format!(
@@ -370,6 +364,11 @@ impl ServerConfig {
         if values.is_set("max-snapshots") {
             warn("--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8.");
         }
+        if values.text("discovery-fallback") == "proxy" {
+            warn(
+                "--discovery-fallback=proxy is deprecated and has no effect: the v2 proxy is gone",
+            );
+        }
         if values.is_set("v2-deprecation") {
             warn(
                 "--v2-deprecation is deprecated and scheduled for removal in v3.8. The default \
@@ -471,7 +470,7 @@ fn check_times(values: &FlagValues) -> Result<(u64, u32), String> {
 
 fn auto_compaction(values: &FlagValues) -> Result<AutoCompaction, String> {
     let text = values.text("auto-compaction-retention");
-    let is_periodic = values.text("auto-compaction-mode") == "periodic";
+    let is_periodic = matches!(values.text("auto-compaction-mode"), "periodic" | "");
     let number: Option<u64> = text.parse().ok();
     let ns = match number {
         Some(n) => n.cast_signed(),

@@ -66,7 +66,14 @@ fn errors_name_the_flag_that_was_given() {
 fn v2_flags_are_accepted_only_if_they_turn_v2_off() {
     let off = ["--enable-v2=false", "--proxy", "off", "--proxy-dial-timeout=1", "--discovery="];
     assert!(config(&off, &[]).is_ok());
-    assert!(config(&["--v2-deprecation=not-yet"], &[]).is_ok());
+    for flag in [
+        "--v2-deprecation=not-yet",
+        "--discovery-fallback=proxy",
+        "--discovery-proxy=http://a:1",
+        "--auto-compaction-mode=",
+    ] {
+        assert!(config(&[flag], &[]).is_ok(), "{flag}");
+    }
     for flag in ["--enable-v2", "--proxy=on", "--discovery=https://example.com/token"] {
         assert!(config(&[flag], &[]).is_err(), "{flag}");
     }

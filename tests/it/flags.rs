@@ -82,7 +82,7 @@ const FLAGS: &[(&str, FlagEvidence)] = &[
     ("discovery-cacert", AtStart("a.pem", "discovery-cacert", || json!("a.pem"))),
     ("discovery-user", In("discovery.rs")),
     ("discovery-password", In("discovery.rs")),
-    ("discovery-fallback", In("flags.rs")),
+    ("discovery-fallback", InLog("proxy", "--discovery-fallback=proxy is deprecated")),
     ("discovery-srv", In("discovery.rs")),
     ("discovery-srv-name", In("discovery.rs")),
     ("strict-reconfig-check", In("flags.rs")),
@@ -261,7 +261,7 @@ fn invalid_flag_values_are_rejected() {
         ("--tls-max-version=x", "unexpected TLS version"),
         ("--logger=other", "unknown logger option"),
         ("--auto-compaction-mode=often", "invalid value"),
-        ("--discovery-fallback=proxy", "v2 proxy is deprecated"),
+        ("--max-cluster-version=3.5.21", "must be 3.5, 3.6 or 3.7"),
     ]
     .into();
     for (flag, text) in cases {

@@ -286,7 +286,7 @@ fn check(flag: &Flag, text: &str) -> Result<(), ConfigFileError> {
         FlagKind::Enum(allowed)
             if !allowed.contains(&text) && flag.name == "max-cluster-version" =>
         {
-            Err(format!("invalid value {text:?}"))
+            Err(format!("invalid value {text:?}: must be 3.5, 3.6 or 3.7"))
         }
         FlagKind::Enum(allowed)
             if !allowed.contains(&text) && flag.name == "initial-cluster-state" =>

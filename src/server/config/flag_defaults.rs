@@ -288,7 +288,7 @@ pub const FLAGS: &[Flag] = &[
     ),
     flag(
         "auto-compaction-mode",
-        FlagKind::Enum(&["periodic", "revision"]),
+        FlagKind::Enum(&["", "periodic", "revision"]),
         "periodic",
         "Unit of --auto-compaction-retention: `periodic` for time, `revision` for revisions.",
     ),

@@ -321,6 +321,9 @@ fn check(flag: &Flag, value: &str) -> Result<(), String> {
         FlagKind::Int => parse_int(value).map(drop).ok_or_else(parse_error),
         FlagKind::Duration => parse_duration_ns(value).map(drop).ok_or_else(parse_error),
         FlagKind::Enum(allowed) if allowed.contains(&value) => Ok(()),
+        FlagKind::Enum(_) if flag.name == "max-cluster-version" => {
+            Err("must be 3.5, 3.6 or 3.7".into())
+        }
         FlagKind::Enum(_) => Err(format!("invalid value \"{value}\"")),
         FlagKind::Urls | FlagKind::Origins if value.is_empty() => Ok(()),
         FlagKind::Urls => split_urls(value).iter().try_for_each(|url| url::check(url)),

@@ -35,10 +35,10 @@ const GATED: &[(&str, &str)] = &[
 ];
 
 /// Flags of the v2 API, each with the value that turns its feature off. `None`: the flag only tunes
-/// the v2 proxy, so any value is harmless.
+/// such a feature, so any value is harmless.
 const V2_FLAGS: &[(&str, FlagKind, Option<&str>)] = &[
     ("discovery", FlagKind::Text, Some("")),
-    ("discovery-proxy", FlagKind::Text, Some("")),
+    ("discovery-proxy", FlagKind::Text, None),
     ("enable-v2", FlagKind::Bool, Some("false")),
     ("experimental-enable-v2v3", FlagKind::Text, Some("")),
     ("proxy", FlagKind::Text, Some("off")),
