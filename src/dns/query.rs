@@ -9,9 +9,6 @@ use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE};
 
 use crate::resolv_conf::ResolvConf;
 
-/// Timeout of one query. As in the C library, each server is tried twice.
-const TIMEOUT: Duration = Duration::from_secs(5);
-const ROUNDS: usize = 2;
 /// Maximum size of a UDP response.
 const DATAGRAM_BYTES: usize = 4096;
 
@@ -38,7 +35,7 @@ pub fn lookup(name: &str) -> Result<Vec<Target>, String> {
 fn search(conf: &ResolvConf, name: &str) -> Result<Vec<Target>, String> {
     let mut failure = String::new();
     for candidate in conf.candidates(name) {
-        match query(&conf.servers, &candidate) {
+        match query(conf, &candidate) {
             Ok(targets) => return Ok(targets),
             // The error is about the name that the user gave.
             Err(error) if candidate == name.trim_end_matches('.') => failure = error,
@@ -48,11 +45,11 @@ fn search(conf: &ResolvConf, name: &str) -> Result<Vec<Target>, String> {
     Err(failure)
 }
 
-fn query(servers: &[SocketAddr], name: &str) -> Result<Vec<Target>, String> {
+fn query(conf: &ResolvConf, name: &str) -> Result<Vec<Target>, String> {
     let failed = |server: SocketAddr, reason: &str| format!("lookup {name} on {server}: {reason}");
     let mut last = format!("lookup {name}: no DNS server");
-    for &server in (0..ROUNDS).flat_map(|_| servers) {
-        match query_server(server, name) {
+    for &server in (0..conf.attempts).flat_map(|_| &conf.servers) {
+        match query_server(server, name, conf.timeout) {
             Ok(Some(targets)) if !targets.is_empty() => return Ok(targets),
             // A negative response is final.
             Ok(Some(_)) => return Err(failed(server, "no such host")),
@@ -67,7 +64,11 @@ fn query(servers: &[SocketAddr], name: &str) -> Result<Vec<Target>, String> {
 }
 
 /// Queries one server. `None` if it responds with a server error.
-fn query_server(server: SocketAddr, name: &str) -> io::Result<Option<Vec<Target>>> {
+fn query_server(
+    server: SocketAddr,
+    name: &str,
+    timeout: Duration,
+) -> io::Result<Option<Vec<Target>>> {
     let invalid = |error: simple_dns::SimpleDnsError| {
         io::Error::new(io::ErrorKind::InvalidInput, error.to_string())
     };
@@ -78,23 +79,28 @@ fn query_server(server: SocketAddr, name: &str) -> io::Result<Option<Vec<Target>
     let owned = Name::new(name).map_err(invalid)?;
     question.questions.push(Question::new(owned, TYPE::SRV.into(), CLASS::IN.into(), false));
     let question = question.build_bytes_vec().map_err(invalid)?;
-    let bytes = exchange_udp(server, &question, id)?;
+    let bytes = exchange_udp(server, &question, id, timeout)?;
     let response = Packet::parse(&bytes).map_err(invalid)?;
     if !response.has_flags(PacketFlag::TRUNCATION) {
         return Ok(srv_targets(&response));
     }
-    let bytes = exchange_tcp(server, &question)?;
+    let bytes = exchange_tcp(server, &question, timeout)?;
     Ok(srv_targets(&Packet::parse(&bytes).map_err(invalid)?))
 }
 
-fn exchange_udp(server: SocketAddr, question: &[u8], id: u16) -> io::Result<Vec<u8>> {
+fn exchange_udp(
+    server: SocketAddr,
+    question: &[u8],
+    id: u16,
+    timeout: Duration,
+) -> io::Result<Vec<u8>> {
     let socket = UdpSocket::bind(match server {
         SocketAddr::V4(_) => "0.0.0.0:0",
         SocketAddr::V6(_) => "[::]:0",
     })?;
     socket.connect(server)?;
     socket.send(question)?;
-    let deadline = Instant::now() + TIMEOUT;
+    let deadline = Instant::now() + timeout;
     let mut bytes = vec![0; DATAGRAM_BYTES];
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
@@ -108,9 +114,9 @@ fn exchange_udp(server: SocketAddr, question: &[u8], id: u16) -> io::Result<Vec<
     }
 }
 
-fn exchange_tcp(server: SocketAddr, question: &[u8]) -> io::Result<Vec<u8>> {
-    let mut socket = TcpStream::connect_timeout(&server, TIMEOUT)?;
-    socket.set_read_timeout(Some(TIMEOUT))?;
+fn exchange_tcp(server: SocketAddr, question: &[u8], timeout: Duration) -> io::Result<Vec<u8>> {
+    let mut socket = TcpStream::connect_timeout(&server, timeout)?;
+    socket.set_read_timeout(Some(timeout))?;
     let length = u16::try_from(question.len()).expect("a name is short");
     socket.write_all(&[&length.to_be_bytes()[..], question].concat())?;
     let mut length = [0; 2];

@@ -1,6 +1,7 @@
 //! The resolver's configuration: the DNS servers to query, and the search list.
 
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 /// Environment variable that overrides the system's servers, as `address:port`. `resolv.conf`
 /// cannot specify a port.
@@ -8,15 +9,20 @@ const SERVER_ENV_VAR: &str = "NORN_DNS_SERVER";
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 const HOSTNAME: &str = "/proc/sys/kernel/hostname";
 const PORT: u16 = 53;
-/// Maximum number of servers, and maximum of the option `ndots`, as in the C library.
+/// Maximum number of servers, and maximums of the options, as in the C library.
 const SERVERS_MAX: usize = 3;
 const NDOTS_MAX: usize = 15;
+const TIMEOUT_S_MAX: usize = 30;
+const ATTEMPTS_MAX: usize = 5;
 /// Maximum length of a domain name, without the final dot.
 const NAME_BYTES_MAX: usize = 253;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct ResolvConf {
     pub(crate) servers: Vec<SocketAddr>,
+    /// Timeout of one query, and how often each server is tried.
+    pub(crate) timeout: Duration,
+    pub(crate) attempts: usize,
     search: Vec<String>,
     /// A name with at least this many dots is tried as it is before the search list.
     ndots: usize,
@@ -38,6 +44,7 @@ impl ResolvConf {
     pub(crate) fn parse(text: &str, hostname: &str) -> ResolvConf {
         let own_domain = hostname.split_once('.').map(|(_, domain)| domain);
         let (mut servers, mut search, mut ndots) = (Vec::new(), Vec::from_iter(own_domain), 1);
+        let (mut timeout_s, mut attempts) = (5, 2);
         for line in text.lines() {
             let mut words =
                 line.split_whitespace().take_while(|word| !word.starts_with(['#', ';']));
@@ -49,8 +56,14 @@ impl ResolvConf {
                 Some("domain") => search = words.take(1).collect(),
                 Some("search") => search = words.collect(),
                 Some("options") => {
-                    let given = words.filter_map(|word| word.strip_prefix("ndots:")?.parse().ok());
-                    ndots = given.last().unwrap_or(ndots).min(NDOTS_MAX);
+                    for (name, value) in words.filter_map(|word| word.split_once(':')) {
+                        match (name, value.parse::<usize>()) {
+                            ("ndots", Ok(value)) => ndots = value.min(NDOTS_MAX),
+                            ("timeout", Ok(value)) => timeout_s = value.clamp(1, TIMEOUT_S_MAX),
+                            ("attempts", Ok(value)) => attempts = value.clamp(1, ATTEMPTS_MAX),
+                            _ => {}
+                        }
+                    }
                 }
                 _ => {}
             }
@@ -61,7 +74,13 @@ impl ResolvConf {
         }
         let search = search.into_iter().map(|domain| domain.trim_end_matches('.'));
         let search = search.filter(|domain| !domain.is_empty()).map(str::to_owned).collect();
-        ResolvConf { servers, search, ndots }
+        ResolvConf {
+            servers,
+            timeout: Duration::from_secs(timeout_s as u64),
+            attempts,
+            search,
+            ndots,
+        }
     }
 
     /// The absolute names to query for `name`, in order.
@@ -88,6 +107,12 @@ mod tests {
         let servers: Vec<SocketAddr> =
             ["10.0.0.1:53", "[::1]:53"].iter().map(|server| server.parse().unwrap()).collect();
         assert_eq!(ResolvConf::parse(text, "").servers, servers);
+    }
+
+    #[test]
+    fn parses_timeout_and_attempts() {
+        let conf = ResolvConf::parse("options timeout:1 attempts:99\n", "");
+        assert_eq!((conf.timeout, conf.attempts), (Duration::from_secs(1), ATTEMPTS_MAX));
     }
 
     #[test]
