@@ -184,6 +184,7 @@ async fn operation_spans(setup: ServerSetup) -> BTreeSet<String> {
     client.range(prefix("k")).await.unwrap();
     assert!(client.range_stream(prefix("k")).await.1.is_none());
     client.txn(txn(vec![], vec![op_put(put("t", "v"))], vec![op_get(get("t"))])).await.unwrap();
+    client.txn(txn(vec![], vec![op_get(get("t"))], vec![])).await.unwrap();
     client.delete(del_prefix("t")).await.unwrap();
     client.compact(2).await.unwrap();
     client.lease_grant(7, 60).await.unwrap();
@@ -205,7 +206,7 @@ async fn operation_spans(setup: ServerSetup) -> BTreeSet<String> {
                     Some(format!("{} in {}: {:?}", span.name, parent.name, span.attributes))
                 })
                 .collect();
-        if described.len() > OPERATIONS.len() {
+        if described.len() == OPERATIONS.len() + 2 {
             return described;
         }
         let export = tokio::time::timeout(TIMEOUT, exports.recv()).await;

@@ -222,11 +222,12 @@ impl RequestTracer {
                 "call",
                 span.name = format!("{service}/{method}"),
                 span.is_server = true,
-                span.has_failed = code != 0,
+                span.has_failed = is_server_error(code),
                 rpc.system = "grpc",
                 rpc.service = service,
                 rpc.method = method,
-                rpc.grpc.status_code = code
+                rpc.grpc.status_code = code,
+                rpc.response.status_code = CODE_NAMES.get(usize::from(code)).copied()
             );
         });
     }
@@ -248,6 +249,37 @@ impl RequestTracer {
     pub async fn close(&self) {
         self.export.flush().await;
     }
+}
+
+/// gRPC's names of its status codes.
+const CODE_NAMES: [&str; 17] = [
+    "OK",
+    "CANCELLED",
+    "UNKNOWN",
+    "INVALID_ARGUMENT",
+    "DEADLINE_EXCEEDED",
+    "NOT_FOUND",
+    "ALREADY_EXISTS",
+    "PERMISSION_DENIED",
+    "RESOURCE_EXHAUSTED",
+    "FAILED_PRECONDITION",
+    "ABORTED",
+    "OUT_OF_RANGE",
+    "UNIMPLEMENTED",
+    "INTERNAL",
+    "UNAVAILABLE",
+    "DATA_LOSS",
+    "UNAUTHENTICATED",
+];
+
+/// Whether OpenTelemetry's conventions count this status as an error of the server.
+fn is_server_error(code: u8) -> bool {
+    use norn_node::Code::{
+        DataLoss, DeadlineExceeded, Internal, Unavailable, Unimplemented, Unknown,
+    };
+    [Unknown, DeadlineExceeded, Unimplemented, Internal, Unavailable, DataLoss]
+        .map(|code| code as u8)
+        .contains(&code)
 }
 
 #[cfg(test)]

@@ -79,7 +79,13 @@ fn describe_operation(request: &Request) -> String {
             }
             for (name, branch) in [("success", &txn.success), ("failure", &txn.failure)] {
                 for request in branch.iter().filter_map(|op| op.request.as_ref()) {
-                    field(name, format!("<{}>", describe_operation(request)));
+                    let kind = match request {
+                        Request::RequestRange(_) => "request_range",
+                        Request::RequestPut(_) => "request_put",
+                        Request::RequestDeleteRange(_) => "request_delete_range",
+                        Request::RequestTxn(_) => "request_txn",
+                    };
+                    field(name, format!("<{kind}:<{}>>", describe_operation(request)));
                 }
             }
         }
@@ -104,7 +110,7 @@ mod tests {
         };
         assert_eq!(
             describe_request(Method::Txn, &txn.encode_to_vec().into()),
-            r#"compare:<key:"c"> success:<key:"a\n" value_size:6>"#
+            r#"compare:<key:"c"> success:<request_put:<key:"a\n" value_size:6>>"#
         );
         let long = pb::RangeRequest { key: vec![b'k'; 5_000].into(), ..Default::default() };
         assert!(describe_request(Method::Range, &long.encode_to_vec().into()).len() < 1_010);

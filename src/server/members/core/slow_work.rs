@@ -111,10 +111,12 @@ impl Core {
         let Some(level) = self.request_log_level(took) else { return };
         let (method, body) = (info.method(), info.body());
         let route = ROUTES.iter().position(|route| route.3 == Route::Unary(method));
+        // Other methods are steps of an RPC that has its own line.
+        let Some(route) = route else { return };
         let stats = RequestStats {
             took,
             remote: info.remote(),
-            name: route.map_or_else(|| format!("{method:?}"), method_path),
+            name: method_path(route),
             request_count: count_operations(method, body, response.is_some_and(|r| r.succeeded)),
             request_bytes: info.bytes(),
             content: describe_request(method, body),

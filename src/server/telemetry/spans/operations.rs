@@ -108,11 +108,11 @@ pub(super) fn emit_operation(
 fn emit_txn(at: SpanPosition, txn: &pb::TxnRequest) {
     let (key, kind, lease): (&[u8], _, _) =
         match txn.success.first().and_then(|op| op.request.as_ref()) {
-            Some(Request::RequestRange(r)) => (&r.key, "range", 0),
+            Some(Request::RequestRange(r)) => (&r.key, "range", -1),
             Some(Request::RequestPut(r)) => (&r.key, "put", r.lease),
-            Some(Request::RequestDeleteRange(r)) => (&r.key, "delete_range", 0),
-            Some(Request::RequestTxn(_)) => (&[], "txn", 0),
-            None => (&[], "", 0),
+            Some(Request::RequestDeleteRange(r)) => (&r.key, "delete_range", -1),
+            Some(Request::RequestTxn(_)) => (&[], "txn", -1),
+            None => (&[], "", -1),
         };
     let mut operations = txn.success.iter().chain(&txn.failure);
     emit!(
