@@ -9,6 +9,7 @@ use std::time::Duration;
 use norn_trust::{Certificate, ReloadingKeyPair, ReloadingTrustStore, RevocationList};
 
 use super::Options;
+use crate::machine::runtime;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -73,12 +74,7 @@ impl TlsMonitor {
             Some(())
         };
         poll();
-        let run = move || {
-            while poll().is_some() {
-                std::thread::sleep(POLL_INTERVAL);
-            }
-        };
-        std::thread::Builder::new().name("norn-tls-files".to_owned()).spawn(run).map(drop)
+        runtime::poll_in_background("norn-tls-files", POLL_INTERVAL, move || poll().is_some())
     }
 
     pub(crate) fn statuses(&self) -> Vec<FileStatus> {

@@ -124,6 +124,20 @@ pub fn secure_random() -> [u8; 16] {
     rand::random()
 }
 
+/// Calls `poll` at this interval until it returns false. It has its own thread, so it may block.
+pub(crate) fn poll_in_background(
+    name: &str,
+    interval: std::time::Duration,
+    mut poll: impl FnMut() -> bool + Send + 'static,
+) -> std::io::Result<()> {
+    let run = move || {
+        while poll() {
+            std::thread::sleep(interval);
+        }
+    };
+    std::thread::Builder::new().name(name.to_owned()).spawn(run).map(drop)
+}
+
 /// Runs a long computation on a blocking thread.
 pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     // Two at a time, because this thread and the one that writes the log need cores, too.

@@ -336,6 +336,20 @@ pub async fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
     work()
 }
 
+/// Calls `poll` at this interval until it returns false, in a task instead of a thread.
+pub(crate) fn poll_in_background(
+    _: &str,
+    interval: Duration,
+    mut poll: impl FnMut() -> bool + 'static,
+) -> std::io::Result<()> {
+    task::spawn_local(async move {
+        while poll() {
+            time::sleep(interval).await;
+        }
+    });
+    Ok(())
+}
+
 pub async fn run_on_helper<T>(work: impl Future<Output = T>) -> T {
     work.await
 }
