@@ -10,6 +10,8 @@ use bytes::{Buf as _, Bytes};
 const COPIED_MAX: usize = 4 << 10;
 /// Capacity that an idle connection keeps.
 const IDLE_CAPACITY: usize = 1 << 10;
+/// Written bytes from which they are removed, although unwritten ones follow.
+const WRITTEN_BYTES_MAX: usize = 64 << 10;
 
 /// A send buffer that coalesces small chunks and keeps large ones without copying.
 #[derive(Debug, Default)]
@@ -79,6 +81,9 @@ impl Output {
             self.written = 0;
             self.tail.clear();
             self.tail.shrink_to(IDLE_CAPACITY);
+        } else if self.written >= WRITTEN_BYTES_MAX.max(self.tail.len() / 2) {
+            // On a slow link the buffer is never empty. This moves fewer bytes than were written.
+            self.tail.drain(..std::mem::take(&mut self.written));
         }
     }
 }
@@ -95,6 +100,17 @@ mod tests {
         let written: Vec<u8> = all.take(step).collect();
         output.advance(written.len());
         written
+    }
+
+    #[test]
+    fn buffer_that_is_never_empty_does_not_grow() {
+        let mut output = Output::default();
+        output.push(vec![0; 1_000].into());
+        for round in 0..1_000_usize {
+            output.push(vec![(round + 1) as u8; 1_000].into());
+            assert_eq!(write(&mut output, 1_000), [round as u8; 1_000]);
+            assert!(output.tail.len() <= 2 * WRITTEN_BYTES_MAX);
+        }
     }
 
     #[test]
