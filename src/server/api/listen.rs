@@ -174,8 +174,12 @@ async fn serve_connection(
     permit: Permit,
 ) {
     let serves = context.serves;
+    // Metrics listeners have few permits, and a probe that gets none restarts the member.
+    let is_scarce = serves == ListenerKind::Metrics && permit.is_scarce();
     let is_plain = context.takes_plain_text
-        && !time::timeout(HEADER_TIMEOUT, stream.begins_with_tls()).await.unwrap_or(false);
+        && !time::timeout(header_timeout(serves, is_scarce), stream.begins_with_tls())
+            .await
+            .unwrap_or(false);
     let (stream, tls_peer) = match &context.tls {
         None => (MaybeTlsStream::plain(stream), None),
         Some(_) if is_plain => (MaybeTlsStream::plain(stream), None),
@@ -215,7 +219,14 @@ async fn serve_connection(
         drop(stream);
         Box::pin(http2::serve(core, flush.into_parts(), tls_peer, serves, &config, stop)).await;
     } else {
-        let served = Box::pin(serve_http1(core, config, stream, (remote, tls_peer), serves, stop));
+        let served = Box::pin(serve_http1(
+            core,
+            config,
+            stream,
+            (remote, tls_peer),
+            (serves, is_scarce),
+            stop,
+        ));
         flush.run_with_flush(served).await;
     }
     if is_secure {
@@ -224,12 +235,16 @@ async fn serve_connection(
     permit.wait_for_batch_slot().await;
 }
 
+fn header_timeout(serves: ListenerKind, is_scarce: bool) -> Duration {
+    if serves == ListenerKind::Peers || is_scarce { MEMBER_HEADER_TIMEOUT } else { HEADER_TIMEOUT }
+}
+
 async fn serve_http1(
     core: Rc<Core>,
     config: Rc<ServerConfig>,
     stream: WriteBuffer<MaybeTlsStream>,
     (remote, tls_peer): (Option<RemoteAddress>, Option<TlsPeerIdentity>),
-    serves: ListenerKind,
+    (serves, is_scarce): (ListenerKind, bool),
     mut stop: watch::Receiver<bool>,
 ) {
     // The WebSocket call that the connection becomes when HTTP has ended.
@@ -255,9 +270,8 @@ async fn serve_http1(
         })
     });
     let mut builder = http1::Builder::new();
-    let timeout =
-        if serves == ListenerKind::Peers { MEMBER_HEADER_TIMEOUT } else { HEADER_TIMEOUT };
-    builder.timer(HyperTimer::new()).header_read_timeout(timeout);
+    builder.timer(HyperTimer::new()).header_read_timeout(header_timeout(serves, is_scarce));
+    builder.keep_alive(!is_scarce);
     // Go writes header names in title case, and scripts look for them so.
     builder.title_case_headers(true);
     let mut served = builder.serve_connection(TokioIo::new(stream), service);

@@ -25,6 +25,7 @@ const RATE_INTERVAL: Duration = Duration::from_millis(1);
 
 #[derive(Debug)]
 pub struct ConnectionLimiter {
+    capacity: usize,
     free: Cell<usize>,
     freed: Notify,
     batch: Semaphore,
@@ -65,6 +66,7 @@ impl RateLimiter {
 impl ConnectionLimiter {
     pub fn new(count: usize) -> Rc<ConnectionLimiter> {
         Rc::new(ConnectionLimiter {
+            capacity: count,
             free: Cell::new(count),
             freed: Notify::new(),
             batch: Semaphore::new(ACCEPT_BATCH_MAX),
@@ -88,6 +90,11 @@ impl ConnectionLimiter {
 pub struct Permit(Rc<ConnectionLimiter>);
 
 impl Permit {
+    /// Whether more than half of the limiter's permits are in use.
+    pub(super) fn is_scarce(&self) -> bool {
+        self.0.free.get() < self.0.capacity / 2
+    }
+
     /// Waits until this connection may open or close.
     pub async fn wait_for_batch_slot(&self) {
         // `acquire` fails only when the semaphore is closed, and this one never is.
