@@ -3,6 +3,7 @@
 pub mod alarm;
 pub mod auth;
 pub mod check;
+mod du;
 pub mod endpoint;
 pub mod kv;
 pub mod lease;
@@ -33,6 +34,7 @@ pub async fn run(context: Context) -> CommandResult {
         ["get"] => kv::get(c).await,
         ["put"] => kv::put(c).await,
         ["del"] => kv::del(c).await,
+        ["du"] => du::du(c).await,
         ["compaction"] => kv::compaction(c).await,
         ["txn"] => txn::txn(c).await,
         ["watch"] => watch::watch(c).await,

@@ -327,6 +327,18 @@ pub static COMMANDS: &[CommandSpec] = &[
     top_level(
         CLUSTER,
         leaf_command(
+            "du",
+            "[prefix]",
+            "Shows the number of keys and their size, by prefix",
+            &[
+                flag("depth", Int, "1", "number of path segments below the prefix to group by"),
+                flag("limit", Int, "20", "number of prefixes to show, largest first"),
+            ],
+        ),
+    ),
+    top_level(
+        CLUSTER,
+        leaf_command(
             "scrub",
             "",
             "Verifies the files of the members at the given endpoints, and repairs them",

@@ -9,10 +9,11 @@ use norn_ctl::print::Printer;
 use norn_go as go;
 
 /// Commands whose arguments are keys and values, and so may be any bytes.
-const BINARY_ARG_COMMANDS: [&[&str]; 8] = [
+const BINARY_ARG_COMMANDS: [&[&str]; 9] = [
     &["get"],
     &["put"],
     &["del"],
+    &["du"],
     &["watch"],
     &["lock"],
     &["elect"],
