@@ -2,11 +2,13 @@
 
 mod file;
 mod lines;
+mod queue;
+mod sampler;
 pub(crate) mod throttle;
 
 use std::fmt;
 use std::path::Path;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tracing::dispatcher::with_default;
@@ -15,7 +17,12 @@ use tracing_subscriber::Registry;
 use tracing_subscriber::layer::SubscriberExt as _;
 
 use self::file::{LogFile, Rotation};
-use self::lines::{LogLayer, Output, TARGET, quoted};
+use self::lines::{LineWriter, LogLayer, Output, TARGET, quoted};
+use self::sampler::Sampler;
+use crate::machine::runtime::time;
+
+/// Maximum wait for queued lines before an exit. A blocked output must not keep the process alive.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
@@ -64,6 +71,8 @@ impl Level {
 pub struct Log {
     threshold: Level,
     lines: Dispatch,
+    writer: Arc<LineWriter>,
+    sampler: Arc<Sampler>,
 }
 
 /// A field's value.
@@ -189,8 +198,37 @@ impl Log {
                 }
             });
         }
-        let lines = LogLayer::new(threshold.tracing_level(), is_console, opened);
-        Ok(Log { threshold, lines: Dispatch::new(Registry::default().with(lines)) })
+        let writer = Arc::new(LineWriter::new(is_console, opened));
+        let layer = LogLayer { threshold: threshold.tracing_level(), writer: Arc::clone(&writer) };
+        let lines = Dispatch::new(Registry::default().with(layer));
+        Ok(Log { threshold, lines, writer, sampler: Arc::default() })
+    }
+
+    /// Runs `program` while another thread writes the lines, and repeated messages are sampled, so
+    /// that logging never blocks it. Then waits for the remaining lines. The thread never ends, so
+    /// this is for the main function of a process.
+    pub fn run_non_blocking<T>(&self, program: impl FnOnce() -> T) -> T {
+        if let Err(error) = self.writer.start_thread() {
+            self.warn(
+                "cannot start the thread that writes the log",
+                &[("error", (&error.to_string()).into())],
+            );
+        }
+        let output = program();
+        self.flush();
+        output
+    }
+
+    fn flush(&self) {
+        if let Some(queue) = self.writer.queue() {
+            queue.flush(FLUSH_TIMEOUT);
+        }
+    }
+
+    /// The numbers of lines that were not written, by reason.
+    pub(crate) fn dropped(&self) -> [(&'static str, u64); 2] {
+        let blocked = self.writer.queue().map_or(0, queue::LineQueue::dropped);
+        [("blocked", blocked), ("sampled", self.sampler.dropped())]
     }
 
     /// Whether lines of this level are written.
@@ -220,6 +258,12 @@ impl Log {
         if !self.is_enabled(level) {
             return;
         }
+        // Whoever asks for debug lines wants all lines.
+        let is_sampled =
+            self.writer.queue().is_some() && self.threshold > Level::Debug && level < Level::Fatal;
+        if is_sampled && !self.sampler.admits(text, time::unix().as_secs()) {
+            return;
+        }
         let (name, fields) = (level.name(), JsonFields(fields));
         // The macro makes one `event!` for each level, because `tracing` fixes the level of an
         // `event!` at compile time.
@@ -234,6 +278,10 @@ impl Log {
             Level::Warn => emit!(WARN),
             Level::Error | Level::Fatal => emit!(ERROR),
         });
+        // The process may exit right after this line.
+        if level == Level::Fatal {
+            self.flush();
+        }
     }
 }
 

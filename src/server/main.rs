@@ -140,7 +140,7 @@ fn run(all: &[String], variables: Vec<(String, String)>) -> ProcessExit {
         }
     }
     config.connections_max = open_files::raise_limit();
-    serve::run(config, log)
+    log.run_non_blocking(|| serve::run(config, log.clone()))
 }
 
 /// Logs a flag error that etcd reports through its log. The flags cannot be trusted, so the logger

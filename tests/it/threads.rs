@@ -148,7 +148,7 @@ fn slow_reads_on_other_threads_are_logged_with_their_client() {
     });
     let before = server.lines().len();
     let lines = poll::until("more reads", TIMEOUT, || {
-        Some(server.lines()).filter(|lines| lines.len() > before + 5_000)
+        Some(server.lines()).filter(|lines| lines.len() > before + 300)
     });
     let reads: Vec<_> = lines[before..].iter().filter(|line| line.contains("KV/Range")).collect();
     assert!(!reads.is_empty() && reads.iter().all(|line| line.contains("\"remote\":\"127.0.0.1:")));

@@ -2,7 +2,7 @@
 
 use std::fmt::{Debug, Write as _};
 use std::io::Write as _;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex, OnceLock};
 
 use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
@@ -12,6 +12,7 @@ use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 
 use crate::log::file::LogFile;
+use crate::log::queue::{Line, LineQueue};
 use crate::machine::runtime;
 
 /// Target of the events that become log lines. Events of other crates that use `tracing` have other
@@ -29,16 +30,74 @@ pub enum Output {
 
 #[derive(Debug)]
 pub struct LogLayer {
-    threshold: tracing::Level,
-    is_console: bool,
-    outputs: Vec<Output>,
+    pub threshold: tracing::Level,
+    pub writer: Arc<LineWriter>,
 }
 
-impl LogLayer {
-    pub fn new(threshold: tracing::Level, is_console: bool, outputs: Vec<Output>) -> LogLayer {
-        LogLayer { threshold, is_console, outputs }
+/// Formats lines and writes them to the outputs.
+#[derive(Debug)]
+pub struct LineWriter {
+    is_console: bool,
+    outputs: Vec<Output>,
+    /// Set once a thread of its own writes the lines.
+    queue: OnceLock<Arc<LineQueue>>,
+}
+
+impl LineWriter {
+    pub fn new(is_console: bool, outputs: Vec<Output>) -> LineWriter {
+        LineWriter { is_console, outputs, queue: OnceLock::new() }
     }
 
+    pub(super) fn queue(&self) -> Option<&LineQueue> {
+        self.queue.get().map(|queue| &**queue)
+    }
+
+    /// Starts the thread that writes the lines. It runs until the process exits.
+    pub(super) fn start_thread(self: &Arc<LineWriter>) -> std::io::Result<()> {
+        let queue = Arc::new(LineQueue::default());
+        let (writer, lines, mut reported) = (Arc::clone(self), Arc::clone(&queue), 0);
+        std::thread::Builder::new().name("norn-log".to_owned()).spawn(move || {
+            loop {
+                lines.write_next(|line, dropped| {
+                    writer.report_dropped(dropped - std::mem::replace(&mut reported, dropped));
+                    writer.write(&line.level, line.text.as_bytes());
+                });
+            }
+        })?;
+        self.queue.get_or_init(|| queue);
+        Ok(())
+    }
+
+    fn report_dropped(&self, count: u64) {
+        if count > 0 {
+            let line = self.format(FieldVisitor {
+                level: "warn".to_owned(),
+                logger: None,
+                text: "log lines were dropped because the output was blocked".to_owned(),
+                fields: format!(",\"count\":{count}"),
+            });
+            self.write(&line.level, line.text.as_bytes());
+        }
+    }
+
+    fn format(&self, event: FieldVisitor) -> Line {
+        let FieldVisitor { level, logger, text, fields } = event;
+        let ts = norn_go::timestamp(runtime::time::unix());
+        let line = if self.is_console {
+            let fields = fields.strip_prefix(',').map_or(String::new(), |f| format!("\t{{{f}}}"));
+            format!("{ts}\t{level}\tserver/norn.rs:1\t{text}{fields}\n")
+        } else {
+            let logger =
+                logger.map_or(String::new(), |name| format!("\"logger\":{},", quoted(&name)));
+            let text = quoted(&text);
+            format!(
+                "{{\"level\":\"{level}\",\"ts\":\"{ts}\",{logger}\"caller\":\"server/norn.rs:1\",\"msg\":{text}{fields}}}\n"
+            )
+        };
+        Line { level, text: line }
+    }
+
+    /// One write for the whole line: several processes may write to the same file.
     fn write(&self, level: &str, line: &[u8]) {
         for output in &self.outputs {
             // A log that cannot be written must not stop the server.
@@ -109,21 +168,11 @@ impl<S: Subscriber> Layer<S> for LogLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let mut visitor = FieldVisitor::default();
         event.record(&mut visitor);
-        let FieldVisitor { level, logger, text, fields } = visitor;
-        let ts = norn_go::timestamp(runtime::time::unix());
-        let line = if self.is_console {
-            let fields = fields.strip_prefix(',').map_or(String::new(), |f| format!("\t{{{f}}}"));
-            format!("{ts}\t{level}\tserver/norn.rs:1\t{text}{fields}\n")
-        } else {
-            let logger =
-                logger.map_or(String::new(), |name| format!("\"logger\":{},", quoted(&name)));
-            let text = quoted(&text);
-            format!(
-                "{{\"level\":\"{level}\",\"ts\":\"{ts}\",{logger}\"caller\":\"server/norn.rs:1\",\"msg\":{text}{fields}}}\n"
-            )
-        };
-        // One write for the whole line: several processes may write to the same file.
-        self.write(&level, line.as_bytes());
+        let line = self.writer.format(visitor);
+        match self.writer.queue() {
+            Some(queue) => queue.push(line),
+            None => self.writer.write(&line.level, line.text.as_bytes()),
+        }
     }
 }
 

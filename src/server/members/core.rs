@@ -690,6 +690,12 @@ impl LocalMember for Core {
 
 impl MetricsProvider for Core {
     fn write_more(&self, page: &mut MetricsPage) {
+        let mut family =
+            page.counters("norn_log_lines_dropped_total", "Log lines that were not written.");
+        for (reason, count) in self.log.dropped() {
+            family.sample(&[("reason", reason)], count as f64);
+        }
+        drop(family);
         let files = self.tls_monitor.statuses();
         certificates::write(page, &files);
         // An alert on these metrics needs the reason in the log, also without a handshake.

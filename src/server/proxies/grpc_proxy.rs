@@ -61,7 +61,8 @@ pub fn run(args: &[String]) -> i32 {
     command_flags::run(("grpc-proxy", about), FLAGS, args, |flags| {
         let options = Options::from_flags(&flags)?;
         let log = Log::new(if options.is_verbose { "debug" } else { "info" }, "json", "default")?;
-        runtime::block_on(serve(options, Rc::new(log))).map_err(|error| error.to_string())?
+        log.run_non_blocking(|| runtime::block_on(serve(options, Rc::new(log.clone()))))
+            .map_err(|error| error.to_string())?
     })
 }
 

@@ -183,7 +183,8 @@ pub fn run(args: &[String]) -> i32 {
     command_flags::run(("gateway", about), FLAGS, args, |flags| {
         let options = Options::from_flags(&flags)?;
         let log = Log::new("info", "json", "default")?;
-        runtime::block_on(serve(options, log)).map_err(|error| error.to_string())?
+        log.run_non_blocking(|| runtime::block_on(serve(options, log.clone())))
+            .map_err(|error| error.to_string())?
     })
 }
 
