@@ -16,6 +16,10 @@ use crate::proxy::Proxy;
 use crate::runtime::{AsyncStream, Runtime};
 use crate::tls::ClientTlsConnector;
 
+/// Time between two rounds of dialing while the first is still in flight. An endpoint that refused
+/// the connection may have started since.
+const REDIAL_INTERVAL: Duration = Duration::from_secs(2);
+
 /// Connects to endpoints.
 #[derive(Clone)]
 pub(crate) struct Dialer {
@@ -134,6 +138,7 @@ impl EndpointPool {
         let dialed = select! {
             biased;
             dialed = self.dial(role) => dialed,
+            connection = self.redial(role), if self.addresses.len() > 1 => Ok(connection),
             () = world.sleep(self.dialer.timeout) => Err(io::ErrorKind::TimedOut.into()),
         };
         match dialed {
@@ -164,6 +169,19 @@ impl EndpointPool {
             return None;
         }
         Some(current)
+    }
+
+    /// Dials again at intervals, so that a slow endpoint does not delay the retries of the others.
+    async fn redial(&self, role: ConnectionRole) -> Connection {
+        let interval = || self.dialer.runtime.sleep(REDIAL_INTERVAL);
+        interval().await;
+        loop {
+            select! {
+                biased;
+                Ok(connection) = self.dial(role) => return connection,
+                () = interval() => {}
+            }
+        }
     }
 
     /// Dials all endpoints with staggered starts, and takes the first that connects.

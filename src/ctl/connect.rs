@@ -24,11 +24,9 @@ pub use crate::compat::old_client::{Repeat, Streaming, rpc_error};
 #[doc(hidden)]
 pub use crate::compat::in_connect::*;
 
-/// The shortest timeout for a round of dialing. In etcdctl, `--dial-timeout` never ends a
-/// connection attempt, so a short one must not make connecting impossible.
-const DIAL_ROUND_MIN: Duration = Duration::from_secs(2);
-/// The same for a single endpoint, where no other waits for the next round. It is grpc-go's.
-const SINGLE_DIAL_MIN: Duration = Duration::from_secs(20);
+/// The shortest timeout for connecting, which is grpc-go's. In etcdctl, `--dial-timeout` never ends
+/// a connection attempt, so a short one must not make connecting impossible.
+const DIAL_TIMEOUT_MIN: Duration = Duration::from_secs(20);
 
 /// Connection options from the global flags.
 #[derive(Debug, Clone)]
@@ -90,14 +88,12 @@ impl Config {
     }
 
     fn options(&self) -> Options {
-        let dials_long = self.endpoints.len() == 1 || self.dial_timeout.is_zero();
-        let dial_min = if dials_long { SINGLE_DIAL_MIN } else { DIAL_ROUND_MIN };
         // Zero disables the pings of an idle connection.
         let idle = if self.keepalive_time.is_zero() { Duration::MAX } else { self.keepalive_time };
         let mut options = Options::new(Endpoints::from(self.endpoints.as_slice()))
             .start_with_first_endpoint()
             .timeout(Some(self.command_timeout))
-            .dial_timeout(self.dial_timeout.max(dial_min))
+            .dial_timeout(self.dial_timeout.max(DIAL_TIMEOUT_MIN))
             .keep_alive(idle, self.keepalive_timeout)
             .message_limits(self.send_bytes_max, self.receive_bytes_max);
         if !self.tls.is_empty() || !self.insecure_transport {

@@ -22,13 +22,7 @@ impl Context {
     }
 
     /// Like [`Context::client`], for commands to which etcdctl does not apply `--command-timeout`.
-    /// A timeout of zero, which fails every other command, does not limit their calls.
     pub(crate) async fn long_running_client(&self) -> CommandResult<Client> {
-        let client = self.client().await?;
-        Ok(if self.config.command_timeout.is_zero() {
-            client.with_unlimited_calls()
-        } else {
-            client
-        })
+        Ok(self.client().await?.with_unlimited_calls())
     }
 }

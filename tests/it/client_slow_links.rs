@@ -48,6 +48,27 @@ fn dial_timeout_does_not_prevent_connecting() {
 }
 
 #[test]
+fn several_endpoints_may_take_longer_to_connect_than_the_dial_timeout() {
+    let server = Server::start();
+    let links = [(); 2].map(|()| link_with_delay(&server, Duration::from_millis(1_100)));
+    let mut command = Command::new(nornctl_path());
+    command.arg(format!("--endpoints={},{}", links[0].address(), links[1].address()));
+    run(command.args(["--command-timeout=20s", "put", "k", "v"]), TIMEOUT).ok();
+}
+
+#[tokio::test]
+async fn command_timeout_does_not_limit_locks_and_renewals() {
+    let server = Server::start();
+    server.client().lease_grant(7, 600).await.unwrap();
+    let link = link_with_delay(&server, Duration::from_millis(20));
+    for args in [&["lock", "job", "true"][..], &["lease", "keep-alive", "--once", "7"]] {
+        let mut command = Command::new(nornctl_path());
+        command.args(["--command-timeout=10ms", "--endpoints", &link.address()]);
+        run(command.args(args), TIMEOUT).ok();
+    }
+}
+
+#[test]
 fn short_endurance_run_with_a_slow_link_passes() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_norn-endurance"));
     run(command.args(["--slow", "--seconds", "6", "--server"]).arg(server_path()), TIMEOUT).ok();

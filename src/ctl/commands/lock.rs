@@ -19,6 +19,8 @@ use crate::print::Reply;
 
 /// TTL in seconds of a leader's session, and of a lock's if `--ttl` is not positive.
 const DEFAULT_TTL: i64 = 60;
+/// Timeout of a call before the exit, so that an interrupted command ends without a cluster, too.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub async fn lock(c: &Context) -> CommandResult {
     let Some((name, command)) = c.line.args.split_first() else {
@@ -29,7 +31,7 @@ pub async fn lock(c: &Context) -> CommandResult {
     let lock = tokio::select! {
         lock = session.lock(go::unescape_bytes(name)) => lock.map_err(|error| session_error("", error))?,
         () = wait_for_interrupt() => {
-            let _ = session.close().await;
+            clean_up(session.close()).await;
             return failed("context canceled");
         }
     };
@@ -37,15 +39,19 @@ pub async fn lock(c: &Context) -> CommandResult {
         [] => print_lock_and_hold(c, &client, &lock).await,
         [program, args @ ..] => run_under_lock(program, args, &lock).await,
     };
-    let _ = lock.unlock().await;
-    // If this fails, the lease expires by itself.
-    let _ = session.close().await;
+    clean_up(lock.unlock()).await;
+    clean_up(session.close()).await;
     outcome
 }
 
 async fn open_session(client: &Client, ttl: i64) -> CommandResult<Session> {
     let time = Duration::from_secs(if ttl > 0 { ttl } else { DEFAULT_TTL }.unsigned_abs());
     Ok(client.session(time).await.map_err(CallFailure::from)?)
+}
+
+/// Releases something. If that fails, it expires with the session's lease.
+async fn clean_up(call: impl Future) {
+    let _ = tokio::time::timeout(CLEANUP_TIMEOUT, call).await;
 }
 
 fn session_error(command: &str, error: Error) -> CommandError {
@@ -152,7 +158,7 @@ async fn campaign(c: &Context, name: &str, proposal: &str) -> CommandResult {
             won.map_err(|error| session_error("elect: ", error))?
         }
         () = wait_for_interrupt() => {
-            let _ = session.close().await;
+            clean_up(session.close()).await;
             return failed("context canceled");
         }
     };
@@ -163,8 +169,7 @@ async fn campaign(c: &Context, name: &str, proposal: &str) -> CommandResult {
         () = wait_for_interrupt() => Ok(()),
         () = leadership.lost() => failed("elect: session expired"),
     };
-    let _ = leadership.resign().await;
-    // If this fails, the lease expires by itself.
-    let _ = session.close().await;
+    clean_up(leadership.resign()).await;
+    clean_up(session.close()).await;
     outcome
 }
