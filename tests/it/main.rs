@@ -17,6 +17,7 @@ mod clients;
 mod config;
 mod corruption;
 mod ctl_failover;
+mod ctl_interactive;
 mod damage;
 mod data_dir;
 mod deprecated_api;

@@ -3,13 +3,14 @@
 
 use std::ffi::OsString;
 use std::future::poll_fn;
+use std::ops::ControlFlow;
 use std::os::unix::ffi::OsStringExt as _;
 use std::task::Poll;
 
 use bytes::Bytes;
-use norn_client::{Error, ResumedWatch};
+use norn_client::{Code, Error, ResumedWatch};
 use norn_command::exit::{self, CommandError, CommandResult, bad_args, failed};
-use norn_command::flags::CommandLine;
+use norn_command::flags::{CliSpec, CommandLine};
 use norn_go as go;
 use norn_proto::{etcdserverpb as pb, mvccpb};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
@@ -19,6 +20,9 @@ use crate::context::Context;
 use crate::flag_defaults::{grammar, spec};
 use crate::print::{Reply, prefix_end};
 use crate::typed_line::split_words;
+
+const BAD_ARGUMENT_COUNT: &str = "bad number of arguments";
+const KEY_VARIABLE: &str = "ETCDCTL_WATCH_KEY";
 
 /// The keys to watch, and the command to run for each event.
 #[derive(Debug, PartialEq)]
@@ -33,48 +37,55 @@ pub async fn watch(c: &Context) -> CommandResult {
     }
     let watch_args = parse_watch_args(&c.line)?;
     let client = c.client().await?;
-    let mut watch = open_watch(&client, watch_args.request).await?;
-    loop {
-        let item = watch.next().await;
-        handle_response(c, &watch, item, &watch_args.command).await?;
+    if let Some(mut watch) = open_watch(&client, watch_args.request).await {
+        loop {
+            let item = watch.next().await;
+            if handle_response(c, &watch, item, &watch_args.command).await?.is_break() {
+                break;
+            }
+        }
     }
-}
-
-/// Opens a watch. Servers are retried without a timeout, as etcd's client does.
-async fn open_watch(
-    client: &Client,
-    request: pb::WatchCreateRequest,
-) -> CommandResult<ResumedWatch> {
-    match ResumedWatch::open_with_leader(&client.without_timeout(), request).await {
-        Ok(watch) => Ok(watch),
-        Err(error) => canceled(&CallFailure::from(error).to_string()),
-    }
-}
-
-fn canceled<T>(reason: &str) -> CommandResult<T> {
-    eprintln!("watch was canceled ({reason})");
     Err(CommandError::new(exit::INTERRUPTED, "watch is canceled by the server"))
+}
+
+/// Opens a watch, or reports why it was refused. Servers are retried without a timeout, as etcd's
+/// client does.
+async fn open_watch(client: &Client, request: pb::WatchCreateRequest) -> Option<ResumedWatch> {
+    let opened = ResumedWatch::open_with_leader(&client.without_timeout(), request).await;
+    opened.map_err(report_cancellation).ok()
+}
+
+fn report_cancellation(error: Error) {
+    let reason = match error {
+        Error::Compacted { .. } => "etcdserver: mvcc: required revision has been compacted".into(),
+        // The reason in the server's response, which has no status code.
+        Error::Refused(status) if status.code == Code::FailedPrecondition => status.message,
+        error => CallFailure::from(error).to_string(),
+    };
+    eprintln!("watch was canceled ({reason})");
 }
 
 type WatchItem = Option<Result<pb::WatchResponse, Error>>;
 
-/// Prints a response of a watch, and runs the command for its events.
+/// Prints a response of a watch, and runs the command for its events. Breaks at the watch's end.
 async fn handle_response(
     c: &Context,
     watch: &ResumedWatch,
     item: WatchItem,
     command: &[String],
-) -> CommandResult {
+) -> CommandResult<ControlFlow<()>> {
     let reply = match item {
         Some(Ok(reply)) => reply,
-        Some(Err(Error::Compacted { .. })) => {
-            // Print the response too: programs that read the output take the first remaining
-            // revision from it.
-            c.printer.print(&Reply::Watch(watch.last_message()))?;
-            return canceled("etcdserver: mvcc: required revision has been compacted");
+        Some(Err(error)) => {
+            if let Error::Compacted { .. } = error {
+                // Print the response too: programs that read the output take the first remaining
+                // revision from it.
+                c.printer.print(&Reply::Watch(watch.last_message()))?;
+            }
+            report_cancellation(error);
+            return Ok(ControlFlow::Break(()));
         }
-        Some(Err(error)) => return canceled(&CallFailure::from(error).to_string()),
-        None => return canceled("stream closed"),
+        None => return Ok(ControlFlow::Break(())),
     };
     c.printer.print(&Reply::Watch(&reply))?;
     if let [program, args @ ..] = command {
@@ -83,7 +94,7 @@ async fn handle_response(
             run_event_command(program, args, revision, event).await?;
         }
     }
-    Ok(())
+    Ok(ControlFlow::Continue(()))
 }
 
 async fn run_event_command(
@@ -119,12 +130,13 @@ fn parse_watch_args(line: &CommandLine) -> CommandResult<WatchArgs> {
     let variable = |name: &str| std::env::var_os(name).unwrap_or_default().into_vec();
     let split = line.dash_at.unwrap_or(line.args.len());
     let (tokens, command) = line.args.split_at(split);
-    let env_key = variable("ETCDCTL_WATCH_KEY");
+    let env_key = variable(KEY_VARIABLE);
     let (mut key, mut end) = match tokens {
         [] if !env_key.is_empty() => (env_key, variable("ETCDCTL_WATCH_RANGE_END")),
-        [key] => (go::unescape_bytes(key), Vec::new()),
         [key, end] => (go::unescape_bytes(key), go::unescape_bytes(end)),
-        _ => return bad_args("bad number of arguments"),
+        // etcdctl ignores all arguments after the key if there are too many.
+        [key, ..] => (go::unescape_bytes(key), Vec::new()),
+        [] => return bad_args(BAD_ARGUMENT_COUNT),
     };
     if line.bool("prefix") {
         if !end.is_empty() {
@@ -167,22 +179,26 @@ async fn interactive(c: &Context) -> CommandResult {
                 let Ok(Some(line)) = line else {
                     return Err(CommandError::new(exit::INVALID_INPUT, "error reading watch request line: EOF"));
                 };
-                match parse_interactive_command(line.trim()) {
-                    Ok(InteractiveCommand::Watch(watch_args)) => {
-                        watches.push((open_watch(&client, watch_args.request).await?, watch_args.command));
+                match parse_interactive_command(line.trim())? {
+                    InteractiveCommand::Watch(watch_args) => {
+                        let WatchArgs { request, command } = *watch_args;
+                        let watch = open_watch(&client, request).await;
+                        watches.extend(watch.map(|watch| (watch, command)));
                     }
-                    Ok(InteractiveCommand::Progress) => {
+                    InteractiveCommand::Progress => {
                         for (watch, _) in &mut watches {
                             // An error means a broken connection. The watch notices that itself.
                             let _ = watch.request_progress();
                         }
                     }
-                    Err(message) => eprintln!("{message}"),
+                    InteractiveCommand::Invalid(message) => eprintln!("{message}"),
                 }
             }
             (index, item) = item => {
                 let (watch, command) = &watches[index];
-                handle_response(c, watch, item, command).await?;
+                if handle_response(c, watch, item, command).await?.is_break() {
+                    watches.remove(index);
+                }
             }
         }
     }
@@ -192,25 +208,45 @@ async fn interactive(c: &Context) -> CommandResult {
 enum InteractiveCommand {
     Watch(Box<WatchArgs>),
     Progress,
+    /// A line that is skipped with this message.
+    Invalid(String),
 }
 
-/// Parses one line of an interactive watch.
-fn parse_interactive_command(line: &str) -> Result<InteractiveCommand, String> {
-    let bad = |why: &str| format!("Invalid command {line} ({why})");
+/// Parses one line of an interactive watch. As in etcdctl, some mistakes end the program.
+fn parse_interactive_command(line: &str) -> CommandResult<InteractiveCommand> {
+    let invalid =
+        |why: &str| InteractiveCommand::Invalid(format!("Invalid command {line} ({why})"));
+    if line.is_empty() {
+        let message = "Invalid command:  (watch and progress supported)";
+        return Ok(InteractiveCommand::Invalid(message.into()));
+    }
     let tokens = split_words(line).unwrap_or_default();
     match tokens.first().map(String::as_str) {
         Some("progress") => return Ok(InteractiveCommand::Progress),
         Some("watch") => {}
-        _ => return Err(bad("only support watch")),
+        _ => return Ok(invalid("only support watch")),
     }
-    if tokens.len() < 2 {
-        return Err(bad("command type or key is not provided"));
+    let has_default_key = std::env::var_os(KEY_VARIABLE).is_some_and(|key| !key.is_empty());
+    if tokens.len() < 2 && !has_default_key {
+        return Ok(invalid("command type or key is not provided"));
     }
-    let line = grammar("etcdctl")
-        .parse_command(spec("watch"), &tokens[1..])
-        .map_err(|e| bad(&e.message))?;
-    let watch_args = parse_watch_args(&line).map_err(|e| bad(&e.message))?;
-    Ok(InteractiveCommand::Watch(Box::new(watch_args)))
+    let grammar = CliSpec { globals: &[], ..grammar("etcdctl") };
+    let parsed = match grammar.parse_command(spec("watch"), &tokens[1..]) {
+        Ok(parsed) => parsed,
+        // Only `--help` has no message.
+        Err(error) if error.message.is_empty() => return bad_args("pflag: help requested"),
+        Err(error) => return bad_args(error.message),
+    };
+    if parsed.dash_at == Some(parsed.args.len()) {
+        return bad_args(format!("{BAD_ARGUMENT_COUNT} (found separator --, but no commands)"));
+    }
+    if parsed.args.is_empty() && !has_default_key {
+        return bad_args(BAD_ARGUMENT_COUNT);
+    }
+    Ok(match parse_watch_args(&parsed) {
+        Ok(watch_args) => InteractiveCommand::Watch(Box::new(watch_args)),
+        Err(error) => invalid(&error.message),
+    })
 }
 
 #[cfg(test)]
@@ -226,14 +262,15 @@ mod tests {
         };
         assert_eq!((&w.request.key[..], &w.request.range_end[..]), (&b"foo"[..], &b"fop"[..]));
         assert_eq!((w.request.start_revision, w.command.len()), (3, 2));
-        assert_eq!(parse_interactive_command("progress"), Ok(InteractiveCommand::Progress));
+        assert_eq!(parse_interactive_command("progress").ok(), Some(InteractiveCommand::Progress));
         assert_eq!(
-            parse_interactive_command("foo"),
-            Err("Invalid command foo (only support watch)".into())
+            parse_interactive_command("foo").ok(),
+            Some(InteractiveCommand::Invalid("Invalid command foo (only support watch)".into()))
         );
+        let message = "Invalid command watch (command type or key is not provided)".into();
         assert_eq!(
-            parse_interactive_command("watch"),
-            Err("Invalid command watch (command type or key is not provided)".into())
+            parse_interactive_command("watch").ok(),
+            Some(InteractiveCommand::Invalid(message))
         );
     }
 }
