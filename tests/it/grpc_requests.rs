@@ -34,6 +34,8 @@ async fn only_a_post_of_grpc_content_is_a_call() {
         ((":method", "PUT"), 405, Code::Internal),
         (("content-type", "application/grpc-web"), 415, Code::InvalidArgument),
         (("content-type", "application/grpcx"), 415, Code::InvalidArgument),
+        (("content-type", "Application/GRPC"), 415, Code::InvalidArgument),
+        (("grpc-timeout", "1x"), 400, Code::Internal),
         (("content-type", "application/grpc+proto"), 200, Code::Ok),
         (("content-type", "application/grpc;a=b"), 200, Code::Ok),
     ];

@@ -52,9 +52,11 @@ pub fn is_grpc<B>(request: &Request<B>) -> bool {
     has_grpc_content_type(request.headers())
 }
 
-/// Whether the metadata has a gRPC content type.
+/// Whether the metadata has a gRPC content type, in any letter case.
 pub fn has_grpc_content_type(metadata: &impl Metadata) -> bool {
-    metadata.value("content-type").is_some_and(|value| value.starts_with(b"application/grpc"))
+    const GRPC: &[u8] = b"application/grpc";
+    let start = metadata.value("content-type").and_then(|value| value.get(..GRPC.len()));
+    start.is_some_and(|start| start.eq_ignore_ascii_case(GRPC))
 }
 
 /// Serves one gRPC request. The common unary case needs no task: [`UnaryResponder`] sends its
@@ -76,7 +78,7 @@ pub fn accept(
     let deadline = match grpc_timeout::read(head) {
         Ok(Some(Duration::ZERO)) => return send_status(respond, &Error::DeadlineExceeded.into()),
         Ok(deadline) => deadline,
-        Err(status) => return send_status(respond, &status),
+        Err(status) => return grpc_head::InvalidHead::malformed(status).send(respond),
     };
     if head.path() == scrub::PATH.as_bytes() {
         let caller = Caller { core: Rc::clone(core), by: credentials(core, head, extensions) };

@@ -16,6 +16,11 @@ pub struct InvalidHead {
 }
 
 impl InvalidHead {
+    /// The rejection of a header that cannot be parsed.
+    pub fn malformed(status: Status) -> InvalidHead {
+        InvalidHead { http_status: StatusCode::BAD_REQUEST, status }
+    }
+
     pub fn send(&self, respond: Responder) {
         send_http_status(respond, self.http_status, &self.status);
     }

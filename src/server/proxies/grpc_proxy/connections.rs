@@ -117,7 +117,7 @@ async fn serve_request(proxy: Rc<Proxy>, request: Request<RequestBody>, mut resp
     let deadline = match grpc_timeout::read(&head.headers) {
         Ok(Some(Duration::ZERO)) => return send_status(respond, &Error::DeadlineExceeded.into()),
         Ok(timeout) => Deadline::after(timeout),
-        Err(status) => return send_status(respond, &status),
+        Err(status) => return grpc_head::InvalidHead::malformed(status).send(respond),
     };
     let route = match route(head.uri.path()) {
         Ok(route) => route,
