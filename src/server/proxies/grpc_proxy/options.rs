@@ -12,6 +12,10 @@ use crate::config::flags::{Flag, FlagKind, flag};
 use crate::connections::grpc_client::UpstreamKeepalive;
 use crate::connections::tls::{self, TlsVersions};
 use crate::proxies::command_flags::CommandFlags;
+
+/// grpc-go's defaults for pings to clients, which a flag of zero selects.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2 * 3600);
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 use crate::proxies::discovered_endpoints::SrvDiscovery;
 
 #[rustfmt::skip]
@@ -125,6 +129,10 @@ impl Options {
             0 => default,
             bytes => bytes as usize,
         };
+        let nonzero_or = |name, default| match flags.duration(name) {
+            Duration::ZERO => default,
+            duration => duration,
+        };
         Ok(Options {
             listen,
             metrics: flags.string("metrics-addr"),
@@ -153,8 +161,8 @@ impl Options {
             http2_limits: Http2Limits {
                 streams_max: crate::config::streams_max(flags.uint("max-concurrent-streams")),
                 keepalive_min: flags.duration("grpc-keepalive-min-time"),
-                keepalive: flags.duration("grpc-keepalive-interval"),
-                keepalive_timeout: flags.duration("grpc-keepalive-timeout"),
+                keepalive: nonzero_or("grpc-keepalive-interval", KEEPALIVE_INTERVAL),
+                keepalive_timeout: nonzero_or("grpc-keepalive-timeout", KEEPALIVE_TIMEOUT),
             },
             serializable_ordering: flags.bool("experimental-serializable-ordering"),
             has_leasing_prefix: !flags.str("experimental-leasing-prefix").is_empty(),
