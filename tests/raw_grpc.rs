@@ -77,7 +77,9 @@ impl Connection {
         let stream = TcpStream::connect(address).await.map_err(|error| error.to_string())?;
         // Otherwise, each small frame waits until the server has acknowledged the last one.
         stream.set_nodelay(true).map_err(|error| error.to_string())?;
-        let opened = h2::client::handshake(stream).await;
+        // A test may leave thousands of small responses unread.
+        let opened =
+            h2::client::Builder::new().data_frame_budget(usize::MAX).handshake(stream).await;
         let (client, connection) = opened.map_err(|error| error.to_string())?;
         let driver = tokio::spawn(connection);
         Ok(Connection { address: address.to_owned(), client, driver })

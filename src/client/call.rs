@@ -13,6 +13,7 @@ use tokio::select;
 
 use crate::client::{Client, ClientInner};
 use crate::connection::{CallKind, Connection, OpenCallGuard, RpcStream};
+use crate::endpoint_filter::EndpointFilter;
 use crate::error::{AttemptError, AttemptOutcome, Error};
 use crate::etcd_error::EtcdError;
 use crate::frames::encode_frame;
@@ -31,6 +32,7 @@ const AUTH_RETRIES_MAX: u32 = 100;
 /// How long a stream that is closed in the background waits for its status.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 const UNRESPONSIVE: &str = "the member is not responding";
+const EXCLUDED: &str = "the member has no leader or does not respond";
 
 /// The delay before a retry that follows `earlier` delayed retries.
 pub(crate) fn backoff(earlier: u32) -> Duration {
@@ -274,6 +276,8 @@ pub(crate) struct RetryState {
     connection: Option<Arc<Connection>>,
     /// Whether the call fails when no member has a leader, instead of waiting for one.
     pub fail_without_leader: bool,
+    /// Restricts the endpoints of the attempts.
+    pub filter: Option<EndpointFilter>,
 }
 
 impl RetryState {
@@ -292,6 +296,7 @@ impl RetryState {
             find_rejection: |_| None,
             connection: None,
             fail_without_leader: false,
+            filter: None,
         }
     }
 
@@ -346,7 +351,11 @@ impl RetryState {
         let (connection, result) = loop {
             let connection = core.pool.connection(request.kind).await?;
             let Some(guard) = connection.reserve(request.kind) else { continue };
-            let result = self.attempt_on(core, &connection, guard, request, deadline).await;
+            let endpoint = &core.options.endpoints.0[connection.endpoint];
+            let filter = self.filter.clone();
+            let attempt = self.attempt_on(core, &connection, guard, request, deadline);
+            let result = unless_excluded(filter, endpoint, attempt).await;
+            self.connection = None;
             break (connection, result);
         };
         let is_healthy = match &result {
@@ -408,7 +417,6 @@ impl RetryState {
         } else {
             exchange.await
         };
-        self.connection = None;
         let (exchange, first) = result?;
         let (connection, token) = (Arc::clone(connection), self.token.clone());
         Ok(OpenedStream { exchange, first, connection, token })
@@ -511,6 +519,28 @@ impl RetryState {
         } else {
             Error::NotSent(status)
         }
+    }
+}
+
+/// Runs an attempt on `endpoint` for as long as `filter` allows that endpoint.
+async fn unless_excluded(
+    filter: Option<EndpointFilter>,
+    endpoint: &str,
+    attempt: impl Future<Output = Result<OpenedStream, AttemptError>>,
+) -> Result<OpenedStream, AttemptError> {
+    if filter.as_ref().is_some_and(|filter| filter.excludes(endpoint)) {
+        return Err(AttemptError::not_sent(EXCLUDED));
+    }
+    let excluded = async {
+        match &filter {
+            Some(filter) => filter.excluded(endpoint).await,
+            None => std::future::pending().await,
+        }
+    };
+    select! {
+        biased;
+        result = attempt => result,
+        () = excluded => Err(AttemptError::lost(EXCLUDED)),
     }
 }
 

@@ -9,6 +9,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::address::Endpoints;
+use crate::endpoint_filter::EndpointFilter;
 use crate::error::Error;
 use crate::kept_leases::KeptLeases;
 use crate::options::Options;
@@ -41,6 +42,8 @@ pub struct Client {
     /// How long a call is retried after its first failed attempt. `None`: only `timeout` ends the
     /// retries.
     pub(crate) retry_timeout: Option<Duration>,
+    /// Restricts the endpoints of relayed calls.
+    pub(crate) relay_filter: Option<EndpointFilter>,
 }
 
 pub(crate) struct ClientInner {
@@ -100,7 +103,12 @@ impl Client {
             response_bytes_max: options.response_bytes_max,
             options,
         };
-        Ok(Client { timeout: core.options.timeout, retry_timeout: None, inner: Arc::new(core) })
+        Ok(Client {
+            timeout: core.options.timeout,
+            retry_timeout: None,
+            relay_filter: None,
+            inner: Arc::new(core),
+        })
     }
 
     /// The endpoints of this client.

@@ -10,6 +10,7 @@ use http::uri::PathAndQuery;
 use crate::call::{EncodedRequest, OpenedStream, RetryState};
 use crate::client::Client;
 use crate::connection::CallKind;
+use crate::endpoint_filter::EndpointFilter;
 use crate::error::Error;
 use crate::method::Idempotency;
 use crate::runtime::BoxFuture;
@@ -66,14 +67,16 @@ impl Client {
         let mut retry = RetryState::new(request.idempotency);
         retry.fail_without_leader =
             request.headers.get("hasleader").is_some_and(|value| value == "true");
+        retry.filter = self.relay_filter.clone();
         self.open(request, self.timeout, &mut retry).await
     }
 
-    /// The endpoint that the next call goes to. Connects if necessary, and returns `None` if no
-    /// endpoint is reachable.
-    pub async fn current_endpoint(&self) -> Option<&str> {
-        let connection = self.inner.pool.connection(CallKind::Unary).await.ok()?;
-        Some(&self.endpoints()[connection.endpoint])
+    /// Returns a clone that relays calls only to the endpoints that `filter` allows. A call whose
+    /// endpoint is excluded before the first response is retried on another if that is safe, and
+    /// otherwise fails with `Unavailable`.
+    #[must_use]
+    pub fn with_relay_filter(&self, filter: EndpointFilter) -> Client {
+        Client { relay_filter: Some(filter), ..self.clone() }
     }
 
     /// Forwards a streaming call. The stream opens when the first request is sent.
@@ -110,13 +113,6 @@ impl RelayedStream {
     pub fn endpoint(&self) -> Option<&str> {
         let StreamState::Open(opened) = &self.state else { return None };
         Some(&self.client.endpoints()[opened.connection.endpoint])
-    }
-
-    /// Sends later calls to another endpoint than the one that serves this stream.
-    pub fn abandon_endpoint(&self) {
-        if let StreamState::Open(opened) = &self.state {
-            self.client.inner.pool.abandon(&opened.connection);
-        }
     }
 
     /// Returns the next response, or `None` if the call ended with status OK. Cancel safe.

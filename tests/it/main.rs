@@ -70,6 +70,8 @@ mod programs;
 mod proxy_auth;
 mod proxy_failover;
 mod proxy_isolation;
+mod proxy_limits;
+mod proxy_moves;
 mod recipes;
 mod remedies;
 mod restart;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::header::{HeaderMap, HeaderName};
 use norn_client::method::Idempotency;
-use norn_client::{Client, Error, Options, RelayedCall, RelayedStream, Tls};
+use norn_client::{Client, EndpointFilter, Error, Options, RelayedCall, RelayedStream, Tls};
 use norn_node::Code;
 
 use crate::connections::client_runtime::LocalClientRuntime;
@@ -17,12 +17,14 @@ use crate::connections::reply::Status;
 use crate::connections::tls;
 use crate::log::Log;
 use crate::log::throttle::LogThrottle;
-use crate::machine::runtime::sync::watch;
 use crate::machine::runtime::{self, select};
 
 /// Time to find a reachable member, after which the caller gets an error and may retry. etcd's
 /// client library waits as long: 100 attempts, 25 ms apart.
 const WAIT_FOR_READY_TIMEOUT: Duration = Duration::from_millis(2_500);
+
+/// The message for a call that reached no member.
+const NOT_SENT: &str = "there is no connection available";
 
 /// Headers that are forwarded to the cluster: the client's identity, its deadline, and whether it
 /// requires a leader.
@@ -50,6 +52,15 @@ impl UpstreamCall {
         UpstreamCall { path: path.to_owned(), headers: HeaderMap::new() }
     }
 
+    pub(crate) fn path(&self) -> &str {
+        &self.path
+    }
+
+    /// Another call on behalf of the same client.
+    pub(crate) fn with_path(&self, path: &str) -> UpstreamCall {
+        UpstreamCall { path: path.to_owned(), headers: self.headers.clone() }
+    }
+
     fn to_relayed(&self, idempotency: Idempotency) -> Result<RelayedCall, Status> {
         let path = self.path.parse().map_err(|_| Status::new(Code::Unimplemented, "bad path"))?;
         Ok(RelayedCall { path, headers: self.headers.clone(), repeat: idempotency })
@@ -69,8 +80,8 @@ pub struct UpstreamKeepalive {
 /// A gRPC client for the members of a cluster.
 pub struct GrpcClient {
     client: RefCell<Client>,
-    /// Endpoints that cannot serve while another one can.
-    avoided: watch::Sender<Vec<String>>,
+    /// Excludes the endpoints that cannot serve while another one can.
+    filter: EndpointFilter,
     /// Round-robin counter for HTTP requests.
     next_endpoint: Cell<usize>,
     log: Rc<Log>,
@@ -101,9 +112,9 @@ impl GrpcClient {
             options = options.keep_alive_always();
         }
         let client = options.client().map_err(|error| error.to_string())?;
-        let (client, failures) = (RefCell::new(client), LogThrottle::default());
-        let avoided = watch::Sender::new(Vec::new());
-        Ok(GrpcClient { client, avoided, next_endpoint: Cell::new(0), log, failures })
+        let (filter, failures) = (EndpointFilter::default(), LogThrottle::default());
+        let client = RefCell::new(client.with_relay_filter(filter.clone()));
+        Ok(GrpcClient { client, filter, next_endpoint: Cell::new(0), log, failures })
     }
 
     fn client(&self) -> Client {
@@ -116,7 +127,9 @@ impl GrpcClient {
         if client.endpoints() != urls
             && let Ok(client) = client.with_endpoints(urls)
         {
-            self.client.replace(client);
+            // The filter may name the same members by other URLs.
+            self.filter.allow(None);
+            self.client.replace(client.with_relay_filter(self.filter.clone()));
         }
     }
 
@@ -128,28 +141,23 @@ impl GrpcClient {
     pub fn for_endpoint(&self, url: &str) -> Option<GrpcClient> {
         Some(GrpcClient {
             client: RefCell::new(self.client().with_endpoints(url).ok()?),
-            avoided: watch::Sender::new(Vec::new()),
+            filter: EndpointFilter::default(),
             next_endpoint: Cell::new(0),
             log: Rc::clone(&self.log),
             failures: LogThrottle::default(),
         })
     }
 
-    /// Sends new calls to other members than these, and ends the streams that they serve.
-    pub async fn avoid(&self, urls: Vec<String>) {
-        let client = self.client();
-        for _ in &urls {
-            match client.current_endpoint().await {
-                Some(current) if urls.iter().any(|url| url == current) => client.switch_endpoint(),
-                _ => break,
-            }
-        }
-        if *self.avoided.borrow() != urls {
-            if !urls.is_empty() {
-                let text = "avoiding members that have no leader or do not respond";
-                self.log.warn(text, &[("endpoints", (&urls.join(",")).into())]);
-            }
-            self.avoided.send_replace(urls);
+    /// Sends new calls to other members than these. Their calls in flight are retried if that is
+    /// safe. The others, and their streams, end with `Unavailable`.
+    pub fn avoid(&self, urls: &[String]) {
+        let mut allowed = self.endpoints();
+        allowed.retain(|url| !urls.contains(url));
+        // Without a quorum, any member still serves watches and serializable reads.
+        let has_choice = (1..self.endpoint_count()).contains(&allowed.len());
+        if self.filter.allow(has_choice.then_some(allowed)) && has_choice {
+            let text = "avoiding members that have no leader or do not respond";
+            self.log.warn(text, &[("endpoints", (&urls.join(",")).into())]);
         }
     }
 
@@ -190,7 +198,14 @@ impl GrpcClient {
     /// The path of the call is malformed.
     pub fn open(self: &Rc<Self>, call: &UpstreamCall) -> Result<UpstreamStream, Status> {
         let stream = self.client().relay_stream(call.to_relayed(Idempotency::Read)?);
-        Ok(UpstreamStream { stream, avoided: self.avoided.subscribe(), upstream: Rc::clone(self) })
+        Ok(UpstreamStream { stream, upstream: Rc::clone(self) })
+    }
+
+    /// Whether a stream that ended with this status may succeed if it is opened again. Where one
+    /// member has no leader, another may have one.
+    pub(crate) fn is_transient(&self, status: &Status) -> bool {
+        status.code == Code::Unavailable as u8
+            && (!is_no_leader(status) || self.endpoint_count() > 1)
     }
 
     /// The status that our client gets for an error.
@@ -204,7 +219,7 @@ impl GrpcClient {
                 self.log.warn("no member can be reached", &fields);
             }
             // etcd clients match on this message, and then retry writes too.
-            return Status::new(Code::Unavailable, "there is no connection available");
+            return Status::new(Code::Unavailable, NOT_SENT);
         }
         match error.status() {
             Some(status) => Status { code: status.code as u8, message: status.message.clone() },
@@ -223,7 +238,6 @@ pub fn client_tls(options: &tls::Options) -> Tls {
 /// One open call to a member. Dropping it cancels the call.
 pub struct UpstreamStream {
     stream: RelayedStream,
-    avoided: watch::Receiver<Vec<String>>,
     upstream: Rc<GrpcClient>,
 }
 
@@ -237,35 +251,29 @@ impl UpstreamStream {
     /// # Errors
     /// The status with which the call ended. `Unavailable` if its member is now avoided.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Status> {
-        while !self.is_on_avoided_member() {
-            select! {
-                next = self.stream.next() => {
-                    return next.map_err(|error| self.upstream.to_status(&error));
-                }
-                _ = self.avoided.changed() => {}
-            }
-            // A stream that is still opening may be waiting for an avoided member.
-            if self.stream.endpoint().is_none() && !self.avoided.borrow().is_empty() {
-                break;
+        // Until the first response, the client library applies the filter.
+        let Some(url) = self.stream.endpoint().map(str::to_owned) else {
+            return self.next_even_if_avoided().await;
+        };
+        select! {
+            next = self.stream.next() => next.map_err(|error| self.upstream.to_status(&error)),
+            () = self.upstream.filter.excluded(&url) => {
+                Err(Status::new(Code::Unavailable, "the member has no leader or does not respond"))
             }
         }
-        self.stream.abandon_endpoint();
-        Err(Status::new(Code::Unavailable, "the member has no leader or does not respond"))
     }
 
-    fn is_on_avoided_member(&self) -> bool {
-        let avoided = self.avoided.borrow();
-        let Some(url) = self.stream.endpoint().filter(|_| !avoided.is_empty()) else {
-            return false;
-        };
-        let is_among = |urls: &[String]| urls.iter().any(|other| other == url);
-        // The endpoints may have been replaced since, and name the same member by another URL.
-        is_among(&avoided) || !is_among(self.upstream.client.borrow().endpoints())
+    /// Like [`next`](Self::next), but stays with a member that is avoided.
+    pub(crate) async fn next_even_if_avoided(&mut self) -> Result<Option<Bytes>, Status> {
+        self.stream.next().await.map_err(|error| self.upstream.to_status(&error))
     }
 }
 
-/// Whether a stream that ended with this status may succeed if it is opened again. A client that
-/// requires a leader must learn that there is none.
-pub fn is_transient(status: &Status) -> bool {
-    status.code == Code::Unavailable as u8 && *status != norn_node::Error::NoLeader.into()
+pub(crate) fn is_no_leader(status: &Status) -> bool {
+    *status == norn_node::Error::NoLeader.into()
+}
+
+/// Whether a call ended because its member failed after it was sent.
+pub(crate) fn is_interrupted(status: &Status) -> bool {
+    status.code == Code::Unavailable as u8 && status.message != NOT_SENT && !is_no_leader(status)
 }

@@ -5,6 +5,7 @@ mod authorization;
 mod calls;
 mod client_streams;
 mod connections;
+mod event_batches;
 mod http_endpoints;
 mod member_health;
 mod member_watch;
@@ -16,6 +17,7 @@ mod registration;
 mod renewals;
 mod response_queue;
 mod shared_watches;
+mod wait_queue;
 mod watch_receiver;
 mod watch_stream;
 

@@ -78,9 +78,10 @@ impl RecipeClient<'_> {
         let header = if owner.is_none_or(|owner| owner == mine) {
             reply.header
         } else {
-            // A client that stops waiting leaves the queue.
+            // A client that stops waiting leaves the queue. If this member notices that late, the
+            // client may have joined again through another, with a newer key of the same name.
             let entry = QueueEntry { key: key.clone(), revision: mine, lease };
-            let mut guard = QueueGuard { caller: self.0, cleanup: Some(delete_txn(&entry.key)) };
+            let mut guard = QueueGuard { caller: self.0, cleanup: Some(resign_txn(&entry)) };
             self.wait_for_older(&prefix, entry.revision).await?;
             let reply = self.range(get_request(&entry.key)).await?;
             guard.cleanup = None;
@@ -387,20 +388,20 @@ fn is_delete(event: &mvccpb::Event) -> bool {
 }
 
 /// The prefix of all keys of a queue.
-fn queue_prefix(name: &Bytes) -> Bytes {
+pub(crate) fn queue_prefix(name: &Bytes) -> Bytes {
     [name, b"/".as_slice()].concat().into()
 }
 
 /// The end of the range of keys with this prefix. The prefix ends in a slash, so adding 1 to its
 /// last byte never overflows.
-fn prefix_end(prefix: &Bytes) -> Bytes {
+pub(crate) fn prefix_end(prefix: &Bytes) -> Bytes {
     let mut end = prefix.to_vec();
     *end.last_mut().expect("it ends in a slash") += 1;
     end.into()
 }
 
 /// The key of a lease in a queue: the lease id in hexadecimal, with its sign.
-fn queue_key(prefix: &Bytes, lease: i64) -> Bytes {
+pub(crate) fn queue_key(prefix: &Bytes, lease: i64) -> Bytes {
     let mut id = String::new();
     let sign = if lease < 0 { "-" } else { "" };
     let _ = write!(id, "{sign}{:x}", lease.unsigned_abs());
@@ -435,10 +436,6 @@ fn put_op(key: &Bytes, value: Bytes, lease: i64) -> pb::RequestOp {
 fn delete_op(key: &Bytes) -> pb::RequestOp {
     let request = pb::DeleteRangeRequest { key: key.clone(), ..Default::default() };
     pb::RequestOp { request: Some(request_op::Request::RequestDeleteRange(request)) }
-}
-
-fn delete_txn(key: &Bytes) -> pb::TxnRequest {
-    pb::TxnRequest { success: vec![delete_op(key)], ..Default::default() }
 }
 
 /// A transaction that deletes the entry's key if it still has the same create revision.

@@ -14,8 +14,8 @@ use prost::Message;
 use super::authorization::{auth_token, may_read};
 use super::namespace::Namespace;
 use super::range_cache::{CacheKey, RangeCache};
-use super::registration;
-use crate::connections::grpc_client::{GrpcClient, UpstreamCall};
+use super::{registration, wait_queue};
+use crate::connections::grpc_client::{GrpcClient, UpstreamCall, is_interrupted};
 use crate::connections::reply::Status;
 
 /// Methods that are safe to retry. etcd's client retries them too.
@@ -34,6 +34,8 @@ const RETRYABLE_METHODS: &[&str] = &[
     "/etcdserverpb.Auth/RoleGet",
     "/etcdserverpb.Auth/RoleList",
 ];
+
+const LEADER: &str = "/v3electionpb.Election/Leader";
 
 pub struct UnaryProxy {
     pub upstream: Rc<GrpcClient>,
@@ -129,8 +131,9 @@ impl UnaryProxy {
                 self.upstream.call_unary(&call, &request.encode_to_vec().into(), true).await?;
                 self.member_list().await
             }
-            "/v3electionpb.Election/Leader" => {
-                self.forward_lock_or_election(&call, path, message).await
+            LEADER => self.forward_lock_or_election(&call, path, message).await,
+            "/v3lockpb.Lock/Lock" | "/v3electionpb.Election/Campaign" => {
+                self.write_unknown_keys(self.wait_in_queue(&call, path, message)).await
             }
             path if path.starts_with("/v3lockpb.") || path.starts_with("/v3electionpb.") => {
                 self.write_unknown_keys(self.forward_lock_or_election(&call, path, message)).await
@@ -139,6 +142,24 @@ impl UnaryProxy {
                 self.upstream.call_unary(&call, &message, RETRYABLE_METHODS.contains(&path)).await
             }
         }
+    }
+
+    /// Forwards a `Lock` or a `Campaign`. Neither is safe to retry: once the first member notices
+    /// the cancellation, it deletes the key with which the retry may hold the lock.
+    async fn wait_in_queue(
+        &self,
+        call: &UpstreamCall,
+        path: &str,
+        message: Bytes,
+    ) -> Result<Bytes, Status> {
+        let result = self.forward_lock_or_election(call, path, message.clone()).await;
+        if result.as_ref().is_err_and(is_interrupted) {
+            // A `CampaignRequest` begins with the same fields.
+            let v3lockpb::LockRequest { mut name, lease } = decode(message)?;
+            self.namespace.prefix_name(&mut name);
+            wait_queue::leave(&self.upstream, call, &name, lease).await;
+        }
+        result
     }
 
     /// Forwards lock and election calls. The members do the work, and the proxy only applies the
@@ -186,7 +207,7 @@ impl UnaryProxy {
                 )
                 .await
             }
-            "/v3electionpb.Election/Leader" => {
+            LEADER => {
                 let add = |r: &mut v3electionpb::LeaderRequest| names.prefix_name(&mut r.name);
                 let strip = |a: &mut v3electionpb::LeaderResponse| names.strip_kvs(&mut a.kv);
                 self.forward_with_namespace(call, message, add, strip).await
@@ -212,13 +233,14 @@ impl UnaryProxy {
         add: impl FnOnce(&mut Q),
         remove: impl FnOnce(&mut A),
     ) -> Result<Bytes, Status> {
+        let is_read = call.path() == LEADER;
         if self.namespace.is_empty() {
-            return self.upstream.call_unary(call, &message, false).await;
+            return self.upstream.call_unary(call, &message, is_read).await;
         }
         let mut request: Q = decode(message)?;
         add(&mut request);
         let response =
-            self.upstream.call_unary(call, &request.encode_to_vec().into(), false).await?;
+            self.upstream.call_unary(call, &request.encode_to_vec().into(), is_read).await?;
         let mut response: A = decode(response)?;
         remove(&mut response);
         Ok(response.encode_to_vec().into())

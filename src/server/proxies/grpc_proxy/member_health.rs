@@ -39,12 +39,8 @@ pub async fn monitor(upstream: Rc<GrpcClient>) {
         let probes = members
             .iter()
             .map(|(url, member)| async move { (!has_leader(member).await).then(|| url.clone()) });
-        let mut failed: Vec<String> = join_all(probes).await.into_iter().flatten().collect();
-        // Without a quorum, any member still serves watches and serializable reads.
-        if failed.len() == members.len() {
-            failed.clear();
-        }
-        upstream.avoid(failed).await;
+        let failed: Vec<String> = join_all(probes).await.into_iter().flatten().collect();
+        upstream.avoid(&failed);
     }
 }
 

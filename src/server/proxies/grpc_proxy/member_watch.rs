@@ -12,13 +12,17 @@ use prost::Message;
 
 use crate::api::grpc::HAS_LEADER;
 use crate::api::grpc::streams::decode;
-use crate::connections::grpc_client::{GrpcClient, UpstreamCall, UpstreamStream, is_transient};
+use crate::connections::grpc_client::{GrpcClient, UpstreamCall, UpstreamStream, is_no_leader};
 use crate::connections::reply::Status;
 use crate::machine::runtime::time;
 
 const PATH: &str = "/etcdserverpb.Watch/Watch";
 /// Delay before another attempt to open a watch.
 pub const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// How long an existing watch that requires a leader waits for any member to have one. An election
+/// with the default timeouts takes less.
+const LEADER_WAIT: Duration = Duration::from_secs(3);
 
 /// What is watched, and by whom. Only watches with equal keys are shared.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -86,7 +90,26 @@ impl MemberWatch {
     ) -> Result<MemberWatch, OpenError> {
         loop {
             match MemberWatch::open_once(upstream, watch_key, start).await {
-                Err(OpenError::Failed(status)) if is_transient(&status) => {}
+                Err(OpenError::Failed(status))
+                    if upstream.is_transient(&status) && !is_no_leader(&status) => {}
+                opened => return opened,
+            }
+            time::sleep(RETRY_DELAY).await;
+        }
+    }
+
+    /// Like [`open`](Self::open), for a watch that a client already has. The member that it left
+    /// may have been the leader, so the others get time for an election.
+    pub async fn reopen(
+        upstream: &Rc<GrpcClient>,
+        watch_key: &WatchKey,
+        start: i64,
+    ) -> Result<MemberWatch, OpenError> {
+        let began = time::Instant::now();
+        loop {
+            match MemberWatch::open(upstream, watch_key, start).await {
+                Err(OpenError::Failed(status))
+                    if upstream.is_transient(&status) && began.elapsed() < LEADER_WAIT => {}
                 opened => return opened,
             }
             time::sleep(RETRY_DELAY).await;
@@ -135,7 +158,15 @@ impl MemberWatch {
 
     /// Waits for the next response. Cancel safe.
     pub async fn next(&mut self) -> Result<WatchResponse, Status> {
-        let ended = || Status::new(Code::Unavailable, "the member ended the watch");
-        decode(self.stream.next().await?.ok_or_else(ended)?)
+        decode_response(self.stream.next().await?)
     }
+
+    /// Like [`next`](Self::next), but stays with a member that is avoided.
+    pub async fn next_even_if_avoided(&mut self) -> Result<WatchResponse, Status> {
+        decode_response(self.stream.next_even_if_avoided().await?)
+    }
+}
+
+fn decode_response(message: Option<Bytes>) -> Result<WatchResponse, Status> {
+    decode(message.ok_or_else(|| Status::new(Code::Unavailable, "the member ended the watch"))?)
 }

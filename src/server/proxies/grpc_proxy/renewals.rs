@@ -13,7 +13,7 @@ use norn_node::Code;
 
 use super::client_streams::RequestMessages;
 use super::response_queue::ResponseQueue;
-use crate::connections::grpc_client::{GrpcClient, UpstreamCall, UpstreamStream, is_transient};
+use crate::connections::grpc_client::{GrpcClient, UpstreamCall, UpstreamStream};
 use crate::connections::reply::{Body, Status};
 use crate::machine::runtime::{select, time};
 
@@ -59,7 +59,7 @@ impl Renewals {
                         failures = 0;
                         out.push(&response);
                     }
-                    Err(status) if is_transient(&status) && failures + 1 < ATTEMPTS_MAX => {
+                    Err(status) if self.upstream.is_transient(&status) && failures + 1 < ATTEMPTS_MAX => {
                         failures += 1;
                         self.stream = None;
                         time::sleep(RETRY_DELAY).await;

@@ -11,10 +11,11 @@ use std::time::Duration;
 
 use norn_proto::etcdserverpb::WatchResponse;
 
+use super::event_batches::event_revision;
 use super::member_watch::{MemberWatch, RETRY_DELAY, WatchKey};
 use super::namespace::Namespace;
-use super::watch_receiver::{WatchReceiver, event_revision};
-use crate::connections::grpc_client::{GrpcClient, is_transient};
+use super::watch_receiver::WatchReceiver;
+use crate::connections::grpc_client::GrpcClient;
 use crate::connections::reply::Status;
 use crate::machine::runtime::sync::Notify;
 use crate::machine::runtime::{select, task, time};
@@ -22,6 +23,12 @@ use crate::machine::runtime::{select, task, time};
 /// How long a watch that started in the history may be silent before the member is asked whether
 /// it has caught up. Members read the history every 100 ms.
 const SYNC_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// The same for a watch that has caught up. The response moves the revision at which it is reopened
+/// past compactions. A member's own progress notifications are minutes apart.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// How long the previous member of a watch gets to cover the revisions that the new member has
+/// compacted. Its clients get no events meanwhile, but the alternative is a cancellation.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One upstream watch and its receivers.
 struct SharedWatch {
@@ -31,7 +38,7 @@ struct SharedWatch {
     /// Whether the watch is open and has caught up. Receivers that moved to any other would have to
     /// wait for it.
     is_synced: Cell<bool>,
-    receivers: RefCell<Vec<Rc<WatchReceiver>>>,
+    receivers: RefCell<BTreeMap<u64, Rc<WatchReceiver>>>,
     /// Notified when the last receiver has left.
     abandoned: Notify,
     progress_requested: Notify,
@@ -39,7 +46,7 @@ struct SharedWatch {
 
 impl SharedWatch {
     fn request_progress(&self) {
-        if self.receivers.borrow().iter().any(|receiver| receiver.awaits_progress()) {
+        if self.receivers.borrow().values().any(|receiver| receiver.awaits_progress()) {
             self.progress_requested.notify_one();
         }
     }
@@ -48,8 +55,13 @@ impl SharedWatch {
 pub struct SharedWatches {
     pub upstream: Rc<GrpcClient>,
     pub namespace: Namespace,
-    /// The watches that have receivers.
-    shared: RefCell<BTreeMap<WatchKey, Vec<Rc<SharedWatch>>>>,
+    /// The watch of each attached receiver, by the receiver's serial number.
+    watch_of: RefCell<BTreeMap<u64, Rc<SharedWatch>>>,
+    /// For each key, the watch into which others are merged. It has receivers.
+    merge_targets: RefCell<BTreeMap<WatchKey, Rc<SharedWatch>>>,
+    /// Number of watches that have receivers.
+    watch_count: Cell<usize>,
+    last_serial: Cell<u64>,
     /// Number of events that the cluster did not have to send again.
     pub events_saved: Cell<u64>,
 }
@@ -59,15 +71,23 @@ impl SharedWatches {
         SharedWatches {
             upstream,
             namespace,
-            shared: RefCell::default(),
+            watch_of: RefCell::default(),
+            merge_targets: RefCell::default(),
+            watch_count: Cell::new(0),
+            last_serial: Cell::new(0),
             events_saved: Cell::new(0),
         }
     }
 
     /// Number of receivers that do not need a watch of their own.
     pub fn watches_saved(&self) -> usize {
-        let shared = self.shared.borrow();
-        shared.values().flatten().map(|shared| shared.receivers.borrow().len() - 1).sum()
+        self.watch_of.borrow().len() - self.watch_count.get()
+    }
+
+    /// The serial number for a new receiver.
+    pub fn next_serial(&self) -> u64 {
+        self.last_serial.set(self.last_serial.get() + 1);
+        self.last_serial.get()
     }
 
     /// Starts to deliver events to a receiver, from a watch that was opened at its next revision.
@@ -76,15 +96,15 @@ impl SharedWatches {
             watch_key: receiver.watch_key.clone(),
             next: Cell::new(watch.start),
             is_synced: Cell::new(!watch.starts_in_history()),
-            receivers: RefCell::new(vec![receiver]),
+            receivers: RefCell::default(),
             abandoned: Notify::new(),
             progress_requested: Notify::new(),
         });
+        self.watch_count.set(self.watch_count.get() + 1);
+        self.add(&shared, receiver);
         if self.try_merge(&shared) {
             return;
         }
-        let watch_key = shared.watch_key.clone();
-        self.shared.borrow_mut().entry(watch_key).or_default().push(Rc::clone(&shared));
         let watches = Rc::clone(self);
         task::spawn_local(async move {
             select! {
@@ -98,56 +118,70 @@ impl SharedWatches {
         });
     }
 
-    /// Removes the receivers that have ended from the watches with this key.
-    pub fn detach_ended(&self, watch_key: &WatchKey) {
-        for shared in self.with_key(watch_key) {
-            self.detach_if(&shared, |receiver| receiver.is_ended());
+    fn add(&self, shared: &Rc<SharedWatch>, receiver: Rc<WatchReceiver>) {
+        self.watch_of.borrow_mut().insert(receiver.serial, Rc::clone(shared));
+        if receiver.awaits_progress() {
+            shared.progress_requested.notify_one();
         }
+        shared.receivers.borrow_mut().insert(receiver.serial, receiver);
     }
 
-    /// Requests progress from the watches with this key, if one of their receivers waits for it.
-    pub fn request_progress(&self, watch_key: &WatchKey) {
-        self.with_key(watch_key).iter().for_each(|shared| shared.request_progress());
-    }
-
-    fn with_key(&self, watch_key: &WatchKey) -> Vec<Rc<SharedWatch>> {
-        self.shared.borrow().get(watch_key).cloned().unwrap_or_default()
-    }
-
-    /// Removes and returns the receivers that match. A watch ends with its last receiver.
-    fn detach_if(
-        &self,
-        shared: &Rc<SharedWatch>,
-        mut matches: impl FnMut(&Rc<WatchReceiver>) -> bool,
-    ) -> Vec<Rc<WatchReceiver>> {
+    /// Removes a receiver from its watch, if it has one. A watch ends with its last receiver.
+    pub fn detach(&self, receiver: &WatchReceiver) {
+        let Some(shared) = self.watch_of.borrow_mut().remove(&receiver.serial) else { return };
         let mut receivers = shared.receivers.borrow_mut();
-        let detached = receivers.extract_if(.., |receiver| matches(receiver)).collect();
+        receivers.remove(&receiver.serial);
         if receivers.is_empty() {
             shared.abandoned.notify_one();
-            let mut all = self.shared.borrow_mut();
-            if let Some(others) = all.get_mut(&shared.watch_key) {
-                others.retain(|other| !Rc::ptr_eq(other, shared));
-                if others.is_empty() {
-                    all.remove(&shared.watch_key);
-                }
+            self.watch_count.set(self.watch_count.get() - 1);
+            let mut targets = self.merge_targets.borrow_mut();
+            if targets.get(&shared.watch_key).is_some_and(|target| Rc::ptr_eq(target, &shared)) {
+                targets.remove(&shared.watch_key);
             }
         }
-        detached
+    }
+
+    /// Requests progress from a receiver's watch. A paused receiver gets it when it is attached.
+    pub fn request_progress(&self, receiver: &WatchReceiver) {
+        if let Some(shared) = self.watch_of.borrow().get(&receiver.serial) {
+            shared.progress_requested.notify_one();
+        }
+    }
+
+    /// Removes and returns the receivers that match.
+    fn detach_if(
+        &self,
+        shared: &SharedWatch,
+        mut matches: impl FnMut(&Rc<WatchReceiver>) -> bool,
+    ) -> Vec<Rc<WatchReceiver>> {
+        let matching: Vec<_> =
+            shared.receivers.borrow().values().filter(|one| matches(one)).cloned().collect();
+        matching.iter().for_each(|receiver| self.detach(receiver));
+        matching
     }
 
     /// Delivers the events of a watch, and reopens it when it breaks. Returns the status for its
     /// receivers if it cannot continue.
     async fn run(&self, shared: &Rc<SharedWatch>, mut watch: MemberWatch) -> Status {
+        // The watch on the previous member, until its successor has delivered a response.
+        let mut previous = None;
         loop {
-            let end = self.deliver_responses(shared, watch).await;
+            let end = self.deliver_responses(shared, &mut watch, &mut previous).await;
             shared.is_synced.set(false);
             match end {
-                Ok(canceled) => self.cancel_receivers(shared, &canceled),
-                Err(status) if is_transient(&status) => {}
+                Ok(canceled) => {
+                    drop(watch);
+                    if !self.hand_over(shared, previous.take(), canceled.compact_revision).await {
+                        self.cancel_receivers(shared, &canceled);
+                    }
+                }
+                Err(status) if self.upstream.is_transient(&status) => {
+                    previous = previous.or(Some(watch));
+                }
                 Err(status) => return status,
             }
             time::sleep(RETRY_DELAY).await;
-            let opened = MemberWatch::open(&self.upstream, &shared.watch_key, shared.next.get());
+            let opened = MemberWatch::reopen(&self.upstream, &shared.watch_key, shared.next.get());
             watch = match opened.await {
                 Ok(watch) => watch,
                 Err(error) => return error.into_interruption(),
@@ -156,25 +190,58 @@ impl SharedWatches {
         }
     }
 
+    /// Lets the previous member deliver the revisions before `compacted`, if it is still connected.
+    /// Usually they have no events. Returns whether the watch can now be reopened without a gap.
+    async fn hand_over(
+        &self,
+        shared: &Rc<SharedWatch>,
+        previous: Option<MemberWatch>,
+        compacted: i64,
+    ) -> bool {
+        let Some(mut watch) = previous.filter(|_| compacted > shared.next.get()) else {
+            return false;
+        };
+        let catch_up = async {
+            watch.request_progress();
+            while shared.next.get() < compacted {
+                match time::timeout(SYNC_CHECK_INTERVAL, watch.next_even_if_avoided()).await {
+                    Ok(Ok(response)) if !response.canceled => self.broadcast(shared, response),
+                    Ok(_) => return false,
+                    Err(_) => watch.request_progress(),
+                }
+            }
+            true
+        };
+        time::timeout(HANDOVER_TIMEOUT, catch_up).await.unwrap_or(false)
+    }
+
     /// Returns the response with which the member cancels the watch.
     async fn deliver_responses(
         &self,
         shared: &Rc<SharedWatch>,
-        mut watch: MemberWatch,
+        watch: &mut MemberWatch,
+        previous: &mut Option<MemberWatch>,
     ) -> Result<WatchResponse, Status> {
         shared.request_progress();
         loop {
+            let interval =
+                if shared.is_synced.get() { PROGRESS_INTERVAL } else { SYNC_CHECK_INTERVAL };
             // This creates its timer only when it is polled.
-            let sync_check = async { time::sleep(SYNC_CHECK_INTERVAL).await };
+            let silence = async { time::sleep(interval).await };
             let received = select! {
                 () = shared.progress_requested.notified() => None,
                 response = watch.next() => Some(response?),
-                () = sync_check, if !shared.is_synced.get() => None,
+                () = silence => None,
             };
             match received {
                 None => watch.request_progress(),
                 Some(response) if response.canceled => return Ok(response),
                 Some(response) => {
+                    *previous = None;
+                    let revision = response.header.unwrap_or_default().revision;
+                    if response.events.last().is_none_or(|last| event_revision(last) >= revision) {
+                        shared.is_synced.set(true);
+                    }
                     self.broadcast(shared, response);
                     self.try_merge(shared);
                     // Buffered responses must not keep the clients' connections from being served.
@@ -188,7 +255,6 @@ impl SharedWatches {
         let revision = response.header.unwrap_or_default().revision;
         let last = response.events.last().map_or(revision, event_revision);
         shared.next.set(shared.next.get().max(last + 1));
-        shared.is_synced.set(shared.is_synced.get() || last >= revision);
         for event in &mut response.events {
             self.namespace.strip_kvs(event.kv.iter_mut().chain(&mut event.prev_kv));
         }
@@ -210,24 +276,25 @@ impl SharedWatches {
         }
     }
 
-    /// Moves all receivers to another watch that is not ahead, if both have caught up.
+    /// Moves all receivers to the merge target of their key, if both watches have caught up and the
+    /// target is not ahead. Otherwise a watch that has caught up becomes the target.
     fn try_merge(&self, shared: &Rc<SharedWatch>) -> bool {
-        if !shared.is_synced.get() {
+        if !shared.is_synced.get() || shared.receivers.borrow().is_empty() {
             return false;
         }
-        let fits = |other: &&Rc<SharedWatch>| {
-            let is_ahead = other.next.get() > shared.next.get();
-            !Rc::ptr_eq(other, shared) && other.is_synced.get() && !is_ahead
-        };
-        let all = self.shared.borrow();
-        let other = all.get(&shared.watch_key).and_then(|others| others.iter().find(fits)).cloned();
-        drop(all);
-        let Some(other) = other else { return false };
-        let moved = self.detach_if(shared, |_| true);
-        if moved.iter().any(|receiver| receiver.awaits_progress()) {
-            other.progress_requested.notify_one();
+        let target = self.merge_targets.borrow().get(&shared.watch_key).cloned();
+        match target {
+            Some(target) if Rc::ptr_eq(&target, shared) => false,
+            Some(target) if target.is_synced.get() && target.next.get() <= shared.next.get() => {
+                for receiver in self.detach_if(shared, |_| true) {
+                    self.add(&target, receiver);
+                }
+                true
+            }
+            _ => {
+                self.merge_targets.borrow_mut().insert(shared.watch_key.clone(), Rc::clone(shared));
+                false
+            }
         }
-        other.receivers.borrow_mut().extend(moved);
-        true
     }
 }

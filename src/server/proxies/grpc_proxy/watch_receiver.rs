@@ -10,6 +10,7 @@ use norn_proto::mvccpb::Event;
 use norn_proto::mvccpb::event::EventType;
 use prost::Message;
 
+use super::event_batches::{self, EventBatch, event_revision};
 use super::member_watch::{MemberWatch, WatchKey};
 use super::progress::{ProgressRound, ResumeBounds};
 use super::response_queue::ResponseQueue;
@@ -28,6 +29,8 @@ pub struct ReceiverOutput {
 }
 
 pub struct WatchReceiver {
+    /// Identifies the receiver among those of all streams.
+    pub serial: u64,
     id: i64,
     pub watch_key: WatchKey,
     out: ReceiverOutput,
@@ -37,6 +40,7 @@ pub struct WatchReceiver {
     last_header: Cell<ResponseHeader>,
     wants_prev_kv: bool,
     wants_progress: bool,
+    wants_fragments: bool,
     filters: Vec<i32>,
     /// The round of a progress request that waits for this watch.
     round: RefCell<Option<Rc<ProgressRound>>>,
@@ -46,13 +50,10 @@ pub struct WatchReceiver {
     is_ended: Cell<bool>,
 }
 
-pub fn event_revision(event: &Event) -> i64 {
-    event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
-}
-
 impl WatchReceiver {
     /// Creates a receiver that starts where `watch` does, and sends its `created` response.
     pub fn create(
+        serial: u64,
         id: i64,
         watch_key: WatchKey,
         request: WatchCreateRequest,
@@ -60,6 +61,7 @@ impl WatchReceiver {
         out: ReceiverOutput,
     ) -> WatchReceiver {
         let receiver = WatchReceiver {
+            serial,
             id,
             watch_key,
             out,
@@ -67,6 +69,7 @@ impl WatchReceiver {
             last_header: Cell::new(watch.header),
             wants_prev_kv: request.prev_kv,
             wants_progress: request.progress_notify,
+            wants_fragments: request.fragment,
             filters: request.filters,
             round: RefCell::default(),
             reported: Cell::new(None),
@@ -104,7 +107,10 @@ impl WatchReceiver {
                 prev_kv: event.prev_kv.clone().filter(|_| self.wants_prev_kv),
             };
             let events = wanted.map(own_copy).collect();
-            self.send(WatchResponse { header, events, ..WatchResponse::default() });
+            for batch in event_batches::split(events, self.wants_fragments) {
+                let EventBatch { events, is_fragment: fragment } = batch;
+                self.send(WatchResponse { header, events, fragment, ..WatchResponse::default() });
+            }
         }
         self.next.set(self.next.get().max(event_revision(last) + 1));
         true

@@ -3,9 +3,11 @@
 //! Clients match `created` responses to their requests by order. So watches are opened on the
 //! cluster concurrently, but requests take effect in the order of their arrival.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::future::{pending, ready};
+use std::pin::Pin;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
@@ -28,7 +30,7 @@ use crate::api::grpc::HAS_LEADER;
 use crate::api::grpc::streams::decode;
 use crate::connections::reply::{Body, Status};
 use crate::machine::runtime::sync::mpsc;
-use crate::machine::runtime::{select, task};
+use crate::machine::runtime::{select, task, time};
 
 /// Maximum number of watches on one stream. More than any client needs, and a few hundred megabytes
 /// of memory.
@@ -36,6 +38,9 @@ const WATCHES_MAX: usize = 1_000_000;
 /// Maximum number of steps in flight. It hides the round trip to the member, and bounds the events
 /// that are fetched in vain when the client's queue fills up again.
 const STEPS_MAX: usize = 64;
+/// How long a progress request waits for the one in flight, which may never get a response. All
+/// that arrive meanwhile are served together, because each costs a request for every watch.
+const PROGRESS_DELAY: Duration = Duration::from_millis(500);
 
 pub fn serve(watches: Rc<SharedWatches>, headers: &HeaderMap, requests: RequestMessages) -> Body {
     let (paused_sender, paused) = mpsc::unbounded_channel();
@@ -48,6 +53,7 @@ pub fn serve(watches: Rc<SharedWatches>, headers: &HeaderMap, requests: RequestM
             receivers: BTreeMap::new(),
             steps: FuturesOrdered::new(),
             round: None,
+            next_request: None,
             next_id: 0,
         };
         stream.run(requests, paused)
@@ -71,15 +77,14 @@ struct WatchStream {
     steps: FuturesOrdered<LocalBoxFuture<'static, Step>>,
     /// The current round of the progress request in flight.
     round: Option<Rc<ProgressRound>>,
+    /// Set while another progress request waits. It expires when that one must start.
+    next_request: Option<Pin<Box<time::Sleep>>>,
     next_id: i64,
 }
 
 impl Drop for WatchStream {
     fn drop(&mut self) {
-        // Many receivers may share one watch, which is then searched only once.
-        self.receivers.values().for_each(|receiver| receiver.end());
-        let keys: BTreeSet<_> = self.receivers.values().map(|one| &one.watch_key).collect();
-        keys.into_iter().for_each(|watch_key| self.watches.detach_ended(watch_key));
+        self.receivers.values().for_each(|receiver| self.watches.detach(receiver));
     }
 }
 
@@ -106,8 +111,13 @@ impl WatchStream {
                 round.wait().await;
                 round.number
             };
+            let next_request_due = async {
+                let Some(delay) = &mut self.next_request else { return pending().await };
+                delay.await;
+            };
             select! {
                 number = round_end => self.end_round(number),
+                () = next_request_due => self.start_round(1),
                 Some(step) = self.steps.next() => {
                     self.finish(step)?;
                     // A burst of requests must not delay other clients.
@@ -160,7 +170,7 @@ impl WatchStream {
         let upstream = Rc::clone(&self.watches.upstream);
         self.steps.push_back(Box::pin(async move {
             let start = receiver.next_revision();
-            let opened = MemberWatch::open(&upstream, &receiver.watch_key, start).await;
+            let opened = MemberWatch::reopen(&upstream, &receiver.watch_key, start).await;
             Step::Resume(receiver, opened)
         }));
     }
@@ -177,10 +187,13 @@ impl WatchStream {
             Step::Cancel(id) => {
                 if let Some(receiver) = self.receivers.remove(&id) {
                     receiver.cancel(&WatchResponse { canceled: true, ..WatchResponse::default() });
-                    self.watches.detach_ended(&receiver.watch_key);
+                    self.watches.detach(&receiver);
                 }
             }
-            Step::Progress => self.start_round(1),
+            Step::Progress if self.round.is_none() => self.start_round(1),
+            Step::Progress => {
+                self.next_request.get_or_insert_with(|| Box::pin(time::sleep(PROGRESS_DELAY)));
+            }
         }
         Ok(())
     }
@@ -204,7 +217,8 @@ impl WatchStream {
             });
         }
         let id = if request.watch_id == 0 { self.assign_id() } else { request.watch_id };
-        let receiver = WatchReceiver::create(id, watch_key, request, &watch, self.out.clone());
+        let (serial, out) = (self.watches.next_serial(), self.out.clone());
+        let receiver = WatchReceiver::create(serial, id, watch_key, request, &watch, out);
         let receiver = Rc::new(receiver);
         self.receivers.insert(id, Rc::clone(&receiver));
         self.watches.attach(receiver, watch);
@@ -227,11 +241,13 @@ impl WatchStream {
     }
 
     /// Starts a round of a progress request. It ends when all watches have their events up to now.
+    /// That also serves a request that waits.
     fn start_round(&mut self, number: u32) {
+        self.next_request = None;
         let round = Rc::new(ProgressRound::new(number, self.open_receivers().count()));
         for receiver in self.open_receivers() {
             receiver.join_round(&round);
-            self.watches.request_progress(&receiver.watch_key);
+            self.watches.request_progress(receiver);
         }
         self.round = Some(round);
     }
@@ -251,6 +267,9 @@ impl WatchStream {
             }
             None if number < ROUNDS_MAX => self.start_round(number + 1),
             None => {}
+        }
+        if self.next_request.is_some() {
+            self.start_round(1);
         }
     }
 }
