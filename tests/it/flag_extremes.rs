@@ -267,7 +267,7 @@ fn nornctl_flags_match_etcdctl() {
             "watch" if case.flag == "rev" => &["k1", "--", "false"],
             "watch" => &["k1", "--rev=1", "--", "false"],
             "snapshot save" => &["snapshot.db"],
-            "endpoint hashkv" | "endpoint health" | "defrag" => &[],
+            "endpoint hashkv" | "endpoint health" | "defrag" | "du" => &[],
             "make-mirror" => &["--prefix=k", "--dest-prefix=copy/", &address],
             "member replace" => &["nobody"],
             "migrate" => &["nobody", "new"],
