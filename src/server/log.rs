@@ -258,7 +258,7 @@ impl Log {
         if !self.is_enabled(level) {
             return;
         }
-        // Whoever asks for debug lines wants all lines.
+        // A debug log must be complete.
         let is_sampled =
             self.writer.queue().is_some() && self.threshold > Level::Debug && level < Level::Fatal;
         if is_sampled && !self.sampler.admits(text, time::unix().as_secs()) {

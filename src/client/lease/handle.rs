@@ -23,7 +23,7 @@ pub struct LeaseKeepAlive {
     runtime: Arc<dyn Runtime>,
     state: watch::Receiver<RenewalState>,
     /// Nothing is sent on this channel. The keep-alive task closes it when the last handle is
-    /// dropped, or when the lease has ended.
+    /// dropped, or when the lease has expired or was revoked.
     task: watch::Receiver<()>,
     /// Number of renewals that [`LeaseKeepAlive::renewed`] has reported.
     seen: u64,
