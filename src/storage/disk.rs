@@ -276,6 +276,17 @@ pub trait DiskRead {
     fn len(&self, file: &FileName) -> Result<Option<u64>, DiskError>;
     /// Up to `len` bytes from `offset`; fewer only at the end of the file.
     fn read_at(&self, file: &FileName, offset: u64, len: usize) -> Result<Bytes, DiskError>;
+    /// Like [`read_at`](Self::read_at), but `None` if the read would block on the device. The bytes
+    /// are then prefetched, so that a later call succeeds. They must never change afterwards. The
+    /// default implementation blocks.
+    fn try_read_at(
+        &self,
+        file: &FileName,
+        offset: u64,
+        len: usize,
+    ) -> Result<Option<Bytes>, DiskError> {
+        self.read_at(file, offset, len).map(Some)
+    }
 }
 
 /// Implements [`DiskRead`] for a type by delegating to one of its fields.
@@ -298,6 +309,15 @@ macro_rules! reads_through {
                 len: usize,
             ) -> Result<$crate::disk::Bytes, $crate::DiskError> {
                 $crate::DiskRead::read_at(&self.$field, file, offset, len)
+            }
+
+            fn try_read_at(
+                &self,
+                file: &$crate::FileName,
+                offset: u64,
+                len: usize,
+            ) -> Result<Option<$crate::disk::Bytes>, $crate::DiskError> {
+                $crate::DiskRead::try_read_at(&self.$field, file, offset, len)
             }
         }
     };

@@ -20,6 +20,7 @@
 //! resubmitted in order (see the crate documentation). Any other failure latches the disk.
 
 mod damage;
+mod page_cache;
 mod pages;
 mod rng;
 mod tree;
@@ -35,6 +36,7 @@ use crate::disk::{
 };
 use damage::MediaFaults;
 pub use damage::MisdirectedWrite;
+use page_cache::PageCache;
 use rng::Rng;
 use tree::{FileTree, Keep, KeepNames};
 
@@ -64,6 +66,7 @@ struct State {
     freeze_at: Option<u64>,
     frozen: bool,
     damage: MediaFaults,
+    page_cache: PageCache,
 }
 
 struct QueuedBatch {
@@ -107,6 +110,7 @@ impl MemDisk {
             freeze_at: None,
             frozen: false,
             damage: MediaFaults::default(),
+            page_cache: PageCache::default(),
         };
         MemDisk { shared: Arc::new(Mutex::new(state)), incarnation: 0 }
     }
@@ -357,6 +361,18 @@ impl DiskRead for MemDisk {
             return Err(DiskError::NotFound { file: file.clone() });
         };
         Ok(bytes.read(offset, len))
+    }
+
+    fn try_read_at(
+        &self,
+        file: &FileName,
+        offset: u64,
+        len: usize,
+    ) -> Result<Option<Bytes>, DiskError> {
+        if self.lock_if_current()?.page_cache.misses(file, offset) {
+            return Ok(None);
+        }
+        self.read_at(file, offset, len).map(Some)
     }
 }
 

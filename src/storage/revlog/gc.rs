@@ -9,7 +9,7 @@ use bytes::{BufMut, BytesMut};
 
 use crate::disk::{DiskOp, DiskRead, FileName};
 
-use super::log::RevisionLog;
+use super::log::{OnMiss, RevisionLog};
 use super::record::{SLOT_BYTES, Slot};
 use super::segment::{
     self, LIVE_MAGIC, NO_VERSION, ReadAhead, SEGMENT_HEADER_BYTES, Segment, SegmentName,
@@ -297,11 +297,15 @@ impl<R: DiskRead> RevisionLog<R> {
             if copies.len() as u64 >= budget.max(1) {
                 break;
             }
-            run.slot += 1;
             if slot.is_dead() {
+                run.slot += 1;
                 continue;
             }
-            let record = self.scan_record(segment, slot, &mut chunk)?;
+            let Some(record) = self.scan_record(segment, slot, &mut chunk, OnMiss::Prefetch)?
+            else {
+                break;
+            };
+            run.slot += 1;
             self.verify_record(segment, slot, &record)?;
             run.slots.push(slot.with_offset(run.bytes + copies.len() as u64));
             copies.put_slice(&record);

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::hint::black_box;
 use std::ops::ControlFlow;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -76,6 +77,30 @@ pub struct RevisionLog<R> {
     pub(super) is_gc_aggressive: bool,
     /// The first corruption that a read has found.
     damage: OnceLock<RevLogError>,
+    /// Whether a non-blocking read has missed the page cache since [`RevisionLog::clear_miss`].
+    has_missed: AtomicBool,
+}
+
+/// What a read does if its bytes are not in the page cache.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum OnMiss {
+    Block,
+    /// The read returns `None`, and the disk prefetches the bytes.
+    Prefetch,
+}
+
+/// The result of [`RevisionLog::try_read_all`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ReadOutcome {
+    /// All values were appended.
+    Complete,
+    /// This revision was never written, or is dead.
+    Missing((i64, i64)),
+    /// Some values are being prefetched.
+    WouldBlock,
+    /// The values exceed the byte limit.
+    TooLarge,
 }
 
 struct PendingWrite {
@@ -132,6 +157,7 @@ impl<R: DiskRead> RevisionLog<R> {
             should_roll: false,
             is_gc_aggressive: false,
             damage: OnceLock::new(),
+            has_missed: AtomicBool::new(false),
         }
     }
 
@@ -306,7 +332,7 @@ impl<R: DiskRead> RevisionLog<R> {
             return Ok(None);
         };
         let slot = &segment.slots[at];
-        Ok(Some((self.value(segment, slot)?, slot.is_tombstone())))
+        Ok(self.value(segment, slot, OnMiss::Block)?.map(|value| (value, slot.is_tombstone())))
     }
 
     /// Length of a revision's value, without reading it. `None`: never written, or dead.
@@ -325,6 +351,59 @@ impl<R: DiskRead> RevisionLog<R> {
         revisions: impl IntoIterator<Item = (i64, i64)>,
         out: &mut Vec<Bytes>,
     ) -> Result<Option<(i64, i64)>, RevLogError> {
+        let mut unlimited = usize::MAX;
+        Ok(match self.read_values(revisions, out, &mut unlimited, OnMiss::Block)? {
+            ReadOutcome::Missing(revision) => Some(revision),
+            _ => None,
+        })
+    }
+
+    /// Like [`RevisionLog::read_all`], but never blocks on the device, and reads at most
+    /// `bytes_left`, which it reduces. Unless it is complete, `out` gets only some of the values.
+    /// All that miss the page cache are prefetched in parallel.
+    pub fn try_read_all(
+        &self,
+        revisions: impl IntoIterator<Item = (i64, i64)>,
+        out: &mut Vec<Bytes>,
+        bytes_left: &mut usize,
+    ) -> Result<ReadOutcome, RevLogError> {
+        self.read_values(revisions, out, bytes_left, OnMiss::Prefetch)
+    }
+
+    /// Like [`RevisionLog::try_read_all`] for one revision.
+    pub fn try_read(
+        &self,
+        revision: (i64, i64),
+        bytes_left: &mut usize,
+    ) -> Result<Result<Bytes, ReadOutcome>, RevLogError> {
+        let found = self.segment_of(revision).and_then(|at| Some((at, at.find(revision)?)));
+        let Some((segment, at)) = found else { return Ok(Err(ReadOutcome::Missing(revision))) };
+        let slot = &segment.slots[at];
+        let Some(left) = bytes_left.checked_sub(slot.value_len()) else {
+            return Ok(Err(ReadOutcome::TooLarge));
+        };
+        *bytes_left = left;
+        Ok(self.value(segment, slot, OnMiss::Prefetch)?.ok_or(ReadOutcome::WouldBlock))
+    }
+
+    /// Whether a non-blocking read has missed the page cache since [`RevisionLog::clear_miss`].
+    pub fn has_missed(&self) -> bool {
+        self.has_missed.load(Ordering::Relaxed)
+    }
+
+    /// Resets [`RevisionLog::has_missed`].
+    pub fn clear_miss(&mut self) {
+        *self.has_missed.get_mut() = false;
+    }
+
+    fn read_values(
+        &self,
+        revisions: impl IntoIterator<Item = (i64, i64)>,
+        out: &mut Vec<Bytes>,
+        bytes_left: &mut usize,
+        on_miss: OnMiss,
+    ) -> Result<ReadOutcome, RevLogError> {
+        let mut outcome = ReadOutcome::Complete;
         let mut revisions = revisions.into_iter();
         let mut asked: Vec<((i64, i64), &Segment)> = Vec::with_capacity(PREFETCH_BATCH);
         let mut found: Vec<(&Segment, &Slot)> = Vec::with_capacity(PREFETCH_BATCH);
@@ -332,18 +411,22 @@ impl<R: DiskRead> RevisionLog<R> {
             let mut touched = 0;
             for revision in revisions.by_ref().take(PREFETCH_BATCH) {
                 let Some(segment) = self.segment_of(revision) else {
-                    return Ok(Some(revision));
+                    return Ok(ReadOutcome::Missing(revision));
                 };
                 touched ^= segment.prefetch(revision);
                 asked.push((revision, segment));
             }
             if asked.is_empty() {
-                return Ok(None);
+                return Ok(outcome);
             }
             for (revision, segment) in asked.drain(..) {
                 let Some(at) = segment.find(revision) else {
-                    return Ok(Some(revision));
+                    return Ok(ReadOutcome::Missing(revision));
                 };
+                let Some(left) = bytes_left.checked_sub(segment.slots[at].value_len()) else {
+                    return Ok(ReadOutcome::TooLarge);
+                };
+                *bytes_left = left;
                 found.push((segment, &segment.slots[at]));
             }
             let cache = self.cache();
@@ -359,7 +442,10 @@ impl<R: DiskRead> RevisionLog<R> {
             drop(cache);
             black_box(touched);
             for (segment, slot) in found.drain(..) {
-                out.push(self.value(segment, slot)?);
+                match self.value(segment, slot, on_miss)? {
+                    Some(value) => out.push(value),
+                    None => outcome = ReadOutcome::WouldBlock,
+                }
             }
         }
     }
@@ -373,6 +459,27 @@ impl<R: DiskRead> RevisionLog<R> {
         to_main: i64,
         visit: &mut dyn FnMut(i64, i64, bool, &Bytes) -> ControlFlow<()>,
     ) -> Result<(), RevLogError> {
+        self.scan_values(from, to_main, visit, OnMiss::Block).map(drop)
+    }
+
+    /// Like [`RevisionLog::scan`], but stops at the first revision that is not in the page cache.
+    /// That one is returned, and prefetched.
+    pub fn try_scan(
+        &self,
+        from: (i64, i64),
+        to_main: i64,
+        visit: &mut dyn FnMut(i64, i64, bool, &Bytes) -> ControlFlow<()>,
+    ) -> Result<Option<(i64, i64)>, RevLogError> {
+        self.scan_values(from, to_main, visit, OnMiss::Prefetch)
+    }
+
+    fn scan_values(
+        &self,
+        from: (i64, i64),
+        to_main: i64,
+        visit: &mut dyn FnMut(i64, i64, bool, &Bytes) -> ControlFlow<()>,
+        on_miss: OnMiss,
+    ) -> Result<Option<(i64, i64)>, RevLogError> {
         let begins_before = |low: (i64, i64)| low < from;
         let first = self.segments.partition_point(|segment| begins_before(segment.low));
         let first = first.saturating_sub(1);
@@ -382,16 +489,18 @@ impl<R: DiskRead> RevisionLog<R> {
             for slot in segment.slots[at..].iter().filter(|slot| !slot.is_dead()) {
                 let (main, sub) = slot.revision();
                 if main > to_main {
-                    return Ok(());
+                    return Ok(None);
                 }
-                let record = self.scan_record(segment, slot, &mut chunk)?;
+                let Some(record) = self.scan_record(segment, slot, &mut chunk, on_miss)? else {
+                    return Ok(Some((main, sub)));
+                };
                 let value = self.verify_record(segment, slot, &record)?;
                 if visit(main, sub, slot.is_tombstone(), &value).is_break() {
-                    return Ok(());
+                    return Ok(None);
                 }
             }
         }
-        Ok(())
+        Ok(None)
     }
 
     /// Marks a revision that a compaction made unreachable. Returns `false` if it was not there.
@@ -469,39 +578,46 @@ impl<R: DiskRead> RevisionLog<R> {
         error
     }
 
-    /// The value of a record, checked.
-    fn value(&self, segment: &Segment, slot: &Slot) -> Result<Bytes, RevLogError> {
+    /// The value of a record, checked. `None`: it is being prefetched.
+    fn value(
+        &self,
+        segment: &Segment,
+        slot: &Slot,
+        on_miss: OnMiss,
+    ) -> Result<Option<Bytes>, RevLogError> {
         let (offset, len) = (u64::from(slot.offset), slot.record_len());
         if offset >= segment.written {
             // The record is still in memory, as it was encoded, and needs no check.
-            return Ok(self.read_from_tail(segment, offset, len).slice(RECORD_HEADER_BYTES..));
-        }
-        if len > CACHED_RECORD_BYTES_MAX {
-            return self.verify_record(segment, slot, &self.read_exact(segment, offset, len)?);
+            return Ok(Some(
+                self.read_from_tail(segment, offset, len).slice(RECORD_HEADER_BYTES..),
+            ));
         }
         let block = offset / BLOCK_BYTES;
         let start = (offset % BLOCK_BYTES) as usize;
         let end = start + len;
         if end > BLOCK_BYTES as usize {
-            return self.verify_record(
-                segment,
-                slot,
-                &self.read_across_blocks(segment, block, start, len)?,
-            );
+            let record = match len > CACHED_RECORD_BYTES_MAX {
+                true => self.read_exact(segment, offset, len, on_miss)?,
+                false => self.read_across_blocks(segment, block, start, len, on_miss)?,
+            };
+            return record.map(|record| self.verify_record(segment, slot, &record)).transpose();
         }
         let key = (segment.uid, block as u32);
         let cached = self.cache().record(key, start, end);
         let record = match cached {
             Some((mut record, true)) => {
                 record.advance(RECORD_HEADER_BYTES);
-                return Ok(record);
+                return Ok(Some(record));
             }
             Some((record, false)) => record,
-            None => self.block(segment, block, end)?.slice(start..end),
+            None => match self.block(segment, block, end, on_miss)? {
+                Some(block) => block.slice(start..end),
+                None => return Ok(None),
+            },
         };
         let value = self.verify_record(segment, slot, &record)?;
         self.cache().mark_verified(key, start);
-        Ok(value)
+        Ok(Some(value))
     }
 
     /// Reads a record that spans several blocks.
@@ -511,22 +627,32 @@ impl<R: DiskRead> RevisionLog<R> {
         mut block: u64,
         mut start: usize,
         len: usize,
-    ) -> Result<Bytes, RevLogError> {
-        let mut record = BytesMut::with_capacity(len);
-        while record.len() < len {
-            let end = (start + len - record.len()).min(BLOCK_BYTES as usize);
-            record.put_slice(&self.block(segment, block, end)?[start..end]);
-            (block, start) = (block + 1, 0);
+        on_miss: OnMiss,
+    ) -> Result<Option<Bytes>, RevLogError> {
+        let (mut record, mut left) = (BytesMut::with_capacity(len), len);
+        while left > 0 {
+            let end = (start + left).min(BLOCK_BYTES as usize);
+            // After a miss the loop continues, so that the other blocks are prefetched too.
+            if let Some(bytes) = self.block(segment, block, end, on_miss)? {
+                record.put_slice(&bytes[start..end]);
+            }
+            (left, block, start) = (left - (end - start), block + 1, 0);
         }
-        Ok(record.freeze())
+        Ok((record.len() == len).then(|| record.freeze()))
     }
 
     /// A block of the written part of a segment, at least its first `len` bytes.
-    fn block(&self, segment: &Segment, block: u64, len: usize) -> Result<Bytes, RevLogError> {
+    fn block(
+        &self,
+        segment: &Segment,
+        block: u64,
+        len: usize,
+        on_miss: OnMiss,
+    ) -> Result<Option<Bytes>, RevLogError> {
         let key = (segment.uid, block as u32);
         let cached = self.cache().block(key, len);
-        if let Some(bytes) = cached {
-            return Ok(bytes);
+        if cached.is_some() {
+            return Ok(cached);
         }
         // Read no further than `written`: bytes that are being written may be read in any state,
         // and must not be cached.
@@ -534,9 +660,8 @@ impl<R: DiskRead> RevisionLog<R> {
         let end = segment.written;
         let available = (end - offset).min(BLOCK_BYTES) as usize;
         assert!(len <= available, "{}: {len} bytes at {offset} reach beyond {end}", segment.file);
-        let bytes = self.read_exact(segment, offset, available)?;
-        self.cache().insert(key, bytes.clone());
-        Ok(bytes)
+        let bytes = self.read_exact(segment, offset, available, on_miss)?;
+        Ok(bytes.inspect(|bytes| self.cache().insert(key, bytes.clone())))
     }
 
     fn cache(&self) -> std::sync::MutexGuard<'_, BlockCache> {
@@ -547,9 +672,21 @@ impl<R: DiskRead> RevisionLog<R> {
         self.cache().evict_segment(uid);
     }
 
-    fn read_exact(&self, segment: &Segment, offset: u64, len: usize) -> Result<Bytes, RevLogError> {
-        let read = self.reader.read_at(&segment.file, offset, len);
-        let bytes = read.map_err(|error| self.record_if_corrupt(error.into()))?;
+    fn read_exact(
+        &self,
+        segment: &Segment,
+        offset: u64,
+        len: usize,
+        on_miss: OnMiss,
+    ) -> Result<Option<Bytes>, RevLogError> {
+        let read = match on_miss {
+            OnMiss::Block => self.reader.read_at(&segment.file, offset, len).map(Some),
+            OnMiss::Prefetch => self.reader.try_read_at(&segment.file, offset, len),
+        };
+        let Some(bytes) = read.map_err(|error| self.record_if_corrupt(error.into()))? else {
+            self.has_missed.store(true, Ordering::Relaxed);
+            return Ok(None);
+        };
         if bytes.len() < len {
             return Err(self.record_if_corrupt(RevLogError::Corrupt {
                 file: segment.file.clone(),
@@ -557,7 +694,7 @@ impl<R: DiskRead> RevisionLog<R> {
                 what: "the file ends before its records",
             }));
         }
-        Ok(bytes)
+        Ok(Some(bytes))
     }
 
     fn read_from_tail(&self, segment: &Segment, offset: u64, len: usize) -> Bytes {
@@ -570,23 +707,27 @@ impl<R: DiskRead> RevisionLog<R> {
         write.bytes.slice(start..start + len)
     }
 
-    /// The whole record, unchecked, read through a window that moves forward.
+    /// The whole record, unchecked, read through a window that moves forward. `None`: it is
+    /// being prefetched.
     pub(super) fn scan_record(
         &self,
         segment: &Segment,
         slot: &Slot,
         chunk: &mut ReadAhead,
-    ) -> Result<Bytes, RevLogError> {
+        on_miss: OnMiss,
+    ) -> Result<Option<Bytes>, RevLogError> {
         let (offset, len) = (u64::from(slot.offset), slot.record_len());
         if offset >= segment.written {
-            return Ok(self.read_from_tail(segment, offset, len));
+            return Ok(Some(self.read_from_tail(segment, offset, len)));
         }
         let ends = chunk.offset + chunk.bytes.len() as u64;
         if offset < chunk.offset || offset + len as u64 > ends {
             let available = usize::try_from(segment.written - offset).unwrap_or(usize::MAX);
-            chunk.bytes =
-                self.read_exact(segment, offset, SCAN_CHUNK_BYTES.max(len).min(available))?;
-            chunk.offset = offset;
+            let bytes = SCAN_CHUNK_BYTES.max(len).min(available);
+            let Some(bytes) = self.read_exact(segment, offset, bytes, on_miss)? else {
+                return Ok(None);
+            };
+            (chunk.offset, chunk.bytes) = (offset, bytes);
         }
         let start = (offset - chunk.offset) as usize;
         chunk.bytes.get(start..start + len).ok_or_else(|| RevLogError::Corrupt {
@@ -594,7 +735,7 @@ impl<R: DiskRead> RevisionLog<R> {
             offset,
             what: "a record reaches beyond what was written",
         })?;
-        Ok(chunk.bytes.slice(start..start + len))
+        Ok(Some(chunk.bytes.slice(start..start + len)))
     }
 }
 
@@ -635,6 +776,7 @@ impl<R: DiskRead> RevisionLog<R> {
             should_roll: is_cut,
             is_gc_aggressive: collects_all,
             damage: _,
+            has_missed: _,
         } = self;
         image.push(dir);
         image.push(opts);

@@ -126,7 +126,7 @@ use crate::REMEDY;
 use crate::disk::{DiskError, FileName};
 
 pub use checkpoint::IndexWriter;
-pub use log::RevisionLog;
+pub use log::{ReadOutcome, RevisionLog};
 pub use record::VALUE_BYTES_MAX;
 pub use recover::{InspectedLog, is_own_file};
 pub use rows::Rows;
