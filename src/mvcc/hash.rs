@@ -58,7 +58,8 @@ impl HashScan {
         self.compacted
     }
 
-    /// Hashes about `records_max` more records. Returns the result when all are done.
+    /// Hashes about `records_max` more records, or fewer if a read would block. Returns the result
+    /// when all are done.
     pub fn step<V: Values>(
         &mut self,
         index: &KeyIndex,
@@ -70,8 +71,8 @@ impl HashScan {
         let mut seen = 0;
         let mut damaged = None;
         let mut stopped = false;
-        values
-            .scan(self.next, self.main, &mut |revision, tombstone, record| {
+        let blocked_at = values
+            .try_scan(self.next, self.main, &mut |revision, tombstone, record| {
                 if seen >= records_max {
                     self.next = revision;
                     stopped = true;
@@ -106,6 +107,10 @@ impl HashScan {
         if let Some(error) = damaged {
             return Err(Error::Damaged(error));
         }
+        if let Some(revision) = blocked_at {
+            self.next = revision;
+            return Ok(None);
+        }
         Ok((!stopped).then_some(KvHash {
             hash: self.crc,
             compact_revision: self.compacted,
@@ -119,8 +124,11 @@ impl HashScan {
         index: &KeyIndex,
         values: &V,
     ) -> Result<KvHash, Error<V::Error>> {
-        let hash = self.step(index, values, usize::MAX)?;
-        Ok(hash.expect("a scan without a limit ends"))
+        loop {
+            if let Some(hash) = self.step(index, values, usize::MAX)? {
+                return Ok(hash);
+            }
+        }
     }
 }
 

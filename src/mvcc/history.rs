@@ -80,8 +80,8 @@ pub(crate) struct Generations<'a> {
 }
 
 impl Generation {
-    fn at(&self, main: i64) -> Option<KeyMeta> {
-        let after = self.revisions.partition_point(|r| r.main <= main);
+    fn as_of(&self, last: Revision) -> Option<KeyMeta> {
+        let after = self.revisions.partition_point(|r| *r <= last);
         let modified = *self.revisions[..after].last()?;
         let newer = (self.revisions.len() - after) as i64;
         Some(KeyMeta { modified, created: self.created, version: self.version - newer })
@@ -186,25 +186,30 @@ impl KeyHistory {
 
     /// The live version as of main revision `main`.
     pub fn at(&self, main: i64) -> Option<KeyMeta> {
-        if self.newest.modified.main <= main {
+        self.as_of(Revision::last_of(main))
+    }
+
+    /// The live version after the change `last`, which may be in the middle of a transaction.
+    pub(crate) fn as_of(&self, last: Revision) -> Option<KeyMeta> {
+        if self.newest.modified <= last {
             return self.live();
         }
         let older = self.older.as_ref()?;
-        if older.current.first().is_some_and(|first| first.main <= main) {
-            return self.current_at(main);
+        if older.current.first().is_some_and(|first| *first <= last) {
+            return self.current_as_of(last);
         }
-        // The first generation that ends after `main`.
-        let next = older.finished.partition_point(|g| g.tombstone().main <= main);
-        older.finished.get(next)?.at(main)
+        // The first generation that ends after `last`.
+        let next = older.finished.partition_point(|g| g.tombstone() <= last);
+        older.finished.get(next)?.as_of(last)
     }
 
-    /// The version in the current generation as of `main`.
-    fn current_at(&self, main: i64) -> Option<KeyMeta> {
-        if self.newest.modified.main <= main {
+    /// The version in the current generation after the change `last`.
+    fn current_as_of(&self, last: Revision) -> Option<KeyMeta> {
+        if self.newest.modified <= last {
             return self.live();
         }
         let current = &self.older.as_ref()?.current;
-        let after = current.partition_point(|r| r.main <= main);
+        let after = current.partition_point(|r| *r <= last);
         let modified = *current[..after].last()?;
         let newer = (current.len() - after) as i64 + 1;
         let KeyMeta { created, version, .. } = self.newest;
@@ -221,8 +226,10 @@ impl KeyHistory {
         }
         let next = finished.partition_point(|generation| generation.tombstone().main <= main);
         let (revisions, now) = match finished.get(next) {
-            Some(generation) => (&generation.revisions[..], generation.at(main)),
-            None => (current, self.current_at(main)),
+            Some(generation) => {
+                (&generation.revisions[..], generation.as_of(Revision::last_of(main)))
+            }
+            None => (current, self.current_as_of(Revision::last_of(main))),
         };
         let count = revisions.partition_point(|revision| revision.main <= main);
         let older = &revisions[..count.saturating_sub(1)];
@@ -324,11 +331,11 @@ impl KeyHistory {
     pub fn kept(&self, main: i64, tombstones: TombstonePolicy) -> Option<Revision> {
         match self.finished().iter().find(|g| g.tombstone().main >= main) {
             Some(generation) => {
-                let kept = generation.at(main)?.modified;
+                let kept = generation.as_of(Revision::last_of(main))?.modified;
                 let is_end = kept == generation.tombstone();
                 (!is_end || tombstones == TombstonePolicy::Kept).then_some(kept)
             }
-            None => Some(self.current_at(main)?.modified),
+            None => Some(self.current_as_of(Revision::last_of(main))?.modified),
         }
     }
 

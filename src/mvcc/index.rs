@@ -147,7 +147,7 @@ impl KeyIndex {
     pub(crate) fn visit_bounded(
         &self,
         range: &KeyRange,
-        main: i64,
+        last: Revision,
         keys_max: usize,
         needs_key: bool,
         mut each: impl FnMut(&[u8], KeyMeta) -> ControlFlow<()>,
@@ -159,7 +159,7 @@ impl KeyIndex {
                 return ControlFlow::Break(());
             }
             seen += 1;
-            let Some(at) = block.slot(slot).at(main) else { return ControlFlow::Continue(()) };
+            let Some(at) = block.slot(slot).as_of(last) else { return ControlFlow::Continue(()) };
             if needs_key {
                 block.key_into(slot, &mut key);
             }

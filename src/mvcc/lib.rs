@@ -56,8 +56,9 @@ pub use range_scan::RangeScan;
 pub use revision::Revision;
 pub use store::{COMPACTION_HASHES_MAX, Change, CompactProgress, Store, WriteTxn};
 pub use txn::{
-    ApplyError, CheckError, Compare, CompareOp, CompareTarget, DeleteRequest, DeleteResult, Op,
-    OpResult, PutRequest, PutResult, TxnRequest, TxnResult, check_txn,
+    ApplyError, CheckError, Compare, CompareOp, CompareTarget, DeferredReads, DeleteRequest,
+    DeleteResult, Op, OpResult, PutRequest, PutResult, ResponseReads, TxnRequest, TxnResult,
+    check_txn,
 };
 pub use values::Values;
 pub use watch::{Event, events_between};

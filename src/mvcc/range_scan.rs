@@ -25,12 +25,14 @@ const BYTES_PER_RECORD_COST: usize = 1 << 10;
 const BATCH_INITIAL: usize = 16;
 const BATCH_MAX: usize = 64;
 
-/// A range read in progress. Until it is done, no record visible at [`RangeScan::main`] may be
-/// removed: see [`Store::purged`].
+/// A range read in progress. Until it is done, no record visible at [`RangeScan::oldest_main`] may
+/// be removed: see [`Store::purged`]. A step that fails to read a value can be repeated.
 #[derive(Clone, Debug)]
 pub struct RangeScan {
     request: RangeRequest,
     main: i64,
+    /// The last visible change of `main`, if the scan began in the middle of that transaction.
+    last_sub: Option<i64>,
     /// The newest revision when the scan began.
     revision: i64,
     limit: usize,
@@ -101,13 +103,13 @@ impl IndexWalk {
         &mut self,
         index: &KeyIndex,
         request: &RangeRequest,
-        main: i64,
+        last: Revision,
         keys_max: usize,
     ) -> Vec<MatchedKey> {
         assert!(keys_max > 0, "a walk makes no progress after {} keys", self.visited);
         let mut found = Vec::new();
         let Some(range) = self.remaining.take() else { return found };
-        let next = index.visit_bounded(&range, main, keys_max, request.keys_only, |key, at| {
+        let next = index.visit_bounded(&range, last, keys_max, request.keys_only, |key, at| {
             self.visited += 1;
             if self.found < self.found_max && request.allows(at) {
                 self.found += 1;
@@ -207,6 +209,7 @@ impl RangeScan {
         Ok(RangeScan {
             request: request.clone(),
             main,
+            last_sub: None,
             revision: view.current,
             limit: limit.unwrap_or(usize::MAX),
             phase: keys,
@@ -220,6 +223,43 @@ impl RangeScan {
     /// The revision that is read.
     pub fn main(&self) -> i64 {
         self.main
+    }
+
+    /// The oldest revision whose records the scan reads. In the middle of a transaction, that is the
+    /// previous one: later operations may replace what the scan must return.
+    pub fn oldest_main(&self) -> i64 {
+        self.main - i64::from(self.last_sub.is_some())
+    }
+
+    /// Hides the changes that follow `last` in its transaction.
+    pub(crate) fn hide_changes_after(&mut self, last: Revision) {
+        self.last_sub = (self.main == last.main).then_some(last.sub);
+    }
+
+    fn last_visible(&self) -> Revision {
+        self.last_sub.map_or(Revision::last_of(self.main), |sub| Revision::new(self.main, sub))
+    }
+
+    /// An estimate, from the live keys, of how many keys the scan has yet to visit.
+    pub fn keys_to_visit(&self, store: &Store) -> usize {
+        let (ScanPhase::InOrder(walk) | ScanPhase::Sorting(walk, _)) = &self.phase else {
+            return 0;
+        };
+        match &walk.remaining {
+            None => 0,
+            Some(KeyRange::Key(_)) => 1,
+            Some(range) => store.index().count_live(range).min(walk.visited_max),
+        }
+    }
+
+    /// The request that is read.
+    pub fn request(&self) -> &RangeRequest {
+        &self.request
+    }
+
+    /// Whether the scan has yet to collect its keys in memory, in order to sort them.
+    pub fn needs_sorting(&self) -> bool {
+        matches!(self.phase, ScanPhase::Sorting(..))
     }
 
     /// The newest revision when the scan began, also when an older one is read.
@@ -249,7 +289,7 @@ impl RangeScan {
         values: &V,
         records_max: usize,
     ) -> Result<bool, Error<V::Error>> {
-        store.check_not_purged(self.main)?;
+        store.check_not_purged(self.oldest_main())?;
         let fetch = |revisions: &[Revision], out: &mut Vec<Bytes>| values.read_all(revisions, out);
         self.prepare_view(&store.view(fetch), &mut Budget(records_max))?;
         Ok(self.is_prepared())
@@ -264,7 +304,7 @@ impl RangeScan {
         records_max: usize,
         report_len: &mut dyn FnMut(usize),
     ) -> Result<bool, Error<V::Error>> {
-        store.check_not_purged(self.main)?;
+        store.check_not_purged(self.oldest_main())?;
         let fetch = |revisions: &[Revision], out: &mut Vec<Bytes>| values.read_all(revisions, out);
         let view = store.view(fetch);
         let mut budget = Budget(records_max);
@@ -295,7 +335,7 @@ impl RangeScan {
         records_max: usize,
         out: &mut Vec<Bytes>,
     ) -> Result<bool, Error<V::Error>> {
-        store.check_not_purged(self.main)?;
+        store.check_not_purged(self.oldest_main())?;
         let fetch = |revisions: &[Revision], out: &mut Vec<Bytes>| values.read_all(revisions, out);
         self.read_view(&store.view(fetch), records_max, out)
     }
@@ -314,7 +354,8 @@ impl RangeScan {
         while self.is_prepared() && !self.is_done() && !budget.is_spent() {
             let keys_max = budget.keys(self.batch);
             let before = out.len();
-            self.next(view.index, keys_max, |request, found| view.encode(request, found, out))?;
+            self.next(view.index, keys_max, |request, found| view.encode(request, found, out))
+                .inspect_err(|_| out.truncate(before))?;
             let long: usize =
                 out[before..].iter().map(|record| record.len() / BYTES_PER_RECORD_COST).sum();
             self.adapt_batch_size(keys_max, long);
@@ -357,20 +398,24 @@ impl RangeScan {
         }
     }
 
-    /// Passes the next keys of the response to `take`. The scan must be prepared.
-    fn next<T>(
+    /// Passes the next keys of the response to `take`, and moves past them unless it fails. The scan
+    /// must be prepared.
+    fn next<E>(
         &mut self,
         index: &KeyIndex,
         keys_max: usize,
-        take: impl FnOnce(&RangeRequest, &[MatchedKey]) -> T,
-    ) -> T {
-        let room = self.limit - self.returned;
-        let walked;
-        let found = match &mut self.phase {
+        take: impl FnOnce(&RangeRequest, &[MatchedKey]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let (room, last) = (self.limit - self.returned, self.last_visible());
+        match &mut self.phase {
             ScanPhase::InOrder(walk) => {
-                walked = walk.next(index, &self.request, self.main, keys_max);
+                let mut advanced = walk.clone();
+                let walked = advanced.next(index, &self.request, last, keys_max);
+                let found = &walked[..room.min(walked.len())];
+                take(&self.request, found)?;
+                *walk = advanced;
                 self.more |= walked.len() > room;
-                &walked[..room.min(walked.len())]
+                self.returned += found.len();
             }
             ScanPhase::Sorted { runs, run, at, .. } => {
                 // Free each run once it is consumed: freeing all at once would stall.
@@ -386,22 +431,22 @@ impl RangeScan {
                     !found.is_empty(),
                     "a sorted response makes no progress at key {at} of run {run}"
                 );
+                take(&self.request, found)?;
+                self.returned += found.len();
                 *at += found.len();
                 if *at >= runs[*run].len() {
                     (*run, *at) = (*run + 1, 0);
                 }
-                found
             }
             ScanPhase::Sorting(..) | ScanPhase::Merging(..) => unreachable!("they are prepared"),
-        };
-        self.returned += found.len();
+        }
         assert!(
             self.returned <= self.limit,
             "{} keys for a limit of {}",
             self.returned,
             self.limit
         );
-        take(&self.request, found)
+        Ok(())
     }
 
     fn prepare_view<F, E>(
@@ -412,7 +457,7 @@ impl RangeScan {
     where
         F: Fn(&[Revision], &mut Vec<Bytes>) -> Result<(), E>,
     {
-        let order = SortSpec::from_request(&self.request);
+        let (order, last) = (SortSpec::from_request(&self.request), self.last_visible());
         while !self.is_prepared() && !budget.is_spent() {
             match &mut self.phase {
                 ScanPhase::Sorting(walk, runs) => {
@@ -420,15 +465,17 @@ impl RangeScan {
                     // of keys.
                     let is_read = order.target == SortTarget::Value;
                     let keys_max = budget.keys(if is_read { self.batch } else { usize::MAX });
-                    let mut run = walk.next(view.index, &self.request, self.main, keys_max);
-                    // The walk's last run may be short. The rest of the budget then goes to the
-                    // next phase.
-                    budget.spend(if walk.remaining.is_some() { keys_max } else { run.len() });
+                    let mut advanced = walk.clone();
+                    let mut run = advanced.next(view.index, &self.request, last, keys_max);
                     let mut long = 0;
                     if is_read {
                         long = read_values(view, &mut run)? / BYTES_PER_RECORD_COST;
-                        budget.spend(long);
                     }
+                    *walk = advanced;
+                    // The walk's last run may be short. The rest of the budget then goes to the
+                    // next phase.
+                    budget.spend(if walk.remaining.is_some() { keys_max } else { run.len() });
+                    budget.spend(long);
                     order.sort(&mut run);
                     // No run can contribute more keys than the limit.
                     run.truncate(self.limit);

@@ -14,6 +14,11 @@ pub struct Revision {
 }
 
 impl Revision {
+    /// An upper bound of the changes of main revision `main`.
+    pub(crate) const fn last_of(main: i64) -> Revision {
+        Revision { main, sub: i64::MAX }
+    }
+
     /// Highest main revision and version accepted from external data. A million writes a second
     /// take over a hundred thousand years to reach it, and incrementing it cannot overflow.
     pub const MAIN_MAX: i64 = 1 << 62;

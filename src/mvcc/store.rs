@@ -363,10 +363,7 @@ impl WriteTxn<'_> {
         values: &V,
         request: &RangeRequest,
     ) -> Result<RangeResult, Error<V::Error>> {
-        let main = self.next_main();
-        if request.revision == main {
-            return Err(Error::Future);
-        }
+        self.check_revision(request)?;
         let fetch = |revisions: &[Revision], out: &mut Vec<Bytes>| {
             if self.changes.is_empty() {
                 return values.read_all(revisions, out);
@@ -376,14 +373,27 @@ impl WriteTxn<'_> {
             }
             Ok(())
         };
-        let view = View {
-            index: &self.store.index,
-            count_deltas: &self.store.count_deltas,
-            current: self.revision(),
-            compacted: self.store.compacted,
-            fetch,
-        };
-        view.range(request)
+        self.view(fetch).range(request)
+    }
+
+    /// Starts an incremental read of the state that the transaction has made so far. Its later
+    /// changes stay invisible to the scan.
+    pub fn range_scan<E>(&self, request: &RangeRequest) -> Result<RangeScan, Error<E>> {
+        self.check_revision(request)?;
+        let view = self.view(|_: &[Revision], _: &mut Vec<Bytes>| Ok(()));
+        let mut scan = RangeScan::new(&view, request)?;
+        if let Some(last) = self.changes.last() {
+            scan.hide_changes_after(last.revision);
+        }
+        Ok(scan)
+    }
+
+    fn check_revision<E>(&self, request: &RangeRequest) -> Result<(), Error<E>> {
+        if request.revision == self.next_main() { Err(Error::Future) } else { Ok(()) }
+    }
+
+    fn view<F>(&self, fetch: F) -> View<'_, F> {
+        View { current: self.revision(), ..self.store.view(fetch) }
     }
 
     /// The live `KeyValue` of `key` in the state so far.

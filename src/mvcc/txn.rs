@@ -11,7 +11,8 @@ use bytes::Bytes;
 
 use crate::history::KeyMeta;
 use crate::{
-    Change, Error, KeyRange, KeyValue, RangeRequest, RangeResult, Store, Values, WriteTxn,
+    Change, Error, KeyRange, KeyValue, RangeRequest, RangeResult, RangeScan, Store, Values,
+    WriteTxn,
 };
 
 /// The operator of a comparison, with the stored value on the left.
@@ -154,6 +155,68 @@ pub struct TxnResult {
     pub responses: Vec<OpResult>,
 }
 
+/// What a write does about the key-value pairs of its response: those of its ranges, and previous
+/// values.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum ResponseReads {
+    /// They are read at once.
+    Immediate,
+    /// Only previous values are read at once, and ranges are empty.
+    PreviousOnly,
+    /// They are left out, because no client waits for the response.
+    Skipped,
+    /// They are left out, and scans read them later: see [`ResponseReads::into_scans`].
+    Deferred(DeferredReads),
+}
+
+/// The scans of [`ResponseReads::Deferred`].
+#[derive(Debug, Default)]
+pub struct DeferredReads {
+    /// Number of ranges, puts and deletes so far.
+    ops: usize,
+    scans: Vec<(usize, RangeScan)>,
+}
+
+impl ResponseReads {
+    /// The deferred scans, in order. Each has the position of its operation among the ranges, puts
+    /// and deletes that ran.
+    pub fn into_scans(self) -> Vec<(usize, RangeScan)> {
+        match self {
+            ResponseReads::Deferred(reads) => reads.scans,
+            _ => Vec::new(),
+        }
+    }
+
+    /// Records an operation, which returns the pairs of `request` if there is one.
+    fn defer<E>(
+        &mut self,
+        txn: &WriteTxn<'_>,
+        request: Option<&RangeRequest>,
+    ) -> Result<(), Error<E>> {
+        if let ResponseReads::Deferred(reads) = self {
+            if let Some(request) = request {
+                reads.scans.push((reads.ops, txn.range_scan(request)?));
+            }
+            reads.ops += 1;
+        }
+        Ok(())
+    }
+
+    /// Records a put or a delete before it runs. `previous` has the keys whose previous values it
+    /// returns. Returns whether to read those at once.
+    fn before_write<E>(
+        &mut self,
+        txn: &WriteTxn<'_>,
+        previous: Option<KeyRange>,
+    ) -> Result<bool, Error<E>> {
+        let request = previous.map(RangeRequest::for_range);
+        self.defer(txn, request.as_ref())?;
+        let is_immediate = matches!(self, ResponseReads::Immediate | ResponseReads::PreviousOnly);
+        Ok(is_immediate && request.is_some())
+    }
+}
+
 /// Why [`check_txn`] rejects a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CheckError {
@@ -226,9 +289,21 @@ impl PutRequest {
         txn: &mut WriteTxn<'_>,
         values: &V,
     ) -> Result<PutResult, Error<V::Error>> {
+        self.apply_with(txn, values, &mut ResponseReads::Immediate)
+    }
+
+    /// Like [`PutRequest::apply`]. `reads` decides about the previous value.
+    pub fn apply_with<V: Values>(
+        &self,
+        txn: &mut WriteTxn<'_>,
+        values: &V,
+        reads: &mut ResponseReads,
+    ) -> Result<PutResult, Error<V::Error>> {
+        let previous = self.prev_kv.then(|| KeyRange::Key(self.key.clone()));
+        let returns_previous = reads.before_write(txn, previous)?;
         let (mut value, mut lease) = (self.value.clone(), self.lease);
         let mut prev_kv = None;
-        if self.prev_kv || self.ignore_value || self.ignore_lease {
+        if returns_previous || self.ignore_value || self.ignore_lease {
             prev_kv = txn.live(values, &self.key).map_err(Error::Values)?;
         }
         if let (Some(prev), true) = (&prev_kv, self.ignore_value || self.ignore_lease) {
@@ -241,7 +316,7 @@ impl PutRequest {
             }
         }
         txn.put(self.key.clone(), value, lease);
-        Ok(PutResult { revision: txn.revision(), prev_kv: prev_kv.filter(|_| self.prev_kv) })
+        Ok(PutResult { revision: txn.revision(), prev_kv: prev_kv.filter(|_| returns_previous) })
     }
 }
 
@@ -252,8 +327,18 @@ impl DeleteRequest {
         txn: &mut WriteTxn<'_>,
         values: &V,
     ) -> Result<DeleteResult, Error<V::Error>> {
+        self.apply_with(txn, values, &mut ResponseReads::Immediate)
+    }
+
+    /// Like [`DeleteRequest::apply`]. `reads` decides about the previous values.
+    pub fn apply_with<V: Values>(
+        &self,
+        txn: &mut WriteTxn<'_>,
+        values: &V,
+        reads: &mut ResponseReads,
+    ) -> Result<DeleteResult, Error<V::Error>> {
         let mut prev_kvs = Vec::new();
-        if self.prev_kv {
+        if reads.before_write(txn, self.prev_kv.then(|| self.range.clone()))? {
             prev_kvs = txn.range(values, &RangeRequest::for_range(self.range.clone()))?.kvs;
         }
         let deleted = txn.delete_range(&self.range) as i64;
@@ -318,10 +403,23 @@ impl TxnRequest {
         lease_exists: &dyn Fn(i64) -> bool,
         with_ranges: bool,
     ) -> Result<(TxnResult, Vec<Change>), ApplyError<V::Error>> {
+        let mut reads =
+            if with_ranges { ResponseReads::Immediate } else { ResponseReads::PreviousOnly };
+        self.apply_with(store, values, lease_exists, &mut reads)
+    }
+
+    /// Applies the transaction. `reads` decides about the key-value pairs of its response.
+    pub fn apply_with<V: Values>(
+        &self,
+        store: &mut Store,
+        values: &V,
+        lease_exists: &dyn Fn(i64) -> bool,
+        reads: &mut ResponseReads,
+    ) -> Result<(TxnResult, Vec<Change>), ApplyError<V::Error>> {
         let path = BranchPath::choose(self, store, values)?;
         self.check_state(&path, store, lease_exists)?;
         let mut txn = store.write();
-        let responses = self.run(&path, &mut txn, values, with_ranges)?;
+        let responses = self.run(&path, &mut txn, values, reads)?;
         let revision = txn.revision();
         let result = TxnResult { succeeded: path.succeeded, revision, responses };
         Ok((result, txn.finish()))
@@ -362,22 +460,23 @@ impl TxnRequest {
         path: &BranchPath,
         txn: &mut WriteTxn<'_>,
         values: &V,
-        with_ranges: bool,
+        reads: &mut ResponseReads,
     ) -> Result<Vec<OpResult>, Error<V::Error>> {
         let mut nested = path.nested.iter();
         let mut results = Vec::with_capacity(self.ops(path).len());
         for op in self.ops(path) {
             results.push(match op {
-                Op::Range(_) if !with_ranges => {
+                Op::Range(range) if !matches!(reads, ResponseReads::Immediate) => {
+                    reads.defer(txn, Some(range))?;
                     let revision = txn.revision();
                     OpResult::Range(RangeResult { revision, ..RangeResult::default() })
                 }
                 Op::Range(range) => OpResult::Range(txn.range(values, range)?),
-                Op::Put(put) => OpResult::Put(put.apply(txn, values)?),
-                Op::Delete(delete) => OpResult::Delete(delete.apply(txn, values)?),
+                Op::Put(put) => OpResult::Put(put.apply_with(txn, values, reads)?),
+                Op::Delete(delete) => OpResult::Delete(delete.apply_with(txn, values, reads)?),
                 Op::Txn(inner) => {
                     let path = nested.next().expect("a path for each nested txn");
-                    let responses = inner.run(path, txn, values, with_ranges)?;
+                    let responses = inner.run(path, txn, values, reads)?;
                     // etcd leaves the revision of a nested response at 0.
                     OpResult::Txn(TxnResult { succeeded: path.succeeded, revision: 0, responses })
                 }

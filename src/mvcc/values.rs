@@ -23,6 +23,11 @@ pub trait Values {
         Ok(())
     }
 
+    /// Like [`Values::read`], but `None` if it would block. The value is then prefetched.
+    fn try_read(&self, revision: Revision) -> Result<Option<Bytes>, Self::Error> {
+        self.read(revision).map(Some)
+    }
+
     /// Length of the encoded `KeyValue` of a kept revision.
     fn record_bytes(&self, revision: Revision) -> Result<usize, Self::Error> {
         self.read(revision).map(|record| record.len())
@@ -36,4 +41,15 @@ pub trait Values {
         to_main: i64,
         visit: &mut dyn FnMut(Revision, bool, &Bytes) -> ControlFlow<()>,
     ) -> Result<(), Self::Error>;
+
+    /// Like [`Values::scan`], but stops at the first revision whose read would block. That one is
+    /// returned, and prefetched.
+    fn try_scan(
+        &self,
+        from: Revision,
+        to_main: i64,
+        visit: &mut dyn FnMut(Revision, bool, &Bytes) -> ControlFlow<()>,
+    ) -> Result<Option<Revision>, Self::Error> {
+        self.scan(from, to_main, visit).map(|()| None)
+    }
 }
