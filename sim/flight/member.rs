@@ -14,7 +14,7 @@ use norn_flight::{
 };
 use norn_node::{
     CallId, ChunkedRange, Config, Error, Host, Input, Node, NodeEvent, Ports, ReaderGuards, Start,
-    StreamId, TurnEvent,
+    StreamId, TurnEvent, WatchAssembler, WatchPart,
 };
 use norn_raft::Message;
 use norn_storage::{Disk as _, DiskError, DiskOp, DiskRead as _, FileName};
@@ -38,6 +38,8 @@ pub struct TurnOutputs {
     /// Streamed range responses that were in progress when the replay started mid-incarnation.
     readers: ReaderGuards,
     witness: TurnObserver,
+    /// Watch responses of which some parts have been sent.
+    watch_parts: BTreeMap<StreamId, WatchAssembler>,
 }
 
 impl Ports for TurnOutputs {
@@ -55,6 +57,18 @@ impl Ports for TurnOutputs {
 
     fn watch(&mut self, stream: StreamId, response: Bytes) {
         self.watch.push((stream, response));
+    }
+
+    fn watch_part(&mut self, stream: StreamId, part: WatchPart) {
+        // A replay may begin within a response.
+        if matches!(part, WatchPart::First { .. }) {
+            self.watch_parts.insert(stream, WatchAssembler::default());
+        }
+        if let Some(response) = self.watch_parts.get_mut(&stream).and_then(|parts| parts.push(part))
+        {
+            self.watch_parts.remove(&stream);
+            self.watch.push((stream, response));
+        }
     }
 
     fn event(&mut self, event: NodeEvent) {
@@ -189,11 +203,12 @@ impl RecordedMember {
 
     /// Takes the outputs of the last turn.
     pub fn take_outputs(&mut self) -> TurnOutputs {
-        let TurnOutputs { ranges, readers, witness, .. } = &mut self.outputs;
+        let TurnOutputs { ranges, readers, witness, watch_parts, .. } = &mut self.outputs;
         let kept = TurnOutputs {
             ranges: std::mem::take(ranges),
             readers: std::mem::take(readers),
             witness: std::mem::take(witness),
+            watch_parts: std::mem::take(watch_parts),
             ..TurnOutputs::default()
         };
         std::mem::replace(&mut self.outputs, kept)
@@ -340,7 +355,7 @@ impl RecordedMember {
         };
         self.running = Some(RunningNode {
             reader: files,
-            host: Host::new(node, disk).with_long_ranges(),
+            host: Host::new(node, disk).with_long_ranges().with_watch_parts(),
             received: 0,
             part: life.part.clone(),
             has_diverged: false,

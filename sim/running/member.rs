@@ -114,6 +114,10 @@ impl Ports for TurnOutputs {
         self.watch.push((stream, response));
     }
 
+    fn watch_part(&mut self, stream: StreamId, part: norn_node::WatchPart) {
+        self.watch.push((stream, part.encode()));
+    }
+
     fn event(&mut self, event: NodeEvent) {
         self.events.push(event);
     }

@@ -1,7 +1,7 @@
 //! Applies key-value requests, with the same effects, revisions and hashes on every member.
 
 use bytes::Bytes;
-use norn_mvcc::{Change, DeleteRequest, Event};
+use norn_mvcc::{Change, DeleteRequest, Event, ResponseReads};
 use norn_proto::etcdserverpb as pb;
 use norn_storage::revlog::Table;
 
@@ -9,12 +9,30 @@ use crate::auth::{Access, Caller};
 use crate::backend::BackendError;
 use crate::calls::Proposals;
 use crate::calls::quota::check_quota;
+use crate::chunked_range::{Layout, PairsKind};
 use crate::cost::{put_cost, txn_cost};
 use crate::counters::OpCounts;
 use crate::state::State;
 use crate::turn::Turn;
 use crate::watch::watchers::Watchers;
 use crate::{Error, Reader, convert};
+
+/// The response to a write.
+pub(crate) enum Response {
+    Encoded(Bytes),
+    /// It has key-value pairs, which are yet to be read.
+    Unread(Layout),
+}
+
+impl Response {
+    /// A Put or DeleteRange response. `head` has the fields before its previous values.
+    fn flat(head: Bytes, kind: PairsKind, reads: ResponseReads) -> Response {
+        match reads.into_scans().pop() {
+            Some((_, scan)) => Response::Unread(Layout::flat(head, kind, scan)),
+            None => Response::Encoded(head),
+        }
+    }
+}
 
 /// Serves a range request that went through the log. Only the member whose client waits for it does
 /// this.
@@ -36,20 +54,22 @@ pub(crate) fn put<R: Reader>(
     proposals: &mut Proposals,
     caller: &Caller,
     r: &pb::PutRequest,
-) -> Result<Bytes, Error> {
+    mut reads: ResponseReads,
+) -> Result<Response, Error> {
     let request = convert::put_request(r);
     state.check_put(caller, &request)?;
     let fits = check_quota(turn, state, proposals, put_cost(r));
     let lessor = &state.lessor;
     request.check_state::<BackendError>(&state.store, &|id| lessor.contains(id))?;
     let mut txn = state.store.write();
-    let result = request.apply(&mut txn, &state.backend)?;
+    let result = request.apply_with(&mut txn, &state.backend, &mut reads)?;
     let changes = txn.finish();
     assert_eq!(changes.len(), 1, "changes by one put");
     turn.counters.add(&OpCounts::put(&request));
     record_changes(state, watchers, &changes)?;
     fits?;
-    Ok(convert::put_reply(&state.header_at(result.revision), &result))
+    let head = convert::put_reply(&state.header_at(result.revision), &result);
+    Ok(Response::flat(head, PairsKind::Put, reads))
 }
 
 pub(crate) fn delete<R: Reader>(
@@ -58,11 +78,12 @@ pub(crate) fn delete<R: Reader>(
     watchers: &mut Watchers,
     caller: &Caller,
     request: &DeleteRequest,
-) -> Result<Bytes, Error> {
+    mut reads: ResponseReads,
+) -> Result<Response, Error> {
     state.check_delete(caller, request)?;
     turn.counters.add(&OpCounts::delete(request));
     let mut txn = state.store.write();
-    let result = request.apply(&mut txn, &state.backend)?;
+    let result = request.apply_with(&mut txn, &state.backend, &mut reads)?;
     let changes = txn.finish();
     assert_eq!(
         changes.len() as i64,
@@ -70,7 +91,8 @@ pub(crate) fn delete<R: Reader>(
         "number of changes vs. the deleted count in the response"
     );
     record_changes(state, watchers, &changes)?;
-    Ok(convert::delete_reply(&state.header_at(result.revision), &result))
+    let head = convert::delete_reply(&state.header_at(result.revision), &result);
+    Ok(Response::flat(head, PairsKind::Delete, reads))
 }
 
 pub(crate) fn txn<R: Reader>(
@@ -80,17 +102,22 @@ pub(crate) fn txn<R: Reader>(
     proposals: &mut Proposals,
     caller: &Caller,
     r: &pb::TxnRequest,
-    is_local: bool,
-) -> Result<Bytes, Error> {
+    mut reads: ResponseReads,
+) -> Result<Response, Error> {
     let request = convert::txn_request(r)?;
     state.check_txn(caller, &request)?;
     let fits = check_quota(turn, state, proposals, txn_cost(r));
     let State { store, backend, lessor, .. } = state;
-    let (result, changes) = request.apply(store, backend, &|id| lessor.contains(id), is_local)?;
+    let (result, changes) =
+        request.apply_with(store, backend, &|id| lessor.contains(id), &mut reads)?;
     turn.counters.add(&OpCounts::txn(&request, &result));
     record_changes(state, watchers, &changes)?;
     fits?;
-    Ok(convert::txn_reply(&state.header_at(result.revision), &result))
+    let (header, scans) = (state.header_at(result.revision), reads.into_scans());
+    Ok(match scans.is_empty() {
+        true => Response::Encoded(convert::txn_reply(&header, &result)),
+        false => Response::Unread(Layout::txn(&header, &result, scans)),
+    })
 }
 
 /// Makes revisions below this one unreadable. They are removed later, incrementally.

@@ -1,17 +1,20 @@
 //! The state machine's view of the revision log: reads values by revision, and appends everything
 //! applied in a turn as one batch.
 
+mod limited;
+
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use norn_mvcc::{Change, Revision, Values};
 use norn_storage::DiskOp;
 use norn_storage::revlog::{
-    AppendId, Batch, RevLogError, RevisionLog, RevisionRecord, Table, TableRecord,
+    AppendId, Batch, ReadOutcome, RevLogError, RevisionLog, RevisionRecord, Table, TableRecord,
 };
 
 use norn_words::{Codec, DecodeError, Image};
 
+pub(crate) use self::limited::{LimitedValues, ReadLimits, Unread};
 use crate::Reader;
 
 pub(crate) struct Backend<R> {
@@ -66,6 +69,18 @@ impl<R: Reader> Backend<R> {
         self.bytes + self.log.unwritten_bytes()
     }
 
+    /// The mean length of the live records.
+    pub(crate) fn mean_record_bytes(&self) -> usize {
+        (self.log.size_in_use() / self.log.live_revisions().max(1)) as usize
+    }
+
+    /// Whether a revision was applied in this turn, and is not in the log yet.
+    fn is_unappended(&self, revision: Revision) -> bool {
+        self.revisions
+            .first()
+            .is_some_and(|first| (first.main, first.sub) <= (revision.main, revision.sub))
+    }
+
     pub(crate) fn add_changes(&mut self, changes: &[Change]) {
         for change in changes {
             let Revision { main, sub } = change.revision;
@@ -106,9 +121,7 @@ impl<R: Reader> Values for Backend<R> {
     type Error = BackendError;
 
     fn read(&self, revision: Revision) -> Result<Bytes, BackendError> {
-        if let Some(first) = self.revisions.first()
-            && (first.main, first.sub) <= (revision.main, revision.sub)
-        {
+        if self.is_unappended(revision) {
             let at = self
                 .revisions
                 .binary_search_by_key(&(revision.main, revision.sub), |r| (r.main, r.sub))
@@ -121,8 +134,19 @@ impl<R: Reader> Values for Backend<R> {
         }
     }
 
+    fn try_read(&self, revision: Revision) -> Result<Option<Bytes>, BackendError> {
+        if self.is_unappended(revision) {
+            return self.read(revision).map(Some);
+        }
+        let read = self.log.try_read((revision.main, revision.sub), &mut { usize::MAX });
+        match read.map_err(BackendError::Log)? {
+            Err(ReadOutcome::Missing(_)) => Err(BackendError::Missing(revision)),
+            read => Ok(read.ok()),
+        }
+    }
+
     fn record_bytes(&self, revision: Revision) -> Result<usize, BackendError> {
-        if self.revisions.is_empty() {
+        if !self.is_unappended(revision) {
             let bytes = self.log.value_bytes(revision.main, revision.sub);
             return bytes.ok_or(BackendError::Missing(revision));
         }
@@ -156,6 +180,21 @@ impl<R: Reader> Values for Backend<R> {
                 visit(Revision::new(main, sub), tombstone, value)
             })
             .map_err(BackendError::Log)
+    }
+
+    fn try_scan(
+        &self,
+        from: Revision,
+        to_main: i64,
+        visit: &mut dyn FnMut(Revision, bool, &Bytes) -> ControlFlow<()>,
+    ) -> Result<Option<Revision>, BackendError> {
+        assert!(self.revisions.is_empty(), "history is read between turns, when all is appended");
+        let blocked_at = self.log.try_scan(
+            (from.main, from.sub),
+            to_main,
+            &mut |main, sub, tombstone, value| visit(Revision::new(main, sub), tombstone, value),
+        );
+        Ok(blocked_at.map_err(BackendError::Log)?.map(|(main, sub)| Revision::new(main, sub)))
     }
 }
 

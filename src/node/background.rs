@@ -30,6 +30,7 @@ use crate::snapshot::export::Exports;
 use crate::snapshot::received::ReceivedDatabases;
 use crate::state::State;
 use crate::turn::Turn;
+use crate::watch::watchers::Watchers;
 use crate::{Reader, Time};
 
 pub(crate) struct BackgroundTasks {
@@ -210,12 +211,14 @@ impl BackgroundTasks {
         state: &State<R>,
         exports: &Exports,
         hashes: &HashQueue,
-        long_ranges: &LongRanges,
+        (long_ranges, watchers): (&LongRanges, &Watchers),
     ) -> Option<Time> {
         let revision = state.store.next_compaction()?;
         let are_others_idle =
             !exports.is_busy() && !self.images.is_busy() && !self.checkpoints.is_saving;
-        let is_read = hashes.reads_below(revision) || long_ranges.reads_below(revision, turn.now);
+        let is_read = hashes.reads_below(revision)
+            || long_ranges.reads_below(revision, turn.now)
+            || watchers.reads_below(revision, turn.now);
         let can_run = !turn.is_failed && are_others_idle && !is_read;
         can_run.then(|| self.compaction.due(turn))
     }

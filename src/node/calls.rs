@@ -1,5 +1,6 @@
 //! Client calls that this member has not yet responded to.
 
+pub(crate) mod cold;
 mod early;
 mod forwarded;
 mod hashes;
@@ -30,6 +31,7 @@ pub(crate) struct Calls {
     pub(crate) forwarded: ForwardedProposals,
     pub(crate) hashes: HashQueue,
     pub(crate) early: EarlyCalls,
+    pub(crate) cold: cold::ColdCalls,
     /// Calls that were cancelled or timed out since the last turn.
     pub(crate) ended: Vec<EndedCall>,
     pub(crate) transfers: LeaderTransfers,

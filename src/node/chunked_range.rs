@@ -1,55 +1,48 @@
-//! Responses to long ranges, read in chunks that all show the same revision.
+//! Responses whose key-value pairs the host reads between turns: long ranges, large values, and
+//! those that are not in the page cache. Until then a response holds only positions in the index.
 //!
 //! ```text
-//!   first turn: the first keys ──> more left? ──> for each range: sort, measure
-//!     ──> for each range: read, read, read ──> done
+//!   short? ──> read at once
+//!     └─ no ─> for each scan: sort, measure ──> the length ──> for each scan: read, read ──> done
 //! ```
+
+mod at_once;
+mod layout;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use norn_mvcc::{RangeScan, Store, Values};
+use norn_mvcc::{RangeScan, SortTarget};
 
-use crate::wire::{Header, Writer, field_bytes};
-use crate::{Error, convert};
+use self::layout::{Item, Pairs};
+pub(crate) use self::layout::{Layout, PairsKind};
+use crate::backend::{LimitedValues, ReadLimits, Unread};
+use crate::state::ReadView;
+use crate::wire::{Writer, field_bytes};
+use crate::{Error, Reader};
 
 /// Number of keys that can be visited in the time it takes to read one record.
 const KEYS_PER_RECORD: usize = 4;
 /// Maximum length of a gRPC message.
 const REPLY_BYTES_MAX: u64 = i32::MAX as u64;
+/// Bytes of values that one step reads. A larger value is a step of its own.
+const STEP_BYTES_MAX: usize = 256 << 10;
+/// Memory that sorting takes per key, including the copy that a merge makes.
+const SORTED_KEY_BYTES: usize = 128;
 
-/// The incrementally read response to a long range, or to a read-only transaction with long ranges.
+/// A response that is read incrementally. All of it shows the state in which its request ran.
 #[derive(Debug)]
 pub struct ChunkedRange {
-    /// The encoded prefix of a transaction response, before its ranges. `None` for a Range
-    /// response.
-    txn: Option<Bytes>,
-    parts: Vec<RangePart>,
-    /// Index of the current range. The response is complete after the last one.
+    layout: Layout,
+    /// Index of the current item. The response is complete after the last one.
     at: usize,
     stage: ReadStage,
     records_per_step: usize,
-    /// Bytes returned so far.
-    sent: u64,
+    /// Bytes that remain to be returned, once the length is known.
+    left: u64,
+    is_write: bool,
+    would_block: bool,
     _compaction_guard: Arc<()>,
-}
-
-/// One range of the response.
-#[derive(Debug)]
-pub(crate) struct RangePart {
-    pub(crate) header: Header,
-    pub(crate) scan: RangeScan,
-    /// Encoded keys and values that were read already.
-    pub(crate) first: Vec<Bytes>,
-    /// Length of the whole `RangeResponse`, as far as it was measured.
-    bytes: u64,
-}
-
-impl RangePart {
-    pub(crate) fn new(header: Header, scan: RangeScan, first: Vec<Bytes>) -> RangePart {
-        let bytes = first.iter().map(|kv| field_bytes(kv.len() as u64)).sum();
-        RangePart { header, scan, first, bytes }
-    }
 }
 
 #[derive(Debug)]
@@ -57,8 +50,7 @@ enum ReadStage {
     Preparing,
     /// The length is measured, with a copy of the scan.
     Measuring(Box<RangeScan>),
-    /// Keys and values are being read. The flag is true once some of this range have been returned.
-    Reading(bool),
+    Reading,
 }
 
 /// The result of one step of a [`ChunkedRange`].
@@ -76,94 +68,148 @@ pub enum RangeStep {
 }
 
 impl ChunkedRange {
-    /// `txn` is the encoded prefix of a transaction response, if the parts are a transaction's
-    /// ranges. While `held` lives, compaction keeps the revisions that are still to be read.
+    /// While `guard` lives, compaction keeps the revisions that are still to be read.
     pub(crate) fn new(
-        txn: Option<Bytes>,
-        parts: Vec<RangePart>,
+        layout: Layout,
         records_per_step: usize,
-        held: Arc<()>,
+        is_write: bool,
+        guard: Arc<()>,
     ) -> ChunkedRange {
         assert!(records_per_step > 0, "a step must read at least one record");
-        assert!(txn.is_some() || parts.len() == 1, "one range with {} responses", parts.len());
         ChunkedRange {
-            txn,
-            parts,
+            layout,
             at: 0,
             stage: ReadStage::Preparing,
             records_per_step,
-            sent: 0,
-            _compaction_guard: held,
+            left: 0,
+            is_write,
+            would_block: false,
+            _compaction_guard: guard,
         }
     }
 
+    /// Whether the last attempt to read missed the page cache. The next one should wait until the
+    /// disk has prefetched something.
+    pub fn would_block(&self) -> bool {
+        self.would_block
+    }
+
+    /// The response without its key-value pairs and without the counts of its ranges.
+    pub fn outline(&self) -> Bytes {
+        let mut w = Writer::default();
+        self.layout.encode(&mut w, &mut |_, _| {});
+        w.finish()
+    }
+
+    pub(crate) fn read_at_once<R: Reader>(
+        &mut self,
+        view: &ReadView<'_, R>,
+        limits: ReadLimits,
+    ) -> Result<Option<Bytes>, Error> {
+        let is_unread = self.at == 0 && matches!(self.stage, ReadStage::Preparing);
+        assert!(is_unread, "a response is read at once after its first step");
+        let read = self.layout.read_at_once(view, limits).map_err(|e| self.client_error(e))?;
+        self.would_block = read == Err(Unread::WouldBlock);
+        Ok(read.ok())
+    }
+
+    /// An estimate of the memory that sorting will take until the response is complete.
+    pub(crate) fn estimate_sort_bytes<R: Reader>(&self, view: &ReadView<'_, R>) -> usize {
+        let sorted = self.layout.pairs().filter(|pairs| pairs.scan.needs_sorting());
+        let bytes = sorted.map(|Pairs { scan, .. }| {
+            let holds_values = scan.request().sort_target == SortTarget::Value;
+            let value_bytes = if holds_values { view.values.mean_record_bytes() } else { 0 };
+            scan.keys_to_visit(view.store) * (SORTED_KEY_BYTES + value_bytes)
+        });
+        bytes.sum()
+    }
+
     /// Runs one bounded step. An error ends the response.
-    pub(crate) fn step<V: Values>(&mut self, store: &Store, values: &V) -> Result<RangeStep, Error>
-    where
-        Error: From<norn_mvcc::Error<V::Error>>,
-    {
-        let records = self.records_per_step;
-        let Some(part) = self.parts.get_mut(self.at) else { return Ok(RangeStep::Over) };
-        match &mut self.stage {
-            ReadStage::Preparing => {
-                if part.scan.prepare(store, values, records * KEYS_PER_RECORD)? {
-                    self.stage = ReadStage::Measuring(Box::new(part.scan.clone()));
-                }
-                Ok(RangeStep::Later)
-            }
-            ReadStage::Measuring(scan) => {
-                let mut add_record = |record: usize| part.bytes += field_bytes(record as u64);
-                if !scan.measure(store, values, records * KEYS_PER_RECORD, &mut add_record)? {
-                    return Ok(RangeStep::Later);
-                }
-                let mut ends = Writer::default();
-                ends.header(&part.header);
-                convert::write_range_suffix(&mut ends, scan.more(), scan.count());
-                part.bytes += ends.len() as u64;
-                if self.at + 1 < self.parts.len() {
-                    (self.at, self.stage) = (self.at + 1, ReadStage::Preparing);
-                    return Ok(RangeStep::Later);
-                }
-                let length = self.length();
-                assert!(self.sent == 0, "{} bytes went before their length {length}", self.sent);
-                if length > REPLY_BYTES_MAX {
-                    self.at = self.parts.len();
-                    return Err(Error::ReplyTooLong(length));
-                }
-                (self.at, self.stage) = (0, ReadStage::Reading(false));
-                Ok(RangeStep::Length(length))
-            }
-            ReadStage::Reading(has_begun) => {
-                let is_first = !std::mem::replace(has_begun, true);
-                let mut kvs = std::mem::take(&mut part.first);
-                let is_done = part.scan.read(store, values, records, &mut kvs)?;
-                let bytes = kvs.iter().map(|kv| field_bytes(kv.len() as u64)).sum::<u64>();
-                let mut w = Writer::with_capacity(bytes as usize + 64);
-                if is_first {
-                    if let Some(txn) = &self.txn {
-                        if self.at == 0 {
-                            w.raw(txn);
-                        }
-                        convert::write_txn_range_prefix(&mut w, part.bytes);
-                    }
-                    w.header(&part.header);
-                }
-                kvs.iter().for_each(|kv| w.message(2, kv));
-                if is_done {
-                    convert::write_range_suffix(&mut w, part.scan.more(), part.scan.count());
-                    (self.at, self.stage) = (self.at + 1, ReadStage::Reading(false));
-                }
-                self.sent += w.len() as u64;
-                let (sent, length) = (self.sent, self.length());
-                let is_complete = self.at == self.parts.len();
-                debug_assert!(sent <= length, "{sent} bytes are sent, and {length} were announced");
-                debug_assert!(
-                    !is_complete || sent == length,
-                    "{sent} bytes were sent in total, not {length}"
-                );
-                Ok(RangeStep::Bytes(w.finish()))
-            }
+    pub(crate) fn step<R: Reader>(&mut self, view: &ReadView<'_, R>) -> Result<RangeStep, Error> {
+        self.would_block = false;
+        let step = match self.stage {
+            ReadStage::Reading => self.read(view),
+            _ => self.measure(view),
+        };
+        step.map_err(|error| self.client_error(error))
+    }
+
+    /// A write has taken effect, so its client must not get an error that says otherwise.
+    fn client_error(&self, error: Error) -> Error {
+        if self.is_write && error == Error::Compacted { Error::Timeout } else { error }
+    }
+
+    fn measure<R: Reader>(&mut self, view: &ReadView<'_, R>) -> Result<RangeStep, Error> {
+        let keys = self.records_per_step * KEYS_PER_RECORD;
+        let values = LimitedValues::new(view.values, ReadLimits::NON_BLOCKING);
+        while self.layout.0.get(self.at).is_some_and(|item| !matches!(item, Item::Pairs(_))) {
+            self.at += 1;
         }
+        let Some(Item::Pairs(pairs)) = self.layout.0.get_mut(self.at) else {
+            let length = self.layout.measure();
+            self.stage = ReadStage::Reading;
+            if length > REPLY_BYTES_MAX {
+                return Err(Error::ReplyTooLong(length));
+            }
+            (self.at, self.left) = (0, length);
+            return Ok(RangeStep::Length(length));
+        };
+        let is_done = Unread::split(match &mut self.stage {
+            ReadStage::Measuring(scan) => {
+                let mut add_record = |record: usize| pairs.bytes += field_bytes(record as u64);
+                scan.measure(view.store, &values, keys, &mut add_record)
+            }
+            _ => pairs.scan.prepare(view.store, &values, keys),
+        })?;
+        self.would_block = is_done.is_err();
+        if is_done == Ok(true) {
+            self.stage = match &self.stage {
+                ReadStage::Measuring(scan) => {
+                    let mut suffix = Writer::default();
+                    pairs.kind.write_suffix(&mut suffix, scan);
+                    pairs.bytes += suffix.len() as u64;
+                    self.at += 1;
+                    ReadStage::Preparing
+                }
+                _ => ReadStage::Measuring(Box::new(pairs.scan.clone())),
+            };
+        }
+        Ok(RangeStep::Later)
+    }
+
+    /// Encodes the items up to the next scan, and some of its pairs.
+    fn read<R: Reader>(&mut self, view: &ReadView<'_, R>) -> Result<RangeStep, Error> {
+        let mut w = Writer::default();
+        while let Some(item) = self.layout.0.get_mut(self.at) {
+            match item {
+                Item::Encoded(encoded) => w.raw(encoded),
+                Item::Open { field, bytes } => w.begin_message(*field, *bytes),
+                Item::Close => {}
+                Item::Pairs(pairs) => {
+                    let mut kvs = Vec::new();
+                    let read = read_step(&mut pairs.scan, view, self.records_per_step, &mut kvs)?;
+                    w.reserve(kvs.iter().map(|kv| field_bytes(kv.len() as u64) as usize).sum());
+                    kvs.iter().for_each(|kv| w.message(pairs.kind.field(), kv));
+                    self.would_block = read.is_none();
+                    if read == Some(true) {
+                        pairs.kind.write_suffix(&mut w, &pairs.scan);
+                        self.at += 1;
+                    }
+                    break;
+                }
+            }
+            self.at += 1;
+        }
+        let (bytes, left) = (w.len() as u64, self.left);
+        assert!(bytes <= left, "{bytes} bytes are read, and {left} more were announced");
+        self.left -= bytes;
+        let is_complete = self.at == self.layout.0.len();
+        assert!(!is_complete || bytes == left, "the response ends {} bytes early", self.left);
+        Ok(match (w.is_empty(), is_complete) {
+            (false, _) => RangeStep::Bytes(w.finish()),
+            (true, false) => RangeStep::Later,
+            (true, true) => RangeStep::Over,
+        })
     }
 
     /// Frees a bounded amount of the memory of an abandoned response. Returns `true` once the rest
@@ -171,18 +217,31 @@ impl ChunkedRange {
     pub fn free_incrementally(&mut self) -> bool {
         // The copy of the scan may share the sorted keys, so it is dropped first.
         self.stage = ReadStage::Preparing;
-        let runs = self.records_per_step;
-        self.parts.iter_mut().all(|part| part.scan.free_incrementally(runs))
+        self.layout.0.iter_mut().all(|item| match item {
+            Item::Pairs(pairs) => pairs.scan.free_incrementally(self.records_per_step),
+            _ => true,
+        })
     }
+}
 
-    /// Length of the whole response, once all ranges are measured.
-    fn length(&self) -> u64 {
-        match &self.txn {
-            None => self.parts.iter().map(|part| part.bytes).sum(),
-            Some(txn) => {
-                let op = |part: &RangePart| field_bytes(field_bytes(part.bytes));
-                txn.len() as u64 + self.parts.iter().map(op).sum::<u64>()
-            }
+/// Appends up to `records` more pairs of a scan, within [`STEP_BYTES_MAX`]. Returns whether the scan
+/// is done, or `None` if it stopped at a value that is not in the page cache.
+pub(crate) fn read_step<R: Reader>(
+    scan: &mut RangeScan,
+    view: &ReadView<'_, R>,
+    mut records: usize,
+    kvs: &mut Vec<Bytes>,
+) -> Result<Option<bool>, Error> {
+    let before = kvs.len();
+    loop {
+        let bytes = if records > 1 { STEP_BYTES_MAX } else { usize::MAX };
+        let values =
+            LimitedValues::new(view.values, ReadLimits { bytes, ..ReadLimits::NON_BLOCKING });
+        match Unread::split(scan.read(view.store, &values, records, kvs))? {
+            Ok(is_done) => return Ok(Some(is_done)),
+            Err(Unread::WouldBlock) => return Ok(None),
+            Err(Unread::TooLarge) if kvs.len() > before => return Ok(Some(false)),
+            Err(Unread::TooLarge) => records = records.div_ceil(4),
         }
     }
 }

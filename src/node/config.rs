@@ -220,7 +220,6 @@ impl Config {
     pub(crate) fn watchers(&self) -> Watchers {
         let fragment_bytes = self.request_bytes_max + (512 << 10);
         Watchers::new(fragment_bytes, self.watch_progress_interval_ms, self.watch_limits)
-            .with_backlogs()
     }
 
     pub fn quota(&self) -> Option<u64> {

@@ -184,20 +184,9 @@ pub(crate) fn revision_only_header(revision: i64) -> Header {
 }
 
 pub(crate) fn range_reply(header: &Header, result: &mvcc::RangeResult) -> Bytes {
-    range_reply_from_kvs(header, &result.kvs, result.more, result.count)
-}
-
-pub(crate) fn range_reply_from_kvs(
-    header: &Header,
-    kvs: &[Bytes],
-    more: bool,
-    count: i64,
-) -> Bytes {
-    let bytes: usize = kvs.iter().map(|kv| kv.len() + 8).sum();
+    let bytes: usize = result.kvs.iter().map(|kv| kv.len() + 8).sum();
     let mut w = Writer::with_capacity(bytes + 64);
-    w.header(header);
-    kvs.iter().for_each(|kv| w.message(2, kv));
-    write_range_suffix(&mut w, more, count);
+    write_range_response(&mut w, header, result);
     w.finish()
 }
 
@@ -280,12 +269,6 @@ pub(crate) fn txn_prefix(header: &Header, succeeded: bool) -> Bytes {
     w.header(header);
     w.bool(2, succeeded);
     w.finish()
-}
-
-/// Writes the tags and lengths that precede a `RangeResponse` of this size inside a `TxnResponse`.
-pub(crate) fn write_txn_range_prefix(w: &mut Writer, bytes: u64) {
-    w.begin_message(3, field_bytes(bytes));
-    w.begin_message(1, bytes);
 }
 
 fn write_txn_response(w: &mut Writer, header: &Header, result: &mvcc::TxnResult) {

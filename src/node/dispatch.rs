@@ -19,6 +19,8 @@ pub(crate) enum Dispatch {
     WaitApplied(ReadKind),
     /// Waits until the revocation of this lease is applied.
     WaitRevoked(LeaseId),
+    /// The request, which is returned, needs values that are being prefetched.
+    WouldBlock(Bytes),
     /// The subsystem has kept the call and responds later.
     Deferred,
 }

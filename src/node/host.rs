@@ -7,7 +7,7 @@ use norn_storage::{Completion, Disk};
 
 use crate::ids::{CallId, StreamId};
 use crate::input::{Input, NodeEvent, Ready};
-use crate::{ChunkedRange, Error, Node, Reader, Time};
+use crate::{ChunkedRange, Error, Node, Reader, Time, WatchPart};
 
 /// Receives a node's output other than disk writes. No method may block.
 pub trait Ports {
@@ -15,11 +15,14 @@ pub trait Ports {
     /// lost.
     fn send(&mut self, messages: Vec<Message>);
     fn reply(&mut self, token: CallId, result: Result<Bytes, Error>);
-    /// Delivers a range response that must be read in chunks. Only called after
+    /// Delivers a response whose key-value pairs must be read between turns. Only called after
     /// [`Host::with_long_ranges`].
     fn range(&mut self, _token: CallId, _chunks: ChunkedRange) {}
     /// The next response of a watch stream.
     fn watch(&mut self, stream: StreamId, response: Bytes);
+    /// The next part of a large response of a watch stream. Only called after
+    /// [`Host::with_watch_parts`].
+    fn watch_part(&mut self, _stream: StreamId, _part: WatchPart) {}
     fn event(&mut self, event: NodeEvent);
     /// Called when the disk has completed a batch, for metrics. A fast disk does so in the turn
     /// that submitted it.
@@ -61,10 +64,17 @@ impl<D: Disk, R: Reader> Host<D, R> {
         self
     }
 
-    /// Passes responses to long ranges to [`Ports::range`], to be read in chunks.
+    /// Passes large responses, and those that miss the page cache, to [`Ports::range`].
     #[must_use]
     pub fn with_long_ranges(mut self) -> Host<D, R> {
         self.node.enable_chunked_ranges();
+        self
+    }
+
+    /// Passes large watch responses to [`Ports::watch_part`], at the pace of their clients.
+    #[must_use]
+    pub fn with_watch_parts(mut self) -> Host<D, R> {
+        self.node.watchers.enable_streaming();
         self
     }
 
@@ -131,7 +141,10 @@ pub fn turn<D: Disk, R: Reader>(
                 ports.range(token, chunks);
             }
             for (stream, response) in ready.watch {
-                ports.watch(stream, response);
+                match WatchPart::decode(response) {
+                    Ok(part) => ports.watch_part(stream, part),
+                    Err(response) => ports.watch(stream, response),
+                }
             }
             for event in ready.events {
                 ports.event(event);

@@ -22,12 +22,12 @@ use crate::turn::Turn;
 use crate::{Node, Reader};
 
 impl<R: Reader> Node<R> {
-    /// Whether an image can be taken now. An image cannot represent a snapshot, hash or watch
-    /// response in progress, or a pending membership change. All of these are transient.
+    /// Whether an image can be taken now. An image cannot represent a snapshot or hash in
+    /// progress, a request that waits for a prefetch, or a pending membership change. All of these are transient.
     pub fn can_be_imaged(&self) -> bool {
         self.snapshots.exports.len() == 0
             && self.calls.hashes.is_idle()
-            && !self.watchers.has_backlog()
+            && self.calls.cold.is_empty()
             && !self.log.work.waits_for_change()
             && self.tasks.compaction.callers().len() == 0
             && self.calls.ended.is_empty()
@@ -72,7 +72,7 @@ impl<R: Reader> Node<R> {
             bootstrap_confirmations: vouchers,
             ..
         } = contact;
-        let Calls { proposals, forwarded, early, transfers, hashes: _, ended: _ } = calls;
+        let Calls { proposals, forwarded, early, transfers, hashes: _, cold: _, ended: _ } = calls;
         let Leases { next_scan, waits } = leases;
         let Membership { changes, publish, is_serving, next_version_check, next_downgrade_check } =
             membership;

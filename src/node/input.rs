@@ -146,10 +146,11 @@ pub struct Ready {
     pub disk: Vec<DiskBatch>,
     pub messages: Vec<Message>,
     pub replies: Vec<(CallId, Result<Bytes, Error>)>,
-    /// Range responses that are read in chunks. Empty unless [`crate::Node::enable_chunked_ranges`]
+    /// Responses that are read between turns. Empty unless [`crate::Node::enable_chunked_ranges`]
     /// was called.
     pub ranges: Vec<(CallId, ChunkedRange)>,
-    /// Encoded `WatchResponse`s, in order per stream.
+    /// Encoded `WatchResponse`s, in order per stream. After [`crate::Host::with_watch_parts`], some
+    /// are parts of one: see [`crate::WatchPart::decode`].
     pub watch: Vec<(StreamId, Bytes)>,
     pub events: Vec<NodeEvent>,
     /// Deadline of the next step. If there is no other input by then, the step is [`Input::Wake`].

@@ -97,6 +97,7 @@ pub use versions::{
     CLUSTER_VERSION, ORIGINAL_VERSION_KEY, SERVER_VERSION, parse_version, short_version,
 };
 pub use watch::limits::{RESPONSES_IN_FLIGHT_MAX, WatchLimits};
+pub use watch::part::{WatchAssembler, WatchPart};
 pub use watch::watchers::Watchers;
 pub use wire::{Header, Writer};
 

@@ -70,7 +70,10 @@ impl<R: Reader> Node<R> {
         match input {
             Input::Wake => {
                 self.outbox.begin_turn();
-                self.long_ranges.poll_finished();
+                self.long_ranges.begin_turn(contact.next_tick <= turn.now);
+                state.backend.log.clear_miss();
+                watchers.has_stepped = false;
+                self.retry_cold_calls();
             }
             Input::Call { token, method, body, by } => self.handle_call(token, method, body, by),
             Input::Forget { token } => self.cancel_call(token),
@@ -420,21 +423,23 @@ impl<R: Reader> Node<R> {
     /// Sends history to lagging watchers.
     fn catch_up_watchers(&mut self) {
         let Node { turn, log: Log { work, .. }, state, watchers, .. } = self;
-        if watchers.catching_up_count() == 0 && !watchers.has_backlog() {
-            work.catch_up_more = false;
+        work.catch_up_more = watchers.has_work();
+        if !work.catch_up_more || std::mem::replace(&mut watchers.has_stepped, true) {
             return;
         }
         let State { store, backend, .. } = &*state;
-        let stepped = watchers.step_backlogs(store, backend);
-        match stepped.and_then(|()| watchers.catch_up(&state.header(), store, backend)) {
-            Ok(more) => work.catch_up_more = more || watchers.has_backlog(),
+        let header = state.header();
+        let caught_up = watchers.catch_up(&header, store, backend);
+        match caught_up.and_then(|_| watchers.step_backlogs(&header, store, backend)) {
+            Ok(()) => work.catch_up_more = watchers.has_work(),
             Err(error) => turn.fail(&error.to_string()),
         }
     }
 
     fn next_compaction_step_at(&self) -> Option<Time> {
-        let Node { turn, state, calls, long_ranges, snapshots, tasks: upkeep, .. } = self;
-        upkeep.next_compaction_step_at(turn, state, &snapshots.exports, &calls.hashes, long_ranges)
+        let Node { turn, state, calls, snapshots, tasks: upkeep, .. } = self;
+        let readers = (&self.long_ranges, &self.watchers);
+        upkeep.next_compaction_step_at(turn, state, &snapshots.exports, &calls.hashes, readers)
     }
 
     /// Removes compacted revisions.
@@ -453,10 +458,10 @@ impl<R: Reader> Node<R> {
         let has_more = work.catch_up_more
             || upkeep.images.can_verify()
             || upkeep.log_memory.has_more_to_trim(log);
-        if has_more && !turn.is_failed {
-            return turn.now;
-        }
-        let due = [
+        // After a page cache miss, the host starts a turn as soon as the prefetch is complete.
+        let retry_at = turn.now + u64::from(state.backend.log.has_missed());
+        let background = [
+            (has_more && !turn.is_failed).then_some(turn.now),
             self.next_compaction_step_at(),
             self.calls.hashes.due(turn),
             snapshots.exports.due(turn),
@@ -464,8 +469,9 @@ impl<R: Reader> Node<R> {
             upkeep.images.due(turn, work),
             upkeep.checkpoints.saving_due(turn, work),
             upkeep.collector_due(turn, work, state, &snapshots.exports),
-            self.outbox.due(turn, raft),
         ];
+        let background = background.into_iter().flatten().min().map(|at| at.max(retry_at));
+        let due = [background, self.calls.cold.due(turn.now), self.outbox.due(turn, raft)];
         due.into_iter().flatten().fold(self.liveness.next_tick, Time::min)
     }
 

@@ -1,14 +1,31 @@
 //! Long responses, which the host reads in chunks between the node's turns.
 
+use bytes::Bytes;
+
 use crate::chunked_range::{ChunkedRange, RangeStep};
+use crate::reads::long::at_once_limits;
 use crate::reads::stream::{RangeStream, StreamStep};
 use crate::{CallId, Error, Node, Reader};
 
 impl ChunkedRange {
     /// Runs one bounded step between two turns. An error ends the response.
     pub fn next<R: Reader>(&mut self, node: &Node<R>) -> Result<RangeStep, Error> {
-        let view = node.state.view();
-        self.step(view.store, view.values)
+        self.step(&node.state.view())
+    }
+
+    /// Reads the whole response in one pass, before any step. `None` if it has more than about a
+    /// thousand keys or `bytes_max` of values, or if it [would block](Self::would_block).
+    pub fn try_read_all<R: Reader>(
+        &mut self,
+        node: &Node<R>,
+        bytes_max: usize,
+    ) -> Result<Option<Bytes>, Error> {
+        self.read_at_once(&node.state.view(), at_once_limits(bytes_max))
+    }
+
+    /// An estimate of the memory that the steps will take to sort the response.
+    pub fn sort_bytes<R: Reader>(&self, node: &Node<R>) -> usize {
+        self.estimate_sort_bytes(&node.state.view())
     }
 }
 
@@ -20,7 +37,7 @@ impl RangeStream {
 }
 
 impl<R: Reader> Node<R> {
-    /// Makes the node return long ranges in [`Ready::ranges`](crate::Ready), to be read in chunks.
+    /// Makes the node return large responses in [`Ready::ranges`](crate::Ready), to be read in chunks.
     /// Otherwise a single turn reads them, however long they are.
     pub fn enable_chunked_ranges(&mut self) {
         self.long_ranges.enable_chunking();

@@ -2,7 +2,11 @@
 
 mod backlog;
 pub(crate) mod by_key;
+mod delivery;
 pub(crate) mod events;
 pub(crate) mod limits;
+pub(crate) mod part;
 mod responses;
+mod stream;
+mod streamed;
 pub(crate) mod watchers;

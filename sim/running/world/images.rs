@@ -37,7 +37,9 @@ impl World {
             // Clients that are reading a large range response would have to switch to the copy.
             Ok((_, readers)) if !readers.is_empty() => return,
             Ok((resumed, _)) if serialize_image(&resumed) == image => {
-                member.host = Some(Host::new(resumed, member.disk.clone()).with_long_ranges());
+                member.host = Some(
+                    Host::new(resumed, member.disk.clone()).with_long_ranges().with_watch_parts(),
+                );
                 self.counts.images += 1;
                 return;
             }

@@ -32,6 +32,9 @@ const POWER_LOSS_DELAY_US: u64 = 1_000_000;
 /// Number of alternative power losses that are tried on copies of a disk.
 const ALTERNATIVE_POWER_LOSSES: u64 = 24;
 
+/// One in so many reads misses the page cache. Each start of a member draws one. 0: none.
+const PAGE_CACHE_MISSES: [u64; 4] = [0, 0, 1, 5];
+
 impl World {
     pub(super) fn start(&mut self, node: usize) {
         let member = &mut self.members[node];
@@ -118,13 +121,20 @@ impl World {
             }
             Ok(Ok(Some(opened))) => {
                 member.disk.inner.defer(true);
+                let draw = crate::rng::mix(
+                    self.options.seed ^ (node as u64) << 48 ^ member.incarnation << 32,
+                );
+                member
+                    .disk
+                    .inner
+                    .miss_page_cache(PAGE_CACHE_MISSES[draw as usize % PAGE_CACHE_MISSES.len()]);
                 member.was_open = true;
                 member.incarnation += 1;
                 member.disk_armed = [false; 2];
                 member.inbox.clear();
                 member.paused_until = 0;
                 member.wake_at = u64::MAX;
-                member.host = Some(Host::new(opened, disk).with_long_ranges());
+                member.host = Some(Host::new(opened, disk).with_long_ranges().with_watch_parts());
             }
         }
         self.raft.on_restart(self.members[node].id);
@@ -340,7 +350,7 @@ impl World {
             self.schedule_range_chunk(node, LongRange { token, chunks, read: Vec::new() });
         }
         for (stream, response) in outputs.watch {
-            self.on_watch_response(node, stream, response);
+            self.on_watch_output(node, stream, response);
         }
         for event in outputs.events {
             self.on_node_event(node, event);

@@ -311,6 +311,8 @@ pub struct World {
     pub spans: Vec<WatchHistory>,
     by_stream: BTreeMap<(StreamId, i64), usize>,
     watch_ids: BTreeMap<StreamId, WatchIds>,
+    /// Watch responses of which some parts have arrived.
+    watch_parts: BTreeMap<StreamId, norn_node::WatchAssembler>,
     transfers: BTreeMap<u64, SnapshotTransfer>,
     /// Whether the next snapshot that a leader sends is lost.
     loses_next_snapshot: bool,
@@ -377,6 +379,7 @@ impl World {
             spans: Vec::new(),
             by_stream: BTreeMap::new(),
             watch_ids: BTreeMap::new(),
+            watch_parts: BTreeMap::new(),
             transfers: BTreeMap::new(),
             loses_next_snapshot: false,
             lagging: None,

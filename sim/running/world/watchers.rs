@@ -1,7 +1,7 @@
 //! Watchers, which resume where their streams ended.
 
 use bytes::Bytes;
-use norn_node::{Input, StreamId};
+use norn_node::{Input, StreamId, WatchPart};
 use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
 
@@ -109,7 +109,47 @@ impl World {
         self.turns(node, inputs);
     }
 
-    pub(super) fn on_watch_response(&mut self, node: usize, stream: StreamId, response: Bytes) {
+    /// Handles a response or a part of one.
+    pub(super) fn on_watch_output(&mut self, node: usize, stream: StreamId, output: Bytes) {
+        let part = match WatchPart::decode(output) {
+            Ok(part) => part,
+            Err(response) if self.watch_parts.contains_key(&stream) => {
+                let invariant = "No response comes between the parts of another.";
+                return self.fail(Failure::new(invariant, format!("n{}: {response:?}", node + 1)));
+            }
+            Err(response) => return self.on_watch_response(node, stream, response),
+        };
+        if part == WatchPart::Abort {
+            self.watch_parts.remove(&stream);
+            for watcher in 0..self.watchers.len() {
+                if self.watchers[watcher].stream == stream
+                    && self.watchers[watcher].on.take().is_some()
+                {
+                    self.trace.record(self.now, EventKind::Unwatch { watcher });
+                    self.schedule(10_000, ScheduledEvent::Watch { watcher });
+                }
+            }
+        } else if let Some(response) = self.watch_parts.entry(stream).or_default().push(part) {
+            self.watch_parts.remove(&stream);
+            self.on_watch_response(node, stream, response);
+        } else {
+            self.schedule_watch_drain(node, stream);
+        }
+    }
+
+    /// Lets the connection consume a response or a part. Returns after how long it does.
+    fn schedule_watch_drain(&mut self, node: usize, stream: StreamId) -> u64 {
+        let mut drain = 100;
+        if self.rng.chance_permille(self.options.slow_watcher_permille) && !self.is_healed {
+            drain = self.rng.heavy_tailed(400_000).min(DRAIN_MAX_US);
+        }
+        let (incarnation, input) =
+            (self.members[node].incarnation, Input::WatchDrained { stream, count: 1 });
+        self.schedule(drain, ScheduledEvent::Input { node, incarnation, input });
+        drain
+    }
+
+    fn on_watch_response(&mut self, node: usize, stream: StreamId, response: Bytes) {
         let response = pb::WatchResponse::decode(response).expect("a watch response");
         if self.on_guest_watch_response(node, stream, &response) {
             return;
@@ -141,12 +181,7 @@ impl World {
         if !listens {
             return;
         }
-        let mut drain = 100;
-        if self.rng.chance_permille(self.options.slow_watcher_permille) && !self.is_healed {
-            drain = self.rng.heavy_tailed(400_000).min(DRAIN_MAX_US);
-        }
-        let input = Input::WatchDrained { stream, count: 1 };
-        self.schedule(drain, ScheduledEvent::Input { node, incarnation, input });
+        let drain = self.schedule_watch_drain(node, stream);
         if !response.events.is_empty() && self.rng.chance_permille(100) {
             let input = Input::WatchRequest { stream, body: workload::watch_progress() };
             self.schedule(drain, ScheduledEvent::Input { node, incarnation, input });

@@ -41,6 +41,11 @@ impl SimpleTokens {
         Some(&found.user)
     }
 
+    /// The user of a token, even if it has expired. Does not count as a use.
+    pub(crate) fn owner(&self, token: &str) -> Option<&str> {
+        self.all.get(token).map(|found| found.user.as_str())
+    }
+
     pub(super) fn revoke_user_tokens(&mut self, user: &str) {
         self.all.retain(|_, token| token.user != user);
     }

@@ -115,7 +115,7 @@ impl IndexImages {
         let Some((from, to_main)) = self.unverified.take() else { return };
         let mut bytes = 0;
         let mut next = None;
-        let result = backend.scan(from, to_main, &mut |revision, _, record| {
+        let result = backend.try_scan(from, to_main, &mut |revision, _, record| {
             if bytes >= VERIFY_BYTES {
                 next = Some(revision);
                 return ControlFlow::Break(());
@@ -125,7 +125,7 @@ impl IndexImages {
         });
         assert!(next.is_none_or(|next| next > from), "a step from {from} ends at {next:?}");
         match result {
-            Ok(()) => self.unverified = next.map(|next| (next, to_main)),
+            Ok(blocked_at) => self.unverified = next.or(blocked_at).map(|next| (next, to_main)),
             Err(error) => turn.fail(&format!("revision log: {error}")),
         }
     }

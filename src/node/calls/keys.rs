@@ -4,6 +4,7 @@ use bytes::Bytes;
 use norn_proto::etcdserverpb as pb;
 
 use super::Proposals;
+use super::cold::{put_would_block, txn_would_block};
 use super::quota::check_quota;
 use crate::command::Command;
 use crate::convert::{self, decode};
@@ -37,9 +38,12 @@ pub(crate) fn put<R: Reader>(
     proposals: &mut Proposals,
     body: Bytes,
 ) -> Result<Dispatch, Error> {
-    let r: pb::PutRequest = decode(body)?;
+    let r: pb::PutRequest = decode(body.clone())?;
     check_quota(turn, state, proposals, put_cost(&r))?;
     convert::put_request(&r).check()?;
+    if put_would_block(state, &r) {
+        return Ok(Dispatch::WouldBlock(body));
+    }
     Ok(Dispatch::Propose(Command::Put(r)))
 }
 
@@ -59,10 +63,13 @@ pub(crate) fn txn<R: Reader>(
     token: CallId,
     body: Bytes,
 ) -> Result<Dispatch, Error> {
-    let r: pb::TxnRequest = decode(body)?;
+    let r: pb::TxnRequest = decode(body.clone())?;
     check_quota(turn, state, proposals, txn_cost(&r))?;
     let request = convert::txn_request(&r)?;
     norn_mvcc::check_txn(&request, turn.config.txn_ops_max)?;
+    if txn_would_block(state, &r) {
+        return Ok(Dispatch::WouldBlock(body));
+    }
     if !request.is_read_only() {
         return Ok(Dispatch::Propose(Command::Txn(r)));
     }

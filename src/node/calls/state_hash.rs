@@ -58,8 +58,8 @@ impl StateHash {
             return Ok(self.hash_leases(records_max));
         }
         let (mut seen, mut next) = (0, None);
-        backend
-            .scan(self.next, self.to_main, &mut |revision, tombstone, record| {
+        let blocked_at = backend
+            .try_scan(self.next, self.to_main, &mut |revision, tombstone, record| {
                 if seen >= records_max {
                     next = Some(revision);
                     return ControlFlow::Break(());
@@ -71,8 +71,12 @@ impl StateHash {
                 ControlFlow::Continue(())
             })
             .map_err(|error| Error::Storage(error.to_string()))?;
-        if let Some(next) = next {
-            assert!(next > self.next, "a step from {} ends at {next}", self.next);
+        if let Some(next) = next.or(blocked_at) {
+            assert!(
+                next > self.next || blocked_at.is_some(),
+                "a step from {} ends at {next}",
+                self.next
+            );
             self.next = next;
             return Ok(None);
         }

@@ -2,13 +2,15 @@
 //! waits on this member.
 
 use bytes::Bytes;
+use norn_mvcc::{DeferredReads, ResponseReads};
 use norn_raft::{Entry, EntryKind, MessageKind};
 
 use super::Node;
+use crate::apply::Response;
 use crate::auth::{self, Access, Caller};
 use crate::calls::Proposal;
 use crate::command::v2_request::V2Request;
-use crate::command::{Command, OPS};
+use crate::command::{Command, CommandError, CommandHeader, OPS};
 use crate::ids::LeaseId;
 use crate::input::NodeEvent;
 use crate::leases::entries as leases;
@@ -16,9 +18,19 @@ use crate::members::recorded::v2_key_error;
 use crate::wire::Writer;
 use crate::{Error, Reader, apply, convert};
 
+type DecodedRequest = Result<(CommandHeader, Command), CommandError>;
+
+/// Decodes the v3 request of an entry. `None` if the entry holds something else.
+fn decode_request(entry: &Entry) -> Option<DecodedRequest> {
+    let is_request = entry.kind == EntryKind::Normal && !entry.data.is_empty();
+    (is_request && V2Request::read(&entry.data).is_none())
+        .then(|| Command::decode(entry.data.clone()))
+}
+
 impl<R: Reader> Node<R> {
     /// Applies the entries that raft has handed over, as long as the revision log's disk keeps up.
     pub(super) fn apply_committed(&mut self) {
+        let mut waits_since = self.calls.cold.take_apply_wait();
         while let Some(message) = self.log.work.applies.pop_front() {
             assert!(message.kind == MessageKind::StorageApply, "not to be applied: {message:?}");
             for entry in &message.entries {
@@ -32,7 +44,17 @@ impl<R: Reader> Node<R> {
                 if self.state.backend.unwritten_bytes() >= limit {
                     return self.log.work.applies.push_front(message);
                 }
-                self.apply_entry(entry);
+                let request = decode_request(entry);
+                if let Some(Ok((_, command))) = &request
+                    && self.calls.cold.delays_apply(
+                        (self.turn.now, waits_since.take()),
+                        &self.state,
+                        command,
+                    )
+                {
+                    return self.log.work.applies.push_front(message);
+                }
+                self.apply_entry(entry, request);
             }
             let (last, applied) = (message.entries.last(), self.state.applied);
             let is_applied = last.is_none_or(|last| last.index <= applied);
@@ -46,7 +68,7 @@ impl<R: Reader> Node<R> {
         }
     }
 
-    fn apply_entry(&mut self, entry: &Entry) {
+    fn apply_entry(&mut self, entry: &Entry, request: Option<DecodedRequest>) {
         let Node { turn, log, state, liveness: contact, .. } = self;
         assert_eq!(entry.index, state.applied.next(), "entries are applied without gaps");
         let committed = log.raft.committed();
@@ -60,7 +82,11 @@ impl<R: Reader> Node<R> {
         turn.counters.proposals_committed += 1;
         match entry.kind {
             EntryKind::Normal if entry.data.is_empty() => self.apply_empty_entry(was_first_of_term),
-            EntryKind::Normal => self.apply_normal(entry.data.clone()),
+            EntryKind::Normal => match request {
+                Some(request) => self.apply_request(request),
+                None => self
+                    .apply_v2_request(V2Request::read(&entry.data).expect("it is no v3 request")),
+            },
             EntryKind::ConfChange => {
                 let changes = &mut self.membership.changes;
                 changes.apply(turn, log, state, contact, &mut self.outbox, entry.data.clone());
@@ -106,11 +132,8 @@ impl<R: Reader> Node<R> {
         }
     }
 
-    fn apply_normal(&mut self, data: Bytes) {
-        if let Some(request) = V2Request::read(&data) {
-            return self.apply_v2_request(request);
-        }
-        let (header, command) = match Command::decode(data) {
+    fn apply_request(&mut self, request: DecodedRequest) {
+        let (header, command) = match request {
             Ok(decoded) => decoded,
             Err(error) => {
                 let applied = self.state.applied;
@@ -121,8 +144,12 @@ impl<R: Reader> Node<R> {
         let proposal = self.calls.proposals.take(header.id);
         let op = command.op_index();
         let before = self.state.store.current();
-        let result = self.apply_command(&caller, command, proposal.is_some());
-        let Node { turn, state, tasks: upkeep, .. } = self;
+        let is_local = proposal.as_ref().is_some_and(|proposal| proposal.token.is_some());
+        let result = match self.apply_kv_command(&caller, &command, is_local) {
+            Some(result) => result,
+            None => self.apply_command(&caller, command, proposal.is_some()).map(Response::Encoded),
+        };
+        let Node { turn, state, long_ranges, tasks: upkeep, .. } = self;
         let (current, compacted) = (state.store.current(), state.store.compacted());
         assert!((before..=before + 1).contains(&current), "revision {current} after {before}");
         assert!(compacted <= current, "compacted at {compacted} of revision {current}");
@@ -136,6 +163,13 @@ impl<R: Reader> Node<R> {
             let took_ms = turn.now.since(started);
             return turn.emit(NodeEvent::Proposed { op: OPS[op], took_ms, is_ok });
         };
+        let result = match result {
+            Ok(Response::Encoded(response)) => Ok(response),
+            Ok(Response::Unread(layout)) => {
+                return long_ranges.respond_to_write(turn, &state.view(), token, layout);
+            }
+            Err(error) => Err(error),
+        };
         if is_physical && state.store.is_compacting() {
             upkeep.compaction.hold_reply(state.store.compacted(), token, result);
         } else {
@@ -143,7 +177,34 @@ impl<R: Reader> Node<R> {
         }
     }
 
-    /// Dispatches a command to the subsystem that it changes. `is_local` is true if its caller
+    /// Applies a command that writes keys. `None` for any other. `is_local` is true if a client of
+    /// this member waits for the response.
+    fn apply_kv_command(
+        &mut self,
+        caller: &Caller,
+        command: &Command,
+        is_local: bool,
+    ) -> Option<Result<Response, Error>> {
+        let Node { turn, state, watchers, calls, .. } = self;
+        let proposals = &mut calls.proposals;
+        let reads = match is_local {
+            true => ResponseReads::Deferred(DeferredReads::default()),
+            false => ResponseReads::Skipped,
+        };
+        if let Err(error) = state.alarms.check(command) {
+            return Some(Err(error));
+        }
+        Some(match command {
+            Command::Put(r) => apply::put(turn, state, watchers, proposals, caller, r, reads),
+            Command::DeleteRange(r) => {
+                apply::delete(turn, state, watchers, caller, &convert::delete_request(r), reads)
+            }
+            Command::Txn(r) => apply::txn(turn, state, watchers, proposals, caller, r, reads),
+            _ => return None,
+        })
+    }
+
+    /// Dispatches another command to the subsystem that it changes. `is_local` is true if its caller
     /// waits on this member.
     fn apply_command(
         &mut self,
@@ -153,15 +214,12 @@ impl<R: Reader> Node<R> {
     ) -> Result<Bytes, Error> {
         let Node { turn, state, watchers, membership, .. } = self;
         let proposals = &mut self.calls.proposals;
-        state.alarms.check(&command)?;
         match command {
             Command::Range(r) if is_local => apply::range(state, caller, &r),
             Command::Range(_) | Command::DowngradeVersionTest => Ok(Bytes::new()),
-            Command::Put(r) => apply::put(turn, state, watchers, proposals, caller, &r),
-            Command::DeleteRange(r) => {
-                apply::delete(turn, state, watchers, caller, &convert::delete_request(&r))
+            Command::Put(_) | Command::DeleteRange(_) | Command::Txn(_) => {
+                unreachable!("these write keys")
             }
-            Command::Txn(r) => apply::txn(turn, state, watchers, proposals, caller, &r, is_local),
             Command::Compaction(r) => apply::compaction(state, r.revision),
             Command::LeaseGrant(r) => leases::grant(turn, state, proposals, &r),
             Command::LeaseRevoke(r) => {

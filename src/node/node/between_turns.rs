@@ -4,13 +4,16 @@
 //! [`Method::Barrier`]: crate::Method::Barrier
 
 use bytes::Bytes;
-use norn_mvcc::{KeyRange, RangeRequest, Store};
+use norn_mvcc::{KeyRange, RangeRequest};
 use norn_proto::etcdserverpb as pb;
 
 use super::Node;
 use crate::convert::{self, decode};
-use crate::reads::long::{FIRST_RECORDS, RangeStart, start_response};
+use crate::reads::long::{Read, at_once_limits, read_range};
 use crate::{Error, Reader};
+
+/// Bytes of values that [`ShortRange::try_serve`] reads at most.
+const BYTES_MAX: usize = 1 << 20;
 
 /// A range that needs no turn of its own.
 #[derive(Clone, Debug)]
@@ -37,32 +40,28 @@ impl ShortRange {
         matches!(self.request.range, KeyRange::Key(_))
     }
 
-    /// Serves the range from the current state. `None` if it needs a turn: the range is long,
-    /// permissions must be checked, or this member is a learner or has failed.
+    /// Serves the range from the current state. `None` if it needs a turn: the range is long, a
+    /// value is not in the page cache, permissions must be checked, or this member is a learner or
+    /// has failed.
     pub fn try_serve<R: Reader>(&self, node: &Node<R>) -> Option<Result<Bytes, Error>> {
-        let state = &node.state;
-        let is_voter = state.members.member(state.id.0).is_some_and(|member| !member.is_learner);
-        let is_for_turn = node.turn.is_failed
-            || !is_voter
-            || state.auth.is_enabled()
-            || self.is_known_to_be_long(&state.store);
-        if is_for_turn {
-            return None;
-        }
-        match start_response(&state.view(), &self.request, FIRST_RECORDS + 1) {
-            Ok(RangeStart::Complete(reply)) => Some(Ok(reply)),
-            Ok(RangeStart::Partial(_)) | Err(Error::Storage(_)) => None,
-            Err(error) => Some(Err(error)),
-        }
+        self.try_serve_within(node, if self.is_single_key() { usize::MAX } else { BYTES_MAX })
     }
 
-    /// Whether the range has so many keys that starting to read it here is pointless.
-    fn is_known_to_be_long(&self, store: &Store) -> bool {
-        let RangeRequest { range, limit, count_only, .. } = &self.request;
-        let is_limited = (1..=FIRST_RECORDS as i64).contains(limit);
-        !self.is_single_key()
-            && !is_limited
-            && !count_only
-            && store.index().count_live(range) > FIRST_RECORDS
+    /// Like [`ShortRange::try_serve`], but also `None` if the values exceed `bytes_max`.
+    pub fn try_serve_within<R: Reader>(
+        &self,
+        node: &Node<R>,
+        bytes_max: usize,
+    ) -> Option<Result<Bytes, Error>> {
+        let state = &node.state;
+        let is_voter = state.members.member(state.id.0).is_some_and(|member| !member.is_learner);
+        if node.turn.is_failed || !is_voter || state.auth.is_enabled() {
+            return None;
+        }
+        match read_range(&state.view(), &self.request, at_once_limits(bytes_max)) {
+            Ok(Read::Complete(reply)) => Some(Ok(reply)),
+            Ok(Read::Unread(_)) | Err(Error::Storage(_)) => None,
+            Err(error) => Some(Err(error)),
+        }
     }
 }

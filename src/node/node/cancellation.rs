@@ -18,6 +18,7 @@ impl<R: Reader> Node<R> {
 
     fn remove_waiter(&mut self, token: CallId) {
         self.calls.early.cancel(token);
+        self.calls.cold.cancel(token);
         self.reads.cancel(token);
         self.calls.hashes.cancel(token);
         self.tasks.reclaim.cancel(token);

@@ -5,6 +5,7 @@ use norn_proto::etcdserverpb as pb;
 
 use super::Node;
 use crate::auth::{AuthRequest, Credentials};
+use crate::calls::cold::Retries;
 use crate::calls::{keys, status};
 use crate::command::Command;
 use crate::convert::{self, decode};
@@ -27,11 +28,36 @@ impl<R: Reader> Node<R> {
         self.turn.credentials = credentials;
         let early = &mut self.calls.early;
         let response = match early.defer_if_early(&self.turn, &self.state, token, method, &body) {
-            Ok(false) => self.dispatch(token, method, body),
+            Ok(false) => return self.dispatch_or_hold(token, method, body, None),
             Ok(true) => Ok(Dispatch::Deferred),
             Err(error) => Err(error),
         };
         self.respond_or_wait(token, response);
+    }
+
+    /// Dispatches a call, or holds it while the values that it needs are prefetched.
+    fn dispatch_or_hold(
+        &mut self,
+        token: CallId,
+        method: Method,
+        body: Bytes,
+        retries: Option<Retries>,
+    ) {
+        let response = match self.dispatch(token, method, body) {
+            Ok(Dispatch::WouldBlock(body)) => {
+                let held = self.calls.cold.hold(&self.turn, (token, method, body), retries);
+                held.map(|()| Dispatch::Deferred)
+            }
+            response => response,
+        };
+        self.respond_or_wait(token, response);
+    }
+
+    pub(super) fn retry_cold_calls(&mut self) {
+        for call in self.calls.cold.take_due(self.turn.now) {
+            self.turn.credentials = call.credentials;
+            self.dispatch_or_hold(call.token, call.method, call.body, Some(call.retries));
+        }
     }
 
     /// Retries the early calls whose auth token is now known, and rejects those past their
@@ -144,6 +170,9 @@ impl<R: Reader> Node<R> {
                 self.leases.wait_for_revocation(lease, token);
             }
             Ok(Dispatch::Deferred) => {}
+            Ok(Dispatch::WouldBlock(_)) => {
+                unreachable!("only a call that can be held returns this")
+            }
             Err(error) => turn.fail_call(token, error),
         }
     }

@@ -1,16 +1,15 @@
-//! Long ranges. One turn reads the first keys. The host reads the rest in chunks between turns, no
-//! faster than the client consumes them. A compaction waits if it would remove revisions that are
-//! still to be read.
+//! Decides who reads the key-value pairs of a response. A turn reads only small responses whose
+//! values are in the page cache. The host reads all others between turns, no faster than the client
+//! consumes them. A compaction waits if it would remove revisions that are still to be read.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use norn_mvcc::{
-    KeyRange, Op, OpResult, RangeRequest, RangeResult, RangeScan, TxnRequest, TxnResult,
-};
+use norn_mvcc::{KeyRange, OpResult, RangeRequest, RangeResult, TxnRequest, TxnResult};
 
-use crate::chunked_range::{ChunkedRange, RangePart};
+use crate::backend::{LimitedValues, ReadLimits, Unread};
+use crate::chunked_range::{ChunkedRange, Layout, PairsKind};
 use crate::counters::OpCounts;
 use crate::dispatch::Dispatch;
 use crate::ids::CallId;
@@ -18,9 +17,17 @@ use crate::state::ReadView;
 use crate::turn::Turn;
 use crate::{Error, Reader, Time, convert};
 
-/// Records read in the first turn: twice kube-apiserver's page size. They take a quarter of a
+/// Limits of a response that a turn reads: a few hundredths of a millisecond, and little enough
+/// memory that the host need not admit it.
+const IN_TURN_KEYS: usize = 128;
+const IN_TURN_BYTES: usize = 64 << 10;
+/// Bytes of all responses that one turn reads. Thousands of reads can be released at once.
+const TURN_BYTES_MAX: usize = 4 << 20;
+/// Number of readers up to which each turn checks which have finished. More are checked per tick.
+const POLLED_EACH_TURN_MAX: usize = 256;
+/// Keys that the host reads in one pass: twice kube-apiserver's page size. They take a quarter of a
 /// millisecond.
-pub(crate) const FIRST_RECORDS: usize = 1_000;
+const AT_ONCE_KEYS: usize = 1_000;
 /// Records read per step: 0.05 ms, during which all other requests wait.
 pub(crate) const RECORDS_PER_STEP: usize = 200;
 /// How long a compaction waits for a reader: enough for 2 GB at 4 MB/s. The reader then gets an
@@ -41,6 +48,8 @@ pub(crate) struct LongRanges {
     active: Vec<ActiveReader>,
     /// Calls whose reader finished between the start of the last turn and the start of this one.
     finished: Vec<CallId>,
+    /// Bytes of the responses that this turn has read.
+    turn_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -52,9 +61,13 @@ struct ActiveReader {
 }
 
 impl LongRanges {
-    /// Collects the readers that have finished. Called at the start of a turn.
-    pub(crate) fn poll_finished(&mut self) {
+    /// Collects the readers that have finished.
+    pub(crate) fn begin_turn(&mut self, is_tick: bool) {
+        self.turn_bytes = 0;
         self.finished.clear();
+        if self.active.len() > POLLED_EACH_TURN_MAX && !is_tick {
+            return;
+        }
         let finished = self.active.extract_if(.., |held| held.guard.strong_count() == 0);
         self.finished.extend(finished.map(|held| held.call));
     }
@@ -80,8 +93,9 @@ impl LongRanges {
     }
 
     fn register_reader(&mut self, call: CallId, main: i64, since: Time) -> Arc<()> {
-        let is_read = self.active.iter().any(|held| held.call == call);
-        debug_assert!(!is_read, "{call:?} has two responses");
+        let is_read =
+            || self.active.iter().rev().take(POLLED_EACH_TURN_MAX).any(|held| held.call == call);
+        debug_assert!(!is_read(), "{call:?} has two responses");
         let held = Arc::new(());
         self.active.push(ActiveReader {
             call,
@@ -102,7 +116,7 @@ impl LongRanges {
         &self.finished
     }
 
-    /// Serves a range. If it is long, the host reads the response in chunks.
+    /// Serves a range, or passes its response to the host.
     pub(crate) fn serve_range<R: Reader>(
         &mut self,
         turn: &mut Turn,
@@ -111,23 +125,12 @@ impl LongRanges {
         request: &RangeRequest,
     ) -> Result<Dispatch, Error> {
         turn.counters.add(&OpCounts::range());
-        if !self.is_chunking_enabled {
-            let reply = read_whole_range(view, request);
-            turn.counters.range_calls[usize::from(reply.is_ok())] += 1;
-            return reply.map(Dispatch::Respond);
-        }
-        let started = start_response(view, request, first_records(turn));
-        turn.counters.range_calls[usize::from(started.is_ok())] += 1;
-        match started? {
-            RangeStart::Complete(reply) => Ok(Dispatch::Respond(reply)),
-            RangeStart::Partial(part) => {
-                self.emit_chunked_range(turn, token, None, vec![*part]);
-                Ok(Dispatch::Deferred)
-            }
-        }
+        let read = read_range(view, request, self.limits(turn));
+        turn.counters.range_calls[usize::from(read.is_ok())] += 1;
+        Ok(self.dispatch(turn, token, read?, false))
     }
 
-    /// Serves a read-only transaction. If it is long, the host reads the response in chunks.
+    /// Serves a read-only transaction, or passes its response to the host.
     pub(crate) fn serve_txn<R: Reader>(
         &mut self,
         turn: &mut Turn,
@@ -135,113 +138,101 @@ impl LongRanges {
         token: CallId,
         request: &TxnRequest,
     ) -> Result<Dispatch, Error> {
-        let is_short =
-            |op: &Op| matches!(op, Op::Range(range) if matches!(range.range, KeyRange::Key(_)));
-        let are_short = request.success.iter().chain(&request.failure).all(is_short);
-        if are_short || !self.is_chunking_enabled {
-            let result = request.read(view.store, view.values)?;
-            turn.counters.add(&OpCounts::txn(request, &result));
-            return Ok(Dispatch::Respond(convert::txn_reply(
+        let (succeeded, ranges) = request.choose_ranges(view.store, view.values)?;
+        let scans = ranges.into_iter().map(|range| view.store.range_scan(range));
+        let scans: Result<Vec<_>, _> = scans.collect();
+        let scans: Vec<_> =
+            scans.map_err(Error::from_infallible)?.into_iter().enumerate().collect();
+        let revision = view.header.revision;
+        let unread = OpResult::Range(RangeResult { revision, ..RangeResult::default() });
+        let result = TxnResult { succeeded, revision, responses: vec![unread; scans.len()] };
+        turn.counters.add(&OpCounts::txn(request, &result));
+        let read = read_layout(view, Layout::txn(&view.header, &result, scans), self.limits(turn))?;
+        Ok(self.dispatch(turn, token, read, false))
+    }
+
+    /// Responds to a write that was just applied, or passes its response to the host.
+    pub(crate) fn respond_to_write<R: Reader>(
+        &mut self,
+        turn: &mut Turn,
+        view: &ReadView<'_, R>,
+        token: CallId,
+        layout: Layout,
+    ) {
+        match read_layout(view, layout, self.limits(turn)) {
+            Ok(read) => {
+                if let Dispatch::Respond(response) = self.dispatch(turn, token, read, true) {
+                    turn.reply(token, Ok(response));
+                }
+            }
+            Err(error) => turn.fail_call(token, error),
+        }
+    }
+
+    /// What this turn may read of one more response. `Config::compact_records` can lower it.
+    fn limits(&self, turn: &Turn) -> ReadLimits {
+        if !self.is_chunking_enabled {
+            return ReadLimits::NONE;
+        }
+        let keys = turn.config.compact_records.min(IN_TURN_KEYS);
+        let bytes = IN_TURN_BYTES / IN_TURN_KEYS * keys;
+        let bytes = bytes.min(TURN_BYTES_MAX.saturating_sub(self.turn_bytes));
+        ReadLimits { keys, bytes, may_block: false }
+    }
+
+    fn dispatch(&mut self, turn: &mut Turn, token: CallId, read: Read, is_write: bool) -> Dispatch {
+        let layout = match read {
+            Read::Complete(response) => {
+                self.turn_bytes += response.len();
+                return Dispatch::Respond(response);
+            }
+            Read::Unread(layout) => layout,
+        };
+        assert!(self.is_chunking_enabled, "the host would not read the response to {token:?}");
+        let guard = self.register_reader(token, layout.oldest_main(), turn.now);
+        let records = turn.config.compact_records.min(RECORDS_PER_STEP);
+        turn.out.ranges.push((token, ChunkedRange::new(layout, records, is_write, guard)));
+        Dispatch::Deferred
+    }
+}
+
+/// What the host may read in one pass, given its limit on the bytes of values.
+pub(crate) fn at_once_limits(bytes: usize) -> ReadLimits {
+    ReadLimits { keys: AT_ONCE_KEYS, bytes, may_block: false }
+}
+
+/// The result of an attempt to read a response within limits.
+pub(crate) enum Read {
+    Complete(Bytes),
+    Unread(Layout),
+}
+
+pub(crate) fn read_range<R: Reader>(
+    view: &ReadView<'_, R>,
+    request: &RangeRequest,
+    limits: ReadLimits,
+) -> Result<Read, Error> {
+    let is_single_key = matches!(request.range, KeyRange::Key(_));
+    // The most common read needs no scan.
+    if is_single_key {
+        let values = LimitedValues::new(view.values, limits);
+        if let Ok(result) = Unread::split(view.store.range(&values, request))? {
+            return Ok(Read::Complete(convert::range_reply(
                 &view.header_at(result.revision),
                 &result,
             )));
         }
-        let (succeeded, ranges) = request.choose_ranges(view.store, view.values)?;
-        let mut records = first_records(turn);
-        let (mut parts, mut responses, mut are_done) = (Vec::new(), Vec::new(), true);
-        for range in ranges {
-            let (scan, first, is_done) = begin_range(view, range, records)?;
-            records = records.saturating_sub(first.len());
-            are_done &= is_done;
-            responses.push(OpResult::Range(RangeResult {
-                kvs: first.clone(),
-                more: scan.more(),
-                count: scan.count(),
-                revision: scan.revision(),
-            }));
-            parts.push(RangePart::new(convert::revision_only_header(scan.revision()), scan, first));
-        }
-        let result = TxnResult { succeeded, revision: view.header.revision, responses };
-        turn.counters.add(&OpCounts::txn(request, &result));
-        if are_done {
-            return Ok(Dispatch::Respond(convert::txn_reply(&view.header, &result)));
-        }
-        self.emit_chunked_range(
-            turn,
-            token,
-            Some(convert::txn_prefix(&view.header, succeeded)),
-            parts,
-        );
-        Ok(Dispatch::Deferred)
     }
-
-    fn emit_chunked_range(
-        &mut self,
-        turn: &mut Turn,
-        token: CallId,
-        txn: Option<Bytes>,
-        parts: Vec<RangePart>,
-    ) {
-        assert!(!parts.is_empty(), "a long response to {token:?} without ranges");
-        assert!(self.is_chunking_enabled, "the host would not read the response to {token:?}");
-        let oldest = parts.iter().map(|part| part.scan.main()).min().unwrap_or_default();
-        let held = self.register_reader(token, oldest, turn.now);
-        let records = turn.config.compact_records.min(RECORDS_PER_STEP);
-        turn.out.ranges.push((token, ChunkedRange::new(txn, parts, records, held)));
-    }
+    let scan = view.store.range_scan(request).map_err(Error::from_infallible)?;
+    let head = convert::header_reply(&view.header_at(scan.revision()));
+    let layout = Layout::flat(head, PairsKind::Range, scan);
+    if is_single_key { Ok(Read::Unread(layout)) } else { read_layout(view, layout, limits) }
 }
 
-/// Maximum number of records read in the first turn. `Config::compact_records` can lower it.
-fn first_records(turn: &Turn) -> usize {
-    // One more record shows whether there are more than a client's limit of a thousand.
-    turn.config.compact_records.min(FIRST_RECORDS) + 1
-}
-
-/// A complete range response, or the start of a long one.
-pub(crate) enum RangeStart {
-    Complete(Bytes),
-    Partial(Box<RangePart>),
-}
-
-/// Serves a range completely if it is a single key or has fewer than `records` records. Otherwise
-/// reads its first records.
-pub(crate) fn start_response<R: Reader>(
+fn read_layout<R: Reader>(
     view: &ReadView<'_, R>,
-    request: &RangeRequest,
-    records: usize,
-) -> Result<RangeStart, Error> {
-    if matches!(request.range, KeyRange::Key(_)) {
-        return read_whole_range(view, request).map(RangeStart::Complete);
-    }
-    let (scan, first, is_done) = begin_range(view, request, records)?;
-    let header = view.header_at(scan.revision());
-    Ok(match is_done {
-        true => RangeStart::Complete(convert::range_reply_from_kvs(
-            &header,
-            &first,
-            scan.more(),
-            scan.count(),
-        )),
-        false => RangeStart::Partial(Box::new(RangePart::new(header, scan, first))),
-    })
-}
-
-fn read_whole_range<R: Reader>(
-    view: &ReadView<'_, R>,
-    request: &RangeRequest,
-) -> Result<Bytes, Error> {
-    let result = view.store.range(view.values, request)?;
-    Ok(convert::range_reply(&view.header_at(result.revision), &result))
-}
-
-/// Reads the first keys of a range. The flag is true if there are no more.
-fn begin_range<R: Reader>(
-    view: &ReadView<'_, R>,
-    request: &RangeRequest,
-    records: usize,
-) -> Result<(RangeScan, Vec<Bytes>, bool), Error> {
-    let mut scan = view.store.range_scan(request).map_err(Error::from_infallible)?;
-    let mut first = Vec::new();
-    let is_done = scan.read(view.store, view.values, records, &mut first)?;
-    Ok((scan, first, is_done))
+    layout: Layout,
+    limits: ReadLimits,
+) -> Result<Read, Error> {
+    Ok(layout.read_at_once(view, limits)?.map_or(Read::Unread(layout), Read::Complete))
 }

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use norn_mvcc::{RangeRequest, RangeScan, SortOrder, SortTarget};
 use norn_proto::etcdserverpb as pb;
 
+use crate::chunked_range::read_step;
 use crate::reads::long::RECORDS_PER_STEP;
 use crate::state::ReadView;
 use crate::wire::{Header, LengthPrefixFn};
@@ -32,6 +33,7 @@ pub struct RangeStream {
     chunk_keys_max: usize,
     is_first_chunk: bool,
     is_done: bool,
+    would_block: bool,
     pub is_serializable: bool,
     /// The sort target if the response is a single chunk. `None` means the key.
     sort_target: Option<SortTarget>,
@@ -74,6 +76,7 @@ impl RangeStream {
             chunk_keys_max: if request.limit < 0 { usize::MAX } else { FIRST_KEYS },
             is_first_chunk: true,
             is_done: false,
+            would_block: false,
             is_serializable: r.serializable,
             sort_target: Some(sort_target).filter(|target| *target != SortTarget::Key),
             head: None,
@@ -85,6 +88,12 @@ impl RangeStream {
     #[must_use]
     pub fn with_length_prefix(self, head: LengthPrefixFn) -> RangeStream {
         RangeStream { head: Some(head), ..self }
+    }
+
+    /// Whether the last step missed the page cache. The next one should wait until the disk has
+    /// prefetched something.
+    pub fn would_block(&self) -> bool {
+        self.would_block
     }
 
     /// Runs one bounded step. An error ends the stream. `chunk_bytes_max` is the upper target size
@@ -110,7 +119,9 @@ impl RangeStream {
         let (before, max) = (self.chunk.len(), self.chunk_keys_max);
         assert!(before < max, "a chunk of at most {max} keys has {before}, and was not sent");
         let records = RECORDS_PER_STEP.min(max - before);
-        let is_last = scan.read(view.store, view.values, records, &mut self.chunk)?;
+        let read = read_step(scan, view, records, &mut self.chunk)?;
+        self.would_block = read.is_none();
+        let is_last = read == Some(true);
         self.chunk_bytes += self.chunk[before..].iter().map(Bytes::len).sum::<usize>();
         if is_last {
             self.is_done = true;

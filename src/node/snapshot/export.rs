@@ -87,9 +87,9 @@ impl ExportJob {
         let (mut count, mut bytes) = (0, 0);
         let mut failed = None;
         let mut next = None;
-        state
+        let blocked_at = state
             .backend
-            .scan(self.next, self.to_main, &mut |revision, tombstone, record| {
+            .try_scan(self.next, self.to_main, &mut |revision, tombstone, record| {
                 if count == step_records || bytes >= STEP_BYTES {
                     next = Some(revision);
                     return ControlFlow::Break(());
@@ -106,9 +106,13 @@ impl ExportJob {
         if let Some(error) = failed {
             return Err(format!("export: {error:?}"));
         }
-        match next {
+        match next.or(blocked_at) {
             Some(next) => {
-                assert!(next > self.next, "a step from {} ends at {next}", self.next);
+                assert!(
+                    next > self.next || blocked_at.is_some(),
+                    "a step from {} ends at {next}",
+                    self.next
+                );
                 self.next = next;
             }
             None => {

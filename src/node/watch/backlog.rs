@@ -1,121 +1,111 @@
-//! Responses of a watch stream that wait for previous values.
-//!
-//! One revision may delete thousands of keys, for example when the lease of Kubernetes events
-//! expires. Their values are old and often not in the page cache. Reading them all in one turn
-//! would stall the member for longer than an election timeout. So each turn reads a few, and later
-//! responses of the stream queue up after them. As in etcd, a value that is compacted in the
-//! meantime is omitted.
+//! The responses of a watch stream that wait behind a [`StreamedResponse`].
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use norn_mvcc::Event;
 
-use crate::Error;
-use crate::watch::events::EncodedEvent;
-use crate::watch::responses::EventResponseEncoder;
-
-/// Maximum number of unfinished responses per stream. Their sizes are unknown, so each may exceed
-/// the stream's byte limit.
-const UNFINISHED_MAX: usize = 8;
-/// Minimum number of previous values read per step: a millisecond of disk time.
-const READS_MIN: usize = 8;
-/// A step reads one more value per this many pending ones, so that it keeps up with any rate of
-/// deletions.
-const WAITING_PER_READ: usize = 512;
-
-/// Events for one watcher, of which the first are already encoded with their previous values.
-#[derive(Debug)]
-pub(super) struct UnfinishedResponse {
-    pub(super) responses: EventResponseEncoder,
-    pub(super) may_split: bool,
-    pub(super) encoded: Vec<Bytes>,
-    pub(super) left: VecDeque<Event>,
-}
+use super::streamed::StreamedResponse;
 
 #[derive(Debug)]
 pub(super) enum QueuedResponse {
     Encoded(Bytes),
-    Unfinished(UnfinishedResponse),
+    Streamed(Box<StreamedResponse>),
 }
 
-/// Responses with the ids of their watchers, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct Backlog(VecDeque<(i64, QueuedResponse)>);
+pub(super) struct Backlog {
+    /// Responses with the ids of their watchers, oldest first.
+    queue: VecDeque<(i64, QueuedResponse)>,
+    /// Responses to create and cancel requests. They wait only for the response that has begun.
+    replies: Vec<Bytes>,
+    /// Length of the encoded responses in both.
+    bytes: usize,
+}
 
 impl Backlog {
     pub(super) fn len(&self) -> usize {
-        self.0.len()
+        self.queue.len() + self.replies.len()
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.queue.is_empty()
     }
 
-    /// Whether another response may be added, given a limit on the total bytes.
-    pub(super) fn has_capacity(&self, bytes_max: usize) -> bool {
-        let bytes = self.0.iter().map(|(_, response)| match response {
-            QueuedResponse::Encoded(response) => response.len(),
-            QueuedResponse::Unfinished(_) => 0,
-        });
-        bytes.sum::<usize>() < bytes_max && self.unfinished().count() < UNFINISHED_MAX
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
     }
 
     pub(super) fn push(&mut self, id: i64, response: QueuedResponse) {
-        if let QueuedResponse::Unfinished(UnfinishedResponse { left, .. }) = &response {
-            let is_in_order = || left.iter().is_sorted_by_key(|event| event.revision);
-            debug_assert!(is_in_order(), "events of watcher {id} are out of order: {left:?}");
+        if let QueuedResponse::Encoded(encoded) = &response {
+            self.bytes += encoded.len();
         }
-        self.0.push_back((id, response));
+        self.queue.push_back((id, response));
     }
 
-    /// Drops the responses to one watcher.
+    /// Whether a response is partly sent, so that nothing else may be.
+    pub(super) fn has_begun(&self) -> bool {
+        matches!(self.queue.front(), Some((_, QueuedResponse::Streamed(first))) if first.has_begun())
+    }
+
+    /// Holds a response to a request until the one that has begun is complete.
+    pub(super) fn push_reply(&mut self, reply: Bytes) {
+        assert!(self.has_begun(), "a reply waits for nothing");
+        self.bytes += reply.len();
+        self.replies.push(reply);
+    }
+
+    /// Drops the responses to one watcher, except one that has begun.
     pub(super) fn remove_watcher(&mut self, id: i64) {
-        self.0.retain(|(other, _)| *other != id);
-    }
-
-    /// Encodes a few more events. Returns the responses that can now be sent.
-    pub(super) fn step(
-        &mut self,
-        encode: impl Fn(EncodedEvent) -> Result<Bytes, Error>,
-    ) -> Result<Vec<Bytes>, Error> {
-        let waiting: usize = self.unfinished().map(|response| response.left.len()).sum();
-        let mut reads = READS_MIN + waiting / WAITING_PER_READ;
-        let mut done = Vec::new();
-        while let Some((id, response)) = self.0.front_mut() {
-            match response {
-                QueuedResponse::Encoded(response) => done.push(response.clone()),
-                QueuedResponse::Unfinished(UnfinishedResponse {
-                    responses,
-                    may_split,
-                    encoded,
-                    left,
-                }) => {
-                    for event in left.drain(..reads.min(left.len())) {
-                        encoded.push(encode(EncodedEvent::new(event))?);
-                        reads -= 1;
-                    }
-                    if !left.is_empty() {
-                        assert!(
-                            reads == 0,
-                            "{} events wait, with {reads} reads to spare",
-                            left.len()
-                        );
-                        break;
-                    }
-                    responses
-                        .encode_fragments(*id, *may_split, encoded, |response| done.push(response));
-                }
+        let mut keeps_first = self.has_begun();
+        self.queue.retain(|(other, response)| {
+            let is_kept = std::mem::take(&mut keeps_first) || *other != id;
+            if let (false, QueuedResponse::Encoded(encoded)) = (is_kept, response) {
+                self.bytes -= encoded.len();
             }
-            self.0.pop_front();
-        }
-        Ok(done)
+            is_kept
+        });
     }
 
-    fn unfinished(&self) -> impl Iterator<Item = &UnfinishedResponse> {
-        self.0.iter().filter_map(|(_, response)| match response {
-            QueuedResponse::Unfinished(response) => Some(response),
+    /// The oldest response, if it is streamed, with the id of its watcher.
+    pub(super) fn first_streamed(&mut self) -> Option<(i64, &mut StreamedResponse)> {
+        match self.queue.front_mut()? {
+            (id, QueuedResponse::Streamed(first)) => Some((*id, first)),
+            (_, QueuedResponse::Encoded(_)) => None,
+        }
+    }
+
+    /// Removes the oldest response, which is streamed and complete.
+    pub(super) fn complete_first(&mut self) {
+        let first = self.queue.pop_front();
+        assert!(matches!(first, Some((_, QueuedResponse::Streamed(_)))), "{first:?} is complete");
+    }
+
+    /// Removes and returns the responses that no longer wait for a streamed one.
+    pub(super) fn take_sendable(&mut self) -> Vec<Bytes> {
+        if self.has_begun() {
+            return Vec::new();
+        }
+        let mut sendable = std::mem::take(&mut self.replies);
+        while let Some((_, QueuedResponse::Encoded(encoded))) = self.queue.front() {
+            sendable.push(encoded.clone());
+            self.queue.pop_front();
+        }
+        self.bytes -= sendable.iter().map(Bytes::len).sum::<usize>();
+        sendable
+    }
+
+    /// The oldest revision whose records are still to be read.
+    pub(super) fn oldest_main(&self) -> Option<i64> {
+        let streamed = self.queue.iter().filter_map(|(_, response)| match response {
+            QueuedResponse::Streamed(streamed) => Some(streamed.oldest_main()),
             QueuedResponse::Encoded(_) => None,
-        })
+        });
+        streamed.min()
     }
 }
+
+norn_words::variants! { QueuedResponse:
+    0 Encoded (0 value);
+    1 Streamed (0 value);
+}
+norn_words::fields! { Backlog { queue, replies, bytes } }

@@ -3,110 +3,161 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use norn_mvcc::{Event, KeyValue, Revision, Store, Values};
+use norn_mvcc::{Event, KeyRange, KeyValue, Revision, Store, Values};
 
 use crate::Error;
 use crate::watch::limits::WatchLimits;
-use crate::wire::Writer;
+use crate::wire::{Writer, field_bytes};
 
 /// Maximum number of history records read per catch-up step. A byte limit alone is not enough: this
-/// many small records also take a millisecond.
-const CATCH_UP_RECORDS_MAX: usize = 4096;
+/// many small records also take a millisecond. A revision with more is read in a step of its own.
+pub(super) const CATCH_UP_RECORDS_MAX: usize = 4096;
+
+/// The events that a watcher wants.
+#[derive(Clone, Debug)]
+pub(super) struct EventFilter {
+    pub(super) range: KeyRange,
+    pub(super) no_put: bool,
+    pub(super) no_delete: bool,
+}
+
+impl EventFilter {
+    pub(super) fn wants_kind(&self, event: &Event) -> bool {
+        if event.tombstone { !self.no_delete } else { !self.no_put }
+    }
+
+    pub(super) fn matches(&self, event: &Event) -> bool {
+        self.wants_kind(event) && self.range.contains(&event.key)
+    }
+}
 
 /// An event with its encodings, each computed at most once for all watchers.
 pub(crate) struct EncodedEvent {
     pub(crate) event: Event,
     plain: Option<Bytes>,
     with_prev: Option<Bytes>,
+    /// Whether its previous value has missed the page cache.
+    would_block: bool,
 }
 
 impl EncodedEvent {
     pub(crate) fn new(event: Event) -> EncodedEvent {
-        EncodedEvent { event, plain: None, with_prev: None }
+        EncodedEvent { event, plain: None, with_prev: None, would_block: false }
     }
 
-    /// Encoded event for a watcher. `prev_kv`: the watcher also wants the previous value.
-    pub(crate) fn encoded<V: Values>(
+    /// Encoded event for a watcher. `prev_kv`: the watcher also wants the previous value. `None`
+    /// if that is being prefetched, unless the read `may_block`.
+    pub(crate) fn encoded<V: Values<Error: std::fmt::Display>>(
         &mut self,
         prev_kv: bool,
-        store: &Store,
-        values: &V,
-    ) -> Result<Bytes, Error>
-    where
-        V::Error: std::fmt::Display,
-    {
+        (store, values): (&Store, &V),
+        may_block: bool,
+    ) -> Result<Option<Bytes>, Error> {
         let event = &self.event;
         if !prev_kv || event.is_create {
-            return Ok(self.plain.get_or_insert_with(|| encode_event(event, None)).clone());
+            return Ok(Some(self.plain.get_or_insert_with(|| encode_event(event, None)).clone()));
         }
-        if let Some(bytes) = &self.with_prev {
-            return Ok(bytes.clone());
+        if self.with_prev.is_some() || self.would_block {
+            return Ok(self.with_prev.clone());
         }
-        let prev = store
-            .value_at(values, &event.key, event.revision.main - 1)
-            .map_err(|error| Error::Storage(error.to_string()))?;
-        // There is no previous value if the key was deleted before: a tombstone is not a value.
-        let bytes = encode_event(event, prev.as_ref());
-        self.with_prev = Some(bytes.clone());
-        Ok(bytes)
+        let previous = has_previous_state(store, event.revision.main)
+            .then(|| previous_revision(store, event))
+            .flatten();
+        let read = |at| if may_block { values.read(at).map(Some) } else { values.try_read(at) };
+        let value = previous.map(read).transpose().map_err(storage_error)?;
+        self.would_block = value == Some(None);
+        if !self.would_block {
+            self.with_prev = Some(encode_event(event, value.flatten().as_ref()));
+        }
+        Ok(self.with_prev.clone())
     }
 }
 
+/// Whether events of this revision can have previous values. Compacted ones are omitted.
+pub(super) fn has_previous_state(store: &Store, main: i64) -> bool {
+    main > store.compacted()
+}
+
+/// The revision of an event's previous value. There is none if the key was deleted before: a
+/// tombstone is not a value.
+pub(super) fn previous_revision(store: &Store, event: &Event) -> Option<Revision> {
+    let before = event.revision.main - 1;
+    store.index().at(&event.key, before).filter(|_| !event.is_create).map(|at| at.modified)
+}
+
+pub(super) fn storage_error(error: impl std::fmt::Display) -> Error {
+    Error::Storage(error.to_string())
+}
+
 /// Reads the events of whole transactions starting at revision `from`, and returns them with the
-/// last revision covered. It reads as many transactions as the limits allow, but at least one.
-pub(crate) fn read_history<V: Values>(
+/// last revision covered. It reads as many transactions as the limits allow, but at least one,
+/// unless that is being prefetched.
+pub(crate) fn read_history<V: Values<Error: std::fmt::Display>>(
     values: &V,
-    from: i64,
-    current: i64,
+    (from, current): (i64, i64),
     limits: &WatchLimits,
-) -> Result<(Vec<EncodedEvent>, i64), Error>
-where
-    V::Error: std::fmt::Display,
-{
+    may_block: bool,
+) -> Result<(Vec<EncodedEvent>, i64), Error> {
     let mut events: Vec<EncodedEvent> = Vec::new();
     let mut upto = current;
     let mut damaged = None;
     let (mut last, mut revisions, mut bytes) = (0, 0, 0);
-    values
-        .scan(Revision::new(from, 0), current, &mut |revision, tombstone, record| {
-            if revision.main != last {
-                let is_over_limit =
-                    events.len() >= CATCH_UP_RECORDS_MAX || bytes >= limits.catch_up_bytes;
-                if revisions == limits.catch_up_revisions || is_over_limit {
-                    upto = last;
-                    return ControlFlow::Break(());
-                }
-                last = revision.main;
-                revisions += 1;
+    let mut visit = |revision: Revision, tombstone, record: &Bytes| {
+        if revision.main != last {
+            let is_over_limit =
+                events.len() >= CATCH_UP_RECORDS_MAX || bytes >= limits.catch_up_bytes;
+            if revisions == limits.catch_up_revisions || is_over_limit {
+                upto = last;
+                return ControlFlow::Break(());
             }
-            bytes += record.len();
-            match Event::from_record(revision, tombstone, record) {
-                Ok(event) => events.push(EncodedEvent::new(event)),
-                Err(error) => {
-                    damaged = Some(error);
-                    return ControlFlow::Break(());
-                }
+            last = revision.main;
+            revisions += 1;
+        } else if revisions > 1 && revision.sub as usize >= CATCH_UP_RECORDS_MAX {
+            upto = last - 1;
+            return ControlFlow::Break(());
+        }
+        bytes += record.len();
+        match Event::from_record(revision, tombstone, record) {
+            Ok(event) => events.push(EncodedEvent::new(event)),
+            Err(error) => {
+                damaged = Some(error);
+                return ControlFlow::Break(());
             }
-            ControlFlow::Continue(())
-        })
-        .map_err(|error| Error::Storage(error.to_string()))?;
+        }
+        ControlFlow::Continue(())
+    };
+    let start = Revision::new(from, 0);
+    let blocked_at = match may_block {
+        true => values.scan(start, current, &mut visit).map(|()| None),
+        false => values.try_scan(start, current, &mut visit),
+    };
+    let upto = blocked_at.map_err(storage_error)?.map_or(upto, |at| at.main - 1);
+    events.truncate(events.partition_point(|encoded| encoded.event.revision.main <= upto));
     let oldest = events.first().map_or(from, |events| events.event.revision.main);
     assert!(oldest >= from, "an event of {oldest}, and all before {from} were sent");
-    let newest = events.last().map_or(0, |events| events.event.revision.main);
-    assert!(newest <= upto, "an event of {newest}, and only what is up to {upto} is complete");
     match damaged {
-        Some(error) => Err(Error::Storage(error.to_string())),
+        Some(error) => Err(storage_error(error)),
         None => Ok((events, upto)),
     }
 }
 
-fn encode_event(event: &Event, prev_kv: Option<&Bytes>) -> Bytes {
-    let mut w = Writer::with_capacity(event.kv.len() + prev_kv.map_or(0, Bytes::len) + 16);
+pub(super) fn encode_event(event: &Event, prev_kv: Option<&Bytes>) -> Bytes {
+    let len = encoded_len(event, prev_kv.map(Bytes::len));
+    let mut w = Writer::with_capacity(len);
     w.bool(1, event.tombstone);
     w.message(2, &event.kv);
     if let Some(prev) = prev_kv {
         debug_assert!(KeyValue::decode(prev).is_ok());
         w.message(3, prev);
     }
+    debug_assert_eq!(w.len(), len, "the length of an event");
     w.finish()
 }
+
+/// Length of an encoded event whose previous value has this length.
+pub(super) fn encoded_len(event: &Event, prev_kv: Option<usize>) -> usize {
+    let field = |len: usize| field_bytes(len as u64) as usize;
+    2 * usize::from(event.tombstone) + field(event.kv.len()) + prev_kv.map_or(0, field)
+}
+
+norn_words::fields! { EventFilter { range, no_put, no_delete } }

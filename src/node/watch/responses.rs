@@ -2,10 +2,12 @@
 
 use bytes::Bytes;
 
-use crate::wire::{Header, Writer, varint_len};
+use crate::wire::{Header, Writer, field_bytes, varint_len};
 
 /// Allowance for the fields of a response other than its events.
 const RESPONSE_OVERHEAD_BYTES: usize = 48;
+/// Field number of `WatchResponse.events`.
+const EVENTS_FIELD: u32 = 11;
 
 /// Encodes a response. `rest` writes the fields from 3 on.
 pub(super) fn encode_response(header: &Header, id: i64, rest: impl FnOnce(&mut Writer)) -> Bytes {
@@ -29,6 +31,24 @@ impl EventResponseEncoder {
         let mut w = Writer::default();
         w.header(header);
         EventResponseEncoder { head: w.finish(), fragment_bytes }
+    }
+
+    /// Length of its events at which a response is fragmented.
+    pub(super) fn event_bytes_max(&self, may_split: bool) -> u64 {
+        let bytes = self.fragment_bytes.saturating_sub(RESPONSE_OVERHEAD_BYTES);
+        if may_split { bytes as u64 } else { u64::MAX }
+    }
+
+    /// The fields of a response that precede its events.
+    pub(super) fn head(&self, id: i64, is_fragment: bool) -> Bytes {
+        self.response(id, &[], is_fragment)
+    }
+
+    /// An encoded event as a field of a response.
+    pub(super) fn field(event: &[u8]) -> Bytes {
+        let mut w = Writer::with_capacity(field_bytes(event.len() as u64) as usize);
+        w.message(EVENTS_FIELD, event);
+        w.finish()
     }
 
     /// Passes the responses that carry these events to `emit`. There are none without events.
@@ -69,9 +89,11 @@ impl EventResponseEncoder {
         w.int(2, id);
         w.bool(7, is_fragment);
         for event in events {
-            w.message(11, event);
+            w.message(EVENTS_FIELD, event);
         }
         debug_assert_eq!(w.len(), len, "the length of a response");
         w.finish()
     }
 }
+
+norn_words::fields! { EventResponseEncoder { head, fragment_bytes } }

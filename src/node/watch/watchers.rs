@@ -4,6 +4,7 @@
 //! events as they are applied. Otherwise it is *catching up*: it is only a cursor, and is fed from
 //! history in bounded steps while its stream has capacity. When a slow client's stream is full, its
 //! watchers fall back to catching up. So a slow client costs only a cursor, and apply never waits.
+//! A single revision that is too large for its stream is *streamed* from history in parts.
 //!
 //! Guarantees to each watcher:
 //!
@@ -11,177 +12,31 @@
 //! - All events of a revision come in one response, unless it is fragmented.
 //! - A progress response at revision R comes only after all events up to R.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+mod feed;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use norn_mvcc::{Event, KeyRange, Store, Values};
+use norn_mvcc::KeyRange;
 use norn_proto::etcdserverpb as pb;
 use norn_words::{Codec, DecodeError, Image};
 
 use crate::auth::Credentials;
 use crate::ids::StreamId;
-use crate::watch::backlog::{Backlog, QueuedResponse, UnfinishedResponse};
 use crate::watch::by_key::WatcherIndex;
-use crate::watch::events::{EncodedEvent, read_history};
+use crate::watch::events::EventFilter;
 use crate::watch::limits::WatchLimits;
-use crate::watch::responses::{EventResponseEncoder, encode_response};
+use crate::watch::responses::encode_response;
+use crate::watch::stream::{Outbox, StreamResponses, WatchStream, Watcher, WatcherId};
 use crate::wire::Header;
 use crate::{Error, Time};
-
-/// Maximum number of watchers fed per catch-up step.
-const CATCH_UP_WATCHERS: usize = 512;
 
 /// The watch id of a response that concerns the whole stream.
 const WHOLE_STREAM: i64 = -1;
 
-/// Id of a watcher: its stream, and its number there.
-type WatcherId = (StreamId, i64);
-
 /// Shortest progress notification interval that gets jitter. Many streams may have been opened at
 /// the same time.
 const JITTERED_INTERVAL_MS_MIN: u64 = 1_000;
-
-#[derive(Debug)]
-struct Watcher {
-    range: KeyRange,
-    /// First revision that the client wants. 0: from now on. The watcher gets nothing before this
-    /// revision, not even progress.
-    start: i64,
-    /// The next main revision to send to the watcher.
-    next: i64,
-    is_synced: bool,
-    /// Whether the client was notified that the watcher's revisions are compacted. The watcher
-    /// stays, inactive, until the client cancels it.
-    is_compacted: bool,
-    no_put: bool,
-    no_delete: bool,
-    prev_kv: bool,
-    fragment: bool,
-    progress_notify: bool,
-    /// Whether there were events since the last progress tick.
-    had_events: bool,
-}
-
-impl Watcher {
-    fn wants(&self, event: &Event) -> bool {
-        if event.tombstone { !self.no_delete } else { !self.no_put }
-    }
-}
-
-/// Events being delivered to several watchers. Each is encoded only once.
-struct Delivery<'a, V> {
-    events: Vec<EncodedEvent>,
-    responses: EventResponseEncoder,
-    store: &'a Store,
-    values: &'a V,
-    reads_max: usize,
-    /// Events for the current watcher. The buffer is reused.
-    encoded: Vec<Bytes>,
-}
-
-/// The part of a [`Delivery`] for one watcher.
-struct WatcherShare {
-    may_split: bool,
-    /// Events deferred to the backlog. Empty if all are encoded.
-    left: VecDeque<Event>,
-}
-
-impl<V: Values<Error: std::fmt::Display>> Delivery<'_, V> {
-    /// Encodes the events at `indexes` that the watcher wants. They are deferred to the backlog if
-    /// a large revision among them needs more than `reads_max` previous values.
-    fn encode_for(
-        &mut self,
-        watcher: &mut Watcher,
-        indexes: impl ExactSizeIterator<Item = usize> + Clone,
-    ) -> Result<WatcherShare, Error> {
-        let Delivery { events: item, reads_max, encoded, .. } = self;
-        let events = indexes.clone().map(|i| &item[i].event).filter(|event| watcher.wants(event));
-        let is_beyond =
-            |event: &Event| event.revision.sub as usize >= *reads_max && !event.is_create;
-        let mut left = VecDeque::new();
-        encoded.clear();
-        if watcher.prev_kv && indexes.len() > *reads_max && events.clone().any(is_beyond) {
-            left.extend(events.cloned());
-        } else {
-            for i in indexes {
-                if watcher.wants(&item[i].event) {
-                    encoded.push(item[i].encoded(watcher.prev_kv, self.store, self.values)?);
-                }
-            }
-        }
-        watcher.had_events |= encoded.len() + left.len() > 0;
-        Ok(WatcherShare { may_split: watcher.fragment, left })
-    }
-
-    /// Sends a watcher's share, or adds it to the backlog. Returns the number of its events.
-    fn send(
-        &self,
-        WatcherShare { may_split, left }: WatcherShare,
-        (id, stream): (WatcherId, &mut WatchStream),
-        out: &mut Vec<(StreamId, Bytes)>,
-        backlogged: &mut BTreeSet<StreamId>,
-    ) -> u64 {
-        let (now, later) = (self.encoded.len(), left.len());
-        if later == 0 {
-            self.responses.encode_fragments(id.1, may_split, &self.encoded, |told| {
-                stream.send_ordered(id, told, out);
-            });
-        } else {
-            assert!(now == 0, "{id:?}: {now} events would be lost beside {later} that wait");
-            let responses = self.responses.clone();
-            let unfinished = UnfinishedResponse { responses, may_split, encoded: Vec::new(), left };
-            stream.backlog.push(id.1, QueuedResponse::Unfinished(unfinished));
-            backlogged.insert(id.0);
-        }
-        (now + later) as u64
-    }
-}
-
-#[derive(Debug)]
-struct WatchStream {
-    credentials: Credentials,
-    watchers: BTreeMap<i64, Watcher>,
-    /// Next id for a watcher whose client has chosen none. These ids only grow.
-    next_id: i64,
-    /// Lengths of the responses that the connection has not consumed yet, oldest first.
-    in_flight: VecDeque<usize>,
-    /// Sum of `in_flight`.
-    in_flight_bytes: usize,
-    progress_due: Time,
-    progress_every_ms: u64,
-    backlog: Backlog,
-}
-
-impl WatchStream {
-    fn has_capacity(&self, limits: &WatchLimits) -> bool {
-        self.in_flight.len() + self.backlog.len() < limits.responses_in_flight
-            && self
-                .backlog
-                .has_capacity(limits.bytes_in_flight.saturating_sub(self.in_flight_bytes))
-    }
-
-    /// Sends a response. If the stream has a backlog, queues it there to preserve the order.
-    fn send_ordered(&mut self, id: WatcherId, response: Bytes, out: &mut Vec<(StreamId, Bytes)>) {
-        if self.backlog.is_empty() {
-            self.record_sent(response.len());
-            out.push((id.0, response));
-        } else {
-            self.backlog.push(id.1, QueuedResponse::Encoded(response));
-        }
-    }
-
-    fn record_sent(&mut self, len: usize) {
-        self.in_flight.push_back(len);
-        self.in_flight_bytes += len;
-    }
-
-    fn record_consumed(&mut self, count: usize) {
-        let count = count.min(self.in_flight.len());
-        self.in_flight_bytes -= self.in_flight.drain(..count).sum::<usize>();
-        let bytes = self.in_flight_bytes;
-        assert!(bytes == 0 || !self.in_flight.is_empty(), "{bytes} bytes without a response");
-    }
-}
 
 /// All watchers of a node. Their output is encoded `WatchResponse`s, in order per stream.
 #[derive(Debug)]
@@ -190,15 +45,20 @@ pub struct Watchers {
     /// Synced watchers by the keys that they watch.
     synced: WatcherIndex<WatcherId>,
     catching_up: BTreeSet<WatcherId>,
-    /// Streams that have a backlog.
-    backlogged: BTreeSet<StreamId>,
-    /// Previous values of one revision that are read at once. More go to the backlog.
-    reads_max: usize,
-    out: Vec<(StreamId, Bytes)>,
+    /// Streams that may have both lagging watchers and capacity. A full stream is listed again when
+    /// its client consumes a response, so stalled streams cost no time.
+    can_catch_up: BTreeSet<StreamId>,
+    /// The streams that were last chosen, in round-robin order, to catch up and to send a part.
+    last_caught_up: StreamId,
+    last_streamed: StreamId,
+    outbox: Outbox,
+    /// Whether the host accepts responses in parts.
+    may_stream: bool,
+    /// Whether this turn has fed lagging watchers. A turn may produce several Readys.
+    pub(crate) has_stepped: bool,
     /// Encoded size at which a response is fragmented, if its watcher requested that.
     fragment_bytes: usize,
     progress_interval_ms: u64,
-    limits: WatchLimits,
     event_count: u64,
 }
 
@@ -208,44 +68,31 @@ impl Watchers {
             streams: BTreeMap::new(),
             synced: WatcherIndex::default(),
             catching_up: BTreeSet::new(),
-            backlogged: BTreeSet::new(),
-            reads_max: usize::MAX,
-            out: Vec::new(),
+            can_catch_up: BTreeSet::new(),
+            last_caught_up: StreamId(0),
+            last_streamed: StreamId(0),
+            outbox: Outbox::new(limits),
+            may_stream: false,
+            has_stepped: false,
             fragment_bytes,
             progress_interval_ms,
-            limits,
             event_count: 0,
         }
     }
 
-    /// Defers the previous values of large revisions to [`Watchers::step_backlogs`]. By default
-    /// these are revisions with more than 125 keys, about the most that a transaction may put.
-    pub(crate) fn with_backlogs(self) -> Watchers {
-        Watchers { reads_max: self.limits.catch_up_revisions / 8, ..self }
+    /// Sends large responses in parts, and never blocks on a read.
+    pub(crate) fn enable_streaming(&mut self) {
+        self.may_stream = true;
     }
 
-    pub(crate) fn has_backlog(&self) -> bool {
-        !self.backlogged.is_empty()
+    /// Whether a stream may be able to catch up or to send a part.
+    pub(crate) fn has_work(&self) -> bool {
+        !self.can_catch_up.is_empty() || !self.outbox.runnable.is_empty()
     }
 
-    /// Reads a few previous values for each stream that waits for some.
-    pub(crate) fn step_backlogs<V: Values>(
-        &mut self,
-        store: &Store,
-        values: &V,
-    ) -> Result<(), Error>
-    where
-        V::Error: std::fmt::Display,
-    {
-        for stream in std::mem::take(&mut self.backlogged) {
-            let Some(state) = self.streams.get_mut(&stream) else { continue };
-            let done = state.backlog.step(|mut item| item.encoded(true, store, values))?;
-            if !state.backlog.is_empty() {
-                self.backlogged.insert(stream);
-            }
-            done.into_iter().for_each(|response| self.send_now(stream, response));
-        }
-        Ok(())
+    /// Whether a response in progress needs revisions that a compaction at this revision removes.
+    pub(crate) fn reads_below(&self, compaction: i64, now: Time) -> bool {
+        self.outbox.reads_below(compaction, now)
     }
 
     /// Opens a stream. `jitter` in 0..1000 spreads the progress ticks of many streams.
@@ -257,11 +104,9 @@ impl Watchers {
             credentials,
             watchers: BTreeMap::new(),
             next_id: 0,
-            in_flight: VecDeque::new(),
-            in_flight_bytes: 0,
             progress_due: now + every,
             progress_every_ms: every,
-            backlog: Backlog::default(),
+            responses: StreamResponses::default(),
         };
         self.streams.insert(stream, fresh);
     }
@@ -269,26 +114,35 @@ impl Watchers {
     pub fn close(&mut self, stream: StreamId) {
         let Some(closed) = self.streams.remove(&stream) else { return };
         for (id, watcher) in closed.watchers {
-            self.remove_from_indexes(&watcher.range, (stream, id));
+            self.remove_from_indexes(&watcher.filter.range, (stream, id));
         }
+        self.can_catch_up.remove(&stream);
+        self.outbox.bytes -= closed.responses.bytes();
+        self.outbox.backlogged.remove(&stream);
+        self.outbox.runnable.remove(&stream);
     }
 
     /// Records that the connection has consumed this many responses.
     pub fn drained(&mut self, stream: StreamId, count: usize) {
-        if let Some(stream) = self.streams.get_mut(&stream) {
-            stream.record_consumed(count);
+        let Some(state) = self.streams.get_mut(&stream) else { return };
+        state.responses.record_consumed(count, &mut self.outbox);
+        if !state.responses.backlog.is_empty() {
+            self.outbox.runnable.insert(stream);
+        }
+        if self.lagging(stream).next().is_some() {
+            self.can_catch_up.insert(stream);
         }
     }
 
     /// The largest number of responses in flight on any stream, and the largest number of bytes.
     pub fn max_in_flight(&self) -> (usize, usize) {
-        let responses = self.streams.values().map(|stream| stream.in_flight.len()).max();
-        let bytes = self.streams.values().map(|stream| stream.in_flight_bytes).max();
+        let responses = self.streams.values().map(|stream| stream.responses.in_flight().0).max();
+        let bytes = self.streams.values().map(|stream| stream.responses.in_flight().1).max();
         (responses.unwrap_or(0), bytes.unwrap_or(0))
     }
 
     pub fn limits(&self) -> &WatchLimits {
-        &self.limits
+        &self.outbox.limits
     }
 
     pub fn stream_count(&self) -> usize {
@@ -309,7 +163,7 @@ impl Watchers {
 
     /// Takes the responses produced since the last call.
     pub fn take_responses(&mut self) -> Vec<(StreamId, Bytes)> {
-        std::mem::take(&mut self.out)
+        std::mem::take(&mut self.outbox.out)
     }
 
     /// Credentials of the client that opened the stream.
@@ -359,14 +213,17 @@ impl Watchers {
         let filters = |filter| r.filters.contains(&i32::from(filter));
         let current = header.revision;
         let next = if r.start_revision == 0 { current + 1 } else { r.start_revision };
-        let watcher = Watcher {
+        let filter = EventFilter {
             range: range.clone(),
+            no_put: filters(pb::watch_create_request::FilterType::Noput),
+            no_delete: filters(pb::watch_create_request::FilterType::Nodelete),
+        };
+        let watcher = Watcher {
+            filter,
             start: r.start_revision,
             next,
             is_synced: next > current,
             is_compacted: false,
-            no_put: filters(pb::watch_create_request::FilterType::Noput),
-            no_delete: filters(pb::watch_create_request::FilterType::Nodelete),
             prev_kv: r.prev_kv,
             fragment: r.fragment,
             progress_notify: r.progress_notify,
@@ -378,12 +235,15 @@ impl Watchers {
         // A queued progress response would not hold for the new watcher. It stays if a client gave
         // this id to a watcher, whose events must not be dropped.
         if !state.watchers.contains_key(&WHOLE_STREAM) {
-            state.backlog.remove_watcher(WHOLE_STREAM);
+            state.responses.change_backlog(stream, &mut self.outbox, |backlog| {
+                backlog.remove_watcher(WHOLE_STREAM);
+            });
         }
         if is_synced {
             self.synced.insert(range, (stream, id));
         } else {
             self.catching_up.insert((stream, id));
+            self.can_catch_up.insert(stream);
         }
         let response = encode_response(header, id, |w| w.bool(3, true));
         self.send_now(stream, response);
@@ -392,8 +252,10 @@ impl Watchers {
     pub fn cancel(&mut self, stream: StreamId, id: i64, header: &Header) {
         let Some(state) = self.streams.get_mut(&stream) else { return };
         let Some(watcher) = state.watchers.remove(&id) else { return };
-        state.backlog.remove_watcher(id);
-        self.remove_from_indexes(&watcher.range, (stream, id));
+        state
+            .responses
+            .change_backlog(stream, &mut self.outbox, |backlog| backlog.remove_watcher(id));
+        self.remove_from_indexes(&watcher.filter.range, (stream, id));
         let response = encode_response(header, id, |w| w.bool(4, true));
         self.send_now(stream, response);
     }
@@ -405,7 +267,7 @@ impl Watchers {
         let current = header.revision;
         let item = |w: &Watcher| w.is_synced && !w.is_compacted && w.start <= current;
         let all_synced = state.watchers.values().all(item);
-        if !state.watchers.is_empty() && all_synced && state.has_capacity(&self.limits) {
+        if !state.watchers.is_empty() && all_synced && state.responses.has_capacity(&self.outbox) {
             let response = encode_response(header, WHOLE_STREAM, |_| {});
             self.send_ordered((stream, WHOLE_STREAM), response);
         }
@@ -414,13 +276,14 @@ impl Watchers {
     /// Sends progress responses, which are empty, to the watchers that asked for them and had no
     /// events since the last tick.
     pub fn tick(&mut self, now: Time, header: &Header) {
+        self.outbox.now = now;
         let mut quiet = Vec::new();
         for (stream, state) in &mut self.streams {
             if now < state.progress_due {
                 continue;
             }
             state.progress_due = now + state.progress_every_ms;
-            let has_capacity = state.has_capacity(&self.limits);
+            let has_capacity = state.responses.has_capacity(&self.outbox);
             for (id, watcher) in &mut state.watchers {
                 let had_events = std::mem::take(&mut watcher.had_events);
                 let current = header.revision;
@@ -441,153 +304,6 @@ impl Watchers {
         }
     }
 
-    /// Sends the events of one transaction to the synced watchers.
-    pub fn notify<V: Values>(
-        &mut self,
-        events: Vec<Event>,
-        header: &Header,
-        store: &Store,
-        values: &V,
-    ) -> Result<(), Error>
-    where
-        V::Error: std::fmt::Display,
-    {
-        let Some(main) = events.first().map(|event| event.revision.main) else { return Ok(()) };
-        assert!(main == header.revision, "events of {main} with a header of {}", header.revision);
-        if self.synced.is_empty() {
-            return Ok(());
-        }
-        debug_assert!(events.iter().all(|event| event.revision.main == main), "{events:?}");
-        let item: Vec<EncodedEvent> = events.into_iter().map(EncodedEvent::new).collect();
-        // Pairs of a watcher and an event that it wants, by watcher, and then in order. A watcher
-        // has only one range, so no pair comes twice.
-        let mut wanted: Vec<(WatcherId, usize)> = Vec::new();
-        for (i, item) in item.iter().enumerate() {
-            self.synced.for_each_match(&item.event.key, &mut |watcher| wanted.push((*watcher, i)));
-        }
-        wanted.sort_unstable();
-        let mut delivery = self.delivery(item, header, store, values);
-        for of_stream in wanted.chunk_by(|a, b| a.0.0 == b.0.0) {
-            let stream = of_stream[0].0.0;
-            let state = self.streams.get_mut(&stream).expect("a listed watcher has a stream");
-            for wanted in of_stream.chunk_by(|a, b| a.0 == b.0) {
-                let id = wanted[0].0;
-                let has_capacity = state.has_capacity(&self.limits);
-                let watcher = state.watchers.get_mut(&id.1).expect("a listed watcher exists");
-                assert!(
-                    watcher.is_synced && !watcher.is_compacted,
-                    "{id:?} is listed: {watcher:?}"
-                );
-                if main < watcher.next {
-                    continue;
-                }
-                let start = watcher.start;
-                debug_assert!(start <= main, "{id:?} wants nothing before {start}, such as {main}");
-                if !has_capacity {
-                    watcher.is_synced = false;
-                    watcher.next = main;
-                    self.synced.remove(&watcher.range, &id);
-                    self.catching_up.insert(id);
-                    continue;
-                }
-                watcher.next = main + 1;
-                let share = delivery.encode_for(watcher, wanted.iter().map(|(_, i)| *i))?;
-                self.event_count +=
-                    delivery.send(share, (id, state), &mut self.out, &mut self.backlogged);
-            }
-        }
-        Ok(())
-    }
-
-    /// Feeds lagging watchers from history in one bounded step. Returns whether more can be done
-    /// immediately.
-    pub fn catch_up<V: Values>(
-        &mut self,
-        header: &Header,
-        store: &Store,
-        values: &V,
-    ) -> Result<bool, Error>
-    where
-        V::Error: std::fmt::Display,
-    {
-        let (current, compacted) = (store.current(), store.compacted());
-        let mut batch: Vec<WatcherId> = Vec::new();
-        let mut from = i64::MAX;
-        let mut compacted_watchers = Vec::new();
-        for id in &self.catching_up {
-            let state = &self.streams[&id.0];
-            if !state.has_capacity(&self.limits) {
-                continue;
-            }
-            let watcher = &state.watchers[&id.1];
-            assert!(!watcher.is_synced && !watcher.is_compacted, "{id:?} is unsynced: {watcher:?}");
-            let next = watcher.next;
-            if next < compacted {
-                compacted_watchers.push(*id);
-            } else if batch.len() < CATCH_UP_WATCHERS {
-                from = from.min(next);
-                batch.push(*id);
-            }
-        }
-        for id in compacted_watchers {
-            let state = self.streams.get_mut(&id.0).expect("checked above");
-            if !state.has_capacity(&self.limits) {
-                // Responses to other watchers have filled the stream meanwhile.
-                continue;
-            }
-            self.catching_up.remove(&id);
-            let watcher = state.watchers.get_mut(&id.1).expect("checked above");
-            watcher.is_compacted = true;
-            let header = Header { revision: 0, ..*header };
-            let response = encode_response(&header, id.1, |w| {
-                w.bool(4, true);
-                w.int(5, compacted);
-            });
-            self.send_ordered(id, response);
-        }
-        if batch.is_empty() {
-            return Ok(false);
-        }
-        let (item, upto) = read_history(values, from, current, &self.limits)?;
-        assert!(upto <= current, "history up to {upto}, and {current} is current");
-        assert!(upto >= from.min(current), "history from {from} up to {upto}: no progress");
-        let mut delivery = self.delivery(item, header, store, values);
-        for id in batch {
-            let state = self.streams.get_mut(&id.0).expect("checked above");
-            if !state.has_capacity(&self.limits) {
-                continue;
-            }
-            let watcher = state.watchers.get_mut(&id.1).expect("checked above");
-            if watcher.next <= upto {
-                let matching = |t: &EncodedEvent| {
-                    t.event.revision.main >= watcher.next && watcher.range.contains(&t.event.key)
-                };
-                let item = &delivery.events;
-                let indexes: Vec<usize> = (0..item.len()).filter(|i| matching(&item[*i])).collect();
-                watcher.next = upto + 1;
-                let share = delivery.encode_for(watcher, indexes.iter().copied())?;
-                let is_deferred = !share.left.is_empty();
-                self.event_count +=
-                    delivery.send(share, (id, state), &mut self.out, &mut self.backlogged);
-                if is_deferred {
-                    continue;
-                }
-            }
-            if upto >= current {
-                let state = self.streams.get_mut(&id.0).expect("checked above");
-                let watcher = state.watchers.get_mut(&id.1).expect("checked above");
-                let next = watcher.next;
-                assert!(next > current, "{id:?} was sent all before {next}, not up to {current}");
-                watcher.is_synced = true;
-                let range = watcher.range.clone();
-                self.catching_up.remove(&id);
-                self.synced.insert(range, id);
-            }
-        }
-        let has_space = |id: &WatcherId| self.streams[&id.0].has_capacity(&self.limits);
-        Ok(self.catching_up.iter().any(has_space))
-    }
-
     /// Makes synced watchers read history again, because the state was replaced by a snapshot.
     pub fn reset(&mut self) {
         for (stream, state) in &mut self.streams {
@@ -595,6 +311,7 @@ impl Watchers {
                 if watcher.is_synced && !watcher.is_compacted {
                     watcher.is_synced = false;
                     self.catching_up.insert((*stream, *id));
+                    self.can_catch_up.insert(*stream);
                 }
             }
         }
@@ -603,34 +320,19 @@ impl Watchers {
 
     fn send_ordered(&mut self, id: WatcherId, response: Bytes) {
         if let Some(state) = self.streams.get_mut(&id.0) {
-            state.send_ordered(id, response, &mut self.out);
+            state.responses.send_ordered(id, response, &mut self.outbox);
         }
     }
 
     /// Sends a response immediately, ahead of the stream's backlog.
     fn send_now(&mut self, stream: StreamId, response: Bytes) {
         if let Some(state) = self.streams.get_mut(&stream) {
-            state.record_sent(response.len());
-            self.out.push((stream, response));
+            state.responses.send_reply(stream, response, &mut self.outbox);
         }
     }
 
-    fn delivery<'a, V>(
-        &self,
-        item: Vec<EncodedEvent>,
-        header: &Header,
-        store: &'a Store,
-        values: &'a V,
-    ) -> Delivery<'a, V> {
-        let responses = EventResponseEncoder::new(header, self.fragment_bytes);
-        Delivery {
-            events: item,
-            responses,
-            store,
-            values,
-            reads_max: self.reads_max,
-            encoded: Vec::new(),
-        }
+    fn lagging(&self, stream: StreamId) -> impl Iterator<Item = WatcherId> + '_ {
+        self.catching_up.range((stream, i64::MIN)..=(stream, i64::MAX)).copied()
     }
 
     fn remove_from_indexes(&mut self, range: &KeyRange, id: WatcherId) {
@@ -646,24 +348,18 @@ pub(crate) fn watched_range(r: &pb::WatchCreateRequest) -> KeyRange {
     KeyRange::new(Bytes::copy_from_slice(key), Bytes::copy_from_slice(&r.range_end))
 }
 
-norn_words::fields! { Watcher {
-    range, start, next, is_synced, is_compacted, no_put, no_delete, prev_kv, fragment, progress_notify,
-    had_events,
-} }
-norn_words::fields! { WatchStream {
-    credentials, watchers, next_id, in_flight, in_flight_bytes, progress_due, progress_every_ms,
-} else {
-    backlog = Backlog::default(),
-} }
-
 impl Watchers {
     /// Writes all streams and watchers to an image.
     pub(crate) fn image(&self, image: &mut Image) {
-        let Watchers { streams, synced: _, catching_up, out, .. } = self;
-        debug_assert!(out.is_empty(), "between two turns nothing waits here");
+        let Watchers { streams, synced: _, catching_up, outbox, .. } = self;
+        debug_assert!(outbox.out.is_empty(), "between two turns nothing waits here");
         image.push(streams);
         image.push(catching_up);
         image.push(&self.event_count);
+        image.push(&self.can_catch_up);
+        image.push(&(self.last_caught_up, self.last_streamed, outbox.now));
+        image.push(&outbox.backlogged);
+        image.push(&outbox.runnable);
     }
 
     /// Restores the streams and watchers from an image, keeping the settings of `self`.
@@ -672,9 +368,14 @@ impl Watchers {
         watchers.streams = Codec::take(from)?;
         watchers.catching_up = Codec::take(from)?;
         watchers.event_count = Codec::take(from)?;
+        watchers.can_catch_up = Codec::take(from)?;
+        (watchers.last_caught_up, watchers.last_streamed, watchers.outbox.now) = Codec::take(from)?;
+        watchers.outbox.backlogged = Codec::take(from)?;
+        watchers.outbox.runnable = Codec::take(from)?;
         for (stream, state) in &watchers.streams {
+            watchers.outbox.bytes += state.responses.bytes();
             for (id, watcher) in state.watchers.iter().filter(|(_, watcher)| watcher.is_synced) {
-                watchers.synced.insert(watcher.range.clone(), (*stream, *id));
+                watchers.synced.insert(watcher.filter.range.clone(), (*stream, *id));
             }
         }
         Ok(watchers)

@@ -466,11 +466,11 @@ fn a_long_stream_comes_in_chunks_of_bounded_size() {
 #[test]
 fn large_prev_kv_watch_event_does_not_block_writes() {
     use pb::watch_request::RequestUnion;
-    const KEYS: usize = 1_000;
+    const KEYS: usize = 20_000;
     let mut world = TestCluster::new(1, |_| {});
     let id = world.run_until_serving();
     for i in 0..KEYS {
-        world.put(id, &format!("k{i:04}"), &i.to_string());
+        world.put(id, &format!("k{i:05}"), &i.to_string());
     }
     let stream = StreamId(1);
     let ask = |world: &mut TestCluster, request| {

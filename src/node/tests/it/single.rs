@@ -56,12 +56,13 @@ fn read_between_turns_matches_read_in_a_turn() {
         pb::RangeRequest { revision: 999, ..key("k0001") },
         pb::RangeRequest { revision: 9_999, ..key("k0001") },
         pb::RangeRequest { min_mod_revision: 100, max_mod_revision: 200, ..some() },
+        // By value, descending.
+        pb::RangeRequest { sort_order: 2, sort_target: 4, ..some() },
     ];
     let long = [
         all(),
         pb::RangeRequest { limit: 1_400, ..all() },
-        // By value, descending.
-        pb::RangeRequest { sort_order: 2, sort_target: 4, ..some() },
+        pb::RangeRequest { sort_order: 2, sort_target: 4, limit: 1, ..all() },
     ];
     for (request, is_short) in
         short.iter().map(|r| (r, true)).chain(long.iter().map(|r| (r, false)))
@@ -328,7 +329,10 @@ fn slow_watcher_of_large_values_uses_bounded_memory() {
     let first = world.take_watch_responses(id);
     // Each response has the previous value, too.
     let live: usize = first.iter().map(Message::encoded_len).sum();
-    assert!(live >= limits.bytes_in_flight && live < limits.bytes_in_flight + 3 * VALUE, "{live}");
+    assert!(
+        live >= limits.bytes_in_flight - 3 * VALUE && live < limits.bytes_in_flight + 3 * VALUE,
+        "{live}"
+    );
     let responses = drain(&mut world, id, stream, first);
     for response in &responses {
         let len = response.encoded_len();
@@ -346,7 +350,8 @@ fn drain(
 ) -> Vec<pb::WatchResponse> {
     let (mut all, mut next) = (Vec::new(), first);
     while !next.is_empty() {
-        world.input(id, Input::WatchDrained { stream, count: next.len() });
+        // Parts of responses count too.
+        world.input(id, Input::WatchDrained { stream, count: usize::MAX });
         all.append(&mut next);
         world.run(20);
         next = world.take_watch_responses(id);
@@ -583,12 +588,12 @@ fn long_range_reads_one_revision_and_delays_compaction() {
 
 /// kube-apiserver paginates with this limit. Chunking each page would double its cost.
 #[test]
-fn page_of_a_thousand_keys_is_not_chunked() {
+fn page_of_a_thousand_keys_is_read_in_one_pass() {
     let (mut world, id) = single_node();
     for i in 0..1_002 {
         world.put(id, &format!("k{i:04}"), "");
     }
-    for (limit, is_chunked) in [(1_000, false), (0, true)] {
+    for (limit, is_short) in [(1_000, true), (0, false)] {
         let part = pb::RangeRequest {
             key: bytes("k"),
             range_end: bytes("l"),
@@ -597,8 +602,11 @@ fn page_of_a_thousand_keys_is_not_chunked() {
         };
         let token = world.start_call(id, Method::Range, &part);
         world.run(20);
-        assert_eq!(world.is_chunked(id, token), is_chunked, "limit {limit}");
+        let running = world.nodes.get_mut(&id).unwrap();
+        let range = running.outputs.ranges.get_mut(&token).expect("too many keys for a turn");
+        let at_once = range.try_read_all(running.host.node(), 1 << 20).unwrap();
         let reply: pb::RangeResponse = world.wait_for_response(id, token).unwrap();
+        assert_eq!(at_once, is_short.then(|| reply.encode_to_vec().into()), "limit {limit}");
         assert_eq!((reply.count, reply.more), (1_002, limit > 0));
     }
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use norn_node::{
     CallId, ChunkedRange, Config, Credentials, Error, Host, Input, Member, Method, Node, NodeEvent,
-    Ports, RangeStep, Start, StreamId, Time,
+    Ports, RangeStep, Start, StreamId, Time, WatchAssembler, WatchPart,
 };
 use norn_proto::etcdserverpb as pb;
 use norn_raft::Message;
@@ -41,6 +41,9 @@ pub struct NodeOutputs {
     /// Chunked ranges, which are read when a test finishes the call.
     pub ranges: BTreeMap<CallId, ChunkedRange>,
     pub watch: Vec<(StreamId, pb::WatchResponse)>,
+    /// Every part of a streamed watch response, and the responses that are not complete yet.
+    pub watch_parts: Vec<(StreamId, WatchPart)>,
+    assemblers: BTreeMap<StreamId, WatchAssembler>,
     pub events: Vec<NodeEvent>,
     /// Why the node failed, if it has. A failure panics unless `may_fail` is set.
     pub failed: Option<String>,
@@ -62,6 +65,13 @@ impl Ports for NodeOutputs {
 
     fn watch(&mut self, stream: StreamId, response: Bytes) {
         self.watch.push((stream, pb::WatchResponse::decode(response).unwrap()));
+    }
+
+    fn watch_part(&mut self, stream: StreamId, part: WatchPart) {
+        self.watch_parts.push((stream, part.clone()));
+        if let Some(response) = self.assemblers.entry(stream).or_default().push(part) {
+            self.watch(stream, response);
+        }
     }
 
     fn event(&mut self, event: NodeEvent) {
@@ -115,7 +125,7 @@ impl TestCluster {
         let node = Node::open(&mut disk, self.disks[&id].clone(), config, self.now).unwrap();
         assert_eq!(node.id(), id);
         let running = RunningNode {
-            host: Host::new(node, disk).with_long_ranges(),
+            host: Host::new(node, disk).with_long_ranges().with_watch_parts(),
             outputs: NodeOutputs::default(),
         };
         self.nodes.insert(id, running);

@@ -1,0 +1,150 @@
+//! Requests whose outcome depends on stored values that are not in the page cache: comparisons of
+//! values or leases, and puts that keep either. They wait while the disk prefetches those values,
+//! before they are proposed, so that applying them does not delay other writes.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use norn_mvcc::{KeyRange, Values};
+use norn_proto::etcdserverpb as pb;
+
+use crate::auth::Credentials;
+use crate::command::Command;
+use crate::ids::CallId;
+use crate::input::Method;
+use crate::state::State;
+use crate::turn::Turn;
+use crate::{Error, Reader, Time};
+
+/// Number of keys of one comparison that are prefetched. Few compare more than one.
+const KEYS_MAX: usize = 1_000;
+/// Number of retries in consecutive turns, before the backoff begins. On an idle member, the next
+/// turn is the one that the completed prefetch causes.
+const IMMEDIATE_RETRIES: u32 = 3;
+/// Time for which applying waits for a prefetch. It then blocks, because a comparison of more than
+/// the page cache holds would never find all of its values there.
+const APPLY_WAIT_MS_MAX: u64 = 500;
+
+#[derive(Debug)]
+pub(crate) struct ColdCall {
+    pub(crate) token: CallId,
+    pub(crate) method: Method,
+    pub(crate) body: Bytes,
+    pub(crate) credentials: Credentials,
+    pub(crate) retries: Retries,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Retries {
+    since: Time,
+    count: u32,
+    next_at: Time,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct ColdCalls {
+    waiting: Vec<ColdCall>,
+    /// Since when the next committed entry has waited for its values.
+    apply_waits_since: Option<Time>,
+}
+
+impl ColdCalls {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.waiting.is_empty() && self.apply_waits_since.is_none()
+    }
+
+    /// Holds the current call for a retry. `earlier` are its retries so far.
+    pub(crate) fn hold(
+        &mut self,
+        turn: &Turn,
+        (token, method, body): (CallId, Method, Bytes),
+        earlier: Option<Retries>,
+    ) -> Result<(), Error> {
+        let (since, count) = earlier.map_or((turn.now, 0), |r| (r.since, r.count + 1));
+        let waited = turn.now.since(since);
+        if waited >= turn.config.request_timeout_ms() {
+            return Err(Error::DeadlineExceeded);
+        }
+        if self.waiting.len() >= turn.config.limits.held_proposals {
+            return Err(Error::TooManyRequests);
+        }
+        let backoff = if count < IMMEDIATE_RETRIES { 0 } else { 1 + waited / 8 };
+        let retries = Retries { since, count, next_at: turn.now + backoff };
+        let credentials = turn.credentials.clone();
+        self.waiting.push(ColdCall { token, method, body, credentials, retries });
+        Ok(())
+    }
+
+    pub(crate) fn take_due(&mut self, now: Time) -> Vec<ColdCall> {
+        self.waiting.extract_if(.., |call| call.retries.next_at <= now).collect()
+    }
+
+    /// When a call or an entry is to be retried.
+    pub(crate) fn due(&self, now: Time) -> Option<Time> {
+        let calls = self.waiting.iter().map(|call| call.retries.next_at);
+        calls.chain(self.apply_waits_since).min().map(|at| at.max(now + 1))
+    }
+
+    pub(crate) fn cancel(&mut self, token: CallId) {
+        self.waiting.retain(|call| call.token != token);
+    }
+
+    /// Forgets the entry that waited. Called before each attempt to apply entries.
+    pub(crate) fn take_apply_wait(&mut self) -> Option<Time> {
+        self.apply_waits_since.take()
+    }
+
+    /// Whether a committed command must wait for its values. `since` is when it first had to.
+    pub(crate) fn delays_apply<R: Reader>(
+        &mut self,
+        (now, since): (Time, Option<Time>),
+        state: &State<R>,
+        command: &Command,
+    ) -> bool {
+        let since = since.unwrap_or(now);
+        let must_wait = now.since(since) < APPLY_WAIT_MS_MAX
+            && match command {
+                Command::Put(r) => put_would_block(state, r),
+                Command::Txn(r) => txn_would_block(state, r),
+                _ => false,
+            };
+        self.apply_waits_since = must_wait.then_some(since);
+        must_wait
+    }
+}
+
+/// Whether a put needs a value that is not in the page cache. If so, it is prefetched.
+pub(crate) fn put_would_block<R: Reader>(state: &State<R>, r: &pb::PutRequest) -> bool {
+    (r.ignore_value || r.ignore_lease) && would_block(state, &KeyRange::Key(r.key.clone()))
+}
+
+/// Like [`put_would_block`], for both branches of a transaction.
+pub(crate) fn txn_would_block<R: Reader>(state: &State<R>, r: &pb::TxnRequest) -> bool {
+    use pb::compare::CompareTarget::{Lease, Value};
+    use pb::request_op::Request;
+    // No short circuit, so that all values are prefetched in parallel.
+    let mut has_missed = false;
+    for compare in r.compare.iter().filter(|c| [Value as i32, Lease as i32].contains(&c.target)) {
+        let range = KeyRange::new(compare.key.clone(), compare.range_end.clone());
+        has_missed |= would_block(state, &range);
+    }
+    for op in r.success.iter().chain(&r.failure) {
+        has_missed |= match &op.request {
+            Some(Request::RequestPut(put)) => put_would_block(state, put),
+            Some(Request::RequestTxn(txn)) => txn_would_block(state, txn),
+            _ => false,
+        };
+    }
+    has_missed
+}
+
+fn would_block<R: Reader>(state: &State<R>, range: &KeyRange) -> bool {
+    let (mut keys, mut has_missed) = (0, false);
+    state.store.index().visit_versions(range, i64::MAX, |at| {
+        // An error is reported by the read that needs the value.
+        has_missed |= matches!(state.backend.try_read(at.modified), Ok(None));
+        keys += 1;
+        if keys < KEYS_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    });
+    has_missed
+}

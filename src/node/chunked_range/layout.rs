@@ -1,0 +1,165 @@
+//! The layout of a response whose key-value pairs are not read yet.
+
+use bytes::Bytes;
+use norn_mvcc::{OpResult, RangeScan, TxnResult};
+
+use crate::convert::{self, revision_only_header};
+use crate::wire::{Header, Writer, field_bytes};
+
+/// A part of a response, in the order of its encoding.
+#[derive(Debug)]
+pub(super) enum Item {
+    Encoded(Bytes),
+    /// The start of a nested message. Its length is set by [`Layout::measure`].
+    Open {
+        field: u32,
+        bytes: u64,
+    },
+    Close,
+    Pairs(Box<Pairs>),
+}
+
+/// The key-value pairs of one scan.
+#[derive(Debug)]
+pub(super) struct Pairs {
+    pub(super) scan: RangeScan,
+    pub(super) kind: PairsKind,
+    /// Their encoded length, as far as it was measured.
+    pub(super) bytes: u64,
+}
+
+/// The message that holds the pairs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PairsKind {
+    Range,
+    Put,
+    Delete,
+}
+
+impl PairsKind {
+    pub(super) fn field(self) -> u32 {
+        match self {
+            PairsKind::Range | PairsKind::Put => 2,
+            PairsKind::Delete => 3,
+        }
+    }
+
+    /// Writes the fields that follow the pairs of a finished scan.
+    pub(super) fn write_suffix(self, w: &mut Writer, scan: &RangeScan) {
+        if self == PairsKind::Range {
+            convert::write_range_suffix(w, scan.more(), scan.count());
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Layout(pub(super) Vec<Item>);
+
+impl Layout {
+    /// A Range, Put or DeleteRange response. `head` has the fields before its pairs.
+    pub(crate) fn flat(head: Bytes, kind: PairsKind, scan: RangeScan) -> Layout {
+        Layout(vec![Item::Encoded(head), Item::Pairs(Box::new(Pairs { scan, kind, bytes: 0 }))])
+    }
+
+    /// A Txn response. `scans` are as `ResponseReads::into_scans` returns them.
+    pub(crate) fn txn(
+        header: &Header,
+        result: &TxnResult,
+        scans: Vec<(usize, RangeScan)>,
+    ) -> Layout {
+        let (mut scans, mut position) = (scans.into_iter().peekable(), 0);
+        let mut layout = Layout::default();
+        layout.push_txn(header, result, &mut || {
+            position += 1;
+            scans.next_if(|(at, _)| *at + 1 == position).map(|(_, scan)| scan)
+        });
+        assert!(scans.next().is_none(), "a scan belongs to none of {position} operations");
+        layout
+    }
+
+    fn push_txn(
+        &mut self,
+        header: &Header,
+        result: &TxnResult,
+        next_scan: &mut dyn FnMut() -> Option<RangeScan>,
+    ) {
+        self.0.push(Item::Encoded(convert::txn_prefix(header, result.succeeded)));
+        for response in &result.responses {
+            self.0.push(Item::Open { field: 3, bytes: 0 });
+            let mut push = |field, kind, head| {
+                self.0.extend([Item::Open { field, bytes: 0 }, Item::Encoded(head)]);
+                let pairs = next_scan().map(|scan| Pairs { scan, kind, bytes: 0 });
+                self.0.extend(pairs.map(|pairs| Item::Pairs(Box::new(pairs))));
+            };
+            let header_at = revision_only_header;
+            match response {
+                OpResult::Range(r) => {
+                    push(1, PairsKind::Range, convert::header_reply(&header_at(r.revision)));
+                }
+                OpResult::Put(r) => {
+                    push(2, PairsKind::Put, convert::put_reply(&header_at(r.revision), r));
+                }
+                OpResult::Delete(r) => {
+                    push(3, PairsKind::Delete, convert::delete_reply(&header_at(r.revision), r));
+                }
+                OpResult::Txn(r) => {
+                    self.0.push(Item::Open { field: 4, bytes: 0 });
+                    self.push_txn(&header_at(0), r, next_scan);
+                }
+            }
+            self.0.extend([Item::Close, Item::Close]);
+        }
+    }
+
+    pub(super) fn pairs(&self) -> impl Iterator<Item = &Pairs> {
+        self.0.iter().filter_map(|item| match item {
+            Item::Pairs(pairs) => Some(&**pairs),
+            _ => None,
+        })
+    }
+
+    /// The oldest revision whose records are to be read.
+    pub(crate) fn oldest_main(&self) -> i64 {
+        self.pairs().map(|pairs| pairs.scan.oldest_main()).min().unwrap_or(i64::MAX)
+    }
+
+    /// Encodes the response. `write_pairs` is called for each scan, in order.
+    pub(super) fn encode(&self, w: &mut Writer, write_pairs: &mut dyn FnMut(&mut Writer, &Pairs)) {
+        encode_until_close(&mut self.0.iter(), w, write_pairs);
+    }
+
+    /// Sets the lengths of the nested messages from those of the pairs. Returns the total length.
+    pub(super) fn measure(&mut self) -> u64 {
+        // From the end, so that the content of a message comes before its start.
+        let (mut outer, mut length) = (Vec::new(), 0);
+        for item in self.0.iter_mut().rev() {
+            match item {
+                Item::Encoded(encoded) => length += encoded.len() as u64,
+                Item::Pairs(pairs) => length += pairs.bytes,
+                Item::Close => outer.push(std::mem::take(&mut length)),
+                Item::Open { bytes, .. } => {
+                    *bytes = length;
+                    length = field_bytes(length) + outer.pop().expect("each message is closed");
+                }
+            }
+        }
+        length
+    }
+}
+
+fn encode_until_close(
+    items: &mut std::slice::Iter<'_, Item>,
+    w: &mut Writer,
+    write_pairs: &mut dyn FnMut(&mut Writer, &Pairs),
+) {
+    while let Some(item) = items.next() {
+        match item {
+            Item::Encoded(encoded) => w.raw(encoded),
+            Item::Open { field, .. } => {
+                w.nested(*field, |w| encode_until_close(items, w, write_pairs));
+            }
+            Item::Close => return,
+            Item::Pairs(pairs) => write_pairs(w, pairs),
+        }
+    }
+}

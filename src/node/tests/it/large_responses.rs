@@ -1,0 +1,251 @@
+//! Responses that are too large for a turn, or whose values are not in the page cache.
+
+use norn_node::{Credentials, Input, Method, StreamId, WatchPart};
+use norn_proto::etcdserverpb as pb;
+use pb::request_op::Request;
+use prost::Message as _;
+
+use crate::world::{TestCluster, bytes, put_request, watch_request};
+
+/// A single member with `keys` values of `value_bytes` under "k", and no block cache.
+fn filled(
+    keys: usize,
+    value_bytes: usize,
+    tune: impl Fn(&mut norn_node::Config),
+) -> (TestCluster, u64) {
+    let mut world = TestCluster::new(1, |config| {
+        config.cache_bytes = 0;
+        tune(config);
+    });
+    let id = world.run_until_serving();
+    for i in 0..keys {
+        world.put(id, &format!("k{i:05}"), &format!("{i:0value_bytes$}"));
+    }
+    // Until the values are written, they are read from memory.
+    world.run(200);
+    (world, id)
+}
+
+fn all() -> pb::RangeRequest {
+    pb::RangeRequest { key: bytes("k"), range_end: bytes("l"), ..Default::default() }
+}
+
+fn delete(key: &str, end: &str, prev_kv: bool) -> pb::DeleteRangeRequest {
+    pb::DeleteRangeRequest { key: bytes(key), range_end: bytes(end), prev_kv }
+}
+
+fn txn(requests: Vec<Request>) -> pb::TxnRequest {
+    let success = requests.into_iter().map(|request| pb::RequestOp { request: Some(request) });
+    pb::TxnRequest { success: success.collect(), ..Default::default() }
+}
+
+/// Each range sees the operations before it, and none of those after it.
+#[test]
+fn deferred_txn_response_equals_the_one_read_in_its_turn() {
+    let replace =
+        |key| Request::RequestPut(pb::PutRequest { prev_kv: true, ..put_request(key, "new") });
+    let descending = pb::RangeRequest { sort_order: 2, sort_target: 4, limit: 3, ..all() };
+    let request = txn(vec![
+        Request::RequestRange(all()),
+        replace("k00001"),
+        Request::RequestRange(all()),
+        Request::RequestTxn(txn(vec![
+            Request::RequestDeleteRange(delete("k00002", "k00005", true)),
+            Request::RequestRange(descending),
+            replace("k9"),
+        ])),
+        Request::RequestPut(put_request("k00000", "last")),
+        Request::RequestDeleteRange(delete("k00004", "k00007", true)),
+        Request::RequestRange(pb::RangeRequest { count_only: true, ..all() }),
+    ]);
+    let run = |records, miss_one_in| {
+        let (mut world, id) = filled(10, 20, |config| config.compact_records = records);
+        world.disks[&id].miss_page_cache(miss_one_in);
+        let token = world.start_call(id, Method::Txn, &request);
+        world.run(20);
+        let is_chunked = world.is_chunked(id, token);
+        // Neither later writes nor a compaction may show in the response.
+        world
+            .call::<pb::DeleteRangeResponse>(id, Method::DeleteRange, &delete("k", "l", false))
+            .unwrap();
+        let revision = world.node(id).store().current();
+        let compaction = pb::CompactionRequest { revision, physical: false };
+        world.call::<pb::CompactionResponse>(id, Method::Compact, &compaction).unwrap();
+        world.run(500);
+        (is_chunked, world.wait_for_response::<pb::TxnResponse>(id, token).unwrap())
+    };
+    let (is_chunked, expected) = run(1_000, 0);
+    assert!(!is_chunked);
+    let values = |at: usize| match &expected.responses[at].response {
+        Some(pb::response_op::Response::ResponseRange(range)) => {
+            range.kvs.iter().map(|kv| kv.value.len()).collect::<Vec<_>>()
+        }
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(values(0), [20; 10]);
+    assert_eq!(values(2), [20, 3, 20, 20, 20, 20, 20, 20, 20, 20]);
+    assert_eq!(run(2, 0), (true, expected.clone()));
+    assert_eq!(run(1_000, 1), (true, expected));
+}
+
+#[test]
+fn turn_reads_a_bounded_amount_however_many_reads_it_serves() {
+    let (mut world, id) = filled(1, 60_000, |_| {});
+    let body: bytes::Bytes =
+        pb::RangeRequest { key: bytes("k00000"), ..Default::default() }.encode_to_vec().into();
+    let calls = (1_000..2_000).map(|token| Input::Call {
+        token: norn_node::CallId(token),
+        method: Method::Range,
+        body: body.clone(),
+        by: Credentials::None,
+    });
+    let running = world.nodes.get_mut(&id).unwrap();
+    running.host.turn(world.now, calls, &mut running.outputs);
+    let (read, unread) = (running.outputs.replies.len(), running.outputs.ranges.len());
+    assert!(read + unread == 1_000 && (1..=70).contains(&read), "{read} and {unread}");
+}
+
+#[test]
+fn comparison_of_a_cold_value_waits_without_delaying_other_writes() {
+    let (mut world, id) = filled(3, 10_000, |_| {});
+    world.disks[&id].miss_page_cache(1);
+    let compare = pb::Compare {
+        target: pb::compare::CompareTarget::Value.into(),
+        key: bytes("k00000"),
+        target_union: Some(pb::compare::TargetUnion::Value(bytes(&"0".repeat(10_000)))),
+        ..Default::default()
+    };
+    let request = pb::TxnRequest {
+        compare: vec![compare],
+        ..txn(vec![Request::RequestPut(put_request("a", ""))])
+    };
+    let before = world.node(id).store().current();
+    let token = world.start_call(id, Method::Txn, &request);
+    assert_eq!(
+        world.node(id).raft().last_index().0,
+        world.node(id).applied(),
+        "it is not proposed"
+    );
+    assert_eq!(
+        (world.node(id).store().current(), world.node(id).deadline()),
+        (before, world.now + 1)
+    );
+    assert!(world.wait_for_response::<pb::TxnResponse>(id, token).unwrap().succeeded);
+}
+
+fn open_watch(world: &mut TestCluster, id: u64, stream: u64, start: i64) {
+    let stream = StreamId(stream);
+    world.input(id, Input::WatchOpen { stream, by: Credentials::None });
+    world.input(id, Input::WatchRequest { stream, body: watch_request("k", "l", start) });
+}
+
+/// Bytes of all responses and parts that the node has sent.
+fn sent_bytes(world: &TestCluster, id: u64) -> usize {
+    let outputs = &world.nodes[&id].outputs;
+    let parts = outputs.watch_parts.iter().map(|(_, part)| part.encode().len());
+    outputs.watch.iter().map(|(_, response)| response.encoded_len()).chain(parts).sum()
+}
+
+/// Consumes one stream until it has had `count` events. Returns its responses.
+fn read_events(
+    world: &mut TestCluster,
+    id: u64,
+    stream: u64,
+    count: usize,
+) -> Vec<pb::WatchResponse> {
+    for _ in 0..10_000 {
+        let responses = world.nodes[&id].outputs.watch.iter().filter(|(of, _)| of.0 == stream);
+        if responses.clone().map(|(_, response)| response.events.len()).sum::<usize>() >= count {
+            return responses.map(|(_, response)| response.clone()).collect();
+        }
+        world.input(id, Input::WatchDrained { stream: StreamId(stream), count: usize::MAX });
+    }
+    panic!("stream {stream} never gets {count} events");
+}
+
+#[test]
+fn stalled_streams_share_a_pool_and_delay_no_other() {
+    const KEYS: usize = 200;
+    const STREAM_BYTES: usize = 100_000;
+    let (mut world, id) =
+        filled(KEYS, 10_000, |config| config.watch_limits.bytes_in_flight = STREAM_BYTES);
+    (1..=100).for_each(|stream| open_watch(&mut world, id, stream, 0));
+    world.disks[&id].miss_page_cache(3);
+    world
+        .call::<pb::DeleteRangeResponse>(id, Method::DeleteRange, &delete("k", "l", false))
+        .unwrap();
+    world.put(id, "k", "later");
+    world.run(5_000);
+    let held = sent_bytes(&world, id);
+    assert!(held < 8 * STREAM_BYTES + 100 * 2 * (16 << 10), "{held} of {}", 100 * KEYS * 10_000);
+    assert!(world.node(id).deadline() > world.now, "stalled streams cause no turns");
+    let [_, deleted, later] = &read_events(&mut world, id, 50, KEYS + 1)[..] else {
+        panic!("not three")
+    };
+    let previous = deleted.events.iter().map(|event| event.prev_kv.clone().unwrap().value);
+    assert!(previous.eq((0..KEYS).map(|i| format!("{i:010000}"))));
+    assert_eq!(later.events[0].kv.as_ref().unwrap().value, "later");
+}
+
+#[test]
+fn compaction_waits_for_a_streamed_response_only_while_it_makes_progress() {
+    let (mut world, id) =
+        filled(200, 10_000, |config| config.watch_limits.bytes_in_flight = 20_000);
+    (1..=2).for_each(|stream| open_watch(&mut world, id, stream, 0));
+    world
+        .call::<pb::DeleteRangeResponse>(id, Method::DeleteRange, &delete("k", "l", false))
+        .unwrap();
+    let compaction = pb::CompactionRequest { revision: world.put(id, "a", ""), physical: false };
+    world.call::<pb::CompactionResponse>(id, Method::Compact, &compaction).unwrap();
+    world.run(5_000);
+    assert!(
+        read_events(&mut world, id, 1, 200)[1].events.iter().all(|event| event.prev_kv.is_some())
+    );
+    assert!(world.node(id).store().is_compacting());
+    world.run_until("the compaction", |world| !world.node(id).store().is_compacting());
+    world.input(id, Input::WatchDrained { stream: StreamId(2), count: usize::MAX });
+    assert_eq!(world.nodes[&id].outputs.watch_parts.last(), Some(&(StreamId(2), WatchPart::Abort)));
+    assert_eq!(world.node(id).watchers().stream_count(), 1);
+}
+
+/// The index of watchers would yield a pair for each watcher and event.
+#[test]
+fn revision_with_many_events_reaches_many_watchers() {
+    let (mut world, id) = filled(5_000, 1, |_| {});
+    (1..=20).for_each(|stream| open_watch(&mut world, id, stream, 0));
+    let deleted: pb::DeleteRangeResponse =
+        world.call(id, Method::DeleteRange, &delete("k", "l", false)).unwrap();
+    open_watch(&mut world, id, 21, deleted.header.unwrap().revision - 1);
+    for (stream, count) in [(1, 5_000), (20, 5_000), (21, 5_001)] {
+        let responses = read_events(&mut world, id, stream, count);
+        let events = &responses.last().unwrap().events;
+        let keys = events.iter().map(|event| event.prev_kv.clone().unwrap().key);
+        assert!(keys.eq((0..5_000).map(|i| format!("k{i:05}"))), "stream {stream}");
+    }
+}
+
+#[test]
+fn turns_to_catch_up_grow_linearly_with_the_watchers_of_a_stream() {
+    let turns = |watchers: usize| {
+        let (mut world, id) = filled(watchers, 1, |_| {});
+        let stream = StreamId(1);
+        let create =
+            |i| Input::WatchRequest { stream, body: watch_request(&format!("k{i:05}"), "", 1) };
+        let open = Input::WatchOpen { stream, by: Credentials::None };
+        let running = world.nodes.get_mut(&id).unwrap();
+        running.host.turn(
+            world.now,
+            std::iter::once(open).chain((0..watchers).map(create)),
+            &mut running.outputs,
+        );
+        let mut turns = 0;
+        while world.node(id).watchers().catching_up_count() > 0 {
+            world.input(id, Input::WatchDrained { stream, count: usize::MAX });
+            turns += 1;
+        }
+        assert_eq!(world.node(id).watchers().event_count(), watchers as u64);
+        turns
+    };
+    let (few, many) = (turns(2_500), turns(10_000));
+    assert!(many <= 6 * few, "{few} and {many} turns");
+}

@@ -1,0 +1,181 @@
+//! Delivers a batch of events to several watchers. Each event is encoded only once.
+
+use bytes::Bytes;
+use norn_mvcc::{KeyRange, Store, Values};
+
+use super::backlog::QueuedResponse;
+use super::events::{CATCH_UP_RECORDS_MAX, EncodedEvent, has_previous_state};
+use super::responses::EventResponseEncoder;
+use super::stream::{Outbox, StreamResponses, Watcher, WatcherId};
+use super::streamed::StreamedResponse;
+use crate::Error;
+
+/// Previous values of one revision that are read at once, in eighths of the revisions of a catch-up
+/// step. By default that is 125, about the most that a transaction may put.
+const READS_DIVISOR: usize = 8;
+/// Number of later previous values that are prefetched when one misses the page cache.
+const PREFETCHES_MAX: usize = 128;
+
+pub(super) struct Delivery<'a, V> {
+    /// In order of revision.
+    pub(super) events: Vec<EncodedEvent>,
+    /// Indexes of `events` in order of key, once a watcher has needed them.
+    by_key: Vec<usize>,
+    encoder: EventResponseEncoder,
+    source: (&'a Store, &'a V),
+    /// Whether responses may be streamed. If not, they are encoded at once, whatever it takes.
+    may_stream: bool,
+    /// Events for the current watcher. The buffer is reused.
+    encoded: Vec<Bytes>,
+    /// Number of events sent, and their bytes.
+    pub(super) sent: (u64, usize),
+}
+
+/// The receiver of events.
+pub(super) struct Target<'a> {
+    pub(super) id: WatcherId,
+    pub(super) watcher: &'a mut Watcher,
+    pub(super) responses: &'a mut StreamResponses,
+    pub(super) outbox: &'a mut Outbox,
+}
+
+/// Why the events of a revision were not encoded.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Obstacle {
+    TooLarge,
+    WouldBlock,
+}
+
+impl<'a, V: Values<Error: std::fmt::Display>> Delivery<'a, V> {
+    pub(super) fn new(
+        events: Vec<EncodedEvent>,
+        encoder: EventResponseEncoder,
+        source: (&'a Store, &'a V),
+        may_stream: bool,
+    ) -> Delivery<'a, V> {
+        let (by_key, encoded) = (Vec::new(), Vec::new());
+        Delivery { events, by_key, encoder, source, may_stream, encoded, sent: (0, 0) }
+    }
+
+    /// The positions in `by_key` of the events in a range.
+    pub(super) fn find(&mut self, range: &KeyRange) -> std::ops::Range<usize> {
+        let key = |i: &usize| &self.events[*i].event.key;
+        if self.by_key.len() < self.events.len() {
+            self.by_key = (0..self.events.len()).collect();
+            self.by_key.sort_by_key(key);
+        }
+        let first = self.by_key.partition_point(|i| key(i) < range.start());
+        first..first + self.by_key[first..].partition_point(|i| range.contains(key(i)))
+    }
+
+    /// Like [`send`](Self::send), for the events in the watcher's range from its next revision on.
+    pub(super) fn send_matching(
+        &mut self,
+        to: Target<'_>,
+        may_wait: bool,
+    ) -> Result<Option<i64>, Error> {
+        let found = self.find(&to.watcher.filter.range);
+        let main_at = |at: usize| self.events[at].event.revision.main;
+        if self.may_stream
+            && found.len() > CATCH_UP_RECORDS_MAX
+            && main_at(0) == main_at(self.events.len() - 1)
+        {
+            self.stream(to, main_at(0));
+            return Ok(None);
+        }
+        let is_new = |at: &usize| main_at(*at) >= to.watcher.next;
+        let mut indexes: Vec<usize> = self.by_key[found].iter().copied().filter(is_new).collect();
+        indexes.sort_unstable();
+        self.send(to, &indexes, may_wait)
+    }
+
+    /// Sends the events at `indexes` that the watcher wants. Returns the first revision that was
+    /// not sent, if they are more than its stream may hold. The first one is always sent, unless it
+    /// `may_wait` for its previous values.
+    pub(super) fn send(
+        &mut self,
+        to: Target<'_>,
+        indexes: &[usize],
+        may_wait: bool,
+    ) -> Result<Option<i64>, Error> {
+        let mut bytes_left = to.responses.capacity(to.outbox).max(to.outbox.overshoot_max());
+        let reads_max = to.outbox.limits.catch_up_revisions / READS_DIVISOR;
+        let (mut rest, mut obstacle) = (indexes, None);
+        self.encoded.clear();
+        while let (Some(first), None) = (rest.first(), obstacle) {
+            let main = self.main_at(*first);
+            let count = rest.iter().take_while(|at| self.main_at(**at) == main).count();
+            let before = self.encoded.len();
+            obstacle = match self.may_stream && to.watcher.prev_kv && count > reads_max.max(1) {
+                true => Some(Obstacle::TooLarge),
+                false => self.encode(to.watcher, &rest[..count], &mut bytes_left)?,
+            };
+            match obstacle {
+                Some(_) => self.encoded.truncate(before),
+                None => rest = &rest[count..],
+            }
+        }
+        if obstacle == Some(Obstacle::WouldBlock) {
+            for at in rest.iter().take(PREFETCHES_MAX) {
+                self.events[*at].encoded(true, self.source, false)?;
+            }
+        }
+        let unsent = rest.first().map(|at| self.main_at(*at));
+        if let Some(main) = unsent
+            && self.encoded.is_empty()
+            && !(may_wait && obstacle == Some(Obstacle::WouldBlock))
+        {
+            self.stream(to, main);
+            return Ok(rest.iter().map(|at| self.main_at(*at)).find(|other| *other > main));
+        }
+        let Target { id, watcher, responses, outbox } = to;
+        watcher.had_events |= !self.encoded.is_empty();
+        self.sent.0 += self.encoded.len() as u64;
+        self.encoder.encode_fragments(id.1, watcher.fragment, &self.encoded, |response| {
+            self.sent.1 += response.len();
+            responses.send_ordered(id, response, outbox);
+        });
+        Ok(unsent)
+    }
+
+    fn main_at(&self, at: usize) -> i64 {
+        self.events[at].event.revision.main
+    }
+
+    /// Encodes the events of one revision.
+    fn encode(
+        &mut self,
+        watcher: &Watcher,
+        indexes: &[usize],
+        bytes_left: &mut usize,
+    ) -> Result<Option<Obstacle>, Error> {
+        for at in indexes {
+            let event = &mut self.events[*at];
+            if !watcher.filter.wants_kind(&event.event) {
+                continue;
+            }
+            let Some(encoded) = event.encoded(watcher.prev_kv, self.source, !self.may_stream)?
+            else {
+                return Ok(Some(Obstacle::WouldBlock));
+            };
+            if self.may_stream && encoded.len() > *bytes_left {
+                return Ok(Some(Obstacle::TooLarge));
+            }
+            *bytes_left = bytes_left.saturating_sub(encoded.len());
+            self.encoded.push(encoded);
+        }
+        Ok(None)
+    }
+
+    /// Queues a revision to be read from history.
+    fn stream(&self, Target { id, watcher, responses, outbox }: Target<'_>, main: i64) {
+        let with_previous = watcher.prev_kv && has_previous_state(self.source.0, main);
+        let (encoder, filter) = (self.encoder.clone(), watcher.filter.clone());
+        let streamed =
+            StreamedResponse::new(encoder, filter, (with_previous, watcher.fragment), main);
+        watcher.had_events = true;
+        responses.change_backlog(id.0, outbox, |backlog| {
+            backlog.push(id.1, QueuedResponse::Streamed(Box::new(streamed)));
+        });
+    }
+}

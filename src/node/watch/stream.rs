@@ -1,0 +1,210 @@
+//! A watch stream: its watchers, and the responses that its client has yet to consume.
+//!
+//! All streams share one pool of bytes. A stream may hold a fraction of what is free, so the more
+//! clients stop reading, the less each of them holds, and one that reads always has a minimum.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytes::Bytes;
+
+use super::backlog::{Backlog, QueuedResponse};
+use super::events::EventFilter;
+use super::limits::WatchLimits;
+use crate::Time;
+use crate::auth::Credentials;
+use crate::ids::StreamId;
+
+/// Size of the pool, in times [`WatchLimits::bytes_in_flight`].
+const POOL_FACTOR: usize = 8;
+/// Bytes that a stream may hold although the pool is exhausted: one HTTP/2 frame.
+const STREAM_BYTES_MIN: usize = 16 << 10;
+/// Time without progress after which a streamed response no longer delays compactions. Parts are at
+/// most a few hundred kilobytes, so a client on a link of 200 kbit/s makes progress in time.
+const STALL_MS_MAX: u64 = 15_000;
+
+/// Id of a watcher: its stream, and its number there.
+pub(super) type WatcherId = (StreamId, i64);
+
+#[derive(Debug)]
+pub(super) struct Watcher {
+    pub(super) filter: EventFilter,
+    /// First revision that the client wants. 0: from now on. The watcher gets nothing before this
+    /// revision, not even progress.
+    pub(super) start: i64,
+    /// The next main revision to send to the watcher.
+    pub(super) next: i64,
+    pub(super) is_synced: bool,
+    /// Whether the client was notified that the watcher's revisions are compacted. The watcher
+    /// stays, inactive, until the client cancels it.
+    pub(super) is_compacted: bool,
+    pub(super) prev_kv: bool,
+    pub(super) fragment: bool,
+    pub(super) progress_notify: bool,
+    /// Whether there were events since the last progress tick.
+    pub(super) had_events: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct WatchStream {
+    pub(super) credentials: Credentials,
+    pub(super) watchers: BTreeMap<i64, Watcher>,
+    /// Next id for a watcher whose client has chosen none. These ids only grow.
+    pub(super) next_id: i64,
+    pub(super) progress_due: Time,
+    pub(super) progress_every_ms: u64,
+    pub(super) responses: StreamResponses,
+}
+
+/// The responses of one stream that are not consumed yet.
+#[derive(Debug, Default)]
+pub(super) struct StreamResponses {
+    /// Lengths of the responses that the host has, oldest first.
+    in_flight: VecDeque<usize>,
+    /// Sum of `in_flight`.
+    in_flight_bytes: usize,
+    pub(super) backlog: Backlog,
+}
+
+/// What the streams share.
+#[derive(Debug)]
+pub(super) struct Outbox {
+    pub(super) limits: WatchLimits,
+    /// The time of the last tick.
+    pub(super) now: Time,
+    /// Responses for the host.
+    pub(super) out: Vec<(StreamId, Bytes)>,
+    /// Bytes of the responses of all streams, in flight and in backlogs.
+    pub(super) bytes: usize,
+    /// For each stream with a backlog: the oldest revision that it reads, and its last progress.
+    pub(super) backlogged: BTreeMap<StreamId, (i64, Time)>,
+    /// Streams whose backlog may be able to make progress.
+    pub(super) runnable: BTreeSet<StreamId>,
+}
+
+impl Outbox {
+    pub(super) fn new(limits: WatchLimits) -> Outbox {
+        Outbox {
+            limits,
+            now: Time::default(),
+            out: Vec::new(),
+            bytes: 0,
+            backlogged: BTreeMap::new(),
+            runnable: BTreeSet::new(),
+        }
+    }
+
+    /// Bytes that one stream may hold now.
+    fn stream_bytes_max(&self) -> usize {
+        let most = self.limits.bytes_in_flight;
+        let free = most.saturating_mul(POOL_FACTOR).saturating_sub(self.bytes);
+        (free / (POOL_FACTOR - 1)).max(STREAM_BYTES_MIN).min(most)
+    }
+
+    /// Bytes by which one response may exceed its stream's limit.
+    pub(super) fn overshoot_max(&self) -> usize {
+        STREAM_BYTES_MIN.min(self.limits.bytes_in_flight)
+    }
+
+    /// Whether a response that makes progress reads revisions that this compaction removes.
+    pub(super) fn reads_below(&self, compaction: i64, now: Time) -> bool {
+        let mut backlogs = self.backlogged.values();
+        backlogs
+            .any(|(oldest, progress)| *oldest < compaction && now.since(*progress) < STALL_MS_MAX)
+    }
+}
+
+impl StreamResponses {
+    /// Number and bytes of the responses that the host has.
+    pub(super) fn in_flight(&self) -> (usize, usize) {
+        (self.in_flight.len(), self.in_flight_bytes)
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.in_flight_bytes + self.backlog.bytes()
+    }
+
+    /// Bytes that may be added. 0: the stream is full.
+    pub(super) fn capacity(&self, outbox: &Outbox) -> usize {
+        let fits = self.in_flight.len() + self.backlog.len() < outbox.limits.responses_in_flight;
+        if fits { outbox.stream_bytes_max().saturating_sub(self.bytes()) } else { 0 }
+    }
+
+    pub(super) fn has_capacity(&self, outbox: &Outbox) -> bool {
+        self.capacity(outbox) > 0
+    }
+
+    /// Like [`capacity`](Self::capacity), for the response that the backlog waits for.
+    pub(super) fn capacity_ahead_of_backlog(&self, outbox: &Outbox) -> usize {
+        let fits = self.in_flight.len() < outbox.limits.responses_in_flight;
+        if fits { outbox.stream_bytes_max().saturating_sub(self.in_flight_bytes) } else { 0 }
+    }
+
+    /// Passes a response to the host.
+    pub(super) fn emit(&mut self, stream: StreamId, response: Bytes, outbox: &mut Outbox) {
+        self.in_flight.push_back(response.len());
+        self.in_flight_bytes += response.len();
+        outbox.bytes += response.len();
+        outbox.out.push((stream, response));
+    }
+
+    /// Sends a response. If the stream has a backlog, queues it there to preserve the order.
+    pub(super) fn send_ordered(&mut self, id: WatcherId, response: Bytes, outbox: &mut Outbox) {
+        if self.backlog.is_empty() {
+            self.emit(id.0, response, outbox);
+        } else {
+            outbox.bytes += response.len();
+            self.backlog.push(id.1, QueuedResponse::Encoded(response));
+        }
+    }
+
+    /// Sends the response to a request, ahead of the backlog.
+    pub(super) fn send_reply(&mut self, stream: StreamId, reply: Bytes, outbox: &mut Outbox) {
+        if self.backlog.has_begun() {
+            outbox.bytes += reply.len();
+            self.backlog.push_reply(reply);
+        } else {
+            self.emit(stream, reply, outbox);
+        }
+    }
+
+    /// Changes the backlog, and sends the responses that then no longer wait.
+    pub(super) fn change_backlog(
+        &mut self,
+        stream: StreamId,
+        outbox: &mut Outbox,
+        change: impl FnOnce(&mut Backlog),
+    ) {
+        outbox.bytes -= self.backlog.bytes();
+        change(&mut self.backlog);
+        let sendable = self.backlog.take_sendable();
+        outbox.bytes += self.backlog.bytes();
+        sendable.into_iter().for_each(|response| self.emit(stream, response, outbox));
+        match self.backlog.oldest_main() {
+            Some(oldest) => {
+                outbox.backlogged.entry(stream).or_insert((oldest, outbox.now)).0 = oldest;
+                outbox.runnable.insert(stream);
+            }
+            None => {
+                outbox.backlogged.remove(&stream);
+                outbox.runnable.remove(&stream);
+            }
+        }
+    }
+
+    pub(super) fn record_consumed(&mut self, count: usize, outbox: &mut Outbox) {
+        let count = count.min(self.in_flight.len());
+        let consumed = self.in_flight.drain(..count).sum::<usize>();
+        self.in_flight_bytes -= consumed;
+        outbox.bytes -= consumed;
+        let bytes = self.in_flight_bytes;
+        assert!(bytes == 0 || !self.in_flight.is_empty(), "{bytes} bytes without a response");
+    }
+}
+
+norn_words::fields! { Watcher {
+    filter, start, next, is_synced, is_compacted, prev_kv, fragment, progress_notify, had_events,
+} }
+norn_words::fields! { StreamResponses { in_flight, in_flight_bytes, backlog } }
+norn_words::fields! { WatchStream {
+    credentials, watchers, next_id, progress_due, progress_every_ms, responses,
+} }

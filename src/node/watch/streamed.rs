@@ -1,0 +1,261 @@
+//! The events of one revision for one watcher, read from history at the pace of the client.
+//!
+//! A revision may delete a million keys, and their previous values may add up to gigabytes or be
+//! outside the page cache. Such a response holds only a position in history. One pass over the
+//! revision measures a message, and a second one encodes it in parts.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use norn_mvcc::{Event, Revision, Store, Values};
+
+use super::events::{EventFilter, encode_event, encoded_len, previous_revision, storage_error};
+use super::part::WatchPart;
+use super::responses::EventResponseEncoder;
+use crate::Error;
+use crate::wire::{Writer, field_bytes};
+
+/// Number of history records that one step visits: a quarter of a millisecond.
+const STEP_RECORDS_MAX: usize = 1_000;
+/// An event is split into at most this many parts, because each reads all of it again.
+const PARTS_PER_EVENT_MAX: usize = 16;
+
+#[derive(Debug)]
+pub(super) struct StreamedResponse {
+    encoder: EventResponseEncoder,
+    filter: EventFilter,
+    with_previous: bool,
+    may_split: bool,
+    main: i64,
+    /// Sub revision at which the current message begins.
+    start: i64,
+    /// Sub revision of the next record to measure or to encode.
+    next: i64,
+    /// Length of the events of the current message, as far as they were measured.
+    event_bytes: u64,
+    /// The message that is being sent. `None` while it is measured.
+    message: Option<Message>,
+    /// Whether a part or a fragment was sent, so that the rest cannot be withdrawn.
+    has_begun: bool,
+}
+
+#[derive(Debug)]
+struct Message {
+    /// Sub revision at which the next fragment begins. `None` in the last one.
+    end: Option<i64>,
+    /// Bytes of the events that were sent.
+    sent: u64,
+    /// How many of those belong to the event at `next`.
+    sent_of_event: usize,
+}
+
+/// The result of one step.
+#[derive(Default)]
+pub(super) struct Step {
+    /// A whole message or an encoded [`WatchPart`].
+    pub(super) output: Option<Bytes>,
+    pub(super) events: u64,
+    pub(super) is_done: bool,
+    pub(super) would_block: bool,
+}
+
+impl StreamedResponse {
+    pub(super) fn new(
+        encoder: EventResponseEncoder,
+        filter: EventFilter,
+        (with_previous, may_split): (bool, bool),
+        main: i64,
+    ) -> StreamedResponse {
+        StreamedResponse {
+            encoder,
+            filter,
+            with_previous,
+            may_split,
+            main,
+            start: 0,
+            next: 0,
+            event_bytes: 0,
+            message: None,
+            has_begun: false,
+        }
+    }
+
+    pub(super) fn has_begun(&self) -> bool {
+        self.has_begun
+    }
+
+    /// The oldest revision whose records it reads.
+    pub(super) fn oldest_main(&self) -> i64 {
+        self.main - i64::from(self.with_previous)
+    }
+
+    /// Whether the response can continue although history before `purged` is gone. As in etcd,
+    /// previous values that are compacted are omitted.
+    pub(super) fn survives_purge(&mut self, purged: i64) -> bool {
+        if self.oldest_main() < purged && self.main == purged && !self.has_begun {
+            (self.with_previous, self.next, self.event_bytes, self.message) = (false, 0, 0, None);
+        }
+        self.oldest_main() >= purged
+    }
+
+    /// Measures some events, or encodes about `bytes_max` of them.
+    pub(super) fn step<V: Values<Error: std::fmt::Display>>(
+        &mut self,
+        id: i64,
+        (store, values): (&Store, &V),
+        bytes_max: usize,
+    ) -> Result<Step, Error> {
+        match self.message.take() {
+            None => self.measure(store, values),
+            Some(message) => self.encode(id, message, (store, values), bytes_max),
+        }
+    }
+
+    /// Visits the wanted events from `next` on, with the revisions of their previous values, and
+    /// moves past each unless `visit` breaks.
+    fn scan<V: Values<Error: std::fmt::Display>>(
+        &mut self,
+        (store, values): (&Store, &V),
+        mut visit: impl FnMut(&Event, Option<Revision>) -> Result<ControlFlow<()>, Error>,
+    ) -> Result<ScanEnd, Error> {
+        let (mut end, mut records) = (Ok(ScanEnd::Complete), 0);
+        let from = Revision::new(self.main, self.next);
+        let blocked_at = values.try_scan(from, self.main, &mut |revision, tombstone, record| {
+            self.next = revision.sub;
+            records += 1;
+            if records > STEP_RECORDS_MAX {
+                end = Ok(ScanEnd::Paused);
+                return ControlFlow::Break(());
+            }
+            let event = Event::from_record(revision, tombstone, record).map_err(storage_error);
+            let visited = event.and_then(|event| {
+                if !self.filter.matches(&event) {
+                    return Ok(ControlFlow::Continue(()));
+                }
+                let previous = self.with_previous.then(|| previous_revision(store, &event));
+                visit(&event, previous.flatten())
+            });
+            if visited == Ok(ControlFlow::Continue(())) {
+                self.next += 1;
+                return ControlFlow::Continue(());
+            }
+            end = visited.map(|_| ScanEnd::Stopped);
+            ControlFlow::Break(())
+        });
+        match blocked_at.map_err(storage_error)? {
+            Some(_) => Ok(ScanEnd::WouldBlock),
+            None => end,
+        }
+    }
+
+    fn measure<V: Values<Error: std::fmt::Display>>(
+        &mut self,
+        store: &Store,
+        values: &V,
+    ) -> Result<Step, Error> {
+        let (mut bytes, fragment_bytes) =
+            (self.event_bytes, self.encoder.event_bytes_max(self.may_split));
+        let end = self.scan((store, values), |event, previous| {
+            let previous = previous.map(|revision| values.record_bytes(revision)).transpose();
+            let more = field_bytes(encoded_len(event, previous.map_err(storage_error)?) as u64);
+            if bytes > 0 && bytes + more >= fragment_bytes {
+                return Ok(ControlFlow::Break(()));
+            }
+            bytes += more;
+            Ok(ControlFlow::Continue(()))
+        })?;
+        self.event_bytes = bytes;
+        let end = match end {
+            ScanEnd::Paused => return Ok(Step::default()),
+            ScanEnd::WouldBlock => return Ok(Step { would_block: true, ..Step::default() }),
+            ScanEnd::Complete if bytes == 0 => {
+                return Ok(Step { is_done: true, ..Step::default() });
+            }
+            ScanEnd::Complete => None,
+            ScanEnd::Stopped => Some(self.next),
+        };
+        self.next = self.start;
+        self.message = Some(Message { end, sent: 0, sent_of_event: 0 });
+        Ok(Step::default())
+    }
+
+    fn encode<V: Values<Error: std::fmt::Display>>(
+        &mut self,
+        id: i64,
+        mut message: Message,
+        (store, values): (&Store, &V),
+        bytes_max: usize,
+    ) -> Result<Step, Error> {
+        let left = usize::try_from(self.event_bytes - message.sent).unwrap_or(usize::MAX);
+        let (mut pieces, mut bytes, mut step) = (Vec::new(), 0, Step::default());
+        // The first previous value that is being prefetched. Later events only start prefetches.
+        let (mut blocked_at, mut prefetched_bytes) = (None, 0);
+        let end = self.scan((store, values), |event, previous| {
+            if bytes + prefetched_bytes >= bytes_max.min(left) {
+                return Ok(ControlFlow::Break(()));
+            }
+            let value = previous.map(|revision| values.try_read(revision)).transpose();
+            let value = value.map_err(storage_error)?;
+            if blocked_at.is_some() || value == Some(None) {
+                blocked_at.get_or_insert(event.revision.sub);
+                let len = previous.map(|revision| values.record_bytes(revision)).transpose();
+                prefetched_bytes += encoded_len(event, len.map_err(storage_error)?);
+                return Ok(ControlFlow::Continue(()));
+            }
+            let field = EventResponseEncoder::field(&encode_event(event, value.flatten().as_ref()));
+            let most = (bytes_max - bytes).max(field.len().div_ceil(PARTS_PER_EVENT_MAX));
+            let from = message.sent_of_event;
+            let to = field.len().min(from.saturating_add(most));
+            bytes += to - from;
+            pieces.push(field.slice(from..to));
+            if to < field.len() {
+                message.sent_of_event = to;
+                return Ok(ControlFlow::Break(()));
+            }
+            message.sent_of_event = 0;
+            step.events += 1;
+            Ok(ControlFlow::Continue(()))
+        })?;
+        self.next = blocked_at.unwrap_or(self.next);
+        step.would_block = blocked_at.is_some() || end == ScanEnd::WouldBlock;
+        let is_short = end == ScanEnd::Complete && !step.would_block && bytes < left;
+        assert!(bytes <= left && !is_short, "{bytes} bytes of events, and {left} were announced");
+        if bytes > 0 {
+            let head = (message.sent == 0).then(|| self.encoder.head(id, message.end.is_some()));
+            let mut w = match &head {
+                Some(_) if bytes == left => Writer::default(),
+                head => {
+                    let length = head.as_ref().map(|head| head.len() as u64 + self.event_bytes);
+                    WatchPart::writer(length)
+                }
+            };
+            w.reserve(head.as_ref().map_or(0, Bytes::len) + bytes);
+            head.iter().chain(&pieces).for_each(|piece| w.raw(piece));
+            step.output = Some(w.finish());
+            message.sent += bytes as u64;
+            self.has_begun = true;
+        }
+        match message.end {
+            _ if bytes < left => self.message = Some(message),
+            Some(end) => (self.start, self.next, self.event_bytes) = (end, end, 0),
+            None => step.is_done = true,
+        }
+        Ok(step)
+    }
+}
+
+/// Why a scan of the revision has returned.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ScanEnd {
+    Complete,
+    /// The visitor wants no more.
+    Stopped,
+    /// The step has visited enough records.
+    Paused,
+    WouldBlock,
+}
+
+norn_words::fields! { Message { end, sent, sent_of_event } }
+norn_words::fields! { StreamedResponse {
+    encoder, filter, with_previous, may_split, main, start, next, event_bytes, message, has_begun,
+} }

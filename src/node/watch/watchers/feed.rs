@@ -1,0 +1,293 @@
+//! Feeds watchers: with new events, from history, and with the parts of streamed responses.
+
+use std::collections::BTreeSet;
+use std::ops::Bound::{Excluded, Unbounded};
+
+use norn_mvcc::{Event, Store, Values};
+
+use super::Watchers;
+use crate::Error;
+use crate::ids::StreamId;
+use crate::watch::delivery::{Delivery, Target};
+use crate::watch::events::{EncodedEvent, read_history};
+use crate::watch::part::WatchPart;
+use crate::watch::responses::{EventResponseEncoder, encode_response};
+use crate::watch::stream::WatcherId;
+use crate::wire::Header;
+
+/// Number of matches of a watcher and an event that are collected through the index. Beyond it, a
+/// search in the sorted events for each watcher takes less time and memory.
+const MATCHES_MAX: usize = 1 << 16;
+/// Limits of a catch-up step: the watchers that it visits, and the bytes after which it sends no
+/// more. Each takes about half a millisecond.
+const CATCH_UP_WATCHERS: usize = 2_048;
+const CATCH_UP_BYTES: usize = 1 << 20;
+/// Size of a part of a streamed response.
+const PART_BYTES_MAX: usize = 256 << 10;
+/// Steps of streamed responses per turn, each of up to a quarter of a millisecond.
+const STREAMED_STEPS: usize = 4;
+
+/// The stream that follows `last` in round-robin order.
+fn next_stream(streams: &BTreeSet<StreamId>, last: StreamId) -> Option<StreamId> {
+    streams.range((Excluded(last), Unbounded)).next().or(streams.first()).copied()
+}
+
+impl Watchers {
+    /// Sends the events of one transaction to the synced watchers.
+    pub fn notify<V: Values>(
+        &mut self,
+        events: Vec<Event>,
+        header: &Header,
+        store: &Store,
+        values: &V,
+    ) -> Result<(), Error>
+    where
+        V::Error: std::fmt::Display,
+    {
+        let Some(main) = events.first().map(|event| event.revision.main) else { return Ok(()) };
+        assert!(main == header.revision, "events of {main} with a header of {}", header.revision);
+        if self.synced.is_empty() {
+            return Ok(());
+        }
+        debug_assert!(events.iter().all(|event| event.revision.main == main), "{events:?}");
+        // Pairs of a watcher and an event that it wants, by watcher, and then in order. A watcher
+        // has only one range, so no pair comes twice.
+        let mut wanted: Vec<(WatcherId, usize)> = Vec::new();
+        let is_complete = events.iter().enumerate().all(|(i, event)| {
+            let has_capacity = wanted.len() < MATCHES_MAX;
+            if has_capacity {
+                self.synced.for_each_match(&event.key, &mut |watcher| wanted.push((*watcher, i)));
+            }
+            has_capacity
+        });
+        let events = events.into_iter().map(EncodedEvent::new).collect();
+        let mut delivery = self.delivery(events, header, (store, values));
+        if is_complete {
+            wanted.sort_unstable();
+        } else {
+            wanted.clear();
+            for (stream, state) in &self.streams {
+                let synced = state.watchers.iter().filter(|(_, watcher)| watcher.is_synced);
+                let matching = synced.filter(|(_, w)| !delivery.find(&w.filter.range).is_empty());
+                wanted.extend(matching.map(|(id, _)| ((*stream, *id), 0)));
+            }
+        }
+        let mut indexes = Vec::new();
+        for of_stream in wanted.chunk_by(|a, b| a.0.0 == b.0.0) {
+            let stream = of_stream[0].0.0;
+            let state = self.streams.get_mut(&stream).expect("a listed watcher has a stream");
+            for wanted in of_stream.chunk_by(|a, b| a.0 == b.0) {
+                let id = wanted[0].0;
+                let watcher = state.watchers.get_mut(&id.1).expect("a listed watcher exists");
+                assert!(
+                    watcher.is_synced && !watcher.is_compacted,
+                    "{id:?} is listed: {watcher:?}"
+                );
+                if main < watcher.next {
+                    continue;
+                }
+                let start = watcher.start;
+                debug_assert!(start <= main, "{id:?} wants nothing before {start}, such as {main}");
+                let (responses, outbox) = (&mut state.responses, &mut self.outbox);
+                if !responses.has_capacity(outbox) {
+                    watcher.is_synced = false;
+                    watcher.next = main;
+                    self.synced.remove(&watcher.filter.range, &id);
+                    self.catching_up.insert(id);
+                    continue;
+                }
+                let target = Target { id, watcher: &mut *watcher, responses, outbox };
+                let unsent = if is_complete {
+                    indexes.clear();
+                    indexes.extend(wanted.iter().map(|(_, i)| *i));
+                    delivery.send(target, &indexes, false)?
+                } else {
+                    delivery.send_matching(target, false)?
+                };
+                assert!(unsent.is_none(), "{id:?} is synced, and lacks revision {main}");
+                watcher.next = main + 1;
+            }
+        }
+        self.event_count += delivery.sent.0;
+        Ok(())
+    }
+
+    /// Feeds lagging watchers from history in one bounded step. Returns whether more can be done
+    /// immediately.
+    ///
+    /// The streams take turns in choosing where history is read. The watchers of other streams
+    /// share the step if they are at a revision that it covers.
+    pub fn catch_up<V: Values>(
+        &mut self,
+        header: &Header,
+        store: &Store,
+        values: &V,
+    ) -> Result<bool, Error>
+    where
+        V::Error: std::fmt::Display,
+    {
+        let (current, compacted) = (store.current(), store.compacted());
+        let Some((first, from)) = self.choose_history(header, compacted) else {
+            return Ok(!self.can_catch_up.is_empty());
+        };
+        let limits = &self.outbox.limits;
+        let (events, upto) = read_history(values, (from, current), limits, !self.may_stream)?;
+        assert!(upto <= current, "history up to {upto}, and {current} is current");
+        if upto < from.min(current) {
+            return Ok(true);
+        }
+        let mut delivery = self.delivery(events, header, (store, values));
+        let (mut stream, mut visits) = (first, 0);
+        for _ in 0..self.can_catch_up.len() {
+            let lagging: Vec<WatcherId> =
+                self.lagging(stream).take(self.batch_max(stream)).collect();
+            let state = self.streams.get_mut(&stream).expect("a listed stream exists");
+            visits += 1;
+            for id in lagging {
+                let (responses, outbox) = (&mut state.responses, &mut self.outbox);
+                if !responses.has_capacity(outbox) || delivery.sent.1 >= CATCH_UP_BYTES {
+                    break;
+                }
+                visits += 1;
+                let watcher = state.watchers.get_mut(&id.1).expect("a listed watcher exists");
+                assert!(!watcher.is_synced && !watcher.is_compacted, "{id:?} lags: {watcher:?}");
+                if watcher.next < from {
+                    continue;
+                }
+                if watcher.next <= upto {
+                    let target = Target { id, watcher: &mut *watcher, responses, outbox };
+                    let unsent = delivery.send_matching(target, true)?;
+                    watcher.next = unsent.unwrap_or(upto + 1);
+                }
+                if watcher.next > current {
+                    watcher.is_synced = true;
+                    self.catching_up.remove(&id);
+                    self.synced.insert(watcher.filter.range.clone(), id);
+                }
+            }
+            let is_spent = visits >= CATCH_UP_WATCHERS || delivery.sent.1 >= CATCH_UP_BYTES;
+            match next_stream(&self.can_catch_up, stream) {
+                Some(next) if !is_spent => stream = next,
+                _ => break,
+            }
+        }
+        self.event_count += delivery.sent.0;
+        self.unlist_if_idle(first);
+        Ok(!self.can_catch_up.is_empty())
+    }
+
+    /// Number of a stream's lagging watchers that one step may visit.
+    fn batch_max(&self, stream: StreamId) -> usize {
+        let has_capacity = self.streams[&stream].responses.has_capacity(&self.outbox);
+        if has_capacity { CATCH_UP_WATCHERS } else { 0 }
+    }
+
+    /// Unlists a stream that is full or has caught up. Returns whether it did.
+    fn unlist_if_idle(&mut self, stream: StreamId) -> bool {
+        self.lagging(stream).take(self.batch_max(stream)).next().is_none()
+            && self.can_catch_up.remove(&stream)
+    }
+
+    /// Returns the next stream that can catch up, and the oldest revision that it needs. Watchers
+    /// whose revisions are compacted are told so on the way.
+    fn choose_history(&mut self, header: &Header, compacted: i64) -> Option<(StreamId, i64)> {
+        for _ in 0..CATCH_UP_WATCHERS {
+            let stream = next_stream(&self.can_catch_up, self.last_caught_up)?;
+            self.last_caught_up = stream;
+            if self.unlist_if_idle(stream) {
+                continue;
+            }
+            let (mut from, mut overtaken) = (None, Vec::new());
+            let watchers = &self.streams[&stream].watchers;
+            for id in self.lagging(stream).take(CATCH_UP_WATCHERS) {
+                let next = watchers[&id.1].next;
+                if next < compacted {
+                    overtaken.push(id);
+                } else {
+                    from = Some(from.map_or(next, |from: i64| from.min(next)));
+                }
+            }
+            for id in overtaken {
+                if self.streams[&stream].responses.has_capacity(&self.outbox) {
+                    self.cancel_as_compacted(id, header, compacted);
+                }
+            }
+            return Some((stream, from?));
+        }
+        None
+    }
+
+    fn cancel_as_compacted(&mut self, id: WatcherId, header: &Header, compacted: i64) {
+        let state = self.streams.get_mut(&id.0).expect("a listed watcher has a stream");
+        let watcher = state.watchers.get_mut(&id.1).expect("a listed watcher exists");
+        (watcher.is_compacted, watcher.is_synced) = (true, false);
+        self.catching_up.remove(&id);
+        self.synced.remove(&watcher.filter.range, &id);
+        let response = encode_response(&Header { revision: 0, ..*header }, id.1, |w| {
+            w.bool(4, true);
+            w.int(5, compacted);
+        });
+        state.responses.send_ordered(id, response, &mut self.outbox);
+    }
+
+    /// Advances some streamed responses.
+    pub(crate) fn step_backlogs<V: Values<Error: std::fmt::Display>>(
+        &mut self,
+        header: &Header,
+        store: &Store,
+        values: &V,
+    ) -> Result<(), Error> {
+        let mut steps = 0;
+        while steps < STREAMED_STEPS
+            && let Some(stream) = next_stream(&self.outbox.runnable, self.last_streamed)
+        {
+            self.last_streamed = stream;
+            let responses = &mut self.streams.get_mut(&stream).expect("it is listed").responses;
+            let capacity = responses.capacity_ahead_of_backlog(&self.outbox);
+            let (id, first) = responses.backlog.first_streamed().expect("it is listed");
+            if capacity == 0 {
+                self.outbox.runnable.remove(&stream);
+                continue;
+            }
+            steps += 1;
+            if !first.survives_purge(store.purged()) {
+                if first.has_begun() {
+                    self.outbox.out.push((stream, WatchPart::ENCODED_ABORT));
+                    self.close(stream);
+                } else {
+                    responses.change_backlog(stream, &mut self.outbox, |b| b.remove_watcher(id));
+                    self.cancel_as_compacted((stream, id), header, store.compacted());
+                    self.can_catch_up.insert(stream);
+                }
+                continue;
+            }
+            let bytes_max = capacity.max(self.outbox.overshoot_max()).min(PART_BYTES_MAX);
+            let step = first.step(id, (store, values), bytes_max)?;
+            self.event_count += step.events;
+            if let Some(backlog) = self.outbox.backlogged.get_mut(&stream) {
+                backlog.1 = self.outbox.now;
+            }
+            if let Some(output) = step.output {
+                responses.emit(stream, output, &mut self.outbox);
+            }
+            if step.is_done {
+                responses.change_backlog(stream, &mut self.outbox, |b| b.complete_first());
+                self.can_catch_up.insert(stream);
+            }
+            if step.would_block && self.outbox.runnable.len() == 1 {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn delivery<'a, V: Values<Error: std::fmt::Display>>(
+        &self,
+        events: Vec<EncodedEvent>,
+        header: &Header,
+        source: (&'a Store, &'a V),
+    ) -> Delivery<'a, V> {
+        let encoder = EventResponseEncoder::new(header, self.fragment_bytes);
+        Delivery::new(events, encoder, source, self.may_stream)
+    }
+}
