@@ -1,5 +1,6 @@
 //! The state machine of one HTTP/2 connection: decodes requests and encodes responses.
 
+mod backpressure;
 mod requests;
 mod responses;
 
@@ -15,6 +16,7 @@ use crate::settings;
 use crate::stream::{FrameAction, State, Streams};
 use crate::window::{self, RecvWindow, SendWindow};
 
+pub use self::backpressure::{Backpressure, MemoryUsage};
 pub use self::requests::Inbound;
 pub use self::responses::Field;
 
@@ -35,8 +37,8 @@ const FLOOD_FRAMES_MAX: u32 = 100_000;
 /// Interval after which the frame count is reset. Otherwise an idle client that pings every few
 /// seconds would reach the limit within weeks.
 const FLOOD_WINDOW: Time = Time::from_secs(60);
-/// Limit on buffered response data. No client requests a thousand 1 MiB responses at a time, and
-/// one that never reads would fill the memory.
+/// Limit on buffered response data, for callers that do not limit it themselves. A client that never
+/// reads would fill the memory.
 const BUFFERED_BYTES_MAX: usize = 1 << 30;
 /// Number of locally reset streams to remember. Frames in flight for them would otherwise be
 /// treated as errors.
@@ -97,6 +99,14 @@ pub struct Connection {
     /// New streams that `next_request` has not returned yet.
     requests: VecDeque<u32>,
     recv_window: RecvWindow,
+    /// Memory of the open streams, without their data.
+    stream_bytes: usize,
+    /// Request data that handlers have not read, and how much of it no longer counts against
+    /// `recv_window`.
+    unread_bytes: usize,
+    released_early: usize,
+    backpressure: Backpressure,
+    data_bytes: u64,
 
     encoder: Encoder,
     send_window: SendWindow,
@@ -165,6 +175,11 @@ impl Connection {
             reset_streams: VecDeque::new(),
             requests: VecDeque::new(),
             recv_window: RecvWindow::new(limits.connection_window),
+            stream_bytes: 0,
+            unread_bytes: 0,
+            released_early: 0,
+            backpressure: Backpressure::Off,
+            data_bytes: 0,
             encoder: Encoder::default(),
             send_window: SendWindow::new(window::INITIAL_BYTES),
             client_window: window::INITIAL_BYTES,

@@ -6,12 +6,17 @@ use crate::hpack::field::Kind;
 #[doc(hidden)]
 pub use crate::compat::in_head::*;
 
+/// What a field counts for in the size of a header list, besides its name and value.
+const FIELD_BYTES: usize = 32;
+
 /// The validated header fields of a request. Pseudo-headers come first.
 #[derive(Clone, Debug)]
 pub struct RequestHead {
     fields: Vec<Field>,
     method: u8,
     path: u8,
+    /// The size of the header list, as RFC 9113, section 6.5.2, defines it.
+    pub(crate) bytes: usize,
     /// The value of `content-length`, if present.
     pub content_length: Option<u64>,
 }
@@ -22,8 +27,9 @@ impl RequestHead {
     /// it.
     pub fn new(fields: Vec<Field>) -> Option<RequestHead> {
         let (mut method, mut path, mut scheme, mut authority) = (None, None, None, None);
-        let (mut content_length, mut seen_regular) = (None, false);
+        let (mut content_length, mut seen_regular, mut bytes) = (None, false, 0);
         for (at, field) in fields.iter().enumerate() {
+            bytes += field.name().len() + field.value().len() + FIELD_BYTES;
             let slot = match field.kind {
                 Kind::Method => &mut method,
                 Kind::Path => &mut path,
@@ -49,7 +55,7 @@ impl RequestHead {
             }
         }
         let (method, path, _) = (method?, path?, scheme?);
-        let head = RequestHead { fields, method, path, content_length };
+        let head = RequestHead { fields, method, path, bytes, content_length };
         (!head.path().is_empty()).then_some(head)
     }
 

@@ -25,7 +25,7 @@ pub mod settings;
 pub mod stream;
 pub mod window;
 
-pub use connection::{Connection, Inbound, Limits, StreamEvent};
+pub use connection::{Backpressure, Connection, Inbound, Limits, MemoryUsage, StreamEvent};
 pub use head::RequestHead;
 pub use reason::Reason;
 

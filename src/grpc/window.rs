@@ -36,6 +36,11 @@ impl RecvWindow {
     /// Releases consumed bytes. Returns the increment for a WINDOW_UPDATE, but only once half of
     /// the window is released, because each update costs as much as a small response.
     pub fn release(&mut self, bytes: u32) -> Option<u32> {
+        self.release_from(bytes, self.size / 2)
+    }
+
+    /// Like [`release`](Self::release), with an update once `threshold` bytes are released.
+    pub(crate) fn release_from(&mut self, bytes: u32, threshold: u32) -> Option<u32> {
         self.released += bytes;
         assert!(
             self.available + self.released <= self.size,
@@ -44,7 +49,7 @@ impl RecvWindow {
             self.available,
             self.size
         );
-        if self.released < self.size / 2 {
+        if self.released < threshold {
             return None;
         }
         self.available += self.released;

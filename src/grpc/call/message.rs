@@ -73,6 +73,22 @@ impl MessageDecoder {
         self.buffer.extend_from_slice(&data);
     }
 
+    /// The length of the incomplete message at the start of the body, once its prefix has arrived.
+    pub fn next_len(&self) -> Option<usize> {
+        message_lengths(self.single_chunk.as_deref().unwrap_or(&self.buffer)).next()
+    }
+
+    /// Allocates the memory for the incomplete message at once, instead of doubling it. Call it after
+    /// [`next_message`](Self::next_message), which checks the length.
+    pub fn reserve(&mut self) {
+        if let (Some(len), Some(first)) =
+            (self.next_len(), self.single_chunk.take_if(|first| first.len() >= PREFIX_BYTES))
+        {
+            self.buffer = BytesMut::with_capacity(PREFIX_BYTES + len);
+            self.buffer.extend_from_slice(&first);
+        }
+    }
+
     /// Returns the next complete message. A length over the limit is rejected before memory is
     /// reserved for it.
     pub fn next_message(&mut self) -> Result<Option<Bytes>, ErrorStatus> {

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Connection, GoAwayState, StreamEvent, write_window_update};
+use super::backpressure::{THROTTLED_WINDOW, stream_bytes};
+use super::{Backpressure, Connection, GoAwayState, StreamEvent, write_window_update};
 use crate::frame::{self, FrameHead};
 use crate::head::RequestHead;
 use crate::hpack::decoder::Fields;
@@ -21,6 +22,15 @@ pub struct PartialHeaderBlock {
     depends_on_itself: bool,
     bytes: Vec<u8>,
 }
+
+impl PartialHeaderBlock {
+    pub(super) fn len(&self) -> usize {
+        self.bytes.len()
+    }
+}
+
+/// Maximum size of an incomplete header block while new streams are refused.
+const REFUSED_BLOCK_BYTES_MAX: u32 = 64 << 10;
 
 /// The result of reading a request body.
 #[derive(Debug, PartialEq, Eq)]
@@ -56,6 +66,7 @@ impl Connection {
 
     /// Reads the next chunk of a request body and releases its flow-control capacity.
     pub fn read_data(&mut self, id: u32) -> Inbound {
+        let threshold = self.stream_update_bytes();
         let Some(stream) = self.streams.get_mut(&id) else { return Inbound::Gone };
         let Some(data) = stream.inbound.pop() else {
             stream.wants_data = !stream.is_read;
@@ -63,11 +74,11 @@ impl Connection {
         };
         let len = data.len() as u32;
         if !stream.is_read
-            && let Some(bytes) = stream.receiving.release(len)
+            && let Some(bytes) = stream.receiving.release_from(len, threshold)
         {
             write_window_update(&mut self.output, id, bytes);
         }
-        self.release_capacity(len);
+        self.consume_unread(data.len());
         Inbound::Data(data)
     }
 
@@ -95,13 +106,14 @@ impl Connection {
         if padding > 0 {
             self.release_capacity(padding);
         }
+        let threshold = self.stream_update_bytes();
         let stream = self.streams.get_mut(&id).expect("an open stream");
         if let Err(reason) = stream.receiving.receive(head.len as u32) {
             self.release_capacity(data.len() as u32);
             return Err(Http2Error::Stream(id, reason));
         }
         if padding > 0
-            && let Some(bytes) = stream.receiving.release(padding)
+            && let Some(bytes) = stream.receiving.release_from(padding, threshold)
         {
             write_window_update(&mut self.output, id, bytes);
         }
@@ -110,6 +122,13 @@ impl Connection {
             None => true,
             Some(left) => left.checked_sub(data.len() as u64).map(|rest| *left = rest).is_some(),
         };
+        let exceeds_throttle = stream.inbound.len() > THROTTLED_WINDOW as usize;
+        self.unread_bytes += data.len();
+        self.data_bytes += data.len() as u64;
+        self.release_unread();
+        if exceeds_throttle && self.backpressure == Backpressure::Refuse {
+            return Err(Http2Error::Stream(id, Reason::EnhanceYourCalm));
+        }
         if !is_announced {
             return Err(Http2Error::Stream(id, Reason::ProtocolError));
         }
@@ -177,7 +196,11 @@ impl Connection {
         let block = self.block.as_mut().filter(|block| block.stream == head.stream);
         let block = block.ok_or(Http2Error::Connection(Reason::ProtocolError))?;
         block.bytes.extend_from_slice(payload);
-        if block.bytes.len() > self.limits.header_bytes_max as usize {
+        let bytes_max = match self.backpressure {
+            Backpressure::Refuse => self.limits.header_bytes_max.min(REFUSED_BLOCK_BYTES_MAX),
+            _ => self.limits.header_bytes_max,
+        };
+        if block.bytes.len() > bytes_max as usize {
             return Err(Http2Error::Connection(Reason::EnhanceYourCalm));
         }
         if !head.has_flag(frame::END_HEADERS) {
@@ -226,7 +249,9 @@ impl Connection {
             // RFC, section 6.8: the GOAWAY tells the client to retry elsewhere.
             return Ok(());
         }
-        if self.streams.len() >= self.limits.streams_max as usize {
+        if self.streams.len() >= self.limits.streams_max as usize
+            || self.backpressure == Backpressure::Refuse
+        {
             return Err(Http2Error::Stream(id, Reason::RefusedStream));
         }
         let Fields::Complete(fields) = fields else {
@@ -239,6 +264,7 @@ impl Connection {
         if ends_stream && announced.is_some_and(|bytes| bytes > 0) {
             return malformed;
         }
+        self.stream_bytes += stream_bytes(&head);
         let stream = Stream {
             head: Arc::new(head),
             is_read: ends_stream,
@@ -277,8 +303,9 @@ impl Connection {
         let stream = self.streams.remove(&id)?;
         self.unanswered = self.unanswered.saturating_sub(1);
         self.buffered_bytes -= stream.outbound.iter().map(Bytes::len).sum::<usize>();
+        self.stream_bytes -= stream_bytes(&stream.head);
         if !stream.inbound.is_empty() {
-            self.release_capacity(stream.inbound.len() as u32);
+            self.consume_unread(stream.inbound.len());
         }
         Some(stream)
     }

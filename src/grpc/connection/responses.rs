@@ -33,6 +33,7 @@ impl Connection {
         }
         self.on_send();
         self.send_window.consume(len);
+        self.data_bytes += len as u64;
         self.write_headers(id, 0, Some(200), fields);
         let out = &mut self.output.tail;
         FrameHead { len, kind: frame::DATA, flags: 0, stream: id }.write(out);
@@ -201,6 +202,7 @@ impl Connection {
             stream.sending.consume(len);
             self.send_window.consume(len);
             self.buffered_bytes -= len;
+            self.data_bytes += len as u64;
             if stream.outbound.is_empty() && std::mem::take(&mut stream.wants_room) {
                 self.events.push(StreamEvent::Writable(id));
             }

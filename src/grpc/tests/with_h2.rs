@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use h2::client;
 use norn_grpc::keepalive::KeepaliveConfig;
-use norn_grpc::{Connection, Inbound, Limits, StreamEvent, Time};
+use norn_grpc::{Backpressure, Connection, Inbound, Limits, StreamEvent, Time};
 use proptest::prelude::*;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 
@@ -57,7 +57,9 @@ struct ServerCall {
 
 /// Serves a connection until the client closes it. It keeps reading while it cannot write, because
 /// the client may be waiting for that.
-async fn serve(mut stream: DuplexStream, read_max: usize) {
+/// It turns backpressure on or off after every `toggle_reads` reads.
+async fn serve(mut stream: DuplexStream, read_max: usize, toggle_reads: usize) {
+    let mut reads = 0;
     let mut connection = Connection::new(LIMITS, Time::ZERO);
     let mut serving = BTreeMap::new();
     let mut bytes = vec![0; read_max];
@@ -80,6 +82,13 @@ async fn serve(mut stream: DuplexStream, read_max: usize) {
                 Poll::Ready(_) if bytes.filled().is_empty() => return Poll::Ready(()),
                 Poll::Ready(_) => connection.receive(bytes.filled(), Time::ZERO),
             }
+            reads += 1;
+            let is_throttled = reads / toggle_reads % 2 == 1;
+            connection.set_backpressure(if is_throttled {
+                Backpressure::Throttle
+            } else {
+                Backpressure::Off
+            });
             while let Some((id, head)) = connection.next_request() {
                 let serves =
                     ServerCall { call: CallSpec::from_path(head.path()), got: 0, left: None };
@@ -92,6 +101,7 @@ async fn serve(mut stream: DuplexStream, read_max: usize) {
     .await;
     assert_eq!(connection.open_streams().count(), 0, "every stream is over");
     assert!(serving.is_empty());
+    assert_eq!(connection.memory_usage().streams, 0);
 }
 
 fn advance(connection: &mut Connection, serving: &mut BTreeMap<u32, ServerCall>) {
@@ -168,9 +178,15 @@ async fn run_call(client: client::SendRequest<Bytes>, call: CallSpec) {
     assert_eq!(body.trailers().await.unwrap().unwrap()["grpc-status"], "0");
 }
 
-async fn run_session(calls: Vec<CallSpec>, pipe: usize, read_max: usize, window: u32) {
+async fn run_session(
+    calls: Vec<CallSpec>,
+    pipe: usize,
+    read_max: usize,
+    window: u32,
+    toggle_reads: usize,
+) {
     let (near, far) = tokio::io::duplex(pipe);
-    let server = serve(far, read_max);
+    let server = serve(far, read_max, toggle_reads);
     let client = async {
         let mut builder = client::Builder::new();
         builder.initial_window_size(window).initial_connection_window_size(window.max(65_535));
@@ -203,10 +219,11 @@ proptest! {
         pipe in prop_oneof![1..50_usize, 1_000..100_000_usize],
         read_max in prop_oneof![1..20_usize, 1_000..70_000_usize],
         window in prop_oneof![1..1_000_u32, 10_000..1_000_000_u32],
+        toggle_reads in prop_oneof![Just(usize::MAX), 40..400_usize],
     ) {
         // Large bodies in tiny reads or writes would take minutes.
         let calls = calls.into_iter().take(if pipe.min(read_max) < 50 || window < 1_000 { 2 } else { 30 }).collect();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
-        runtime.block_on(run_session(calls, pipe, read_max, window));
+        runtime.block_on(run_session(calls, pipe, read_max, window, toggle_reads));
     }
 }
