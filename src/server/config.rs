@@ -7,6 +7,7 @@ pub mod file;
 pub mod flag_defaults;
 pub mod flags;
 pub mod gates;
+mod memory_budget;
 pub mod removed_flags;
 pub mod start_line;
 mod tls_flags;
@@ -345,6 +346,11 @@ impl ServerConfig {
     /// minor).
     pub(crate) fn max_cluster_version(&self) -> Option<(u64, u64)> {
         norn_node::parse_version(self.flags.text("max-cluster-version"))
+    }
+
+    /// The limit on memory that is held for clients, in bytes.
+    pub(crate) fn memory_budget(&self) -> usize {
+        memory_budget::bytes(self.flags.text("memory-budget"))
     }
 
     fn add_warnings(&mut self, values: &FlagValues) {

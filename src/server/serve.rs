@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use norn_go::urls::host;
-use norn_node::{Config, Host, Input, SERVER_VERSION, Time};
+use norn_node::{Config, Host, Input, SERVER_VERSION, Time, WatchLimits};
 use norn_storage::{DiskError, placeholder};
 
 use crate::api::listen::limiter::ConnectionLimiter;
@@ -307,7 +307,7 @@ async fn run_once(
     let transport = Transport::new(config.advertise_peer_urls.clone(), dialer);
     transport.set_identity(node.id(), node.cluster_id(), &remotes);
     let core = Core::new(
-        Host::new(node, disk).with_long_ranges(),
+        Host::new(node, disk).with_long_ranges().with_watch_parts(),
         wake,
         started,
         Rc::clone(&log),
@@ -661,6 +661,7 @@ fn log_start(config: &ServerConfig, log: &Log, is_initialized: bool) {
         ("initial-cluster", (&config.initial_cluster_text).into()),
         ("initial-cluster-token", (&config.token).into()),
         ("quota-backend-bytes", Value::Number(norn_node::effective_quota(config.quota_bytes))),
+        ("memory-budget", Value::Number(i64::try_from(config.memory_budget()).unwrap_or(i64::MAX))),
         ("pre-vote", config.pre_vote.into()),
     ];
     let fields: Vec<(&str, Value<'_>)> = fields.into_iter().chain(more).collect();
@@ -696,6 +697,11 @@ fn node_config(config: &ServerConfig, started: Instant) -> Config {
         compact_records: config.compact_records,
         compact_pause_ms: config.compact_pause_ms,
         watch_progress_interval_ms: config.watch_progress_interval_ms,
+        watch_limits: WatchLimits {
+            // All streams together then hold at most a quarter of the budget.
+            bytes_in_flight: defaults.watch_limits.bytes_in_flight.min(config.memory_budget() / 32),
+            ..defaults.watch_limits
+        },
         lease_checkpoint: config.lease_checkpoint,
         auth_token_ttl_ms: config.auth_token_ttl_ms,
         downgrade_check_ms: config.downgrade_check_ms,

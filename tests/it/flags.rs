@@ -152,6 +152,7 @@ const FLAGS: &[(&str, FlagEvidence)] = &[
     ("max-cluster-version", In("rollback.rs")),
     ("serve-without-leader", In("flags.rs")),
     ("connection-threads", In("threads.rs")),
+    ("memory-budget", In("memory_budget.rs")),
     ("flight-recorder", In("flight.rs")),
     ("flight-recorder-digests", In("flight.rs")),
     ("flight-recorder-max-bytes", In("flight.rs")),

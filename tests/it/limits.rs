@@ -331,28 +331,3 @@ async fn large_ranges_for_slow_clients_use_bounded_memory() {
     assert!(length > VALUES * VALUE_BYTES, "{length}");
     assert_eq!(list.trailers().await.unwrap().unwrap()["grpc-status"], "0");
 }
-
-/// The server buffers part of each response until its client reads it, so their number is limited.
-#[tokio::test]
-async fn concurrent_large_ranges_are_limited() {
-    const LISTS_MAX: usize = 500;
-    let server = Server::start();
-    let client = server.client();
-    for i in 0..80 {
-        client.put(put(&format!("k{i:02}"), &"v".repeat(64 << 10))).await.unwrap();
-    }
-    let path = "/etcdserverpb.KV/Range";
-    let (mut lists, mut connections) = (Vec::new(), Vec::new());
-    for _ in 0..LISTS_MAX / 50 {
-        let connection = Connection::open(&server.client_address()).await.unwrap();
-        for _ in 0..50 {
-            lists.push(connection.start_call(path, &range("k", "l")).await.unwrap());
-        }
-        connections.push(connection);
-    }
-    // etcd, too, sends this error without its code.
-    let text = "etcdserver: too many requests";
-    assert_refused(client.range(range("k", "l")).await, Code::Unknown, text);
-    client.put(put("k00", "still served")).await.unwrap();
-    drop((lists, connections));
-}

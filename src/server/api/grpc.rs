@@ -330,7 +330,7 @@ async fn serve_message(
         }
         Route::Observe => Reply::Stream(locks_and_elections::observe(caller, message)?),
         Route::HealthWatch => Reply::Stream(health::watch(&caller.core, message)?),
-        Route::RangeStream => Reply::Stream(streams::range(caller, message).await?),
+        Route::RangeStream => Reply::Stream(streams::range_from(remote, caller, message).await?),
         Route::Snapshot => {
             streams::decode::<norn_proto::etcdserverpb::SnapshotRequest>(message)?;
             Reply::Stream(streams::snapshot(caller).await?)

@@ -18,7 +18,8 @@ use norn_grpc::{Connection, Limits, Reason, Time};
 use crate::api::grpc;
 use crate::api::http::client_api;
 use crate::config::ServerConfig;
-use crate::connections::http2_driver::{ConnectionOwner, DriveOutcome, drive};
+use crate::connections::fair_queue::Client;
+use crate::connections::http2_driver::{ConnectionOwner, DriveOutcome, drive_metered};
 use crate::connections::http2_link::ConnectionHandle;
 use crate::connections::http2_stream::{Request, RequestBody, Responder, cancelled, send};
 use crate::connections::threads::{IoThreadPool, RequestHandler};
@@ -102,9 +103,12 @@ pub async fn serve(
     if let Some(address) = wire.remote_address() {
         extensions.insert(RemoteAddress(address));
     }
-    let (threads, config) = (core.threads().cloned(), Rc::clone(config));
-    let accept = move |request, respond| accept(&core, &config, request, &extensions, respond);
-    serve_requests((wire, read), limits, stop, threads.as_ref(), Rc::new(accept)).await;
+    let client = core.connect_client(wire.remote_address());
+    let (server, config) = (Rc::clone(&core), Rc::clone(config));
+    let accept = move |request, respond| accept(&server, &config, request, &extensions, respond);
+    let served = Some(Rc::clone(&client));
+    serve_client((wire, read), limits, stop, core.threads(), Rc::new(accept), served).await;
+    core.disconnect_client(&client);
 }
 
 /// A connection whose requests are served on this thread.
@@ -142,19 +146,31 @@ impl ConnectionOwner for LocalConnection<'_> {
 
 /// Passes each request of a connection to `accept` until either side closes it.
 pub async fn serve_requests(
+    stream: (MaybeTlsStream, Vec<u8>),
+    limits: Http2Limits,
+    stop: watch::Receiver<bool>,
+    threads: Option<&Rc<IoThreadPool>>,
+    accept: RequestHandler,
+) {
+    serve_client(stream, limits, stop, threads, accept, None).await;
+}
+
+/// Like [`serve_requests`]. With a `client`, the connection is subject to the memory budget.
+async fn serve_client(
     (mut wire, read): (MaybeTlsStream, Vec<u8>),
     limits: Http2Limits,
     mut stop: watch::Receiver<bool>,
     threads: Option<&Rc<IoThreadPool>>,
     accept: RequestHandler,
+    client: Option<Rc<Client>>,
 ) {
     let began = Instant::now();
-    let link = ConnectionHandle::new(Connection::new(limits.limits(), Time::ZERO));
+    let link = ConnectionHandle::for_client(Connection::new(limits.limits(), Time::ZERO), client);
     link.with(|connection| connection.receive(&read, Time::ZERO));
     let served = async {
         let owner = LocalConnection { link: &link, accept: &accept, threads, seen: Cell::new(0) };
         while let (DriveOutcome::CalledAway, Some(threads)) =
-            (drive(&owner, &mut wire, began).await, threads)
+            (drive_metered(&owner, &mut wire, began, link.account()).await, threads)
         {
             let moving = threads.migrate(&link, wire, began, Rc::clone(&accept));
             let Some(back) = moving.await else { return };

@@ -250,6 +250,9 @@ fn set_flag(
         }
         // Without quotes, YAML reads a version as a number.
         (Value::Number(number), _) if flag.name == "max-cluster-version" => number.to_string(),
+        (Value::Number(number), _) if flag.name == "memory-budget" => {
+            as_integer(number).map_or_else(|| number.to_string(), |bytes| bytes.to_string())
+        }
         // etcd refuses the next two forms. We accept them, because they can mean only one thing.
         (Value::String(text), FlagKind::Duration) if parse_duration_ns(text).is_some() => {
             text.clone()
@@ -293,6 +296,9 @@ fn check(flag: &Flag, text: &str) -> Result<(), ConfigFileError> {
         {
             return Err(ConfigFileError::Verify(format!("unexpected clusterState {text:?}")));
         }
+        _ if flag.name == "memory-budget" => super::memory_budget::parse(text)
+            .map(drop)
+            .map_err(|error| format!("invalid value {text:?}: {error}")),
         _ if flag.name == "feature-gates" => {
             return super::flags::feature_gates(text).map(drop).map_err(ConfigFileError::Verify);
         }

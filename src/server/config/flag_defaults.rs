@@ -556,6 +556,12 @@ pub const FLAGS: &[Flag] = &[
         "Norn only: serve reads and snapshots from this member's data after quorum loss.",
     ),
     flag(
+        "memory-budget",
+        FlagKind::Text,
+        "",
+        "Norn only: limit on the memory held for clients, such as 512MB (default: a quarter of the cgroup's or machine's memory, at most 4GiB).",
+    ),
+    flag(
         "connection-threads",
         FlagKind::Uint,
         "0",

@@ -315,6 +315,9 @@ fn check(flag: &Flag, value: &str) -> Result<(), String> {
     }
     let parse_error = || "parse error".to_owned();
     match flag.kind {
+        FlagKind::Text if flag.name == "memory-budget" => {
+            super::memory_budget::parse(value).map(drop).map_err(|error| error.to_string())
+        }
         FlagKind::Text => Ok(()),
         FlagKind::Bool => parse_bool(value).map(drop).map_err(|_| parse_error()),
         FlagKind::Uint => parse_uint(value).map(drop).ok_or_else(parse_error),

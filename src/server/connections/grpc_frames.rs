@@ -27,7 +27,13 @@ impl MessageReader {
     ) -> Poll<Option<Result<Bytes, Status>>> {
         loop {
             if let Some(next) = self.0.next_message().transpose() {
-                return Poll::Ready(Some(next.map_err(Status::from)));
+                let charged = next.map(|message| body.charge_message(message));
+                return Poll::Ready(Some(charged.map_err(Status::from)));
+            }
+            if let Some(len) = self.0.next_len()
+                && ready!(body.poll_reserve(len, cx))
+            {
+                self.0.reserve();
             }
             match ready!(body.poll_data(cx)) {
                 Some(Ok(data)) => self.0.push(data),

@@ -1,14 +1,19 @@
 //! Drives a connection: moves bytes between its socket and its state machine.
 
+mod meter;
+
 use std::future::poll_fn;
 use std::io::{self, ErrorKind, IoSlice};
 use std::mem::MaybeUninit;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use norn_grpc::Connection;
 
+use self::meter::{CHECK_INTERVAL, Meter};
+use crate::connections::budget::Account;
 use crate::connections::tls::MaybeTlsStream;
 use crate::machine::runtime::io::{AsyncRead, AsyncWrite, ReadBuf};
 use crate::machine::runtime::time::{Instant, sleep};
@@ -58,6 +63,18 @@ pub async fn drive(
     wire: &mut MaybeTlsStream,
     began: Instant,
 ) -> DriveOutcome {
+    drive_metered(owner, wire, began, None).await
+}
+
+/// Like [`drive`], within the memory budget if the connection has an account.
+pub(crate) async fn drive_metered(
+    owner: &impl ConnectionOwner,
+    wire: &mut MaybeTlsStream,
+    began: Instant,
+    account: Option<&Arc<Account>>,
+) -> DriveOutcome {
+    let mut meter = account.map(Meter::new);
+    let (mut check, mut is_check_due) = (pin!(sleep(Duration::ZERO)), false);
     let mut timer = pin!(sleep(Duration::ZERO));
     poll_fn(|cx| {
         // This task needs no wakeups while it is running.
@@ -67,8 +84,23 @@ pub async fn drive(
             let Some(next) = next else { return Poll::Ready(DriveOutcome::Closed) };
             timer.as_mut().reset(began + next);
         }
+        if let Some(meter) = &mut meter
+            && is_check_due
+            && check.as_mut().poll(cx).is_ready()
+        {
+            is_check_due = false;
+            if owner.with(|connection| meter.check(connection)) {
+                return Poll::Ready(DriveOutcome::Closed);
+            }
+        }
         for reads in 0.. {
-            let written = poll_write(owner, wire, cx);
+            let mut written = poll_write(owner, wire, cx);
+            if let Some(meter) = &mut meter
+                && owner.with(|connection| meter.update(connection))
+                && matches!(written, Poll::Ready(Ok(())))
+            {
+                written = poll_write(owner, wire, cx);
+            }
             if let Poll::Ready(Err(_)) = written {
                 return Poll::Ready(DriveOutcome::Closed);
             }
@@ -96,6 +128,15 @@ pub async fn drive(
         }
         if owner.is_called_away() {
             return Poll::Ready(DriveOutcome::CalledAway);
+        }
+        if let Some(meter) = &meter
+            && !is_check_due
+            && owner.with(|connection| meter.needs_check(connection))
+        {
+            is_check_due = true;
+            check.as_mut().reset(Instant::now() + CHECK_INTERVAL);
+            // Registers this task. The interval has only just begun.
+            let _ = check.as_mut().poll(cx);
         }
         owner.set_writer(Some(cx.waker().clone()));
         Poll::Pending

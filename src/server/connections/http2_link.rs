@@ -4,12 +4,15 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 use bytes::Bytes;
 use norn_grpc::connection::Field;
 use norn_grpc::{Connection, Inbound, Reason, StreamEvent, Time};
 
+use super::budget::{Account, Use};
+use super::fair_queue::Client;
 use super::mailbox::BatchSender;
 use super::messages::{ConnectionCommand, ConnectionEvent, ConnectionId, Fields};
 use super::reply::frame_head;
@@ -28,7 +31,10 @@ pub const IN_FLIGHT_BYTES_MAX: usize = 64 << 10;
 
 /// A handle to a connection. Clones refer to the same connection.
 #[derive(Clone, Debug)]
-pub struct ConnectionHandle(Rc<RefCell<HandleState>>);
+pub struct ConnectionHandle {
+    state: Rc<RefCell<HandleState>>,
+    client: Option<Rc<Client>>,
+}
 
 #[derive(Debug)]
 struct HandleState {
@@ -153,6 +159,16 @@ pub fn send_unary(connection: &mut Connection, stream: u32, message: Bytes) {
     connection.finish(stream, &[STATUS_OK]);
 }
 
+/// Charges a response that the connection does not copy, and therefore does not count itself.
+pub(super) fn charge_unary(account: Option<&Arc<Account>>, message: Bytes) -> Bytes {
+    match account {
+        Some(account) if message.len() >= COPIED_MAX => {
+            account.charge_buffer(Use::Responses, message)
+        }
+        _ => message,
+    }
+}
+
 /// Executes another thread's command for a stream or for the whole connection.
 pub fn execute_command(connection: &mut Connection, command: ConnectionCommand, now: Time) {
     match command {
@@ -183,14 +199,26 @@ fn reset(connection: &mut Connection, stream: u32, reason: Reason) {
 
 impl ConnectionHandle {
     pub fn new(connection: Connection) -> ConnectionHandle {
+        ConnectionHandle::for_client(connection, None)
+    }
+
+    pub(crate) fn for_client(
+        connection: Connection,
+        client: Option<Rc<Client>>,
+    ) -> ConnectionHandle {
         let location = Location::Local(Box::new(connection));
         let (waiting, carried_over) = (BTreeMap::new(), BTreeMap::new());
-        ConnectionHandle(Rc::new(RefCell::new(HandleState {
-            location,
-            writer: None,
-            waiting,
-            carried_over,
-        })))
+        let state =
+            Rc::new(RefCell::new(HandleState { location, writer: None, waiting, carried_over }));
+        ConnectionHandle { state, client }
+    }
+
+    pub(crate) fn client(&self) -> Option<&Rc<Client>> {
+        self.client.as_ref()
+    }
+
+    pub(crate) fn account(&self) -> Option<&Arc<Account>> {
+        self.client.as_ref().map(|client| &client.account)
     }
 
     /// Changes a connection that is on this thread, and wakes the tasks that this concerns.
@@ -198,7 +226,7 @@ impl ConnectionHandle {
     /// # Panics
     /// The connection is elsewhere.
     pub fn with<R>(&self, change: impl FnOnce(&mut Connection) -> R) -> R {
-        let mut state = self.0.borrow_mut();
+        let mut state = self.state.borrow_mut();
         let Location::Local(connection) = &mut state.location else {
             panic!("only the thread of a connection drives it");
         };
@@ -208,12 +236,12 @@ impl ConnectionHandle {
     }
 
     pub fn set_writer(&self, writer: Option<Waker>) {
-        self.0.borrow_mut().writer = writer;
+        self.state.borrow_mut().writer = writer;
     }
 
     /// Ends all streams, because the socket is closed.
     pub fn close(&self) {
-        let mut state = self.0.borrow_mut();
+        let mut state = self.state.borrow_mut();
         state.location = Location::Closed;
         for mut waiting in std::mem::take(&mut state.waiting).into_values() {
             waiting.wake(true, true);
@@ -227,7 +255,7 @@ impl ConnectionHandle {
         id: ConnectionId,
         sender: Rc<BatchSender<(ConnectionId, ConnectionCommand)>>,
     ) -> Option<Connection> {
-        let mut state = self.0.borrow_mut();
+        let mut state = self.state.borrow_mut();
         let Location::Local(connection) = &state.location else { return None };
         let open = connection.open_streams();
         let mut streams: BTreeMap<u32, RemoteStream> =
@@ -249,7 +277,7 @@ impl ConnectionHandle {
 
     /// Recalls the connection to this thread.
     pub fn recall(&self) {
-        if let Location::Remote(remote) = &mut self.0.borrow_mut().location
+        if let Location::Remote(remote) = &mut self.state.borrow_mut().location
             && remote.held.is_none()
         {
             remote.send_command(ConnectionCommand::Return);
@@ -259,7 +287,7 @@ impl ConnectionHandle {
 
     /// Takes the state machine back and executes the commands issued in the meantime.
     pub fn reattach(&self, mut connection: Connection, now: Time) {
-        let mut state = self.0.borrow_mut();
+        let mut state = self.state.borrow_mut();
         let Location::Remote(remote) = std::mem::replace(&mut state.location, Location::Closed)
         else {
             return;
@@ -276,7 +304,7 @@ impl ConnectionHandle {
 
     /// Handles an event from the thread that owns the connection.
     pub fn handle_event(&self, event: ConnectionEvent) {
-        let mut state = self.0.borrow_mut();
+        let mut state = self.state.borrow_mut();
         let Location::Remote(remote) = &mut state.location else { return };
         let (stream, data, capacity) = match event {
             ConnectionEvent::Request { stream, data, is_read, .. } => {
@@ -312,7 +340,7 @@ impl ConnectionHandle {
 
     /// The next part of a request's body.
     pub fn poll_data(&self, stream: u32, task: &Waker) -> Poll<Inbound> {
-        let mut state = self.0.borrow_mut();
+        let mut state = self.state.borrow_mut();
         if let Some(data) = state.carried_over.get_mut(&stream).and_then(VecDeque::pop_front) {
             return Poll::Ready(Inbound::Data(data));
         }
@@ -331,7 +359,7 @@ impl ConnectionHandle {
 
     /// Resolves to `Ok` when the stream has send capacity, or to `Err` when it is closed.
     pub fn poll_capacity(&self, stream: u32, task: &Waker) -> Poll<Result<(), ()>> {
-        let mut state = self.0.borrow_mut();
+        let mut state = self.state.borrow_mut();
         let has_capacity = match &mut state.location {
             Location::Local(connection) => connection.has_send_capacity(stream),
             Location::Remote(remote) => {
@@ -351,7 +379,21 @@ impl ConnectionHandle {
 
     /// Resolves when the stream is closed.
     pub fn poll_closed(&self, stream: u32, task: &Waker) -> Poll<()> {
-        let mut state = self.0.borrow_mut();
+        self.poll_closed_with(stream, task, |wakers| &mut wakers.capacity)
+    }
+
+    /// Like [`poll_closed`](Self::poll_closed), for the task that reads the request.
+    pub(super) fn poll_closed_as_reader(&self, stream: u32, task: &Waker) -> Poll<()> {
+        self.poll_closed_with(stream, task, |wakers| &mut wakers.data)
+    }
+
+    fn poll_closed_with(
+        &self,
+        stream: u32,
+        task: &Waker,
+        slot: fn(&mut StreamWakers) -> &mut Option<Waker>,
+    ) -> Poll<()> {
+        let mut state = self.state.borrow_mut();
         let is_open = match &state.location {
             Location::Local(connection) => connection.is_open(stream),
             Location::Remote(remote) => remote.streams.contains_key(&stream),
@@ -360,7 +402,7 @@ impl ConnectionHandle {
         if !is_open {
             return Poll::Ready(());
         }
-        state.waiting.entry(stream).or_default().capacity = Some(task.clone());
+        *slot(state.waiting.entry(stream).or_default()) = Some(task.clone());
         Poll::Pending
     }
 
@@ -369,7 +411,7 @@ impl ConnectionHandle {
         self.run_or_send(
             stream,
             true,
-            message,
+            charge_unary(self.account(), message),
             |connection, message| send_unary(connection, stream, message),
             |message| ConnectionCommand::Message { stream, message },
         );
@@ -391,7 +433,7 @@ impl ConnectionHandle {
     }
 
     pub fn send(&self, stream: u32, data: Bytes) {
-        if let Location::Remote(remote) = &mut self.0.borrow_mut().location
+        if let Location::Remote(remote) = &mut self.state.borrow_mut().location
             && let Some(mirror) = remote.streams.get_mut(&stream)
         {
             mirror.in_flight += data.len();
@@ -427,7 +469,7 @@ impl ConnectionHandle {
 
     /// Cancels a stream whose response will not be completed.
     pub fn cancel_if_unfinished(&self, stream: u32) {
-        let mut state = self.0.borrow_mut();
+        let mut state = self.state.borrow_mut();
         // A task that is still reading the request must see that it is closed.
         if let Some(mut waiting) = state.waiting.remove(&stream) {
             waiting.wake(true, false);
@@ -445,7 +487,7 @@ impl ConnectionHandle {
 
     /// Starts a graceful shutdown of the connection.
     pub fn graceful_shutdown(&self, now: Time) {
-        let mut state = self.0.borrow_mut();
+        let mut state = self.state.borrow_mut();
         match &mut state.location {
             Location::Local(connection) => connection.graceful_shutdown(now),
             Location::Remote(remote) => remote.send_command(ConnectionCommand::Leave),
@@ -464,7 +506,7 @@ impl ConnectionHandle {
         act: impl FnOnce(&mut Connection, T),
         command: impl FnOnce(T) -> ConnectionCommand,
     ) {
-        let mut state = self.0.borrow_mut();
+        let mut state = self.state.borrow_mut();
         match &mut state.location {
             Location::Local(connection) => act(connection, with),
             Location::Remote(remote) if remote.streams.contains_key(&stream) => {

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::fmt;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -15,7 +16,9 @@ use http_body::{Body as _, Frame};
 use norn_grpc::connection::{self, Field};
 use norn_grpc::{Reason, RequestHead};
 
+use super::fair_queue::Client;
 use super::http2_link::ConnectionHandle;
+use super::upload::Upload;
 use crate::connections::reply::{Body, Status};
 use crate::machine::runtime::{task, time};
 
@@ -62,6 +65,7 @@ impl Request {
 pub struct RequestBody {
     link: ConnectionHandle,
     stream: u32,
+    upload: Upload,
 }
 
 /// The client has cancelled its request or disconnected.
@@ -78,7 +82,32 @@ impl std::error::Error for RequestCancelled {}
 
 impl RequestBody {
     pub fn new(link: ConnectionHandle, stream: u32) -> RequestBody {
-        RequestBody { link, stream }
+        RequestBody { link, stream, upload: Upload::default() }
+    }
+
+    /// The connection's client. `None` in a proxy.
+    pub(crate) fn client(&self) -> Option<&Rc<Client>> {
+        self.link.client()
+    }
+
+    /// Resolves when the rest of a message of this length may be read, or the stream is closed.
+    /// Returns whether memory was reserved for the message.
+    pub(super) fn poll_reserve(&mut self, bytes: usize, cx: &mut Context<'_>) -> Poll<bool> {
+        let Some(client) = self.link.client() else { return Poll::Ready(false) };
+        match self.upload.poll_reserve(&client.account, bytes, cx) {
+            Poll::Ready(()) => Poll::Ready(true),
+            Poll::Pending => {
+                self.link.poll_closed_as_reader(self.stream, cx.waker()).map(|()| false)
+            }
+        }
+    }
+
+    /// Charges a complete message to the connection until it is dropped.
+    pub(super) fn charge_message(&mut self, message: Bytes) -> Bytes {
+        match self.link.client() {
+            Some(client) => self.upload.finish(&client.account, message),
+            None => message,
+        }
     }
 
     /// The next chunk of the body, or `None` at its end. Reading a chunk releases its flow-control
@@ -128,6 +157,11 @@ impl Responder {
     /// Sends the only message of a call, and the status OK.
     pub fn send_unary(self, message: Bytes) {
         self.link.send_unary(self.stream, message);
+    }
+
+    /// The connection's client. `None` in a proxy.
+    pub(crate) fn client(&self) -> Option<&Rc<Client>> {
+        self.link.client()
     }
 
     /// Ends the stream without a response.

@@ -7,6 +7,7 @@
 
 pub mod io_thread;
 mod reads;
+pub(crate) mod response_reader;
 pub mod shared_node;
 pub(crate) mod slow_reads;
 
@@ -16,6 +17,7 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
+use self::io_thread::ArrivingAccounts;
 use self::shared_node::SharedNode;
 use super::http2_link::ConnectionHandle;
 use super::http2_stream::{Request, RequestBody, Responder};
@@ -82,6 +84,7 @@ struct IoThread {
     sender: Rc<BatchSender<(ConnectionId, ConnectionCommand)>>,
     load: Arc<ThreadLoad>,
     connections: RefCell<BTreeMap<ConnectionId, MigratedConnection>>,
+    accounts: ArrivingAccounts,
     last_id: Cell<ConnectionId>,
     /// Whether the next active connection should migrate back.
     should_return: Cell<bool>,
@@ -183,12 +186,14 @@ impl IoThreadPool {
             sender: Rc::new(BatchSender::new(Arc::clone(&commands))),
             load: Arc::clone(&load),
             connections: RefCell::default(),
+            accounts: ArrivingAccounts::default(),
             last_id: Cell::new(0),
             should_return: Cell::new(false),
         });
         let Some(server) = self.server.upgrade() else { return };
         let (sender_box, node) = (Arc::clone(&events), server.node());
-        let host = move || io_thread::run_io_thread(commands, sender_box, node);
+        let accounts = other.accounts.clone();
+        let host = move || io_thread::run_metered(commands, sender_box, node, accounts);
         if load::start_thread("norn-connections", load, host).is_err() {
             // This thread continues without it.
             return;
@@ -216,6 +221,9 @@ impl IoThreadPool {
         let id = other.last_id.get() + 1;
         other.last_id.set(id);
         let connection = link.detach(id, Rc::clone(&other.sender))?;
+        if let Some(account) = link.account() {
+            other.accounts.insert(id, Arc::clone(account));
+        }
         let (returned, back) = oneshot::channel();
         other
             .connections

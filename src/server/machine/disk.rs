@@ -8,9 +8,9 @@
 use std::collections::HashMap;
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, FileExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
 use std::thread::JoinHandle;
 
@@ -21,12 +21,14 @@ use norn_files::{DataDirPaths, to_disk_error};
 use norn_storage::{Completion, Disk, DiskBatch, DiskError, DiskOp, DiskQueue, DiskRead, FileName};
 
 pub use self::metrics::DiskMetrics;
+use self::prefetch::Prefetcher;
 use self::writer::FileWriter;
 use crate::machine::open_files::FdBudget;
 use crate::machine::supervisor::supervise_thread;
 
 pub mod cpu_yield;
 mod metrics;
+mod prefetch;
 pub mod received_snapshot;
 pub(crate) mod repair_metrics;
 #[allow(dead_code, reason = "the simulated runtime has its own")]
@@ -51,6 +53,9 @@ struct SharedDisk {
     /// an unlinked file, so a thread drops its handles when this changes.
     namespace_version: AtomicU64,
     metrics: Arc<DiskMetrics>,
+    prefetcher: Arc<Prefetcher>,
+    /// Whether `try_read_at` blocks like `read_at`.
+    is_prefetch_disabled: AtomicBool,
 }
 
 /// Read access to the files. It can be cloned.
@@ -72,8 +77,8 @@ pub struct FileDisk {
 }
 
 impl FileDisk {
-    /// Opens the data directory and locks it. `wake` is called after each completion, from another
-    /// thread.
+    /// Opens the data directory and locks it. `wake` is called after each completion and each
+    /// prefetch, from another thread.
     pub fn open(
         dir: &Path,
         wal_dir: Option<&Path>,
@@ -96,6 +101,8 @@ impl FileDisk {
             readers_max: FdBudget::current().read_files,
             latched: AtomicBool::new(false),
             namespace_version: AtomicU64::new(0),
+            prefetcher: Prefetcher::new(wake.clone()),
+            is_prefetch_disabled: AtomicBool::new(false),
             metrics,
         });
         let (done_in, done) = mpsc::channel();
@@ -233,19 +240,29 @@ impl DiskRead for FileReader {
             let end = handle.metadata().map_err(|error| to_disk_error(file, "stat", &error))?.len();
             len = len.min(usize::try_from(end.saturating_sub(offset)).unwrap_or(usize::MAX));
         }
-        let mut buffer = vec![0; len];
-        let mut filled = 0;
-        while filled < len {
-            match handle.read_at(&mut buffer[filled..], offset + filled as u64) {
-                Ok(0) => break,
-                Ok(n) => filled += n,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(to_disk_error(file, "read", &error)),
-            }
-        }
-        buffer.truncate(filled);
-        Ok(Bytes::from(buffer))
+        prefetch::read_blocking(&handle, offset, len)
+            .map_err(|error| to_disk_error(file, "read", &error))
     }
+
+    fn try_read_at(
+        &self,
+        file: &FileName,
+        offset: u64,
+        len: usize,
+    ) -> Result<Option<Bytes>, DiskError> {
+        if self.root.is_prefetch_disabled.load(Ordering::Relaxed) {
+            return self.read_at(file, offset, len).map(Some);
+        }
+        cpu_yield::if_due();
+        let read = self.root.prefetcher.try_read(&self.root.reader(file)?, offset, len);
+        read.map_err(|error| to_disk_error(file, "read", &error))
+    }
+}
+
+/// Makes all reads of this disk block, so that their results do not depend on the page cache.
+#[allow(dead_code, reason = "the simulated runtime has its own")]
+pub(crate) fn disable_prefetch(reader: &FileReader) {
+    reader.root.is_prefetch_disabled.store(true, Ordering::Relaxed);
 }
 
 impl DiskRead for FileDisk {

@@ -12,6 +12,7 @@
 //! thread is busy, I/O threads take over some connections and forward their requests in batches too
 //! (see [`crate::connections::threads`]). Between turns they read the state directly.
 
+mod clients;
 mod inbox;
 mod io_thread_reads;
 mod long_ranges;
@@ -35,18 +36,20 @@ use bytes::Bytes;
 use norn_flight::Recorder;
 use norn_node::{
     CallId, ChunkedRange, Credentials, Error, Host, Input, Method, Node, NodeEvent, Ports,
-    RESPONSES_IN_FLIGHT_MAX, Severity, StreamId, Time, TurnEvent,
+    RESPONSES_IN_FLIGHT_MAX, Severity, StreamId, Time, TurnEvent, WatchPart,
 };
 use norn_raft::Message;
 
+use self::clients::Clients;
 use self::inbox::Inbox;
-use self::long_ranges::LongRanges;
+use self::long_ranges::{LongRanges, UnreadResponse};
 use self::pending_calls::{PendingCalls, Waiter};
 pub(crate) use self::repairs::Repairs;
 pub use self::responder::UnaryResponder;
 use self::slow_work::{CompletedCall, ResponseStats, SlowLogThresholds};
 use self::watch_sender::WatchSender;
 use crate::config::ServerConfig;
+use crate::connections::fair_queue::Client;
 use crate::connections::reply::{BodyPart, Status};
 use crate::connections::threads::IoThreadPool;
 use crate::connections::threads::shared_node::SharedNode;
@@ -70,6 +73,9 @@ use crate::telemetry::spans::{self, RequestTracer};
 #[doc(hidden)]
 pub use crate::compat::in_members_core::*;
 
+/// Bytes of a response that cost as much time as deleting a key.
+const DELETED_KEY_COST_BYTES: usize = 1 << 10;
+
 /// The server's lifecycle phase. Tasks can wait for it to change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Phase {
@@ -85,6 +91,7 @@ pub struct Core {
     disk: RefCell<Disk>,
     outbox: RefCell<TurnOutputs>,
     inbox: RefCell<Inbox>,
+    clients: Clients,
     pub wake: Arc<Notify>,
     long_ranges: LongRanges,
     started: Instant,
@@ -121,8 +128,8 @@ struct TurnOutputs {
     calls: PendingCalls,
     /// Responses produced in this turn, sent when it ends.
     responses: Vec<(UnaryResponder, Result<Bytes, Error>)>,
-    /// Long ranges started in this turn, read in chunks after it ends.
-    ranges: Vec<(Waiter, RequestInfo, ChunkedRange)>,
+    /// Responses that are read after this turn.
+    ranges: Vec<UnreadResponse>,
     /// Calls completed in this turn. Their latencies are recorded when it ends.
     completed: Vec<CompletedCall>,
     streams: BTreeMap<StreamId, WatchSender>,
@@ -142,8 +149,13 @@ impl Ports for TurnOutputs {
     }
 
     fn reply(&mut self, token: CallId, result: Result<Bytes, Error>) {
-        let Some((waiter, info)) = self.calls.take(token) else { return };
+        let Some((waiter, info, call)) = self.calls.take_with_client(token) else { return };
         let stats = result.as_ref().map(|response| ResponseStats::of(info.method(), response));
+        if let (Some(call), Ok(stats)) = (call, &stats) {
+            let deleted =
+                if info.method() == Method::DeleteRange { stats.count as usize } else { 0 };
+            call.client().charge_bytes(stats.bytes + deleted * DELETED_KEY_COST_BYTES);
+        }
         self.completed.push(CompletedCall {
             token,
             info,
@@ -160,8 +172,9 @@ impl Ports for TurnOutputs {
     }
 
     fn range(&mut self, token: CallId, range: ChunkedRange) {
-        let Some((waiter, info)) = self.calls.take(token) else { return };
-        self.ranges.push((waiter, info.clone(), range));
+        let Some((waiter, info, Some(call))) = self.calls.take_with_client(token) else { return };
+        let client = Rc::clone(call.client());
+        self.ranges.push(UnreadResponse { waiter, client, info: info.clone(), range });
         let result = Ok(ResponseStats::default());
         self.completed.push(CompletedCall { token, info, result, is_complete: false });
     }
@@ -170,6 +183,16 @@ impl Ports for TurnOutputs {
         if let Some(parts) = self.streams.get_mut(&stream)
             && parts.push(&response)
         {
+            self.dirty_streams.push(stream);
+        }
+    }
+
+    fn watch_part(&mut self, stream: StreamId, part: WatchPart) {
+        if let Some(status) = watch_sender::failure(&part) {
+            // Ending the response closes the stream in the node.
+            self.streams.remove(&stream).into_iter().for_each(|parts| parts.end(status.clone()));
+        } else if let Some(parts) = self.streams.get_mut(&stream) {
+            parts.push_part(part);
             self.dirty_streams.push(stream);
         }
     }
@@ -227,6 +250,7 @@ impl Core {
             disk: RefCell::new(disk),
             outbox: RefCell::default(),
             inbox: RefCell::default(),
+            clients: Clients::new(config.memory_budget()),
             wake,
             long_ranges: LongRanges::default(),
             started,
@@ -270,6 +294,8 @@ impl Core {
 
     /// Starts the flight recorder. The node must not have received any input since it was opened.
     pub(crate) fn start_recording(&self, recorder: Recorder) {
+        // A replay could not tell which reads had missed the page cache.
+        runtime::disk::disable_prefetch(&self.reader());
         self.outbox.borrow_mut().flight = Some(Box::new(recorder));
     }
 
@@ -286,8 +312,18 @@ impl Core {
     }
 
     pub fn input(&self, input: Input) {
-        self.inbox.borrow_mut().push(input);
-        self.wake.notify_one();
+        // The inputs of a watch stream must stay in order, so they share its connection's queue.
+        let client = match &input {
+            Input::WatchRequest { stream, .. } | Input::WatchClose { stream } => {
+                self.watch_client(*stream)
+            }
+            _ => None,
+        };
+        self.input_from(&client.unwrap_or_else(|| self.client_at(None)), input);
+    }
+
+    fn watch_client(&self, stream: StreamId) -> Option<Rc<Client>> {
+        self.outbox.borrow().streams.get(&stream).map(|parts| Rc::clone(&parts.client))
     }
 
     /// Submits a request on behalf of the server itself. Request and response are encoded protobuf
@@ -315,13 +351,29 @@ impl Core {
     ) -> Result<Bytes, Error> {
         let (sender, receiver) = oneshot::channel();
         let info = RequestInfo::new(method, &body).with_body(&body).with_remote(remote);
-        let added = self.outbox.borrow_mut().calls.add(Waiter::Task(sender), info, None);
+        let client = self.client_at(remote);
+        let added = self.add_call(&client, Waiter::Task(sender), info, None);
         let Ok(token) = added else { return Err(Error::TooManyRequests) };
         let mut guard = CancelOnDrop { core: self, token, is_done: false };
-        self.input(Input::Call { token, method, body, by });
+        self.input_from(&client, Input::Call { token, method, body, by });
         let result = receiver.await;
         guard.is_done = true;
         result.unwrap_or(Err(Error::Stopped))
+    }
+
+    /// Registers a call. It is rejected if backpressure has not kept its connection's requests
+    /// within the memory budget.
+    fn add_call(
+        &self,
+        client: &Rc<Client>,
+        waiter: Waiter,
+        info: RequestInfo,
+        deadline: Option<Time>,
+    ) -> Result<CallId, Waiter> {
+        if info.method() != Method::LeaseKeepAlive && client.must_reject_calls() {
+            return Err(waiter);
+        }
+        self.outbox.borrow_mut().calls.add_for(Some(client.begin_call()), waiter, info, deadline)
     }
 
     /// Submits a client request to the node. The turn that produces the result sends it through the
@@ -352,13 +404,14 @@ impl Core {
         let deadline =
             timeout.map(|after| pending_calls::client_deadline(self.started.elapsed(), after));
         let info = RequestInfo::new(method, &body).with_body(&body).with_remote(remote);
-        let added = self.outbox.borrow_mut().calls.add(Waiter::Client(response), info, deadline);
+        let client = response.respond.client().cloned().unwrap_or_else(|| self.client_at(remote));
+        let added = self.add_call(&client, Waiter::Client(response), info, deadline);
         match added {
             Ok(token) => {
                 if let (Some(telemetry), Some(request)) = (self.telemetry(), span) {
                     telemetry.track(token, request);
                 }
-                self.input(Input::Call { token, method, body, by });
+                self.input_from(&client, Input::Call { token, method, body, by });
             }
             Err(Waiter::Client(response)) => {
                 response.finish(&self.grpc_metrics, Err(Error::TooManyRequests.into()));
@@ -369,12 +422,14 @@ impl Core {
 
     /// Opens a watch stream that delivers one response per body part.
     pub fn open_watch(&self, by: Credentials) -> (StreamId, mpsc::UnboundedReceiver<BodyPart>) {
-        self.open_watch_with(by, false)
+        self.open_watch_with(self.client_at(None), by, false)
     }
 
-    /// Opens a watch stream. With `accepts_batches`, the responses of one turn share a body part.
+    /// Opens a watch stream. With `accepts_batches`, the responses of one turn share a body part,
+    /// and a large one takes several.
     pub(crate) fn open_watch_with(
         &self,
+        client: Rc<Client>,
         by: Credentials,
         accepts_batches: bool,
     ) -> (StreamId, mpsc::UnboundedReceiver<BodyPart>) {
@@ -382,23 +437,25 @@ impl Core {
         let mut outbox = self.outbox.borrow_mut();
         outbox.next_stream += 1;
         let stream = StreamId(outbox.next_stream);
-        outbox.streams.insert(stream, WatchSender::new(sender, accepts_batches));
+        outbox
+            .streams
+            .insert(stream, WatchSender::new(Rc::clone(&client), sender, accepts_batches));
         drop(outbox);
-        self.input(Input::WatchOpen { stream, by });
+        self.input_from(&client, Input::WatchOpen { stream, by });
         (stream, receiver)
     }
 
     pub fn close_watch(&self, stream: StreamId) {
-        self.outbox.borrow_mut().streams.remove(&stream);
         self.input(Input::WatchClose { stream });
+        self.outbox.borrow_mut().streams.remove(&stream);
     }
 
     /// Ends a watch stream with a status.
     pub fn end_watch(&self, stream: StreamId, status: Status) {
+        self.input(Input::WatchClose { stream });
         if let Some(completed) = self.outbox.borrow_mut().streams.remove(&stream) {
             completed.end(status);
         }
-        self.input(Input::WatchClose { stream });
     }
 
     /// Records that the connection consumed one response of a watch stream.
@@ -422,22 +479,25 @@ impl Core {
         }
     }
 
-    /// Waits until the node has processed all currently queued inputs and the stream has capacity
-    /// for more responses or is closed.
+    /// Waits until the node has processed the queued inputs of the stream's connection, and the stream
+    /// has capacity for more responses or is closed.
     pub async fn wait_for_watch_capacity(&self, stream: StreamId) {
+        let Some(client) = self.watch_client(stream) else { return };
         let mut turned = self.node.next_turn_end();
-        let last = self.inbox.borrow().last_sequence();
+        let last = client.pushed();
         self.wake.notify_one();
         loop {
             turned.await;
             // Every consumed response triggers a turn, and with it another check.
             turned = self.node.next_turn_end();
-            if !self.inbox.borrow().has_taken(last) {
+            if !client.has_taken(last) {
                 continue;
             }
             let outbox = self.outbox.borrow();
-            let queued = outbox.streams.get(&stream).map_or(0, WatchSender::queued);
-            if queued < RESPONSES_IN_FLIGHT_MAX {
+            let has_capacity = |parts: &WatchSender| {
+                parts.queued() < RESPONSES_IN_FLIGHT_MAX && !parts.is_within_response()
+            };
+            if outbox.streams.get(&stream).is_none_or(has_capacity) {
                 return;
             }
         }
@@ -494,10 +554,12 @@ impl Core {
     fn turn(self: &Rc<Core>) -> Time {
         let began = Instant::now();
         let mut outbox = self.outbox.borrow_mut();
-        let inputs = self.inbox.borrow_mut().take(|token| outbox.calls.is_live(token));
         let mut node = self.node.lock_for_turn();
-        runtime::observe_inputs(&inputs);
         let now = self.now();
+        let (inputs, blocked) =
+            self.inbox.borrow_mut().take(now, |token| outbox.calls.is_live(token));
+        blocked.into_iter().for_each(|client| self.resume_when_admitted(client));
+        runtime::observe_inputs(&inputs);
         if let Some(recorder) = &mut outbox.flight {
             recorder.begin_turn(now, self.now_us(), &inputs);
         }
@@ -520,6 +582,9 @@ impl Core {
         for stream in dirty_streams.drain(..) {
             if let Some(parts) = streams.get_mut(&stream) {
                 parts.flush();
+                if let assembled @ 1.. = parts.take_assembled() {
+                    self.inbox.borrow_mut().push_watch_drained(stream, assembled);
+                }
             }
         }
         runtime::observe_turn(&node);
@@ -544,9 +609,7 @@ impl Core {
         for (response, result) in responses.drain(..) {
             response.finish(&self.grpc_metrics, result.map_err(Status::from));
         }
-        for (waiter, info, range) in ranges {
-            long_ranges::spawn(self, waiter, info, range);
-        }
+        ranges.into_iter().for_each(|unread| long_ranges::spawn(self, unread));
         self.log_slow_turn(apply, &completed);
         for CompletedCall { token, info, result, is_complete } in completed.drain(..) {
             if let Some((telemetry, applied)) = applied {
@@ -570,7 +633,7 @@ impl Core {
             self.handle_node_event(event);
         }
         // Inputs that did not fit into this turn trigger the next one immediately.
-        if self.inbox.borrow().is_empty() { deadline } else { self.now() }
+        if self.inbox.borrow().is_idle() { deadline } else { self.now() }
     }
 
     fn handle_node_event(self: &Rc<Core>, event: NodeEvent) {
@@ -696,6 +759,7 @@ impl MetricsProvider for Core {
             family.sample(&[("reason", reason)], count as f64);
         }
         drop(family);
+        self.clients.write_metrics(page);
         let files = self.tls_monitor.statuses();
         certificates::write(page, &files);
         // An alert on these metrics needs the reason in the log, also without a handshake.

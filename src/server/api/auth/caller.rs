@@ -43,14 +43,6 @@ impl Caller {
     pub fn open_watch(&self) -> (StreamId, mpsc::UnboundedReceiver<BodyPart>) {
         self.core.open_watch(self.by.clone())
     }
-
-    /// Like [`Core::open_watch_for`], on behalf of the client.
-    pub(crate) fn open_watch_for(
-        &self,
-        takes_several: bool,
-    ) -> (StreamId, mpsc::UnboundedReceiver<BodyPart>) {
-        self.core.open_watch_with(self.by.clone(), takes_several)
-    }
 }
 
 /// A JWT and its expiry time. The stream that uses it may outlive it.

@@ -2,6 +2,7 @@
 
 use std::future::poll_fn;
 use std::net::SocketAddr;
+use std::rc::Rc;
 use std::task::{Context, Poll, Waker, ready};
 
 use bytes::Bytes;
@@ -9,6 +10,7 @@ use norn_node::Code;
 
 use super::framing::{MessageReader, check_len, message_bytes_max};
 use crate::api::auth::{Caller, ExpiringToken};
+use crate::connections::fair_queue::Client;
 use crate::connections::http2_stream::RequestBody;
 use crate::connections::reply::Status;
 use crate::machine::runtime::sync::mpsc;
@@ -32,6 +34,15 @@ pub(super) enum MessageSource {
 }
 
 impl RequestStream {
+    /// The connection on which the call arrived.
+    pub(super) fn client(&self) -> Rc<Client> {
+        match &self.source {
+            MessageSource::Client { body, .. } => body.client().cloned(),
+            MessageSource::Channel(_) => None,
+        }
+        .unwrap_or_else(|| self.caller.client_at(self.remote))
+    }
+
     /// Reads the only message of a unary request.
     pub(super) fn poll_unary(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {
         self.poll_next(cx)

@@ -1,5 +1,6 @@
 //! Streaming calls: watches, lease keep-alives, range streams and snapshots.
 
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use super::leader_calls::{header, renew};
 use super::request_stream::{MessageSource, RequestStream};
 use crate::api::auth::Caller;
 use crate::connections::reply::{Body, BodyPart, Status, frame_head, frame_lengths, framed};
-use crate::connections::threads::shared_node::SharedNode;
+use crate::connections::threads::response_reader::ResponseReader;
 use crate::machine::runtime::disk::Reader;
 use crate::machine::runtime::sync::mpsc;
 use crate::machine::runtime::time::Instant;
@@ -42,6 +43,11 @@ const PARTS_MAX: usize = 4;
 /// Bytes of a range that are read on this thread before another thread reads the rest. Most ranges
 /// are smaller, and waking another thread costs as much as reading a hundred keys.
 const INLINE_RANGE_BYTES: usize = 512 << 10;
+/// How long a later chunk of those may take. It may be waiting for the memory that the earlier ones
+/// hold until they are sent.
+const INLINE_WAIT_MAX: Duration = Duration::from_millis(10);
+/// Size of the slices in which a connection takes a large watch response: one HTTP/2 frame.
+const SLICE_BYTES: usize = 16 << 10;
 /// Bytes per message of a snapshot, as etcd sends them.
 const BLOB_BYTES: usize = 32 << 10;
 /// Number of consecutive checks without a leader after which a stream that requires one ends.
@@ -59,7 +65,8 @@ pub fn watch(requests_in: RequestStream, needs_leader: bool) -> Body {
     let core = Rc::clone(&requests_in.caller.core);
     // In-process callers take one response at a time.
     let accepts_batches = matches!(requests_in.source, MessageSource::Client { .. });
-    let (stream, parts) = requests_in.caller.open_watch_for(accepts_batches);
+    let (stream, parts) =
+        core.open_watch_with(requests_in.client(), requests_in.caller.by.clone(), accepts_batches);
     let reader = Rc::clone(&core);
     task::spawn_local(async move {
         let requests = read_watch_requests(&reader, requests_in, stream);
@@ -74,7 +81,14 @@ pub fn watch(requests_in: RequestStream, needs_leader: bool) -> Body {
             requests.await;
         }
     });
-    Body::from_stream(WatchResponses { core, stream, parts })
+    Body::from_stream(WatchResponses {
+        core,
+        stream,
+        parts,
+        may_slice: accepts_batches,
+        rest: Bytes::new(),
+        unreported: 0,
+    })
 }
 
 /// The responses of one watch stream. Consuming one frees capacity for another. Dropping this
@@ -85,15 +99,34 @@ struct WatchResponses {
     /// The channel is unbounded but stays short: at `RESPONSES_IN_FLIGHT_MAX` the node stops
     /// sending events, and no more requests are read.
     parts: mpsc::UnboundedReceiver<BodyPart>,
+    may_slice: bool,
+    /// What the connection has not taken of a large part. That counts as consumed only after its last
+    /// slice, or the node would not know what a stalled stream holds.
+    rest: Bytes,
+    unreported: usize,
 }
 
 impl Stream for WatchResponses {
     type Item = BodyPart;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<BodyPart>> {
-        let part = ready!(self.parts.poll_recv(cx));
-        if let Some(BodyPart::Message(frames)) = &part {
-            self.core.watch_responses_consumed(self.stream, frame_lengths(frames).count());
+        if !self.rest.is_empty() {
+            let len = self.rest.len().min(SLICE_BYTES);
+            return Poll::Ready(Some(BodyPart::Raw(self.rest.split_to(len))));
+        }
+        if let count @ 1.. = std::mem::take(&mut self.unreported) {
+            self.core.watch_responses_consumed(self.stream, count);
+        }
+        let mut part = ready!(self.parts.poll_recv(cx));
+        let (count, bytes) = match &mut part {
+            Some(BodyPart::Message(frames)) => (frame_lengths(frames).count(), frames),
+            Some(BodyPart::Raw(bytes)) => (1, bytes),
+            _ => return Poll::Ready(part),
+        };
+        if self.may_slice && bytes.len() > SLICE_BYTES {
+            (self.rest, self.unreported) = (bytes.split_off(SLICE_BYTES), count);
+        } else {
+            self.core.watch_responses_consumed(self.stream, count);
         }
         Poll::Ready(part)
     }
@@ -289,6 +322,15 @@ impl<L> Drop for KeepAliveStream<L> {
 }
 
 pub async fn range(caller: &Caller, message: Bytes) -> Result<Body, Status> {
+    range_from(None, caller, message).await
+}
+
+/// Serves a RangeStream for the client at `remote`.
+pub(super) async fn range_from(
+    remote: Option<SocketAddr>,
+    caller: &Caller,
+    message: Bytes,
+) -> Result<Body, Status> {
     let encoded = message.clone();
     let request: pb::RangeRequest = decode(message)?;
     let mut stream = RangeStream::new(&request)?.with_length_prefix(frame_head);
@@ -296,10 +338,19 @@ pub async fn range(caller: &Caller, message: Bytes) -> Result<Body, Status> {
         caller.call(Method::Barrier, Bytes::new()).await?;
     }
     caller.call(Method::MayRead, encoded).await?;
-    let (core, node) = (Rc::clone(&caller.core), caller.shared_node());
+    let (core, account) = (Rc::clone(&caller.core), Arc::clone(&caller.client_at(remote).account));
+    let mut reader = ResponseReader::new(caller.shared_node(), account);
     let (mut first_parts, mut bytes) = (Vec::new(), 0);
     while bytes < INLINE_RANGE_BYTES {
-        let end = match core.check_read_result(next_chunk(&node, &mut stream).await) {
+        let next = next_chunk(&mut reader, &mut stream);
+        let next = match bytes {
+            0 => next.await,
+            _ => match time::timeout(INLINE_WAIT_MAX, next).await {
+                Ok(next) => next,
+                Err(_) => break,
+            },
+        };
+        let end = match core.check_read_result(next) {
             Ok(Some(chunk)) => {
                 bytes += chunk.len();
                 first_parts.push(BodyPart::Message(chunk));
@@ -317,20 +368,24 @@ pub async fn range(caller: &Caller, message: Bytes) -> Result<Body, Status> {
     let (sender, mut parts) = mpsc::channel(PARTS_MAX);
     task::spawn_local(async move {
         // `send_chunks` also reports an error to the client.
-        let _ =
-            core.check_read_result(runtime::run_on_helper(send_chunks(node, stream, sender)).await);
+        let _ = core
+            .check_read_result(runtime::run_on_helper(send_chunks(reader, stream, sender)).await);
     });
     Ok(Body::from_stream(iter(first_parts).chain(poll_fn(move |cx| parts.poll_recv(cx)))))
 }
 
 /// Sends the remaining chunks of a range.
 async fn send_chunks(
-    node: Arc<SharedNode>,
+    mut reader: ResponseReader,
     mut stream: RangeStream,
     sender: mpsc::Sender<BodyPart>,
 ) -> Result<(), Error> {
     let end = loop {
-        match next_chunk(&node, &mut stream).await {
+        let next = runtime::select! {
+        next = next_chunk(&mut reader, &mut stream) => next,
+        () = sender.closed() => return Ok(()),
+        };
+        match next {
             Ok(Some(chunk)) => {
                 if sender.send(BodyPart::Message(chunk)).await.is_err() {
                     return Ok(());
@@ -346,11 +401,19 @@ async fn send_chunks(
 }
 
 /// The next message of the stream. `None`: there are no more.
-async fn next_chunk(node: &SharedNode, stream: &mut RangeStream) -> Result<Option<Bytes>, Error> {
+async fn next_chunk(
+    reader: &mut ResponseReader,
+    stream: &mut RangeStream,
+) -> Result<Option<Bytes>, Error> {
     loop {
-        // Lets other tasks run first.
-        task::yield_now().await;
-        match node.read_between_turns(|node| stream.next(node)).await? {
+        let step = reader.step(|node, charge| {
+            let step = stream.next(node).map(|step| match step {
+                StreamStep::Message(chunk) => StreamStep::Message(charge(chunk)),
+                step => step,
+            });
+            (step, stream.would_block())
+        });
+        match step.await? {
             StreamStep::Later => {}
             StreamStep::Message(chunk) => return Ok(Some(chunk)),
             StreamStep::Over => return Ok(None),

@@ -4,17 +4,18 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Waker;
 
 use bytes::Bytes;
-use norn_grpc::{Connection, Inbound, RequestHead, StreamEvent};
+use norn_grpc::{Backpressure, Connection, Inbound, RequestHead, StreamEvent};
 use norn_node::Error;
 
 use super::reads::{LocalReads, ReadResponder, ReceivedCall};
 use super::shared_node::SharedNode;
-use crate::connections::http2_driver::{ConnectionOwner, DriveOutcome, drive};
-use crate::connections::http2_link::{self, execute_command, send_unary};
+use crate::connections::budget::{Account, Use};
+use crate::connections::http2_driver::{ConnectionOwner, DriveOutcome, drive_metered};
+use crate::connections::http2_link::{self, charge_unary, execute_command, send_unary};
 use crate::connections::http2_stream::{header_fields, status_headers};
 use crate::connections::mailbox::{BatchSender, Mailbox};
 use crate::connections::messages::{
@@ -33,6 +34,22 @@ const NOTIFY_AFTER_BYTES: usize = http2_link::IN_FLIGHT_BYTES_MAX / 2;
 /// Request body bytes per stream that may be in flight to the node thread. Flow control holds back
 /// the rest.
 const BODY_IN_FLIGHT_BYTES_MAX: usize = 256 << 10;
+/// The same under backpressure: one frame.
+const THROTTLED_BODY_BYTES_MAX: usize = 16 << 10;
+
+/// The accounts of connections that are migrating to an I/O thread.
+#[derive(Clone, Default)]
+pub(super) struct ArrivingAccounts(Arc<Mutex<BTreeMap<ConnectionId, Arc<Account>>>>);
+
+impl ArrivingAccounts {
+    pub(super) fn insert(&self, id: ConnectionId, account: Arc<Account>) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(id, account);
+    }
+
+    fn take(&self, id: ConnectionId) -> Option<Arc<Account>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&id)
+    }
+}
 
 /// Executes the node thread's commands until that thread ends, which closes all connections. `node`
 /// allows serving reads on this thread.
@@ -40,6 +57,16 @@ pub async fn run_io_thread(
     commands: Arc<Mailbox<(ConnectionId, ConnectionCommand)>>,
     events: Arc<Mailbox<(ConnectionId, ConnectionEvent)>>,
     node: Option<Arc<SharedNode>>,
+) {
+    run_metered(commands, events, node, ArrivingAccounts::default()).await;
+}
+
+/// Like [`run_io_thread`], within the memory budget.
+pub(super) async fn run_metered(
+    commands: Arc<Mailbox<(ConnectionId, ConnectionCommand)>>,
+    events: Arc<Mailbox<(ConnectionId, ConnectionEvent)>>,
+    node: Option<Arc<SharedNode>>,
+    accounts: ArrivingAccounts,
 ) {
     let sender = Rc::new(BatchSender::new(events));
     let delivery = Rc::clone(&sender);
@@ -54,7 +81,7 @@ pub async fn run_io_thread(
                     let MigratingConnection { connection, mut wire, began } = *moved;
                     let hosted = HostedConnection::new(
                         id,
-                        wire.remote_address(),
+                        (wire.remote_address(), accounts.take(id)),
                         connection,
                         began,
                         Rc::clone(&sender),
@@ -67,7 +94,9 @@ pub async fn run_io_thread(
                         // thread keeps delivering its readiness events.
                         let _ = wire.register_here();
                         hosted.adopt_open_streams();
-                        let outcome = drive(&*hosted, &mut wire, began).await;
+                        let outcome =
+                            drive_metered(&*hosted, &mut wire, began, hosted.account.as_ref())
+                                .await;
                         all.borrow_mut().remove(&id);
                         hosted.finish(outcome, wire);
                     });
@@ -103,6 +132,7 @@ struct HostedConnection {
     unreported: RefCell<BTreeMap<u32, usize>>,
     is_recalled: Cell<bool>,
     remote: Option<SocketAddr>,
+    account: Option<Arc<Account>>,
     reads: Option<Rc<LocalReads>>,
     /// Number of calls being served here. The connection only migrates when there are none.
     local_calls: Cell<usize>,
@@ -113,9 +143,19 @@ impl ReadResponder for HostedConnection {
         self.remote
     }
 
+    fn id(&self) -> ConnectionId {
+        self.id
+    }
+
+    fn account(&self) -> Option<&Arc<Account>> {
+        self.account.as_ref()
+    }
+
     fn respond(&self, stream: u32, message: Result<Bytes, Error>) {
         self.with(|connection| match message {
-            Ok(message) => send_unary(connection, stream, message),
+            Ok(message) => {
+                send_unary(connection, stream, charge_unary(self.account.as_ref(), message));
+            }
             Err(error) => {
                 let headers = status_headers(&error.into());
                 connection.send_headers(stream, 200, &header_fields(&headers), true);
@@ -133,7 +173,7 @@ impl ReadResponder for HostedConnection {
 impl HostedConnection {
     fn new(
         id: ConnectionId,
-        remote: Option<SocketAddr>,
+        (remote, account): (Option<SocketAddr>, Option<Arc<Account>>),
         connection: Connection,
         began: Instant,
         sender: Rc<BatchSender<(ConnectionId, ConnectionEvent)>>,
@@ -152,6 +192,7 @@ impl HostedConnection {
             unreported: RefCell::default(),
             is_recalled: Cell::new(false),
             remote,
+            account,
         })
     }
 
@@ -202,7 +243,14 @@ impl HostedConnection {
         self.unreported.borrow_mut().remove(&stream);
     }
 
-    fn emit(&self, events: ConnectionEvent) {
+    fn emit(&self, mut events: ConnectionEvent) {
+        // The connection no longer counts this data, and the node thread may not read it soon.
+        if let ConnectionEvent::Request { data, is_read: false, .. }
+        | ConnectionEvent::Data { data, .. } = &mut events
+            && let Some(account) = &self.account
+        {
+            *data = account.charge_buffer(Use::Streams, std::mem::take(data));
+        }
         self.sender.send((self.id, events));
     }
 
@@ -220,7 +268,11 @@ impl HostedConnection {
     fn forward_body(&self, connection: &mut Connection, stream: u32) {
         let mut all = self.body_in_flight.borrow_mut();
         let Some(in_flight) = all.get_mut(&stream) else { return };
-        while *in_flight < BODY_IN_FLIGHT_BYTES_MAX {
+        let bytes_max = match connection.backpressure() {
+            Backpressure::Off => BODY_IN_FLIGHT_BYTES_MAX,
+            _ => THROTTLED_BODY_BYTES_MAX,
+        };
+        while *in_flight < bytes_max {
             let (data, is_read) = match connection.read_data(stream) {
                 Inbound::Data(data) => (data, false),
                 Inbound::End => (Bytes::new(), true),

@@ -8,11 +8,11 @@
 //!                      ──── served ─────────> metrics, log
 //! ```
 //!
-//! Everything else goes to the node thread, including reads that are long, need a permission check,
-//! or are malformed.
+//! Everything else goes to the node thread, including reads that are long, miss the page cache,
+//! need a permission check, or are malformed.
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +23,7 @@ use norn_node::{Error, ShortRange};
 
 use super::shared_node::SharedNode;
 use super::slow_reads::SlowRead;
+use crate::connections::budget::Account;
 use crate::connections::grpc_head;
 use crate::connections::grpc_timeout::{self, DEADLINE_GRACE};
 use crate::connections::mailbox::BatchSender;
@@ -46,6 +47,10 @@ const WAITING_MAX: usize = 50_000;
 /// together, and then share a barrier again.
 const LOCK_HOLD_MAX: Duration = Duration::from_micros(30);
 const READS_MAX: usize = 32;
+/// Bytes of values in one response, and those after which a batch ends. The node thread admits
+/// larger responses.
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
+const BATCH_BYTES_MAX: usize = 128 << 10;
 /// Interval between scans for expired reads. It is also the longest delay before the node thread
 /// learns of served reads.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(50);
@@ -60,6 +65,10 @@ pub struct ReceivedCall {
 
 /// The connection of a call. Exactly one method is called for each call that was accepted.
 pub trait ReadResponder {
+    fn id(&self) -> ConnectionId;
+
+    fn account(&self) -> Option<&Arc<Account>>;
+
     fn remote_address(&self) -> Option<std::net::SocketAddr>;
 
     fn respond(&self, stream: u32, message: Result<Bytes, Error>);
@@ -76,7 +85,7 @@ pub struct LocalReads {
     rounds: RefCell<VecDeque<BarrierRound>>,
     last_round: Cell<u64>,
     /// Reads that may be served.
-    ready: RefCell<VecDeque<QueuedRead>>,
+    ready: RefCell<ReadyReads>,
     has_ready: Notify,
     /// Number of reads in `rounds` and `ready`.
     waiting: Cell<usize>,
@@ -98,6 +107,44 @@ struct QueuedRead {
     received_at: Instant,
     /// When the client has certainly timed out.
     deadline: Option<Instant>,
+}
+
+/// Reads that may be served. Connections take turns, so a flood on one does not delay the others.
+#[derive(Default)]
+struct ReadyReads {
+    by_connection: BTreeMap<ConnectionId, VecDeque<QueuedRead>>,
+    /// The connection whose turn it is, or the next one after it.
+    next: ConnectionId,
+    /// Number of single keys that it has read in this turn.
+    served: usize,
+}
+
+impl ReadyReads {
+    fn is_empty(&self) -> bool {
+        self.by_connection.is_empty()
+    }
+
+    fn push_back(&mut self, read: QueuedRead) {
+        self.by_connection.entry(read.call.from.id()).or_default().push_back(read);
+    }
+
+    /// A turn is one range, or a batch of single keys, whose responses share a write.
+    fn pop_front(&mut self) -> Option<QueuedRead> {
+        if self.by_connection.range(self.next..).next().is_none() {
+            self.next = 0;
+        }
+        let (&id, reads) = self.by_connection.range_mut(self.next..).next()?;
+        let read = reads.pop_front().expect("empty queues are removed");
+        self.served += if read.range.is_single_key() { 1 } else { READS_MAX };
+        self.next = id;
+        if reads.is_empty() || self.served >= READS_MAX {
+            (self.next, self.served) = (id + 1, 0);
+        }
+        if reads.is_empty() {
+            self.by_connection.remove(&id);
+        }
+        Some(read)
+    }
 }
 
 impl LocalReads {
@@ -168,7 +215,8 @@ impl LocalReads {
         drop(rounds);
         match allowed {
             Some(Ok(())) => {
-                self.ready.borrow_mut().extend(reads);
+                let mut ready = self.ready.borrow_mut();
+                reads.into_iter().for_each(|read| ready.push_back(read));
                 self.has_ready.notify_one();
             }
             Some(Err(error)) => {
@@ -187,11 +235,22 @@ impl LocalReads {
                 let responses = self.node.read_between_turns(|node| {
                     let began = Instant::now();
                     let (mut ready, mut responses) = (self.ready.borrow_mut(), Vec::new());
+                    let mut bytes = 0;
                     while responses.len() < READS_MAX
+                        && bytes < BATCH_BYTES_MAX
                         && let Some(read) = ready.pop_front()
                     {
-                        let (response, is_quick) =
-                            (read.range.try_serve(node), read.range.is_single_key());
+                        // A connection without memory waits on the node thread.
+                        let has_memory = read
+                            .call
+                            .from
+                            .account()
+                            .is_none_or(|account| account.fits(RESPONSE_BYTES_MAX));
+                        let response = has_memory
+                            .then(|| read.range.try_serve_within(node, RESPONSE_BYTES_MAX))
+                            .flatten();
+                        bytes += response.iter().flatten().map(Bytes::len).sum::<usize>();
+                        let is_quick = read.range.is_single_key();
                         responses.push((read, response));
                         if !is_quick && began.elapsed() >= LOCK_HOLD_MAX {
                             break;

@@ -54,9 +54,12 @@ pub mod task {
     }
 }
 
+pub(crate) use crate::machine::memory::memory_limit;
+
 pub mod disk {
     #[deprecated(note = "renamed to `SnapshotReceiver`")]
     pub type Received = crate::runtime::disk::SnapshotReceiver;
+    pub(crate) use crate::machine::disk::disable_prefetch;
     pub use crate::machine::disk::received_snapshot::SnapshotReceiver;
     pub(crate) use crate::machine::disk::scrub::{
         free_bytes, in_background, presence, preserve, verify,
@@ -160,6 +163,7 @@ pub async fn run_on_helper<T: Send + 'static>(work: impl Future<Output = T> + Se
         Builder::new_multi_thread()
             .worker_threads(threads.clamp(1, HELPERS_MAX))
             .thread_name("norn-clients")
+            .enable_time()
             .on_thread_start(cpu_yield::enable)
             .build()
             .ok()

@@ -354,6 +354,11 @@ pub async fn run_on_helper<T>(work: impl Future<Output = T>) -> T {
     work.await
 }
 
+/// The memory of a simulated machine.
+pub(crate) fn memory_limit() -> Option<u64> {
+    Some(4 << 30)
+}
+
 /// Does nothing, because simulated machines do not swap.
 pub fn lock_memory() -> Result<(), String> {
     Ok(())

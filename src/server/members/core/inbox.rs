@@ -1,93 +1,60 @@
-//! The queue of inputs for the node's next turn. Peer messages and lease renewals have priority,
-//! and a turn takes only a bounded number of client calls. A burst of writes therefore costs
-//! neither leadership nor leases.
+//! The inputs for the node's next turn. Peer messages and lease renewals have priority, and a turn
+//! takes only a bounded, fair share of client requests. A burst of writes therefore costs neither
+//! leadership nor leases.
 
-use std::collections::VecDeque;
+use std::rc::Rc;
 
-use norn_node::{CallId, Input, Method, StreamId};
+use norn_node::{CallId, Input, Method, StreamId, Time};
 
-/// Limits on normal-priority inputs per turn: their number, and the bytes of their requests.
-/// Together with the connections' work between turns, this takes about a tenth of a heartbeat
-/// interval. With 250 calls per turn, the throughput of a thousand clients dropped by 10%.
-const BATCH_INPUTS_MAX: usize = 1_000;
-const BATCH_BYTES_MAX: usize = 4 << 20;
+use crate::connections::fair_queue::{Client, FairQueue};
 
 #[derive(Default)]
 pub struct Inbox {
+    /// Inputs that the next turn takes, however many they are.
     urgent: Vec<Input>,
-    /// Normal-priority inputs in arrival order. The order matters: a call's cancellation must
-    /// follow the call.
-    normal: VecDeque<Input>,
-    /// Total number of normal-priority inputs taken so far.
-    taken: u64,
+    pub(super) requests: FairQueue,
 }
 
-/// Whether an input has priority. A lease renewed too late expires and deletes its keys, and a
-/// cluster without a leader serves no one.
-fn is_urgent(input: &Input) -> bool {
+/// Whether an input waits in its connection's queue. A lease renewed too late expires and deletes
+/// its keys, and a cluster without a leader serves no one. A cancellation may overtake its call,
+/// which is then dropped as unwanted.
+pub(super) fn is_request(input: &Input) -> bool {
     match input {
-        Input::Call { method, .. } => *method == Method::LeaseKeepAlive,
-        Input::Wake
-        | Input::Forget { .. }
-        | Input::Overdue { .. }
-        | Input::WatchOpen { .. }
-        | Input::WatchRequest { .. }
-        | Input::WatchDrained { .. }
-        | Input::WatchClose { .. } => false,
-        _ => true,
+        Input::Call { method, .. } => *method != Method::LeaseKeepAlive,
+        Input::WatchOpen { .. } | Input::WatchRequest { .. } | Input::WatchClose { .. } => true,
+        _ => false,
     }
 }
 
 impl Inbox {
-    pub fn push(&mut self, input: Input) {
-        if is_urgent(&input) {
-            self.urgent.push(input);
-        } else {
-            self.normal.push_back(input);
-        }
+    pub(super) fn push_urgent(&mut self, input: Input) {
+        self.urgent.push(input);
     }
 
-    pub fn is_empty(&self) -> bool {
-        self.urgent.is_empty() && self.normal.is_empty()
-    }
-
-    /// Sequence number of the last normal-priority input, for [`Inbox::has_taken`].
-    pub fn last_sequence(&self) -> u64 {
-        self.taken + self.normal.len() as u64
-    }
-
-    pub fn has_taken(&self, last: u64) -> bool {
-        self.taken >= last
+    /// Whether a turn would take nothing.
+    pub(super) fn is_idle(&self) -> bool {
+        self.urgent.is_empty() && !self.requests.has_runnable()
     }
 
     /// Records that a connection consumed responses of a watch stream. Consecutive records for one
     /// stream are merged.
-    pub fn push_watch_drained(&mut self, stream: StreamId, taken: usize) {
-        match self.normal.back_mut() {
+    pub(super) fn push_watch_drained(&mut self, stream: StreamId, taken: usize) {
+        match self.urgent.last_mut() {
             Some(Input::WatchDrained { stream: last, count }) if *last == stream => *count += taken,
-            _ => self.normal.push_back(Input::WatchDrained { stream, count: taken }),
+            _ => self.urgent.push(Input::WatchDrained { stream, count: taken }),
         }
     }
 
-    /// Takes the inputs for one turn, dropping calls whose caller is gone.
-    pub fn take(&mut self, is_wanted: impl Fn(CallId) -> bool) -> Vec<Input> {
+    /// Takes the inputs for one turn, dropping calls whose caller is gone. Also returns the
+    /// connections that must wait for memory.
+    pub(super) fn take(
+        &mut self,
+        now: Time,
+        is_wanted: impl Fn(CallId) -> bool,
+    ) -> (Vec<Input>, Vec<Rc<Client>>) {
         let mut inputs = std::mem::take(&mut self.urgent);
-        let mut bytes = 0;
-        let more = self.normal.iter().take(BATCH_INPUTS_MAX).take_while(|input| {
-            let fits = bytes < BATCH_BYTES_MAX;
-            if let Input::Call { body, .. } = input {
-                bytes += body.len();
-            }
-            fits
-        });
-        let count = more.count();
-        self.taken += count as u64;
-        let normal = self.normal.drain(..count);
-        inputs.extend(normal.filter(|input| match input {
-            Input::Call { token, .. } => is_wanted(*token),
-            _ => true,
-        }));
-        inputs
+        let blocked = self.requests.take(now, &mut inputs, is_wanted);
+        (inputs, blocked)
     }
 }
 
@@ -97,54 +64,42 @@ mod tests {
     use norn_node::Credentials;
 
     use super::*;
+    use crate::connections::budget::MemoryBudget;
 
-    fn call(token: u64, method: Method) -> Input {
-        Input::Call { token: CallId(token), method, body: Bytes::new(), by: Credentials::Server }
-    }
-
-    fn tokens(inputs: &[Input]) -> Vec<u64> {
-        let token = |input: &Input| match input {
-            Input::Call { token, .. } | Input::Forget { token } => Some(token.0),
-            _ => None,
+    #[test]
+    fn urgent_inputs_come_first_and_cancelled_calls_are_dropped() {
+        let call = |token, method| Input::Call {
+            token: CallId(token),
+            method,
+            body: Bytes::new(),
+            by: Credentials::None,
         };
-        inputs.iter().filter_map(token).collect()
-    }
-
-    #[test]
-    fn backlog_is_split_across_turns_and_keep_alives_skip_it() {
+        let client = Rc::new(Client::new(MemoryBudget::new(1 << 30).open_account(), None));
         let mut inbox = Inbox::default();
-        let normal = BATCH_INPUTS_MAX as u64 + 2;
-        (1..=normal).for_each(|token| inbox.push(call(token, Method::Put)));
-        let last = inbox.last_sequence();
-        inbox.push(Input::Unreachable { id: 7 });
-        inbox.push(call(9_999, Method::LeaseKeepAlive));
-        let first = inbox.take(|_| true);
-        assert!(matches!(first[0], Input::Unreachable { id: 7 }));
-        assert_eq!(tokens(&first)[..3], [9_999, 1, 2]);
-        assert_eq!(first.len(), BATCH_INPUTS_MAX + 2);
-        assert!(!inbox.has_taken(last));
-        assert_eq!(tokens(&inbox.take(|_| true)), [normal - 1, normal]);
-        assert!(inbox.has_taken(last) && inbox.is_empty());
-    }
-
-    #[test]
-    fn batch_is_limited_by_request_bytes() {
-        let mut inbox = Inbox::default();
-        for token in 1..=5 {
-            let body = Bytes::from(vec![0; BATCH_BYTES_MAX / 2]);
-            let (method, by) = (Method::Put, Credentials::Server);
-            inbox.push(Input::Call { token: CallId(token), method, body, by });
+        inbox.requests.identify(&client, &Credentials::None, || None);
+        for input in [
+            call(1, Method::Put),
+            call(2, Method::Put),
+            Input::Forget { token: CallId(1) },
+            call(3, Method::LeaseKeepAlive),
+        ] {
+            match is_request(&input) {
+                true => inbox.requests.push(&client, input),
+                false => inbox.push_urgent(input),
+            }
         }
-        let turns: Vec<_> = (0..3).map(|_| tokens(&inbox.take(|_| true))).collect();
-        assert_eq!(turns, [vec![1, 2], vec![3, 4], vec![5]]);
-    }
-
-    #[test]
-    fn cancelled_calls_are_dropped() {
-        let mut inbox = Inbox::default();
-        inbox.push(call(1, Method::Put));
-        inbox.push(call(2, Method::Put));
-        inbox.push(Input::Forget { token: CallId(1) });
-        assert_eq!(tokens(&inbox.take(|token| token == CallId(2))), [2, 1]);
+        let (inputs, _) = inbox.take(Time::default(), |token| token != CallId(1));
+        assert!(
+            matches!(
+                inputs[..],
+                [
+                    Input::Forget { .. },
+                    Input::Call { token: CallId(3), .. },
+                    Input::Call { token: CallId(2), .. }
+                ]
+            ),
+            "{inputs:?}"
+        );
+        assert!(inbox.is_idle() && client.has_taken(client.pushed()));
     }
 }

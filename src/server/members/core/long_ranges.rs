@@ -1,5 +1,6 @@
-//! Responses to long ranges. Helper threads read them in chunks between the node's turns, no faster
-//! than the client consumes them, so only a few chunks of each are in memory.
+//! Responses that a turn has left unread: see [`ChunkedRange`]. Each waits until its connection has
+//! memory. A short one is then read on this thread. Helper threads read a long one in chunks, no
+//! faster than the client consumes them. Connections take turns in both.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -11,33 +12,32 @@ use norn_node::{ChunkedRange, Code, Error, Input, Method, RangeStep};
 use super::pending_calls::Waiter;
 use super::slow_work::ResponseStats;
 use super::{Core, UnaryResponder};
+use crate::connections::budget::Use;
+use crate::connections::fair_queue::Client;
 use crate::connections::http2_stream;
 use crate::connections::reply::{Body, BodyPart, Status, frame_head, grpc_response};
-use crate::connections::threads::shared_node::SharedNode;
-use crate::machine::runtime::sync::mpsc;
-use crate::machine::runtime::{run_on_helper, task};
+use crate::connections::threads::response_reader::{PrefetchBackoff, ResponseReader};
+use crate::machine::runtime::sync::{Semaphore, mpsc};
+use crate::machine::runtime::{self, run_on_helper, task};
 use crate::telemetry::metrics::RequestInfo;
 
 /// Maximum number of chunks queued for the connection, per response.
-const QUEUED_CHUNKS_MAX: usize = 4;
-/// Maximum number of concurrent long ranges. Each holds its first megabyte, which the node reads
-/// immediately, plus the queued chunks. That adds up to a gigabyte however slow the clients are, or
-/// several if values exceed a megabyte. kube-apiserver paginates, so its requests are not long
-/// ranges.
-const RUNNING_MAX: usize = 500;
+const QUEUED_CHUNKS_MAX: usize = 2;
+/// Bytes of values that are read on this thread: the largest value of the default configuration.
+const AT_ONCE_BYTES_MAX: usize = 2 << 20;
+/// Estimated memory of a response that waits, and of the tasks and the channel of a long one.
+const WAITING_BYTES: usize = 2 << 10;
+const RUNNING_BYTES: usize = 8 << 10;
 
-#[derive(Default)]
 pub(super) struct LongRanges {
     running: Cell<usize>,
+    /// Lets one short response be read between two passes over the connections.
+    at_once: Semaphore,
 }
 
-/// Counts a long range as running until dropped.
-struct RunningGuard(Rc<Core>);
-
-impl Drop for RunningGuard {
-    fn drop(&mut self) {
-        let running = &self.0.long_ranges.running;
-        running.set(running.get() - 1);
+impl Default for LongRanges {
+    fn default() -> LongRanges {
+        LongRanges { running: Cell::new(0), at_once: Semaphore::new(1) }
     }
 }
 
@@ -47,59 +47,135 @@ impl LongRanges {
     }
 }
 
-/// Reads a long range on a helper thread and sends it to `waiter`.
-pub(super) fn spawn(core: &Rc<Core>, waiter: Waiter, info: RequestInfo, range: ChunkedRange) {
-    let running = &core.long_ranges.running;
-    if running.get() >= RUNNING_MAX {
-        core.log_request(&info, None);
-        return reject_overloaded(core, waiter);
-    }
-    running.set(running.get() + 1);
-    let (running, node) = (RunningGuard(Rc::clone(core)), Arc::clone(&core.node));
-    match waiter {
-        Waiter::Client(UnaryResponder { respond, call }) => {
-            let (sender, parts) = mpsc::channel(QUEUED_CHUNKS_MAX);
-            task::spawn_local(async move {
-                let core = &running.0;
-                let (stats, end) =
-                    run_on_helper(stream_response(node, info.method(), range, sender)).await;
-                core.log_request(&info, stats.filter(|_| matches!(end, Some(Ok(())))));
-                if let Some(stats) = stats {
-                    core.grpc_metrics.borrow_mut().record_sent(call.route, stats.bytes);
-                }
-                let code = match end.map(|end| core.check_read_result(end)) {
-                    Some(Ok(())) => 0,
-                    Some(Err(error)) => error.code() as u8,
-                    None => Code::Canceled as u8,
-                };
-                core.grpc_metrics.borrow_mut().record_handled(call, code);
-            });
-            task::spawn_local(http2_stream::send(respond, grpc_response(Body::Stream(parts))));
-        }
-        Waiter::Task(waiter) => {
-            task::spawn_local(async move {
-                let response = run_on_helper(collect_response(node, range)).await;
-                let stats =
-                    response.as_ref().ok().map(|bytes| ResponseStats::of(info.method(), bytes));
-                running.0.log_request(&info, stats);
-                // A send error means that the caller is gone.
-                let _ = waiter.send(running.0.check_read_result(response));
-            });
-        }
+/// A response that a turn has left unread.
+pub(super) struct UnreadResponse {
+    pub(super) waiter: Waiter,
+    pub(super) client: Rc<Client>,
+    pub(super) info: RequestInfo,
+    pub(super) range: ChunkedRange,
+}
+
+/// Counts a response as running until dropped.
+struct RunningGuard(Rc<Core>);
+
+impl Drop for RunningGuard {
+    fn drop(&mut self) {
+        let running = &self.0.long_ranges.running;
+        running.set(running.get() - 1);
     }
 }
 
-fn reject_overloaded(core: &Core, waiter: Waiter) {
-    let error = Error::TooManyRequests;
-    match waiter {
-        Waiter::Client(response) => response.finish(&core.grpc_metrics, Err(error.into())),
-        Waiter::Task(waiter) => drop(waiter.send(Err(error))),
+/// Reads a response and sends it to its waiter.
+pub(super) fn spawn(core: &Rc<Core>, unread: UnreadResponse) {
+    let running = &core.long_ranges.running;
+    running.set(running.get() + 1);
+    let running = RunningGuard(Rc::clone(core));
+    let mut overhead = unread.client.account.charge(Use::Streams, WAITING_BYTES);
+    task::spawn_local(async move {
+        let UnreadResponse { mut waiter, client, info, mut range } = unread;
+        let core = &running.0;
+        let admitted = async {
+            let response = read_if_short(core, &client, &mut range).await?;
+            let sort_bytes = core.with_node(|node| range.sort_bytes(node));
+            Ok(match response {
+                Some(response) => Ok(response),
+                None if sort_bytes == 0 => Err(None),
+                None => Err(Some(Arc::clone(&client.account).reserve(sort_bytes).await)),
+            })
+        };
+        let admitted = runtime::select! {
+            admitted = admitted => Some(admitted),
+            () = waiter.cancelled() => None,
+        };
+        let response = match admitted {
+            Some(Ok(Err(_sort_memory))) => {
+                overhead.resize(RUNNING_BYTES);
+                return Box::pin(read_long(core, UnreadResponse { waiter, client, info, range }))
+                    .await;
+            }
+            Some(Ok(Ok(response))) => Ok(response),
+            Some(Err(error)) => core.check_read_result(Err(error)),
+            None => {
+                if let Waiter::Client(UnaryResponder { call, .. }) = waiter {
+                    core.grpc_metrics.borrow_mut().record_handled(call, Code::Canceled as u8);
+                }
+                return core.log_request(&info, None);
+            }
+        };
+        finish(core, waiter, &info, response);
+    });
+}
+
+/// Reads the whole response once the connection has memory, unless it is long.
+async fn read_if_short(
+    core: &Core,
+    client: &Client,
+    range: &mut ChunkedRange,
+) -> Result<Option<Bytes>, Error> {
+    let mut backoff = PrefetchBackoff::default();
+    loop {
+        let permits =
+            (client.account.admit_response().await, core.long_ranges.at_once.acquire().await);
+        // While others wait for the permit, the connections and the node run in between.
+        task::yield_now().await;
+        if !client.account.may_read_response() {
+            continue;
+        }
+        let response = core.with_node(|node| range.try_read_all(node, AT_ONCE_BYTES_MAX))?;
+        if !range.would_block() {
+            client.charge_bytes(response.as_ref().map_or(0, Bytes::len));
+            return Ok(response);
+        }
+        drop(permits);
+        backoff.wait(&core.node).await;
     }
+}
+
+fn finish(core: &Core, waiter: Waiter, info: &RequestInfo, response: Result<Bytes, Error>) {
+    let stats = response.as_ref().ok().map(|bytes| ResponseStats::of(info.method(), bytes));
+    core.log_request(info, stats);
+    match waiter {
+        Waiter::Client(responder) => {
+            responder.finish(&core.grpc_metrics, response.map_err(Status::from));
+        }
+        // A send error means that the caller is gone.
+        Waiter::Task(waiter) => drop(waiter.send(response)),
+    }
+}
+
+async fn read_long(
+    core: &Core,
+    UnreadResponse { mut waiter, client, info, range }: UnreadResponse,
+) {
+    let reader = ResponseReader::new(Arc::clone(&core.node), Arc::clone(&client.account));
+    let UnaryResponder { respond, call } = match waiter {
+        Waiter::Client(responder) => responder,
+        Waiter::Task(_) => {
+            let response = runtime::select! {
+                response = run_on_helper(collect_response(reader, range)) => response,
+                () = waiter.cancelled() => return core.log_request(&info, None),
+            };
+            return finish(core, waiter, &info, core.check_read_result(response));
+        }
+    };
+    let (sender, parts) = mpsc::channel(QUEUED_CHUNKS_MAX);
+    task::spawn_local(http2_stream::send(respond, grpc_response(Body::Stream(parts))));
+    let (stats, end) = run_on_helper(stream_response(reader, info.method(), range, sender)).await;
+    core.log_request(&info, stats.filter(|_| matches!(end, Some(Ok(())))));
+    if let Some(stats) = stats {
+        core.grpc_metrics.borrow_mut().record_sent(call.route, stats.bytes);
+    }
+    let code = match end.map(|end| core.check_read_result(end)) {
+        Some(Ok(())) => 0,
+        Some(Err(error)) => error.code() as u8,
+        None => Code::Canceled as u8,
+    };
+    core.grpc_metrics.borrow_mut().record_handled(call, code);
 }
 
 impl Core {
-    /// Passes through the result of a read on another thread. A storage error is reported to the
-    /// node, which stops the member.
+    /// Passes through the result of a read between turns. A storage error is reported to the node,
+    /// which stops the member.
     pub(crate) fn check_read_result<T>(&self, result: Result<T, Error>) -> Result<T, Error> {
         if let Err(Error::Storage(reason)) = &result {
             self.input(Input::ReadFailed { reason: reason.clone() });
@@ -108,49 +184,57 @@ impl Core {
     }
 }
 
-async fn next_step(node: &SharedNode, range: &mut ChunkedRange) -> Result<RangeStep, Error> {
-    // Let other tasks run first.
-    task::yield_now().await;
-    node.read_between_turns(|node| range.next(node)).await
+async fn next_step(
+    reader: &mut ResponseReader,
+    range: &mut ChunkedRange,
+) -> Result<RangeStep, Error> {
+    let step = reader.step(|node, charge| {
+        let step = range.next(node).map(|step| match step {
+            RangeStep::Bytes(bytes) => RangeStep::Bytes(charge(bytes)),
+            step => step,
+        });
+        (step, range.would_block())
+    });
+    step.await
 }
 
 /// Sends the response as one gRPC message, followed by the status. Returns the message's
 /// statistics, if sending began, and the call's result, which is `None` if the client is gone.
 async fn stream_response(
-    node: Arc<SharedNode>,
+    mut reader: ResponseReader,
     method: Method,
     mut range: ChunkedRange,
     parts: mpsc::Sender<BodyPart>,
 ) -> (Option<ResponseStats>, Option<Result<(), Error>>) {
     let mut stats = None;
     let end = loop {
-        let part = match next_step(&node, &mut range).await {
-            Ok(RangeStep::Later) if parts.is_closed() => break None,
-            Ok(RangeStep::Later) => continue,
+        let Ok(slot) = parts.reserve().await else { break None };
+        let step = runtime::select! {
+            step = next_step(&mut reader, &mut range) => step,
+            () = parts.closed() => break None,
+        };
+        match step {
+            Ok(RangeStep::Later) => {}
             Ok(RangeStep::Length(length)) => {
-                stats = Some(ResponseStats { bytes: length as usize, ..ResponseStats::default() });
-                BodyPart::Raw(Bytes::copy_from_slice(&frame_head(length as usize)))
+                let outline = ResponseStats::of(method, &range.outline());
+                stats = Some(ResponseStats { bytes: length as usize, ..outline });
+                slot.send(BodyPart::Raw(Bytes::copy_from_slice(&frame_head(length as usize))));
             }
             Ok(RangeStep::Bytes(bytes)) => {
-                // Chunks end between fields, so each can be searched for them.
-                if let Some(stats) = &mut stats {
-                    let chunk = ResponseStats::of(method, &bytes);
-                    stats.count += chunk.count;
-                    stats.succeeded |= chunk.succeeded;
+                // The chunks of a range end between fields, so each can be searched for its count.
+                if let (Some(stats), Method::Range) = (&mut stats, method) {
+                    stats.count += ResponseStats::of(method, &bytes).count;
                 }
-                BodyPart::Raw(bytes)
+                slot.send(BodyPart::Raw(bytes));
             }
             Ok(RangeStep::Over) => {
-                let _ = parts.send(BodyPart::End(Status::OK)).await;
+                slot.send(BodyPart::End(Status::OK));
                 break Some(Ok(()));
             }
             Err(error) => {
-                let _ = parts.send(BodyPart::End(error.clone().into())).await;
+                slot.send(BodyPart::End(error.clone().into()));
                 break Some(Err(error));
             }
-        };
-        if parts.send(part).await.is_err() {
-            break None;
         }
     };
     while !range.free_incrementally() {
@@ -159,14 +243,23 @@ async fn stream_response(
     (stats, end)
 }
 
-async fn collect_response(node: Arc<SharedNode>, mut range: ChunkedRange) -> Result<Bytes, Error> {
-    let mut all = Vec::new();
+/// Reads the whole response into memory, which is reserved first.
+async fn collect_response(
+    mut reader: ResponseReader,
+    mut range: ChunkedRange,
+) -> Result<Bytes, Error> {
+    let (mut all, mut reserved) = (Vec::new(), None);
     loop {
-        match next_step(&node, &mut range).await? {
+        match next_step(&mut reader, &mut range).await? {
             RangeStep::Later => {}
-            RangeStep::Length(length) => all.reserve_exact(length as usize),
+            RangeStep::Length(length) => {
+                reserved = Some(Arc::clone(reader.account()).reserve(length as usize).await);
+                all.reserve_exact(length as usize);
+            }
             RangeStep::Bytes(bytes) => all.extend_from_slice(&bytes),
-            RangeStep::Over => return Ok(all.into()),
+            RangeStep::Over => {
+                return Ok(reserved.expect("the length comes first").attach(all.into()));
+            }
         }
     }
 }

@@ -7,7 +7,9 @@ use bytes::Bytes;
 use norn_node::{CallId, Error, Time};
 
 use super::responder::UnaryResponder;
+use crate::connections::fair_queue::ClientCall;
 pub use crate::connections::grpc_timeout::DEADLINE_GRACE;
+use crate::connections::http2_stream;
 use crate::machine::runtime::sync::oneshot;
 use crate::telemetry::metrics::RequestInfo;
 
@@ -35,12 +37,23 @@ pub enum Waiter {
     Client(UnaryResponder),
 }
 
+impl Waiter {
+    /// Resolves when nobody waits for the result any more.
+    pub(super) async fn cancelled(&mut self) {
+        match self {
+            Waiter::Task(sender) => sender.closed().await,
+            Waiter::Client(responder) => http2_stream::cancelled(&mut responder.respond).await,
+        }
+    }
+}
+
 struct PendingCall {
     token: CallId,
     waiter: Waiter,
     info: RequestInfo,
     deadline: Option<Time>,
     is_overdue: bool,
+    client: Option<ClientCall>,
 }
 
 /// Number of low bits of a call ID that hold its index in `slots`. The high bits are a sequence
@@ -65,6 +78,17 @@ impl PendingCalls {
         info: RequestInfo,
         deadline: Option<Time>,
     ) -> Result<CallId, Waiter> {
+        self.add_for(None, waiter, info, deadline)
+    }
+
+    /// Like [`add`](Self::add). The call counts for its client until it is taken.
+    pub(super) fn add_for(
+        &mut self,
+        client: Option<ClientCall>,
+        waiter: Waiter,
+        info: RequestInfo,
+        deadline: Option<Time>,
+    ) -> Result<CallId, Waiter> {
         let slot = match self.free.pop() {
             Some(slot) => slot,
             None if self.slots.len() >= CALLS_MAX => return Err(waiter),
@@ -76,7 +100,7 @@ impl PendingCalls {
         self.last_sequence += 1;
         let token = CallId(self.last_sequence << SLOT_BITS | u64::from(slot));
         self.slots[slot as usize] =
-            Some(PendingCall { token, waiter, info, deadline, is_overdue: false });
+            Some(PendingCall { token, waiter, info, deadline, is_overdue: false, client });
         if let Some(deadline) = deadline {
             self.deadlines.insert((deadline, token));
         }
@@ -98,13 +122,20 @@ impl PendingCalls {
     }
 
     pub fn take(&mut self, token: CallId) -> Option<(Waiter, RequestInfo)> {
+        self.take_with_client(token).map(|(waiter, info, _)| (waiter, info))
+    }
+
+    pub(super) fn take_with_client(
+        &mut self,
+        token: CallId,
+    ) -> Option<(Waiter, RequestInfo, Option<ClientCall>)> {
         let slot = PendingCalls::slot_index(token);
         let call = self.slots.get_mut(slot)?.take_if(|call| call.token == token)?;
         self.free.push(slot as u32);
         if let Some(deadline) = call.deadline {
             self.deadlines.remove(&(deadline, token));
         }
-        Some((call.waiter, call.info))
+        Some((call.waiter, call.info, call.client))
     }
 
     /// Returns the next call whose deadline has passed, once. The call stays in the table until the

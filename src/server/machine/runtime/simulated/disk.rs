@@ -22,6 +22,11 @@ pub use crate::machine::runtime::simulated::compat::in_machine_runtime_simulated
 
 pub type Reader = MemDisk;
 
+/// Makes all reads find their bytes in the page cache.
+pub(crate) fn disable_prefetch(reader: &Reader) {
+    reader.miss_page_cache(0);
+}
+
 /// Copies the disk of the current machine into real files, for the flight recorder.
 pub const MIRROR: Option<norn_flight::MirrorFn> = Some(|to| {
     // Recordings have hard links to the last copy, so it must not be overwritten.
@@ -30,6 +35,9 @@ pub const MIRROR: Option<norn_flight::MirrorFn> = Some(|to| {
     }
     norn_files::copy_to_dir(&super::disk_of(current_host().expect("disks belong to machines")), to)
 });
+
+/// One in so many reads misses the page cache. Each start of a member draws one. 0: none.
+const PAGE_CACHE_MISSES: [u64; 4] = [0, 0, 1, 5];
 
 /// Batch ids from this one on are not the node's.
 const FIRST_FOREIGN_BATCH_ID: u64 = 1 << 60;
@@ -67,6 +75,7 @@ impl Disk {
         let host = current_host().expect("disks belong to machines");
         let inner = with_world(|world| world.machines[host].disk.clone());
         inner.defer(true);
+        inner.miss_page_cache(PAGE_CACHE_MISSES[super::seed() as usize % PAGE_CACHE_MISSES.len()]);
         let disk = Disk {
             host,
             inner,

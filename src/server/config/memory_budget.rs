@@ -1,0 +1,81 @@
+//! `--memory-budget`.
+
+use crate::machine::runtime;
+
+/// The least budget: a few of the largest requests, with their responses.
+const BYTES_MIN: u64 = 16_000_000;
+/// The default is this fraction of the memory limit. The index, the Raft log and the page cache
+/// need the rest.
+const DEFAULT_DIVISOR: u64 = 4;
+/// Upper limit of the default, and the default if the memory limit is unknown.
+const DEFAULT_BYTES_MAX: u64 = 4 << 30;
+const UNKNOWN_DEFAULT_BYTES: u64 = 1 << 30;
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum BudgetError {
+    #[error("must be a size such as 512MB or 2GiB")]
+    NotASize,
+    #[error("must be at least 16MB, or 0 for a quarter of the memory limit")]
+    TooSmall,
+}
+
+/// Parses a size in bytes, with an optional unit as in `512MB`, `1.5GiB` or Kubernetes' `512Mi`.
+/// `None` selects the default.
+pub(super) fn parse(text: &str) -> Result<Option<u64>, BudgetError> {
+    let text = text.trim();
+    if text.is_empty() {
+        return Ok(None);
+    }
+    let (number, unit) =
+        text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
+    let unit = unit.trim_start().to_ascii_lowercase();
+    let unit = unit.strip_suffix('b').unwrap_or(&unit);
+    let (prefix, base) = match unit.strip_suffix('i') {
+        Some(prefix) if !prefix.is_empty() => (prefix, 1_024_f64),
+        _ => (unit, 1_000.0),
+    };
+    let exponent = ["", "k", "m", "g", "t"].iter().position(|known| *known == prefix);
+    let (Some(exponent), Ok(number)) = (exponent, number.parse::<f64>()) else {
+        return Err(BudgetError::NotASize);
+    };
+    match (number * base.powi(exponent as i32)) as u64 {
+        _ if number == 0.0 => Ok(None),
+        ..BYTES_MIN => Err(BudgetError::TooSmall),
+        bytes => Ok(Some(bytes)),
+    }
+}
+
+/// The budget in bytes, for a valid value of the flag.
+pub(super) fn bytes(flag: &str) -> usize {
+    let derive = |limit: u64| (limit / DEFAULT_DIVISOR).clamp(BYTES_MIN, DEFAULT_BYTES_MAX);
+    let default = || runtime::memory_limit().map_or(UNKNOWN_DEFAULT_BYTES, derive);
+    usize::try_from(parse(flag).ok().flatten().unwrap_or_else(default)).unwrap_or(usize::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_are_read_with_and_without_units() {
+        for (text, bytes) in [
+            ("", None),
+            ("0", None),
+            ("268435456", Some(256 << 20)),
+            ("256MB", Some(256_000_000)),
+            (" 256 mb ", Some(256_000_000)),
+            ("256Mi", Some(256 << 20)),
+            ("1.5GiB", Some(3 << 29)),
+            ("2G", Some(2_000_000_000)),
+            ("99999999999999999999999T", Some(u64::MAX)),
+        ] {
+            assert_eq!(parse(text), Ok(bytes), "{text}");
+        }
+        for text in ["256", "0.5", "15MB"] {
+            assert_eq!(parse(text), Err(BudgetError::TooSmall), "{text}");
+        }
+        for text in ["MB", "-1", "1,5GB", "25%", "1e9", "20000000i", "1.2.3G"] {
+            assert_eq!(parse(text), Err(BudgetError::NotASize), "{text}");
+        }
+    }
+}

@@ -1,0 +1,359 @@
+//! The memory budget: one limit on what the member holds for all of its clients.
+//!
+//! Each connection has an [`Account`]. It may hold up to half of what is free, its *share*, so the
+//! heaviest connection reaches its share first, and memory always remains for the others. Beyond
+//! its share a connection waits, except that it may always have one request and one response in
+//! progress while others have not used up a reserve for that.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::machine::runtime::sync::{Notify, Semaphore, SemaphorePermit};
+use crate::machine::runtime::{self, time};
+
+/// Bytes that a connection may always hold. Its small calls therefore never wait for memory.
+pub(crate) const SHARE_MIN: usize = 128 << 10;
+/// Upper limit of a share. More would not make a client faster, even at 10 Gbit/s and 200 ms.
+const SHARE_MAX: usize = 256 << 20;
+/// The reserves for requests and for responses are each this fraction of the budget.
+const RESERVE_DIVISOR: usize = 4;
+/// When the budget is exhausted, a connection that holds this fraction of it gets rejections.
+const REJECTION_DIVISOR: usize = 16;
+/// Size from which a buffer is charged by itself, which costs an allocation. The estimate for a
+/// stream covers smaller ones.
+const CHARGED_BYTES_MIN: usize = 1 << 10;
+/// Backoff between two checks whether other connections have released memory. Waking all that wait
+/// at each release would cost more than the requests that release it.
+const POLL_MIN: Duration = Duration::from_millis(2);
+const POLL_MAX: Duration = Duration::from_millis(100);
+
+/// What memory is held for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Use {
+    /// Open streams, with their headers and receive buffers.
+    Streams,
+    /// Request messages until their calls complete, and what is needed to serve them.
+    Requests,
+    /// Responses and watch events until they are sent.
+    Responses,
+}
+
+impl Use {
+    pub(crate) const ALL: [(Use, &'static str); 3] =
+        [(Use::Streams, "streams"), (Use::Requests, "requests"), (Use::Responses, "responses")];
+}
+
+#[derive(Debug, Default)]
+struct Totals([AtomicUsize; Use::ALL.len()]);
+
+impl Totals {
+    fn of(&self, what: Use) -> usize {
+        self.0[what as usize].load(Relaxed)
+    }
+
+    fn sum(&self) -> usize {
+        self.0.iter().map(|bytes| bytes.load(Relaxed)).sum()
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct MemoryBudget {
+    limit: usize,
+    used: Totals,
+    /// Number of connections that wait although they have nothing in progress.
+    starved: AtomicUsize,
+    pub(crate) waits: AtomicU64,
+    pub(crate) throttles: AtomicU64,
+    pub(crate) evictions: AtomicU64,
+}
+
+impl MemoryBudget {
+    pub(crate) fn new(limit: usize) -> Arc<MemoryBudget> {
+        Arc::new(MemoryBudget {
+            limit,
+            used: Totals::default(),
+            starved: AtomicUsize::new(0),
+            waits: AtomicU64::new(0),
+            throttles: AtomicU64::new(0),
+            evictions: AtomicU64::new(0),
+        })
+    }
+
+    pub(crate) fn limit(&self) -> usize {
+        self.limit
+    }
+
+    pub(crate) fn used(&self, what: Use) -> usize {
+        self.used.of(what)
+    }
+
+    /// Whether memory must be taken from clients that make no progress.
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.used.sum() >= self.limit || self.starved.load(Relaxed) > 0
+    }
+
+    fn share(&self) -> usize {
+        (self.limit.saturating_sub(self.used.sum()) / 2).clamp(SHARE_MIN, SHARE_MAX)
+    }
+
+    pub(crate) fn open_account(self: &Arc<MemoryBudget>) -> Arc<Account> {
+        Arc::new(Account {
+            budget: Arc::clone(self),
+            held: Totals::default(),
+            released: Notify::new(),
+            waiting: AtomicUsize::new(0),
+            request_queue: Semaphore::new(1),
+            response_queue: Semaphore::new(1),
+            uploads: AtomicUsize::new(0),
+            is_evicted: AtomicBool::new(false),
+        })
+    }
+}
+
+/// The memory that is held for one connection.
+#[derive(Debug)]
+pub(crate) struct Account {
+    budget: Arc<MemoryBudget>,
+    held: Totals,
+    released: Notify,
+    /// Number of tasks that wait for `released`.
+    waiting: AtomicUsize,
+    /// These queue the connection's requests and responses that need memory, oldest first.
+    request_queue: Semaphore,
+    response_queue: Semaphore,
+    /// Number of requests that have their memory, and wait for the client's data.
+    pub(crate) uploads: AtomicUsize,
+    /// Whether the connection was closed to free its memory.
+    pub(crate) is_evicted: AtomicBool,
+}
+
+impl Account {
+    pub(crate) fn budget(&self) -> &MemoryBudget {
+        &self.budget
+    }
+
+    pub(crate) fn held(&self) -> usize {
+        self.held.sum()
+    }
+
+    /// Whether the connection is within its share, with this many more bytes.
+    pub(crate) fn fits(&self, bytes: usize) -> bool {
+        let held = self.held().saturating_add(bytes);
+        held <= SHARE_MIN || held <= self.budget.share()
+    }
+
+    /// Whether the connection may start a call, whose response is small or waits for memory itself.
+    pub(crate) fn may_start_call(&self) -> bool {
+        self.held.of(Use::Responses) < SHARE_MIN || self.fits(0)
+    }
+
+    /// Whether the connection may take this many bytes without waiting.
+    fn may_take(&self, what: Use, bytes: usize) -> bool {
+        let has_reserve = || self.budget.used(what) < self.budget.limit / RESERVE_DIVISOR;
+        self.fits(bytes) || (self.held.of(what) < SHARE_MIN && has_reserve())
+    }
+
+    /// Whether backpressure has failed, so that more of this must be rejected.
+    pub(crate) fn must_reject(&self, what: Use) -> bool {
+        let (held, limit) = (self.held.of(what), self.budget.limit);
+        held > limit / REJECTION_DIVISOR && self.budget.used.sum() >= limit
+    }
+
+    /// Waits until the connection may start a call.
+    pub(crate) async fn wait_to_start_call(&self) {
+        self.wait_until(|| self.may_start_call(), || false).await;
+    }
+
+    /// Waits until the connection may read more of a response. Its other responses wait until the
+    /// permit is dropped, by when what was read must be charged.
+    pub(crate) async fn admit_response(&self) -> SemaphorePermit<'_> {
+        let permit = self.response_queue.acquire().await.expect("it is never closed");
+        self.wait_to_take(Use::Responses, SHARE_MIN).await;
+        permit
+    }
+
+    /// Whether [`admit_response`](Self::admit_response) would not wait for memory now.
+    pub(crate) fn may_read_response(&self) -> bool {
+        self.may_take(Use::Responses, SHARE_MIN)
+    }
+
+    /// Waits until the connection may take memory for a request, and charges it.
+    pub(crate) async fn reserve(self: Arc<Account>, bytes: usize) -> Charge {
+        let _permit = self.request_queue.acquire().await.expect("it is never closed");
+        self.wait_to_take(Use::Requests, bytes).await;
+        self.charge(Use::Requests, bytes)
+    }
+
+    async fn wait_to_take(&self, what: Use, bytes: usize) {
+        self.wait_until(|| self.may_take(what, bytes), || self.held.of(what) < SHARE_MIN).await;
+    }
+
+    async fn wait_until(&self, may_proceed: impl Fn() -> bool, is_starved: impl Fn() -> bool) {
+        if may_proceed() {
+            return;
+        }
+        self.budget.waits.fetch_add(1, Relaxed);
+        let _waiting = Counted::new(&self.waiting);
+        let mut backoff = POLL_MIN;
+        loop {
+            let mut released = pin!(self.released.notified());
+            released.as_mut().enable();
+            if may_proceed() {
+                return;
+            }
+            let _starved = is_starved().then(|| Counted::new(&self.budget.starved));
+            runtime::select! {
+                () = released => {}
+                () = time::sleep(backoff) => backoff = POLL_MAX.min(backoff * 2),
+            }
+        }
+    }
+
+    /// Charges memory without waiting.
+    pub(crate) fn charge(self: &Arc<Account>, what: Use, bytes: usize) -> Charge {
+        let mut charge = Charge { account: Arc::clone(self), what, bytes: 0 };
+        charge.resize(bytes);
+        charge
+    }
+
+    /// Charges a buffer until its last slice is dropped.
+    pub(crate) fn charge_buffer(self: &Arc<Account>, what: Use, buffer: Bytes) -> Bytes {
+        if buffer.len() < CHARGED_BYTES_MIN {
+            return buffer;
+        }
+        self.charge(what, buffer.len()).attach(buffer)
+    }
+}
+
+/// Increments a counter until it is dropped.
+struct Counted<'a>(&'a AtomicUsize);
+
+impl Counted<'_> {
+    fn new(counter: &AtomicUsize) -> Counted<'_> {
+        counter.fetch_add(1, Relaxed);
+        Counted(counter)
+    }
+}
+
+impl Drop for Counted<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Relaxed);
+    }
+}
+
+/// Bytes that count against an account until this is dropped.
+#[derive(Debug)]
+pub(crate) struct Charge {
+    account: Arc<Account>,
+    what: Use,
+    bytes: usize,
+}
+
+impl Charge {
+    pub(crate) fn account(&self) -> &Arc<Account> {
+        &self.account
+    }
+
+    pub(crate) fn resize(&mut self, bytes: usize) {
+        let before = std::mem::replace(&mut self.bytes, bytes);
+        if bytes == before {
+            return;
+        }
+        let Account { budget, held, released, waiting, .. } = &*self.account;
+        for totals in [held, &budget.used] {
+            totals.0[self.what as usize].fetch_add(bytes.wrapping_sub(before), Relaxed);
+        }
+        if bytes < before && waiting.load(Relaxed) > 0 {
+            released.notify_waiters();
+        }
+    }
+
+    /// Makes the charge last as long as any slice of the buffer.
+    pub(crate) fn attach(mut self, buffer: Bytes) -> Bytes {
+        self.resize(buffer.len());
+        Bytes::from_owner(ChargedBuffer { buffer, _charge: self })
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.resize(0);
+    }
+}
+
+struct ChargedBuffer {
+    buffer: Bytes,
+    _charge: Charge,
+}
+
+impl AsRef<[u8]> for ChargedBuffer {
+    fn as_ref(&self) -> &[u8] {
+        &self.buffer
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    /// Takes responses of a mebibyte for as long as that is allowed.
+    fn fill(account: &Arc<Account>) -> Vec<Charge> {
+        let take =
+            || account.may_take(Use::Responses, MIB).then(|| account.charge(Use::Responses, MIB));
+        std::iter::from_fn(take).collect()
+    }
+
+    #[test]
+    fn heaviest_connection_waits_first() {
+        let budget = MemoryBudget::new(300 * MIB);
+        let (heavy, light) = (budget.open_account(), budget.open_account());
+        let held = fill(&heavy);
+        assert_eq!(held.len(), 100, "a third, which is half of the rest");
+        let _some = light.charge(Use::Responses, 10 * MIB);
+        assert!(!heavy.may_start_call() && light.may_start_call());
+        assert!(light.may_take(Use::Responses, MIB) && !heavy.must_reject(Use::Responses));
+    }
+
+    #[test]
+    fn any_number_of_connections_stays_within_the_budget() {
+        let budget = MemoryBudget::new(256 * MIB);
+        let accounts: Vec<_> = (0..5_000).map(|_| budget.open_account()).collect();
+        let held: Vec<_> = accounts.iter().map(fill).collect();
+        assert!(budget.used(Use::Responses) <= budget.limit());
+        assert!(budget.open_account().may_start_call(), "small calls never wait");
+        drop(held);
+        assert_eq!(budget.used.sum(), 0);
+    }
+
+    #[test]
+    fn request_larger_than_the_share_proceeds_alone() {
+        let done = runtime::block_on(async {
+            let account = MemoryBudget::new(16 * MIB).open_account();
+            let first = Arc::clone(&account).reserve(12 * MIB).await;
+            let mut second = Box::pin(Arc::clone(&account).reserve(12 * MIB));
+            assert!(second.as_mut().now_or_never().is_none());
+            assert!(!account.budget().is_exhausted(), "it waits only for itself");
+            drop(first);
+            second.await.bytes
+        });
+        assert_eq!(done.unwrap(), 12 * MIB);
+    }
+
+    #[test]
+    fn slice_keeps_its_whole_buffer_charged() {
+        let account = MemoryBudget::new(16 * MIB).open_account();
+        let last = account.charge_buffer(Use::Responses, vec![0; MIB].into()).slice(MIB - 1..);
+        assert_eq!(account.held(), MIB);
+        drop(last);
+        assert_eq!(account.held(), 0);
+    }
+}

@@ -1,0 +1,71 @@
+//! Admission of large request messages: their memory is reserved before their data is read. Flow
+//! control holds back the clients of those that wait.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+
+use super::budget::{Account, Charge, Use};
+
+/// Size up to which a message needs no reservation. A throttled client may send as much anyway.
+const UNRESERVED_BYTES_MAX: usize = 16 << 10;
+
+/// The memory of the message that a stream is receiving.
+#[derive(Default)]
+pub(super) enum Upload {
+    #[default]
+    Unreserved,
+    Waiting(Pin<Box<dyn Future<Output = Charge>>>),
+    Reserved {
+        _reservation: Reservation,
+    },
+}
+
+impl std::fmt::Debug for Upload {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Upload::Unreserved => "Unreserved",
+            Upload::Waiting(_) => "Waiting",
+            Upload::Reserved { .. } => "Reserved",
+        })
+    }
+}
+
+/// A charge that counts in [`Account::uploads`].
+pub(super) struct Reservation(Charge);
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.0.account().uploads.fetch_sub(1, Relaxed);
+    }
+}
+
+impl Upload {
+    /// Resolves when the rest of a message of this length may be read.
+    pub(super) fn poll_reserve(
+        &mut self,
+        account: &Arc<Account>,
+        bytes: usize,
+        cx: &mut Context<'_>,
+    ) -> Poll<()> {
+        if matches!(self, Upload::Unreserved) && bytes > UNRESERVED_BYTES_MAX {
+            *self = Upload::Waiting(Box::pin(Arc::clone(account).reserve(bytes)));
+        }
+        if let Upload::Waiting(reserving) = self {
+            let charge = ready!(reserving.as_mut().poll(cx));
+            account.uploads.fetch_add(1, Relaxed);
+            *self = Upload::Reserved { _reservation: Reservation(charge) };
+        }
+        Poll::Ready(())
+    }
+
+    /// Charges a complete message in place of its reservation.
+    pub(super) fn finish(&mut self, account: &Arc<Account>, message: Bytes) -> Bytes {
+        let message = account.charge_buffer(Use::Requests, message);
+        *self = Upload::Unreserved;
+        message
+    }
+}

@@ -1,0 +1,250 @@
+//! `--memory-budget`: clients that ask for more than it get backpressure, and others are served.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use norn_tests::pb::watch_request::RequestUnion;
+use norn_tests::pb::*;
+use norn_tests::poll::until_async;
+use norn_tests::raw_grpc::{Connection, OpenCall};
+use norn_tests::req::*;
+use norn_tests::{Client, Server, ServerSetup, http};
+use prost::Message as _;
+
+const BUDGET_MB: u64 = 32;
+const TIMEOUT: Duration = Duration::from_secs(60);
+const RANGE: &str = "/etcdserverpb.KV/Range";
+
+fn start() -> (Server, Client) {
+    let setup = ServerSetup::single_member().flag("--unsafe-no-fsync");
+    let server = Server::start_with(setup.flag(format!("--memory-budget={BUDGET_MB}MB")));
+    let client = Client::with_timeout(&server.client_url(), TIMEOUT);
+    (server, client)
+}
+
+async fn fill(client: &Client, keys: usize, value_bytes: usize) {
+    for i in 0..keys {
+        client.put(put(&format!("k{i:04}"), &"v".repeat(value_bytes))).await.unwrap();
+    }
+}
+
+/// The sum of the samples whose line begins like this.
+fn metric(server: &Server, start: &str) -> f64 {
+    let page = http::get(&server.client_address(), "/metrics").text();
+    let samples = page.lines().filter(|line| line.starts_with(start));
+    samples.map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap()).sum()
+}
+
+fn actions(server: &Server, action: &str) -> f64 {
+    metric(server, &format!("norn_memory_budget_backpressure_total{{action=\"{action}\"}}"))
+}
+
+async fn wait_for_backpressure(server: &Server) {
+    until_async("backpressure", TIMEOUT, async || (actions(server, "wait") > 0.0).then_some(()))
+        .await;
+}
+
+async fn wait_until_all_is_released(server: &Server) {
+    let is_released =
+        async || (metric(server, "norn_memory_budget_used_bytes") == 0.0).then_some(());
+    until_async("no memory held for clients", TIMEOUT, is_released).await;
+}
+
+/// The peak resident memory from now on.
+struct Peak<'a> {
+    server: &'a Server,
+    before_kib: u64,
+}
+
+impl Peak<'_> {
+    fn reset(server: &Server) -> Peak<'_> {
+        std::fs::write(format!("/proc/{}/clear_refs", server.pid()), "5").unwrap();
+        Peak { server, before_kib: server.rss_kib() }
+    }
+
+    /// `stored_mb` is what the store's own caches and the Raft log may keep of the data.
+    #[track_caller]
+    fn assert_within_budget(&self, stored_mb: u64) {
+        let status =
+            std::fs::read_to_string(format!("/proc/{}/status", self.server.pid())).unwrap();
+        let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
+        let peak_kib: u64 = peak.trim_end_matches("kB").trim().parse().unwrap();
+        let grown_mb = peak_kib.saturating_sub(self.before_kib) / 1_000;
+        // The allocator keeps freed memory for a while, which matters with so small a budget.
+        assert!(
+            grown_mb <= 3 * BUDGET_MB + stored_mb,
+            "resident memory has grown by {grown_mb} MB"
+        );
+    }
+}
+
+async fn send_call(connection: &Connection, path: &str, request: &impl prost::Message) -> OpenCall {
+    let mut call = connection.open_call(path, &[]).await;
+    call.send(request, true);
+    call
+}
+
+async fn open_watch(server: &Server, start_revision: i64) -> (Connection, OpenCall) {
+    let connection = Connection::open(&server.client_address()).await.unwrap();
+    let mut call = connection.open_call("/etcdserverpb.Watch/Watch", &[]).await;
+    let create = WatchCreateRequest { prev_kv: true, start_revision, ..watch_prefix("k") };
+    call.send(&WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }, false);
+    assert!(WatchResponse::decode(call.next().await.unwrap()).unwrap().created);
+    (connection, call)
+}
+
+async fn read_events(call: &mut OpenCall, count: usize) -> Vec<norn_proto::mvccpb::Event> {
+    let mut events = Vec::new();
+    while events.len() < count {
+        events.extend(WatchResponse::decode(call.next().await.unwrap()).unwrap().events);
+    }
+    events
+}
+
+#[tokio::test]
+async fn many_large_responses_at_once_all_arrive() {
+    let (server, client) = start();
+    fill(&client, 1, 700_000).await;
+    let peak = Peak::reset(&server);
+    let read = async || client.range(get("k0000")).await.unwrap().kvs[0].value.len();
+    assert_eq!(join_all((0..600).map(|_| read())).await, [700_000; 600]);
+    peak.assert_within_budget(0);
+    wait_until_all_is_released(&server).await;
+}
+
+#[tokio::test]
+async fn unread_responses_hold_back_only_their_connection() {
+    let (server, client) = start();
+    fill(&client, 1, 700_000).await;
+    let peak = Peak::reset(&server);
+    let connection = Connection::open(&server.client_address()).await.unwrap();
+    let request = get("k0000");
+    let calls = join_all((0..1_000).map(|_| send_call(&connection, RANGE, &request))).await;
+    wait_for_backpressure(&server).await;
+    client.put(put("other", "")).await.unwrap();
+    assert_eq!(client.range(get("k0000")).await.unwrap().kvs.len(), 1);
+    peak.assert_within_budget(0);
+    drop((calls, connection));
+    wait_until_all_is_released(&server).await;
+}
+
+#[tokio::test]
+async fn many_lists_of_one_client_do_not_get_another_rejected() {
+    let (server, client) = start();
+    fill(&client, 80, 64 << 10).await;
+    let peak = Peak::reset(&server);
+    let connection = Connection::open(&server.client_address()).await.unwrap();
+    let request = prefix("k");
+    let _calls = join_all((0..700).map(|_| send_call(&connection, RANGE, &request))).await;
+    wait_for_backpressure(&server).await;
+    assert_eq!(client.range(prefix("k")).await.unwrap().kvs.len(), 80);
+    peak.assert_within_budget(0);
+}
+
+#[tokio::test]
+async fn concurrent_large_requests_are_throttled_and_all_succeed() {
+    let (server, client) = start();
+    let peak = Peak::reset(&server);
+    // The comparison fails, and without writes nothing stays in the log.
+    let with = compare::TargetUnion::Value(bytes("v".repeat(1_000_000)));
+    let request = txn(vec![compare("k", compare::CompareResult::Equal, with)], vec![], vec![]);
+    let send = async || client.txn(request.clone()).await.unwrap().succeeded;
+    assert_eq!(join_all((0..400).map(|_| send())).await, [false; 400]);
+    assert!(actions(&server, "throttle") > 0.0);
+    peak.assert_within_budget(0);
+    wait_until_all_is_released(&server).await;
+}
+
+#[tokio::test]
+async fn writing_transaction_with_many_large_ranges_is_streamed() {
+    let (server, client) = start();
+    fill(&client, 40, 100_000).await;
+    let peak = Peak::reset(&server);
+    let ranges = vec![op_get(prefix("k")); 60];
+    let ops = [vec![op_put(put("k-first", ""))], ranges, vec![op_put(put("k-last", ""))]].concat();
+    let connection = Connection::open(&server.client_address()).await.unwrap();
+    let mut call = send_call(&connection, "/etcdserverpb.KV/Txn", &txn(vec![], ops, vec![])).await;
+    let response = TxnResponse::decode(call.next().await.unwrap()).unwrap();
+    for op in &response.responses[1..=60] {
+        let Some(response_op::Response::ResponseRange(range)) = &op.response else {
+            panic!("no range")
+        };
+        assert_eq!(
+            (range.count, range.kvs.len(), &range.kvs[0].key[..]),
+            (41, 41, &b"k-first"[..])
+        );
+    }
+    peak.assert_within_budget(0);
+}
+
+#[tokio::test]
+async fn large_delete_under_stalled_watchers_is_streamed() {
+    const KEYS: usize = 200;
+    let (server, client) = start();
+    fill(&client, KEYS, 100_000).await;
+    let mut watches = join_all((0..30).map(|_| open_watch(&server, 0))).await;
+    let peak = Peak::reset(&server);
+    let connection = Connection::open(&server.client_address()).await.unwrap();
+    let request = DeleteRangeRequest { prev_kv: true, ..del_prefix("k") };
+    let mut call = send_call(&connection, "/etcdserverpb.KV/DeleteRange", &request).await;
+    assert_eq!(
+        DeleteRangeResponse::decode(call.next().await.unwrap()).unwrap().prev_kvs.len(),
+        KEYS
+    );
+    let events = read_events(&mut watches[7].1, KEYS).await;
+    assert!(events.iter().all(|event| event.prev_kv.as_ref().unwrap().value.len() == 100_000));
+    peak.assert_within_budget(0);
+}
+
+#[tokio::test]
+async fn stalled_watchers_hold_little_and_lose_nothing() {
+    const PUTS: usize = 1_000;
+    let (server, client) = start();
+    let mut live = join_all((0..200).map(|_| open_watch(&server, 0))).await;
+    let peak = Peak::reset(&server);
+    for i in 0..PUTS {
+        client.put(put(&format!("k{}", i % 50), &"v".repeat(20_000))).await.unwrap();
+    }
+    let mut past = join_all((2..22).map(|revision| open_watch(&server, revision))).await;
+    for (_, call) in [&mut live[0], &mut past[0]] {
+        let events = read_events(call, PUTS).await;
+        let revisions = events.iter().map(|event| event.kv.as_ref().unwrap().mod_revision);
+        assert!(revisions.eq(2..PUTS as i64 + 2));
+    }
+    peak.assert_within_budget(40);
+    drop((live, past));
+    wait_until_all_is_released(&server).await;
+}
+
+#[tokio::test]
+async fn stalled_connections_are_closed_when_others_wait_for_their_memory() {
+    let (mut server, client) = start();
+    fill(&client, 1, 1_400_000).await;
+    let mut stalled = Vec::new();
+    for _ in 0..22 {
+        let connection = Connection::open(&server.client_address()).await.unwrap();
+        stalled.push((send_call(&connection, RANGE, &get("k0000")).await, connection));
+    }
+    let is_full = async || (metric(&server, "norn_memory_budget_used_bytes") > 30e6).then_some(());
+    until_async("a full budget", TIMEOUT, is_full).await;
+    for _ in 0..4 {
+        let connection = Connection::open(&server.client_address()).await.unwrap();
+        stalled.push((send_call(&connection, RANGE, &get("k0000")).await, connection));
+    }
+    wait_for_backpressure(&server).await;
+    client.put(put("small", "calls never wait")).await.unwrap();
+    assert_eq!(actions(&server, "close"), 0.0);
+    assert_eq!(client.range(get("k0000")).await.unwrap().kvs.len(), 1);
+    server.wait_log("closed a stalled connection because --memory-budget is exhausted");
+}
+
+#[test]
+fn invalid_budget_is_refused() {
+    for (value, remedy) in [("256", "at least 16MB"), ("lots", "a size such as 512MB")] {
+        let server =
+            Server::prepare(ServerSetup::single_member().flag(format!("--memory-budget={value}")));
+        let output = server.command().output().unwrap();
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && error.contains(remedy), "{error}");
+    }
+}
