@@ -66,6 +66,7 @@ mod old_directories;
 mod operator_errors;
 mod pages;
 mod panics;
+mod peer_tls_files;
 mod peers;
 mod playground;
 mod programs;

@@ -8,6 +8,7 @@ mod acceptor;
 mod allowed_names;
 mod auto_tls;
 mod connector;
+mod loader;
 mod member_address;
 mod monitor;
 mod options;

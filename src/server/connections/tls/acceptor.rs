@@ -5,14 +5,16 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use norn_trust::{CertPolicy, CertVerifier, Certificate, ReloadingKeyPair, ReloadingTrustStore};
+use norn_trust::{CertVerifier, Certificate, ReloadingKeyPair, ReloadingTrustStore, TrustStore};
 use rustls::AlertDescription;
 use rustls::crypto::CryptoProvider;
 use rustls::server::{Acceptor as Hello, NoServerSessionStorage};
+use rustls::sign::SingleCertAndKey;
 use rustls::{ServerConfig, SupportedProtocolVersion};
 use tokio_rustls::{LazyConfigAcceptor, TlsStream};
 
 use super::allowed_names::PeerCertPolicy;
+use super::loader::FileLoader;
 use super::{CertNames, MaybeTlsStream, Options, TlsPeerIdentity, member_address};
 use crate::connections::traffic::ListenerKind;
 use crate::log::throttle::LogThrottle;
@@ -46,7 +48,16 @@ struct HandshakeConfig {
     versions: Vec<&'static SupportedProtocolVersion>,
     protocols: Vec<Vec<u8>>,
     /// CAs and policy for client certificates. `None` if clients need no certificate.
-    client_auth: Option<(ReloadingTrustStore, Arc<dyn CertPolicy>)>,
+    client_auth: Option<(ReloadingTrustStore, PeerCertPolicy)>,
+    /// Reads the files if handshakes run on the node thread.
+    loader: Option<FileLoader<FileContents>>,
+}
+
+/// What one handshake needs from files.
+#[derive(Clone, Debug)]
+struct FileContents {
+    certificate: Arc<SingleCertAndKey>,
+    client_auth: Option<(Arc<TrustStore>, Arc<PeerCertPolicy>)>,
 }
 
 /// A failed handshake, for the log.
@@ -112,7 +123,7 @@ impl Acceptor {
             false => None,
             true => {
                 let trust_store = ReloadingTrustStore::open(&options.trusted_ca_file)?;
-                Some((trust_store, Arc::new(PeerCertPolicy::for_incoming(options)) as _))
+                Some((trust_store, PeerCertPolicy::for_incoming(options)))
             }
         };
         let protocols: &[&[u8]] = match serves {
@@ -121,13 +132,17 @@ impl Acceptor {
             ListenerKind::HttpOnly | ListenerKind::Metrics | ListenerKind::Peers => &[b"http/1.1"],
         };
         let is_client = !matches!(serves, ListenerKind::Peers | ListenerKind::Metrics);
-        let handshakes = HandshakeConfig {
+        let mut handshakes = HandshakeConfig {
             key_pair: own,
             provider: options.provider(),
             versions: options.protocol_versions(),
             protocols: protocols.iter().map(|protocol| protocol.to_vec()).collect(),
             client_auth,
+            loader: None,
         };
+        if matches!(serves, ListenerKind::Peers) {
+            handshakes.loader = Some(FileLoader::new(Some(handshakes.read_files()?)));
+        }
         Ok(Acceptor {
             handshakes: Arc::new(handshakes),
             is_for_members: matches!(serves, ListenerKind::Peers),
@@ -262,11 +277,17 @@ impl HandshakeConfig {
         let hello = hello
             .map_err(|error| HandshakeFailure::from_io("", &error, &CertVerifier::default()))?;
         let name = hello.client_hello().server_name().unwrap_or_default().to_owned();
-        let verifier = self.client_auth.as_ref().map(|(trust_store, policy)| {
-            Arc::new(CertVerifier::new(Some(trust_store.current()), Some(Arc::clone(policy))))
+        let config = Arc::clone(&self);
+        let files = match &self.loader {
+            Some(loader) => loader.load(move || config.read_files()).await,
+            None => self.read_files(),
+        };
+        let files = files.map_err(|error| HandshakeFailure::new(&name, error))?;
+        let verifier = files.client_auth.map(|(trust_store, policy)| {
+            Arc::new(CertVerifier::new(Some(trust_store), Some(policy)))
         });
-        let config =
-            self.config(verifier.clone()).map_err(|error| HandshakeFailure::new(&name, error))?;
+        let config = self.config(files.certificate, verifier.clone());
+        let config = config.map_err(|error| HandshakeFailure::new(&name, error))?;
         match hello.into_stream(config.into()).await {
             Ok(stream) => Ok((stream.into(), name)),
             Err(error) => {
@@ -275,9 +296,19 @@ impl HandshakeConfig {
         }
     }
 
-    /// Makes the settings for one handshake, with the current certificate.
-    fn config(&self, verifier: Option<Arc<CertVerifier>>) -> Result<ServerConfig, String> {
-        let certificate = self.key_pair.read()?;
+    fn read_files(&self) -> Result<FileContents, String> {
+        let client_auth = self.client_auth.as_ref();
+        let client_auth = client_auth
+            .map(|(store, policy)| (store.current(), Arc::new(policy.with_current_crl())));
+        Ok(FileContents { certificate: self.key_pair.read()?, client_auth })
+    }
+
+    /// Makes the settings for one handshake.
+    fn config(
+        &self,
+        certificate: Arc<SingleCertAndKey>,
+        verifier: Option<Arc<CertVerifier>>,
+    ) -> Result<ServerConfig, String> {
         let builder = ServerConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_protocol_versions(&self.versions)
             .map_err(|error| format!("tls: {error}"))?;

@@ -1,16 +1,20 @@
 //! Certificate checks beyond the chain of trust: allowed names and revoked serial numbers.
 
+use std::sync::Arc;
+
 use norn_trust::{CertPolicy, Certificate, RevocationList};
 
 use super::Options;
 
 /// The values of `--…-allowed-cn`, `--…-allowed-hostname` and `--…-crl-file`.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct PeerCertPolicy {
     common_names: Vec<String>,
     hostnames: Vec<String>,
     /// Path of the CRL. It applies to incoming connections, not to members that we dial.
     crl_file: String,
+    /// Its contents, if they were read in advance.
+    crl: Option<Result<Arc<RevocationList>, String>>,
 }
 
 impl PeerCertPolicy {
@@ -26,7 +30,18 @@ impl PeerCertPolicy {
             common_names: options.allowed_cns.clone(),
             hostnames: options.allowed_hostnames.clone(),
             crl_file: String::new(),
+            crl: None,
         }
+    }
+
+    /// Returns a copy that has read the CRL, and so reads no file when it checks a certificate.
+    pub(super) fn with_current_crl(&self) -> PeerCertPolicy {
+        let crl = (!self.crl_file.is_empty()).then(|| self.read_crl());
+        PeerCertPolicy { crl, ..self.clone() }
+    }
+
+    fn read_crl(&self) -> Result<Arc<RevocationList>, String> {
+        RevocationList::read(&self.crl_file).map(Arc::new)
     }
 
     /// Whether the certificate has one of the allowed names.
@@ -52,7 +67,7 @@ impl CertPolicy for PeerCertPolicy {
         }
         // The list is read again each time, so a revoked certificate is refused from the next
         // connection on.
-        let revoked = RevocationList::read(&self.crl_file)?;
+        let revoked = self.crl.clone().unwrap_or_else(|| self.read_crl())?;
         match presented.iter().find(|certificate| revoked.contains(certificate)) {
             None => Ok(()),
             Some(certificate) => {

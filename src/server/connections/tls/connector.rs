@@ -1,27 +1,60 @@
 //! Client-side TLS handshakes with members that we dial.
 
-use std::cell::OnceCell;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use norn_trust::{CertVerifier, ReloadingKeyPair, ReloadingTrustStore, TrustStore};
 use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
+use rustls::sign::SingleCertAndKey;
 use tokio_rustls::TlsConnector;
 
 use super::allowed_names::PeerCertPolicy;
+use super::loader::FileLoader;
 use super::{MaybeTlsStream, Options};
 use crate::machine::runtime::net::Stream;
 
 #[derive(Debug)]
 pub struct PeerTlsConnector {
+    files: Arc<Files>,
+    loader: FileLoader<FileContents>,
+}
+
+/// What one handshake needs from files.
+#[derive(Clone, Debug)]
+struct FileContents {
+    certificate: Option<Arc<SingleCertAndKey>>,
+    authorities: Option<Arc<TrustStore>>,
+}
+
+#[derive(Debug)]
+struct Files {
     options: Options,
     /// Our client certificate, if any.
     key_pair: Option<ReloadingKeyPair>,
     /// The CAs for the peer's certificate. The inner `None` skips verification, as for self-signed
     /// certificates. They are loaded lazily, because reading the system's takes a while.
-    trust_store: OnceCell<Option<ReloadingTrustStore>>,
+    trust_store: OnceLock<Option<ReloadingTrustStore>>,
+}
+
+impl Files {
+    fn read(&self) -> Result<FileContents, String> {
+        let authorities = self.trust_store()?;
+        let certificate = self.key_pair.as_ref().map(ReloadingKeyPair::read).transpose()?;
+        Ok(FileContents { certificate, authorities })
+    }
+
+    fn trust_store(&self) -> Result<Option<Arc<TrustStore>>, String> {
+        if self.trust_store.get().is_none() {
+            let options = &self.options;
+            let verifies = !options.is_auto && !options.trusts_everybody;
+            let opened = verifies.then(|| ReloadingTrustStore::open(&options.trusted_ca_file));
+            let opened = opened.transpose()?;
+            self.trust_store.get_or_init(|| opened);
+        }
+        Ok(self.trust_store.get().and_then(Option::as_ref).map(ReloadingTrustStore::current))
+    }
 }
 
 impl PeerTlsConnector {
@@ -35,23 +68,13 @@ impl PeerTlsConnector {
             options.check_pairs()?;
             key_pair.as_ref().map(ReloadingKeyPair::read).transpose()?;
         }
-        let dialling =
-            PeerTlsConnector { options: options.clone(), key_pair, trust_store: OnceCell::new() };
+        let files = Files { options: options.clone(), key_pair, trust_store: OnceLock::new() };
+        let mut initial = None;
         if options.has_certificate() || !options.trusted_ca_file.is_empty() {
-            dialling.trust_store()?;
+            files.trust_store()?;
+            initial = files.read().ok();
         }
-        Ok(dialling)
-    }
-
-    fn trust_store(&self) -> Result<Option<Arc<TrustStore>>, String> {
-        if self.trust_store.get().is_none() {
-            let options = &self.options;
-            let verifies = !options.is_auto && !options.trusts_everybody;
-            let opened = verifies.then(|| ReloadingTrustStore::open(&options.trusted_ca_file));
-            let opened = opened.transpose()?;
-            self.trust_store.get_or_init(|| opened);
-        }
-        Ok(self.trust_store.get().and_then(Option::as_ref).map(ReloadingTrustStore::current))
+        Ok(PeerTlsConnector { files: Arc::new(files), loader: FileLoader::new(initial) })
     }
 
     /// Runs the handshake with the member at `host`.
@@ -60,28 +83,35 @@ impl PeerTlsConnector {
     /// One side does not trust the other, or our files cannot be used now.
     pub async fn connect(&self, host: &str, stream: Stream) -> io::Result<MaybeTlsStream> {
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        let authorities = self.trust_store().map_err(io::Error::other)?;
-        let rules = PeerCertPolicy::for_outgoing(&self.options);
+        let files = Arc::clone(&self.files);
+        let FileContents { certificate, authorities } =
+            self.loader.load(move || files.read()).await.map_err(io::Error::other)?;
+        let rules = PeerCertPolicy::for_outgoing(&self.files.options);
         let verifier = Arc::new(CertVerifier::new(authorities, Some(Arc::new(rules))));
-        let config = self.config(Arc::clone(&verifier)).map_err(io::Error::other)?;
+        let config = self.config(certificate, Arc::clone(&verifier)).map_err(io::Error::other)?;
         let connected = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
         let stream = connected
             .map_err(|error| io::Error::new(error.kind(), verifier.describe_error(&error)))?;
         Ok(MaybeTlsStream::tls(stream))
     }
 
-    /// Makes the settings for one handshake, with the current certificate.
-    fn config(&self, verifier: Arc<CertVerifier>) -> Result<ClientConfig, String> {
-        let builder = ClientConfig::builder_with_provider(self.options.provider())
-            .with_protocol_versions(&self.options.protocol_versions())
+    /// Makes the settings for one handshake.
+    fn config(
+        &self,
+        certificate: Option<Arc<SingleCertAndKey>>,
+        verifier: Arc<CertVerifier>,
+    ) -> Result<ClientConfig, String> {
+        let options = &self.files.options;
+        let builder = ClientConfig::builder_with_provider(options.provider())
+            .with_protocol_versions(&options.protocol_versions())
             .map_err(|error| format!("tls: {error}"))?
             .dangerous()
             .with_custom_certificate_verifier(verifier);
-        let mut config = match &self.key_pair {
+        let mut config = match certificate {
             None => builder.with_no_client_auth(),
-            Some(key_pair) => builder.with_client_cert_resolver(key_pair.read()?),
+            Some(certificate) => builder.with_client_cert_resolver(certificate),
         };
-        if self.options.speaks_http2 {
+        if options.speaks_http2 {
             config.alpn_protocols = vec![b"h2".to_vec()];
         }
         config.resumption = Resumption::disabled();
