@@ -89,8 +89,10 @@ impl BackgroundTasks {
         if log.work.install.is_some() {
             return;
         }
-        // A rewrite of the WAL needs the entries after its checkpoint.
-        if !log.work.rewrites_wal {
+        // A rewrite of the WAL needs the entries after its checkpoint. Until that is taken, which
+        // may take long, trimming goes on.
+        let has_checkpoint = self.checkpoints.is_writing || self.checkpoints.to_record.is_some();
+        if !(log.work.rewrites_wal && has_checkpoint) {
             self.log_memory.trim(turn, log, state, contact);
         }
         if !log.work.can_run_background_tasks(turn) {
