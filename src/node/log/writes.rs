@@ -376,6 +376,11 @@ impl Log {
         let entries: Vec<WalEntry> = entries.iter().map(wal_entry).collect();
         let saved = self.work.saved;
         let state = WalHardState { commit: saved.commit.max(checkpoint.index), ..saved };
+        // A power loss may leave the old tail beside the new segment. A scrub would take a torn
+        // record at its end for corruption.
+        if self.wal.mark() != self.work.identity.synced {
+            self.wal.append(&Save { entries: &[], state: None, snapshot: None, sync: true }, ops);
+        }
         self.wal.rewrite(checkpoint, &entries, state, ops);
         self.work.rewrites_wal = false;
         let fields = vec![
