@@ -30,6 +30,8 @@ use crate::background::index_images::IndexImages;
 use crate::boot_error::BootError;
 use crate::calls::Calls;
 use crate::config::Config;
+use crate::degradation::DegradationDetector;
+use crate::failover::Failover;
 use crate::input::NodeEvent;
 use crate::leases::calls::Leases;
 use crate::liveness::PeerLiveness;
@@ -346,6 +348,8 @@ impl<R: Reader> Node<R> {
         let mut node = Node {
             log: Log { raft, wal, work },
             stall: StallDetector::default(),
+            degradation: DegradationDetector::default(),
+            failover: Failover::default(),
             liveness: PeerLiveness::new(now, config.tick_ms),
             calls: Calls::default(),
             leases: Leases::new(now),

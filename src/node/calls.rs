@@ -5,7 +5,6 @@ mod early;
 mod forwarded;
 mod hashes;
 pub(crate) mod keys;
-mod orphaned;
 mod proposals;
 pub(crate) mod quota;
 pub(crate) mod state_hash;
@@ -18,7 +17,7 @@ use crate::ids::CallId;
 pub(crate) use early::EarlyCalls;
 pub(crate) use forwarded::ForwardedProposals;
 pub(crate) use hashes::HashQueue;
-pub(crate) use proposals::{PROPOSAL_BYTES, Proposal, Proposals};
+pub(crate) use proposals::{PROPOSAL_BYTES, Proposal, Proposals, bind_to_term};
 pub(crate) use transfers::LeaderTransfers;
 
 /// A call that ended since the last turn, and whether its caller still waits for a response.

@@ -40,6 +40,11 @@ pub(crate) enum ReadKind {
         id: LeaseId,
         keys: bool,
     },
+    /// Becomes [`ReadKind::LeaseTimeToLive`] once everything committed is applied.
+    LeaseTimeToLiveApplied {
+        id: LeaseId,
+        keys: bool,
+    },
     Downgrade(Downgrade),
     /// Password hash of this user, and the revision of the user store.
     Password(String),
@@ -64,6 +69,7 @@ norn_words::variants! { ReadKind:
     6 Downgrade (0 value);
     7 Password (0 value);
     8 Barrier;
+    9 LeaseTimeToLiveApplied { id, keys };
 }
 norn_words::variants! { Downgrade:
     0 Validate (0 value);

@@ -46,6 +46,8 @@ impl<R: Reader> Node<R> {
             state,
             liveness: contact,
             stall,
+            degradation,
+            failover,
             calls,
             leases,
             reads,
@@ -96,6 +98,9 @@ impl<R: Reader> Node<R> {
         image.push(received);
         image.push(vouchers);
         image.push(stall);
+        image.push(degradation);
+        image.push(failover);
+        image.push(&contact.confirmation);
         backend.image(&mut image);
         image.push_deferred(store.clone());
         image.push(lessor);
@@ -154,6 +159,9 @@ impl<R: Reader> Node<R> {
         let received = Codec::take(from)?;
         let vouchers = Codec::take(from)?;
         let stall = Codec::take(from)?;
+        let degradation = Codec::take(from)?;
+        let failover = Codec::take(from)?;
+        let confirmation = Codec::take(from)?;
         let backend = Backend::resume(reader, from)?;
         let store = Codec::take(from)?;
         let lessor = Codec::take(from)?;
@@ -217,12 +225,15 @@ impl<R: Reader> Node<R> {
                 last_tick,
                 ticks_advanced,
                 stall_barrier: doubt,
+                confirmation,
                 last_leader,
                 leader_elected_at,
                 peers,
                 bootstrap_confirmations: vouchers,
             },
             stall,
+            degradation,
+            failover,
             calls: Calls { proposals, forwarded, early, transfers, ..Calls::default() },
             leases: Leases { next_scan, waits },
             reads,

@@ -178,6 +178,11 @@ impl<R: Reader> Node<R> {
         self.log.work.durable_commit()
     }
 
+    /// Numbers of leader changes since startup, by the reason that this member saw.
+    pub fn leader_changes_by_reason(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        self.failover.counts()
+    }
+
     /// Milliseconds for which the disk has stalled a WAL write or committed entries.
     pub fn disk_stall_ms(&self) -> u64 {
         u64::from(self.stall.ticks()) * self.turn.config.tick_ms

@@ -17,10 +17,12 @@ use crate::Time;
 pub(crate) const TTL_MAX: i64 = 9_000_000_000;
 /// Maximum number of leases revoked per scan, as in etcd. It bounds bursts of revocations.
 pub(crate) const EXPIRED_MAX: usize = 500;
+/// Maximum number of expired leases that one scan adds to the backlog. It takes a few milliseconds.
+const BACKLOG_STEP_MAX: usize = 20_000;
 /// Number of leases from which a new leader spreads out simultaneous expiries.
 const SPREAD_THRESHOLD: usize = 1000;
-/// Expiries per second after a change of leader: three quarters of what the scans can revoke in a
-/// second.
+/// Expiries per second after a change of leader, as in etcd. Here it applies to each TTL by itself,
+/// so that many leases of one TTL do not prolong those of another.
 const SPREAD_PER_SECOND: usize = 750;
 /// Interval between checkpoints of a lease. Leases that are not longer than this have none.
 pub(crate) const CHECKPOINT_INTERVAL_MS: u64 = 300_000;
@@ -76,6 +78,9 @@ pub struct Lessor {
     /// Leases by expiry, while this member leads. A lease whose revocation was proposed is due
     /// again later.
     due: BTreeSet<(Time, i64)>,
+    /// Expired leases that wait for their revocation to be proposed, by TTL and expiry. They are
+    /// not in `due`.
+    backlog: BTreeSet<(i64, Time, i64)>,
     /// Leases by the time of their next checkpoint. Each is listed at most once, however often it
     /// is renewed.
     checkpoints_due: BTreeSet<(Time, i64)>,
@@ -101,6 +106,7 @@ impl Lessor {
             keys: BTreeMap::new(),
             is_primary: false,
             due: BTreeSet::new(),
+            backlog: BTreeSet::new(),
             checkpoints_due: BTreeSet::new(),
         }
     }
@@ -156,6 +162,9 @@ impl Lessor {
         if let Some(mut lease) = self.leases.remove(&id) {
             for key in &lease.keys {
                 self.keys.remove(key);
+            }
+            if let Some(expires) = lease.expires {
+                self.backlog.remove(&(lease.ttl, expires, id));
             }
             schedule(&mut self.due, &mut lease.due, id, None);
             schedule(&mut self.checkpoints_due, &mut lease.checkpoint_due, id, None);
@@ -213,13 +222,13 @@ impl Lessor {
             self.leases.iter().map(|(id, lease)| (lease.remaining_ms(), *id)).collect();
         order.sort_unstable();
         let spread = order.len() >= SPREAD_THRESHOLD;
-        let (mut second, mut in_second) = (0, 0);
+        let (mut unspread, mut second, mut in_second) = (0, 0, 0);
         for (left_ms, id) in order {
             let mut left_ms = left_ms;
             if spread {
                 let wanted = left_ms / 1000;
-                if wanted > second {
-                    (second, in_second) = (wanted, 0);
+                if wanted > unspread {
+                    (unspread, second, in_second) = (wanted, wanted, 0);
                 }
                 if in_second == SPREAD_PER_SECOND {
                     (second, in_second) = (second + 1, 0);
@@ -241,6 +250,7 @@ impl Lessor {
 
     fn stop_timers(&mut self) {
         self.due.clear();
+        self.backlog.clear();
         self.checkpoints_due.clear();
         for lease in self.leases.values_mut() {
             (lease.expires, lease.due, lease.checkpoint_due) = (None, None, None);
@@ -285,7 +295,13 @@ impl Lessor {
 
     /// When the next lease expires.
     pub fn next_due(&self) -> Option<Time> {
-        self.due.first().map(|(time, _)| *time)
+        let waiting = self.backlog.iter().map(|(_, time, _)| *time);
+        waiting.chain(self.due.first().map(|(time, _)| *time)).min()
+    }
+
+    /// Whether the last scan left expired leases for the next.
+    pub(crate) fn has_backlog(&self) -> bool {
+        !self.backlog.is_empty()
     }
 
     /// Whether a lease has expired. Only the leader knows.
@@ -303,13 +319,38 @@ impl Lessor {
             self.due.len()
         );
         let due = self.due.iter().take_while(|(time, _)| *time <= now);
-        let expired: Vec<i64> = due.take(EXPIRED_MAX).map(|(_, id)| *id).collect();
+        let due: Vec<i64> = due.take(BACKLOG_STEP_MAX).map(|(_, id)| *id).collect();
+        for id in due {
+            let Some(lease) = self.leases.get_mut(&id) else { continue };
+            schedule(&mut self.due, &mut lease.due, id, None);
+            self.backlog.insert((lease.ttl, lease.expires.unwrap_or(now), id));
+        }
+        let expired = self.take_from_backlog();
         for id in &expired {
             if let Some(lease) = self.leases.get_mut(id) {
                 schedule(&mut self.due, &mut lease.due, *id, Some(now + retry_ms));
             }
         }
         expired
+    }
+
+    /// Takes up to `EXPIRED_MAX` leases, so that a mass expiry does not delay other leases: round
+    /// robin from all TTLs, and from each alternately the one that expired first and last.
+    fn take_from_backlog(&mut self) -> Vec<i64> {
+        let first_of = |ttl: i64| (ttl, Time::default(), i64::MIN);
+        let (mut taken, mut from_ttl, mut takes_oldest) = (Vec::new(), i64::MIN, true);
+        while taken.len() < EXPIRED_MAX && !self.backlog.is_empty() {
+            let Some(&oldest) = self.backlog.range(first_of(from_ttl)..).next() else {
+                (from_ttl, takes_oldest) = (i64::MIN, !takes_oldest);
+                continue;
+            };
+            from_ttl = oldest.0.saturating_add(1);
+            let newest = self.backlog.range(oldest..first_of(from_ttl).max(oldest)).next_back();
+            let chosen = newest.copied().filter(|_| !takes_oldest).unwrap_or(oldest);
+            self.backlog.remove(&chosen);
+            taken.push(chosen.2);
+        }
+        taken
     }
 
     /// Leases whose checkpoint is due, with the seconds that they have left, at most
@@ -366,7 +407,7 @@ impl Lessor {
 }
 
 norn_words::fields! { Lease { ttl, remaining_ttl, expires, due, checkpoint_due, keys } }
-norn_words::fields! { Lessor { ttl_min, leases, keys, is_primary, due, checkpoints_due } }
+norn_words::fields! { Lessor { ttl_min, leases, keys, is_primary, due, backlog, checkpoints_due } }
 
 #[cfg(test)]
 mod tests {
@@ -444,6 +485,39 @@ mod tests {
         lessor.promote(now, 0);
         let due = |ms| lessor.due.iter().filter(|(t, _)| t.ms <= ms).count();
         assert_eq!((due(9_999), due(10_000), due(11_000), due(12_000)), (0, 750, 1500, 2000));
+    }
+
+    #[test]
+    fn mass_expiry_does_not_delay_other_leases() {
+        let mut lessor = Lessor::new(2);
+        let now = Time::from_ms(0);
+        lessor.promote(now, 0);
+        for id in 1..=10_000 {
+            lessor.grant(id, 10, now + id.cast_unsigned() / 10);
+        }
+        // One with another TTL expires amid them, and one with the same TTL after them.
+        lessor.grant(-1, 2, now + 8_500);
+        lessor.grant(-2, 10, now + 1_500);
+        let first = lessor.take_expired(now + 12_000, 7000);
+        assert!([1, -1, -2].iter().all(|id| first.contains(id)), "{first:?}");
+        lessor.remove(5_000);
+        let mut count = first.len();
+        while lessor.has_backlog() {
+            count += lessor.take_expired(now + 12_000, 7000).len();
+        }
+        assert_eq!(count, 10_001);
+    }
+
+    #[test]
+    fn spreading_does_not_prolong_leases_of_another_ttl() {
+        let mut lessor = Lessor::new(2);
+        let now = Time::from_ms(0);
+        for id in 1..=10_000 {
+            lessor.grant(id, 10, now);
+        }
+        lessor.grant(-1, 11, now);
+        lessor.promote(now, 0);
+        assert!(lessor.is_expired(-1, now + 11_000));
     }
 
     /// A lease is scheduled exactly once, whatever happens to it, and not at all after its removal.

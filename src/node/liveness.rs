@@ -24,11 +24,34 @@ pub(crate) struct PeerLiveness {
     /// The request id from when this member noticed a stall. Only a ReadIndex round with a higher
     /// id shows that it still leads, or still reaches the leader. `None` if no stall is unresolved.
     pub(crate) stall_barrier: Option<u64>,
+    pub(crate) confirmation: Confirmation,
     pub(crate) last_leader: NodeId,
     pub(crate) leader_elected_at: Option<Time>,
     pub(crate) peers: BTreeMap<NodeId, PeerInfo>,
     /// Initial members that have confirmed that this member is new.
     pub(crate) bootstrap_confirmations: BTreeSet<NodeId>,
+}
+
+/// The leader's proof, from ReadIndex rounds, that it had no successor at some recent time.
+#[derive(Debug, Default)]
+pub(crate) struct Confirmation {
+    /// A request id and the time when it was drawn. A round with a higher id began later.
+    requested: Option<(u64, Time)>,
+    /// No successor was elected before this time.
+    at: Option<Time>,
+}
+
+impl Confirmation {
+    /// Makes the next ReadIndex round count as a confirmation.
+    pub(crate) fn request(&mut self, turn: &mut Turn) {
+        self.requested.get_or_insert_with(|| (turn.ids.next(), turn.now));
+    }
+
+    /// Whether a lease may be renewed without another round. A successor extends all leases by an
+    /// election timeout. Half of that is left as a margin for clock drift.
+    pub(crate) fn is_recent(&self, turn: &Turn) -> bool {
+        self.at.is_some_and(|at| turn.now.since(at) < turn.config.election_ms() / 2)
+    }
 }
 
 /// What is known about one peer.
@@ -47,6 +70,7 @@ impl PeerLiveness {
             last_tick: now,
             ticks_advanced: false,
             stall_barrier: None,
+            confirmation: Confirmation::default(),
             last_leader: NodeId::NONE,
             leader_elected_at: None,
             peers: BTreeMap::new(),
@@ -105,6 +129,9 @@ impl PeerLiveness {
     /// barrier.
     pub(crate) fn on_read_index_confirmed(&mut self, id: u64) {
         self.stall_barrier = self.stall_barrier.filter(|barrier| *barrier > id);
+        if let Some((_, at)) = self.confirmation.requested.take_if(|(before, _)| *before < id) {
+            self.confirmation.at = Some(at);
+        }
     }
 
     /// Records the current leader. Returns whether it changed.
@@ -127,6 +154,15 @@ impl PeerLiveness {
         let peer = self.peers.entry(id).or_default();
         peer.active_since = is_active.then(|| peer.active_since.unwrap_or(now));
         peer.is_lost = !is_active;
+        if !is_active {
+            // The peer may take this member for dead, and elect another at once.
+            self.confirmation = Confirmation::default();
+        }
+    }
+
+    /// Whether the connection to a peer was lost, and nothing has been received from it since.
+    pub(crate) fn is_lost(&self, id: NodeId) -> bool {
+        self.peers.get(&id).is_some_and(|peer| peer.is_lost)
     }
 
     /// Whether proposals can be submitted to raft now, to be appended or forwarded to the leader.
@@ -146,7 +182,7 @@ impl PeerLiveness {
     /// until the next election, but the connection to it is lost.
     fn reaches_leader(&self, raft: &RawNode) -> bool {
         let leader = raft.leader();
-        leader == raft.id() || self.peers.get(&leader).is_none_or(|peer| !peer.is_lost)
+        leader == raft.id() || !self.is_lost(leader)
     }
 
     /// The version that the member `own` advertises to its peers. Its host reports it like a peer's
@@ -232,4 +268,5 @@ pub(crate) fn needs_bootstrap_check(turn: &Turn, raft: &RawNode) -> bool {
         && has_only_bootstrap_entries()
 }
 
+norn_words::fields! { Confirmation { requested, at } }
 norn_words::fields! { PeerInfo { active_since, version, is_lost } }

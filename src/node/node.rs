@@ -15,7 +15,9 @@ use norn_raft::{Index, Message, MessageKind, NodeId, Ready as RaftReady, Role};
 use norn_storage::Completion;
 
 use crate::background::BackgroundTasks;
-use crate::calls::{Calls, watches};
+use crate::calls::{Calls, bind_to_term, watches};
+use crate::degradation::DegradationDetector;
+use crate::failover::Failover;
 use crate::input::{Input, NodeEvent, Ready};
 use crate::leases::calls::Leases;
 use crate::liveness::{PeerLiveness, needs_bootstrap_check};
@@ -23,6 +25,7 @@ use crate::log::Log;
 use crate::log::writes::{BulkPart, WriteOutcome};
 use crate::members::Member;
 use crate::membership::Membership;
+use crate::notice::Notice;
 use crate::outbox::Outbox;
 use crate::reads::ReadQueue;
 use crate::reads::long::LongRanges;
@@ -40,6 +43,8 @@ pub struct Node<R> {
     pub(crate) state: State<R>,
     pub(crate) liveness: PeerLiveness,
     pub(crate) stall: StallDetector,
+    pub(crate) degradation: DegradationDetector,
+    pub(crate) failover: Failover,
     pub(crate) calls: Calls,
     pub(crate) leases: Leases,
     pub(crate) reads: ReadQueue,
@@ -78,7 +83,13 @@ impl<R: Reader> Node<R> {
             Input::Call { token, method, body, by } => self.handle_call(token, method, body, by),
             Input::Forget { token } => self.cancel_call(token),
             Input::Overdue { token } => self.calls.ended.push((token, true)),
-            Input::Peer(message) => self.handle_peer_message(message),
+            Input::Peer(message) => match Notice::of(&message) {
+                None => self.handle_peer_message(message),
+                Some(Notice::PeerDown) => {
+                    self.failover.on_peer_down(turn, &mut log.raft, contact, message.from);
+                }
+                Some(Notice::PartialAppend) => self.degradation.on_partial_append(),
+            },
             Input::Vouched { by } => drop(contact.bootstrap_confirmations.insert(NodeId(by))),
             Input::Disowned { reason } => {
                 if needs_bootstrap_check(turn, &log.raft) {
@@ -154,6 +165,7 @@ impl<R: Reader> Node<R> {
         self.retry_early_calls();
         self.finish_ended_calls();
         self.campaign_if_sole_voter();
+        self.failover.campaign(&self.turn, &mut self.log.raft);
         self.propose();
         self.apply_committed();
         loop {
@@ -177,6 +189,7 @@ impl<R: Reader> Node<R> {
         if self.turn.is_failed {
             return;
         }
+        self.degradation.time_writes(&self.turn, &self.log.raft);
         self.outbox.flush_due(&mut self.turn, &self.log.raft, &self.state.members);
         self.run_background_tasks();
         self.state.commit(&self.turn, &mut self.log.work);
@@ -196,7 +209,9 @@ impl<R: Reader> Node<R> {
         }
         proposals.expire(turn, &log.raft, contact, state);
         self.reads.expire(turn);
-        self.stall.tick(turn, log, contact, state.applied);
+        self.stall.tick(turn, log, contact, &mut self.failover, state.applied);
+        self.degradation.tick(turn, &mut log.raft, contact, &mut self.failover);
+        self.failover.tick(turn, &mut log.raft);
         if !self.stall.delays_renewals() {
             self.leases.expire(turn, &log.raft, state, contact, proposals);
         }
@@ -293,6 +308,14 @@ impl<R: Reader> Node<R> {
                     }
                 }
                 _ if state.members.is_removed(message.to.0) => {}
+                MessageKind::Prop => {
+                    bind_to_term(&mut message, &log.raft);
+                    mail.send(turn, &log.raft, message);
+                }
+                MessageKind::HeartbeatResp => {
+                    self.degradation.mark_if_busy(turn, log, state.applied, &mut message);
+                    mail.send(turn, &log.raft, message);
+                }
                 _ => mail.send(turn, &log.raft, message),
             }
         }
@@ -309,6 +332,7 @@ impl<R: Reader> Node<R> {
             return;
         }
         if !leader.is_none() {
+            self.failover.on_leader_known(turn, leader, self.log.raft.term());
             for token in self.reads.abort_round() {
                 turn.reply(token, Err(Error::LeaderChanged));
             }
@@ -330,6 +354,9 @@ impl<R: Reader> Node<R> {
         if let Some(peer) = contact.peers.get_mut(&message.from) {
             peer.is_lost = false;
         }
+        self.failover.observe(turn, &mut log.raft, &message);
+        self.degradation.observe(&message);
+        self.outbox.observe(turn.now, &message);
         let is_backlog_full = log.is_apply_backlog_full(turn, state.applied);
         if message.kind == MessageKind::App && !message.entries.is_empty() && is_backlog_full {
             // Drops the message as if it were lost: the leader pauses and probes again.
@@ -471,7 +498,15 @@ impl<R: Reader> Node<R> {
             upkeep.collector_due(turn, work, state, &snapshots.exports),
         ];
         let background = background.into_iter().flatten().min().map(|at| at.max(retry_at));
-        let due = [background, self.calls.cold.due(turn.now), self.outbox.due(turn, raft)];
+        let can_propose =
+            self.calls.proposals.queued_count() > 0 && self.liveness.can_propose(raft);
+        let due = [
+            background,
+            (can_propose && !turn.is_failed).then_some(turn.now),
+            self.calls.cold.due(turn.now),
+            self.outbox.due(turn, raft),
+            self.failover.due(turn),
+        ];
         due.into_iter().flatten().fold(self.liveness.next_tick, Time::min)
     }
 

@@ -12,10 +12,13 @@
 //!
 //! A learner catches up at twice the rate at which the log grows, not at full speed. That would
 //! take a whole core, and other members may share the machine.
+//!
+//! Raft repeats an unacknowledged probe after every heartbeat response. On a slow link the copies
+//! of a large one would queue up faster than they are delivered, so they are sent with a backoff.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use norn_raft::{Message, MessageKind, NodeId, RawNode};
+use norn_raft::{Index, Message, MessageKind, NodeId, RawNode};
 
 use crate::Time;
 use crate::members::Members;
@@ -32,6 +35,21 @@ const CATCH_UP_PAUSE_MS: u64 = 2;
 const CATCH_UP_BYTES_MIN: u64 = 16 << 10;
 /// Maximum payload bytes per send to a learner. No log grows by 250 MB/s for long.
 const LEARNER_BYTES_MAX: u64 = 1 << 20;
+
+/// Payload bytes from which an append is repeated with a backoff. Ten smaller ones per second need
+/// less than 1 Mbit/s.
+const LARGE_APPEND_BYTES: u64 = 8 << 10;
+/// Longest backoff, in election timeouts. It bounds the delay if the append was really lost.
+const REPEAT_TIMEOUTS_MAX: u64 = 8;
+
+/// The last large append to a member, which has not responded to any append since.
+#[derive(Debug)]
+struct LargeAppend {
+    index: Index,
+    /// When it was last sent, or last reported to be arriving.
+    since: Time,
+    backoff_ms: u64,
+}
 
 /// The messages queued for one member.
 #[derive(Debug, Default)]
@@ -50,9 +68,25 @@ struct PeerQueue {
     log_bytes_at_send: u64,
     /// Payload bytes sent to a learner beyond its budget, because messages are sent whole.
     overshoot: u64,
+    large: Option<LargeAppend>,
 }
 
 impl PeerQueue {
+    /// Whether to send an append. The answer is no for a large one that is probably in flight.
+    fn admit(&mut self, turn: &Turn, append: &Message) -> bool {
+        if payload_bytes(append) < LARGE_APPEND_BYTES {
+            return true;
+        }
+        let timeout_ms = turn.config.election_ms();
+        let backoff_ms = match self.large.as_ref().filter(|last| last.index == append.index) {
+            Some(last) if turn.now.since(last.since) < last.backoff_ms => return false,
+            Some(last) => (2 * last.backoff_ms).min(REPEAT_TIMEOUTS_MAX * timeout_ms),
+            None => timeout_ms / 2,
+        };
+        self.large = Some(LargeAppend { index: append.index, since: turn.now, backoff_ms });
+        true
+    }
+
     /// Adds an append message, and drops queued ones that start at or after it: raft has rewound
     /// and continues from this message. It does so on every rejection by a member that lacks
     /// entries, and such a member may reject a long run of appends.
@@ -131,6 +165,16 @@ impl Outbox {
         self.log_bytes += payload_bytes(append);
     }
 
+    /// Inspects a peer's message for what it tells about the last large append.
+    pub(crate) fn observe(&mut self, now: Time, message: &Message) {
+        let Some(queue) = self.queues.get_mut(&message.from) else { return };
+        if message.kind == MessageKind::AppResp {
+            queue.large = None;
+        } else if let Some(large) = queue.large.as_mut().filter(|_| reports_busy(message)) {
+            large.since = now;
+        }
+    }
+
     /// Resets each member's per-turn send budget.
     pub(crate) fn begin_turn(&mut self) {
         for queue in self.queues.values_mut() {
@@ -176,7 +220,7 @@ impl Outbox {
         } else if queue.bytes >= turn.config.inflight_bytes() {
             // Drops the message. Raft's in-flight limit should prevent this, but raft resets its
             // count when it goes back to probing.
-        } else if !is_learner || !queue.merge_commit(&message) {
+        } else if queue.admit(turn, &message) && (!is_learner || !queue.merge_commit(&message)) {
             queue.add(message, turn.now);
         }
     }
@@ -223,6 +267,11 @@ impl Outbox {
     }
 }
 
+/// Whether a heartbeat response says that its sender is receiving or writing entries.
+pub(crate) fn reports_busy(message: &Message) -> bool {
+    message.kind == MessageKind::HeartbeatResp && message.index != Index::ZERO
+}
+
 fn is_learner_member(raft: &RawNode, member: NodeId) -> bool {
     raft.membership().learners.contains(&member)
 }
@@ -232,8 +281,9 @@ pub(crate) fn payload_bytes(message: &Message) -> u64 {
 }
 
 norn_words::fields! { PeerQueue {
-    messages, bytes, heartbeat, since, sent_at, sent_in_turn, log_bytes_at_send, overshoot,
+    messages, bytes, heartbeat, since, sent_at, sent_in_turn, log_bytes_at_send, overshoot, large,
 } }
+norn_words::fields! { LargeAppend { index, since, backoff_ms } }
 norn_words::fields! { Outbox { queues, log_bytes } }
 
 #[cfg(test)]

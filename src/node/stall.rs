@@ -6,9 +6,10 @@
 //!
 //! Time is counted in ticks, so that a pause of the whole process does not count.
 
-use norn_raft::{Index, RawNode};
+use norn_raft::{Index, NodeId, RawNode};
 use norn_storage::BatchId;
 
+use crate::failover::{Failover, Reason};
 use crate::liveness::PeerLiveness;
 use crate::log::Log;
 use crate::turn::Turn;
@@ -40,6 +41,7 @@ impl StallDetector {
         turn: &mut Turn,
         log: &mut Log,
         contact: &PeerLiveness,
+        failover: &mut Failover,
         applied: Index,
     ) {
         let timeout = turn.config.election_ticks.max(1);
@@ -70,7 +72,7 @@ impl StallDetector {
             turn.info("disk stall has ended", fields);
         }
         if is_due(self.apply_ticks, TRANSFER_RETRY_TIMEOUTS) {
-            transfer_leadership(turn, &mut log.raft, contact);
+            transfer_leadership(turn, &mut log.raft, contact, failover);
         }
     }
 
@@ -91,16 +93,27 @@ impl StallDetector {
     }
 }
 
-/// Transfers the leadership to the connected voter that has acknowledged most.
-fn transfer_leadership(turn: &mut Turn, raft: &mut RawNode, contact: &PeerLiveness) {
+/// The eligible voter that has acknowledged most, other than this member.
+pub(crate) fn best_successor(
+    raft: &RawNode,
+    is_eligible: impl Fn(NodeId) -> bool,
+) -> Option<NodeId> {
+    let others = raft.progress().filter(|(id, progress)| *id != raft.id() && !progress.is_learner);
+    let best = others.filter(|(id, _)| is_eligible(*id)).max_by_key(|(_, other)| other.matched);
+    best.map(|(id, _)| id)
+}
+
+fn transfer_leadership(
+    turn: &mut Turn,
+    raft: &mut RawNode,
+    contact: &PeerLiveness,
+    failover: &mut Failover,
+) {
     if !raft.is_leader() {
         return;
     }
-    let voters = raft.conf_state().voters;
-    let others = raft.progress().filter(|(id, _)| *id != raft.id() && voters.contains(id));
-    let is_lost = |id| contact.peers.get(&id).is_some_and(|peer| peer.is_lost);
-    let best = others.filter(|(id, _)| !is_lost(*id)).max_by_key(|(_, progress)| progress.matched);
-    let Some((target, _)) = best else { return };
+    let Some(target) = best_successor(raft, |id| !contact.is_lost(id)) else { return };
+    failover.on_resigning(turn, Reason::DiskStalled);
     let fields = vec![
         ("local-member-id", raft.id().to_string()),
         ("transferee-member-id", target.to_string()),

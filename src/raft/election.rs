@@ -45,6 +45,10 @@ impl Raft {
         self.hup(kind);
     }
 
+    pub(crate) fn pre_campaign(&mut self) {
+        self.hup(Campaign::PreElection);
+    }
+
     fn hup(&mut self, kind: Campaign) {
         if self.role == Role::Leader {
             note!(self.sink, Debug, "{} ignoring MsgHup because already leader", self.id);
@@ -359,6 +363,14 @@ impl Raft {
                 self.id
             );
             self.send(Message::new(MessageKind::TimeoutNow, from));
+        }
+    }
+
+    /// Leader: tells `successor` to campaign with the log that it has, and steps down.
+    pub(crate) fn step_down_for(&mut self, successor: NodeId) {
+        if self.role == Role::Leader && successor != self.id && self.is_known_voter(successor) {
+            self.send(Message::new(MessageKind::TimeoutNow, successor));
+            self.become_follower(self.term, NodeId::NONE);
         }
     }
 

@@ -258,7 +258,7 @@ async fn require_leader_streams_are_closed_without_leader() {
 }
 
 #[tokio::test]
-async fn lost_proposal_error_names_possible_cause() {
+async fn lost_proposal_is_retried_or_its_error_names_the_cause() {
     // The old leader must be back within two election timeouts, also on a busy machine.
     let mut cluster = three_members_with_election_timeout(ELECTION_TIMEOUT * 4);
     let old = cluster.leader().await;
@@ -288,6 +288,13 @@ async fn lost_proposal_error_names_possible_cause() {
     cluster.servers[old].wait_ready();
     let moved = async || clients[new].move_leader(ids[old]).await.ok();
     until_async("the old leader to lead again", WAIT_TIMEOUT, moved).await;
+    if !server_is_etcd() {
+        // Norn knows after the election that these requests are lost, and retries them.
+        for call in to_leader.into_iter().chain(to_other) {
+            call.await.unwrap().unwrap();
+        }
+        return;
+    }
     let fail = "etcdserver: request timed out, possibly due to previous leader failure";
     let texts = error_messages(to_leader).await;
     assert!(texts.contains(&fail.to_owned()), "{texts:?}");
@@ -297,9 +304,7 @@ async fn lost_proposal_error_names_possible_cause() {
     let lost = "etcdserver: request timed out, possibly due to connection lost";
     assert!(texts.iter().all(|text| [fail, lost, TIMED_OUT].contains(&text.as_str())), "{texts:?}");
     let texts = self::error_messages(to_other).await;
-    // Norn knows soon after the election that these requests are lost.
-    let expected = if server_is_etcd() { lost } else { fail };
-    assert!(!texts.is_empty() && texts.iter().all(|text| text == expected), "{texts:?}");
+    assert!(!texts.is_empty() && texts.iter().all(|text| text == lost), "{texts:?}");
 }
 
 async fn member_ids(cluster: &Cluster) -> Vec<u64> {

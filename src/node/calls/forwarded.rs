@@ -1,6 +1,8 @@
 //! Proposals forwarded by other members while this member cannot append them, because leadership is
 //! being transferred or there is no leader. Raft would drop them, and their callers would time out
 //! with an unknown outcome. They are queued here instead, like this member's own.
+//!
+//! A proposal that is bound to its term is dropped if the term ends meanwhile. Its origin retries.
 
 use std::collections::VecDeque;
 

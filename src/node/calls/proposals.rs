@@ -1,12 +1,14 @@
 //! Proposals: requests that go through the raft log. They are submitted in batches and fail at
 //! their deadline.
+//!
+//! A proposal can only be appended in the term in which it was submitted. If an entry of a later
+//! term is applied first, the proposal is lost for good, and is submitted again.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use norn_raft::{ProposeError, RawNode};
+use norn_raft::{EntryKind, Message, ProposeError, RawNode, Term};
 
-use super::orphaned::OrphanedProposals;
 use crate::auth::{AuthRequest, AuthStore, Caller};
 use crate::command::{Command, CommandHeader};
 use crate::ids::CallId;
@@ -19,6 +21,19 @@ use crate::{Error, Reader, Time};
 /// Maximum payload bytes in one proposal message; a single larger request is sent alone. A follower
 /// forwards each message to its leader unchanged.
 pub(crate) const PROPOSAL_BYTES: usize = 1 << 20;
+/// Maximum bytes of submitted requests that are kept for a retry. A healthy cluster has a few
+/// megabytes in flight. Requests beyond the limit fail if they are lost with their leader.
+const RETAINED_BYTES_MAX: usize = 16 << 20;
+
+/// Stamps this member's own forwarded requests with the current term. Raft, in etcd too, drops a
+/// message of an earlier term, so a deposed leader cannot pass them on to its successor. Membership
+/// changes are never retried, and stay unbound.
+pub(crate) fn bind_to_term(proposal: &mut Message, raft: &RawNode) {
+    let is_request = proposal.entries.iter().all(|entry| entry.kind == EntryKind::Normal);
+    if proposal.from == raft.id() && proposal.to == raft.leader() && is_request {
+        proposal.term = raft.term();
+    }
+}
 
 /// Proposals of this member's clients, and its own, until they are applied.
 #[derive(Debug, Default)]
@@ -30,7 +45,10 @@ pub(crate) struct Proposals {
     /// Request ids and encoded requests to submit to raft as one batch at the end of the turn.
     /// Without a leader they stay queued.
     held: Vec<(u64, Bytes)>,
-    orphaned: OrphanedProposals,
+    /// No pending proposal was submitted before this term. `None` if none was submitted.
+    oldest_term: Option<Term>,
+    /// Total size of all [`Proposal::retained`].
+    retained_bytes: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -41,6 +59,16 @@ pub(crate) struct Proposal {
     pub(crate) started: Time,
     /// Whether this is a physical compaction, which responds only when the removal is complete.
     pub(crate) is_physical: bool,
+    /// The term in which it was submitted. `None` while it is queued.
+    term: Option<Term>,
+    /// The submitted request, if it may be retried.
+    retained: Option<Bytes>,
+}
+
+impl Proposal {
+    fn new(token: Option<CallId>, started: Time, is_physical: bool) -> Proposal {
+        Proposal { token, started, is_physical, term: None, retained: None }
+    }
 }
 
 impl Proposals {
@@ -58,12 +86,9 @@ impl Proposals {
 
     /// Removes a proposal that was applied or has failed.
     pub(crate) fn take(&mut self, id: u64) -> Option<Proposal> {
-        self.pending.remove(&id)
-    }
-
-    /// Ids of the proposals that are not applied yet and not newer than this one.
-    fn pending_ids_up_to(&self, id: u64) -> Vec<u64> {
-        self.pending.range(..=id).map(|(id, _)| *id).collect()
+        let proposal = self.pending.remove(&id)?;
+        self.retained_bytes -= proposal.retained.as_ref().map_or(0, Bytes::len);
+        Some(proposal)
     }
 
     /// Removes the queued proposals whose call satisfies `predicate`. Returns those calls.
@@ -139,7 +164,7 @@ impl Proposals {
             return Err(Error::RequestTooLarge);
         }
         let is_physical = matches!(command, Command::Compaction(r) if r.physical);
-        let proposal = Proposal { token: Some(token), started: turn.now, is_physical };
+        let proposal = Proposal::new(Some(token), turn.now, is_physical);
         self.enqueue(turn, id, data, proposal);
         Ok(())
     }
@@ -157,7 +182,7 @@ impl Proposals {
             false => Caller::default(),
         };
         let data = command.encode(&CommandHeader::new(id, caller));
-        let proposal = Proposal { token: None, started: turn.now, is_physical: false };
+        let proposal = Proposal::new(None, turn.now, false);
         self.enqueue(turn, id, data, proposal);
         id
     }
@@ -187,19 +212,62 @@ impl Proposals {
                 rest.next_if(|(_, data)| batch.is_empty() || bytes + data.len() <= PROPOSAL_BYTES)
             {
                 bytes += data.len();
+                self.record_submitted(id, raft.term(), &data);
                 ids.push(id);
                 batch.push(data);
             }
             assert!(bytes <= PROPOSAL_BYTES || ids.len() == 1, "{bytes} bytes in one message");
-            if let Some(last) = ids.last() {
-                self.orphaned.record_submitted(raft.term().0, *last);
-            }
             if let Err(ProposeError(_)) = raft.propose_batch(batch) {
                 for id in ids {
                     self.fail(turn, id, Error::ProposalDropped);
                 }
             }
         }
+    }
+
+    fn record_submitted(&mut self, id: u64, term: Term, data: &Bytes) {
+        let Some(proposal) = self.pending.get_mut(&id) else { return };
+        proposal.term = Some(term);
+        self.oldest_term.get_or_insert(term);
+        // An internal proposal, such as the revocation of an expired lease, may be wrong under
+        // another leader.
+        if proposal.token.is_some() && self.retained_bytes + data.len() <= RETAINED_BYTES_MAX {
+            self.retained_bytes += data.len();
+            proposal.retained = Some(data.clone());
+        }
+    }
+
+    /// Retries or fails the proposals of terms before `term`, an entry of which is being applied.
+    pub(crate) fn settle_earlier_terms(&mut self, turn: &mut Turn, term: Term) {
+        if self.oldest_term.is_none_or(|oldest| oldest >= term) {
+            return;
+        }
+        let capacity = turn.config.limits.held_proposals.saturating_sub(self.held.len());
+        let (mut retried, mut failed) = (Vec::new(), Vec::new());
+        for (id, proposal) in &mut self.pending {
+            if proposal.term.take_if(|submitted| *submitted < term).is_none() {
+                continue;
+            }
+            let data = proposal.retained.take();
+            self.retained_bytes -= data.as_ref().map_or(0, Bytes::len);
+            match data.filter(|_| proposal.token.is_some() && retried.len() < capacity) {
+                Some(data) => retried.push((*id, data)),
+                None => failed.push(*id),
+            }
+        }
+        self.held.splice(..0, retried);
+        for id in failed {
+            self.fail(turn, id, Error::TimeoutDueToLeaderFail);
+        }
+        self.oldest_term = self.pending.values().filter_map(|proposal| proposal.term).min();
+    }
+
+    /// Handles the installation of a snapshot that ends in `term`. It may include any submitted
+    /// proposal, so none of them may be retried.
+    pub(crate) fn on_snapshot(&mut self, turn: &mut Turn, term: Term) {
+        self.pending.values_mut().for_each(|proposal| proposal.retained = None);
+        self.retained_bytes = 0;
+        self.settle_earlier_terms(turn, term);
     }
 
     /// Ends a proposal with an error.
@@ -212,7 +280,7 @@ impl Proposals {
         }
     }
 
-    /// Fails the proposals whose deadline has passed, and those lost with an earlier leader.
+    /// Fails the proposals whose deadline has passed.
     pub(crate) fn expire<R: Reader>(
         &mut self,
         turn: &mut Turn,
@@ -220,12 +288,6 @@ impl Proposals {
         contact: &PeerLiveness,
         state: &State<R>,
     ) {
-        let (term, applied_term) = (raft.term().0, state.applied_term.0);
-        if let Some(until) = self.orphaned.take_lost(turn, term, applied_term) {
-            for id in self.pending_ids_up_to(until) {
-                self.fail(turn, id, Error::TimeoutDueToLeaderFail);
-            }
-        }
         let mut late = Vec::new();
         while let Some((deadline, id)) = self.deadlines.front().copied() {
             let waits = deadline > turn.now;
@@ -257,5 +319,5 @@ impl Proposals {
     }
 }
 
-norn_words::fields! { Proposals { pending, deadlines, held, orphaned } }
-norn_words::fields! { Proposal { token, started, is_physical } }
+norn_words::fields! { Proposals { pending, deadlines, held, oldest_term, retained_bytes } }
+norn_words::fields! { Proposal { token, started, is_physical, term, retained } }

@@ -14,7 +14,7 @@ use crate::convert::decode;
 use crate::cost::LEASE_COST;
 use crate::dispatch::{Dispatch, ReadKind};
 use crate::ids::{CallId, LeaseId};
-use crate::lessor::RenewError;
+use crate::lessor::{EXPIRED_MAX, RenewError};
 use crate::liveness::PeerLiveness;
 use crate::state::State;
 use crate::turn::Turn;
@@ -63,7 +63,10 @@ impl Leases {
         proposals: &mut Proposals,
     ) {
         let leads = raft.is_leader();
-        let is_due = turn.now >= self.next_scan && contact.can_propose(raft);
+        // A backlog is worked off on every tick, but only as fast as the log absorbs it.
+        let unapplied = raft.last_index().since(state.applied);
+        let continues = state.lessor.has_backlog() && unapplied < EXPIRED_MAX as u64;
+        let is_due = (turn.now >= self.next_scan || continues) && contact.can_propose(raft);
         if !state.lessor.is_primary() || !leads || !is_due {
             return;
         }
@@ -129,7 +132,7 @@ pub(crate) fn keep_alive<R: Reader>(
     turn: &mut Turn,
     raft: &RawNode,
     state: &mut State<R>,
-    contact: &PeerLiveness,
+    contact: &mut PeerLiveness,
     proposals: &mut Proposals,
     body: Bytes,
 ) -> Result<Dispatch, Error> {
@@ -149,14 +152,14 @@ pub(crate) fn keep_alive<R: Reader>(
 
 /// Renews a lease.
 ///
-/// A partitioned leader may keep renewing, but never for longer than its successor extends all
-/// leases. A leader that has stalled must first confirm its leadership, because it does not know
-/// how long a successor has existed.
+/// A deposed leader may keep renewing, but never for longer than its successor extends all leases.
+/// So a quorum must have confirmed the leadership recently, or after this call arrived, in which
+/// case `may_wait` is false. A leader that has stalled confirms it in any case.
 pub(crate) fn renew<R: Reader>(
     turn: &mut Turn,
     raft: &RawNode,
     state: &mut State<R>,
-    contact: &PeerLiveness,
+    contact: &mut PeerLiveness,
     proposals: &mut Proposals,
     id: LeaseId,
     may_wait: bool,
@@ -164,8 +167,13 @@ pub(crate) fn renew<R: Reader>(
     if !raft.is_leader() {
         return Err(Error::NotPrimaryLessor);
     }
-    let is_confirmed_leader = contact.stall_barrier.is_none() && !contact.was_stalled(turn);
+    let is_recent = !may_wait || contact.confirmation.is_recent(turn);
+    let is_confirmed_leader =
+        is_recent && contact.stall_barrier.is_none() && !contact.was_stalled(turn);
     if !is_confirmed_leader {
+        // The lease must not expire during the round.
+        let _ = extend(turn, state, proposals, id);
+        contact.confirmation.request(turn);
         return Ok(Dispatch::ReadIndex(ReadKind::LeaseRenew(id)));
     }
     let header = state.header();
@@ -206,8 +214,8 @@ fn extend<R: Reader>(
     Ok(ttl)
 }
 
-/// Responds once everything committed is applied: if a faster member has acknowledged a put, its
-/// key must be listed.
+/// Responds after a ReadIndex round, because a successor may have granted or renewed the lease. A
+/// leader with a slow disk first waits for a short time only, so that the caller can retry.
 pub(crate) fn time_to_live<R: Reader>(
     turn: &mut Turn,
     raft: &RawNode,
@@ -215,8 +223,8 @@ pub(crate) fn time_to_live<R: Reader>(
     body: Bytes,
 ) -> Result<Dispatch, Error> {
     let request: pb::LeaseTimeToLiveRequest = decode(body)?;
-    let id = LeaseId(request.id);
-    if request.keys {
+    let (id, keys) = (LeaseId(request.id), request.keys);
+    if keys {
         let caller = state.caller(turn)?;
         state.check_lease(&caller, Access::Read, id)?;
     }
@@ -224,9 +232,9 @@ pub(crate) fn time_to_live<R: Reader>(
         return Err(Error::NotPrimaryLessor);
     }
     if raft.committed() > state.applied {
-        return Ok(Dispatch::WaitApplied(ReadKind::LeaseTimeToLive { id, keys: request.keys }));
+        return Ok(Dispatch::WaitApplied(ReadKind::LeaseTimeToLiveApplied { id, keys }));
     }
-    time_left(turn, state, id, request.keys)
+    Ok(Dispatch::ReadIndex(ReadKind::LeaseTimeToLive { id, keys }))
 }
 
 pub(crate) fn time_left<R: Reader>(

@@ -80,6 +80,7 @@ impl<R: Reader> Node<R> {
         state.applied_term = entry.term;
         log.work.has_applied = true;
         turn.counters.proposals_committed += 1;
+        self.calls.proposals.settle_earlier_terms(turn, entry.term);
         match entry.kind {
             EntryKind::Normal if entry.data.is_empty() => self.apply_empty_entry(was_first_of_term),
             EntryKind::Normal => match request {
@@ -158,7 +159,7 @@ impl<R: Reader> Node<R> {
         if let Err(Error::Storage(reason)) = &result {
             turn.fail(reason);
         }
-        let Some(Proposal { token, started, is_physical }) = proposal else { return };
+        let Some(Proposal { token, started, is_physical, .. }) = proposal else { return };
         let Some(token) = token else {
             let took_ms = turn.now.since(started);
             return turn.emit(NodeEvent::Proposed { op: OPS[op], took_ms, is_ok });

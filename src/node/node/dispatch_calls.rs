@@ -213,6 +213,9 @@ impl<R: Reader> Node<R> {
                 leases::renew(turn, &log.raft, state, contact, proposals, id, true)
             }
             ReadKind::LeaseTimeToLive { id, keys } => leases::time_left(turn, state, id, keys),
+            ReadKind::LeaseTimeToLiveApplied { id, keys } => {
+                Ok(Dispatch::ReadIndex(ReadKind::LeaseTimeToLive { id, keys }))
+            }
             ReadKind::Downgrade(downgrade) => downgrade::handle_after_read_index(state, downgrade),
             ReadKind::Barrier => Ok(Dispatch::Respond(Bytes::new())),
         }

@@ -75,6 +75,12 @@ fn write(sources: &MetricSources<'_>) -> MetricsPage {
     sources.members.write(&mut page, &format!("{:x}", sources.node.id()));
     sources.health.write(&mut page);
     process::write(&mut page);
+    let mut changes = page
+        .counters("norn_leader_changes_total", "New leaders, by the reason that was seen here.");
+    for (reason, count) in sources.node.leader_changes_by_reason() {
+        changes.sample(&[("reason", reason)], count as f64);
+    }
+    drop(changes);
     page.gauge(
         "norn_disk_stall_seconds",
         "Time for which the disk has held up a write of the WAL, or committed entries.",

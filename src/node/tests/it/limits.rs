@@ -270,7 +270,7 @@ fn write_timeout_error_names_the_likely_cause() {
 }
 
 #[test]
-fn writes_lost_with_the_leader_fail_soon_after_the_election() {
+fn writes_lost_with_the_leader_are_retried_soon_after_the_election() {
     // Elections come after one to two times the timeout, depending on the seed.
     for seed in 0..8 {
         lose_the_leader(seed);
@@ -294,17 +294,13 @@ fn lose_the_leader(seed: u64) {
     }
     let elected = world.now;
     assert!(calls.len() >= 10, "{}", calls.len());
-    let after = others.map(|id| (id, world.start_call(id, Method::Put, &put_request("k", "new"))));
+    let count = i64::try_from(calls.len()).unwrap();
     for (id, token) in calls {
-        let lost = world.wait_for_response::<pb::PutResponse>(id, token).unwrap_err();
-        assert_eq!(lost, Error::TimeoutDueToLeaderFail);
+        world.wait_for_response::<pb::PutResponse>(id, token).expect("the retry succeeds");
     }
     let limit = 2 * world.configs[&leader].election_ms();
     assert!(world.now.since(elected) < limit, "{} ms", world.now.since(elected));
-    for (id, token) in after {
-        world.wait_for_response::<pb::PutResponse>(id, token).expect("the new leader takes writes");
-    }
-    assert_eq!(world.get(others[0], "k").as_deref(), Some("new"));
+    assert_eq!(world.put(others[0], "k", "new"), count + 2, "each is applied once");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 mod auth;
 mod cluster;
+mod failover;
 mod large_responses;
 mod limits;
 mod repair;

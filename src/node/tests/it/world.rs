@@ -9,7 +9,7 @@ use norn_node::{
     Ports, RangeStep, Start, StreamId, Time, WatchAssembler, WatchPart,
 };
 use norn_proto::etcdserverpb as pb;
-use norn_raft::Message;
+use norn_raft::{Message, MessageKind};
 use norn_storage::{DiskRead, FileName, MemDisk};
 use prost::Message as _;
 
@@ -20,6 +20,8 @@ pub struct TestCluster {
     pub configs: BTreeMap<u64, Config>,
     /// Pairs (from, to) of members between which all messages are lost.
     pub blocked_links: BTreeSet<(u64, u64)>,
+    /// Members whose appends are lost if they have entries.
+    pub black_holes: BTreeSet<u64>,
     /// The most payload bytes that any one turn sent, per (from, to) pair.
     pub max_bytes_per_turn: BTreeMap<(u64, u64), usize>,
     /// Credentials of the next calls and watch streams.
@@ -95,6 +97,7 @@ impl TestCluster {
             disks: BTreeMap::new(),
             configs: BTreeMap::new(),
             blocked_links: BTreeSet::new(),
+            black_holes: BTreeSet::new(),
             max_bytes_per_turn: BTreeMap::new(),
             credentials: Credentials::None,
             network: VecDeque::new(),
@@ -204,7 +207,9 @@ impl TestCluster {
     pub fn deliver(&mut self) -> bool {
         let Some(message) = self.network.pop_front() else { return false };
         let (from, to) = (message.from.0, message.to.0);
-        if self.nodes.contains_key(&to) && !self.blocked_links.contains(&(from, to)) {
+        let is_large = message.kind == MessageKind::App && !message.entries.is_empty();
+        let is_lost = is_large && self.black_holes.contains(&from);
+        if self.nodes.contains_key(&to) && !self.blocked_links.contains(&(from, to)) && !is_lost {
             self.input(to, Input::Peer(message));
         }
         true

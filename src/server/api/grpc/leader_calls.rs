@@ -23,7 +23,9 @@ pub async fn renew(caller: &Caller, message: Bytes) -> Result<Bytes, Status> {
     // Most renewals arrive at the leader. The forwarding future is boxed, so that it takes no
     // memory unless it is needed.
     match caller.call(Method::LeaseKeepAlive, message.clone()).await {
-        Err(Error::NotPrimaryLessor) => Box::pin(renew_at_leader(caller, message)).await,
+        Err(Error::NotPrimaryLessor | Error::LeaderChanged) => {
+            Box::pin(renew_at_leader(caller, message)).await
+        }
         result => result.map_err(Status::from),
     }
 }
@@ -91,7 +93,7 @@ async fn call_or_forward(
     let attempts = async {
         loop {
             match caller.call(method, message.clone()).await {
-                Err(Error::NotPrimaryLessor) => {}
+                Err(Error::NotPrimaryLessor | Error::LeaderChanged) => {}
                 result => return result.map_err(Status::from),
             }
             for url in leader_urls(caller) {

@@ -22,7 +22,9 @@ use crate::machine::runtime::disk::SnapshotReceiver;
 use crate::machine::runtime::time::{self, Instant};
 use crate::members::core::Core;
 use crate::members::peer::codec::{SnapshotHeaderDecoder, SnapshotHeaderError, StreamKind};
-use crate::members::peer::transport::{STREAM_ESTABLISHED, hex_header, snapshot_index};
+use crate::members::peer::transport::{
+    FAST_FAILOVER, STREAM_ESTABLISHED, hex_header, snapshot_index,
+};
 use crate::members::repair::transfer;
 use crate::members::version_limit;
 
@@ -198,7 +200,9 @@ fn serve_stream(core: &Rc<Core>, path: &str, headers: &HeaderMap) -> Response<Bo
         ("remote-peer-id", (&remote).into()),
     ];
     core.log.info(STREAM_ESTABLISHED, &fields);
-    Response::new(Body::Stream(parts))
+    let mut response = Response::new(Body::Stream(parts));
+    response.headers_mut().insert(FAST_FAILOVER, HeaderValue::from_static("1"));
+    response
 }
 
 async fn read_body(request: Request<Incoming>, max: usize) -> Result<Bytes, u16> {
@@ -229,7 +233,10 @@ async fn serve_raft_message(core: &Rc<Core>, request: Request<Incoming>) -> Resp
     if core.transport.has_peer(message.from.0) {
         core.transport.metrics.received(message.from.0, len);
     }
-    core.input(Input::Peer(message));
+    // The node would take a local kind for a notice from the transport.
+    if !message.kind.is_local() {
+        core.input(Input::Peer(message));
+    }
     empty_response(204)
 }
 

@@ -92,6 +92,12 @@ const MIN_CLUSTER_VERSION: &str = "3.0.0";
 /// belongs to its cluster.
 pub(crate) const STREAM_ESTABLISHED: &str = "established TCP streaming connection with remote peer";
 
+/// Header of a stream whose sender renews leases only with a recent confirmation of its leadership.
+/// Only such a leader may be replaced before the election timeout.
+pub(crate) const FAST_FAILOVER: &str = "X-Norn-Fast-Failover";
+/// Minimum time between two reports that part of an append has arrived: half a default heartbeat.
+const PARTIAL_APPEND_INTERVAL: Duration = Duration::from_millis(50);
+
 /// What the transport needs from the local member.
 pub trait LocalMember {
     fn input(&self, input: Input);
@@ -605,25 +611,41 @@ struct StreamReader<L> {
 impl<L: LocalMember> StreamReader<L> {
     async fn run(self) {
         let mut attempt = 0;
+        // After a stream broke: the number of URLs that must still fail for the peer to count as
+        // down.
+        let mut urls_left = 0;
         loop {
             // The delay counts from the start of the attempt, so a stream that breaks later is
             // reopened immediately. It may have been closed because this member was removed, which
             // it only learns from a new attempt while its clients are waiting.
             let pause = time::sleep(REDIAL_INTERVAL);
-            if let Some(url) = self.urls.get(attempt % self.urls.len().max(1)) {
+            let url = self.urls.get(attempt % self.urls.len().max(1));
+            attempt += 1;
+            if let Some(url) = url {
                 match self.open(url).await {
-                    Ok(body) => {
+                    Ok(response) => {
+                        let may_fail_over = response.headers().contains_key(FAST_FAILOVER);
+                        urls_left = if may_fail_over { self.urls.len() } else { 0 };
                         self.log_stream(Level::Info, STREAM_ESTABLISHED, None);
-                        let error = self.read(body).await.err();
+                        let error = self.read(response.into_body()).await.err();
                         let error =
                             error.map_or_else(|| "EOF".to_owned(), |error| error_chain(&*error));
                         let text = "lost TCP streaming connection with remote peer";
                         self.log_stream(Level::Warn, text, Some(&error));
                     }
-                    Err(error) => self.log_dial_error(url, &error_chain(&*error)),
+                    Err(error) => {
+                        // While the other stream is open, its reader will report.
+                        if urls_left == 1 && self.live_streams.get() == 0 {
+                            self.local.input(Input::peer_down(self.peer));
+                        }
+                        self.log_dial_error(url, &error_chain(&*error));
+                        urls_left = urls_left.saturating_sub(1);
+                        if urls_left > 0 {
+                            continue;
+                        }
+                    }
                 }
             }
-            attempt += 1;
             pause.await;
         }
     }
@@ -656,7 +678,7 @@ impl<L: LocalMember> StreamReader<L> {
         self.local.log().warn("cannot connect to a member", &fields);
     }
 
-    async fn open(&self, url: &str) -> Result<Incoming, dialer::DialError> {
+    async fn open(&self, url: &str) -> Result<http::Response<Incoming>, dialer::DialError> {
         let mut sender = self.transport.dialer.connect::<Full<Bytes>>(url).await?;
         let path = format!("/raft/stream/{}/{:x}", self.kind.path(), self.transport.id());
         let request = self
@@ -680,30 +702,37 @@ impl<L: LocalMember> StreamReader<L> {
         if version.and_then(parse_version).is_none() {
             return Err("no version".into());
         }
-        Ok(response.into_body())
+        Ok(response)
     }
 
     async fn read(&self, mut body: Incoming) -> Result<(), dialer::DialError> {
         let live = ActiveStreamGuard::new(self);
         let mut decoder = Decoder::new(self.kind, self.peer, self.transport.id());
+        let keep_alive_len = self.kind.keep_alive().len();
+        let mut last_report = Instant::now();
         loop {
             let frame = time::timeout(READ_TIMEOUT, body.frame()).await?;
             let Some(frame) = frame else { return Ok(()) };
             let Ok(data) = frame?.into_data() else { continue };
             decoder.push(&data);
             self.transport.metrics.received(self.peer, data.len());
+            let mut is_partial = self.kind == StreamKind::MsgApp && data.len() > keep_alive_len;
             while let Some(message) = decoder.next_message().map_err(|bad| {
                 self.transport.metrics.receive_failed(self.peer);
                 bad.0
             })? {
+                is_partial = false;
                 // Messages must come from the stream's peer. Only forwarded requests may have
                 // another sender.
-                if message.from == NodeId(self.peer)
-                    || message.kind == MessageKind::Prop
-                    || message.kind == MessageKind::ReadIndex
-                {
+                let is_forwarded =
+                    matches!(message.kind, MessageKind::Prop | MessageKind::ReadIndex);
+                if (message.from == NodeId(self.peer) || is_forwarded) && !message.kind.is_local() {
                     live.reader.local.input(Input::Peer(message));
                 }
+            }
+            if is_partial && last_report.elapsed() >= PARTIAL_APPEND_INTERVAL {
+                last_report = Instant::now();
+                self.local.input(Input::partial_append(self.peer));
             }
         }
     }

@@ -1,0 +1,223 @@
+//! Elections that do not wait for the election timeout, and the reasons for leader changes.
+//!
+//! A follower whose leader seems to be down forgets it, which lets it vote, and starts a pre-vote.
+//! Members that still hear from the leader ignore the request, so only a majority can replace it.
+//! `docs/failover.md` explains why this is safe if the leader is in fact running.
+
+use norn_raft::{Message, MessageKind, NodeId, RawNode, Role, Term};
+
+use crate::Time;
+use crate::liveness::PeerLiveness;
+use crate::turn::Turn;
+
+/// Voters start their pre-votes one after the other, this many per heartbeat interval. That
+/// interval is at least a round trip, and in one data center a hundred.
+const SLOTS_PER_TICK: u64 = 5;
+/// Election timeouts for which a member that resigned lets the others campaign first. It must
+/// still campaign eventually, because it may have the only complete log.
+const DEFER_FOR_TIMEOUTS: u64 = 10;
+/// Its election timeout meanwhile, in normal ones. The others' timeouts are shorter than two.
+const DEFERRED_TIMEOUTS: u32 = 3;
+/// Election timeouts for which an event counts as the reason for the next leader change.
+const REASON_VALID_TIMEOUTS: u64 = 3;
+
+/// Why the leader changed, as far as this member can tell.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reason {
+    Startup,
+    ElectionTimeout,
+    LeaderDown,
+    Transfer,
+    DiskStalled,
+    DiskSlow,
+    AppendsLost,
+}
+
+/// The names of the reasons in logs and metrics, in the order of [`Reason`].
+const REASON_NAMES: [&str; 7] = [
+    "startup",
+    "election-timeout",
+    "leader-down",
+    "transfer",
+    "disk-stalled",
+    "disk-slow",
+    "appends-lost",
+];
+
+/// The pre-votes of a member whose leader seems to be down.
+#[derive(Debug)]
+struct EarlyElection {
+    /// The term of that leader.
+    term: Term,
+    next_attempt: Time,
+    /// Delay after the next attempt. A voter ignores a request that arrives before its own
+    /// evidence, so one attempt is not enough.
+    backoff_ms: u64,
+    /// From then on, raft's election timeout takes over.
+    ends: Time,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Failover {
+    election: Option<EarlyElection>,
+    /// The likely reason for the next leader change, and when it arose.
+    reason: Option<(Reason, Time)>,
+    /// The term of the last known leader.
+    leader_term: Term,
+    defers_until: Time,
+    /// Leader changes by [`Reason`].
+    counts: [u64; REASON_NAMES.len()],
+}
+
+impl Failover {
+    /// Handles evidence that the process of `peer` has ended.
+    pub(crate) fn on_peer_down(
+        &mut self,
+        turn: &mut Turn,
+        raft: &mut RawNode,
+        liveness: &PeerLiveness,
+        peer: NodeId,
+    ) {
+        if raft.role() != Role::Follower || peer.is_none() || raft.leader() != peer {
+            return;
+        }
+        self.reason = Some((Reason::LeaderDown, turn.now));
+        let voters = raft.conf_state().voters;
+        if !voters.contains(&raft.id()) {
+            return;
+        }
+        turn.warn(
+            "the leader closed its connections and accepts no new ones; starting a pre-vote",
+            vec![("local-member-id", raft.id().to_string()), ("leader-id", peer.to_string())],
+        );
+        raft.forget_leader();
+        let is_ahead = |id: &&NodeId| **id < raft.id() && **id != peer && !liveness.is_lost(**id);
+        let slots = voters.len() as u64;
+        let rank = match turn.now < self.defers_until {
+            true => slots,
+            false => voters.iter().filter(is_ahead).count() as u64,
+        };
+        let slot_ms = turn.config.tick_ms.div_ceil(SLOTS_PER_TICK);
+        self.election = Some(EarlyElection {
+            term: raft.term(),
+            next_attempt: turn.now + rank * slot_ms,
+            backoff_ms: slots * slot_ms,
+            ends: turn.now + turn.config.election_ms(),
+        });
+    }
+
+    /// Inspects a peer's message before raft handles it.
+    pub(crate) fn observe(&mut self, turn: &Turn, raft: &mut RawNode, message: &Message) {
+        let is_transfer = match message.kind {
+            MessageKind::PreVote => return self.on_pre_vote(turn, raft, message),
+            MessageKind::TimeoutNow => true,
+            // Only the vote requests of a transfer have a context.
+            MessageKind::Vote => !message.context.is_empty(),
+            _ => false,
+        };
+        if is_transfer && self.recent_reason(turn).is_none() {
+            self.reason = Some((Reason::Transfer, turn.now));
+        }
+    }
+
+    /// Keeps two members from winning their pre-votes together, which would split the vote. The
+    /// one with the longer log goes on, or else the one with the lower ID.
+    fn on_pre_vote(&mut self, turn: &Turn, raft: &mut RawNode, request: &Message) {
+        let Some(election) = &mut self.election else { return };
+        if !election.is_open(turn, raft) || request.term <= election.term {
+            return;
+        }
+        let last = raft.last_index();
+        let own = (raft.term_at(last).unwrap_or_default(), last);
+        let theirs = (request.log_term, request.index);
+        if theirs < own {
+            return;
+        }
+        election.next_attempt = election.next_attempt.max(turn.now + turn.config.tick_ms);
+        if theirs > own || request.from < raft.id() {
+            raft.abandon_pre_campaign();
+        }
+    }
+
+    /// Starts a pre-vote if one is due.
+    pub(crate) fn campaign(&mut self, turn: &Turn, raft: &mut RawNode) {
+        self.election.take_if(|election| !election.is_open(turn, raft));
+        if let Some(election) = &mut self.election
+            && election.next_attempt <= turn.now
+        {
+            election.next_attempt = turn.now + election.backoff_ms;
+            election.backoff_ms *= 2;
+            raft.pre_campaign();
+        }
+    }
+
+    /// When the next pre-vote is due.
+    pub(crate) fn due(&self, turn: &Turn) -> Option<Time> {
+        self.election.as_ref().filter(|_| !turn.is_failed).map(|election| election.next_attempt)
+    }
+
+    /// Records that this member gives up the leadership because it is degraded.
+    pub(crate) fn on_resigning(&mut self, turn: &Turn, reason: Reason) {
+        self.reason = Some((reason, turn.now));
+        self.defers_until = turn.now + DEFER_FOR_TIMEOUTS * turn.config.election_ms();
+    }
+
+    /// Extends the election timeout of a member that has resigned recently.
+    pub(crate) fn tick(&self, turn: &Turn, raft: &mut RawNode) {
+        if turn.now < self.defers_until {
+            let ticks = turn.config.election_ticks.max(1);
+            // Several members may have resigned, and must not campaign in step.
+            let jitter = (turn.config.seed ^ raft.id().0 ^ raft.term().0) as u32 % ticks;
+            let timeout = ticks.saturating_mul(DEFERRED_TIMEOUTS).saturating_add(jitter);
+            raft.set_randomized_election_timeout(timeout);
+        }
+    }
+
+    /// Logs and counts a new leader. Regaining contact with the same one is not a change.
+    pub(crate) fn on_leader_known(&mut self, turn: &mut Turn, leader: NodeId, term: Term) {
+        let reason = self.recent_reason(turn);
+        self.reason = None;
+        let reason = match std::mem::replace(&mut self.leader_term, term) {
+            before if before == term => return,
+            Term(0) => Reason::Startup,
+            _ => reason.unwrap_or(Reason::ElectionTimeout),
+        };
+        self.counts[reason as usize] += 1;
+        let fields = vec![
+            ("leader-id", leader.to_string()),
+            ("term", term.to_string()),
+            ("reason", REASON_NAMES[reason as usize].to_owned()),
+        ];
+        turn.info("new leader", fields);
+    }
+
+    fn recent_reason(&self, turn: &Turn) -> Option<Reason> {
+        let (reason, at) = self.reason?;
+        (turn.now.since(at) <= REASON_VALID_TIMEOUTS * turn.config.election_ms()).then_some(reason)
+    }
+
+    pub(crate) fn counts(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        REASON_NAMES.into_iter().zip(self.counts)
+    }
+}
+
+impl EarlyElection {
+    /// Whether the leader is still missing, and no real election has begun.
+    fn is_open(&self, turn: &Turn, raft: &RawNode) -> bool {
+        raft.leader().is_none() && raft.term() == self.term && turn.now < self.ends
+    }
+}
+
+norn_words::variants! { Reason:
+    0 Startup;
+    1 ElectionTimeout;
+    2 LeaderDown;
+    3 Transfer;
+    4 DiskStalled;
+    5 DiskSlow;
+    6 AppendsLost;
+}
+norn_words::fields! { EarlyElection { term, next_attempt, backoff_ms, ends } }
+norn_words::fields! { Failover { election, reason, leader_term, defers_until } else {
+    counts = [0; REASON_NAMES.len()],
+} }

@@ -1,0 +1,98 @@
+//! Leaders that still send heartbeats but are degraded, and links that are only slow.
+
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use norn_tests::poll::until_async;
+use norn_tests::req::{get, put};
+use norn_tests::slow_link::{LinkSetup, SlowLink};
+use norn_tests::{Cluster, ServerSetup, skip};
+
+use crate::failover::{id_of, metric, term_of, wait_for_streams};
+use crate::peer_relay::{start_behind, start_with_relays};
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+#[tokio::test]
+async fn leader_whose_large_packets_are_lost_steps_down() {
+    let (mut cluster, relays) = start_with_relays(&ServerSetup::default());
+    let leader = cluster.leader().await;
+    cluster.servers.iter().for_each(wait_for_streams);
+    let client = cluster.servers[(leader + 1) % 3].client();
+    let lease = client.lease_grant(0, 3).await.unwrap().id;
+    relays[leader].lose_large_packets();
+    let began = Instant::now();
+    let large = "v".repeat(5_000);
+    let write = client.put(put("k", &large));
+    let renew = async {
+        loop {
+            assert_eq!(client.keep_alive(lease).await.unwrap().ttl, 3);
+        }
+    };
+    tokio::select! {
+        reply = write => drop(reply.unwrap()),
+        _ = renew => {}
+    }
+    assert!(began.elapsed() < Duration::from_secs(3), "{:?}", began.elapsed());
+    assert_eq!(client.range(get("k")).await.unwrap().kvs[0].version, 1);
+    assert_eq!(client.keep_alive(lease).await.unwrap().ttl, 3);
+    cluster.servers[leader].wait_log("heartbeats arrive but appends do not");
+}
+
+#[tokio::test]
+async fn leader_with_a_slow_disk_transfers_the_leadership() {
+    if Command::new("strace")
+        .args(["-o", "/dev/null", "true"])
+        .status()
+        .map_or(true, |s| !s.success())
+    {
+        return skip::skip("strace is missing, or may not trace");
+    }
+    let mut cluster = Cluster::start(3);
+    let leader = cluster.leader().await;
+    let id = id_of(&cluster.servers[leader]).await;
+    // It exits with the member.
+    let mut strace = Command::new("strace")
+        .args(["-f", "-o", "/dev/null", "-e", "trace=fdatasync"])
+        .args(["-e", "inject=fdatasync:delay_enter=600ms"])
+        .args(["-p", &cluster.servers[leader].pid().to_string()])
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap();
+    let client = cluster.servers[(leader + 1) % 3].client();
+    until_async("another leader", TIMEOUT, async || {
+        client.put(put("k", "v")).await.unwrap();
+        (![0, id].contains(&client.status().await.unwrap().leader)).then_some(())
+    })
+    .await;
+    cluster.servers[leader].wait_log("transferring the leadership, because the disk is");
+    drop(cluster);
+    strace.wait().unwrap();
+}
+
+#[tokio::test]
+async fn slow_links_cause_neither_an_election_nor_repeated_appends() {
+    const VALUE_BYTES: usize = 750_000;
+    let setup = LinkSetup { bytes_per_second: Some(500_000), ..LinkSetup::default() };
+    let mut links = Vec::new();
+    let mut cluster = start_behind(&ServerSetup::default(), |target| {
+        links.push(SlowLink::start(&target, setup));
+        links[links.len() - 1].address()
+    });
+    let leader = cluster.leader().await;
+    cluster.servers.iter().for_each(wait_for_streams);
+    let (term, lagging) = (term_of(&cluster.servers[leader]).await, (leader + 1) % 3);
+    let id = id_of(&cluster.servers[lagging]).await;
+    // This takes longer than an election timeout.
+    let (client, value) = (cluster.servers[leader].client(), "v".repeat(VALUE_BYTES));
+    client.put(put("a", &value)).await.unwrap();
+    cluster.servers[lagging].kill();
+    client.put(put("b", &value)).await.unwrap();
+    let name = format!("etcd_network_peer_sent_bytes_total{{To=\"{id:x}\"}}");
+    let before = metric(&cluster.servers[leader], &name);
+    cluster.servers[lagging].launch();
+    cluster.servers[lagging].wait_ready();
+    let sent = metric(&cluster.servers[leader], &name) - before;
+    assert!(before > 0.0 && sent < 5.0 * VALUE_BYTES as f64, "{sent} bytes after {before}");
+    assert_eq!(term_of(&cluster.servers[leader]).await, term);
+}
