@@ -20,6 +20,9 @@ use crate::running::network::Network;
 use crate::tracing::history::Failure;
 use crate::tracing::record::EventKind;
 
+/// One in this many partitions rejects connections instead of only dropping packets.
+const PARTITIONS_PER_REJECTION: u64 = 3;
+
 /// Runs `nornd` with a command line.
 pub async fn run_nornd(args: Vec<String>) -> Result<ProcessExit, String> {
     let values = flags::parse(&args, []).map_err(|refusal| format!("{refusal:?}"))?;
@@ -281,6 +284,9 @@ fn inject_shared(state: &Rc<State>, rng: &mut Rng, fault: Fault) {
             let leader = state.leader();
             let links =
                 Network::draw_partition(&mut Rng::new(draw), state.options.machines(), leader);
+            // A firewall that rejects gives members false evidence that their peers are down.
+            let rejects = crate::rng::mix(draw).is_multiple_of(PARTITIONS_PER_REJECTION);
+            world::reject(links.iter().copied().filter(|_| rejects));
             partition(state, links, for_us);
         }
         Fault::Pause { node, for_us } => {

@@ -486,4 +486,14 @@ catalogue! {
     WalHoleIsTail: "found with real processes", Core("storm");
     /// A leader whose disk hangs stays leader, and revokes leases whose renewals wait for it.
     StalledLeaderStays: "13527, 15247", Core("storm");
+
+    // Fast failover.
+    /// A leader renews leases although no quorum has confirmed its leadership recently.
+    ConfirmationNeverExpires: "constructed", Core("swarm");
+    /// A follower whose leader seems to be down skips the pre-vote if `--pre-vote` is off.
+    FailoverWithoutPreVote: "constructed", Core("swarm");
+    /// A forwarded write is not bound to its term, so both it and its retry may be applied.
+    ProposalUnbound: "constructed", Core("storm");
+    /// A write is retried although a received snapshot may include it.
+    RetriedAfterSnapshot: "constructed", Core("storm");
 }

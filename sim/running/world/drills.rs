@@ -64,6 +64,7 @@ impl World {
         if mix(self.options.seed ^ 0x4875_6e67).is_multiple_of(SEEDS_PER_DRILL) {
             self.renew_with_hung_leader_disk();
         }
+        self.run_failover_drill();
         match mix(self.options.seed ^ 0x526f_6f6d) % SEEDS_PER_DRILL {
             0 => self.isolate_leader_with_learners(),
             _ if self.options.full_every_us > 0
@@ -210,7 +211,7 @@ impl World {
 
     /// Runs until all members follow the same leader, have the same applied index, and have no
     /// alarm.
-    fn run_until_converged(&mut self) {
+    pub(super) fn run_until_converged(&mut self) {
         let from = self.now;
         while self.failure.is_none() {
             self.run_until(self.now + POLL_INTERVAL_US);

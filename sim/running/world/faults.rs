@@ -16,6 +16,8 @@ use crate::tracing::record::EventKind;
 const ALARM_CHECK_INTERVAL_US: u64 = 700_000;
 /// One in this many pauses hangs the disk instead of the process.
 const PAUSES_PER_HANG: u64 = 4;
+/// Of this many partitions, one only resets connections, and two reject them.
+const PARTITION_STYLES: u64 = 6;
 
 impl World {
     pub(super) fn inject(&mut self, fault: Fault) {
@@ -46,7 +48,15 @@ impl World {
                 let leader = self.leader();
                 let mut rng = Rng::new(draw);
                 let links = Network::draw_partition(&mut rng, self.members.len(), leader);
-                self.partition(links, for_us);
+                // A firewall may reject instead of dropping. If the links then stay up, only the
+                // connections were reset, as by a proxy that restarts.
+                let style = mix(draw) % PARTITION_STYLES;
+                for (from, to) in links.iter().filter(|_| style <= 2) {
+                    self.report_down(*to, *from);
+                }
+                if style != 0 {
+                    self.partition(links, for_us);
+                }
             }
             Fault::Pause { node, for_us } => self.pause_or_hang(self.fault_target(node), for_us),
             Fault::FailSync { node, nth } => {

@@ -165,6 +165,10 @@ impl World {
         self.counts.crashes += 1;
         self.trace.record(self.now, EventKind::Crash { node, power });
         self.on_process_exit(node);
+        // A machine without power resets no connections.
+        for other in (0..self.members.len()).filter(|other| !power && *other != node) {
+            self.report_down(other, node);
+        }
         self.schedule(down_us, ScheduledEvent::Start { node });
     }
 

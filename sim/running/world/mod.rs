@@ -6,6 +6,7 @@ mod clients;
 mod comparison;
 mod disk_corruption;
 mod drills;
+mod failover;
 mod faults;
 mod guests;
 mod hung_disk;
@@ -322,6 +323,8 @@ pub struct World {
     stalled: Option<(usize, u64)>,
     /// A member whose disk completes no I/O at all, and until when.
     hung: Option<(usize, u64)>,
+    /// A member whose appends are lost if they have entries.
+    black_hole: Option<usize>,
     /// Members whose WAL was damaged. Only they may refuse to start.
     damaged_wals: BTreeSet<usize>,
     corruption_rng: Rng,
@@ -385,6 +388,7 @@ impl World {
             lagging: None,
             stalled: None,
             hung: None,
+            black_hole: None,
             damaged_wals: BTreeSet::new(),
             corruption_rng: Rng::new(options.seed ^ 0x6761_7262_6c65),
             guests: GuestClients::new(Rng::new(options.seed ^ 0x0047_7565_7374)),

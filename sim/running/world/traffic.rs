@@ -15,7 +15,7 @@ impl World {
         let Some(&to) = self.by_id.get(&message.to.0) else { return };
         self.counts.messages += 1;
         let id = self.counts.messages;
-        let is_cut = self.network.is_cut(from, to);
+        let is_cut = self.network.is_cut(from, to) || self.is_black_holed(from, &message);
         let is_running = self.members[to].host.is_some();
         let is_blocked = is_cut || !is_running || self.rejects_removed_sender(from, to);
         let mut delays = if is_blocked { Vec::new() } else { self.network.delays(&message) };

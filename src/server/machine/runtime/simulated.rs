@@ -298,6 +298,11 @@ pub fn cut(links: impl IntoIterator<Item = (Host, Host)>) {
     with_world(|world| world.net.cut(links));
 }
 
+/// Resets the connections between these pairs of machines, and refuses new ones, as a firewall may.
+pub fn reject(links: impl IntoIterator<Item = (Host, Host)>) {
+    with_world(|world| links.into_iter().for_each(|(a, b)| world.net.reject(a, b)));
+}
+
 /// Repairs all links.
 pub fn heal_links() {
     with_world(|world| world.net.heal(world.fate.as_mut()));

@@ -5,6 +5,7 @@
 //!   arrive with the next retransmission. Machines only notice a cut by the silence.
 //! - Connecting takes a round trip. Over a cut link, or to a machine without power, it waits and
 //!   tries again.
+//! - A link that rejects resets its connections, and refuses new ones in both directions.
 //! - Data for a port without a listener, or for an end that is gone, triggers a reset.
 //! - A machine that loses power sends nothing. Its peers notice that when they send something after
 //!   it is back.
@@ -54,6 +55,7 @@ pub(super) struct Net {
     connections: BTreeMap<u64, Connection>,
     listening: BTreeMap<SocketAddr, ListenQueue>,
     cut: BTreeSet<(Host, Host)>,
+    rejecting: BTreeSet<(Host, Host)>,
     /// Pending corruption per link. It waits for data in which the reader can detect it.
     pending_corruption: BTreeMap<(Host, Host), Corruption>,
     opened: u64,
@@ -68,7 +70,13 @@ impl Net {
         self.cut.extend(links);
     }
 
+    pub(super) fn reject(&mut self, a: Host, b: Host) {
+        self.rejecting.extend([(a, b), (b, a)]);
+        self.reset_between(a, b);
+    }
+
     pub(super) fn heal(&mut self, env: &mut dyn Environment) {
+        self.rejecting.clear();
         self.cut.clear();
         for connection in self.connections.values_mut() {
             for direction in &mut connection.directions {
@@ -286,6 +294,9 @@ impl Stream {
         loop {
             madsim::time::sleep(trip(own, host)).await;
             let reached = with_world(|world| {
+                if world.net.rejecting.contains(&(own, host)) {
+                    return Some(None);
+                }
                 let is_connected = !world.net.is_cut(own, host) && !world.net.is_cut(host, own);
                 let is_powered = world.machines.get(host).is_some_and(|m| m.is_powered);
                 (is_connected && is_powered).then(|| world.net.open((own, from), to))
