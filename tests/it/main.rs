@@ -63,6 +63,7 @@ mod memory_budget;
 mod metrics;
 mod migration;
 mod mixed;
+mod new_addresses;
 mod offline;
 mod offline_safety;
 mod old_directories;
