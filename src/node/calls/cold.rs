@@ -100,51 +100,60 @@ impl ColdCalls {
         (now, since): (Time, Option<Time>),
         state: &State<R>,
         command: &Command,
-    ) -> bool {
+    ) -> Result<bool, Error> {
         let since = since.unwrap_or(now);
         let must_wait = now.since(since) < APPLY_WAIT_MS_MAX
             && match command {
-                Command::Put(r) => put_would_block(state, r),
-                Command::Txn(r) => txn_would_block(state, r),
+                Command::Put(r) => put_would_block(state, r)?,
+                Command::Txn(r) => txn_would_block(state, r)?,
                 _ => false,
             };
         self.apply_waits_since = must_wait.then_some(since);
-        must_wait
+        Ok(must_wait)
     }
 }
 
 /// Whether a put needs a value that is not in the page cache. If so, it is prefetched.
-pub(crate) fn put_would_block<R: Reader>(state: &State<R>, r: &pb::PutRequest) -> bool {
-    (r.ignore_value || r.ignore_lease) && would_block(state, &KeyRange::Key(r.key.clone()))
+pub(crate) fn put_would_block<R: Reader>(
+    state: &State<R>,
+    r: &pb::PutRequest,
+) -> Result<bool, Error> {
+    Ok((r.ignore_value || r.ignore_lease) && would_block(state, &KeyRange::Key(r.key.clone()))?)
 }
 
 /// Like [`put_would_block`], for both branches of a transaction.
-pub(crate) fn txn_would_block<R: Reader>(state: &State<R>, r: &pb::TxnRequest) -> bool {
+pub(crate) fn txn_would_block<R: Reader>(
+    state: &State<R>,
+    r: &pb::TxnRequest,
+) -> Result<bool, Error> {
     use pb::compare::CompareTarget::{Lease, Value};
     use pb::request_op::Request;
     // No short circuit, so that all values are prefetched in parallel.
     let mut has_missed = false;
     for compare in r.compare.iter().filter(|c| [Value as i32, Lease as i32].contains(&c.target)) {
         let range = KeyRange::new(compare.key.clone(), compare.range_end.clone());
-        has_missed |= would_block(state, &range);
+        has_missed |= would_block(state, &range)?;
     }
     for op in r.success.iter().chain(&r.failure) {
         has_missed |= match &op.request {
-            Some(Request::RequestPut(put)) => put_would_block(state, put),
-            Some(Request::RequestTxn(txn)) => txn_would_block(state, txn),
+            Some(Request::RequestPut(put)) => put_would_block(state, put)?,
+            Some(Request::RequestTxn(txn)) => txn_would_block(state, txn)?,
             _ => false,
         };
     }
-    has_missed
+    Ok(has_missed)
 }
 
-fn would_block<R: Reader>(state: &State<R>, range: &KeyRange) -> bool {
-    let (mut keys, mut has_missed) = (0, false);
+fn would_block<R: Reader>(state: &State<R>, range: &KeyRange) -> Result<bool, Error> {
+    let mut revisions = Vec::new();
     state.store.index().visit_versions(range, i64::MAX, |at| {
-        // An error is reported by the read that needs the value.
-        has_missed |= matches!(state.backend.try_read(at.modified), Ok(None));
-        keys += 1;
-        if keys < KEYS_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        revisions.push(at.modified);
+        if revisions.len() < KEYS_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     });
-    has_missed
+    let mut has_missed = false;
+    for revision in revisions {
+        let value = state.backend.try_read(revision);
+        has_missed |= value.map_err(|error| Error::Storage(error.to_string()))?.is_none();
+    }
+    Ok(has_missed)
 }

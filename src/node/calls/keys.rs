@@ -41,7 +41,7 @@ pub(crate) fn put<R: Reader>(
     let r: pb::PutRequest = decode(body.clone())?;
     check_quota(turn, state, proposals, put_cost(&r))?;
     convert::put_request(&r).check()?;
-    if put_would_block(state, &r) {
+    if put_would_block(state, &r)? {
         return Ok(Dispatch::WouldBlock(body));
     }
     Ok(Dispatch::Propose(Command::Put(r)))
@@ -67,7 +67,7 @@ pub(crate) fn txn<R: Reader>(
     check_quota(turn, state, proposals, txn_cost(&r))?;
     let request = convert::txn_request(&r)?;
     norn_mvcc::check_txn(&request, turn.config.txn_ops_max)?;
-    if txn_would_block(state, &r) {
+    if txn_would_block(state, &r)? {
         return Ok(Dispatch::WouldBlock(body));
     }
     if !request.is_read_only() {

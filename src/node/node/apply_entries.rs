@@ -45,14 +45,13 @@ impl<R: Reader> Node<R> {
                     return self.log.work.applies.push_front(message);
                 }
                 let request = decode_request(entry);
-                if let Some(Ok((_, command))) = &request
-                    && self.calls.cold.delays_apply(
-                        (self.turn.now, waits_since.take()),
-                        &self.state,
-                        command,
-                    )
-                {
-                    return self.log.work.applies.push_front(message);
+                if let Some(Ok((_, command))) = &request {
+                    let wait = (self.turn.now, waits_since.take());
+                    match self.calls.cold.delays_apply(wait, &self.state, command) {
+                        Ok(false) => {}
+                        Ok(true) => return self.log.work.applies.push_front(message),
+                        Err(error) => return self.turn.fail(&error.to_string()),
+                    }
                 }
                 self.apply_entry(entry, request);
             }
