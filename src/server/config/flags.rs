@@ -136,7 +136,20 @@ pub enum FlagsError {
 
 /// The flag that a mistyped name probably means, if any is close enough.
 pub fn nearest(name: &str) -> Option<&'static str> {
-    nearest_of(name, FLAGS.iter().map(|flag| flag.name))
+    let current = || FLAGS.iter().map(|flag| flag.name);
+    let Some((_, rest)) = name.split_once('-').filter(|(first, _)| is_experimental(first)) else {
+        return nearest_of(name, current());
+    };
+    // The common prefix is not compared: it would make unrelated names look close.
+    let old = DeprecatedFlag::experimental_names();
+    let short = |old: &'static str| old.trim_start_matches("experimental-");
+    let found = nearest_of(rest, current().chain(old.clone().map(short)))?;
+    // The current name is the better advice. A flag that became a feature gate has none.
+    find(found).map(|flag| flag.name).or_else(|| old.into_iter().find(|old| short(old) == found))
+}
+
+fn is_experimental(word: &str) -> bool {
+    nearest_of(word, std::iter::once("experimental")).is_some()
 }
 
 /// Like [`nearest`], among the given names.
@@ -419,6 +432,11 @@ mod tests {
         assert_eq!(nearest("listen-client-url"), Some("listen-client-urls"));
         assert_eq!(nearest("data_dir"), Some("data-dir"));
         assert_eq!(nearest("frobnicate"), None);
+        assert_eq!(nearest("experimental-corupt-check-time"), Some("corrupt-check-time"));
+        assert_eq!(nearest("experimantal-memory-mlock"), Some("memory-mlock"));
+        let gated = "experimental-initial-corrupt-check";
+        assert_eq!(nearest("experimental-inital-corrupt-check"), Some(gated));
+        assert_eq!(nearest("experimental-frobnicate"), None);
     }
 
     #[test]

@@ -67,6 +67,11 @@ enum Successor {
 }
 
 impl DeprecatedFlag {
+    /// The accepted names that start with `experimental-`.
+    pub(super) fn experimental_names() -> impl Iterator<Item = &'static str> + Clone {
+        GRADUATED.iter().copied().chain(GATED.iter().map(|(old, _)| *old))
+    }
+
     pub(in crate::config) fn find(name: &str) -> Option<DeprecatedFlag> {
         let new = |name, kind, successor| {
             Some(DeprecatedFlag { flag: Flag { name, kind, default: "", help: "" }, successor })
