@@ -70,6 +70,10 @@ impl<Q, R> Method<Q, R> {
 pub const SCRUB: Method<nornpb::ScrubRequest, nornpb::ScrubResponse> =
     Method::new("/nornpb.Maintenance/Scrub", Idempotency::Harmless).without_leader();
 
+/// Norn's own method, which reports who causes a member's load. etcd does not implement it.
+pub const TOP: Method<nornpb::TopRequest, nornpb::TopResponse> =
+    Method::new("/nornpb.Diagnostics/Top", Idempotency::Read).without_leader();
+
 macro_rules! methods {
     ($($name:ident: $path:literal, $request:ident => $response:ident, $idempotency:ident $(, $without:ident)?;)*) => {
         $(#[doc = concat!("The RPC `etcdserverpb.", $path, "`.")]

@@ -14,6 +14,7 @@ pub mod migrate;
 pub mod mirror;
 mod scrub;
 pub mod snapshot;
+mod top;
 pub mod txn;
 pub mod watch;
 
@@ -56,6 +57,7 @@ pub async fn run(context: Context) -> CommandResult {
         ["alarm", "disarm"] => alarm::disarm(c).await,
         ["defrag"] => maintenance::defrag(c).await,
         ["scrub"] => scrub::scrub(c).await,
+        ["top"] => top::top(c).await,
         ["move-leader"] => maintenance::move_leader(c).await,
         ["downgrade", action] => maintenance::downgrade(c, action).await,
         ["snapshot", "save"] => snapshot::save(c).await,

@@ -352,6 +352,22 @@ pub static COMMANDS: &[CommandSpec] = &[
         &[leaf_command("save", "<filename>", "Stores a snapshot of the backend in a file", &[])],
     ),
     top_level(
+        CLUSTER,
+        leaf_command(
+            "top",
+            "",
+            "Shows which clients, users and key prefixes load the members at the given endpoints",
+            &[
+                ALL_MEMBERS,
+                flag("count", Int, "0", "number of samples; 0: until interrupted"),
+                flag("depth", Int, "2", "number of path segments in a key prefix"),
+                flag("interval", Time, "1s", "duration of a sample, at most 1m"),
+                flag("limit", Int, "5", "number of rows in each list"),
+                flag("sort", Text, "cost", "order of the rows: cost, requests or bytes"),
+            ],
+        ),
+    ),
+    top_level(
         KEYS,
         leaf_command(
             "txn",

@@ -85,6 +85,7 @@ pub(crate) fn delete<R: Reader>(
     let mut txn = state.store.write();
     let result = request.apply_with(&mut txn, &state.backend, &mut reads)?;
     let changes = txn.finish();
+    turn.journal.record_delete(&request.range, result.deleted);
     assert_eq!(
         changes.len() as i64,
         result.deleted,
@@ -110,6 +111,7 @@ pub(crate) fn txn<R: Reader>(
     let State { store, backend, lessor, .. } = state;
     let (result, changes) =
         request.apply_with(store, backend, &|id| lessor.contains(id), &mut reads)?;
+    turn.journal.record_txn(&request, &result);
     turn.counters.add(&OpCounts::txn(&request, &result));
     record_changes(state, watchers, &changes)?;
     fits?;

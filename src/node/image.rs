@@ -11,6 +11,7 @@ use crate::background::BackgroundTasks;
 use crate::calls::Calls;
 use crate::counters::Counters;
 use crate::input::Ready;
+use crate::journal::Journal;
 use crate::leases::calls::Leases;
 use crate::liveness::PeerLiveness;
 use crate::log::Log;
@@ -205,6 +206,7 @@ impl<R: Reader> Node<R> {
                 has_lost_entries: false,
                 // The other counters are only metrics.
                 counters: Counters { keys_compacted, ..Counters::default() },
+                journal: Journal::default(),
             },
             log: Log { raft, wal, work },
             state: State {

@@ -14,9 +14,9 @@ use crate::members::Members;
 use crate::membership::publish::members_in_log;
 use crate::watch::watchers::Watchers;
 use crate::wire::Header;
-use crate::{Config, Error, Node, Reader, Time};
+use crate::{Config, Credentials, Error, JournalEvent, Node, Reader, Time};
 
-/// Read-only accessors.
+/// Accessors that do not affect the node's behaviour.
 impl<R: Reader> Node<R> {
     pub fn id(&self) -> u64 {
         self.state.id.0
@@ -100,6 +100,27 @@ impl<R: Reader> Node<R> {
 
     pub fn is_auth_enabled(&self) -> bool {
         self.state.auth.is_enabled()
+    }
+
+    /// The user that credentials name, for reports. This does not authorize anything: the
+    /// credentials may have expired.
+    pub fn user_name<'a>(&'a self, credentials: &'a Credentials) -> Option<&'a str> {
+        match credentials {
+            Credentials::None | Credentials::Server => None,
+            Credentials::Token(token) => self.state.auth.tokens().owner(token),
+            Credentials::Signed { user, .. } | Credentials::Name(user) => Some(user),
+        }
+    }
+
+    /// Makes the node record what it proposes and applies. The host must then call
+    /// [`Node::take_journal`] after each turn.
+    pub fn enable_journal(&mut self) {
+        self.turn.journal.is_enabled = true;
+    }
+
+    /// The events since the last call, in order.
+    pub fn take_journal(&mut self) -> Vec<JournalEvent> {
+        std::mem::take(&mut self.turn.journal.events)
     }
 
     /// Revision of the user store: 1, plus the number of changes to users, roles and permissions.

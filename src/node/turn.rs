@@ -9,6 +9,7 @@ use crate::config::Config;
 use crate::counters::Counters;
 use crate::ids::CallId;
 use crate::input::{Input, NodeEvent, Ready, Severity};
+use crate::journal::Journal;
 use crate::request_ids::RequestIds;
 use crate::{Error, Time};
 
@@ -30,6 +31,7 @@ pub(crate) struct Turn {
     /// Whether the node has failed because its log lacks entries that it had acknowledged.
     pub(crate) has_lost_entries: bool,
     pub(crate) counters: Counters,
+    pub(crate) journal: Journal,
 }
 
 impl Turn {
@@ -43,6 +45,7 @@ impl Turn {
             is_failed: false,
             has_lost_entries: false,
             counters: Counters::default(),
+            journal: Journal::default(),
             config,
         }
     }

@@ -6,4 +6,5 @@ pub mod prometheus;
 
 #[doc(hidden)]
 pub use crate::compat::in_formats::*;
+pub(crate) mod protobuf;
 pub(crate) mod response_count;

@@ -1,6 +1,6 @@
 //! Logging in etcd's format: one JSON object per line with the same keys, to stderr or files.
 
-mod file;
+pub(crate) mod file;
 mod lines;
 mod queue;
 mod sampler;

@@ -318,6 +318,7 @@ async fn run_once(
     if let Some(recorder) = recorder {
         core.start_recording(recorder);
     }
+    let _audit_log = core.start_audit_log(&config).map_err(|error| error.to_string())?;
     let server = Rc::downgrade(&core);
     core.enable_io_threads(IoThreadPool::new(config.connection_threads, server));
     if let Some(options) = &config.tracing {

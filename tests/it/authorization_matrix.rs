@@ -53,6 +53,7 @@ const ROWS: &[Row] = &[
     ("etcdserverpb.Maintenance.MoveLeader", Some("maintenance/transfer-leadership"), r#"{"targetID":9}"#),
     ("etcdserverpb.Maintenance.Downgrade", Some("maintenance/downgrade"), r#"{"version":"3.0"}"#),
     (SCRUB, None, "{}"),
+    (TOP, None, "{}"),
     ("v3lockpb.Lock.Lock", Some("lock/lock"), r#"{"name":"bA==","lease":7}"#),
     ("v3lockpb.Lock.Unlock", Some("lock/unlock"), r#"{"key":"bC83"}"#),
     ("v3electionpb.Election.Campaign", Some("election/campaign"), CAMPAIGN),
@@ -84,10 +85,11 @@ const CACHED_READ: &str = r#"{"key":"aw==","serializable":true}"#;
 const SHARED_WATCH: &str = r#"{"create_request":{"key":"aw=="}}"#;
 const CAMPAIGN: &str = r#"{"name":"ZQ==","lease":7}"#;
 const AUTH_DISABLE: &str = "etcdserverpb.Auth.AuthDisable";
-/// Only Norn has it. It requires what HashKV requires.
+/// Only Norn has these. They require what HashKV requires.
 const SCRUB: &str = "nornpb.Maintenance.Scrub";
+const TOP: &str = "nornpb.Diagnostics.Top";
 /// Neither proxy has these.
-const NOT_PROXIED: [&str; 2] = [SCRUB, "etcdserverpb.KV.RangeStream"];
+const NOT_PROXIED: [&str; 3] = [SCRUB, TOP, "etcdserverpb.KV.RangeStream"];
 
 /// Long enough for one call on a busy machine.
 const TOKEN_TTL: Duration = Duration::from_secs(5);
@@ -312,7 +314,8 @@ impl Side {
         token: Option<&str>,
     ) -> Option<Verdict> {
         let request = &request.replace("PEER_URL", &self.cluster.servers[0].peer_port.url());
-        let name = if name == SCRUB && self.proxy.is_none() && via == Transport::Grpc {
+        let name = if [SCRUB, TOP].contains(&name) && self.proxy.is_none() && via == Transport::Grpc
+        {
             "etcdserverpb.Maintenance.HashKV"
         } else {
             name

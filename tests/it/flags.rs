@@ -153,6 +153,8 @@ const FLAGS: &[(&str, FlagEvidence)] = &[
     ("serve-without-leader", In("flags.rs")),
     ("connection-threads", In("threads.rs")),
     ("memory-budget", In("memory_budget.rs")),
+    ("audit-log", In("audit_log.rs")),
+    ("audit-log-rotation-config-json", In("audit_log.rs")),
     ("flight-recorder", In("flight.rs")),
     ("flight-recorder-digests", In("flight.rs")),
     ("flight-recorder-max-bytes", In("flight.rs")),

@@ -28,7 +28,11 @@ macro_rules! requests {
         }
 
         impl AuthRequest {
-            pub(crate) fn decode(call: AuthCall, body: Bytes) -> Result<AuthRequest, prost::DecodeError> {
+            /// Decodes the request of a call.
+            ///
+            /// # Errors
+            /// The bytes are not a valid message.
+            pub fn decode(call: AuthCall, body: Bytes) -> Result<AuthRequest, prost::DecodeError> {
                 Ok(match call {
                     $(AuthCall::$name => AuthRequest::$name(Message::decode(body)?),)*
                 })

@@ -41,7 +41,7 @@ impl SimpleTokens {
         Some(&found.user)
     }
 
-    /// The user of a token, even if it has expired. Does not count as a use.
+    /// Like [`user`](Self::user), without extending or checking the TTL.
     pub(crate) fn owner(&self, token: &str) -> Option<&str> {
         self.all.get(token).map(|found| found.user.as_str())
     }

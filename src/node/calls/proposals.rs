@@ -163,6 +163,7 @@ impl Proposals {
         if data.len() > turn.config.request_bytes_max {
             return Err(Error::RequestTooLarge);
         }
+        turn.journal.record_proposal(token, id);
         let is_physical = matches!(command, Command::Compaction(r) if r.physical);
         let proposal = Proposal::new(Some(token), turn.now, is_physical);
         self.enqueue(turn, id, data, proposal);

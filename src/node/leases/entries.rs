@@ -63,6 +63,7 @@ impl Leases {
         // proposed.
         turn.counters.leases_expired += u64::from(state.lessor.is_expired(id.0, turn.now));
         turn.counters.add(&OpCounts::deletes(keys.len()));
+        turn.journal.record_lease_keys(&keys);
         let count = keys.len();
         let mut txn = state.store.write();
         for key in keys {

@@ -140,10 +140,12 @@ impl<R: Reader> Node<R> {
                 return self.turn.fail(&format!("entry {applied} cannot be applied: {error}"));
             }
         };
-        let caller = Caller { name: header.username, revision: header.auth_revision };
         let proposal = self.calls.proposals.take(header.id);
         let op = command.op_index();
         let before = self.state.store.current();
+        let (position, call) = ((self.state.applied.0, before), proposal.as_ref().map(|p| p.token));
+        self.turn.journal.begin_command(position, &header, &command, call);
+        let caller = Caller { name: header.username, revision: header.auth_revision };
         let is_local = proposal.as_ref().is_some_and(|proposal| proposal.token.is_some());
         let result = match self.apply_kv_command(&caller, &command, is_local) {
             Some(result) => result,
@@ -153,6 +155,7 @@ impl<R: Reader> Node<R> {
         let (current, compacted) = (state.store.current(), state.store.compacted());
         assert!((before..=before + 1).contains(&current), "revision {current} after {before}");
         assert!(compacted <= current, "compacted at {compacted} of revision {current}");
+        turn.journal.end_command(result.as_ref().err(), current);
         let is_ok = matches!(result, Ok(_) | Err(Error::Compacted));
         turn.counters.applied[op][usize::from(is_ok)] += 1;
         if let Err(Error::Storage(reason)) = &result {

@@ -80,6 +80,7 @@ impl<R: Reader> Node<R> {
             return Err(Error::NotSupportedForLearner);
         }
         state.check_method(turn, method)?;
+        turn.journal.record_call(token, method);
         let (raft, proposals, changes) =
             (&mut log.raft, &mut calls.proposals, &mut membership.changes);
         match method {

@@ -2,6 +2,7 @@
 //! interprets them, so the transport can be replaced without changing any service.
 
 mod counted;
+mod extensions;
 pub mod framing;
 mod generator;
 pub(crate) mod health;
@@ -10,9 +11,11 @@ pub mod locks_and_elections;
 mod request_stream;
 mod scrub;
 pub mod streams;
+mod top;
 
 use std::future::poll_fn;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -80,12 +83,12 @@ pub fn accept(
         Ok(deadline) => deadline,
         Err(status) => return grpc_head::InvalidHead::malformed(status).send(respond),
     };
-    if head.path() == scrub::PATH.as_bytes() {
+    if let Some(own) = extensions::Extension::at(head.path()) {
         let caller = Caller { core: Rc::clone(core), by: credentials(core, head, extensions) };
         match Compression::of(head) {
             Ok(compression) => {
                 let frames = MessageReader::new(core, compression);
-                tokio::task::spawn_local(scrub::serve(caller, frames, body, deadline, respond));
+                tokio::task::spawn_local(own.serve(caller, frames, body, deadline, respond));
             }
             Err(status) => send_status(respond, &status),
         }
@@ -282,9 +285,11 @@ pub enum Reply {
 async fn dispatch(mut stream_request: RequestStream, needs_leader: bool) -> Result<Reply, Status> {
     let route = ROUTES[stream_request.route].3;
     match route {
-        Route::Watch => return Ok(Reply::Stream(streams::watch(stream_request, needs_leader))),
+        Route::Watch => {
+            return Ok(stream_request.attribute_stream(|r| streams::watch(r, needs_leader)));
+        }
         Route::KeepAlive => {
-            return Ok(Reply::Stream(streams::keep_alive(stream_request, needs_leader)));
+            return Ok(stream_request.attribute_stream(|r| streams::keep_alive(r, needs_leader)));
         }
         _ => {}
     }
@@ -292,7 +297,9 @@ async fn dispatch(mut stream_request: RequestStream, needs_leader: bool) -> Resu
     let _span = stream_request.span.as_ref().map(|span| span.operation(&message));
     let RequestStream { caller, remote, route: at, .. } = &stream_request;
     let (began, request_bytes) = (Instant::now(), message.len());
-    let result = serve_message(caller, *remote, route, message).await;
+    let served = pin!(serve_message(caller, *remote, route, message.clone()));
+    let result = caller.on_behalf_of(stream_request.origin(), served).await;
+    let result = result.map(|reply| stream_request.attribute_reply(message, reply));
     // The node's turn logs a plain request. A stream, like a contended lock, is expected to last.
     if ROUTES[*at].2 == "unary" && !matches!(route, Route::Unary(_) | Route::Recipe(_)) {
         let response_bytes = match &result {

@@ -40,6 +40,10 @@ pub(crate) const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 /// in etcd: members have few connections, and a silent one would block the next.
 pub(crate) const HEADER_TIMEOUT: Duration = Duration::from_secs(300);
 const MEMBER_HEADER_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time after which an HTTP/1 connection is closed if its client reads nothing of a response. It is
+/// short on metrics listeners, whose few permits the probes need, and whose pages are small.
+pub(crate) const WRITE_STALL_TIMEOUT: Duration = Duration::from_secs(300);
+const METRICS_WRITE_STALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Limits for draining the rest of a rejected request: see [`linger`].
 const LINGER: Duration = Duration::from_millis(500);
 const LINGER_BYTES: usize = 256 << 10;
@@ -174,6 +178,7 @@ async fn serve_connection(
     permit: Permit,
 ) {
     let serves = context.serves;
+    let _counted = core.count_connection(serves, stream.remote_address());
     // Metrics listeners have few permits, and a probe that gets none restarts the member.
     let is_scarce = serves == ListenerKind::Metrics && permit.is_scarce();
     let is_plain = context.takes_plain_text
@@ -227,7 +232,7 @@ async fn serve_connection(
             (serves, is_scarce),
             stop,
         ));
-        flush.run_with_flush(served).await;
+        flush.run_until_stalled(served, write_stall_timeout(serves)).await;
     }
     if is_secure {
         permit.throttle_tls_close().await;
@@ -237,6 +242,10 @@ async fn serve_connection(
 
 fn header_timeout(serves: ListenerKind, is_scarce: bool) -> Duration {
     if serves == ListenerKind::Peers || is_scarce { MEMBER_HEADER_TIMEOUT } else { HEADER_TIMEOUT }
+}
+
+fn write_stall_timeout(serves: ListenerKind) -> Duration {
+    if serves == ListenerKind::Metrics { METRICS_WRITE_STALL_TIMEOUT } else { WRITE_STALL_TIMEOUT }
 }
 
 async fn serve_http1(

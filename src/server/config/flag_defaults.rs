@@ -568,6 +568,18 @@ pub const FLAGS: &[Flag] = &[
         "Norn only: maximum number of threads for client connection I/O (0: one per available CPU).",
     ),
     flag(
+        "audit-log",
+        FlagKind::Text,
+        "",
+        "Norn only: file in which to record who changes keys, leases, users and members, as JSON lines.",
+    ),
+    flag(
+        "audit-log-rotation-config-json",
+        FlagKind::Text,
+        "{\"maxsize\": 100, \"maxbackups\": 10}",
+        "Norn only: rotation settings of the audit log, as in --log-rotation-config-json.",
+    ),
+    flag(
         "flight-recorder",
         FlagKind::Text,
         "",

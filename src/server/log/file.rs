@@ -1,7 +1,8 @@
 //! A log file with optional size-based rotation.
 
-use std::fs::{File, OpenOptions};
+use std::fs::{File, Metadata, OpenOptions};
 use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -46,29 +47,72 @@ pub struct LogFile {
     file: File,
     bytes: u64,
     rotation: Option<Rotation>,
+    /// The permissions of a new file, before the umask.
+    mode: u32,
 }
 
 impl LogFile {
     pub fn open(path: &Path, rotation: Option<Rotation>) -> io::Result<LogFile> {
-        let file = OpenOptions::new().create(true).append(true).open(path)?;
+        LogFile::open_with_mode(path, rotation, 0o666)
+    }
+
+    /// Opens a file that only its owner can read. A link, device or pipe, such as `/dev/stdout`,
+    /// is not rotated, because that would rename it.
+    pub fn open_private(path: &Path, rotation: Rotation) -> io::Result<LogFile> {
+        let is_special = path.symlink_metadata().is_ok_and(|metadata| !metadata.is_file());
+        LogFile::open_with_mode(path, (!is_special).then_some(rotation), 0o600)
+    }
+
+    fn open_with_mode(path: &Path, rotation: Option<Rotation>, mode: u32) -> io::Result<LogFile> {
+        let file = OpenOptions::new().create(true).append(true).mode(mode).open(path)?;
         let bytes = file.metadata()?.len();
-        Ok(LogFile { path: path.to_owned(), file, bytes, rotation })
+        Ok(LogFile { path: path.to_owned(), file, bytes, rotation, mode })
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Follows another program that has renamed, deleted or truncated the file.
+    pub fn reopen_if_moved(&mut self) -> io::Result<()> {
+        let open = self.file.metadata()?;
+        self.bytes = open.len();
+        let is_same =
+            |at_path: Metadata| (at_path.dev(), at_path.ino()) == (open.dev(), open.ino());
+        if !self.path.metadata().is_ok_and(is_same) {
+            *self = LogFile::open_with_mode(&self.path, self.rotation.clone(), self.mode)?;
+        }
+        Ok(())
+    }
+
+    /// Like [`write`](Self::write), but a write that fails leaves no partial line behind.
+    pub fn write_whole(&mut self, lines: &[u8]) -> io::Result<()> {
+        self.rotate_if_full(lines.len())?;
+        let before = self.bytes;
+        self.write(lines).inspect_err(|_| {
+            // This fails for a pipe or a device, where nothing can be undone.
+            let _ = self.file.set_len(before);
+        })
     }
 
     pub fn write(&mut self, line: &[u8]) -> io::Result<()> {
-        let full = self.rotation.as_ref().map_or(u64::MAX, |rotation| rotation.maxsize << 20);
-        if self.bytes > 0 && self.bytes + line.len() as u64 > full {
-            self.rotate()?;
-        }
+        self.rotate_if_full(line.len())?;
         self.bytes += line.len() as u64;
         self.file.write_all(line)
+    }
+
+    fn rotate_if_full(&mut self, more: usize) -> io::Result<()> {
+        let megabytes = self.rotation.as_ref().map_or(u64::MAX, |rotation| rotation.maxsize);
+        let is_full =
+            self.bytes > 0 && self.bytes + more as u64 > megabytes.saturating_mul(1 << 20);
+        if is_full { self.rotate() } else { Ok(()) }
     }
 
     fn rotate(&mut self) -> io::Result<()> {
         let old = self.rotated_name();
         std::fs::rename(&self.path, &old)?;
         let rotation = self.rotation.clone();
-        *self = LogFile::open(&self.path, rotation.clone())?;
+        *self = LogFile::open_with_mode(&self.path, rotation.clone(), self.mode)?;
         let (Some(rotation), path) = (rotation, self.path.clone()) else { return Ok(()) };
         // Compression takes long, and must not hold up the thread that logs.
         std::thread::spawn(move || {
@@ -102,7 +146,8 @@ fn stem_and_extension(path: &Path) -> (String, String) {
 fn compress(path: &Path) -> io::Result<()> {
     let mut name = path.as_os_str().to_owned();
     name.push(".gz");
-    let new = File::create(&name)?;
+    let mode = path.metadata()?.mode();
+    let new = OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(&name)?;
     let mut encoder = flate2::write::GzEncoder::new(new, flate2::Compression::default());
     io::copy(&mut File::open(path)?, &mut encoder)?;
     encoder.finish()?.sync_all()?;

@@ -12,6 +12,8 @@
 //! thread is busy, I/O threads take over some connections and forward their requests in batches too
 //! (see [`crate::connections::threads`]). Between turns they read the state directly.
 
+mod attribution;
+mod auditing;
 mod clients;
 mod inbox;
 mod io_thread_reads;
@@ -121,6 +123,7 @@ pub struct Core {
     pub(crate) max_cluster_version: Option<(u64, u64)>,
     pub(crate) tls_monitor: TlsMonitor,
     tls_errors: LogThrottle,
+    diagnostics: attribution::Diagnostics,
 }
 
 #[derive(Default)]
@@ -273,6 +276,7 @@ impl Core {
             max_cluster_version: config.max_cluster_version(),
             tls_monitor: TlsMonitor::default(),
             tls_errors: LogThrottle::default(),
+            diagnostics: attribution::Diagnostics::default(),
         })
     }
 
@@ -351,6 +355,7 @@ impl Core {
     ) -> Result<Bytes, Error> {
         let (sender, receiver) = oneshot::channel();
         let info = RequestInfo::new(method, &body).with_body(&body).with_remote(remote);
+        let info = info.with_caller(&by, self.current_origin());
         let client = self.client_at(remote);
         let added = self.add_call(&client, Waiter::Task(sender), info, None);
         let Ok(token) = added else { return Err(Error::TooManyRequests) };
@@ -404,6 +409,7 @@ impl Core {
         let deadline =
             timeout.map(|after| pending_calls::client_deadline(self.started.elapsed(), after));
         let info = RequestInfo::new(method, &body).with_body(&body).with_remote(remote);
+        let info = info.with_caller(&by, self.current_origin());
         let client = response.respond.client().cloned().unwrap_or_else(|| self.client_at(remote));
         let added = self.add_call(&client, Waiter::Client(response), info, deadline);
         match added {
@@ -588,6 +594,7 @@ impl Core {
             }
         }
         runtime::observe_turn(&node);
+        self.audit_turn(&mut node, &outbox);
         let apply = self.turn_metrics.record_turn(began, &node);
         let disk_done = outbox.disk_done.take();
         let applied = self.telemetry().map(|telemetry| {
@@ -611,6 +618,7 @@ impl Core {
         }
         ranges.into_iter().for_each(|unread| long_ranges::spawn(self, unread));
         self.log_slow_turn(apply, &completed);
+        self.count_responses(&completed);
         for CompletedCall { token, info, result, is_complete } in completed.drain(..) {
             if let Some((telemetry, applied)) = applied {
                 let code = result.as_ref().err().map_or(0, |error| error.code() as u8);
@@ -760,6 +768,7 @@ impl MetricsProvider for Core {
         }
         drop(family);
         self.clients.write_metrics(page);
+        self.write_audit_metrics(page);
         let files = self.tls_monitor.statuses();
         certificates::write(page, &files);
         // An alert on these metrics needs the reason in the log, also without a handshake.

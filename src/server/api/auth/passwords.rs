@@ -54,6 +54,11 @@ pub async fn change_password(caller: &Caller, message: Bytes) -> Result<Bytes, S
 /// changed.
 pub async fn authenticate(caller: &Caller, message: Bytes) -> Result<Bytes, Status> {
     let request: pb::AuthenticateRequest = decode(message)?;
+    let issued = issue_token(caller, &request).await;
+    issued.inspect_err(|status| caller.audit_failed_authentication(&request.name, &status.message))
+}
+
+async fn issue_token(caller: &Caller, request: &pb::AuthenticateRequest) -> Result<Bytes, Status> {
     loop {
         // Calls as the server itself: the client has no token yet, or an expired one.
         let known = caller.core.call(Method::Password, request.name.clone().into()).await?;
@@ -79,7 +84,7 @@ pub async fn authenticate(caller: &Caller, message: Bytes) -> Result<Bytes, Stat
         let reply = caller.core.call(method, authenticate.encode_to_vec().into()).await?;
         let now = caller.with_node(|node| node.auth_revision());
         if now.to_be_bytes() == *revision {
-            return attach_jwt(&caller.core, request.name, now, reply);
+            return attach_jwt(&caller.core, request.name.clone(), now, reply);
         }
     }
 }

@@ -3,6 +3,7 @@
 //! revision. Each client waits until no older key is left. See api.md 3.9 and 3.10.
 
 use std::fmt::Write as _;
+use std::pin::pin;
 
 use bytes::Bytes;
 use norn_node::{Code, Error, Input, Method, StreamId};
@@ -16,6 +17,7 @@ pub use crate::connections::grpc_methods::Recipe;
 use crate::connections::reply::{Body, BodyPart, FRAME_HEAD_BYTES, Status, framed};
 use crate::machine::runtime::sync::mpsc;
 use crate::machine::runtime::{self, task};
+use crate::telemetry::audit::Origin;
 
 /// TTL in seconds of the lease for a client that provides none.
 const LEASE_TTL: i64 = 60;
@@ -81,7 +83,7 @@ impl RecipeClient<'_> {
             // A client that stops waiting leaves the queue. If this member notices that late, the
             // client may have joined again through another, with a newer key of the same name.
             let entry = QueueEntry { key: key.clone(), revision: mine, lease };
-            let mut guard = QueueGuard { caller: self.0, cleanup: Some(resign_txn(&entry)) };
+            let mut guard = QueueGuard::new(self.0, &entry);
             self.wait_for_older(&prefix, entry.revision).await?;
             let reply = self.range(get_request(&entry.key)).await?;
             guard.cleanup = None;
@@ -119,7 +121,7 @@ impl RecipeClient<'_> {
             first_create_revision(&reply, 0)
         };
         let entry = QueueEntry { key, revision, lease };
-        let mut guard = QueueGuard { caller: self.0, cleanup: Some(resign_txn(&entry)) };
+        let mut guard = QueueGuard::new(self.0, &entry);
         let has_other_value = |kv: &mvccpb::KeyValue| kv.value != request.value;
         if !reply.succeeded && range_result_kvs(&reply, 0).first().is_some_and(has_other_value) {
             self.put_as_leader(&entry, request.value).await?;
@@ -322,16 +324,24 @@ async fn send_leader(
 /// error.
 struct QueueGuard<'a> {
     caller: &'a Caller,
+    origin: Origin,
     cleanup: Option<pb::TxnRequest>,
+}
+
+impl<'a> QueueGuard<'a> {
+    fn new(caller: &'a Caller, entry: &QueueEntry) -> QueueGuard<'a> {
+        QueueGuard { caller, origin: caller.current_origin(), cleanup: Some(resign_txn(entry)) }
+    }
 }
 
 impl Drop for QueueGuard<'_> {
     fn drop(&mut self) {
         if let Some(request) = self.cleanup.take() {
-            let caller = self.caller.clone();
+            let (caller, origin) = (self.caller.clone(), self.origin);
             task::spawn_local(async move {
+                let call = pin!(caller.call(Method::Txn, request.encode_to_vec().into()));
                 // If the call fails, the key is deleted when its lease expires.
-                let _ = caller.call(Method::Txn, request.encode_to_vec().into()).await;
+                let _ = caller.on_behalf_of(origin, call).await;
             });
         }
     }

@@ -8,12 +8,15 @@ use std::task::{Context, Poll, Waker, ready};
 use bytes::Bytes;
 use norn_node::Code;
 
+use super::Reply;
 use super::framing::{MessageReader, check_len, message_bytes_max};
 use crate::api::auth::{Caller, ExpiringToken};
 use crate::connections::fair_queue::Client;
+use crate::connections::grpc_methods::ROUTES;
 use crate::connections::http2_stream::RequestBody;
-use crate::connections::reply::Status;
+use crate::connections::reply::{Body, Status};
 use crate::machine::runtime::sync::mpsc;
+use crate::telemetry::audit::Origin;
 use crate::telemetry::spans::CallSpan;
 
 /// A client's call, whose messages are read one by one.
@@ -62,8 +65,28 @@ impl RequestStream {
         }
         if let Some(Ok(message)) = &next {
             self.caller.core.grpc_metrics.borrow_mut().record_received(self.route, message.len());
+            self.caller.count_request((self.route, self.remote), &self.caller.by, message);
         }
         Poll::Ready(next)
+    }
+
+    /// The client, for the calls that its RPC makes.
+    pub(super) fn origin(&self) -> Origin {
+        Origin { address: self.remote, rpc: Some(ROUTES[self.route].1) }
+    }
+
+    /// Makes a reply from the response stream that `open` returns, and attributes it to the client.
+    pub(super) fn attribute_stream(self, open: impl FnOnce(RequestStream) -> Body) -> Reply {
+        let (Caller { core, by }, remote) = (self.caller.clone(), self.remote);
+        let request = (ROUTES[self.route].3, Bytes::new());
+        Reply::Stream(core.count_stream(remote, &by, request, open(self)))
+    }
+
+    /// Attributes a reply to the client, if it is a stream. A turn attributes other replies.
+    pub(super) fn attribute_reply(&self, request: Bytes, reply: Reply) -> Reply {
+        let Reply::Stream(body) = reply else { return reply };
+        let (Caller { core, by }, route) = (&self.caller, ROUTES[self.route].3);
+        Reply::Stream(core.count_stream(self.remote, by, (route, request), body))
     }
 
     /// Whether the caller's token has expired since the call began.

@@ -25,6 +25,7 @@ use tokio_tungstenite::tungstenite::{Error, Message};
 use super::gateway::{self, JSON_SIZE_FACTOR};
 use crate::api::grpc::framing::message_bytes_max;
 use crate::connections::reply::{Body, BodyPart, PLAIN, page};
+use crate::connections::traffic::RemoteAddress;
 use crate::machine::runtime;
 use crate::machine::runtime::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use crate::machine::runtime::sync::{mpsc, watch};
@@ -49,6 +50,7 @@ const ACCEPT_SALT: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 pub struct UpgradedCall {
     uri: Uri,
     headers: HeaderMap,
+    remote: Option<RemoteAddress>,
 }
 
 pub fn is_upgrade_request(headers: &HeaderMap) -> bool {
@@ -77,9 +79,11 @@ pub fn handshake<B>(request: &Request<B>) -> Response<Body> {
     };
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-    response
-        .extensions_mut()
-        .insert(UpgradedCall { uri: request.uri().clone(), headers: forwarded_headers(headers) });
+    response.extensions_mut().insert(UpgradedCall {
+        uri: request.uri().clone(),
+        headers: forwarded_headers(headers),
+        remote: request.extensions().get().copied(),
+    });
     let response_headers = response.headers_mut();
     response_headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
     response_headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
@@ -169,6 +173,9 @@ where
     *request.method_mut() = Method::POST;
     *request.uri_mut() = call.uri;
     *request.headers_mut() = call.headers;
+    if let Some(remote) = call.remote {
+        request.extensions_mut().insert(remote);
+    }
     let mut responding = pin!(run_call(core, request, lines));
     let mut is_done = false;
     // A message that waits for channel capacity.

@@ -292,7 +292,7 @@ impl LocalReads {
             self.waiting.set(self.waiting.get() - 1);
             let length = response.as_ref().map(Bytes::len).map_err(Error::clone);
             let took = now - asked_at;
-            if took >= self.node.slow_reads.threshold {
+            if self.node.slow_reads.is_wanted(took) {
                 self.node.slow_reads.push(SlowRead {
                     remote: call.from.remote_address(),
                     request: request.clone(),

@@ -1,15 +1,18 @@
 //! Write buffering, so that bytes reach the kernel in few, large writes.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::future::{Future, poll_fn};
 use std::io::{ErrorKind, IoSlice};
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use rustix::net::{SendAncillaryBuffer, SendFlags, sendmsg};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
+
+use super::time;
 
 #[doc(hidden)]
 pub use crate::compat::in_machine_runtime_write_buffer::*;
@@ -80,6 +83,24 @@ struct BufferedStream<S> {
     written: usize,
     /// Whether the kernel holds back a segment.
     is_corked: bool,
+    progress: WriteProgress,
+}
+
+/// What the kernel has done with the writes of a connection.
+#[derive(Clone, Copy, Debug, Default)]
+struct WriteProgress {
+    /// Number of writes that it has accepted.
+    accepted: u64,
+    /// Whether it has refused the last one, because its buffer is full.
+    is_blocked: bool,
+}
+
+impl WriteProgress {
+    fn record<T>(&mut self, write: Poll<T>) -> Poll<T> {
+        self.is_blocked = write.is_pending();
+        self.accepted += u64::from(write.is_ready());
+        write
+    }
 }
 
 impl<S: CorkableStream> BufferedStream<S> {
@@ -87,7 +108,7 @@ impl<S: CorkableStream> BufferedStream<S> {
     fn poll_drain(&mut self, cx: &mut Context<'_>) -> Poll<std::io::Result<()>> {
         while self.written < self.buffer.len() {
             let rest = &self.buffer[self.written..];
-            match ready!(Pin::new(&mut self.stream).poll_write(cx, rest))? {
+            match ready!(self.progress.record(Pin::new(&mut self.stream).poll_write(cx, rest)))? {
                 0 => return Poll::Ready(Err(ErrorKind::WriteZero.into())),
                 count => self.written += count,
             }
@@ -99,7 +120,9 @@ impl<S: CorkableStream> BufferedStream<S> {
         self.written = 0;
         self.buffer.clear();
         // TLS may still buffer records that the kernel did not accept.
-        Pin::new(&mut self.stream).poll_flush(cx)
+        let flushed = Pin::new(&mut self.stream).poll_flush(cx);
+        self.progress.is_blocked = flushed.is_pending();
+        flushed
     }
 
     /// Buffers small writes. Large ones are written directly, after the buffer. Returns the number
@@ -131,7 +154,7 @@ impl<S: CorkableStream> BufferedStream<S> {
             let count = slices.len().min(IO_SLICES_MAX);
             all[1..=count].copy_from_slice(&slices[..count]);
             let all = &all[usize::from(rest.is_empty())..=count];
-            let taken = ready!(self.stream.poll_write_more(cx, all))?;
+            let taken = ready!(self.progress.record(self.stream.poll_write_more(cx, all)))?;
             self.is_corked = true;
             let own = taken.min(rest.len());
             self.written += own;
@@ -166,6 +189,7 @@ impl<S: CorkableStream> WriteBuffer<S> {
             buffer: Vec::new(),
             written: 0,
             is_corked: false,
+            progress: WriteProgress::default(),
         }));
         (WriteBuffer(Rc::clone(&output)), Flusher(output))
     }
@@ -214,6 +238,39 @@ impl<S: CorkableStream> Flusher<S> {
         .await;
         let _ = poll_fn(|cx| self.0.borrow_mut().poll_drain(cx)).await;
         output
+    }
+
+    /// Like [`run_with_flush`](Self::run_with_flush), but gives up when the peer has accepted none
+    /// of the pending bytes for `timeout`.
+    pub(crate) async fn run_until_stalled(&self, connection: impl Future, timeout: Duration) {
+        let mut connection = pin!(connection);
+        // A direct write that is blocked leaves nothing in the buffer, so the flush after it would
+        // hide that.
+        let is_write_blocked = Cell::new(false);
+        let observed = poll_fn(|cx| {
+            self.0.borrow_mut().progress.is_blocked = false;
+            let polled = connection.as_mut().poll(cx);
+            is_write_blocked.set(polled.is_pending() && self.0.borrow().progress.is_blocked);
+            polled
+        });
+        let mut running = pin!(self.run_with_flush(observed));
+        // The number of accepted writes when the stall began, and its timer.
+        let mut stall = None;
+        poll_fn(|cx| {
+            if running.as_mut().poll(cx).is_ready() {
+                return Poll::Ready(());
+            }
+            let WriteProgress { accepted, is_blocked } = self.0.borrow().progress;
+            let is_blocked = is_blocked || is_write_blocked.get();
+            stall.take_if(|(before, _)| !is_blocked || *before != accepted);
+            if !is_blocked {
+                return Poll::Pending;
+            }
+            let (_, timer) =
+                stall.get_or_insert_with(|| (accepted, Box::pin(time::sleep(timeout))));
+            timer.as_mut().poll(cx)
+        })
+        .await;
     }
 }
 

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use norn_node::Method;
+use norn_node::{Credentials, Method};
 
 use super::Core;
 use super::slow_work::ResponseStats;
@@ -45,7 +45,10 @@ impl ReadService for Core {
             let info = RequestInfo::new(Method::Range, &read.request).with_body(&read.request);
             let stats =
                 read.response.map(|(bytes, count)| ResponseStats { bytes, count, succeeded: true });
-            self.log_request_that_took(read.took, &info.with_remote(read.remote), stats);
+            let info = info.with_remote(read.remote);
+            self.log_request_that_took(read.took, &info, stats);
+            self.count_request((route, read.remote), &Credentials::None, &read.request);
+            self.count_response(&info, stats);
         }
         for ServedRead { question: request, asked_at, answer: response, .. } in calls {
             let info = RequestInfo::started_at(asked_at, Method::Range, &request);

@@ -12,7 +12,7 @@ use norn_node::{ChunkedRange, Code, Error, Input, Method, RangeStep};
 use super::pending_calls::Waiter;
 use super::slow_work::ResponseStats;
 use super::{Core, UnaryResponder};
-use crate::connections::budget::Use;
+use crate::connections::budget::{Charge, Use};
 use crate::connections::fair_queue::Client;
 use crate::connections::http2_stream;
 use crate::connections::reply::{Body, BodyPart, Status, frame_head, grpc_response};
@@ -74,26 +74,17 @@ pub(super) fn spawn(core: &Rc<Core>, unread: UnreadResponse) {
     task::spawn_local(async move {
         let UnreadResponse { mut waiter, client, info, mut range } = unread;
         let core = &running.0;
-        let admitted = async {
-            let response = read_if_short(core, &client, &mut range).await?;
-            let sort_bytes = core.with_node(|node| range.sort_bytes(node));
-            Ok(match response {
-                Some(response) => Ok(response),
-                None if sort_bytes == 0 => Err(None),
-                None => Err(Some(Arc::clone(&client.account).reserve(sort_bytes).await)),
-            })
-        };
         let admitted = runtime::select! {
-            admitted = admitted => Some(admitted),
+            admitted = admit(core, &client, &mut range) => Some(admitted),
             () = waiter.cancelled() => None,
         };
         let response = match admitted {
-            Some(Ok(Err(_sort_memory))) => {
+            Some(Ok(Admitted::Long { _sort_memory })) => {
                 overhead.resize(RUNNING_BYTES);
-                return Box::pin(read_long(core, UnreadResponse { waiter, client, info, range }))
-                    .await;
+                let unread = UnreadResponse { waiter, client, info, range };
+                return Box::pin(read_long(core, unread)).await;
             }
-            Some(Ok(Ok(response))) => Ok(response),
+            Some(Ok(Admitted::Complete(response))) => Ok(response),
             Some(Err(error)) => core.check_read_result(Err(error)),
             None => {
                 if let Waiter::Client(UnaryResponder { call, .. }) = waiter {
@@ -104,6 +95,25 @@ pub(super) fn spawn(core: &Rc<Core>, unread: UnreadResponse) {
         };
         finish(core, waiter, &info, response);
     });
+}
+
+enum Admitted {
+    Complete(Bytes),
+    /// The response must be read in chunks. The charge lasts until it has been.
+    Long {
+        _sort_memory: Option<Charge>,
+    },
+}
+
+async fn admit(core: &Core, client: &Client, range: &mut ChunkedRange) -> Result<Admitted, Error> {
+    if let Some(response) = read_if_short(core, client, range).await? {
+        return Ok(Admitted::Complete(response));
+    }
+    let sort_memory = match core.with_node(|node| range.sort_bytes(node)) {
+        0 => None,
+        bytes => Some(Arc::clone(&client.account).reserve(bytes).await),
+    };
+    Ok(Admitted::Long { _sort_memory: sort_memory })
 }
 
 /// Reads the whole response once the connection has memory, unless it is long.
@@ -134,6 +144,7 @@ async fn read_if_short(
 fn finish(core: &Core, waiter: Waiter, info: &RequestInfo, response: Result<Bytes, Error>) {
     let stats = response.as_ref().ok().map(|bytes| ResponseStats::of(info.method(), bytes));
     core.log_request(info, stats);
+    core.count_response(info, stats);
     match waiter {
         Waiter::Client(responder) => {
             responder.finish(&core.grpc_metrics, response.map_err(Status::from));
@@ -159,7 +170,8 @@ async fn read_long(
         }
     };
     let (sender, parts) = mpsc::channel(QUEUED_CHUNKS_MAX);
-    task::spawn_local(http2_stream::send(respond, grpc_response(Body::Stream(parts))));
+    let body = core.count_long_response(&info, Body::Stream(parts));
+    task::spawn_local(http2_stream::send(respond, grpc_response(body)));
     let (stats, end) = run_on_helper(stream_response(reader, info.method(), range, sender)).await;
     core.log_request(&info, stats.filter(|_| matches!(end, Some(Ok(())))));
     if let Some(stats) = stats {

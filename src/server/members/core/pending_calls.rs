@@ -121,6 +121,11 @@ impl PendingCalls {
         call.is_some_and(|call| call.token == token && !call.is_overdue)
     }
 
+    pub(super) fn info(&self, token: CallId) -> Option<&RequestInfo> {
+        let call = self.slots.get(PendingCalls::slot_index(token))?.as_ref()?;
+        (call.token == token).then_some(&call.info)
+    }
+
     pub fn take(&mut self, token: CallId) -> Option<(Waiter, RequestInfo)> {
         self.take_with_client(token).map(|(waiter, info, _)| (waiter, info))
     }

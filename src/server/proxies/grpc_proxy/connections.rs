@@ -20,7 +20,9 @@ use crate::api::grpc::streams::decode;
 use crate::api::grpc::{has_grpc_content_type, is_grpc, route};
 use crate::api::http2;
 use crate::api::listen::limiter::ConnectionLimiter;
-use crate::api::listen::{ACCEPT_RETRY, HEADER_TIMEOUT, HTTP2_PREFACE, ListenerContext};
+use crate::api::listen::{
+    ACCEPT_RETRY, HEADER_TIMEOUT, HTTP2_PREFACE, ListenerContext, WRITE_STALL_TIMEOUT,
+};
 use crate::connections::compression::{Compression, FromHeaders as _};
 use crate::connections::grpc_client::UpstreamCall;
 use crate::connections::grpc_deadline::Deadline;
@@ -105,7 +107,7 @@ async fn serve_connection(
         // Errors at the end of a connection concern only its client.
         let _ = Box::pin(builder.serve_connection(TokioIo::new(stream), service)).await;
     };
-    flush.run_with_flush(served).await;
+    flush.run_until_stalled(served, WRITE_STALL_TIMEOUT).await;
 }
 
 async fn serve_request(proxy: Rc<Proxy>, request: Request<RequestBody>, mut respond: Responder) {

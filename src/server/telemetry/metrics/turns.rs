@@ -10,16 +10,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use norn_node::{AuthCall, Code, Counters, Error, Method, Node, OPS, Reader};
+use norn_node::{AuthCall, Code, Counters, Credentials, Error, Method, Node, OPS, Reader};
 use prost::encoding::{WireType, decode_key, decode_varint};
 
 use crate::connections::messages::ServedRead;
 use crate::formats::prometheus::{Histogram, MetricsPage};
 use crate::machine::disk::DiskMetrics;
 use crate::machine::runtime::time::{self, Instant};
+use crate::telemetry::audit::Origin;
 
 /// A request's method, etcd metric label and start time.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct RequestInfo {
     method: Method,
     kind: Option<&'static str>,
@@ -27,8 +28,17 @@ pub struct RequestInfo {
     bytes: usize,
     /// The encoded request, for log lines.
     body: Bytes,
-    /// The client's address. `None` for the server's own calls, and on a Unix socket.
-    remote: Option<std::net::SocketAddr>,
+    /// It has no address for the server's own calls, and on a Unix socket.
+    origin: Origin,
+    credentials: Credentials,
+}
+
+/// Omits the credentials, which may be a token.
+impl std::fmt::Debug for RequestInfo {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let RequestInfo { method, at, bytes, origin, .. } = self;
+        write!(f, "RequestInfo({method:?}, {bytes} bytes, at {at:?}, {origin:?})")
+    }
 }
 
 impl RequestInfo {
@@ -52,7 +62,8 @@ impl RequestInfo {
             at: Instant::now(),
             bytes: body.len(),
             body: Bytes::new(),
-            remote: None,
+            origin: Origin::default(),
+            credentials: Credentials::None,
         }
     }
 
@@ -67,11 +78,25 @@ impl RequestInfo {
     }
 
     pub(crate) fn with_remote(self, remote: Option<std::net::SocketAddr>) -> RequestInfo {
-        RequestInfo { remote, ..self }
+        RequestInfo { origin: Origin { address: remote, rpc: None }, ..self }
+    }
+
+    /// Adds the credentials. Without an address of its own, the request is a step of `outer`'s RPC.
+    pub(crate) fn with_caller(self, by: &Credentials, outer: Origin) -> RequestInfo {
+        let origin = if self.origin.address.is_some() { self.origin } else { outer };
+        RequestInfo { origin, credentials: by.clone(), ..self }
+    }
+
+    pub(crate) fn origin(&self) -> Origin {
+        self.origin
+    }
+
+    pub(crate) fn credentials(&self) -> &Credentials {
+        &self.credentials
     }
 
     pub(crate) fn remote(&self) -> Option<std::net::SocketAddr> {
-        self.remote
+        self.origin.address
     }
 
     pub fn method(&self) -> Method {
@@ -181,6 +206,8 @@ impl TurnMetrics {
         }
         match info.method {
             Method::Hash => self.hashes.observe(took),
+            // Such a call only checks a permission.
+            Method::HashKv if error == Some(&Error::FutureRevision) => {}
             Method::HashKv => self.hashes_of_revision.observe(took),
             Method::Defragment => disk.defragment.observe(took),
             Method::MemberPromote => match error {

@@ -1,0 +1,159 @@
+//! An optional record of what the node proposes and applies, for the host's audit log. The node
+//! never reads it, so it is not part of an image and does not affect a replay.
+
+use bytes::Bytes;
+use norn_mvcc::{KeyRange, Op, OpResult, TxnRequest, TxnResult};
+
+use crate::Error;
+use crate::command::{Command, CommandHeader};
+use crate::ids::CallId;
+use crate::input::Method;
+
+/// An event in the journal. See [`crate::Node::enable_journal`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum JournalEvent {
+    /// A call for which [`Method::is_administrative`] holds was authorized, and begins.
+    Started { token: CallId },
+    /// A call's command was proposed. It may be applied after the call has ended.
+    Proposed { token: CallId, request_id: u64 },
+    /// A command of any member was applied.
+    Applied(Box<AppliedCommand>),
+}
+
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct AppliedCommand {
+    pub index: u64,
+    pub header: CommandHeader,
+    pub command: Command,
+    /// Whether this member proposed it, and was still waiting for it.
+    pub is_awaited: bool,
+    /// The call that gets its result.
+    pub token: Option<CallId>,
+    /// The writes that ran. There may be some despite an error: a write that exceeds the quota is
+    /// applied.
+    pub changes: Vec<KeyChange>,
+    pub result: Result<(), Error>,
+    /// The store's revision afterwards.
+    pub revision: i64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum KeyChange {
+    Put { key: Bytes, lease: i64 },
+    Delete { range: KeyRange, deleted: i64 },
+}
+
+impl Method {
+    /// Whether the method changes the cluster or exports its data, other than by a command of the
+    /// same name.
+    pub fn is_administrative(self) -> bool {
+        matches!(
+            self,
+            Method::MemberAdd
+                | Method::MemberRemove
+                | Method::MemberUpdate
+                | Method::MemberPromote
+                | Method::Defragment
+                | Method::MoveLeader
+                | Method::Downgrade
+                | Method::Export
+        )
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Journal {
+    pub(crate) is_enabled: bool,
+    /// The host takes them after each turn.
+    pub(crate) events: Vec<JournalEvent>,
+    /// The command that is being applied. `revision` is still the one before it.
+    current: Option<Box<AppliedCommand>>,
+}
+
+impl Journal {
+    pub(crate) fn record_call(&mut self, token: CallId, method: Method) {
+        if self.is_enabled && method.is_administrative() {
+            self.events.push(JournalEvent::Started { token });
+        }
+    }
+
+    pub(crate) fn record_proposal(&mut self, token: CallId, request_id: u64) {
+        if self.is_enabled {
+            self.events.push(JournalEvent::Proposed { token, request_id });
+        }
+    }
+
+    /// `proposal` is the call of this member's pending proposal for the command, if it has one.
+    pub(crate) fn begin_command(
+        &mut self,
+        (index, revision): (u64, i64),
+        header: &CommandHeader,
+        command: &Command,
+        proposal: Option<Option<CallId>>,
+    ) {
+        if self.is_enabled {
+            self.current = Some(Box::new(AppliedCommand {
+                index,
+                header: header.clone(),
+                command: command.clone(),
+                is_awaited: proposal.is_some(),
+                token: proposal.flatten(),
+                changes: Vec::new(),
+                result: Ok(()),
+                revision,
+            }));
+        }
+    }
+
+    pub(crate) fn record_delete(&mut self, range: &KeyRange, deleted: i64) {
+        if let Some(current) = &mut self.current {
+            current.changes.push(KeyChange::Delete { range: range.clone(), deleted });
+        }
+    }
+
+    pub(crate) fn record_lease_keys(&mut self, keys: &[Bytes]) {
+        if let Some(current) = &mut self.current {
+            let ranges = keys.iter().cloned().map(KeyRange::Key);
+            current.changes.extend(ranges.map(|range| KeyChange::Delete { range, deleted: 1 }));
+        }
+    }
+
+    pub(crate) fn record_txn(&mut self, request: &TxnRequest, result: &TxnResult) {
+        if let Some(current) = &mut self.current {
+            collect_changes(request, result, &mut current.changes);
+        }
+    }
+
+    pub(crate) fn end_command(&mut self, error: Option<&Error>, revision: i64) {
+        let Some(mut current) = self.current.take() else { return };
+        if let Command::Put(put) = &current.command
+            && revision > current.revision
+        {
+            current.changes.push(KeyChange::Put { key: put.key.clone(), lease: put.lease });
+        }
+        current.result = error.cloned().map_or(Ok(()), Err);
+        current.revision = revision;
+        self.events.push(JournalEvent::Applied(current));
+    }
+}
+
+/// Collects the writes of the branches that ran.
+fn collect_changes(request: &TxnRequest, result: &TxnResult, changes: &mut Vec<KeyChange>) {
+    let branch = if result.succeeded { &request.success } else { &request.failure };
+    for pair in branch.iter().zip(&result.responses) {
+        match pair {
+            (Op::Put(put), _) => {
+                changes.push(KeyChange::Put { key: put.key.clone(), lease: put.lease });
+            }
+            (Op::Delete(delete), OpResult::Delete(result)) => {
+                let range = delete.range.clone();
+                changes.push(KeyChange::Delete { range, deleted: result.deleted });
+            }
+            (Op::Txn(request), OpResult::Txn(result)) => collect_changes(request, result, changes),
+            _ => {}
+        }
+    }
+}
