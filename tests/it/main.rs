@@ -2,10 +2,12 @@
 
 mod addresses;
 mod architecture;
+mod audit_log;
 mod auth;
 mod authorization_matrix;
 mod availability;
 mod bench;
+mod bench_availability;
 mod calls;
 mod certificates;
 mod client_guarantees;
@@ -42,6 +44,7 @@ mod grpc_requests;
 mod headers;
 mod http;
 mod http2_limits;
+mod http_stalls;
 mod invalid_input;
 mod keepalive;
 mod kv;
@@ -94,6 +97,7 @@ mod takeover;
 mod tcp_keepalive;
 mod threads;
 mod tls;
+mod top;
 mod tracing;
 mod unix;
 mod wal_safety;

@@ -1,6 +1,7 @@
 //! `nornbench`: a load generator for any etcd-compatible endpoint. It reports what the load costs
 //! the server, and itself uses only a fraction of that.
 
+mod availability;
 mod chart;
 mod compare;
 mod fan_out;
@@ -94,6 +95,25 @@ const REPORT: Flag =
     flag("report", Text, "", "directory for the report and its charts (default: print the report)");
 
 static COMMANDS: &[CommandSpec] = &[
+    spec(
+        OTHER,
+        "availability",
+        "Starts each server and measures the effects of failed leaders and of heavy clients",
+        &[
+            NORN,
+            ETCD,
+            REPORT,
+            flag(
+                "only",
+                List,
+                "",
+                "only scenarios whose name contains one of these, such as \"flood\"",
+            ),
+            flag("rounds", Int, "9", "times that the leader is killed"),
+            flag("shrink", Int, "1", "divide the numbers of requests, watchers and keys by this"),
+            flag("memory-cap-mb", Int, "3000", "kill a server whose resident memory exceeds this"),
+        ],
+    ),
     spec(
         OTHER,
         "beside",
@@ -298,7 +318,7 @@ fn run_command(args: &[String]) -> CommandResult {
         _ => WorkloadKind::Put,
     };
     let options = parse_options(&line, kind)?;
-    if matches!(name, "beside" | "compare" | "growth" | "strain") {
+    if matches!(name, "availability" | "beside" | "compare" | "growth" | "strain") {
         return run_comparison(name, &line, args, options);
     }
     if !live_store::is_read_only(name) && !line.bool("disposable") {
@@ -385,7 +405,21 @@ fn run_comparison(name: &str, line: &CommandLine, args: &[String], base: Options
     if binaries.len() < 2 && name == "compare" {
         return bad_args("--etcd is required");
     }
+    let mut failures = 0;
     let pages = match name {
+        "availability" => {
+            let plan = availability::Plan {
+                binaries,
+                only: non_empty_values(line, "only"),
+                rounds: line.int("rounds").max(1) as usize,
+                duration: base.duration,
+                shrink: line.int("shrink").max(1) as usize,
+                memory_cap: (line.int("memory-cap-mb").max(1) as u64).saturating_mul(1_000_000),
+            };
+            let results = availability::run(&plan).map_err(error_exit)?;
+            failures = results.failures;
+            publish::availability_report(&results.table, args)
+        }
         "compare" => {
             let plan = compare::Plan {
                 binaries,
@@ -434,5 +468,5 @@ fn run_comparison(name: &str, line: &CommandLine, args: &[String], base: Options
                 .map_err(|e| error_exit(format!("{report_dir}: {e}")))?;
         }
     }
-    Ok(())
+    if failures > 0 { failed(format!("{failures} measurements have failed")) } else { Ok(()) }
 }

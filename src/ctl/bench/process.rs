@@ -50,9 +50,14 @@ pub fn cpu_sum(pids: &[u32]) -> Duration {
 
 /// Resident memory of a process in bytes.
 pub fn rss(pid: u32) -> Option<u64> {
+    status_field(pid, "VmRSS:").map(|kib| kib * 1024)
+}
+
+/// The number in a line of `/proc/PID/status`.
+pub fn status_field(pid: u32, name: &str) -> Option<u64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    let line = status.lines().find(|l| l.starts_with("VmRSS:"))?;
-    line.split_whitespace().nth(1)?.parse::<u64>().ok().map(|kib| kib * 1024)
+    let line = status.lines().find(|line| line.starts_with(name))?;
+    line.split_whitespace().nth(1)?.parse().ok()
 }
 
 pub fn rss_sum(pids: &[u32]) -> u64 {
@@ -111,6 +116,19 @@ pub struct LocalCluster {
     binary: PathBuf,
     dir: PathBuf,
     members: Vec<Member>,
+    launch: Launch,
+}
+
+/// Starts a proxy for a peer URL, and returns the proxy's URL.
+pub type PeerProxy = Box<dyn Fn(&str) -> std::io::Result<String> + Send>;
+
+/// How the members are started.
+#[derive(Default)]
+pub struct Launch {
+    /// A program with its arguments that executes the server in its own process.
+    pub wrapper: Vec<String>,
+    pub flags: Vec<String>,
+    pub peer_proxy: Option<PeerProxy>,
 }
 
 struct Member {
@@ -119,16 +137,24 @@ struct Member {
     /// URL for clients with TLS.
     secure: String,
     peer: String,
+    /// The URL at which the other members reach `peer`.
+    advertised_peer: String,
     child: Option<Child>,
 }
 
 impl Member {
-    fn new(name: &str) -> Result<Member, String> {
+    fn new(name: &str, launch: &Launch) -> Result<Member, String> {
+        let peer = free_url("http")?;
+        let advertised_peer = match &launch.peer_proxy {
+            Some(start) => start(&peer).map_err(|e| format!("cannot start a proxy: {e}"))?,
+            None => peer.clone(),
+        };
         Ok(Member {
             name: name.to_owned(),
             client: free_url("http")?,
             secure: free_url("https")?,
-            peer: free_url("http")?,
+            peer,
+            advertised_peer,
             child: None,
         })
     }
@@ -141,11 +167,15 @@ const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl LocalCluster {
     pub fn start(binary: &Path, dir: &Path, nodes: usize) -> Result<Self, String> {
+        Self::launch(binary, dir, nodes, Launch::default())
+    }
+
+    pub fn launch(binary: &Path, dir: &Path, nodes: usize, launch: Launch) -> Result<Self, String> {
         let mut members = Vec::new();
         for i in 0..nodes {
-            members.push(Member::new(&format!("n{i}"))?);
+            members.push(Member::new(&format!("n{i}"), &launch)?);
         }
-        let mut servers = Self { binary: binary.to_owned(), dir: dir.to_owned(), members };
+        let mut servers = Self { binary: binary.to_owned(), dir: dir.to_owned(), members, launch };
         servers.start_members()?;
         Ok(servers)
     }
@@ -157,8 +187,8 @@ impl LocalCluster {
         name: &str,
         add: impl FnOnce(&str) -> Result<(), String>,
     ) -> Result<(), String> {
-        let member = Member::new(name)?;
-        add(&member.peer)?;
+        let member = Member::new(name, &self.launch)?;
+        add(&member.advertised_peer)?;
         self.members.push(member);
         self.start_members()
     }
@@ -166,7 +196,7 @@ impl LocalCluster {
     /// Starts all members that are not running, and waits until they serve clients.
     pub fn start_members(&mut self) -> Result<(), String> {
         let cluster: Vec<String> =
-            self.members.iter().map(|m| format!("{}={}", m.name, m.peer)).collect();
+            self.members.iter().map(|m| format!("{}={}", m.name, m.advertised_peer)).collect();
         let cluster = cluster.join(",");
         let (ready_tx, ready) = mpsc::channel();
         let is_new = self.members.iter().all(|member| member.child.is_none());
@@ -174,7 +204,10 @@ impl LocalCluster {
         let mut started = 0;
         for member in stopped {
             started += 1;
-            let mut command = Command::new(&self.binary);
+            let wrapper = self.launch.wrapper.iter().map(Path::new);
+            let mut words = wrapper.chain([self.binary.as_path()]);
+            let mut command = Command::new(words.next().expect("there is a binary"));
+            command.args(words).args(&self.launch.flags);
             // The variables of a real member, such as ETCD_WAL_DIR, would lead to its data.
             for (name, _) in std::env::vars_os() {
                 if name.as_encoded_bytes().starts_with(b"ETCD_") {
@@ -196,7 +229,7 @@ impl LocalCluster {
                     "--listen-peer-urls",
                     &member.peer,
                     "--initial-advertise-peer-urls",
-                    &member.peer,
+                    &member.advertised_peer,
                 ])
                 .args(["--initial-cluster", &cluster])
                 .args(["--quota-backend-bytes", QUOTA_BYTES])
@@ -257,6 +290,20 @@ impl LocalCluster {
 
     pub fn pids(&self) -> Vec<u32> {
         self.members.iter().filter_map(|m| m.child.as_ref()).map(Child::id).collect()
+    }
+
+    /// The URL on which a member listens for its peers.
+    pub fn peer_url(&self, member: usize) -> &str {
+        &self.members[member].peer
+    }
+
+    /// Kills a member with SIGKILL, if it is running.
+    pub fn kill(&mut self, member: usize) {
+        if let Some(mut child) = self.members[member].child.take() {
+            // Both fail only if it has exited.
+            let _ = child.kill();
+            let _ = child.wait();
+        }
     }
 
     /// Stops all members with SIGTERM, and with SIGKILL after ten seconds.

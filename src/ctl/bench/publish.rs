@@ -110,6 +110,11 @@ pub fn interference_report(table: &Table, args: &[String]) -> MarkdownReport {
     MarkdownReport { file: "BESIDE.md", text, charts: Vec::new() }
 }
 
+pub fn availability_report(table: &str, args: &[String]) -> MarkdownReport {
+    let text = format!("# Availability\n\n{}\n{table}", provenance(args));
+    MarkdownReport { file: "AVAILABILITY.md", text, charts: Vec::new() }
+}
+
 pub fn stress_report(table: &Table, args: &[String]) -> MarkdownReport {
     let text = format!(
         "# Under load\n\n\

@@ -8,6 +8,7 @@ use prost::Message as _;
 pub const PUT: &str = "/etcdserverpb.KV/Put";
 pub const RANGE: &str = "/etcdserverpb.KV/Range";
 pub const RANGE_STREAM: &str = "/etcdserverpb.KV/RangeStream";
+pub const DELETE_RANGE: &str = "/etcdserverpb.KV/DeleteRange";
 pub const TXN: &str = "/etcdserverpb.KV/Txn";
 pub const COMPACT: &str = "/etcdserverpb.KV/Compact";
 pub const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";

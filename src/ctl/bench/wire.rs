@@ -20,7 +20,8 @@ const WINDOW_UPDATE: u8 = 8;
 const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 const ACK: u8 = 1;
-const WINDOW_MAX: u32 = (1 << 31) - 1;
+pub const WINDOW_MAX: u32 = (1 << 31) - 1;
+pub const DEFAULT_WINDOW: u32 = 65_535;
 /// Bytes received after which a window update is sent.
 const WINDOW_UPDATE_THRESHOLD: u32 = 1 << 28;
 const READ_BYTES: usize = 256 << 10;
@@ -130,28 +131,40 @@ impl GrpcConnection {
             ("https", Some(tls)) => Some(&**tls),
             _ => None,
         };
-        let socket = tls::connect(&authority, tls).await?;
+        Ok(Self::over(tls::connect(&authority, tls).await?, &authority, WINDOW_MAX))
+    }
+
+    /// Starts HTTP/2 on a socket. `window` is the receive window of the connection and of each
+    /// stream. A small one is never extended.
+    pub fn over(socket: Box<dyn Socket>, authority: &str, window: u32) -> Self {
         let mut output = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
-        // No server push, and the largest windows.
+        // No server push.
         write_frame_header(&mut output, 12, SETTINGS, 0, 0);
         output.extend_from_slice(&[0, 2, 0, 0, 0, 0, 0, 4]);
-        output.extend_from_slice(&WINDOW_MAX.to_be_bytes());
-        write_frame_header(&mut output, 4, WINDOW_UPDATE, 0, 0);
-        output.extend_from_slice(&(WINDOW_MAX - 65_535).to_be_bytes());
-        Ok(Self {
+        output.extend_from_slice(&window.to_be_bytes());
+        if window > DEFAULT_WINDOW {
+            write_frame_header(&mut output, 4, WINDOW_UPDATE, 0, 0);
+            output.extend_from_slice(&(window - DEFAULT_WINDOW).to_be_bytes());
+        }
+        Self {
             socket,
             statuses: StatusDecoder::default(),
             keeps_messages: false,
             input: Vec::with_capacity(READ_BYTES),
             output,
-            authority,
+            authority: authority.to_owned(),
             indexed: None,
             next_stream: 1,
-            send_window: 65_535,
+            send_window: DEFAULT_WINDOW.into(),
             received: 0,
             received_sum: 0,
             parsers: Vec::new(),
-        })
+        }
+    }
+
+    /// Frees the buffers, and keeps the connection open.
+    pub fn into_socket(self) -> Box<dyn Socket> {
+        self.socket
     }
 
     /// Number of bytes received in messages and their prefixes.

@@ -1,0 +1,165 @@
+//! `availability`: what a failed leader, a degraded member or a heavy client costs other clients.
+//! Each scenario runs on each server, and Norn's result is compared with its goal.
+
+mod cold_reads;
+mod failover;
+mod floods;
+mod lossy_link;
+mod memory;
+mod servers;
+mod traffic;
+
+use std::fmt::Write as _;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use self::servers::Target;
+
+pub struct Plan {
+    /// Names and binaries of the servers. Norn is the last.
+    pub binaries: Vec<(String, PathBuf)>,
+    /// Runs only the scenarios whose name contains one of these. Empty: all.
+    pub only: Vec<String>,
+    /// Number of times that the leader is killed.
+    pub rounds: usize,
+    /// The time for which a latency is measured. Other times are multiples of it.
+    pub duration: Duration,
+    /// All numbers of requests, watchers and keys are divided by this.
+    pub shrink: usize,
+    /// A server whose resident memory exceeds this is killed.
+    pub memory_cap: u64,
+}
+
+impl Plan {
+    fn scaled(&self, count: usize) -> usize {
+        (count / self.shrink).max(1)
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+enum ScenarioError {
+    /// The scenario cannot run on this machine, or with this server.
+    #[error("{0}")]
+    Unavailable(String),
+    #[error("failed: {0}")]
+    Failed(String),
+}
+
+impl From<String> for ScenarioError {
+    fn from(problem: String) -> ScenarioError {
+        ScenarioError::Failed(problem)
+    }
+}
+
+impl From<std::io::Error> for ScenarioError {
+    fn from(error: std::io::Error) -> ScenarioError {
+        ScenarioError::Failed(error.to_string())
+    }
+}
+
+impl From<norn_client::Error> for ScenarioError {
+    fn from(error: norn_client::Error) -> ScenarioError {
+        ScenarioError::Failed(error.to_string())
+    }
+}
+
+type Result<T> = std::result::Result<T, ScenarioError>;
+
+/// One server's result in one row.
+struct Cell {
+    text: String,
+    verdict: Verdict,
+}
+
+#[derive(Clone, Copy)]
+enum Verdict {
+    Met(bool),
+    /// The goal is a tenth of this time on the first server.
+    TenthOfEtcd(Duration),
+    None,
+}
+
+/// Returns a cell for each row of its scenario.
+type Measure = Box<dyn Fn(&Target<'_>) -> Result<Vec<Cell>>>;
+
+struct Scenario {
+    /// The description and the goal of each row. The first description is the scenario's name.
+    rows: Vec<(String, &'static str)>,
+    measure: Measure,
+}
+
+impl Scenario {
+    fn with_one_row(
+        name: impl Into<String>,
+        goal: &'static str,
+        measure: impl Fn(&Target<'_>) -> Result<Cell> + 'static,
+    ) -> Scenario {
+        let measure = Box::new(move |target: &Target<'_>| Ok(vec![measure(target)?]));
+        Scenario { rows: vec![(name.into(), goal)], measure }
+    }
+}
+
+pub struct AvailabilityResults {
+    /// In Markdown.
+    pub table: String,
+    /// Number of measurements that ended with an error. A missed goal is not one.
+    pub failures: usize,
+}
+
+pub fn run(plan: &Plan) -> std::result::Result<AvailabilityResults, String> {
+    let mut scenarios = failover::scenarios();
+    scenarios.extend(floods::scenarios().chain(memory::scenarios()));
+    scenarios.push(cold_reads::scenario());
+    let matches = |scenario: &Scenario, part: &String| scenario.rows[0].0.contains(part);
+    if let Some(part) = plan.only.iter().find(|part| !scenarios.iter().any(|s| matches(s, part))) {
+        let names: Vec<&str> = scenarios.iter().map(|s| s.rows[0].0.as_str()).collect();
+        return Err(format!("--only: no scenario contains {part:?}:\n{}", names.join("\n")));
+    }
+    scenarios.retain(|s| plan.only.is_empty() || plan.only.iter().any(|part| matches(s, part)));
+    // Some scenarios open thousands of connections. If this fails, they report the limit.
+    let files = getrlimit(Resource::Nofile);
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files });
+
+    let names: Vec<&str> = plan.binaries.iter().map(|(name, _)| name.as_str()).collect();
+    let mut table = format!("| scenario | {} | goal | verdict |\n", names.join(" | "));
+    table += &format!("{}|\n", "|---".repeat(names.len() + 3));
+    let mut failures = 0;
+    for Scenario { rows, measure } in scenarios {
+        let mut columns = Vec::new();
+        for (position, (name, binary)) in plan.binaries.iter().enumerate() {
+            eprintln!("{}: {name}", rows[0].0);
+            let target = Target { plan, binary, is_norn: position + 1 == names.len() };
+            columns.push(measure(&target).unwrap_or_else(|error| {
+                failures += usize::from(matches!(error, ScenarioError::Failed(_)));
+                let text = error.to_string().replace(['|', '\n'], " ");
+                rows.iter().map(|_| Cell { text: text.clone(), verdict: Verdict::None }).collect()
+            }));
+        }
+        for (row, (description, goal)) in rows.iter().enumerate() {
+            let cells: Vec<&Cell> = columns.iter().map(|column| &column[row]).collect();
+            let texts: Vec<&str> = cells.iter().map(|cell| cell.text.as_str()).collect();
+            let (texts, verdict) = (texts.join(" | "), verdict(&cells));
+            writeln!(table, "| {description} | {texts} | {goal} | {verdict} |")
+                .expect("writing to a string");
+        }
+    }
+    Ok(AvailabilityResults { table, failures })
+}
+
+/// Whether Norn, whose cell is the last, has met the goal.
+fn verdict(cells: &[&Cell]) -> &'static str {
+    let verdicts: Vec<Verdict> = cells.iter().map(|cell| cell.verdict).collect();
+    let is_met = match verdicts[..] {
+        [.., Verdict::Met(is_met)] => is_met,
+        [Verdict::TenthOfEtcd(etcd), .., Verdict::TenthOfEtcd(norn)] => norn * 10 <= etcd,
+        _ => return "not measured",
+    };
+    if is_met { "met" } else { "**missed**" }
+}
+
+fn milliseconds(time: Duration) -> String {
+    let decimals = if time < Duration::from_millis(100) { 1 } else { 0 };
+    format!("{:.decimals$} ms", time.as_secs_f64() * 1e3)
+}
