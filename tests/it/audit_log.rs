@@ -155,7 +155,11 @@ async fn users_denials_and_administration_are_recorded_without_secrets() {
 #[tokio::test]
 async fn write_that_is_applied_after_its_timeout_is_recorded_on_every_member() {
     let audits = [(); 3].map(|()| AuditFile::new());
-    let servers = audits.iter().map(|a| Server::prepare(ServerSetup::default().flag(a.flag())));
+    let servers = audits.iter().zip(1..).map(|(audit, number)| {
+        let mut setup = ServerSetup::default().flag(audit.flag());
+        setup.name = format!("n{number}");
+        Server::prepare(setup)
+    });
     let mut cluster = Cluster::bootstrap(servers.collect());
     let leader = cluster.leader().await;
     let client = cluster.servers[leader].client();

@@ -32,7 +32,7 @@ fn top_names_the_client_of_each_flood() {
 
 #[test]
 fn memory_growth_is_measured() {
-    let cells = cells("1x: 1800,1x: 30 ");
+    let cells = cells("1x: 1800,1x: 30 stalled");
     assert_eq!(cells.len(), 2);
     assert!(
         cells.iter().all(|cell| cell.starts_with('+') && !cell.contains("failed")),

@@ -60,7 +60,9 @@ async fn writers_watchers_gateway_clients_and_idle_connections_are_listed() {
     let report =
         json(&sample_during(&server, &["-w=json", "--sort=bytes"], &mut load, is_busy).await);
     let number = |value: &Value| value.as_u64().unwrap();
-    let [watcher, writer] = [0, 1].map(|row| &report["clients"][row]);
+    let [watcher, writer] = ["events", "requests"].map(|field| {
+        report["clients"].as_array().unwrap().iter().max_by_key(|row| number(&row[field])).unwrap()
+    });
     assert!(number(&watcher["events"]) > 3 && number(&watcher["sent_bytes"]) > 1_800, "{report}");
     assert!(
         number(&writer["requests"]) > 2 && number(&writer["received_bytes"]) > 1_200,

@@ -9,6 +9,7 @@ pub(crate) mod health;
 mod leader_calls;
 pub mod locks_and_elections;
 mod request_stream;
+mod root_check;
 mod scrub;
 pub mod streams;
 mod top;

@@ -5,9 +5,7 @@ use std::future::poll_fn;
 use std::time::Duration;
 
 use bytes::Bytes;
-use norn_node::{Code, Error, Method};
-use norn_proto::etcdserverpb as pb;
-use prost::Message as _;
+use norn_node::Code;
 
 use super::framing::MessageReader;
 use super::{scrub, top};
@@ -62,14 +60,5 @@ impl Extension {
             }
             Err(status) => send_status(respond, &status),
         }
-    }
-}
-
-/// Requires the same permission as HashKV. Hashing a future revision checks it at no cost.
-pub(super) async fn check_root(caller: &Caller) -> Result<(), Error> {
-    let probe = pb::HashKvRequest { revision: i64::MAX }.encode_to_vec().into();
-    match caller.call(Method::HashKv, probe).await {
-        Ok(_) | Err(Error::FutureRevision) => Ok(()),
-        Err(error) => Err(error),
     }
 }

@@ -5,7 +5,7 @@ use norn_node::{Code, Error};
 use norn_proto::nornpb::ScrubRequest;
 use prost::Message;
 
-use super::extensions::check_root;
+use super::root_check::check_root;
 use crate::api::auth::Caller;
 use crate::connections::reply::Status;
 use crate::machine::runtime::task;

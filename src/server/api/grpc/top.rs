@@ -7,7 +7,7 @@ use norn_node::{Code, Error};
 use norn_proto::nornpb::TopRequest;
 use prost::Message as _;
 
-use super::extensions::check_root;
+use super::root_check::check_root;
 use crate::api::auth::Caller;
 use crate::connections::reply::Status;
 use crate::telemetry::activity::MEASUREMENTS_MAX;
