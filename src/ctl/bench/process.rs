@@ -6,6 +6,7 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
@@ -74,10 +75,18 @@ pub fn written_sum(pids: &[u32]) -> u64 {
     pids.iter().filter_map(|&pid| written_bytes(pid)).sum()
 }
 
+/// Ports below Linux's ephemeral range. A port in that range could be taken by any outgoing
+/// connection before the server binds it, or while the server is down.
+const PORTS: std::ops::Range<u32> = 13_000..32_000;
+
 /// A local URL with a port that is free at the moment.
 fn free_url(scheme: &str) -> Result<String, String> {
-    let listener = TcpListener::bind("127.0.0.1:0").map_err(|e| e.to_string())?;
-    let port = listener.local_addr().map_err(|e| e.to_string())?.port();
+    static TRIED: AtomicU32 = AtomicU32::new(0);
+    // Concurrent runs have similar PIDs, and start far apart.
+    let (count, start) = (PORTS.end - PORTS.start, std::process::id() % 10_007 * 1_009);
+    let next = |_| PORTS.start + (start + TRIED.fetch_add(1, Ordering::Relaxed)) % count;
+    let is_free = |port: &u32| TcpListener::bind(format!("127.0.0.1:{port}")).is_ok();
+    let port = PORTS.map(next).find(is_free).ok_or("no free port on 127.0.0.1")?;
     Ok(format!("{scheme}://127.0.0.1:{port}"))
 }
 
