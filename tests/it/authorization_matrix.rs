@@ -320,6 +320,8 @@ impl Side {
         } else {
             name
         };
+        // The row's request must also be valid for HashKV, so it cannot have these fields.
+        let request = if name == TOP { r#"{"duration_ms":1,"depth":1}"# } else { request };
         Some(match (via, &self.proxy) {
             (Transport::Proxy, _) if NOT_PROXIED.contains(&name) => return None,
             (Transport::Proxy, Some((proxy, _))) => self.grpc(proxy, name, token, request).await.0,
