@@ -261,15 +261,4 @@ impl<R: Reader> Node<R> {
     pub fn is_learner(&self) -> bool {
         self.state.is_learner()
     }
-
-    /// The user that credentials name, for accounting. They are not checked, and may have expired.
-    pub fn user_of(&self, credentials: &crate::Credentials) -> Option<std::sync::Arc<str>> {
-        use crate::Credentials::{Name, Signed, Token};
-        match credentials {
-            Name(user) | Signed { user, .. } => Some(std::sync::Arc::clone(user)),
-            Token(token) => self.state.auth.tokens().owner(token).map(Into::into),
-            _ => None,
-        }
-        .filter(|_| self.is_auth_enabled())
-    }
 }

@@ -356,7 +356,7 @@ impl Core {
         let (sender, receiver) = oneshot::channel();
         let info = RequestInfo::new(method, &body).with_body(&body).with_remote(remote);
         let info = info.with_caller(&by, self.current_origin());
-        let client = self.client_at(remote);
+        let client = self.client_at(info.remote());
         let added = self.add_call(&client, Waiter::Task(sender), info, None);
         let Ok(token) = added else { return Err(Error::TooManyRequests) };
         let mut guard = CancelOnDrop { core: self, token, is_done: false };

@@ -135,7 +135,9 @@ impl Core {
             if core.diagnostics.activity.is_measuring()
                 && let Poll::Ready(Some(BodyPart::Message(bytes) | BodyPart::Raw(bytes))) = &part
             {
-                if route == Route::Watch {
+                // A large watch response continues in raw parts.
+                if route == Route::Watch && matches!(part, Poll::Ready(Some(BodyPart::Message(_))))
+                {
                     core.count_watch_responses(remote, &by, bytes);
                 } else {
                     let usage = Usage::of_sent_bytes(bytes.len());
@@ -151,7 +153,8 @@ impl Core {
         for len in frame_lengths(frames) {
             let response = start + FRAME_HEAD_BYTES..start + FRAME_HEAD_BYTES + len;
             start = response.end;
-            let (usage, key) = Usage::of_watch_response(frames.get(response).unwrap_or_default());
+            let (usage, key) =
+                Usage::of_watch_response(&frames[response.start..response.end.min(frames.len())]);
             self.count(remote, by, key, &usage);
         }
     }

@@ -84,7 +84,11 @@ impl Core {
                 _ => None,
             };
             if let Some(by) = by {
-                inbox.requests.identify(client, by, || self.with_node(|node| node.user_of(by)));
+                inbox.requests.identify(client, by, || {
+                    self.with_node(|node| {
+                        node.user_name(by).filter(|_| node.is_auth_enabled()).map(Arc::from)
+                    })
+                });
             }
             inbox.requests.push(client, input);
         } else {

@@ -155,7 +155,7 @@ fn finish(core: &Core, waiter: Waiter, info: &RequestInfo, response: Result<Byte
 }
 
 async fn read_long(
-    core: &Core,
+    core: &Rc<Core>,
     UnreadResponse { mut waiter, client, info, range }: UnreadResponse,
 ) {
     let reader = ResponseReader::new(Arc::clone(&core.node), Arc::clone(&client.account));
